@@ -2,7 +2,7 @@
 
 mod attribution;
 mod cell_expiry;
-mod rights;
+pub(super) mod rights;
 pub(super) mod state;
 pub(super) mod tracked_counter;
 

@@ -22,6 +22,16 @@ const ENDED: &str = "rights/ended";
 /// How long one such cell lasts at least, in milliseconds. Its epoch is that time.
 const CONFIRMED_MS: u64 = 30 * 24 * 3_600 * 1_000;
 
+/// A process uses no more than its share of an assignment.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::core) struct Confirmation {
+    pub(in crate::core) process: Origin,
+    pub(in crate::core) generation: u64,
+    /// True if all that the process had used and reserved before is known. It is not if the
+    /// confirmation comes from the store, which keeps neither reservations nor the order of cells.
+    pub(in crate::core) is_complete: bool,
+}
+
 impl CounterSync {
     /// Publishes that this node uses its share of an assignment.
     pub(in crate::core) fn confirm_generation(
@@ -58,20 +68,17 @@ impl CounterSync {
         key
     }
 
-    /// Returns the newest assignment that a node has confirmed, or 0. `keys` are all that it had.
-    pub(in crate::core) fn confirmed_generation(&self, keys: &[NodeKey]) -> u64 {
-        let Some(slot) = self.counters.find(CONFIRMED) else {
-            return 0;
-        };
-        let origins = self.store.origins();
-        let theirs = origins.filter(|(origin, _)| keys.contains(&origin.node));
-        let confirmed = theirs.flat_map(|(_, cells)| {
-            // What the node had used before must be known too.
-            let complete = cells.seen();
-            let cells = cells.of(slot).map(|(_, state)| state);
-            cells.filter(move |state| state.ver <= complete)
-        });
-        confirmed.map(|state| state.used).max().unwrap_or_default()
+    /// Returns the confirmations of all processes.
+    pub(in crate::core) fn confirmations(&self) -> impl Iterator<Item = Confirmation> {
+        let slot = self.counters.find(CONFIRMED);
+        self.store.origins().flat_map(move |(process, cells)| {
+            let states = slot.into_iter().flat_map(|slot| cells.of(slot));
+            states.map(move |(_, state)| Confirmation {
+                process,
+                generation: state.used,
+                is_complete: (1..=cells.seen()).contains(&state.ver),
+            })
+        })
     }
 
     /// Returns the rights of a counter that is tracked.
@@ -197,6 +204,9 @@ impl CounterSync {
         unannounced: Option<u64>,
         now: Timestamp,
     ) -> BTreeMap<Origin, u64> {
+        if !self.has_earlier_runs() {
+            return BTreeMap::new();
+        }
         let counts = |epoch| id.expires_at(epoch).is_none_or(|end| end > now);
         let is_earlier = |run: &Origin| *run != self.me && self.is_past(*run);
         let rights = self.counters.at(slot).and_then(TrackedCounter::rights);
@@ -285,11 +295,13 @@ impl CounterSync {
     fn usage_by(&self, origin: Origin, slot: Slot, counts: impl Fn(i64) -> bool) -> u64 {
         let holds = self.holds_count(origin);
         let cells = self.store.origin(origin).into_iter();
-        let amounts = cells.flat_map(|cells| cells.of(slot));
-        let amounts = amounts.filter(|(epoch, _)| counts(*epoch));
-        let amounts = amounts.map(|(_, state)| counted(state.amounts(), holds));
-        let used = amounts.fold(0, u64::saturating_add);
-        if used == 0 || !self.gone.contains(&origin) {
+        let states = cells.flat_map(|cells| cells.of(slot));
+        let (mut used, mut has_reserved) = (0_u64, false);
+        for (_, state) in states.filter(|(epoch, _)| counts(*epoch)) {
+            used = used.saturating_add(counted(state.amounts(), holds));
+            has_reserved |= state.held > 0;
+        }
+        if (used == 0 && !has_reserved) || !self.gone.contains(&origin) {
             return used;
         }
         used.max(self.announced_by(origin, slot))

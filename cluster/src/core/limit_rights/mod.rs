@@ -288,13 +288,14 @@ impl Core {
 
     /// Tells the others the amount of the limit, and what this node refused.
     fn report_limit(&mut self, slot: Slot, counter: &Counter, limit: u64, term: Term, now: Now) {
-        let refused = counter.take_refused();
-        let refused = self
-            .counter_sync
-            .rights(slot)
-            .note_refusal(refused, now.mono);
+        let rights = self.counter_sync.rights(slot);
+        let refused = rights.note_refusal(counter.take_refused(), now.mono);
+        let request = counter.largest_request();
+        if !rights.note_report(term.index, [limit, request, refused]) {
+            return;
+        }
         for (kind, used, held) in [
-            (RightsCellKind::Limit, counter.largest_request(), limit),
+            (RightsCellKind::Limit, request, limit),
             (RightsCellKind::Refused, 0, refused),
         ] {
             let amounts = Amounts { used, held };

@@ -48,6 +48,8 @@ pub(crate) struct CounterRights {
     unreported: BTreeMap<Origin, (u64, Timestamp)>,
     /// When this node last refused something, and the largest amount.
     own_refusal: Option<(Duration, u64)>,
+    /// The term and the amounts that this process has reported last.
+    reported: Option<(i64, [u64; 3])>,
     /// Usage at the last evaluation, and its growth, by node.
     usage: BTreeMap<NodeKey, (u64, Rate)>,
     /// The rights that the counter has received.
@@ -167,6 +169,11 @@ impl CounterRights {
             _ => Some((now, recent.map_or(amount, |(_, before)| before.max(amount)))),
         };
         self.own_refusal.map_or(0, |(_, amount)| amount)
+    }
+
+    /// Records what this process reports about the limit. Returns true if that has changed.
+    pub(super) fn note_report(&mut self, term: i64, amounts: [u64; 3]) -> bool {
+        self.reported.replace((term, amounts)) != Some((term, amounts))
     }
 
     /// What these nodes have given to others and cannot use now.

@@ -19,6 +19,7 @@ use policy::{CounterId, EvenShares, StrictDivision, Timestamp};
 
 pub(in crate::core) use self::assignment::{AssignedNode, Assignment, Presence};
 use crate::cell::GRACE_MS;
+use crate::core::counter_sync::rights::Confirmation;
 use crate::core::leader_task::outcome_tracker::OutcomeStatus;
 use crate::core::leader_task::state::{CLUSTER, SHARES};
 use crate::core::peer_links::peer::{Peer, PeerLink};
@@ -76,6 +77,10 @@ pub(super) struct LimitShares {
     serves_without_knowing: Option<Timestamp>,
     /// The number of the round of evaluations in which it learned that.
     learned_in: Option<u64>,
+    /// The confirmations from before this node served again after a restart.
+    confirmed_before: Vec<Confirmation>,
+    /// True once that list is final.
+    has_caught_up: bool,
     /// When the assignment came into force.
     in_force_since: Timestamp,
     /// Until when it may use its share in new windows, and whether that was so at the last look.
@@ -125,6 +130,7 @@ impl Core {
         self.limit_shares.has_served |= self.ready.is_caught_up() && self.limit_shares.has_one();
         self.extend_shares(now);
         self.learn_earlier_usage(now.wall);
+        self.note_earlier_confirmations();
         self.settle_assignment(now.wall);
         self.assign_shares(now);
         // The first assignment may come from a node that this one does not reach.
@@ -191,6 +197,17 @@ impl Core {
         self.counter_sync.table().set_usage_known_since(since);
     }
 
+    /// A node that starts again may rely on the confirmations that the store has by then: until it
+    /// has heard all nodes, it uses its share only in windows that begin later. So a cluster can
+    /// restart without one of its nodes.
+    fn note_earlier_confirmations(&mut self) {
+        let shares = &mut self.limit_shares;
+        if !shares.has_caught_up && self.counter_sync.has_earlier_runs() {
+            shares.confirmed_before = self.counter_sync.confirmations().collect();
+        }
+        shares.has_caught_up |= self.ready.is_caught_up();
+    }
+
     /// Returns true if an amount of another node may still count there. A node that grew its share may
     /// have a clock ahead of the others, whose usage beyond their new shares then ends later.
     pub(super) fn counts_elsewhere(&self, id: &CounterId, epoch: i64, now: Timestamp) -> bool {
@@ -218,7 +235,10 @@ impl Core {
         if let Some(assignment) = &self.limit_shares.assignment {
             let mut assigned = assignment.shares(&self.config.name);
             // An earlier run of this node has confirmed an assignment that this one does not know.
-            if self.counter_sync.confirmed_generation(&me) > assignment.generation {
+            let mut confirmations = self.counter_sync.confirmations();
+            if confirmations
+                .any(|it| me.contains(&it.process.node) && it.generation > assignment.generation)
+            {
                 assigned.rank = None;
             }
             shares.push(assigned);
@@ -296,11 +316,12 @@ impl Core {
     }
 
     /// Tells the others that this node uses no more than its new share. The counters have it since
-    /// the last call at the latest.
+    /// the last call at the latest. Each process confirms anew, because the confirmation of an earlier
+    /// one may be left in the store only.
     fn confirm_assignment(&mut self, now: Now) {
         let applied = self.limit_shares.applied;
-        let me = self.counter_sync.own_keys();
-        if applied == 0 || self.counter_sync.confirmed_generation(&me) >= applied {
+        let is_done = |it: Confirmation| it.process == self.config.me && it.generation >= applied;
+        if applied == 0 || self.counter_sync.confirmations().any(is_done) {
             return;
         }
         // Who grows relies on knowing what this node has used.
@@ -344,10 +365,17 @@ impl Core {
             let link = node.keys.first().and_then(|key| self.link(*key));
             link.is_some_and(|link| !PeerLink::is_caught_up(link))
         };
-        assignment.nodes.iter().all(|node| {
-            let confirmed = self.counter_sync.confirmed_generation(&node.keys);
-            confirmed >= assignment.generation && !is_behind(node)
-        })
+        let complete = self
+            .counter_sync
+            .confirmations()
+            .filter(|it| it.is_complete);
+        let confirmed: BTreeSet<NodeKey> = complete
+            .chain(self.limit_shares.confirmed_before.iter().copied())
+            .filter(|it| it.generation >= assignment.generation)
+            .map(|it| it.process.node)
+            .collect();
+        let mut nodes = assignment.nodes.iter();
+        nodes.all(|node| node.keys.iter().any(|key| confirmed.contains(key)) && !is_behind(node))
     }
 
     /// Extends the lease of this node's share. Once it was over, the others may have removed this

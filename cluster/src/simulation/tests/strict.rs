@@ -121,32 +121,33 @@ fn simulation_of_strict_limits_under_faults() {
     );
 }
 
-/// In these clusters, a node starts again while it cannot reach all others, and learns of its earlier
-/// run just before it is ready.
+/// Each of these clusters has a rare order of events.
 #[test]
-fn simulation_of_strict_limits_after_restarts() {
-    for seed in [21_637, 23_769, 24_137, 29_302] {
-        let scenario = Scenario {
-            judges_recovery: false,
-            ..Scenario::strict(seed)
-        };
-        if let Err(what) = outcome(&scenario) {
-            panic!("seed {seed}: {what}");
+fn simulation_of_strict_limits_in_rare_cases() {
+    let cases: [(&str, &[u64]); 3] = [
+        (
+            "a node starts again during a partition, and learns of its earlier run just before it is ready",
+            &[21_637, 23_769, 24_137, 29_302],
+        ),
+        (
+            "a node joins a used-up limit while a killed one is back with a new key",
+            &[71_335],
+        ),
+        (
+            "a node joins, and knows another one with requests in flight only from the store",
+            &[78_145],
+        ),
+    ];
+    for (case, seeds) in cases {
+        for seed in seeds {
+            let scenario = Scenario {
+                judges_recovery: false,
+                ..Scenario::strict(*seed)
+            };
+            if let Err(what) = outcome(&scenario) {
+                panic!("{case}, seed {seed}: {what}");
+            }
         }
-    }
-}
-
-/// In this cluster, a node joins when the limit is used up. Another one was killed and is back with a
-/// new key, before its old process counts as gone: the new node has to make up for what that one used
-/// without a record.
-#[test]
-fn simulation_of_a_killed_node_that_had_used_more_than_its_new_share() {
-    let scenario = Scenario {
-        judges_recovery: false,
-        ..Scenario::strict(71_335)
-    };
-    if let Err(what) = outcome(&scenario) {
-        panic!("{what}");
     }
 }
 
