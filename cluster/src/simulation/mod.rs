@@ -30,3 +30,8 @@ mod traffic;
 mod world;
 
 mod tests;
+
+/// The allocator of `tyr`. Without optimization it is slower than that of the system.
+#[cfg(not(debug_assertions))]
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

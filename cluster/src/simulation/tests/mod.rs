@@ -53,9 +53,18 @@ fn run_all(seeds: &[u64], scenario: fn(u64) -> Scenario) -> Vec<(u64, String)> {
                 while let Some(seed) = seeds.get(next.fetch_add(1, Ordering::Relaxed) as usize) {
                     let mut scenario = scenario(*seed);
                     scenario.judges_recovery = judges_recovery;
-                    if let Err(what) = outcome(&scenario) {
-                        let what = format!("{what}\n    after {:?}", scenario.operations);
-                        failures.lock().unwrap().push((*seed, what));
+                    match outcome(&scenario) {
+                        Ok(report) if report.exceeded_by_unknown => {
+                            println!(
+                                "seed {seed}: exceeded by lost usage after {:?}",
+                                scenario.operations
+                            );
+                        }
+                        Ok(_) => {}
+                        Err(what) => {
+                            let what = format!("{what}\n    after {:?}", scenario.operations);
+                            failures.lock().unwrap().push((*seed, what));
+                        }
                     }
                 }
             });

@@ -43,8 +43,10 @@ pub(in super::super) struct Observations {
     pub(in super::super) revocations: BTreeMap<String, (usize, ProcessId)>,
     /// What processes may have taken with them, by account; and by whom.
     pub(in super::super) may_be_lost: BTreeMap<(Origin, usize), u64>,
-    /// What killed processes used of each limit while they could tell nobody.
+    /// What processes had used of short windows when they were killed, if no other node can know it.
     unknown: BTreeMap<usize, u64>,
+    /// True if a strict limit was exceeded by such usage.
+    pub(in super::super) exceeded_by_unknown: bool,
     /// Whether a node went on by itself, so that limits may be passed by more than delays explain.
     went_alone: bool,
     flushed_at: Vec<Duration>,
@@ -71,6 +73,7 @@ impl Observations {
             revocations: BTreeMap::new(),
             may_be_lost: BTreeMap::new(),
             unknown: BTreeMap::new(),
+            exceeded_by_unknown: false,
             went_alone: false,
             flushed_at: vec![Duration::ZERO; nodes],
             crashed_at: Vec::new(),
@@ -226,6 +229,7 @@ impl World {
         }
         let books = &self.ledger.accounts[account];
         let total = books.total_by(|node| self.observations.newest[node]);
+        self.observations.exceeded_by_unknown |= total > books.limit;
         let unknown = self.observations.unknown.get(&account).copied();
         let total = total.saturating_sub(unknown.unwrap_or_default());
         if total > books.limit {
@@ -383,7 +387,10 @@ impl World {
         let recent = process.recent.iter().filter(|(at, ..)| *at >= known);
         let recent = recent.map(|(_, account, amount)| (*account, *amount));
         for (account, amount) in open.chain(recent).filter(|_| is_alone) {
-            *self.observations.unknown.entry(account).or_default() += amount;
+            // Usage of long windows is announced to the store or to a majority first.
+            if !self.ledger.accounts[account].id.is_long() {
+                *self.observations.unknown.entry(account).or_default() += amount;
+            }
         }
         for (_, account, amount) in process.recent.iter().filter(|(at, ..)| *at >= known) {
             *self
