@@ -47,8 +47,12 @@ pub(super) fn operation(endpoint: Endpoint) -> &'static str {
         | Endpoint::Converse => "chat",
         Endpoint::GenerateContent => "generate_content",
         Endpoint::Completions => "text_completion",
-        Endpoint::Embeddings => "embeddings",
-        Endpoint::CountTokens | Endpoint::InputTokens => "count_tokens",
+        Endpoint::Embeddings | Endpoint::EmbedContent | Endpoint::BatchEmbedContents => {
+            "embeddings"
+        }
+        Endpoint::CountTokens | Endpoint::InputTokens | Endpoint::CountContentTokens => {
+            "count_tokens"
+        }
         Endpoint::Moderations => "moderation",
         Endpoint::ImageGenerations | Endpoint::ImageEdits | Endpoint::ImageVariations => {
             "image_generation"
@@ -260,6 +264,9 @@ fn route(endpoint: Endpoint) -> &'static str {
         Endpoint::Messages => "/v1/messages",
         Endpoint::CountTokens => "/v1/messages/count_tokens",
         Endpoint::GenerateContent => "/v1beta/models/{model}:generateContent",
+        Endpoint::CountContentTokens => "/v1beta/models/{model}:countTokens",
+        Endpoint::EmbedContent => "/v1beta/models/{model}:embedContent",
+        Endpoint::BatchEmbedContents => "/v1beta/models/{model}:batchEmbedContents",
         Endpoint::Converse => "/model/{model}/converse",
         Endpoint::Moderations => "/v1/moderations",
         Endpoint::ImageGenerations => "/v1/images/generations",

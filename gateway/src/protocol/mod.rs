@@ -86,11 +86,17 @@ pub enum Endpoint {
     Realtime,
     /// `/mcp`, whose requests go to MCP servers
     Mcp,
+    /// `POST /v1beta/models/{model}:countTokens`
+    CountContentTokens,
+    /// `POST /v1beta/models/{model}:embedContent`
+    EmbedContent,
+    /// `POST /v1beta/models/{model}:batchEmbedContents`
+    BatchEmbedContents,
 }
 
 impl Endpoint {
-    /// All endpoints, in the order in which metrics list them.
-    pub const ALL: [Endpoint; 24] = [
+    /// All endpoints, in the order of their declaration.
+    pub const ALL: [Endpoint; 27] = [
         Endpoint::ChatCompletions,
         Endpoint::Completions,
         Endpoint::Embeddings,
@@ -115,6 +121,9 @@ impl Endpoint {
         Endpoint::MessageBatches,
         Endpoint::Realtime,
         Endpoint::Mcp,
+        Endpoint::CountContentTokens,
+        Endpoint::EmbedContent,
+        Endpoint::BatchEmbedContents,
     ];
 
     /// The API dialect that a provider must speak to serve this endpoint.
@@ -123,7 +132,10 @@ impl Endpoint {
             Endpoint::Messages | Endpoint::CountTokens | Endpoint::MessageBatches => {
                 Dialect::Anthropic
             }
-            Endpoint::GenerateContent => Dialect::Gemini,
+            Endpoint::GenerateContent
+            | Endpoint::CountContentTokens
+            | Endpoint::EmbedContent
+            | Endpoint::BatchEmbedContents => Dialect::Gemini,
             Endpoint::Converse => Dialect::Bedrock,
             _ => Dialect::OpenAi,
         }
@@ -144,7 +156,22 @@ impl Endpoint {
 
     /// Returns true if its requests only count the tokens of a prompt, which is free.
     pub fn counts_tokens(self) -> bool {
-        matches!(self, Endpoint::CountTokens | Endpoint::InputTokens)
+        matches!(
+            self,
+            Endpoint::CountTokens | Endpoint::InputTokens | Endpoint::CountContentTokens
+        )
+    }
+
+    /// Returns true if the model only reads the prompt, and generates no tokens.
+    pub(crate) fn is_input_only(self) -> bool {
+        self.counts_tokens()
+            || matches!(
+                self,
+                Endpoint::Embeddings
+                    | Endpoint::EmbedContent
+                    | Endpoint::BatchEmbedContents
+                    | Endpoint::Moderations
+            )
     }
 
     /// Returns true if its requests may refer to responses and conversations that OpenAI keeps.
@@ -212,6 +239,9 @@ impl Endpoint {
             Endpoint::MessageBatches => "message_batches",
             Endpoint::Realtime => "realtime",
             Endpoint::Mcp => "mcp",
+            Endpoint::CountContentTokens => "count_content_tokens",
+            Endpoint::EmbedContent => "embed_content",
+            Endpoint::BatchEmbedContents => "batch_embed_contents",
         }
     }
 
@@ -242,7 +272,10 @@ impl Endpoint {
             | Endpoint::Batches
             | Endpoint::MessageBatches
             | Endpoint::Mcp => "",
-            Endpoint::GenerateContent => return gemini::path(model, stream).into(),
+            Endpoint::GenerateContent
+            | Endpoint::CountContentTokens
+            | Endpoint::EmbedContent
+            | Endpoint::BatchEmbedContents => return gemini::path(self, model, stream).into(),
             Endpoint::Converse => return bedrock::path(model, stream).into(),
         })
     }

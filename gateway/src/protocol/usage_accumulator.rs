@@ -137,11 +137,11 @@ impl UsageAccumulator {
     pub(crate) fn document(&mut self, json: &JsonScanner, endpoint: Endpoint) {
         let usage = json.field(b"usage").unwrap_or_default();
         match endpoint {
-            Endpoint::GenerateContent => {
+            Endpoint::GenerateContent | Endpoint::EmbedContent | Endpoint::BatchEmbedContents => {
                 self.gemini_usage(json.field(b"usageMetadata").unwrap_or_default());
             }
             Endpoint::Converse => self.converse_document(|name| json.field(name)),
-            Endpoint::CountTokens | Endpoint::InputTokens => {}
+            _ if endpoint.counts_tokens() => {}
             Endpoint::Embeddings | Endpoint::Moderations => {
                 self.usage = openai::embeddings(usage);
             }

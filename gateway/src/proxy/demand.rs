@@ -76,8 +76,7 @@ impl RequestProfile {
 
     /// The most tokens that one response can have.
     pub(crate) fn most_output(&self, model: &Model) -> u64 {
-        let has_none = matches!(self.endpoint, Endpoint::Embeddings | Endpoint::Moderations);
-        if has_none || self.endpoint.counts_tokens() {
+        if self.endpoint.is_input_only() {
             return 0;
         }
         let model_max = model.max_output_tokens.unwrap_or(DEFAULT_MAX_OUTPUT);

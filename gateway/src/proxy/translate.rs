@@ -12,7 +12,6 @@ use policy::{Capability, Dialect, Model};
 use super::attempt::OutgoingRequest;
 use super::context::RequestContext;
 use super::rewrite;
-use crate::protocol::Endpoint;
 use crate::protocol::conversation::{
     Caller, Content, MediaKind, Notes, Request, Target, ToolKind, TranslationError,
     replace_tool_names,
@@ -20,6 +19,7 @@ use crate::protocol::conversation::{
 use crate::protocol::openai::chat::with_known_bound;
 use crate::protocol::openai::realtime;
 use crate::protocol::translation::{self, ResponseTranslation};
+use crate::protocol::{Endpoint, gemini};
 use crate::upstream::{ResponsesApi, Upstream};
 
 /// A request as one provider gets it.
@@ -129,7 +129,7 @@ impl OutgoingRequest<'_> {
                 endpoint,
                 path,
                 query: query.or_else(|| self.query.map(str::to_owned)),
-                body: self.body_for(ctx, upstream, name),
+                body: self.body_for(ctx, upstream, name)?,
                 hides_usage: self.facts.hides_usage(ask_usage),
                 translation: None,
             });
@@ -174,17 +174,26 @@ impl OutgoingRequest<'_> {
     }
 
     /// The body for a provider with the caller's protocol.
-    fn body_for(&self, ctx: &RequestContext, upstream: &Upstream, model: &str) -> Bytes {
+    fn body_for(
+        &self,
+        ctx: &RequestContext,
+        upstream: &Upstream,
+        model: &str,
+    ) -> Result<Bytes, TranslationError> {
+        if self.endpoint.dialect() == Dialect::Gemini && self.endpoint.is_input_only() {
+            let renamed = gemini::with_model(self.body, model)?;
+            return Ok(renamed.map_or_else(|| self.body.clone(), Bytes::from));
+        }
         let ask_usage = upstream.config.usage_in_stream;
         let clamp = self.plan.clamp;
         let body = rewrite::upstream_body(self.body, self.facts, model, ask_usage, clamp);
-        match ctx.prompt {
+        Ok(match ctx.prompt {
             // The prompt was added before the provider was known.
             Some(_) if self.endpoint == Endpoint::ChatCompletions => {
                 with_known_bound(&upstream.config.name, body)
             }
             _ => body,
-        }
+        })
     }
 
     fn parsed(&self) -> Result<&(Request, Notes), TranslationError> {

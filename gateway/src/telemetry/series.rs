@@ -199,32 +199,7 @@ impl fmt::Debug for ModelSeries {
 
 /// The index of `endpoint` in `Endpoint::ALL`.
 pub(super) fn position(endpoint: Endpoint) -> usize {
-    match endpoint {
-        Endpoint::ChatCompletions => 0,
-        Endpoint::Completions => 1,
-        Endpoint::Embeddings => 2,
-        Endpoint::Responses => 3,
-        Endpoint::Messages => 4,
-        Endpoint::CountTokens => 5,
-        Endpoint::GenerateContent => 6,
-        Endpoint::Converse => 7,
-        Endpoint::Moderations => 8,
-        Endpoint::ImageGenerations => 9,
-        Endpoint::ImageEdits => 10,
-        Endpoint::ImageVariations => 11,
-        Endpoint::Speech => 12,
-        Endpoint::Transcriptions => 13,
-        Endpoint::Translations => 14,
-        Endpoint::Rerank => 15,
-        Endpoint::InputTokens => 16,
-        Endpoint::Compact => 17,
-        Endpoint::StoredObjects => 18,
-        Endpoint::Files => 19,
-        Endpoint::Batches => 20,
-        Endpoint::MessageBatches => 21,
-        Endpoint::Realtime => 22,
-        Endpoint::Mcp => 23,
-    }
+    endpoint as usize
 }
 
 fn class(status: u16) -> usize {

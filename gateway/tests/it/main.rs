@@ -42,6 +42,7 @@ mod fault_matrix;
 mod first_start;
 mod fleet;
 mod framing;
+mod gemini;
 mod import;
 mod keys_state;
 mod large_events;

@@ -6,6 +6,7 @@ mod capabilities;
 mod content;
 mod events;
 mod media;
+mod method;
 mod object;
 mod read_contents;
 mod read_request;
@@ -25,8 +26,9 @@ use policy::VisibleModel;
 use serde_json::{Value, json};
 
 use super::conversation::StreamError;
-use super::{ErrorBody, ErrorReason, percent_encoded};
+use super::{ErrorBody, ErrorReason};
 
+pub(crate) use method::{endpoint_of_method, path, with_model};
 pub(crate) use read_request::read_request;
 pub(crate) use read_response::{Reader, read_response};
 pub(crate) use text::{prompt, response};
@@ -39,18 +41,6 @@ pub(crate) const PREFIX: &str = "/genai";
 
 /// The version that a base URL without one means.
 const VERSION: &str = "/v1beta";
-
-/// The path of a request for a model, below the version. Names may contain a path of their own, such
-/// as `tunedModels/x`.
-pub(super) fn path(model: &str, stream: bool) -> String {
-    let model = model.strip_prefix("models/").unwrap_or(model);
-    let method = if stream {
-        "streamGenerateContent"
-    } else {
-        "generateContent"
-    };
-    format!("/models/{}:{method}", percent_encoded(model))
-}
 
 /// The path prefix of a provider. The address of its OpenAI-compatible API counts, too.
 pub(super) fn base_path(path: &str) -> String {

@@ -45,7 +45,10 @@ pub(crate) fn usage(metadata: &[u8]) -> Option<Usage> {
             b"cachedContentTokenCount" => cached = number(value),
             b"toolUsePromptTokenCount" => tools = number(value),
             b"thoughtsTokenCount" => reasoning = number(value),
-            b"promptTokensDetails" | b"toolUsePromptTokensDetails" => read.add(value),
+            // Embeddings have the second spelling.
+            b"promptTokensDetails" | b"promptTokenDetails" | b"toolUsePromptTokensDetails" => {
+                read.add(value)
+            }
             b"cacheTokensDetails" => from_cache.add(value),
             b"candidatesTokensDetails" => written.add(value),
             _ => {}

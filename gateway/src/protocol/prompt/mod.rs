@@ -58,7 +58,8 @@ pub(crate) struct FieldTypeError {
 impl Endpoint {
     /// Returns true if its requests can use a prompt.
     pub(crate) fn takes_prompts(self) -> bool {
-        self.counts_tokens() || self.is_translated() && self != Endpoint::Converse
+        matches!(self, Endpoint::CountTokens | Endpoint::InputTokens)
+            || self.is_translated() && self != Endpoint::Converse
     }
 }
 

@@ -383,10 +383,7 @@ fn read(endpoint: Endpoint, tally: &mut UsageAccumulator, event: &Event<'_>) -> 
         Endpoint::Realtime => tally.realtime(&event.data),
         Endpoint::GenerateContent => tally.gemini(&event.data),
         Endpoint::Converse => tally.converse(event.name, &event.data),
-        Endpoint::Embeddings
-        | Endpoint::CountTokens
-        | Endpoint::InputTokens
-        | Endpoint::Moderations => {}
+        _ if endpoint.is_input_only() => {}
         media => tally.media(media, event.name, &event.data),
     }
     false
@@ -394,10 +391,7 @@ fn read(endpoint: Endpoint, tally: &mut UsageAccumulator, event: &Event<'_>) -> 
 
 /// Returns true if the endpoint's responses contain generated text.
 fn has_text(endpoint: Endpoint) -> bool {
-    let without = [Endpoint::Embeddings, Endpoint::Moderations];
-    endpoint.unit() == BillingUnit::Token
-        && !without.contains(&endpoint)
-        && !endpoint.counts_tokens()
+    endpoint.unit() == BillingUnit::Token && !endpoint.is_input_only()
 }
 
 fn read_large(endpoint: Endpoint, tally: &mut UsageAccumulator, event: &LargeEvent) {

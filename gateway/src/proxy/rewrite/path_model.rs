@@ -56,7 +56,7 @@ struct GenerationConfig {
     modalities: Option<Vec<String>>,
 }
 
-/// Checks the body of a `generateContent` request and reads what the gateway needs from it.
+/// Checks the body of a request in Google's protocol and reads what the gateway needs from it.
 pub(crate) fn generate_content_facts<'a>(
     body: &[u8],
     path: &'a PathModel,

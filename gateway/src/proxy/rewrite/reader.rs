@@ -1,6 +1,7 @@
 //! Reads a request body by its endpoint, its path and its content type.
 
 use bytes::Bytes;
+use policy::Dialect;
 
 use super::path_model::{generate_content_facts, with_model};
 use super::{PathModel, RequestBodyError, RequestFacts, Separator, read_facts, units};
@@ -23,7 +24,7 @@ impl BodyReader {
     pub(crate) fn with_model(&self, body: Bytes) -> Result<Bytes, RequestBodyError> {
         match (&self.named, &self.form) {
             (Some(named), Some(form)) => units::form_with_model(&body, form, &named.name),
-            (Some(named), None) if self.endpoint != Endpoint::GenerateContent => {
+            (Some(named), None) if self.endpoint.dialect() != Dialect::Gemini => {
                 with_model(&body, self.endpoint, &named.name, self.max_depth)
             }
             _ => Ok(body),
@@ -37,7 +38,7 @@ impl BodyReader {
     ) -> Result<RequestFacts<'a>, RequestBodyError> {
         match (&self.named, &self.form) {
             (_, Some(form)) => units::form_facts(body, form, self.endpoint),
-            (Some(named), None) if self.endpoint == Endpoint::GenerateContent => {
+            (Some(named), None) if self.endpoint.dialect() == Dialect::Gemini => {
                 generate_content_facts(body, named, self.max_depth)
             }
             _ => read_facts(body, self.endpoint, self.max_depth),

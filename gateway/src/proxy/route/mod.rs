@@ -1,6 +1,7 @@
 //! Maps a request line to an endpoint, and to the protocol of its errors.
 
 use http::{HeaderMap, Method};
+use policy::Dialect;
 
 use super::rewrite::PathModel;
 use super::websocket::is_handshake;
@@ -103,8 +104,8 @@ fn route_by_model(method: &Method, path: &str) -> Option<RouteMatch> {
         && let Some((endpoint, named)) = model_path::deployment(rest)
     {
         (endpoint, ClientProtocol::OpenAi, named)
-    } else if let Some(named) = model_path::generate_content(google.unwrap_or(path)) {
-        (Endpoint::GenerateContent, ClientProtocol::Gemini, named)
+    } else if let Some((endpoint, named)) = model_path::google_method(google.unwrap_or(path)) {
+        (endpoint, ClientProtocol::Gemini, named)
     } else {
         return google.map(route_google);
     };
@@ -143,12 +144,10 @@ pub(super) fn endpoint_of(path: &str) -> Option<Endpoint> {
 }
 
 pub(super) fn client_protocol(endpoint: Endpoint) -> ClientProtocol {
-    match endpoint {
-        Endpoint::Messages | Endpoint::CountTokens | Endpoint::MessageBatches => {
-            ClientProtocol::Anthropic
-        }
-        Endpoint::GenerateContent => ClientProtocol::Gemini,
-        _ => ClientProtocol::OpenAi,
+    match endpoint.dialect() {
+        Dialect::Anthropic => ClientProtocol::Anthropic,
+        Dialect::Gemini => ClientProtocol::Gemini,
+        Dialect::OpenAi | Dialect::Bedrock => ClientProtocol::OpenAi,
     }
 }
 

@@ -1,7 +1,7 @@
 //! Paths that name the model: those of Azure's and Google's SDKs.
 
 use super::percent_decoded;
-use crate::protocol::Endpoint;
+use crate::protocol::{Endpoint, gemini};
 use crate::proxy::rewrite::PathModel;
 
 /// `/deployments/{model}/chat/completions` and the like, as Azure's SDKs append them to `/openai`.
@@ -31,16 +31,12 @@ pub(super) fn deployment(path: &str) -> Option<(Endpoint, PathModel)> {
     ))
 }
 
-/// `/v1beta/models/{model}:generateContent` and its streaming form.
-pub(super) fn generate_content(path: &str) -> Option<PathModel> {
+/// `/v1beta/models/{model}:generateContent` and Google's other methods.
+pub(super) fn google_method(path: &str) -> Option<(Endpoint, PathModel)> {
     let (name, method) = below_version(path)?.strip_prefix('/')?.rsplit_once(':')?;
-    let stream = match method {
-        "generateContent" => false,
-        "streamGenerateContent" => true,
-        _ => return None,
-    };
+    let (endpoint, stream) = gemini::endpoint_of_method(method)?;
     let name = percent_decoded(name)?;
-    Some(PathModel { name, stream })
+    Some((endpoint, PathModel { name, stream }))
 }
 
 /// Returns what follows `/v1beta/models` or that of another version.

@@ -181,7 +181,7 @@ fn azure_and_google_name_the_model_in_the_path() {
             RequestTarget::Model("fast".to_owned()),
         ),
         (
-            "/genai/v1beta/models/fast:countTokens",
+            "/genai/v1beta/models/fast:predict",
             RequestTarget::Unknown { nearest: None },
         ),
         ("/genai/upload", RequestTarget::Unknown { nearest: None }),
