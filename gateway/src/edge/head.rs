@@ -13,7 +13,12 @@ use crate::protocol::{ClientProtocol, anthropic};
 pub const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
 /// How the paths end that can be opened as a WebSocket.
-const WEBSOCKETS: [&[u8]; 2] = [b"/v1/responses", b"/v1/realtime"];
+const WEBSOCKETS: [&[u8]; 4] = [
+    b"/v1/responses",
+    b"/v1/realtime",
+    b"/openai/responses",
+    b"/openai/realtime",
+];
 
 /// Bytes of a request line besides its target: method, version and spaces.
 const REQUEST_LINE_REST: usize = 32;

@@ -36,6 +36,7 @@ use super::{
 use crate::clock;
 use crate::edge::{HEADERS_MAX, URI_MAX};
 use crate::protocol::Endpoint;
+use crate::protocol::openai::azure;
 use crate::telemetry::FinishedRequest;
 
 /// Retry delay while a node that has just started catches up; most need less.
@@ -157,6 +158,9 @@ fn begin(session: &mut ServerSession, ctx: &mut RequestContext) -> RouteMatch {
     }
     session.set_write_timeout(Some(ctx.live.bounds.write_stall));
     headers::drop_underscored(session.req_header_mut());
+    if let Some(uri) = azure::standard_uri(&session.req_header().uri) {
+        session.req_header_mut().set_uri(uri);
+    }
     let services = &ctx.services;
     let origin = Origin::from_session(
         session,
