@@ -291,6 +291,10 @@ async fn try_choice(
     } = target;
     let live = ctx.live.clone();
     let model = live.policy.model(choice.model);
+    // The price list may be wrong, so the provider of the last choice decides itself.
+    if has_alternative && let Err(error) = outgoing.check_model(model) {
+        return Ok(Err(AttemptError::Untranslatable(error)));
+    }
     let written = match outgoing.write_for(ctx, model, upstream) {
         Ok(written) => written,
         Err(error) => return Ok(Err(AttemptError::Untranslatable(error))),

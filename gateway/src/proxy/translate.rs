@@ -173,6 +173,26 @@ impl OutgoingRequest<'_> {
         })
     }
 
+    /// Refuses a request that the model is known not to serve, also if it needs no translation.
+    pub(super) fn check_model(&self, model: &Model) -> Result<(), TranslationError> {
+        // Most bodies need not be parsed: these words are in the names of such fields and types.
+        let may_lack = |(capability, word): (Capability, &str)| {
+            model.capabilities.lacks(capability)
+                && memchr::memmem::find(self.body, word.as_bytes()).is_some()
+        };
+        let words = [
+            (Capability::Tools, "tools"),
+            (Capability::Vision, "image"),
+            (Capability::AudioInput, "audio"),
+        ];
+        if !self.endpoint.is_translated() || !words.into_iter().any(may_lack) {
+            return Ok(());
+        }
+        // The provider may understand what cannot be translated.
+        self.parsed()
+            .map_or(Ok(()), |(request, _)| check_capabilities(request, model))
+    }
+
     /// The body for a provider with the caller's protocol.
     fn body_for(
         &self,

@@ -131,6 +131,39 @@ fn a_choice_that_can_serve_the_request_takes_it() {
 }
 
 #[test]
+fn a_picture_skips_a_text_model_with_the_clients_protocol() {
+    let mock = Mock::start();
+    let mut conf = Conf::for_upstream(mock.address);
+    conf.models += "  - {name: text, provider: openai, price: catalogue, catalogue_name: deepseek/deepseek-v4-pro}\n";
+    conf.models += &format!("  - {{name: fast, choices: [openai/text, openai/{GPT}]}}\n");
+    let node = Node::start(&conf);
+    let picture = json!([{"type": "image_url", "image_url": {"url": "https://example.com/a.png"}}]);
+    for (model, content, served) in [
+        ("fast", &json!("what is an image?"), "text"),
+        ("fast", &picture, GPT),
+        ("text", &picture, "text"),
+    ] {
+        let body = json!({"model": model, "messages": [{"role": "user", "content": content}]});
+        assert_eq!(node.post(CHAT, &body).json()["model"], served, "{body}");
+    }
+}
+
+#[test]
+fn a_refusal_of_too_many_tools_reaches_every_client() {
+    let message = "Invalid 'tools': array too long. Expected at most 32 items.";
+    let upstream = Upstream::start(move |exchange| {
+        let error = json!({"message": message, "type": "invalid_request_error", "param": "tools"});
+        exchange.json(400, &json!({"error": error}));
+    });
+    let node = Node::start(&Conf::for_upstream(upstream.address));
+    for path in [CHAT, MESSAGES, RESPONSES, "google"] {
+        let answer = node.ask(&request(path, GPT, "hello", false));
+        assert_eq!(answer.status(), 400, "{path}");
+        assert_eq!(answer.json()["error"]["message"], message, "{path}");
+    }
+}
+
+#[test]
 fn errors_have_the_form_of_the_client() {
     let error = json!({"type": "error", "error": {"type": "invalid_request_error",
         "message": "prompt is too long: 210000 tokens > 200000 maximum"}});
