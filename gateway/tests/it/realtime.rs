@@ -117,6 +117,37 @@ fn each_response_is_metered() {
 }
 
 #[test]
+fn transcripts_are_charged_at_the_price_of_their_model() {
+    let model = json!({"model": "whisper-1"});
+    for session in [
+        json!({"audio": {"input": {"transcription": model}}}),
+        json!({"input_audio_transcription": model}),
+    ] {
+        let (_mock, node) = node("budgets: [{limit_usd: 0.005, every: 1Y}]");
+        let mut client = Client::open_with(&node, &handshake());
+        send(
+            &mut client,
+            &json!({"type": "session.update", "session": session}),
+        );
+        for _ in 0..3 {
+            send(&mut client, &json!({"type": "input_audio_buffer.commit"}));
+        }
+        let error = await_event(&mut client, "error");
+        assert_eq!(error["error"]["code"], "insufficient_quota");
+        drop(client);
+
+        let mut records = node.records_exactly(4);
+        records.retain(|record| record.status != 101);
+        let costs = records.iter().map(|it| (it.status, it.cost_nano_usd));
+        // Half a minute each, at 0.006 dollars a minute.
+        assert_eq!(
+            costs.collect::<Vec<_>>(),
+            [200, 200, 429].map(|status| (status, 3_000_000))
+        );
+    }
+}
+
+#[test]
 fn a_session_goes_to_the_next_provider() {
     let (broken, mock) = (Mock::with(&["--directives", "status=500"]), Mock::start());
     let mut conf = Conf::for_upstream(mock.address);

@@ -1,8 +1,9 @@
 //! Realtime sessions: their address, and the events that the gateway reads and sends.
 
+use policy::Usage;
 use serde_json::{Value, json};
 
-use crate::protocol::{json_view as view, percent_encoded};
+use crate::protocol::{Endpoint, json_view as view, percent_encoded};
 
 /// What an event says about a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -10,6 +11,15 @@ pub(crate) enum ResponseStage {
     Begins,
     Continues,
     Ends,
+}
+
+/// What an event says about transcripts of the user's speech, which another model writes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum TranscriptEvent {
+    /// This model writes them from now on.
+    Model(String),
+    /// One is complete.
+    Completed(Usage),
 }
 
 /// The query of a session with `model`. `others`: the client's other parameters.
@@ -38,6 +48,27 @@ pub(crate) fn response_of_event(event: &[u8]) -> Option<(ResponseStage, &[u8])> 
         _ => ResponseStage::Continues,
     };
     Some((stage, id?))
+}
+
+/// Reads an event of the provider; `None` if it is not about transcripts.
+pub(crate) fn transcript_event(event: &[u8]) -> Option<TranscriptEvent> {
+    match view::text(view::field(event, b"type")?)? {
+        b"session.created" | b"session.updated" => {
+            let at = |path: &str| {
+                let mut names = path.split('.');
+                names.try_fold(event, |object, name| view::field(object, name.as_bytes()))
+            };
+            let model = at("session.audio.input.transcription.model")
+                // The beta version of the protocol.
+                .or_else(|| at("session.input_audio_transcription.model"))?;
+            view::owned_text(model).map(TranscriptEvent::Model)
+        }
+        b"conversation.item.input_audio_transcription.completed" => {
+            let field = |name: &[u8]| view::field(event, name).unwrap_or_default();
+            super::media_usage(Endpoint::Transcriptions, field).map(TranscriptEvent::Completed)
+        }
+        _ => None,
+    }
 }
 
 /// The event that ends a response before it is complete. The provider answers with its usage.

@@ -58,6 +58,8 @@ pub struct Meter {
     began: bool,
     /// The response so far, if it is exported.
     copy: Option<Vec<u8>>,
+    /// The model that has written a transcript for the requested one.
+    transcriber: Option<String>,
 }
 
 /// Most bytes of a response that are kept for a trace.
@@ -87,7 +89,17 @@ impl Meter {
             hidden_cr: false,
             began: false,
             copy: None,
+            transcriber: None,
         }
+    }
+
+    /// For a complete transcript that `model` has written in a realtime session.
+    pub fn for_transcript(model: String, usage: Usage) -> Self {
+        let mut meter = Self::for_bytes(Endpoint::Realtime);
+        meter.transcriber = Some(model);
+        meter.tally.usage = Some(usage);
+        meter.tally.usage_is_final = true;
+        meter
     }
 
     /// Keeps the beginning of the response.
@@ -273,7 +285,11 @@ impl Meter {
             true => tally.usage.unwrap_or_default(),
             false => tally.message.rest(),
         };
-        let rest = (ServedBy::Requested, tally.with_searches(rest));
+        let by = self.transcriber.as_deref();
+        let rest = (
+            by.map_or(ServedBy::Requested, ServedBy::Named),
+            tally.with_searches(rest),
+        );
         let images = (ServedBy::ImageTool, tally.hosted.images);
         let beside = [rest, images].into_iter();
         calls.chain(beside.filter(|(_, usage)| !usage.is_zero()))

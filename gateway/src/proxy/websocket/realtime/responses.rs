@@ -1,4 +1,4 @@
-//! The accounts of a session's responses.
+//! The accounts of a session's responses and transcripts.
 //!
 //! The provider decides when a response begins, for example when the user has stopped speaking. If
 //! a limit then has no room for it, the session ends, and the usage until then is charged all the
@@ -13,7 +13,9 @@ use tokio::sync::watch;
 use uuid::Uuid;
 
 use crate::clock;
-use crate::protocol::openai::realtime::{ResponseStage, cancel_event, response_of_event};
+use crate::protocol::openai::realtime::{
+    ResponseStage, TranscriptEvent, cancel_event, response_of_event, transcript_event,
+};
 use crate::protocol::{ClientProtocol, Endpoint};
 use crate::proxy::auth::{self, CallerIdentity};
 use crate::proxy::context::{RequestContext, Services};
@@ -42,6 +44,8 @@ pub(super) struct Responses {
     rule: Option<Arc<str>>,
     /// What the next response probably needs.
     profile: RequestProfile,
+    /// The model that writes transcripts of the user's speech.
+    transcriber: String,
     running: Vec<(String, RequestAccount)>,
     /// Why the session ends before they are complete.
     cut: Option<EndReason>,
@@ -66,6 +70,7 @@ impl Responses {
             model_requested: account.request.model_requested.clone(),
             rule: account.request.rule.clone(),
             profile: account.request.profile.clone(),
+            transcriber: "unknown".to_owned(),
             running: Vec::new(),
             cut: None,
             idle: watch::Sender::new(true),
@@ -91,7 +96,9 @@ impl Responses {
 
     /// Reads an event of the provider. Returns the refusal if a response may not run.
     pub(super) fn on_event(&mut self, event: &[u8]) -> Option<Box<ErrorReply>> {
-        let (stage, id) = response_of_event(event)?;
+        let Some((stage, id)) = response_of_event(event) else {
+            return self.on_transcript(transcript_event(event)?);
+        };
         let place = self
             .running
             .iter()
@@ -101,7 +108,11 @@ impl Responses {
             Some(place) => place,
             None if stage == ResponseStage::Continues => return None,
             None => {
-                refusal = self.begin(String::from_utf8_lossy(id).into_owned());
+                let (account, refused) = self.open_account(self.profile.clone());
+                refusal = refused;
+                self.running
+                    .push((String::from_utf8_lossy(id).into_owned(), account));
+                self.idle.send_replace(false);
                 self.running.len() - 1
             }
         };
@@ -126,6 +137,28 @@ impl Responses {
         refusal
     }
 
+    /// Charges a transcript. Returns the refusal if a limit was used up before.
+    fn on_transcript(&mut self, event: TranscriptEvent) -> Option<Box<ErrorReply>> {
+        let usage = match event {
+            TranscriptEvent::Model(name) => {
+                self.transcriber = name;
+                return None;
+            }
+            TranscriptEvent::Completed(usage) => usage,
+        };
+        // The work is done, so the least reservation is enough to find a limit without room.
+        let (mut account, refusal) = self.open_account(RequestProfile {
+            max_output_tokens: Some(0),
+            ..RequestProfile::for_text(Endpoint::Realtime, BYTES_PER_TOKEN)
+        });
+        account.meter = Some(Meter::for_transcript(self.transcriber.clone(), usage));
+        account.settle(match refusal {
+            Some(_) => EndReason::Refused,
+            None => EndReason::Success,
+        });
+        refusal
+    }
+
     fn finish(&mut self, place: usize, end: EndReason) {
         let (_, mut account) = self.running.swap_remove(place);
         if let Some(usage) = account.meter.as_ref().and_then(Meter::reported) {
@@ -143,16 +176,19 @@ impl Responses {
     }
 
     /// Opens the account of a response, also if it is refused: the provider has begun, and bills it.
-    fn begin(&mut self, id: String) -> Option<Box<ErrorReply>> {
+    fn open_account(
+        &mut self,
+        profile: RequestProfile,
+    ) -> (RequestAccount, Option<Box<ErrorReply>>) {
         let mut refusal = self.refresh().err();
         if self.running.len() >= RUNNING_MAX {
             let message = "too many responses run at the same time";
             refusal.get_or_insert(ErrorReply::new(ErrorReason::Overloaded, message));
         }
-        let (reservation, candidates, rejection) = self.reserve();
+        let (reservation, candidates, rejection) = self.reserve(&profile);
         let refusal = refusal.or(rejection);
         let request = AdmittedRequest {
-            profile: self.profile.clone(),
+            profile,
             caller: self.caller.clone(),
             model_requested: self.model_requested.clone(),
             stream: true,
@@ -178,19 +214,20 @@ impl Responses {
             account.note_refusal(refusal.reason.label(), refusal.limit.as_deref());
             account.status = refusal.status(ClientProtocol::OpenAi).as_u16();
         }
-        self.running.push((id, account));
-        self.idle.send_replace(false);
-        refusal.map(Box::new)
+        (account, refusal.map(Box::new))
     }
 
     /// Reserves what the next response probably needs, or nothing if a limit has no room.
-    fn reserve(&self) -> (Reservation, Vec<Candidate>, Option<ErrorReply>) {
+    fn reserve(
+        &self,
+        profile: &RequestProfile,
+    ) -> (Reservation, Vec<Candidate>, Option<ErrorReply>) {
         let now = self.services.clock.now();
         let (live, model) = (&self.served.live, self.served.model);
         let (key, user) = (&self.caller.key, self.caller.user_scope.as_ref());
         let predictor = &self.services.predictor;
         let mut candidates =
-            demand::candidates(&live.policy, predictor, &key.name, &self.profile, [model]);
+            demand::candidates(&live.policy, predictor, &key.name, profile, [model]);
         for candidate in &mut candidates {
             candidate.demand.is_part = true;
         }
