@@ -472,6 +472,13 @@ mod tests {
     use super::*;
 
     #[test]
+    fn endpoints_are_listed_in_the_order_of_their_declaration() {
+        for (index, endpoint) in Endpoint::ALL.into_iter().enumerate() {
+            assert_eq!(endpoint as usize, index, "{endpoint:?}");
+        }
+    }
+
+    #[test]
     fn each_protocol_has_its_own() {
         for (endpoint, start, word) in [
             (
