@@ -9,6 +9,8 @@ use http::header::{self, HeaderValue};
 use http_body::{Body, Frame, SizeHint};
 use hyper::body::Incoming;
 
+use super::error::BoxError;
+use super::http1::Http1Body;
 use super::stream_balancer::StreamPermit;
 use crate::protocol::bedrock::{EventStreamDecoder, InvalidFrame, StreamOperation};
 
@@ -20,7 +22,7 @@ const EVENT_STREAM_TYPE: &[u8] = b"application/vnd.amazon.eventstream";
 pub enum AnswerError {
     /// The connection failed.
     #[error(transparent)]
-    Connection(#[from] hyper::Error),
+    Connection(#[from] BoxError),
     /// The binary events are damaged.
     #[error("the events cannot be read: {0}")]
     Frame(String),
@@ -36,10 +38,34 @@ impl From<InvalidFrame> for AnswerError {
 /// cancels the request at the provider.
 #[derive(Debug)]
 pub struct AnswerBody {
-    body: Incoming,
+    body: Box<WireBody>,
     /// Turns the binary events of Bedrock into server-sent events.
     decoder: Option<EventStreamDecoder>,
-    _permit: StreamPermit,
+}
+
+/// A body as one of the HTTP clients returns it.
+#[derive(Debug)]
+pub(super) enum WireBody {
+    Plain(Http1Body),
+    Hyper {
+        body: Incoming,
+        _permit: StreamPermit,
+    },
+}
+
+impl WireBody {
+    fn poll_frame(
+        &mut self,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
+        match self {
+            WireBody::Plain(body) => body
+                .poll_data(context)
+                .map_ok(Frame::data)
+                .map_err(Into::into),
+            WireBody::Hyper { body, .. } => Pin::new(body).poll_frame(context).map_err(Into::into),
+        }
+    }
 }
 
 impl AnswerBody {
@@ -47,8 +73,7 @@ impl AnswerBody {
     /// changed to those of server-sent events.
     pub(super) fn from_response(
         operation: StreamOperation,
-        response: Response<Incoming>,
-        permit: StreamPermit,
+        response: Response<WireBody>,
     ) -> Response<Self> {
         let (mut parts, body) = response.into_parts();
         let kind = parts.headers.get(header::CONTENT_TYPE);
@@ -59,9 +84,8 @@ impl AnswerBody {
             parts.headers.remove(header::CONTENT_LENGTH);
         }
         let body = AnswerBody {
-            body,
+            body: Box::new(body),
             decoder: is_binary.then(|| EventStreamDecoder::new(operation)),
-            _permit: permit,
         };
         Response::from_parts(parts, body)
     }
@@ -76,7 +100,7 @@ impl Body for AnswerBody {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, AnswerError>>> {
         let this = &mut *self;
-        let frame = match ready!(Pin::new(&mut this.body).poll_frame(context)) {
+        let frame = match ready!(this.body.poll_frame(context)) {
             None => {
                 let rest = this.decoder.take().map_or(Ok(()), |decoder| decoder.end());
                 return Poll::Ready(rest.err().map(|error| Err(error.into())));
@@ -92,13 +116,18 @@ impl Body for AnswerBody {
     }
 
     fn is_end_stream(&self) -> bool {
-        self.decoder.is_none() && self.body.is_end_stream()
+        self.decoder.is_none()
+            && match &*self.body {
+                WireBody::Plain(body) => body.is_end_stream(),
+                WireBody::Hyper { body, .. } => body.is_end_stream(),
+            }
     }
 
     fn size_hint(&self) -> SizeHint {
-        match self.decoder {
-            Some(_) => SizeHint::default(),
-            None => self.body.size_hint(),
+        match &*self.body {
+            _ if self.decoder.is_some() => SizeHint::default(),
+            WireBody::Plain(body) => body.size_hint(),
+            WireBody::Hyper { body, .. } => body.size_hint(),
         }
     }
 }

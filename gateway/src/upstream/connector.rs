@@ -19,14 +19,19 @@ use tokio::time::{Instant, timeout};
 use tower_service::Service;
 
 use super::egress::EgressRule;
-use super::error::ConnectError;
+use super::error::{BoxError, ConnectError};
 
-type BoxError = Box<dyn std::error::Error + Send + Sync>;
 type BoxFuture<T, E> = Pin<Box<dyn Future<Output = Result<T, E>> + Send>>;
 
 /// Idle time before TCP keepalive probes. They detect during a long silence that
 /// a firewall has dropped the connection.
 const KEEPALIVE_AFTER: Duration = Duration::from_secs(30);
+
+/// Providers and their load balancers commonly close idle connections after 60 s.
+/// Closing earlier avoids sending a request into a closing connection.
+pub(super) const IDLE: Duration = Duration::from_secs(55);
+/// Idle connections kept for one origin.
+pub(super) const MAX_IDLE: usize = 256;
 
 /// Dials the host of a URL under an egress rule.
 #[derive(Clone, Debug)]
@@ -50,7 +55,8 @@ impl Service<Uri> for TcpConnector {
     }
 }
 
-async fn connect(
+/// Connects to the first allowed address that answers.
+pub(super) async fn connect(
     target: &Uri,
     rule: EgressRule,
     limit: Duration,

@@ -9,7 +9,7 @@ use http_body_util::Full;
 use policy::Nearness;
 use sha2::{Digest, Sha256};
 
-use super::answer_body::AnswerBody;
+use super::answer_body::{AnswerBody, WireBody};
 use super::base_path::BasePath;
 use super::cloud::CloudCredential;
 use super::cooldown::Cooldowns;
@@ -168,7 +168,7 @@ impl Endpoint {
     /// applies here; the caller applies the others.
     ///
     /// An HTTP/1 connection returns to the pool when the body has been read to
-    /// its end. The connection's task runs on the current runtime.
+    /// its end.
     pub async fn send(
         &self,
         request: Request<Full<Bytes>>,
@@ -184,16 +184,33 @@ impl Endpoint {
         if let Some(cloud) = &self.cloud {
             cloud.authorize(&mut request)?;
         }
+        let operation = StreamOperation::of_path(request.uri().path());
+        let response = match &self.client.plain {
+            Some(plain) if plain.serves(&request) => {
+                plain.send(request, progress).await?.map(WireBody::Plain)
+            }
+            _ => self.send_by_hyper(request, progress).await?,
+        };
+        Ok(AnswerBody::from_response(operation, response))
+    }
+
+    async fn send_by_hyper(
+        &self,
+        request: Request<Full<Bytes>>,
+        progress: &SendProgress,
+    ) -> Result<Response<WireBody>, SendError> {
         let progress = progress.clone();
         let mut request = request.map(|body| TrackedBody { body, progress });
         // The connection decides the version; a request that was received as
         // HTTP/2 may leave as HTTP/1.1.
         *request.version_mut() = Version::HTTP_11;
         let own = self.upgrade_client(&request);
-        let (client, permit) = own.as_ref().unwrap_or(&self.client).take();
-        let operation = StreamOperation::of_path(request.uri().path());
+        let (client, permit) = own.as_ref().unwrap_or(&self.client).hyper.take();
         let response = client.request(request).await?;
-        Ok(AnswerBody::from_response(operation, response, permit))
+        Ok(response.map(|body| WireBody::Hyper {
+            body,
+            _permit: permit,
+        }))
     }
 
     /// The client of a request for another protocol, which needs a connection with HTTP/1.1 of its

@@ -13,6 +13,9 @@ use thiserror::Error;
 
 use super::egress::why_denied;
 
+/// The error of any HTTP client.
+pub(super) type BoxError = Box<dyn Error + Send + Sync>;
+
 /// Why a provider cannot be used as configured.
 #[derive(Debug, Error)]
 pub enum UpstreamError {
@@ -37,8 +40,8 @@ pub enum UpstreamError {
 #[derive(Debug, Error)]
 pub enum SendError {
     /// No connection: DNS, TCP or TLS failed.
-    #[error("cannot connect: {}", Causes(.0))]
-    Connect(#[source] legacy::Error),
+    #[error("cannot connect: {}", Causes(.0.as_ref()))]
+    Connect(#[source] BoxError),
     /// No connection within the connect timeout, TLS included.
     #[error("no connection within the connect timeout")]
     ConnectTimeout,
@@ -52,11 +55,11 @@ pub enum SendError {
     #[error("this gateway has no credential for it: {0}")]
     Credential(String),
     /// The connection ended before the head of a response.
-    #[error("the connection was closed before a response: {}", Causes(.0))]
-    Closed(#[source] legacy::Error),
+    #[error("the connection was closed before a response: {}", Causes(.0.as_ref()))]
+    Closed(#[source] BoxError),
     /// The provider's response is not HTTP.
-    #[error("the response is not valid HTTP: {}", Causes(.0))]
-    Protocol(#[source] legacy::Error),
+    #[error("the response is not valid HTTP: {}", Causes(.0.as_ref()))]
+    Protocol(#[source] BoxError),
 }
 
 impl SendError {
@@ -93,11 +96,21 @@ impl From<legacy::Error> for SendError {
             _ => {}
         }
         if error.is_connect() {
-            return SendError::Connect(error);
+            return SendError::Connect(error.into());
         }
         match find::<hyper::Error>(&error) {
-            Some(cause) if cause.is_parse() => SendError::Protocol(error),
-            _ => SendError::Closed(error),
+            Some(cause) if cause.is_parse() => SendError::Protocol(error.into()),
+            _ => SendError::Closed(error.into()),
+        }
+    }
+}
+
+impl From<ConnectError> for SendError {
+    fn from(error: ConnectError) -> Self {
+        match error {
+            ConnectError::TimedOut { .. } => SendError::ConnectTimeout,
+            ConnectError::Denied { address } => SendError::EgressDenied { address },
+            other => SendError::Connect(other.into()),
         }
     }
 }

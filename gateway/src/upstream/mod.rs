@@ -17,6 +17,7 @@ mod error;
 mod grpc;
 mod health;
 mod health_check;
+mod http1;
 mod notice;
 mod pool;
 mod renewal;

@@ -5,7 +5,7 @@
 //! The process has one `ClientPool`. Its mutex is locked when a configuration is
 //! resolved, never by a request.
 //!
-//! A connection's task runs on the runtime whose request opened it. Runtimes may
+//! Hyper runs a connection on the runtime whose request opened it. Runtimes may
 //! share the pool, but a connection ends with its runtime; requests on it then
 //! fail with `SendError::Closed`. The proxy's runtimes live as long as the
 //! process serves.
@@ -25,22 +25,18 @@ use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
 
 use super::cloud::CloudCredential;
-use super::connector::{TcpConnector, TimeoutConnector};
+use super::connector::{IDLE, MAX_IDLE, TcpConnector, TimeoutConnector};
 use super::egress::EgressRule;
 use super::endpoint::{Endpoint, EndpointConfig, EndpointState};
 use super::error::UpstreamError;
 use super::health::TargetHealth;
 use super::health_check::HealthChecks;
+use super::http1::Http1Client;
 use super::send_progress::TrackedBody;
 use super::stream_balancer::StreamBalancer;
 use super::{Http2, ResponsesApi, Retries, Timeouts, Upstream, UpstreamConfig};
 use crate::clock;
 
-/// Providers and their load balancers commonly close idle connections after 60 s.
-/// Closing earlier avoids sending a request into a closing connection.
-const IDLE: Duration = Duration::from_secs(55);
-/// Idle connections kept for one origin.
-const MAX_IDLE: usize = 256;
 /// Maximum buffer of one HTTP/1 connection; also limits the head of a response.
 const HTTP1_BUFFER: usize = 64 * 1024;
 /// Maximum number of unread bytes of one HTTP/2 response.
@@ -56,7 +52,15 @@ const HTTP2_PING_ANSWER: Duration = Duration::from_secs(10);
 
 type Connector = TimeoutConnector<HttpsConnector<TcpConnector>>;
 type HttpClient = legacy::Client<Connector, TrackedBody>;
-pub(super) type Client = StreamBalancer<HttpClient>;
+
+/// The connections to one origin.
+#[derive(Clone, Debug)]
+pub(super) struct Client {
+    /// For HTTP/1.1 without TLS.
+    pub(super) plain: Option<Arc<Http1Client>>,
+    /// For TLS, HTTP/2 and upgrades.
+    pub(super) hyper: StreamBalancer<HttpClient>,
+}
 
 /// Everything that makes two connections interchangeable.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -346,11 +350,15 @@ pub(super) fn direct_connector(timeout: Duration) -> Result<Connector, UpstreamE
     })
 }
 
-fn connector(key: &ClientKey) -> Result<Connector, UpstreamError> {
-    let tcp = TcpConnector {
+fn tcp_connector(key: &ClientKey) -> TcpConnector {
+    TcpConnector {
         rule: key.rule,
         timeout: key.connect_timeout,
-    };
+    }
+}
+
+fn connector(key: &ClientKey) -> Result<Connector, UpstreamError> {
+    let tcp = tcp_connector(key);
     let https = HttpsConnectorBuilder::new()
         .with_tls_config(tls(key.ca_pem.as_deref())?)
         .https_or_http();
@@ -397,10 +405,14 @@ fn build(key: &ClientKey) -> Result<Client, UpstreamError> {
         Http2::PriorKnowledge => true,
         Http2::Never => false,
     };
-    Ok(match many {
+    let hyper = match many {
         true => StreamBalancer::several(|| builder.build(connector.clone())),
         false => StreamBalancer::single(builder.build(connector)),
-    })
+    };
+    let is_plain = !many && key.scheme == Scheme::HTTP;
+    let plain =
+        is_plain.then(|| Arc::new(Http1Client::new(key.authority.clone(), tcp_connector(key))));
+    Ok(Client { plain, hyper })
 }
 
 /// Certificates are always verified. A configured authority is added to the

@@ -11,7 +11,7 @@ use http_body::{Body, Frame, SizeHint};
 use http_body_util::Full;
 
 /// Shows if a provider may have received a request. This is set once a connection
-/// has accepted the head; it is never set for a request without a body.
+/// has accepted the head; it may stay unset for a request without a body.
 #[derive(Clone, Debug, Default)]
 pub struct SendProgress(Arc<AtomicBool>);
 
@@ -19,6 +19,10 @@ impl SendProgress {
     /// Returns true if the request has begun to leave.
     pub fn started(&self) -> bool {
         self.0.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn note_started(&self) {
+        self.0.store(true, Ordering::Relaxed);
     }
 }
 
@@ -38,7 +42,7 @@ impl Body for TrackedBody {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
-        self.progress.0.store(true, Ordering::Relaxed);
+        self.progress.note_started();
         Pin::new(&mut self.body).poll_frame(context)
     }
 

@@ -1,0 +1,105 @@
+//! The client for HTTP/1.1 without TLS, which servers in the own network and sidecars speak.
+//!
+//! The task of a request reads and writes the socket itself, and has no buffer while it waits. Hyper's
+//! client needs a second task, channels and 29 KB for each connection.
+
+mod body;
+mod connection;
+mod framing;
+mod head;
+mod idle;
+#[cfg(test)]
+mod tests;
+
+use std::io;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use http::uri::{Authority, Scheme};
+use http::{Request, Response, header};
+use http_body_util::{BodyExt, Full};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+use super::connector::{TcpConnector, connect};
+use super::error::SendError;
+use super::send_progress::SendProgress;
+pub(super) use body::Http1Body;
+use connection::Http1Connection;
+use idle::IdleConnections;
+
+/// Why a response cannot be read.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Http1Error {
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error("the server closed the connection")]
+    Closed,
+    #[error(transparent)]
+    Syntax(#[from] httparse::Error),
+    #[error("{0}")]
+    Invalid(&'static str),
+}
+
+/// The client of one origin.
+#[derive(Debug)]
+pub(super) struct Http1Client {
+    authority: Authority,
+    connector: TcpConnector,
+    idle: Arc<IdleConnections>,
+}
+
+impl Http1Client {
+    pub(super) fn new(authority: Authority, connector: TcpConnector) -> Self {
+        Http1Client {
+            authority,
+            connector,
+            idle: Arc::default(),
+        }
+    }
+
+    /// Returns true if the request is for this origin and keeps the protocol.
+    pub(super) fn serves<B>(&self, request: &Request<B>) -> bool {
+        request.uri().scheme() == Some(&Scheme::HTTP)
+            && request.uri().authority() == Some(&self.authority)
+            && !request.headers().contains_key(header::UPGRADE)
+    }
+
+    /// Sends a request once, and returns the response when its head has arrived.
+    pub(super) async fn send(
+        &self,
+        request: Request<Full<Bytes>>,
+        progress: &SendProgress,
+    ) -> Result<Response<Http1Body>, SendError> {
+        let socket = match self.idle.take() {
+            Some(socket) => socket,
+            // Boxed: most requests find a connection.
+            None => Box::pin(self.connect(request.uri())).await?,
+        };
+        let (request, body) = request.into_parts();
+        let Ok(body) = body.collect().await;
+        let body = body.to_bytes();
+        progress.note_started();
+        let head = head::write(&request, &self.authority, body.len());
+        let mut connection = Http1Connection::new(socket, head, body);
+        let (head, rest) = connection.read_head(&request.method).await?;
+        let idle = head.is_persistent.then(|| Arc::clone(&self.idle));
+        let body = Http1Body::new(connection, head.framing, rest, idle);
+        Ok(head.response.map(|()| body))
+    }
+
+    async fn connect(&self, uri: &http::Uri) -> Result<TcpStream, SendError> {
+        let limit = self.connector.timeout;
+        let connected = timeout(limit, connect(uri, self.connector.rule, limit)).await;
+        Ok(connected.map_err(|_| SendError::ConnectTimeout)??)
+    }
+}
+
+impl From<Http1Error> for SendError {
+    fn from(error: Http1Error) -> Self {
+        match error {
+            Http1Error::Io(_) | Http1Error::Closed => SendError::Closed(error.into()),
+            Http1Error::Syntax(_) | Http1Error::Invalid(_) => SendError::Protocol(error.into()),
+        }
+    }
+}
