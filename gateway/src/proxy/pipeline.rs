@@ -224,8 +224,8 @@ async fn forward_to_provider(
     target: (Endpoint, Option<PathModel>),
     caller: CallerIdentity,
 ) -> Result<(), RequestError> {
-    let response = open_response(session, ctx, target, caller).await?;
-    // The rest may take minutes. What was sent is not needed any more, and its memory is free.
+    let response = Box::pin(open_response(session, ctx, target, caller)).await?;
+    // The rest may take minutes. What was sent is free now, and so is the state of the attempts.
     ctx.release_bytes();
     relay::relay(session, ctx, response).await
 }

@@ -25,9 +25,6 @@ use crate::telemetry::Metrics;
 /// Maximum wait of a new process for the sockets of the old one.
 const PREDECESSOR_WAIT: Duration = Duration::from_secs(30);
 
-/// Bytes of a connection's read buffer without TLS. Longer reads go past it.
-const READ_BUFFER: usize = 4096;
-
 /// Bytes of a connection's write buffer.
 const SHORT_ANSWER: usize = 4096;
 
@@ -129,8 +126,9 @@ fn data_port(
     for address in &startup.listen {
         // Room for a head and a short body, so that both leave in one packet.
         let buffer = L4BufferSettings {
-            // TLS reads small pieces, for which the usual buffer saves system calls.
-            read: parts.tls.data.is_none().then_some(READ_BUFFER),
+            // TLS reads small pieces, for which the usual buffer saves system calls. Without TLS,
+            // each reader brings its own.
+            read: parts.tls.data.is_none().then_some(0),
             write: Some(SHORT_ANSWER),
         };
         service.add_listener(ListenerConfig::tcp(address.to_string()).l4_buffer(buffer));
