@@ -18,7 +18,7 @@ use tokio::time::Instant;
 use super::attempt::Body;
 use super::encoding::Coding;
 use super::event_stream;
-use super::meter::{Batch, EVENT_HELD_MAX, EventSplitter, Meter, find_error};
+use super::meter::{EVENT_HELD_MAX, EventSplitter, Meter};
 use crate::protocol::Endpoint;
 use crate::upstream::AnswerBody;
 
@@ -107,6 +107,13 @@ pub(super) async fn read(
 ) -> (Opening, Body) {
     let mut until = Instant::now() + TIME_MAX;
     let mut is_measuring = false;
+    // With a rate, the tokens of one second must be there before it is over.
+    let least = min_rate.map_or(0, |rate| rate.get().into());
+    let has_begun = |meter: &Meter| {
+        meter.saw_terminal()
+            || meter.saw_finish()
+            || meter.output_seen() && meter.output_tokens() >= least
+    };
     let mut splitter = EventSplitter::new(EVENT_HELD_MAX);
     let mut meter = Meter::for_stream(endpoint, false);
     let (mut ahead, mut held) = (VecDeque::new(), 0);
@@ -133,28 +140,15 @@ pub(super) async fn read(
         held += data.len();
         ahead.push_back(Ok(data.clone()));
         splitter.push(data);
-        let mut error = None;
-        while let Some(batch) = splitter.next_batch() {
-            if let (Batch::Events(events), None) = (&batch, &error) {
-                error = find_error(endpoint, events);
-            }
-            meter.on_batch(batch);
+        let mut batches = std::iter::from_fn(|| splitter.next_batch());
+        if let Some(error) = batches.find_map(|batch| meter.on_first_events(batch, has_begun)) {
+            break Opening::Error(error.into());
         }
-        match error {
-            Some(error) if !meter.output_seen() => break Opening::Error(error.into()),
-            _ if meter.saw_terminal() || meter.saw_finish() => break Opening::Output,
-            _ if meter.output_seen() => match min_rate {
-                // The tokens of one second are there before it is over.
-                Some(rate) if meter.output_tokens() < rate.get().into() => {
-                    if !is_measuring {
-                        is_measuring = true;
-                        until = Instant::now() + MEASURED;
-                    }
-                }
-                _ => break Opening::Output,
-            },
-            _ if held >= BYTES_MAX => break Opening::Output,
-            _ => {}
+        if has_begun(&meter) || held >= BYTES_MAX && !meter.output_seen() {
+            break Opening::Output;
+        }
+        if meter.output_seen() && !std::mem::replace(&mut is_measuring, true) {
+            until = Instant::now() + MEASURED;
         }
     };
     (opening, Body::Opened { ahead, rest: body })

@@ -26,8 +26,9 @@ impl UsageAccumulator {
         for (name, value) in view::fields(data) {
             match name {
                 b"choices" => {
-                    no_choices = view::items(value).next().is_none();
+                    no_choices = true;
                     for choice in view::items(value) {
+                        no_choices = false;
                         usage_of_choice = self.choice(choice).or(usage_of_choice);
                     }
                 }

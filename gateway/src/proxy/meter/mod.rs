@@ -208,6 +208,29 @@ impl Meter {
         Bytes::from(kept)
     }
 
+    /// Reads a batch only until `is_enough`. Returns the data of an error that comes before any
+    /// output.
+    pub fn on_first_events(
+        &mut self,
+        batch: Batch,
+        is_enough: impl Fn(&Self) -> bool,
+    ) -> Option<Vec<u8>> {
+        let Batch::Events(events) = batch else {
+            self.on_batch(batch);
+            return None;
+        };
+        for event in Events::new(&events, !std::mem::replace(&mut self.began, true)) {
+            if is_enough(self) {
+                break;
+            }
+            read(self.endpoint, &mut self.tally, &event);
+            if self.saw_error() && !self.output_seen() {
+                return Some(event.data.into_owned());
+            }
+        }
+        None
+    }
+
     /// Reads the next bytes of a response that the client gets unchanged: a
     /// JSON document, or the decoded copy of a compressed stream. Chunks may be
     /// cut anywhere. A document reports nothing before it is complete.
@@ -377,15 +400,6 @@ pub fn is_whole(events: &[u8]) -> bool {
     let mut event = LargeEvent::default();
     event.push(events);
     event.is_whole()
-}
-
-/// Returns the data of the first event that reports an error.
-pub fn find_error(endpoint: Endpoint, whole_events: &[u8]) -> Option<Vec<u8>> {
-    Events::new(whole_events, false).find_map(|event| {
-        let mut tally = UsageAccumulator::default();
-        read(endpoint, &mut tally, &event);
-        tally.error.then(|| event.data.into_owned())
-    })
 }
 
 /// Reads one event. Returns true for a chunk that contains nothing but usage.

@@ -409,8 +409,8 @@ impl ResponseRelay<'_> {
         // Only a body that can be decoded can be checked for completeness.
         let judged = self.account.meter.is_some() && coding.is_some() && has_end;
         let mut tap = coding.and_then(ResponseDecoder::new);
+        // The timer sets itself when it first fires. Most of these responses never wait for it.
         self.keep_alive = Duration::ZERO;
-        self.arm();
         loop {
             match self.next().await? {
                 RelayEvent::Data(chunk) => {
