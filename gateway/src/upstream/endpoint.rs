@@ -173,7 +173,8 @@ impl Endpoint {
         &self,
         request: Request<Full<Bytes>>,
     ) -> Result<Response<AnswerBody>, SendError> {
-        self.dispatch(request, &SendProgress::default()).await
+        // Boxed: the futures of its callers are large already.
+        Box::pin(self.dispatch(request, &SendProgress::default())).await
     }
 
     async fn dispatch(
@@ -194,11 +195,11 @@ impl Endpoint {
         Ok(AnswerBody::from_response(operation, response))
     }
 
-    async fn send_by_hyper(
+    fn send_by_hyper(
         &self,
         request: Request<Full<Bytes>>,
         progress: &SendProgress,
-    ) -> Result<Response<WireBody>, SendError> {
+    ) -> impl Future<Output = Result<Response<WireBody>, SendError>> {
         let progress = progress.clone();
         let mut request = request.map(|body| TrackedBody { body, progress });
         // The connection decides the version; a request that was received as
@@ -206,11 +207,13 @@ impl Endpoint {
         *request.version_mut() = Version::HTTP_11;
         let own = self.upgrade_client(&request);
         let (client, permit) = own.as_ref().unwrap_or(&self.client).hyper.take();
-        let response = client.request(request).await?;
-        Ok(response.map(|body| WireBody::Hyper {
-            body,
-            _permit: permit,
-        }))
+        let response = client.request(request);
+        async move {
+            Ok(response.await?.map(|body| WireBody::Hyper {
+                body,
+                _permit: permit,
+            }))
+        }
     }
 
     /// The client of a request for another protocol, which needs a connection with HTTP/1.1 of its

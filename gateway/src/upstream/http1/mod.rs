@@ -17,7 +17,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use http::uri::{Authority, Scheme};
 use http::{Request, Response, header};
-use http_body_util::{BodyExt, Full};
+use http_body_util::Full;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
@@ -66,26 +66,29 @@ impl Http1Client {
     }
 
     /// Sends a request once, and returns the response when its head has arrived.
-    pub(super) async fn send(
+    pub(super) fn send(
         &self,
         request: Request<Full<Bytes>>,
         progress: &SendProgress,
-    ) -> Result<Response<Http1Body>, SendError> {
-        let socket = match self.idle.take() {
-            Some(socket) => socket,
-            // Boxed: most requests find a connection.
-            None => Box::pin(self.connect(request.uri())).await?,
-        };
+    ) -> impl Future<Output = Result<Response<Http1Body>, SendError>> {
+        // Before the future begins, so that it does not contain the request.
         let (request, body) = request.into_parts();
-        let Ok(body) = body.collect().await;
-        let body = body.to_bytes();
-        progress.note_started();
+        let body = body.into_inner().unwrap_or_default();
         let head = head::write(&request, &self.authority, body.len());
-        let mut connection = Http1Connection::new(socket, head, body);
-        let (head, rest) = connection.read_head(&request.method).await?;
-        let idle = head.is_persistent.then(|| Arc::clone(&self.idle));
-        let body = Http1Body::new(connection, head.framing, rest, idle);
-        Ok(head.response.map(|()| body))
+        let (method, uri) = (request.method, request.uri);
+        async move {
+            let socket = match self.idle.take() {
+                Some(socket) => socket,
+                // Boxed: most requests find a connection.
+                None => Box::pin(self.connect(&uri)).await?,
+            };
+            progress.note_started();
+            let mut connection = Http1Connection::new(socket, head, body);
+            let (head, rest) = connection.read_head(&method).await?;
+            let idle = head.is_persistent.then(|| Arc::clone(&self.idle));
+            let body = Http1Body::new(connection, head.framing, rest, idle);
+            Ok(head.response.map(|()| body))
+        }
     }
 
     async fn connect(&self, uri: &http::Uri) -> Result<TcpStream, SendError> {
