@@ -54,6 +54,7 @@ pub(super) fn operation(endpoint: Endpoint) -> &'static str {
             "count_tokens"
         }
         Endpoint::Moderations => "moderation",
+        Endpoint::Decisions => "decision",
         Endpoint::ImageGenerations | Endpoint::ImageEdits | Endpoint::ImageVariations => {
             "image_generation"
         }
@@ -269,6 +270,7 @@ fn route(endpoint: Endpoint) -> &'static str {
         Endpoint::BatchEmbedContents => "/v1beta/models/{model}:batchEmbedContents",
         Endpoint::Converse => "/model/{model}/converse",
         Endpoint::Moderations => "/v1/moderations",
+        Endpoint::Decisions => "/v1/decisions",
         Endpoint::ImageGenerations => "/v1/images/generations",
         Endpoint::ImageEdits => "/v1/images/edits",
         Endpoint::ImageVariations => "/v1/images/variations",

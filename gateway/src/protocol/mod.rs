@@ -92,11 +92,13 @@ pub enum Endpoint {
     EmbedContent,
     /// `POST /v1beta/models/{model}:batchEmbedContents`
     BatchEmbedContents,
+    /// `POST /v1/decisions`
+    Decisions,
 }
 
 impl Endpoint {
     /// All endpoints, in the order of their declaration.
-    pub const ALL: [Endpoint; 27] = [
+    pub const ALL: [Endpoint; 28] = [
         Endpoint::ChatCompletions,
         Endpoint::Completions,
         Endpoint::Embeddings,
@@ -124,6 +126,7 @@ impl Endpoint {
         Endpoint::CountContentTokens,
         Endpoint::EmbedContent,
         Endpoint::BatchEmbedContents,
+        Endpoint::Decisions,
     ];
 
     /// The API dialect that a provider must speak to serve this endpoint.
@@ -162,7 +165,7 @@ impl Endpoint {
         )
     }
 
-    /// Returns true if the model only reads the prompt, and generates no tokens.
+    /// Returns true if only its prompts have tokens that count.
     pub(crate) fn is_input_only(self) -> bool {
         self.counts_tokens()
             || matches!(
@@ -171,6 +174,7 @@ impl Endpoint {
                     | Endpoint::EmbedContent
                     | Endpoint::BatchEmbedContents
                     | Endpoint::Moderations
+                    | Endpoint::Decisions
             )
     }
 
@@ -224,6 +228,7 @@ impl Endpoint {
             Endpoint::GenerateContent => "generate_content",
             Endpoint::Converse => "converse",
             Endpoint::Moderations => "moderations",
+            Endpoint::Decisions => "decisions",
             Endpoint::ImageGenerations => "image_generations",
             Endpoint::ImageEdits => "image_edits",
             Endpoint::ImageVariations => "image_variations",
@@ -256,6 +261,7 @@ impl Endpoint {
             Endpoint::Messages => "/v1/messages",
             Endpoint::CountTokens => "/v1/messages/count_tokens",
             Endpoint::Moderations => "/moderations",
+            Endpoint::Decisions => "/decisions",
             Endpoint::ImageGenerations => "/images/generations",
             Endpoint::ImageEdits => "/images/edits",
             Endpoint::ImageVariations => "/images/variations",

@@ -142,6 +142,14 @@ impl UsageAccumulator {
             }
             Endpoint::Converse => self.converse_document(|name| json.field(name)),
             _ if endpoint.counts_tokens() => {}
+            // OpenAI does not bill the answers.
+            Endpoint::Decisions => {
+                self.usage = openai::usage(usage).map(|usage| Usage {
+                    output: 0,
+                    reasoning: 0,
+                    ..usage
+                });
+            }
             Endpoint::Embeddings | Endpoint::Moderations => {
                 self.usage = openai::embeddings(usage);
             }

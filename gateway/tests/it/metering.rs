@@ -344,3 +344,16 @@ fn metrics_agree_with_the_records() {
     let cost = node.metric("tyr_cost_nano_usd_total", "model=\"gpt-4o-mini\"");
     assert_eq!(cost, 5.0 * (100.0 * 150.0 + 7.0 * 600.0));
 }
+
+#[test]
+fn a_decision_costs_its_prompt() {
+    let upstream = Upstream::start(|exchange| {
+        let usage = json!({"input_tokens": 100, "input_tokens_details": {"cached_tokens": 40}, "output_tokens": 3});
+        exchange.json(200, &json!({"answers": [], "usage": usage}));
+    });
+    let node = Node::start(&Conf::for_upstream(upstream.address));
+    let body = json!({"model": "gpt-4o-mini", "input": "hello", "questions": []});
+    assert_eq!(node.post("/v1/decisions", &body).status(), 200);
+    assert_eq!(upstream.seen()[0].path, "/v1/decisions");
+    assert_eq!(node.records_exactly(1)[0].cost_nano_usd, 60 * 150 + 40 * 75);
+}

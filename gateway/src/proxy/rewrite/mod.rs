@@ -325,16 +325,11 @@ pub fn read_facts(
             (model, span, ModelText::Json)
         }
     };
-    let streams = !matches!(
-        endpoint,
-        Endpoint::Embeddings
-            | Endpoint::CountTokens
-            | Endpoint::InputTokens
-            | Endpoint::Compact
-            | Endpoint::Moderations
-            | Endpoint::Speech
-            | Endpoint::Rerank
-    );
+    let streams = !endpoint.is_input_only()
+        && !matches!(
+            endpoint,
+            Endpoint::Compact | Endpoint::Speech | Endpoint::Rerank
+        );
     let stream = streams && fields::flag("stream", known.stream)?.unwrap_or(false);
     let (max_output_tokens, bounds) = bound::read(body, endpoint, &known)?;
     let mut choices_n = 1;

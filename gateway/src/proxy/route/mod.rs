@@ -165,6 +165,7 @@ fn endpoint(path: &str) -> Option<Endpoint> {
         "/v1/messages" => Endpoint::Messages,
         "/v1/messages/count_tokens" => Endpoint::CountTokens,
         "/v1/moderations" => Endpoint::Moderations,
+        "/v1/decisions" => Endpoint::Decisions,
         "/v1/images/generations" => Endpoint::ImageGenerations,
         "/v1/images/edits" => Endpoint::ImageEdits,
         "/v1/images/variations" => Endpoint::ImageVariations,
