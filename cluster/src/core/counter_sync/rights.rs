@@ -224,13 +224,30 @@ impl CounterSync {
             used_by.entry(last).or_insert(unannounced);
         }
         for (run, most) in &mut used_by {
-            let cells = self.store.origin(*run).into_iter();
-            let cells = cells.flat_map(|cells| cells.of(slot));
-            let used = cells.filter(|(epoch, _)| counts(*epoch));
-            let used = used.fold(0, |sum: u64, (_, state)| sum.saturating_add(state.used));
-            *most = most.saturating_sub(used);
+            *most = most.saturating_sub(self.settled_by(*run, slot, counts));
         }
         used_by
+    }
+
+    /// Returns the part of [`Self::unreported`] that other nodes cannot derive from the cells.
+    pub(in crate::core) fn withheld(&self, slot: Slot, id: &CounterId, now: Timestamp) -> u64 {
+        let counts = |epoch| id.expires_at(epoch).is_none_or(|end| end > now);
+        let rights = self.counters.at(slot).and_then(TrackedCounter::rights);
+        let runs = rights.into_iter().flat_map(|it| it.unreported_by_run(now));
+        let withheld = runs
+            .filter(|(run, _)| *run != self.me)
+            .map(|(run, amount)| {
+                let blocked = amount.saturating_add(self.settled_by(run, slot, counts));
+                blocked.saturating_sub(self.usage_by(run, slot, counts))
+            });
+        withheld.fold(0, u64::saturating_add)
+    }
+
+    fn settled_by(&self, run: Origin, slot: Slot, counts: impl Fn(i64) -> bool) -> u64 {
+        let cells = self.store.origin(run).into_iter();
+        let states = cells.flat_map(|cells| cells.of(slot));
+        let states = states.filter(|(epoch, _)| counts(*epoch));
+        states.fold(0, |sum, (_, state)| sum.saturating_add(state.used))
     }
 
     /// Returns what the last process of a node may have used beyond its records of a long window.

@@ -22,6 +22,19 @@ pub(crate) struct Holder {
     pub(crate) reachable: bool,
 }
 
+impl Holder {
+    /// Subtracts rights that the node blocks. If it has fewer, it needs the difference too before it
+    /// can admit a request.
+    pub(super) fn withhold(&mut self, amount: u64) {
+        if self.refused > 0 {
+            self.refused = self
+                .refused
+                .saturating_add(amount.saturating_sub(self.free));
+        }
+        self.free = self.free.saturating_sub(amount);
+    }
+}
+
 /// Returns what `me` gives to other nodes. `holders` is ordered by node.
 ///
 /// A node should have the amount that it refused, and a part of the rest according to its use. It

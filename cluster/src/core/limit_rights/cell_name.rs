@@ -18,6 +18,8 @@ pub(crate) enum RightsCellKind {
     /// `held` is the amount of the limit, for nodes that have not seen a request for it. Of long
     /// windows, `used` is the largest request.
     Limit,
+    /// `held` is what the origin blocks for its earlier runs, beyond what their cells show.
+    Withheld,
     /// `held` is the largest amount that the origin refused lately for lack of rights.
     Refused,
     /// `held` is the usage that the origin will not exceed before it announces more, and `used` too
@@ -43,6 +45,7 @@ impl RightsCell {
         let (kind, counter) = name.strip_prefix(PREFIX)?.split_once('/')?;
         let (kind, counter) = match kind {
             "limit" => (RightsCellKind::Limit, counter),
+            "withheld" => (RightsCellKind::Withheld, counter),
             "refused" => (RightsCellKind::Refused, counter),
             "announced" => (RightsCellKind::Announced, counter),
             "given" => {
@@ -76,6 +79,7 @@ impl fmt::Display for RightsCell {
                 write!(f, "{PREFIX}taken_back/{node}/{counter}")
             }
             RightsCellKind::Limit => write!(f, "{PREFIX}limit/{counter}"),
+            RightsCellKind::Withheld => write!(f, "{PREFIX}withheld/{counter}"),
             RightsCellKind::Refused => write!(f, "{PREFIX}refused/{counter}"),
             RightsCellKind::Announced => write!(f, "{PREFIX}announced/{counter}"),
         }

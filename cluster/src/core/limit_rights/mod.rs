@@ -250,7 +250,7 @@ impl Core {
             return None;
         }
         let term = Term::at(counter.id(), now.wall)?;
-        self.note_unreported(slot, &counter, term, now.wall);
+        self.note_unreported(slot, &counter, term, now);
         self.apply_rights(slot, &counter, now);
         let limit = match strict {
             Some((limit, _)) => {
@@ -304,8 +304,8 @@ impl Core {
     }
 
     /// Records what earlier runs of this node may have used without a record.
-    fn note_unreported(&mut self, slot: Slot, counter: &Counter, term: Term, now: Timestamp) {
-        let id = counter.id();
+    fn note_unreported(&mut self, slot: Slot, counter: &Counter, term: Term, time: Now) {
+        let (id, now) = (counter.id(), time.wall);
         let unreported = match self.knows_earlier_runs() {
             true => {
                 let rights = self.counter_sync.rights(slot);
@@ -328,6 +328,13 @@ impl Core {
         let until = id.expires_at(id.epoch(now)).unwrap_or(Timestamp::NEVER);
         let rights = self.counter_sync.rights(slot);
         rights.note_unreported(&unreported, until);
+        let published = rights.withheld_by(self.config.me.node, term.index);
+        // Otherwise the others take these rights for free ones, and give this node none.
+        let held = self.counter_sync.withheld(slot, id, now);
+        if held != published {
+            let amounts = Amounts { used: 0, held };
+            self.publish_rights(counter, RightsCellKind::Withheld, term, |_| amounts, time);
+        }
     }
 
     /// Returns the nodes that can give or need rights, ordered by node. Blocks on the counter what
@@ -392,7 +399,7 @@ impl Core {
                 }
             })
             .collect();
-        rights.set_holders(&holders);
+        rights.note_holders(&mut holders, me, term.index);
         self.note_unreachable_rights(counter, term, &holders, now);
         let rights = self.counter_sync.rights(slot);
         let excess = holders.iter().map(|holder| holder.excess);

@@ -38,6 +38,8 @@ pub(crate) struct CounterRights {
     largest_request: u64,
     /// What nodes refused lately, by term and node.
     refused: BTreeMap<(i64, NodeKey), u64>,
+    /// The rights that processes block for their earlier runs, by term.
+    withheld: BTreeMap<(i64, Origin), u64>,
     /// What processes may use before they announce more, by term.
     announced: BTreeMap<(i64, Origin), Amounts>,
     /// The announcement that not enough other nodes know yet.
@@ -103,6 +105,7 @@ impl CounterRights {
                 self.largest_request = self.largest_request.max(after.used);
                 set(&mut self.limits, (term, node), after.held);
             }
+            RightsCellKind::Withheld => set(&mut self.withheld, (term, origin), after.held),
             RightsCellKind::Refused => set(&mut self.refused, (term, node), after.held),
             RightsCellKind::Announced if after == Amounts::default() => {
                 self.announced.remove(&(term, origin));
@@ -139,7 +142,11 @@ impl CounterRights {
         self.holders.iter()
     }
 
-    pub(super) fn set_holders(&mut self, holders: &[Holder]) {
+    /// Subtracts what the other nodes withhold, and records the result.
+    pub(super) fn note_holders(&mut self, holders: &mut [Holder], me: NodeKey, term: i64) {
+        for other in holders.iter_mut().filter(|holder| holder.node != me) {
+            other.withhold(self.withheld_by(other.node, term));
+        }
         self.holders.clear();
         self.holders.extend_from_slice(holders);
     }
@@ -243,9 +250,24 @@ impl CounterRights {
 
     /// What earlier runs of this node may have used unnoticed.
     pub(super) fn unreported(&self, now: Timestamp) -> u64 {
-        let unreported = self.unreported.values();
-        let counts = unreported.filter(|(_, until)| now < *until);
-        counts.fold(0, |sum, (amount, _)| sum.saturating_add(*amount))
+        let runs = self.unreported_by_run(now);
+        runs.fold(0, |sum, (_, amount)| sum.saturating_add(amount))
+    }
+
+    /// The same for each run.
+    pub(crate) fn unreported_by_run(&self, now: Timestamp) -> impl Iterator<Item = (Origin, u64)> {
+        let counts = self
+            .unreported
+            .iter()
+            .filter(move |(_, (_, until))| now < *until);
+        counts.map(|(run, (amount, _))| (*run, *amount))
+    }
+
+    /// The rights that the newest process of `node` blocks for its earlier runs.
+    pub(super) fn withheld_by(&self, node: NodeKey, term: i64) -> u64 {
+        let mut all = self.withheld.iter();
+        let newest = all.rfind(|((of, process), _)| *of == term && process.node == node);
+        newest.map_or(0, |(_, amount)| *amount)
     }
 
     /// What each process will not exceed before it announces more.
@@ -392,7 +414,7 @@ fn add(amounts: &mut BTreeMap<TransferKey, u64>, key: TransferKey, before: u64, 
     }
 }
 
-fn set(amounts: &mut BTreeMap<(i64, NodeKey), u64>, key: (i64, NodeKey), amount: u64) {
+fn set<K: Ord>(amounts: &mut BTreeMap<K, u64>, key: K, amount: u64) {
     match amount {
         0 => drop(amounts.remove(&key)),
         _ => drop(amounts.insert(key, amount)),

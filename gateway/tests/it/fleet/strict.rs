@@ -188,6 +188,27 @@ fn a_killed_node_does_not_use_its_rights_twice() {
     assert!((LIMIT * 9 / 10..=LIMIT).contains(&served), "{served}");
 }
 
+/// It has given nearly all of its rights away, and blocks the rest for its killed process.
+#[test]
+fn an_idle_node_gets_rights_after_it_was_killed() {
+    let _check = Check::begin("strict");
+    let limit = |every| format!("{{requests: 200, every: {every}, enforcement: strict}}");
+    let limits = format!("rate_limits: [{}, {}]", limit("1d"), limit("6h"));
+    let mut fleet = Fleet::start(3, Plan::limited(&limits));
+    let serve = |fleet: &Fleet, node: usize, requests: usize| {
+        for _ in 0..requests {
+            eventually("the node has rights", || {
+                (fleet.nodes[node].ask(&chat(2)).status() == 200).then_some(())
+            });
+        }
+    };
+    serve(&fleet, 0, 90);
+    fleet.nodes[2].process.kill();
+    fleet.nodes[2] = fleet.launch(2);
+    fleet.await_whole();
+    serve(&fleet, 2, 90);
+}
+
 /// No node knows how many there are: a fourth one joins while the limit is in use, and the first one
 /// leaves.
 #[test]
