@@ -172,7 +172,8 @@ def _litellm(no_install: bool) -> str:
         venv / "bin/pip",
         "install",
         "--quiet",
-        "litellm[proxy]",
+        # If a dependency is missing, pip would go back to a version without the Rust path.
+        "litellm[proxy]>=1.113.5",
         "litellm-proxy",
     ]
     try:
