@@ -60,6 +60,7 @@ mod reachability;
 mod record;
 mod replication;
 mod retention;
+mod rights_log;
 mod root_certificates;
 #[cfg(test)]
 mod simulation;

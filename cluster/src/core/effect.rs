@@ -44,6 +44,12 @@ pub(crate) enum Effect {
         addr: SocketAddr,
     },
     Store(StoreRequest),
+    /// Append cells of this process to the rights log and sync it; answered by
+    /// `Input::RightsLogged` with the same version.
+    LogRights {
+        cells: Vec<WireCell>,
+        version: u64,
+    },
     /// Offer entities from a peer to the entity log (`EntityLog::offer`).
     Offer {
         after: u64,

@@ -61,6 +61,11 @@ pub(crate) enum Input {
         outcome: ProbeOutcome,
     },
     Store(StoreReply),
+    /// The result of `Effect::LogRights`. Success includes the cells of writes that failed before.
+    RightsLogged {
+        version: u64,
+        ok: bool,
+    },
     /// The entity log has delivered everything up to this revision, including entities that this
     /// node cannot apply.
     EntitiesRead {

@@ -47,6 +47,7 @@ use self::counter_sync::state::CounterSync;
 use self::entity_sync::state::EntitySync;
 use self::heartbeats::state::HeartbeatTable;
 use self::leader_task::state::LeaderTasks;
+use self::limit_rights::log_sync::LogSync;
 use self::limit_shares::LimitShares;
 use self::limits::state::LimitEvaluator;
 use self::partition::state::PartitionState;
@@ -115,6 +116,7 @@ pub(crate) struct Core {
     evaluate_all_limits: bool,
     /// Cells about rights were published since the last tick.
     rights_published: bool,
+    rights_log: LogSync,
     peers: BTreeMap<NodeKey, Peer>,
     partition: PartitionState,
     heartbeats: HeartbeatTable,
@@ -166,6 +168,7 @@ impl Core {
             limit_shares: LimitShares::default(),
             evaluate_all_limits: false,
             rights_published: false,
+            rights_log: LogSync::default(),
             peers: BTreeMap::new(),
             partition: PartitionState::default(),
             heartbeats: HeartbeatTable::new(mono),
@@ -210,6 +213,9 @@ impl Core {
                 self.membership.on_link_probed(node, outcome, now.mono);
             }
             Input::Store(reply) => self.on_store_reply(reply, now),
+            Input::RightsLogged { version, ok } => {
+                self.rights_log.on_written(version, ok, now.mono);
+            }
             Input::EntitiesRead { revision } => self.entities_read(revision),
             Input::Command(command) => self.run_command(command, now),
         }
@@ -268,6 +274,7 @@ impl Core {
         }
         self.sync_cells(now);
         self.evaluate_limits(now);
+        self.poll_rights_log(now.mono);
         if std::mem::take(&mut self.rights_published) {
             self.pump(now);
         }

@@ -17,6 +17,7 @@ use crate::driver::{StoreWorker, StoreWorkerConfig};
 use crate::entity_log::EntityLog;
 use crate::error::StartError;
 use crate::origin::Origin;
+use crate::rights_log::RightsLog;
 use crate::status::NodeStatus;
 use crate::store::{EntityChangeNotifier, Store};
 
@@ -37,6 +38,7 @@ pub(super) struct ClusterJoinContext {
     pub(super) clock: Arc<dyn Clock>,
     pub(super) store: Arc<dyn Store>,
     pub(super) entities: EntityLog,
+    pub(super) rights_log: RightsLog,
     pub(super) status: Arc<NodeStatus>,
     /// The local copy of the cells, if the store is unreachable.
     pub(super) local_cells: LocalCells,
@@ -55,6 +57,7 @@ impl ClusterJoin {
             clock,
             store,
             entities,
+            rights_log,
             status,
             local_cells,
             empty,
@@ -83,6 +86,7 @@ impl ClusterJoin {
             counters: self.counters,
             clock,
             entities: entities.clone(),
+            rights_log,
             store_worker: StoreWorker::start(store_worker, replies)?,
             replies: answers,
             replaces_process,

@@ -26,6 +26,7 @@ use crate::error::StartError;
 use crate::journal::{Journal, JournalLimits, Recorder, StoreRecovery};
 use crate::origin::{NodeKey, Origin};
 use crate::retention::Retention;
+use crate::rights_log::RightsLog;
 use crate::status::NodeStatus;
 use crate::store::{CellLoadOptions, PostgresConfig, Store};
 use crate::stored_objects::StoredObjects;
@@ -109,13 +110,12 @@ fn start_with(
     clock: Arc<dyn Clock>,
     joining: Option<ClusterJoin>,
 ) -> Result<Node, StartError> {
-    let me = data_dir.origin();
-    let path = data_dir.path().to_owned();
-    let predecessor = data_dir.predecessor();
+    let (me, predecessor) = (data_dir.origin(), data_dir.predecessor());
+    let beside = predecessor.is_some();
     let status = Arc::new(NodeStatus::new());
-    status.set_taking_over(predecessor.is_some());
+    status.set_taking_over(beside);
     status.note_store(opened.outage.as_ref());
-    let entities = opened.entities(audit, &path)?;
+    let entities = opened.entities(audit, data_dir.path())?;
     let tasks = opened.maintenance(&entities, joining.is_some());
     let (recovery, retention) = (tasks.recovery.clone(), tasks.retention.clone());
     let OpenedStore {
@@ -125,8 +125,8 @@ fn start_with(
         ..
     } = opened;
     let (stored, shared) = (Arc::clone(&store), Arc::clone(&status));
+    let rights_log = RightsLog::new(data_dir.path(), me);
     let (journal, own) = Journal::start(data_dir, stored, tasks, shared, JournalLimits::default())?;
-    let beside = predecessor.is_some();
     // In a cluster the cluster time decides which windows have ended. It is not known yet.
     let now = joining
         .as_ref()
@@ -140,6 +140,7 @@ fn start_with(
             clock: Arc::clone(&clock),
             store: Arc::clone(&store),
             entities: entities.clone(),
+            rights_log,
             status: Arc::clone(&status),
             empty,
             local_cells: known.take_local_cells(),

@@ -13,10 +13,11 @@ use super::entity_replica::{EntityMap, EntityReplica};
 use super::ledger::LedgerReservation;
 use super::links::ProcessId;
 use super::load::{Gateway, Load, Request};
+use super::rng::SimRng;
 use super::world::SimEvent;
 use crate::config::{PartitionPolicy, SHARE_LEASE, Task, TaskScope};
 use crate::core::{Core, CoreConfig, Now, StoreRequest};
-use crate::message::{CAP_HOLDS, CAP_RIGHTS, PROTOCOL_MAX};
+use crate::message::{CAP_HOLDS, CAP_RIGHTS, PROTOCOL_MAX, WireCell};
 use crate::origin::{NodeKey, Origin};
 
 /// How long a change of a counter waits to be sent at most, near its limit.
@@ -52,6 +53,9 @@ pub(super) struct SimNode {
     pub(super) last_offset: i64,
     /// The entities that its last process kept on its disk, and up to which revision.
     pub(super) kept: (EntityMap, u64),
+    /// What its processes have written to the rights log.
+    pub(super) rights_log: Vec<(Origin, WireCell)>,
+    pub(super) disk_rng: SimRng,
     pub(super) process: Option<Process>,
 }
 
@@ -120,6 +124,8 @@ impl SimNode {
             last_boot: 0,
             last_offset: 0,
             kept: Default::default(),
+            rights_log: Vec::new(),
+            disk_rng: SimRng::new(key.0 as u64),
             process: None,
         }
     }
@@ -146,12 +152,13 @@ impl SimNode {
             mono: Duration::ZERO,
             wall: self.clock.wall(now),
         };
-        let core = Core::new(
+        let mut core = Core::new(
             self.config(origin, configured),
             Arc::clone(&table),
             seed,
             begin,
         );
+        core.restore_rights(self.rights_log.clone());
         self.process.insert(Process {
             process_id: self.last_process_id,
             origin,

@@ -25,8 +25,6 @@ pub(super) struct Report {
     pub(super) refused: u64,
     /// The worst passing of a limit, as a part of what its delay explains.
     pub(super) worst_part: f64,
-    /// True if a strict limit was exceeded by usage that was lost with a killed process.
-    pub(super) exceeded_by_unknown: bool,
     /// From the last change, with every link up, to the same totals everywhere.
     pub(super) convergence: Option<Duration>,
     /// From the heal until every two nodes had a link again.
@@ -50,7 +48,6 @@ pub(super) fn finish(mut world: World) -> Result<Report, String> {
     };
     report.trace = world.trace;
     report.events = world.events;
-    report.exceeded_by_unknown = world.observations.exceeded_by_unknown;
     report.admitted = world.observations.admitted;
     report.refused = world.observations.refused;
     let parts = world.ledger.accounts.iter().map(|books| books.worst_part);

@@ -59,6 +59,8 @@ pub(super) enum InjectedBug {
     TellNothing,
     /// Each node has the whole of every strict limit.
     PassStrict,
+    /// The disk says that it has the rights log, and has not.
+    ForgetRights,
 }
 
 /// One thing that happens to the cluster.
@@ -210,6 +212,48 @@ impl Scenario {
             idle_at: heal_at + Duration::from_secs(4),
             ..Self::without_faults(seed, nodes, load, heal_at)
         }
+    }
+
+    /// Like [`Self::strict`], and nodes are killed that no other one can answer for: one that is cut
+    /// off, or several at once. Some of them lose their disks. Every fifth run has limits per day;
+    /// there they keep their disks, because a lost one can hide usage of long windows.
+    pub(super) fn crashes(seed: u64) -> Self {
+        let mut rng = SimRng::new(seed ^ 0xc4a5);
+        let mut scenario = Self::strict(seed ^ (1 << 40));
+        let at = rng.time(FIRST_FAULT, Duration::from_secs(13));
+        let first = rng.index(3);
+        if rng.gen_bool(0.6) {
+            let cut_at = at - rng.time(Duration::ZERO, Duration::from_secs(5));
+            let back = at + rng.time(Duration::ZERO, Duration::from_secs(4));
+            let cut = Operation::CutOff { node: first };
+            let faults = [(cut_at, cut), (back, Operation::Reconnect)];
+            scenario.operations.extend(faults);
+        }
+        for node in (first..)
+            .take(*rng.pick(&[1, 1, 2, 3]))
+            .map(|node| node % 3)
+        {
+            let (with_host, keeps_key) = (rng.gen_bool(0.5), rng.gen_bool(0.7));
+            let back = at + rng.time(Duration::from_millis(200), Duration::from_secs(4));
+            scenario.operations.extend([
+                (at, Operation::Crash { node, with_host }),
+                (back, Operation::Start { node, keeps_key }),
+            ]);
+        }
+        scenario.operations.sort_by_key(|(at, _)| *at);
+        if seed.is_multiple_of(5) {
+            scenario.load = Load::strict_long(&mut rng, scenario.clocks.len());
+            for (_, operation) in &mut scenario.operations {
+                if let Operation::Start { keeps_key, .. } = operation {
+                    *keeps_key = true;
+                }
+            }
+            // The day's limits are used up within the run.
+            for limit in &mut scenario.load.limits[..2] {
+                limit.amount /= 3;
+            }
+        }
+        scenario
     }
 
     /// Some nodes are away for longer than the lease of their share, and return.

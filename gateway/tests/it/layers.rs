@@ -34,7 +34,7 @@ const CLUSTER: &[&[&str]] = &[
     &["audit", "data_dir"],
     &["archive"],
     &["store"],
-    &["counter_log", "entity_log"],
+    &["counter_log", "entity_log", "rights_log"],
     &["retention"],
     &["journal", "stored_objects", "usage_log"],
     &["driver"],

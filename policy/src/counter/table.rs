@@ -105,6 +105,14 @@ impl CounterTable {
         }
     }
 
+    /// Makes this node refuse requests on strict limits until it has announced their
+    /// usage, in short windows that began before `until`.
+    pub fn set_announce_first_until(&self, until: Timestamp) {
+        if let Some(tracker) = &self.tracker {
+            tracker.division.set_announce_first_until(until);
+        }
+    }
+
     /// Sets the quota of limits whose counter has neither a quota nor a ceiling
     /// of its own, as the fraction `parts / of` of the amount. If `parts` equals
     /// `of`, the default, there are no quotas. Has no effect on a table that does

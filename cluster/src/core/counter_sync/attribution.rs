@@ -24,7 +24,11 @@ impl CounterSync {
 
     /// Records the last runs of this node with other keys, and counts the usage of all runs with these
     /// keys as its own.
-    fn add_predecessors(&mut self, origins: impl Iterator<Item = Origin>, now: Timestamp) {
+    pub(in crate::core) fn add_predecessors(
+        &mut self,
+        origins: impl Iterator<Item = Origin>,
+        now: Timestamp,
+    ) {
         for origin in origins {
             if origin == self.me || self.is_past(origin) {
                 continue;

@@ -7,9 +7,10 @@ use policy::{CounterId, Timestamp};
 
 use super::state::{CounterSync, counted};
 use super::tracked_counter::TrackedCounter;
-use crate::cell::{Amounts, CellKey, Slot};
+use crate::cell::{Amounts, CellKey, GRACE_MS, Slot};
 use crate::core::limit_rights::cell_name::{RightsCell, RightsCellKind};
-use crate::core::limit_rights::state::CounterRights;
+use crate::core::limit_rights::state::{CounterRights, Unreported};
+use crate::core::limit_rights::term::latest_time;
 use crate::message::WireCell;
 use crate::origin::{NodeKey, Origin};
 
@@ -52,6 +53,16 @@ impl CounterSync {
         let cells = self.store.origin(process);
         slot.zip(cells)
             .is_some_and(|(slot, cells)| cells.of(slot).next().is_some())
+    }
+
+    /// Returns true unless the last process with this key is known to have shut down.
+    pub(in crate::core) fn may_be_killed(&self, node: NodeKey) -> bool {
+        self.last_run(node).is_none_or(|last| !self.has_ended(last))
+    }
+
+    fn last_run(&self, node: NodeKey) -> Option<Origin> {
+        let origins = self.store.origins().map(|(origin, _)| origin);
+        origins.filter(|origin| origin.node == node).max()
     }
 
     fn publish_fact(&mut self, name: &str, used: u64, now: Timestamp) -> CellKey {
@@ -196,14 +207,14 @@ impl CounterSync {
 
     /// Returns what each earlier run of this node may have used without a record, because it was
     /// killed. Its requests in flight are a part of it. `unannounced`: what the last run may have used
-    /// before its first announcement reached another node.
+    /// before its first announcement.
     pub(in crate::core) fn unreported(
         &self,
         slot: Slot,
         id: &CounterId,
         unannounced: Option<u64>,
         now: Timestamp,
-    ) -> BTreeMap<Origin, u64> {
+    ) -> BTreeMap<Origin, Unreported> {
         if !self.has_earlier_runs() {
             return BTreeMap::new();
         }
@@ -221,12 +232,23 @@ impl CounterSync {
         if let Some((last, unannounced)) = last.zip(unannounced)
             && !self.has_ended(last)
         {
-            used_by.entry(last).or_insert(unannounced);
+            let most = used_by.entry(last).or_default();
+            *most = unannounced.max(*most);
         }
-        for (run, most) in &mut used_by {
-            *most = most.saturating_sub(self.settled_by(*run, slot, counts));
-        }
-        used_by
+        let unreported = |(run, most): (Origin, u64)| {
+            let at = match self.has_ended(run) {
+                true => now,
+                false => latest_time(id, now),
+            };
+            let counts = |epoch| id.expires_at(epoch).is_none_or(|end| end > at);
+            let unreported = Unreported {
+                most,
+                amount: most.saturating_sub(self.settled_by(run, slot, counts)),
+                until: id.expires_at(id.epoch(at)).unwrap_or(Timestamp::NEVER),
+            };
+            (run, unreported)
+        };
+        used_by.into_iter().map(unreported).collect()
     }
 
     /// Returns the part of [`Self::unreported`] that other nodes cannot derive from the cells.
@@ -260,8 +282,7 @@ impl CounterSync {
         unannounced: u64,
         now: Timestamp,
     ) -> u64 {
-        let origins = self.store.origins().map(|(origin, _)| origin);
-        let Some(last) = origins.filter(|origin| origin.node == node).max() else {
+        let Some(last) = self.last_run(node) else {
             return unannounced;
         };
         let rights = self.counters.at(slot).and_then(TrackedCounter::rights);
@@ -318,10 +339,20 @@ impl CounterSync {
             used = used.saturating_add(counted(state.amounts(), holds));
             has_reserved |= state.held > 0;
         }
-        if (used == 0 && !has_reserved) || !self.gone.contains(&origin) {
-            return used;
+        let may_count = || used > 0 || has_reserved || self.ran_in(origin, slot, &counts);
+        match self.gone.contains(&origin) && may_count() {
+            true => used.max(self.announced_by(origin, slot)),
+            false => used,
         }
-        used.max(self.announced_by(origin, slot))
+    }
+
+    /// Returns true if the next process of the node started in an epoch for which `counts` is true.
+    fn ran_in(&self, process: Origin, slot: Slot, counts: impl Fn(i64) -> bool) -> bool {
+        let mut origins = self.store.origins().map(|(origin, _)| origin);
+        let next = origins.find(|next| next.node == process.node && next.boot > process.boot);
+        let ended = next.map(|next| Timestamp(next.boot.saturating_add(GRACE_MS)));
+        let id = self.counters.at(slot).and_then(TrackedCounter::counter_id);
+        id.zip(ended).is_some_and(|(id, at)| counts(id.epoch(at)))
     }
 
     /// Returns the most that a process can have used that was killed.

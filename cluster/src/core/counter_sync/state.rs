@@ -106,6 +106,12 @@ impl CounterSync {
         (state.used > 0).then(|| self.counters.encode(key, state))?
     }
 
+    /// Returns a cell of this process. `None` if it has expired.
+    pub(crate) fn own_cell(&self, key: CellKey) -> Option<WireCell> {
+        let state = self.store.origin(self.me)?.state(key)?;
+        self.counters.encode(key, state)
+    }
+
     /// Returns some counters from `first` on, and the one after them.
     pub(crate) fn some_from(&self, first: Slot, most: usize) -> (Vec<Slot>, Option<Slot>) {
         self.counters.some_from(first, most)
@@ -209,7 +215,7 @@ impl CounterSync {
                     if let Some(rights) = tracked.about.clone() {
                         let change = (before, after);
                         self.rights_changed(&rights, origin, cell.epoch, new, change, now);
-                        return Ok(None);
+                        return Ok(Some((slot, 0)));
                     }
                     let (from, to) = (counted(before, counts), counted(after, counts));
                     tracked.update_remote(past, cell.epoch, from, to, now);

@@ -37,6 +37,15 @@ pub(crate) struct RightsCell {
 
 const PREFIX: &str = "rights/";
 
+// === impl RightsCellKind ===
+
+impl RightsCellKind {
+    /// Returns true if later processes of the node have to know the cell.
+    pub(super) fn is_logged(self) -> bool {
+        !matches!(self, Self::Withheld | Self::Refused)
+    }
+}
+
 // === impl RightsCell ===
 
 impl RightsCell {

@@ -3,13 +3,17 @@
 //! A node that is cut off keeps its share of the current window. Of a long window it uses only what
 //! it has announced to the store or to a majority. So the others can use the rest as soon as its
 //! lease is over, if they are at least half of the nodes: one of them knows the announcement.
+//!
+//! Announcements of short windows may be on the node's disk only. So a node that was killed and has
+//! lost its data folder forfeits all rights that it had to the current window.
 
 use std::collections::BTreeMap;
 
-use policy::{Counter, Timestamp, unannounced_usage};
+use policy::{Counter, CounterId, Timestamp, unannounced_usage};
 
 use super::cell_name::RightsCellKind;
-use super::term::Term;
+use super::sum_of;
+use super::term::{Term, latest_time};
 use crate::cell::{Amounts, Slot};
 use crate::core::limit_shares::AssignedNode;
 use crate::core::{Core, Now};
@@ -78,6 +82,33 @@ impl Core {
         lost
     }
 
+    /// Returns what nodes may have used of a short window without a record, before they lost their
+    /// data folders. The keys are those that they had then.
+    pub(super) fn forfeited(
+        &mut self,
+        slot: Slot,
+        id: &CounterId,
+        limit: u64,
+        now: Now,
+    ) -> BTreeMap<NodeKey, u64> {
+        let mut folders = self.lost_folders(now);
+        folders.retain(|folder| !id.is_long() && id.window_began(now.wall) < folder.until());
+        if folders.is_empty() {
+            return BTreeMap::new();
+        }
+        let at = latest_time(id, now.wall);
+        let counts = |epoch| id.expires_at(epoch).is_none_or(|end| end > at);
+        let usage = &self.counter_sync.usage_by_node(slot, counts, |_| true);
+        let rights = self.counter_sync.rights(slot);
+        let forfeited = folders.iter().filter_map(|folder| {
+            let (keys, share) = (&folder.keys, limit.div_ceil(folder.nodes.max(1)));
+            let had = share.saturating_add(rights.held_by(keys, id, now.wall));
+            let known = sum_of(usage, keys).saturating_add(rights.given_by(keys, id, now.wall));
+            Some((*keys.first()?, had.saturating_sub(known)))
+        });
+        forfeited.collect()
+    }
+
     /// Takes back what this node has given to lost nodes and they cannot use. `needed` is what each
     /// can use.
     pub(super) fn take_back_rights(
@@ -111,7 +142,9 @@ impl Core {
     /// received.
     pub(super) fn version_of_majority(&self) -> u64 {
         let Some(assignment) = &self.limit_shares.assignment else {
-            return self.received_version();
+            return self
+                .received_version()
+                .unwrap_or_else(|| self.durable_version());
         };
         let previous = assignment.previous.as_ref();
         let previous = previous.filter(|_| !self.limit_shares.is_in_force());
@@ -128,7 +161,7 @@ impl Core {
             .map(|node| {
                 let link = node.keys.first().and_then(|key| self.link(*key));
                 match node.name == self.config.name {
-                    true => u64::MAX,
+                    true => self.durable_version(),
                     false => link.map_or(0, |link| head.saturating_sub(link.sync.unacked(head))),
                 }
             })

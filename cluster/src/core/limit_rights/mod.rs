@@ -5,11 +5,13 @@
 //! demand: what a node gives away counts as used there before it is announced, and the receiver may
 //! use it until the end of the term.
 
+mod announce;
 mod balance;
 pub(super) mod cell_name;
+pub(super) mod log_sync;
 mod lost_nodes;
 pub(super) mod state;
-mod term;
+pub(super) mod term;
 mod unreachable;
 
 #[cfg(test)]
@@ -17,33 +19,20 @@ mod tests;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
-use policy::{Counter, Enforcement, Timestamp, unannounced_usage};
+use policy::{Counter, Enforcement};
 
 use self::balance::Holder;
 use self::cell_name::{RightsCell, RightsCellKind};
-use self::state::Announcement;
 use self::term::Term;
 use crate::cell::{Amounts, Slot};
 use crate::core::limits::state::PeerReachability;
-use crate::core::peer_links::peer::Peer;
 use crate::core::{Core, Now};
 use crate::message::CAP_RIGHTS;
 use crate::origin::NodeKey;
 
 /// Most counters whose rights a node gives away when it stops.
 const MOST_HANDED_OVER: usize = 100_000;
-
-/// A node announces what it will use in this time.
-const ANNOUNCED_AHEAD: Duration = Duration::from_millis(150);
-
-/// At least, it announces this part of the limit. It announces up to twice as much for eight of
-/// its largest requests, and in any case three of them.
-const LEAST_ANNOUNCED: u64 = 64;
-
-/// When a node begins to use a limit, it announces at least this part of it.
-const FIRST_PART: u64 = 16;
 
 /// A node with a share of strict limits, or with usage.
 #[derive(Debug)]
@@ -64,7 +53,8 @@ impl Core {
         // A busy limit changes with every request, but its balance does not. Of long windows, usage
         // has to be announced at once.
         let is_long = counter.id().is_long();
-        if !is_long && !self.counter_sync.rights(slot).is_due(now.mono) {
+        let round_began = self.limit_evaluator.round_began();
+        if !is_long && !self.counter_sync.rights(slot).is_due(round_began, now.mono) {
             self.counter_sync.evaluate_again(slot);
             return;
         }
@@ -108,90 +98,8 @@ impl Core {
         // Its next run has to reckon with no more than that.
         let key = self.counter_sync.note_end(now.wall);
         self.store_sync.mark_dirty(self.config.me, &[key], now.mono);
-    }
-
-    /// Announces ahead of demand what this node is going to use. If it is killed, its next run knows
-    /// what may have been used without a record.
-    fn announce_usage(
-        &mut self,
-        slot: Slot,
-        counter: &Counter,
-        limit: u64,
-        term: Term,
-        holders: &[Holder],
-        now: Now,
-    ) {
-        let me = self.config.me;
-        let is_long = counter.id().is_long();
-        let used = counter.own_total(now.wall);
-        let rate = holders.iter().find(|holder| holder.node == me.node);
-        let rate = rate.map_or(0.0, |holder| holder.rate);
-        let received = match is_long {
-            true if !self.keeps_share(now.mono) => return,
-            true => self.version_of_majority(),
-            false => self.received_version(),
-        };
-        let rights = self.counter_sync.rights(slot);
-        let refused = rights.refused_by(me.node, term.index);
-        let request = counter.largest_request().max(rights.largest_request());
-        let announced = rights.announced_in(me, term.index);
-        let idle = limit / LEAST_ANNOUNCED * 2;
-        let least = match used {
-            0 => idle,
-            // How fast the limit will be used is not known at first.
-            _ if announced <= idle => limit / FIRST_PART,
-            _ => limit / LEAST_ANNOUNCED,
-        };
-        let ahead = ((rate * ANNOUNCED_AHEAD.as_secs_f64()) as u64)
-            .max(least)
-            .max((request.saturating_mul(8)).min(limit / LEAST_ANNOUNCED * 2))
-            .max(request.max(refused).saturating_mul(3));
-        let is_needed = used > 0 || is_long;
-        if is_needed && !rights.is_announcing() && used.saturating_add(ahead / 4 * 3) >= announced {
-            let total = used.saturating_add(ahead);
-            self.publish_announcement(counter, term, total, now);
-            let version = self.counter_sync.published_version();
-            self.counter_sync
-                .rights(slot)
-                .note_announcing(Announcement {
-                    term: term.index,
-                    total,
-                    version,
-                });
-        }
-        let rights = self.counter_sync.rights(slot);
-        if let Some(announced) = rights.take_announced(received) {
-            let more_at = announced.total.saturating_sub(ahead / 4 * 3);
-            let until = match is_long || counter.id().slides() {
-                true => Term::new(counter.id(), announced.term).map(|term| term.returns_at),
-                // Short periods follow one another too fast to announce the usage of each in time.
-                false => Some(Timestamp::NEVER),
-            };
-            let until = until.unwrap_or(now.wall);
-            counter.set_announced_usage(announced.total, more_at, until);
-        } else if rights.is_announcing() {
-            self.counter_sync.evaluate_again(slot);
-            if is_long {
-                self.store_sync.hurry(now.mono);
-            }
-        }
-    }
-
-    fn publish_announcement(&mut self, counter: &Counter, term: Term, total: u64, now: Now) {
-        let amounts = Amounts {
-            used: if counter.id().is_long() { total } else { 0 },
-            held: total,
-        };
-        self.publish_rights(counter, RightsCellKind::Announced, term, |_| amounts, now);
-    }
-
-    /// Returns the newest version of this node's cells that another node has received. Without any
-    /// other node, usage need not be announced.
-    fn received_version(&self) -> u64 {
-        let head = self.counter_sync.published_version();
-        let links = self.peers.values().filter_map(Peer::link);
-        let received = links.map(|link| head.saturating_sub(link.sync.unacked(head)));
-        received.max().unwrap_or(u64::MAX)
+        self.rights_log.mark_dirty(key);
+        self.write_rights_log();
     }
 
     /// Gives a node what it has used beyond its rights. This node has blocked that amount already.
@@ -303,40 +211,6 @@ impl Core {
         }
     }
 
-    /// Records what earlier runs of this node may have used without a record.
-    fn note_unreported(&mut self, slot: Slot, counter: &Counter, term: Term, time: Now) {
-        let (id, now) = (counter.id(), time.wall);
-        let unreported = match self.knows_earlier_runs() {
-            true => {
-                let rights = self.counter_sync.rights(slot);
-                let request = counter.largest_request().max(rights.largest_request());
-                let known = counter.last_limit().map(|(limit, _)| limit);
-                let limit = known.or_else(|| rights.reported_limit(term.index));
-                // Nodes announce their usage of long windows before they use them.
-                let limit = limit.filter(|_| !id.is_long());
-                let unannounced = limit.map(|limit| unannounced_usage(id, limit, request.max(1)));
-                self.counter_sync.unreported(slot, id, unannounced, now)
-            }
-            // Only one node may know what an earlier run of this one announced last. It may have
-            // used all that it had received. The share of this node is blocked likewise.
-            false => {
-                let me = self.counter_sync.own_keys();
-                let received = self.counter_sync.rights(slot).received_by(&me, term.index);
-                BTreeMap::from([(self.config.me, received)])
-            }
-        };
-        let until = id.expires_at(id.epoch(now)).unwrap_or(Timestamp::NEVER);
-        let rights = self.counter_sync.rights(slot);
-        rights.note_unreported(&unreported, until);
-        let published = rights.withheld_by(self.config.me.node, term.index);
-        // Otherwise the others take these rights for free ones, and give this node none.
-        let held = self.counter_sync.withheld(slot, id, now);
-        if held != published {
-            let amounts = Amounts { used: 0, held };
-            self.publish_rights(counter, RightsCellKind::Withheld, term, |_| amounts, time);
-        }
-    }
-
     /// Returns the nodes that can give or need rights, ordered by node. Blocks on the counter what
     /// others have used beyond their rights.
     fn holders(
@@ -355,7 +229,9 @@ impl Core {
         let is_replaced = |key| assignment.is_some_and(|assignment| assignment.is_replaced(key));
         let usage = self.counter_sync.usage_by_node(slot, counts, is_replaced);
         let lost = self.lost_nodes(slot, counter, limit, now.wall);
-        let mut used_by: Vec<NodeKey> = usage.keys().chain(lost.keys()).copied().collect();
+        let forfeited = self.forfeited(slot, id, limit, now);
+        let used_by = usage.keys().chain(lost.keys()).chain(forfeited.keys());
+        let mut used_by: Vec<NodeKey> = used_by.copied().collect();
         used_by.extend(self.counter_sync.rights(slot).nodes());
         let nodes = self.rights_nodes(peers, used_by);
         let shares = self.assigned_shares();
@@ -366,15 +242,15 @@ impl Core {
             .into_iter()
             .map(|(node, known)| {
                 let keys = &known.keys;
-                let used = keys.iter().filter_map(|key| usage.get(key));
-                let used = used.fold(0, |sum: u64, used| sum.saturating_add(*used));
-                let given = rights.given_by(keys, id, now.wall);
+                let (used, forfeited) = (sum_of(&usage, keys), sum_of(&forfeited, keys));
+                let gone = rights.given_by(keys, id, now.wall);
+                let gone = gone.saturating_add(forfeited);
                 let (free, excess) = if node == me {
+                    rights.set_forfeited(forfeited);
                     let unused = counter.unused_rights(limit, now.wall);
-                    let blocked = given.saturating_add(unreported);
-                    (unused.saturating_sub(blocked), 0)
+                    (unused.saturating_sub(gone.saturating_add(unreported)), 0)
                 } else {
-                    let mut taken = used.saturating_add(given);
+                    let mut taken = used.saturating_add(gone);
                     let share = match (known.rank, lost.get(&node)) {
                         (Some(rank), _) => shares.share_of(id, limit, rank, now.wall),
                         (None, None) => 0,
@@ -401,9 +277,6 @@ impl Core {
             .collect();
         rights.note_holders(&mut holders, me, term.index);
         self.note_unreachable_rights(counter, term, &holders, now);
-        let rights = self.counter_sync.rights(slot);
-        let excess = holders.iter().map(|holder| holder.excess);
-        rights.set_excess(excess.fold(0, u64::saturating_add));
         self.take_back_rights(slot, counter, term, &needed_by_lost, now);
         self.apply_rights(slot, counter, now);
         holders.retain(|holder| holder.reachable || holder.excess > 0);
@@ -519,6 +392,15 @@ impl Core {
         if let Some(key) = key {
             self.store_sync.mark_dirty(self.config.me, &[key], now.mono);
             self.rights_published = true;
+            if kind.is_logged() {
+                self.rights_log.mark_dirty(key);
+            }
         }
     }
+}
+
+/// Adds up the amounts of these nodes.
+fn sum_of(amounts: &BTreeMap<NodeKey, u64>, nodes: &[NodeKey]) -> u64 {
+    let amounts = nodes.iter().filter_map(|node| amounts.get(node));
+    amounts.copied().fold(0, u64::saturating_add)
 }

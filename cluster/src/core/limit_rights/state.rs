@@ -46,8 +46,10 @@ pub(crate) struct CounterRights {
     announcing: Option<Announcement>,
     /// The largest announcement that is stored, and its term.
     stored: Option<(i64, u64)>,
-    /// What each earlier run of this node may have used unnoticed, and until when it counts.
-    unreported: BTreeMap<Origin, (u64, Timestamp)>,
+    /// What each earlier run of this node may have used unnoticed.
+    unreported: BTreeMap<Origin, Unreported>,
+    /// What this node may have used beyond that before it lost its data folder.
+    forfeited: u64,
     /// When this node last refused something, and the largest amount.
     own_refusal: Option<(Duration, u64)>,
     /// The term and the amounts that this process has reported last.
@@ -74,6 +76,16 @@ pub(super) struct Announcement {
     pub(super) total: u64,
     /// The version of its cell.
     pub(super) version: u64,
+}
+
+/// What an earlier run of this node may have used.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Unreported {
+    pub(crate) most: u64,
+    /// The part of it without a record.
+    pub(crate) amount: u64,
+    /// When that has left the window.
+    pub(crate) until: Timestamp,
 }
 
 // === impl CounterRights ===
@@ -116,10 +128,11 @@ impl CounterRights {
         }
     }
 
-    /// Returns true if it is time to calculate again who needs rights. This then counts as done.
-    pub(super) fn is_due(&mut self, now: Duration) -> bool {
-        let since = |at| now.saturating_sub(at);
-        let is_due = self.balanced_at.is_none_or(|at| since(at) >= BALANCE_EVERY);
+    /// Returns true if it is time to calculate again who needs rights. This then counts as done. A
+    /// round of evaluations leaves out no counter, because a share may grow at its end.
+    pub(super) fn is_due(&mut self, round_began: Duration, now: Duration) -> bool {
+        let is_old = |at| at < round_began || now.saturating_sub(at) >= BALANCE_EVERY;
+        let is_due = self.balanced_at.is_none_or(is_old);
         if is_due {
             self.balanced_at = Some(now);
         }
@@ -142,11 +155,13 @@ impl CounterRights {
         self.holders.iter()
     }
 
-    /// Subtracts what the other nodes withhold, and records the result.
+    /// Subtracts what the other nodes withhold, and records the result with the sum of their excess.
     pub(super) fn note_holders(&mut self, holders: &mut [Holder], me: NodeKey, term: i64) {
         for other in holders.iter_mut().filter(|holder| holder.node != me) {
             other.withhold(self.withheld_by(other.node, term));
         }
+        let excess = holders.iter().map(|holder| holder.excess);
+        self.excess = excess.fold(0, u64::saturating_add);
         self.holders.clear();
         self.holders.extend_from_slice(holders);
     }
@@ -246,6 +261,7 @@ impl CounterRights {
         self.given_by(me, id, now)
             .saturating_add(self.excess)
             .saturating_add(self.unreported(now))
+            .saturating_add(self.forfeited)
     }
 
     /// What earlier runs of this node may have used unnoticed.
@@ -256,11 +272,9 @@ impl CounterRights {
 
     /// The same for each run.
     pub(crate) fn unreported_by_run(&self, now: Timestamp) -> impl Iterator<Item = (Origin, u64)> {
-        let counts = self
-            .unreported
-            .iter()
-            .filter(move |(_, (_, until))| now < *until);
-        counts.map(|(run, (amount, _))| (*run, *amount))
+        let runs = self.unreported.iter();
+        let counts = runs.filter(move |(_, unreported)| now < unreported.until);
+        counts.map(|(run, unreported)| (*run, unreported.amount))
     }
 
     /// The rights that the newest process of `node` blocks for its earlier runs.
@@ -295,14 +309,20 @@ impl CounterRights {
         of.map(|(_, amounts)| amounts.used).max()
     }
 
-    /// Records what earlier runs may have used unnoticed. That of each only becomes less, when its
-    /// records arrive.
-    pub(super) fn note_unreported(&mut self, by_run: &BTreeMap<Origin, u64>, until: Timestamp) {
+    /// Records what earlier runs may have used unnoticed. That of each grows if a larger announcement
+    /// becomes known, but not when its records leave the window.
+    pub(super) fn note_unreported(&mut self, by_run: &BTreeMap<Origin, Unreported>) {
         self.unreported.retain(|run, _| by_run.contains_key(run));
-        for (run, amount) in by_run {
-            let (before, _) = self.unreported.entry(*run).or_insert((*amount, until));
-            *before = (*before).min(*amount);
+        for (run, new) in by_run {
+            let known = self.unreported.entry(*run).or_insert(*new);
+            let more = new.most.saturating_sub(known.most);
+            known.amount = new.amount.min(known.amount.saturating_add(more));
+            known.most = new.most;
         }
+    }
+
+    pub(super) fn set_forfeited(&mut self, amount: u64) {
+        self.forfeited = amount;
     }
 
     /// Returns the usage that this process has announced in a term.

@@ -5,6 +5,8 @@
 
 use policy::{CounterId, Timestamp, Unit, WindowKind};
 
+use crate::cell::GRACE_MS;
+
 /// Shortest term of a sliding window, in milliseconds.
 const SHORTEST_MS: u64 = 60_000;
 
@@ -64,11 +66,29 @@ impl Term {
         })
     }
 
+    /// Returns until when an announcement of this term is valid: in all windows that end before its
+    /// cell expires. So periods of a few seconds need not wait for one of their own.
+    pub(crate) fn announced_until(&self, id: &CounterId) -> Timestamp {
+        match is_sliding(id) {
+            true => self.returns_at,
+            false => id.window_began(Timestamp(self.returns_at.0.saturating_add(GRACE_MS))),
+        }
+    }
+
     /// Returns true in the last quarter of a term that is followed by another one with the same
     /// usage. Rights are renewed then.
     pub(crate) fn is_ending(&self, now: Timestamp) -> bool {
         let last = (self.until.0 - self.from.0) / 4;
         self.returns_at > self.until && now.0 >= self.until.0 - last
+    }
+}
+
+/// Returns the latest time by which a process that was killed can have counted. If its clock was
+/// ahead, it has used again what had left its sliding window, and has yet to leave this node's.
+pub(in crate::core) fn latest_time(id: &CounterId, now: Timestamp) -> Timestamp {
+    match is_sliding(id) {
+        true => Timestamp(now.0.saturating_add(SKEW_MS)),
+        false => now,
     }
 }
 
@@ -108,5 +128,15 @@ mod tests {
         assert_eq!(day.returns_at, day.until);
         assert!(!day.is_ending(Timestamp(day.until.0 - 1)));
         assert_eq!(term("team/a/concurrent/-/fixed"), None);
+    }
+
+    #[test]
+    fn an_announcement_is_valid_in_the_periods_that_its_cell_outlives() {
+        for (every, longer_ms) in [("1s", 5_000), ("2s", 4_000), ("10s", 0), ("1h", 0)] {
+            let text = format!("team/a/requests/{every}/fixed");
+            let term = term(&text).expect("a term");
+            let until = term.announced_until(&text.parse().expect("a counter"));
+            assert_eq!(until.0 - term.until.0, longer_ms, "{every}");
+        }
     }
 }

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use policy::{EvenShares, ReservedShare, Timestamp};
 use serde::{Deserialize, Serialize};
 
+use crate::cell::GRACE_MS;
 use crate::origin::NodeKey;
 
 /// Most keys of one node that are remembered. It gets a new one whenever it loses its disk.
@@ -19,6 +20,9 @@ const MOST_RESERVED: usize = 256;
 
 /// How long a share can stay reserved, in milliseconds: no window is longer.
 const RESERVED_MS: u64 = 367 * 24 * 3_600 * 1_000;
+
+/// How long a lost data folder matters, in milliseconds: longer than any short window.
+const LOST_FOLDER_MS: u64 = 2 * 24 * 3_600 * 1_000;
 
 /// Which nodes share strict limits.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,6 +36,8 @@ pub(crate) struct Assignment {
     pub(crate) previous: Option<PreviousShares>,
     #[serde(default)]
     pub(crate) reserved: Vec<Reservation>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) lost_folders: Vec<LostFolder>,
 }
 
 /// Shares that are safe whichever earlier assignment other nodes still use.
@@ -70,6 +76,18 @@ pub(crate) struct Reservation {
     /// window.
     #[serde(default)]
     pub(crate) is_bounded: bool,
+}
+
+/// The data folder of a node that was killed and returned without it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct LostFolder {
+    /// The keys that the node has had before. The first one is that of the folder.
+    #[serde(with = "hex_keys")]
+    pub(crate) keys: Vec<NodeKey>,
+    /// Among how many nodes limits were divided.
+    pub(crate) nodes: u64,
+    /// It has no usage of windows that begin from then on: Unix time in milliseconds.
+    pub(crate) until_ms: u64,
 }
 
 /// What is known of a node with a share.
@@ -163,6 +181,57 @@ impl Assignment {
         are_half(&self.nodes) && previous.is_none_or(|previous| are_half(&previous.nodes))
     }
 
+    /// Returns the folders that were lost lately, including those of `live` nodes that have another
+    /// key than in this assignment.
+    pub(crate) fn lost_folders_with<'a>(
+        &self,
+        live: impl IntoIterator<Item = (&'a str, NodeKey)>,
+        may_be_killed: impl Fn(NodeKey) -> bool,
+        now: Timestamp,
+    ) -> Vec<LostFolder> {
+        let mut folders = self.lost_folders.clone();
+        folders.retain(|folder| now.0.saturating_sub(folder.until_ms) < LOST_FOLDER_MS);
+        for (name, key) in live {
+            let is_lost = |folder: &LostFolder| {
+                let old = folder.keys.first();
+                old.is_some_and(|old| *old != key && may_be_killed(*old))
+            };
+            let Some(mut lost) = self.folder_of(name, now).filter(is_lost) else {
+                continue;
+            };
+            // A node has one share, however many folders it loses.
+            let is_included = |other: &mut LostFolder| lost.keys.ends_with(&other.keys);
+            for earlier in folders.extract_if(.., is_included) {
+                lost.nodes = lost.nodes.min(earlier.nodes);
+            }
+            folders.push(lost);
+        }
+        folders.drain(..folders.len().saturating_sub(MOST_RESERVED));
+        folders
+    }
+
+    /// Returns what is lost if the node with this name returns now with another key.
+    fn folder_of(&self, name: &str, now: Timestamp) -> Option<LostFolder> {
+        let Some(place) = self.place_of(name) else {
+            let mut reserved = self.reserved.iter();
+            let reserved = reserved.rfind(|reserved| reserved.name == name)?;
+            return Some(LostFolder {
+                keys: reserved.keys.clone(),
+                nodes: reserved.nodes,
+                until_ms: reserved.until_ms,
+            });
+        };
+        let (node, count) = (&self.nodes[place], self.nodes.len() as u64);
+        Some(LostFolder {
+            keys: node.keys.clone(),
+            nodes: match node.fewest {
+                0 => count,
+                fewest => fewest.min(count),
+            },
+            until_ms: now.0,
+        })
+    }
+
     fn add(&mut self, live: &BTreeMap<String, NodeKey>) {
         for (name, key) in live {
             match self.nodes.iter_mut().find(|node| node.name == *name) {
@@ -232,6 +301,15 @@ impl Assignment {
                 })
                 .collect(),
         }
+    }
+}
+
+// === impl LostFolder ===
+
+impl LostFolder {
+    /// Returns the time from which windows have no usage of the folder, by the clock of any node.
+    pub(crate) fn until(&self) -> Timestamp {
+        Timestamp(self.until_ms.saturating_add(GRACE_MS))
     }
 }
 

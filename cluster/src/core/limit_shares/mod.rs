@@ -8,6 +8,7 @@
 //! new windows before the others remove the node.
 
 mod assignment;
+mod earlier_runs;
 
 #[cfg(test)]
 mod tests;
@@ -17,7 +18,7 @@ use std::time::Duration;
 
 use policy::{CounterId, EvenShares, StrictDivision, Timestamp};
 
-pub(in crate::core) use self::assignment::{AssignedNode, Assignment, Presence};
+pub(in crate::core) use self::assignment::{AssignedNode, Assignment, LostFolder, Presence};
 use crate::cell::GRACE_MS;
 use crate::core::counter_sync::rights::Confirmation;
 use crate::core::leader_task::outcome_tracker::OutcomeStatus;
@@ -101,7 +102,12 @@ impl LimitShares {
     }
 
     fn has_one(&self) -> bool {
-        self.division != StrictDivision::Unknown && !self.has_none()
+        self.division != StrictDivision::Unknown && !self.has_none() && !self.is_evaluating()
+    }
+
+    /// Returns true during the round of evaluations after which this node uses its share.
+    fn is_evaluating(&self) -> bool {
+        self.serves_without_knowing.is_some() && self.learned_in.is_some()
     }
 
     /// Returns true if all nodes have confirmed the newest assignment.
@@ -126,10 +132,12 @@ impl Core {
         self.limit_shares.had_old_nodes |= !self.lacking(CAP_RIGHTS).is_empty();
         self.confirm_assignment(now);
         self.read_assignment(now.mono);
+        self.adopt_earlier_keys(now.wall);
+        self.guard_forfeited_rights(now);
         self.divide();
-        self.limit_shares.has_served |= self.ready.is_caught_up() && self.limit_shares.has_one();
         self.extend_shares(now);
         self.learn_earlier_usage(now.wall);
+        self.limit_shares.has_served |= self.ready.is_caught_up() && self.limit_shares.has_one();
         self.note_earlier_confirmations();
         self.settle_assignment(now.wall);
         self.assign_shares(now);
@@ -160,52 +168,10 @@ impl Core {
 
     /// Returns true if this node has yet to get its share of strict limits.
     pub(super) fn awaits_share(&self, now: Duration) -> bool {
-        !self.limit_shares.has_served
-            && self.limit_shares.has_none()
-            && self.store_sync.is_ok()
+        let shares = &self.limit_shares;
+        !shares.has_served
+            && (shares.is_evaluating() || shares.has_none() && self.store_sync.is_ok())
             && self.ready.runs_for(now) < AWAITED
-    }
-
-    /// Returns true if this node knows all that its earlier runs announced, or if there were none.
-    pub(super) fn knows_earlier_runs(&self) -> bool {
-        self.limit_shares.heard_all.is_some() || !self.counter_sync.has_earlier_runs()
-    }
-
-    /// Keeps this node from using its share of windows in which an earlier run may have used it,
-    /// until that usage is known and every counter was evaluated since then.
-    fn learn_earlier_usage(&mut self, now: Timestamp) {
-        let knows = self.knows_earlier_runs();
-        let shares = &mut self.limit_shares;
-        if !self.ready.is_caught_up() {
-            shares.serves_without_knowing = (!knows).then_some(now);
-        } else if !knows {
-            // The first cells of an earlier run may have come just before this node was ready.
-            shares.serves_without_knowing.get_or_insert(now);
-            shares.learned_in = None;
-        } else if shares.serves_without_knowing.is_some() {
-            let rounds = self.limit_evaluator.rounds();
-            match shares.learned_in {
-                None => {
-                    shares.learned_in = Some(rounds);
-                    self.limit_evaluator.begin_round();
-                }
-                Some(since) if rounds > since => shares.serves_without_knowing = None,
-                Some(_) => {}
-            }
-        }
-        let since = shares.serves_without_knowing.unwrap_or_default();
-        self.counter_sync.table().set_usage_known_since(since);
-    }
-
-    /// A node that starts again may rely on the confirmations that the store has by then: until it
-    /// has heard all nodes, it uses its share only in windows that begin later. So a cluster can
-    /// restart without one of its nodes.
-    fn note_earlier_confirmations(&mut self) {
-        let shares = &mut self.limit_shares;
-        if !shares.has_caught_up && self.counter_sync.has_earlier_runs() {
-            shares.confirmed_before = self.counter_sync.confirmations().collect();
-        }
-        shares.has_caught_up |= self.ready.is_caught_up();
     }
 
     /// Returns true if an amount of another node may still count there. A node that grew its share may
@@ -263,7 +229,9 @@ impl Core {
         let is_alone = |shares: &EvenShares| {
             shares.nodes == 1 && shares.rank.is_some() && shares.reserved.is_empty()
         };
-        match shares.iter().all(is_alone) {
+        // A node that may get company announces its usage, like one that has some.
+        let is_single = self.config.configured_nodes <= 1 && self.live_peers().next().is_none();
+        match is_single && shares.iter().all(is_alone) {
             true => StrictDivision::Whole,
             false => StrictDivision::Shares(shares),
         }
@@ -341,6 +309,8 @@ impl Core {
         match self.limit_shares.settled_in {
             None => {
                 self.limit_shares.settled_in = Some(rounds);
+                // The round has to count the usage of others as it counts afterwards.
+                self.limit_shares.in_force_since = now;
                 self.limit_evaluator.begin_round();
             }
             Some(since) if rounds > since => {
@@ -365,10 +335,9 @@ impl Core {
             let link = node.keys.first().and_then(|key| self.link(*key));
             link.is_some_and(|link| !PeerLink::is_caught_up(link))
         };
-        let complete = self
-            .counter_sync
-            .confirmations()
-            .filter(|it| it.is_complete);
+        // Other nodes do not forward what a process has read from its rights log.
+        let is_complete = |it: &Confirmation| it.is_complete && self.has_caught_up_with(it.process);
+        let complete = self.counter_sync.confirmations().filter(is_complete);
         let confirmed: BTreeSet<NodeKey> = complete
             .chain(self.limit_shares.confirmed_before.iter().copied())
             .filter(|it| it.generation >= assignment.generation)
@@ -457,9 +426,12 @@ impl Core {
         let generation = (term << GENERATIONS_OF_TERM).max(known.generation + 1);
         let in_force = self.limit_shares.in_force;
         let presence = |node: &AssignedNode| self.presence(node, &live, now.mono);
-        let Some(next) = known.next(&live, presence, in_force, generation, now.wall) else {
+        let Some(mut next) = known.next(&live, presence, in_force, generation, now.wall) else {
             return;
         };
+        let live = live.iter().map(|(name, key)| (name.as_str(), *key));
+        let may_be_killed = |key| self.counter_sync.may_be_killed(key);
+        next.lost_folders = known.lost_folders_with(live, may_be_killed, now.wall);
         let names: Vec<&str> = next.nodes.iter().map(|node| node.name.as_str()).collect();
         tracing::info!(nodes = names.join(", "), "strict limits are divided anew");
         self.store_assignment(&next, term, now);

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use policy::{EvenShares, Timestamp};
 use proptest::prelude::*;
 
-use super::assignment::{AssignedNode, Assignment, Presence};
+use super::assignment::{AssignedNode, Assignment, LostFolder, Presence};
 use crate::origin::NodeKey;
 
 const NOW: Timestamp = Timestamp(1_800_000_000_000);
@@ -81,6 +81,45 @@ fn nodes_come_and_go() {
         serde_json::from_str::<Assignment>(&text).expect("JSON"),
         lost
     );
+}
+
+#[test]
+fn a_killed_node_that_returns_with_another_key_has_lost_its_folder() {
+    let with_key = |key| [("a", 1), ("b", 2), ("c", key)];
+    let next = |from: &Assignment, nodes: &[(&str, u128)], was_killed: bool, now: Timestamp| {
+        let live = live(nodes);
+        let presence = |node: &AssignedNode| match live.contains_key(&node.name) {
+            true => Presence::Live,
+            false => Presence::Expired,
+        };
+        let mut next = from.next(&live, presence, true, 1, now).expect("a change");
+        let live = live.iter().map(|(name, key)| (name.as_str(), *key));
+        next.lost_folders = from.lost_folders_with(live, |_| was_killed, now);
+        next
+    };
+    let lost = |keys: &[u128], until: Timestamp| {
+        vec![LostFolder {
+            keys: keys.iter().copied().map(NodeKey).collect(),
+            nodes: 3,
+            until_ms: until.0,
+        }]
+    };
+    let later = Timestamp(NOW.0 + 1_000);
+    let first = next(&Assignment::default(), &with_key(3), true, NOW);
+    assert_eq!(first.lost_folders, []);
+    let shut_down = next(&first, &with_key(4), false, NOW);
+    assert_eq!(shut_down.lost_folders, []);
+    let killed = next(&first, &with_key(4), true, NOW);
+    assert_eq!(killed.lost_folders, lost(&[3], NOW));
+    let twice = next(&killed, &with_key(5), true, later);
+    assert_eq!(twice.lost_folders, lost(&[4, 3], later), "it has one share");
+    let removed = next(&first, &with_key(3)[..2], true, NOW);
+    assert_eq!(next(&removed, &with_key(3), true, later).lost_folders, []);
+    let back = next(&removed, &with_key(4), true, later);
+    assert_eq!(back.lost_folders, lost(&[3], NOW), "since its removal");
+    let days_later = Timestamp(NOW.0 + 2 * 24 * 3_600_000);
+    let forgotten = next(&killed, &with_key(5), false, days_later);
+    assert_eq!(forgotten.lost_folders, []);
 }
 
 /// Nodes that learn of assignments at any time, as the store and the network let them.

@@ -84,6 +84,10 @@ impl LimitEvaluator {
         self.rounds
     }
 
+    pub(crate) fn round_began(&self) -> Duration {
+        self.round_began
+    }
+
     /// Returns true if the part changed.
     pub(crate) fn set_quota_part(&mut self, part: QuotaFraction) -> bool {
         std::mem::replace(&mut self.quota_part, part) != part

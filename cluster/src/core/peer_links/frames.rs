@@ -35,6 +35,9 @@ impl Core {
                 if let Some(link) = self.link_mut(node) {
                     link.note_caught_up();
                 }
+                if let Some(peer) = self.peers.get_mut(&node) {
+                    peer.caught_up_with = Some(origin);
+                }
                 self.ready.note_merged();
             }
             Frame::Cells(batch) => self.on_cells(node, &batch, now),

@@ -67,6 +67,12 @@ impl Core {
         self.peers.get_mut(&node)?.link_mut()
     }
 
+    /// Returns true if a process has sent this one all that it knew, or is this one.
+    pub(super) fn has_caught_up_with(&self, process: Origin) -> bool {
+        let peer = self.peers.get(&process.node);
+        process == self.config.me || peer.is_some_and(|peer| peer.caught_up_with == Some(process))
+    }
+
     /// Sends a frame to a node, if there is a link.
     pub(super) fn send(&mut self, node: NodeKey, frame: Frame) {
         if let Some(link) = self.link_mut(node) {

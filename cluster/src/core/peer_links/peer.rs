@@ -19,6 +19,8 @@ const PATIENCE_MOST: Duration = Duration::from_secs(3);
 /// One other node.
 #[derive(Debug, Default)]
 pub(crate) struct Peer {
+    /// The last process of the node that has sent all that it knows, also if the link is gone.
+    pub(super) caught_up_with: Option<Origin>,
     link: Option<PeerLink>,
     pub(super) dial: Dial,
     /// Version of its build; empty until its first link.

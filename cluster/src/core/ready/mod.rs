@@ -66,9 +66,8 @@ impl Core {
             self.ready.clock_known = true;
             self.clock.disable_stepping();
             self.send_digest_to_all();
-            if let Some(kept) = self.store_sync.take_kept() {
-                self.on_stored_cells(&kept, now);
-            }
+            let kept = self.store_sync.take_kept();
+            self.on_stored_cells(&kept, now);
         }
     }
 

@@ -163,7 +163,7 @@ impl Core {
         if let StoreReply::KeptCells(cells) = reply {
             match self.ready.knows_clock() {
                 true => self.on_stored_cells(&cells, now),
-                false => self.store_sync.kept = Some(cells),
+                false => self.store_sync.keep(cells),
             }
             return;
         }

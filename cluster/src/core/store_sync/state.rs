@@ -36,8 +36,8 @@ pub(crate) struct StoreSync {
     /// When the last successful load was requested.
     pub(super) loaded_at: Option<Duration>,
     pub(super) next_outcomes: Option<Duration>,
-    /// The local copy of the cells, until cluster time is known.
-    pub(super) kept: Option<Vec<(Origin, WireCell)>>,
+    /// The cells from this node's disk, until cluster time is known.
+    kept: Vec<(Origin, WireCell)>,
     /// True if the last request succeeded.
     pub(super) ok: bool,
 }
@@ -103,9 +103,14 @@ impl StoreSync {
         self.ok
     }
 
-    /// Takes the local copy of the cells.
-    pub(crate) fn take_kept(&mut self) -> Option<Vec<(Origin, WireCell)>> {
-        self.kept.take()
+    /// Keeps cells from this node's disk until cluster time is known.
+    pub(crate) fn keep(&mut self, cells: Vec<(Origin, WireCell)>) {
+        self.kept.extend(cells);
+    }
+
+    /// Takes the cells from this node's disk.
+    pub(crate) fn take_kept(&mut self) -> Vec<(Origin, WireCell)> {
+        std::mem::take(&mut self.kept)
     }
 
     pub(crate) fn unflushed(&self) -> u64 {

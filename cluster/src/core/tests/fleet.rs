@@ -232,6 +232,10 @@ impl Fleet {
                     };
                     self.on_way.push_back((node, Input::Store(reply)));
                 }
+                Effect::LogRights { version, .. } => {
+                    let input = Input::RightsLogged { version, ok: true };
+                    self.on_way.push_back((node, input));
+                }
                 Effect::Diagnosed { id, diagnosis } => {
                     self.diagnosed.push((self.ms, id, Some(diagnosis)));
                 }

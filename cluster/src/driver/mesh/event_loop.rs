@@ -12,6 +12,7 @@ use tokio::task::JoinSet;
 
 use super::endpoints::Endpoints;
 use super::links::OpenLinks;
+use super::rights_writer::RightsWriter;
 use super::seeds::{OwnAddresses, Seeds};
 use super::sources::{BackgroundResult, DriverEvent, DriverInputs, EventSources};
 use super::{DriverOutputs, Mesh};
@@ -20,7 +21,7 @@ use crate::core::{ClusterEvent, Command, Core, CoreConfig, Diagnosis, Effect, In
 use crate::driver::DriverRequest;
 use crate::driver::{ClusterClock, StoreWorker};
 use crate::entity_log::EntityLog;
-use crate::message::{CAP_HOLDS, CAP_RIGHTS, Frame};
+use crate::message::{CAP_HOLDS, CAP_RIGHTS, Frame, WireCell};
 use crate::origin::{NodeKey, Origin};
 use crate::reachability::{ExchangeFailure, ProbeOutcome};
 use crate::transport::grpc::{FRAMES, LinkContext, LinkEvent, ReceiveBudget, dial, probe};
@@ -49,6 +50,7 @@ pub(super) struct EventLoop {
     clock: Arc<ClusterClock>,
     outputs: DriverOutputs,
     store_worker: StoreWorker,
+    rights_writer: Arc<RightsWriter>,
     entities: EntityLog,
     /// The revision of the entity log that was last reported to the core.
     read: u64,
@@ -72,15 +74,13 @@ pub(super) struct EventLoop {
 
 /// Creates the core and the event loop, and starts to accept connections. Without sockets the node
 /// communicates through brokers.
-pub(super) fn begin(mesh: Mesh, sockets: Option<Sockets>) -> io::Result<(EventLoop, EventSources)> {
-    let Mesh {
-        parts,
-        requests,
-        sealer,
-        credentials,
-        outputs,
-        ..
-    } = mesh;
+pub(super) async fn begin(
+    mesh: Mesh,
+    sockets: Option<Sockets>,
+) -> io::Result<(EventLoop, EventSources)> {
+    let (parts, sealer) = (mesh.parts, mesh.sealer);
+    // Not earlier: a previous process writes its log until it has released the sockets.
+    let (rights_writer, rights) = RightsWriter::open(parts.rights_log).await;
     let config = parts.config;
     let traffic = TrafficCounters::default();
     let endpoints = match sockets {
@@ -92,13 +92,14 @@ pub(super) fn begin(mesh: Mesh, sockets: Option<Sockets>) -> io::Result<(EventLo
     let now = parts.clock.read();
     let core = core_config(&config, parts.me, advertised, grpc_port);
     let mut core = Core::new(core, parts.counters, rand::random(), now);
+    core.restore_rights(rights);
     if parts.starts_empty {
         core.start_empty();
     }
     let (link_events, received_events) = mpsc::channel(FRAMES);
     let network = endpoints.network.clone();
     let link_context = LinkContext {
-        credentials,
+        credentials: mesh.credentials,
         hello: core.hello(),
         network: network.clone(),
         dial_timeout: config.dial_timeout,
@@ -109,7 +110,7 @@ pub(super) fn begin(mesh: Mesh, sockets: Option<Sockets>) -> io::Result<(EventLo
     };
     let inputs = DriverInputs {
         replies: parts.replies,
-        requests,
+        requests: mesh.requests,
     };
     let sources = EventSources::open(endpoints, &sealer, parts.me, &link_context, inputs);
     tracing::info!(%advertised, grpc_port, node = config.node_id, "joining the cluster");
@@ -118,8 +119,9 @@ pub(super) fn begin(mesh: Mesh, sockets: Option<Sockets>) -> io::Result<(EventLo
     let event_loop = EventLoop {
         core,
         clock: parts.clock,
-        outputs,
+        outputs: mesh.outputs,
         store_worker: parts.store_worker,
+        rights_writer,
         entities: parts.entities,
         read: 0,
         seeds,
@@ -385,6 +387,9 @@ impl EventLoop {
                 self.seeds.take(found);
                 self.update_seeds();
             }
+            BackgroundResult::RightsLogged { version, ok } => {
+                self.apply_input_quietly(Input::RightsLogged { version, ok });
+            }
             BackgroundResult::Done => {}
         }
     }
@@ -430,6 +435,7 @@ impl EventLoop {
                         self.pending.push_back(Input::Store(*refused));
                     }
                 }
+                Effect::LogRights { cells, version } => self.log_rights(cells, version),
                 Effect::Offer { after, entities } => {
                     if self.entities.offer(after, entities) {
                         self.outputs.event_queue.push(ClusterEvent::EntitiesChanged);
@@ -457,6 +463,14 @@ impl EventLoop {
         if let Some((link, node)) = closed {
             self.pending.push_back(Input::LinkDown { link, node });
         }
+    }
+
+    fn log_rights(&mut self, cells: Vec<WireCell>, version: u64) {
+        let (writer, now) = (Arc::clone(&self.rights_writer), self.now().wall);
+        self.background_tasks.spawn_blocking(move || {
+            let ok = writer.append(&cells, now);
+            BackgroundResult::RightsLogged { version, ok }
+        });
     }
 
     fn exchange(&mut self, to: SocketAddr, bytes: Vec<u8>) {

@@ -11,6 +11,7 @@
 mod endpoints;
 mod event_loop;
 mod links;
+mod rights_writer;
 mod seeds;
 mod sources;
 
@@ -30,6 +31,7 @@ use crate::driver::{ClusterHandle, DriverRequest, ViewPublisher};
 use crate::entity_log::EntityLog;
 use crate::error::ClusterError;
 use crate::origin::Origin;
+use crate::rights_log::RightsLog;
 use crate::transport::keys::ClusterKeys;
 use crate::transport::seal::Sealer;
 use crate::transport::socket::Sockets;
@@ -48,6 +50,7 @@ pub(crate) struct MeshParts {
     /// The node's own clock.
     pub(crate) clock: Arc<ClusterClock>,
     pub(crate) entities: EntityLog,
+    pub(crate) rights_log: RightsLog,
     pub(crate) store_worker: StoreWorker,
     pub(crate) replies: mpsc::Receiver<StoreReply>,
     /// True if a previous process may still use the addresses and exits soon.
@@ -158,7 +161,7 @@ impl Mesh {
                 _ = &mut stopped => return Ok(self.parts.store_worker),
             },
         };
-        let (event_loop, sources) = event_loop::begin(self, sockets)?;
+        let (event_loop, sources) = event_loop::begin(self, sockets).await?;
         event_loop.run(sources, stopped).await
     }
 

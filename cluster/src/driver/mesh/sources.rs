@@ -76,6 +76,10 @@ pub(super) enum BackgroundResult {
         outcome: ProbeOutcome,
     },
     Seeds(LookupResults),
+    RightsLogged {
+        version: u64,
+        ok: bool,
+    },
     /// The task has no result for the loop.
     Done,
 }

@@ -75,6 +75,7 @@ pub(in crate::driver) fn parts(
         counters: Arc::new(CounterTable::tracking()),
         clock,
         entities,
+        rights_log: crate::rights_log::RightsLog::new(dir.path(), me),
         store_worker: StoreWorker::start(store_worker, replies).unwrap(),
         replies: answers,
         replaces_process: false,

@@ -7,24 +7,14 @@ use policy::{Enforcement, Unit, WindowKind};
 use super::super::load::{LimitOwner, LimitSpec, Load};
 use super::super::scenario::{Operation, Scenario};
 use super::super::world::World;
-use super::{outcome, run_all};
+use super::{check_seeds, outcome};
 
 /// Requests per second.
 const RATE: f64 = 100.0;
 
-/// `LOST_SEEDS` runs, from `LOST_FIRST` on.
 #[test]
 fn simulation_of_lost_nodes() {
-    let number = |name, usual| std::env::var(name).map_or(usual, |text| text.parse().expect(name));
-    let first: u64 = number("LOST_FIRST", 0);
-    let seeds: Vec<u64> = (first..first + number("LOST_SEEDS", 40)).collect();
-    let failures = run_all(&seeds, Scenario::lost_nodes);
-    assert!(
-        failures.is_empty(),
-        "{} of {} runs failed:\n{failures:#?}",
-        failures.len(),
-        seeds.len()
-    );
+    check_seeds("LOST", 40, Scenario::lost_nodes);
 }
 
 /// In this cluster, a node is cut off and paused until the others have removed it. When it continues,

@@ -53,18 +53,9 @@ fn run_all(seeds: &[u64], scenario: fn(u64) -> Scenario) -> Vec<(u64, String)> {
                 while let Some(seed) = seeds.get(next.fetch_add(1, Ordering::Relaxed) as usize) {
                     let mut scenario = scenario(*seed);
                     scenario.judges_recovery = judges_recovery;
-                    match outcome(&scenario) {
-                        Ok(report) if report.exceeded_by_unknown => {
-                            println!(
-                                "seed {seed}: exceeded by lost usage after {:?}",
-                                scenario.operations
-                            );
-                        }
-                        Ok(_) => {}
-                        Err(what) => {
-                            let what = format!("{what}\n    after {:?}", scenario.operations);
-                            failures.lock().unwrap().push((*seed, what));
-                        }
+                    if let Err(what) = outcome(&scenario) {
+                        let what = format!("{what}\n    after {:?}", scenario.operations);
+                        failures.lock().unwrap().push((*seed, what));
                     }
                 }
             });
@@ -73,6 +64,23 @@ fn run_all(seeds: &[u64], scenario: fn(u64) -> Scenario) -> Vec<(u64, String)> {
     let mut failures = failures.into_inner().unwrap();
     failures.sort();
     failures
+}
+
+/// Runs `NAME_SEEDS` clusters, from `NAME_FIRST` on.
+fn check_seeds(name: &str, usual: u64, scenario: fn(u64) -> Scenario) {
+    let number = |what, usual| {
+        let text = std::env::var(format!("{name}_{what}"));
+        text.map_or(usual, |text| text.parse().expect("a number"))
+    };
+    let first = number("FIRST", 0);
+    let seeds: Vec<u64> = (first..first + number("SEEDS", usual)).collect();
+    let failures = run_all(&seeds, scenario);
+    assert!(
+        failures.is_empty(),
+        "{} of {} runs failed:\n{failures:#?}",
+        failures.len(),
+        seeds.len()
+    );
 }
 
 fn lines(failures: &[(u64, String)]) -> String {

@@ -6,9 +6,9 @@ use std::time::Duration;
 use policy::{Enforcement, Unit, WindowKind};
 
 use super::super::load::{LimitOwner, LimitSpec, Load, TOKEN_COST};
-use super::super::scenario::Scenario;
+use super::super::scenario::{InjectedBug, Scenario};
 use super::super::world::World;
-use super::{outcome, run_all};
+use super::{check_seeds, outcome};
 
 /// Requests per second.
 const RATE: f64 = 100.0;
@@ -106,25 +106,33 @@ fn simulation_of_strict_limits_over_several_terms() {
     }
 }
 
-/// `STRICT_SEEDS` runs, from `STRICT_FIRST` on.
 #[test]
 fn simulation_of_strict_limits_under_faults() {
-    let number = |name, usual| std::env::var(name).map_or(usual, |text| text.parse().expect(name));
-    let first: u64 = number("STRICT_FIRST", 0);
-    let seeds: Vec<u64> = (first..first + number("STRICT_SEEDS", 100)).collect();
-    let failures = run_all(&seeds, Scenario::strict);
-    assert!(
-        failures.is_empty(),
-        "{} of {} runs failed:\n{failures:#?}",
-        failures.len(),
-        seeds.len()
-    );
+    check_seeds("STRICT", 100, Scenario::strict);
+}
+
+#[test]
+fn simulation_of_strict_limits_under_crashes() {
+    check_seeds("CRASH", 40, Scenario::crashes);
+}
+
+#[test]
+fn simulation_notices_a_disk_that_forgets_the_rights_log() {
+    let noticed = (0..40).any(|seed| {
+        let scenario = Scenario {
+            injected_bug: Some(InjectedBug::ForgetRights),
+            judges_recovery: false,
+            ..Scenario::crashes(seed)
+        };
+        outcome(&scenario).is_err_and(|what| what.contains("I1"))
+    });
+    assert!(noticed);
 }
 
 /// Each of these clusters has a rare order of events.
 #[test]
 fn simulation_of_strict_limits_in_rare_cases() {
-    let cases: [(&str, &[u64]); 3] = [
+    let cases: [(&str, &[u64]); 5] = [
         (
             "a node starts again during a partition, and learns of its earlier run just before it is ready",
             &[21_637, 23_769, 24_137, 29_302],
@@ -137,12 +145,44 @@ fn simulation_of_strict_limits_in_rare_cases() {
             "a node joins, and knows another one with requests in flight only from the store",
             &[78_145],
         ),
+        (
+            "a node joins a used-up limit with a clock that is ahead",
+            &[54_151],
+        ),
+        (
+            "a node starts again, and gets a request as soon as it is ready",
+            &[74_667, 83_286, 87_788],
+        ),
     ];
+    check_cases(&cases, Scenario::strict);
+}
+
+#[test]
+fn simulation_of_strict_limits_after_rare_crashes() {
+    let cases: [(&str, &[u64]); 4] = [
+        (
+            "all nodes are killed, one loses its disk, and its first request tells it the limit",
+            &[277, 384, 454, 953, 1_148, 1_461],
+        ),
+        (
+            "a node joins while another one has its announcements only from its disk",
+            &[541, 3_391],
+        ),
+        ("the only node with a share is killed", &[1_733]),
+        (
+            "only the assignment has the earlier key of a node",
+            &[3_552],
+        ),
+    ];
+    check_cases(&cases, Scenario::crashes);
+}
+
+fn check_cases(cases: &[(&str, &[u64])], scenario: fn(u64) -> Scenario) {
     for (case, seeds) in cases {
-        for seed in seeds {
+        for seed in *seeds {
             let scenario = Scenario {
                 judges_recovery: false,
-                ..Scenario::strict(*seed)
+                ..scenario(*seed)
             };
             if let Err(what) = outcome(&scenario) {
                 panic!("{case}, seed {seed}: {what}");

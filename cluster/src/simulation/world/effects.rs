@@ -65,6 +65,9 @@ impl World {
                 Effect::Frame { link, frame } => self.send_frame(link, node, frame),
                 Effect::ProbeLink { node: key, addr } => self.probe(node, key, addr),
                 Effect::Store(request) => self.ask_store(node, request),
+                Effect::LogRights { cells, version } => {
+                    self.write_to_disk(node, process_id, cells, version);
+                }
                 Effect::Offer { after, entities } => self.offered(node, after, entities),
                 Effect::ClusterEvent(incoming) => self.incoming(node, process_id, incoming),
                 Effect::Diagnosed { .. } | Effect::DiagnosisEnded { .. } => {}

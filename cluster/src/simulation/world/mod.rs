@@ -4,6 +4,7 @@
 //! events. Nothing else moves the run on, so its seed decides all of it.
 
 mod bounds;
+mod disk;
 mod effects;
 mod entities;
 mod network;
@@ -32,7 +33,7 @@ use super::scenario::{DatabaseHealth, Scenario};
 use super::traffic::Traffic;
 use crate::core::{Input, Now, StoreReply, StoreRequest, TICK};
 use crate::entity::Entity;
-use crate::message::Outcome;
+use crate::message::{Outcome, WireCell};
 use crate::origin::{NodeKey, Origin};
 use crate::reachability::ExchangeFailure;
 
@@ -101,6 +102,13 @@ pub(super) enum SimEvent {
         node: usize,
         process_id: ProcessId,
         reply: StoreReply,
+    },
+    /// A write of the rights log is on disk.
+    Synced {
+        node: usize,
+        process_id: ProcessId,
+        cells: Vec<WireCell>,
+        version: u64,
     },
     /// A request comes to the cluster, and the one after it is drawn.
     NextRequest,
@@ -344,6 +352,12 @@ impl World {
                 process_id,
                 reply,
             } => self.store_replied(node, process_id, reply),
+            SimEvent::Synced {
+                node,
+                cells,
+                version,
+                ..
+            } => self.synced(node, cells, version),
             SimEvent::Arrival { node, request } => self.arrive(node, request),
             SimEvent::Finish { node, number, .. } => self.finish(node, number),
             SimEvent::LeaderTaskDone { node, outcome, .. } => self.leader_task_done(node, outcome),
@@ -440,6 +454,9 @@ impl SimEvent {
             | Self::Reply {
                 node, process_id, ..
             }
+            | Self::Synced {
+                node, process_id, ..
+            }
             | Self::Finish {
                 node, process_id, ..
             }
@@ -494,6 +511,7 @@ impl SimEvent {
             Self::Poll { node, .. } => (21, *node, 0),
             Self::PollDue { node, .. } => (22, *node, 0),
             Self::PollServed { node, .. } => (23, *node, 0),
+            Self::Synced { node, version, .. } => (25, *node, *version),
             Self::Polled { node, result, .. } => (
                 24,
                 *node,

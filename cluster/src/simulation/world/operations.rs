@@ -48,7 +48,7 @@ impl World {
             Operation::NetworkConditions(network_conditions) => {
                 self.set_network_conditions(network_conditions)
             }
-            Operation::Database(health) => self.health = health,
+            Operation::Database(health) => self.set_health(health),
             Operation::Revoke { node } => self.revoke(node),
             Operation::Write { node } => self.write(node),
             Operation::Noise { node } => self.noise(node),
@@ -59,9 +59,15 @@ impl World {
     pub(in super::super) fn heal(&mut self) {
         self.reconnect();
         self.set_network_conditions(self.paths.network_conditions());
-        self.health = DatabaseHealth::Well;
+        self.set_health(DatabaseHealth::Well);
         for node in 0..self.nodes.len() {
             self.resume(node);
+        }
+    }
+
+    fn set_health(&mut self, health: DatabaseHealth) {
+        if std::mem::replace(&mut self.health, health) != health {
+            self.observations.health_since = self.now();
         }
     }
 
@@ -87,6 +93,7 @@ impl World {
         if !keeps_key {
             self.nodes[node].key = random_key(&mut self.rng);
             self.nodes[node].kept = Default::default();
+            self.nodes[node].rights_log.clear();
         }
         let seed = self.rng.next();
         let now = self.event_queue.now();

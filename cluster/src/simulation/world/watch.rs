@@ -21,8 +21,8 @@ pub(super) const WATCH: Duration = Duration::from_millis(200);
 /// and half a second.
 const UNNOTICED: Duration = Duration::from_secs(1);
 
-/// A process that was heard by nobody for this long before its end was alone.
-const ALONE: Duration = Duration::from_millis(1_500);
+/// The longest time that a slow database takes for a request.
+const SLOWEST: Duration = Duration::from_secs(8);
 
 /// What the onlooker remembers.
 #[derive(Debug)]
@@ -32,6 +32,8 @@ pub(in super::super) struct Observations {
     /// Of those, the requests for which every limit had room.
     pub(in super::super) refused_with_room: u64,
     pub(super) leader_tasks: u64,
+    /// When the health of the database last changed.
+    pub(super) health_since: Duration,
     /// Most requests that waited for the store of one node.
     pub(super) most_asked: usize,
     /// When a total last changed anywhere.
@@ -43,10 +45,6 @@ pub(in super::super) struct Observations {
     pub(in super::super) revocations: BTreeMap<String, (usize, ProcessId)>,
     /// What processes may have taken with them, by account; and by whom.
     pub(in super::super) may_be_lost: BTreeMap<(Origin, usize), u64>,
-    /// What processes had used of short windows when they were killed, if no other node can know it.
-    unknown: BTreeMap<usize, u64>,
-    /// True if a strict limit was exceeded by such usage.
-    pub(in super::super) exceeded_by_unknown: bool,
     /// Whether a node went on by itself, so that limits may be passed by more than delays explain.
     went_alone: bool,
     flushed_at: Vec<Duration>,
@@ -65,6 +63,7 @@ impl Observations {
             refused: 0,
             refused_with_room: 0,
             leader_tasks: 0,
+            health_since: Duration::ZERO,
             most_asked: 0,
             changed_at: Duration::ZERO,
             skew_ms: 0,
@@ -72,8 +71,6 @@ impl Observations {
             clients: BTreeMap::new(),
             revocations: BTreeMap::new(),
             may_be_lost: BTreeMap::new(),
-            unknown: BTreeMap::new(),
-            exceeded_by_unknown: false,
             went_alone: false,
             flushed_at: vec![Duration::ZERO; nodes],
             crashed_at: Vec::new(),
@@ -167,9 +164,18 @@ impl World {
         let peers = peers.filter_map(|number| self.links.link(*number));
         let reported = peers.map(|link| link.other(node)).any(|other| {
             let peer = self.nodes[other].process.as_ref();
-            peer.is_some_and(|peer| peer.ready_at.is_some())
+            let wall = self.nodes[other].time(self.now()).wall;
+            // A peer may have started without the database too.
+            peer.is_some_and(|peer| {
+                let mut counters = peer.gateway.counters.iter();
+                peer.ready_at.is_some() && counters.any(|counter| counter.total(wall) > 0)
+            })
         });
-        let alone = self.health != DatabaseHealth::Well && !reported;
+        // A request that began before the database was well may still be waiting.
+        let well_since = self.observations.health_since;
+        let is_well = self.health == DatabaseHealth::Well
+            && (well_since <= process.started || well_since + SLOWEST <= self.now());
+        let alone = !is_well && !reported;
         if alone || !self.observations.undisturbed(node, self.now()) {
             return;
         }
@@ -220,18 +226,13 @@ impl World {
 
     /// I1: what all nodes have admitted of a strict limit is within it, to the unit. Each node's part
     /// is what it counts by its own clock: windows of one limit begin at different moments where
-    /// clocks differ, and no node knows another's better than that. What killed processes could tell
-    /// nobody for longer is left out: there are no disks here from which their next start would read
-    /// it.
+    /// clocks differ, and no node knows another's better than that.
     pub(super) fn check_strict(&mut self, node: usize, account: usize) {
         for other in 0..self.nodes.len() {
             self.read_clock(other);
         }
         let books = &self.ledger.accounts[account];
         let total = books.total_by(|node| self.observations.newest[node]);
-        self.observations.exceeded_by_unknown |= total > books.limit;
-        let unknown = self.observations.unknown.get(&account).copied();
-        let total = total.saturating_sub(unknown.unwrap_or_default());
         if total > books.limit {
             let what = format!(
                 "I1: with what {} admitted there are {total} of {} on {}, which is strict: {}",
@@ -381,17 +382,6 @@ impl World {
             .told_at
             .max(self.observations.flushed_at[node])
             .saturating_sub(back);
-        let is_alone = together || now.saturating_sub(process.told_at) > ALONE;
-        let open = process.open.values().flat_map(|open| &open.held);
-        let open = open.map(|held| (held.account, held.amount));
-        let recent = process.recent.iter().filter(|(at, ..)| *at >= known);
-        let recent = recent.map(|(_, account, amount)| (*account, *amount));
-        for (account, amount) in open.chain(recent).filter(|_| is_alone) {
-            // Usage of long windows is announced to the store or to a majority first.
-            if !self.ledger.accounts[account].id.is_long() {
-                *self.observations.unknown.entry(account).or_default() += amount;
-            }
-        }
         for (_, account, amount) in process.recent.iter().filter(|(at, ..)| *at >= known) {
             *self
                 .observations

@@ -30,6 +30,7 @@ mod regions;
 mod restarts;
 mod seeds;
 mod strict;
+mod strict_crashes;
 mod tools;
 mod windows;
 

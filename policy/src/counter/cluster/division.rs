@@ -58,6 +58,8 @@ pub(in crate::counter) struct Division {
     /// What this node used before then is unknown, so it has no share of windows that
     /// began earlier.
     known_since: AtomicU64,
+    /// In short windows that began before then, this node uses nothing that it has not announced.
+    announce_first_until: AtomicU64,
 }
 
 // === impl StrictDivision ===
@@ -115,6 +117,7 @@ impl Default for Division {
             current: ArcSwap::default(),
             valid_until: AtomicU64::new(u64::MAX),
             known_since: AtomicU64::new(0),
+            announce_first_until: AtomicU64::new(0),
         }
     }
 }
@@ -132,6 +135,17 @@ impl Division {
     pub(in crate::counter) fn set_known_since(&self, since: Timestamp) {
         // No other memory is published with this word.
         self.known_since.store(since.0, Ordering::Relaxed);
+    }
+
+    pub(in crate::counter) fn set_announce_first_until(&self, until: Timestamp) {
+        // No other memory is published with this word.
+        self.announce_first_until.store(until.0, Ordering::Relaxed);
+    }
+
+    /// Returns true if even the first request of a window needs an announcement.
+    pub(super) fn announces_first(&self, id: &CounterId, now: Timestamp) -> bool {
+        let until = self.announce_first_until.load(Ordering::Relaxed);
+        until > 0 && !id.is_long() && id.window_began(now).0 < until
     }
 
     pub(super) fn is_divided(&self) -> bool {

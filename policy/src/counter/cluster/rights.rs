@@ -162,6 +162,10 @@ impl Counter {
         if !self.can_move_rights() || (announced.0 != UNSET && now.0 < announced.1) {
             return announced.0;
         }
+        let handle = self.tracker_handle.as_ref();
+        if handle.is_some_and(|handle| handle.tracker.division.announces_first(&self.id, now)) {
+            return 0;
+        }
         // The first request is admitted, however large it is.
         match self.own_total(now) {
             0 => UNSET,

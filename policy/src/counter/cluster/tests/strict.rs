@@ -7,6 +7,20 @@ fn announce_all(counter: &Counter) {
     counter.set_announced_usage(u64::MAX - 1, u64::MAX, Timestamp(u64::MAX));
 }
 
+#[test]
+fn a_node_can_be_made_to_announce_its_first_request() {
+    let id: CounterId = "team/a/requests/1m/fixed".parse().unwrap();
+    let node = Node::new(&id);
+    node.table.divide(StrictDivision::even(3, 0));
+    node.table.set_announce_first_until(Timestamp(100_000));
+    let is_admitted = |ms| node.counter.reserve(1, strict(90), Timestamp(ms)).is_some();
+    assert!(!is_admitted(110_000), "its window began before");
+    assert_eq!(node.counter.take_refused(), 1);
+    node.counter.set_announced_usage(1, 1, Timestamp(120_000));
+    assert!(is_admitted(110_000));
+    assert!(is_admitted(120_000), "the next window");
+}
+
 proptest! {
     /// Strict limits on any number of nodes: the nodes together never exceed the
     /// limit, and can use all of it.

@@ -1,0 +1,90 @@
+//! What a node that starts has to know of its earlier runs before it uses its share.
+
+use policy::Timestamp;
+
+use super::LostFolder;
+use crate::core::{Core, Now};
+use crate::origin::{NodeKey, Origin};
+
+impl Core {
+    /// Returns true if this node knows all that its earlier runs announced, or if there were none.
+    pub(in crate::core) fn knows_earlier_runs(&self) -> bool {
+        self.limit_shares.heard_all.is_some() || !self.counter_sync.has_earlier_runs()
+    }
+
+    /// Keeps this node from using its share of windows that began before its start, until it knows
+    /// what was used of them and has evaluated every counter since then.
+    pub(super) fn learn_earlier_usage(&mut self, now: Timestamp) {
+        let knows = self.knows_earlier_runs();
+        let shares = &mut self.limit_shares;
+        if !self.ready.is_caught_up() {
+            shares.serves_without_knowing = Some(now);
+        } else if !knows {
+            // The first cells of an earlier run may have come after this node was ready.
+            shares.serves_without_knowing.get_or_insert(now);
+            shares.learned_in = None;
+        } else if shares.serves_without_knowing.is_some() {
+            let rounds = self.limit_evaluator.rounds();
+            match shares.learned_in {
+                None => {
+                    shares.learned_in = Some(rounds);
+                    self.limit_evaluator.begin_round();
+                }
+                Some(since) if rounds > since => shares.serves_without_knowing = None,
+                Some(_) => {}
+            }
+        }
+        let since = shares.serves_without_knowing.unwrap_or_default();
+        self.counter_sync.table().set_usage_known_since(since);
+    }
+
+    /// A node that starts again may rely on the confirmations that the store has by then: until it
+    /// has heard all nodes, it uses its share only in windows that begin later. So a cluster can
+    /// restart without one of its nodes.
+    pub(super) fn note_earlier_confirmations(&mut self) {
+        let shares = &mut self.limit_shares;
+        if !shares.has_caught_up && self.counter_sync.has_earlier_runs() {
+            shares.confirmed_before = self.counter_sync.confirmations().collect();
+        }
+        shares.has_caught_up |= self.ready.is_caught_up();
+    }
+
+    /// Counts what was used and given under the keys that the assignment has for this node's name.
+    /// Neither the member list nor the heartbeats may have them any more.
+    pub(super) fn adopt_earlier_keys(&mut self, now: Timestamp) {
+        let assignment = self.limit_shares.assignment.iter();
+        let mut nodes = assignment.flat_map(|assignment| &assignment.nodes);
+        let Some(assigned) = nodes.find(|node| node.name == self.config.name) else {
+            return;
+        };
+        // A folder may be in use under another name.
+        let is_unused = |key: &&NodeKey| self.live_peers().all(|peer| peer.identity.node != **key);
+        let boot = self.config.me.boot;
+        let keys = assigned.keys.iter().filter(is_unused);
+        let runs: Vec<Origin> = keys.map(|&node| Origin { node, boot }).collect();
+        self.counter_sync.add_predecessors(runs.into_iter(), now);
+    }
+
+    /// What a node forfeits depends on the limit, which the others may learn only from a request.
+    /// So no request is admitted before its counter was evaluated.
+    pub(super) fn guard_forfeited_rights(&self, now: Now) {
+        let folders = self.lost_folders(now);
+        let until = folders.iter().map(LostFolder::until).max();
+        let table = self.counter_sync.table();
+        table.set_announce_first_until(until.unwrap_or_default());
+    }
+
+    /// Returns the data folders that were lost lately. That of this node is among them before the
+    /// assignment has its new key.
+    pub(in crate::core) fn lost_folders(&self, now: Now) -> Vec<LostFolder> {
+        let Some(assignment) = &self.limit_shares.assignment else {
+            return Vec::new();
+        };
+        let running = self.ready.runs_for(now.mono).as_millis();
+        let running = u64::try_from(running).unwrap_or(u64::MAX);
+        let started = Timestamp(now.wall.0.saturating_sub(running));
+        let me = (self.config.name.as_str(), self.config.me.node);
+        let may_be_killed = |key| self.counter_sync.may_be_killed(key);
+        assignment.lost_folders_with([me], may_be_killed, started)
+    }
+}

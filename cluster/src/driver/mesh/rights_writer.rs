@@ -1,0 +1,53 @@
+//! Reads and writes the rights log on a blocking thread, so that the event loop does not wait for
+//! the disk.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use policy::Timestamp;
+
+use crate::message::WireCell;
+use crate::origin::Origin;
+use crate::rights_log::RightsLog;
+
+/// The rights log, shared with the tasks that use it.
+#[derive(Debug)]
+pub(super) struct RightsWriter {
+    log: Mutex<RightsLog>,
+    is_failing: AtomicBool,
+}
+
+impl RightsWriter {
+    /// Returns the writer, and the cells of earlier processes.
+    pub(super) async fn open(log: RightsLog) -> (Arc<Self>, Vec<(Origin, WireCell)>) {
+        let writer = Arc::new(Self {
+            log: Mutex::new(log),
+            is_failing: AtomicBool::new(false),
+        });
+        let reader = Arc::clone(&writer);
+        let loaded = tokio::task::spawn_blocking(move || reader.lock().load()).await;
+        let cells = loaded.unwrap_or_else(|error| Err(error.into()));
+        let cells = cells.unwrap_or_else(|error| {
+            tracing::error!(%error, "cannot read the log of strict limits");
+            Vec::new()
+        });
+        (writer, cells)
+    }
+
+    /// Returns true once the cells are on disk. Blocks.
+    pub(super) fn append(&self, cells: &[WireCell], now: Timestamp) -> bool {
+        let written = self.lock().append(cells, now);
+        let was_failing = self.is_failing.swap(written.is_err(), Ordering::Relaxed);
+        match (&written, was_failing) {
+            (Err(error), false) => tracing::error!(%error, "cannot write the log of strict limits"),
+            (Ok(()), true) => tracing::info!("the log of strict limits is written again"),
+            _ => {}
+        }
+        written.is_ok()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, RightsLog> {
+        // After a panic the next write replaces the file.
+        self.log.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
