@@ -282,7 +282,12 @@ impl Assignment {
     /// Returns the shares until all nodes have confirmed this assignment.
     pub(crate) fn previous_shares(&self, name: &str) -> Option<EvenShares> {
         let previous = self.previous.as_ref()?;
-        Some(self.shares_of(&previous.nodes, previous.among, name))
+        let mut shares = self.shares_of(&previous.nodes, previous.among, name);
+        // Assignments with other nodes have other ranks, so what does not divide evenly remains.
+        if previous.among != previous.nodes.len() as u64 {
+            shares.rank = shares.rank.and(Some(u64::MAX));
+        }
+        Some(shares)
     }
 
     fn shares_of(&self, nodes: &[AssignedNode], among: u64, name: &str) -> EvenShares {

@@ -235,6 +235,20 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
+#[test]
+fn two_unconfirmed_changes_give_the_remainder_of_a_limit_only_once() {
+    use Step::{Assign, CutOff, Learn, Start};
+    let (knows, unaware) = (Assign { knows: true }, Assign { knows: false });
+    let first = [Start(4), Start(3), unaware, Learn(3), Learn(4)];
+    let second = [CutOff(3), Start(1), knows, Learn(1)];
+    let third = [Start(3), unaware, Learn(4)];
+    let mut model = Model::default();
+    for step in first.into_iter().chain(second).chain(third) {
+        model.take(step);
+    }
+    assert_eq!([1, 3, 4].map(|node| model.share(node, 22, 0)), [6, 11, 5]);
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(2_000))]
     #[test]
