@@ -228,6 +228,8 @@ impl CounterSync {
             .collect();
         let runs = self.store.origins().map(|(run, _)| run).filter(is_earlier);
         let last = runs.max_by_key(|run| run.boot);
+        // A run with another key forfeits all of its rights instead.
+        let last = last.filter(|last| last.node == self.me.node);
         let last = last.filter(|_| counts(id.epoch(Timestamp(self.me.boot))));
         if let Some((last, unannounced)) = last.zip(unannounced)
             && !self.has_ended(last)

@@ -43,10 +43,9 @@ fn kill_with_requests_in_flight(fleet: &mut Fleet) {
     fleet.network.heal();
 }
 
-/// Asks all nodes for more than the limit. The killed one may have used all of its share, and
-/// blocks three requests that it may not have announced.
+/// Asks all nodes for more than the limit. The killed one may have used all of its share.
 fn use_up(fleet: &Fleet, check: &Check, what: &str) {
-    let least = LIMIT / 3 * 2 + IN_FLIGHT - 3;
+    let least = LIMIT / 3 * 2 + IN_FLIGHT;
     fleet.await_whole();
     let to: Vec<SocketAddr> = fleet.nodes.iter().map(|node| node.data).collect();
     let pressure = Pressure::start(&to, &chat(2), PACE);
