@@ -156,7 +156,9 @@ impl Assignment {
         kept.drain(..kept.len().saturating_sub(MOST_RESERVED));
         next.reserved = kept.into_iter().cloned().collect();
         next.generation = generation;
-        if settled {
+        // Nodes use their shares of the first assignment before all have confirmed it.
+        let is_first = self.previous.is_none() && self.generation > 0;
+        if settled || is_first {
             next.previous = Some(PreviousShares {
                 nodes: self.nodes.clone(),
                 among: count,

@@ -40,6 +40,8 @@ fn nodes_come_and_go() {
     let third = next(&first, &all, Presence::Live, true).expect("a change");
     let previous = third.previous.as_ref().expect("the first");
     assert_eq!((&previous.nodes, previous.among), (&first.nodes, 2));
+    let unconfirmed = next(&first, &all, Presence::Live, false).expect("a change");
+    assert_eq!(unconfirmed.previous, third.previous);
     // A node that is away keeps its share.
     assert_eq!(next(&third, &all[..2], Presence::Unreachable, true), None);
     let left = next(&third, &all[..2], Presence::Departed, true).expect("a change");
@@ -213,9 +215,6 @@ impl Model {
         let mut shares = vec![known.shares(&name)];
         let previous = known.previous_shares(&name);
         shares.extend(previous.filter(|_| !self.is_settled(known)));
-        if known.previous.is_none() && !self.is_settled(known) {
-            return 0;
-        }
         let share = |shares: &EvenShares| {
             let rank = shares.rank;
             rank.map_or(0, |rank| shares.share(limit, rank, Timestamp(began), false))

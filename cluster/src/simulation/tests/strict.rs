@@ -159,7 +159,7 @@ fn simulation_of_strict_limits_in_rare_cases() {
 
 #[test]
 fn simulation_of_strict_limits_after_rare_crashes() {
-    let cases: [(&str, &[u64]); 4] = [
+    let cases: [(&str, &[u64]); 5] = [
         (
             "all nodes are killed, one loses its disk, and its first request tells it the limit",
             &[277, 384, 454, 953, 1_148, 1_461],
@@ -172,6 +172,10 @@ fn simulation_of_strict_limits_after_rare_crashes() {
         (
             "only the assignment has the earlier key of a node",
             &[3_552],
+        ),
+        (
+            "a node joins, and the leader does not know that the first assignment is in force",
+            &[3_031, 3_537],
         ),
     ];
     check_cases(&cases, Scenario::crashes);
