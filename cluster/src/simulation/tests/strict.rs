@@ -161,7 +161,7 @@ fn simulation_of_strict_limits_in_rare_cases() {
 fn simulation_of_strict_limits_after_rare_crashes() {
     let cases: [(&str, &[u64]); 5] = [
         (
-            "all nodes are killed, one loses its disk, and its first request tells it the limit",
+            "all nodes are killed, one loses its disk, and it learns the limit from a request",
             &[277, 384, 454, 953, 1_148, 1_461],
         ),
         (
