@@ -95,6 +95,8 @@ pub(super) struct Process {
     pub(super) heard: Vec<Duration>,
     /// What the database had when it started: account, epoch, amount.
     pub(super) at_start: Vec<(usize, i64, u64)>,
+    /// Whether it knew all of that when it was ready.
+    pub(super) is_informed: bool,
 }
 
 /// One request being served.
@@ -170,6 +172,7 @@ impl SimNode {
             draining: false,
             leaving: 0,
             ready_at: None,
+            is_informed: false,
             paused: None,
             waiting: Vec::new(),
             woke_at: None,

@@ -42,6 +42,7 @@ pub(super) fn run(scenario: Scenario) -> Result<Report, String> {
 pub(super) fn finish(mut world: World) -> Result<Report, String> {
     world.heal();
     world.run_until(world.scenario.idle_at);
+    await_rights(&mut world);
     let mut report = match world.scenario.judges_recovery {
         true => recover(&mut world),
         false => Report::default(),
@@ -55,6 +56,19 @@ pub(super) fn finish(mut world: World) -> Result<Report, String> {
     match world.violation {
         Some(violation) => Err(violation.0),
         None => Ok(report),
+    }
+}
+
+/// Waits until no rights of strict limits are in transit or blocked without a reason.
+fn await_rights(world: &mut World) {
+    let deadline = world.scenario.idle_at + RECOVERY;
+    while let (None, Some(what)) = (&world.violation, world.rights_missing()) {
+        if world.now() >= deadline {
+            world.violate(what);
+        }
+        // A node that was still shutting down when the faults ended keeps some rights.
+        world.start_stopped_nodes();
+        world.run_until(world.now() + LOOK);
     }
 }
 

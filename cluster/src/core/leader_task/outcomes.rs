@@ -16,6 +16,7 @@ use crate::core::{ClusterEvent, Core, Effect, Now, StoreRequest};
 use crate::message::{Frame, OUTCOME_BYTES, Outcome};
 use crate::origin::NodeKey;
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 const NAME_BYTES: usize = 128;
@@ -70,11 +71,13 @@ impl Core {
         }
     }
 
-    /// Checks outcomes that were accepted while the store was unreachable.
+    /// Checks outcomes that were accepted while the store was unreachable, and those that arrived
+    /// too soon after the last check.
     pub(in crate::core) fn verify_outcomes(&mut self, now: Now) {
         let outcomes = &self.leader_tasks.outcomes;
-        let due = outcomes.unverified.iter();
-        let due: Vec<Key> = due
+        let waiting = outcomes.waiting.keys().map(|(key, _)| key);
+        let due: BTreeSet<Key> = waiting
+            .chain(&outcomes.unverified)
             .filter(|key| outcomes.may_ask(key, now.mono))
             .cloned()
             .collect();

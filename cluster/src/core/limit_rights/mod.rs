@@ -175,10 +175,14 @@ impl Core {
     /// What this node knows of the rights to a counter, for the message of a failed test.
     #[cfg(test)]
     pub(crate) fn known_rights(&self, counter: &str) -> String {
-        let slot = self.counter_sync.find(counter);
-        let tracked = slot.and_then(|slot| self.counter_sync.counter(slot));
-        let rights = tracked.and_then(|tracked| tracked.rights());
+        let rights = self.rights_to(counter);
         format!("{rights:?} in {:?}", self.limit_shares.assignment)
+    }
+
+    #[cfg(test)]
+    pub(crate) fn rights_to(&self, counter: &str) -> Option<&state::CounterRights> {
+        let slot = self.counter_sync.find(counter)?;
+        self.counter_sync.counter(slot)?.rights()
     }
 
     /// Sets on the counter what this node has given and received.

@@ -260,8 +260,12 @@ impl CounterRights {
     pub(crate) fn blocked(&self, me: &[NodeKey], id: &CounterId, now: Timestamp) -> u64 {
         self.given_by(me, id, now)
             .saturating_add(self.excess)
-            .saturating_add(self.unreported(now))
-            .saturating_add(self.forfeited)
+            .saturating_add(self.written_off(now))
+    }
+
+    /// What earlier runs of this node may have used, with or without their data folders.
+    pub(crate) fn written_off(&self, now: Timestamp) -> u64 {
+        self.unreported(now).saturating_add(self.forfeited)
     }
 
     /// What earlier runs of this node may have used unnoticed.

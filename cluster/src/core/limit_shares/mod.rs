@@ -40,7 +40,7 @@ const RETURNS_WITHIN: Duration = Duration::from_secs(60);
 /// Longest wait of a new node for its share before it serves.
 const AWAITED: Duration = Duration::from_secs(10);
 
-/// How often the store is asked for the first assignment.
+/// How often the store is asked for an assignment that this node lacks.
 const READ_EVERY: Duration = Duration::from_secs(5);
 
 /// A generation is the term of the node that made it, and a number within the term.
@@ -68,7 +68,7 @@ pub(super) struct LimitShares {
     had_old_nodes: bool,
     /// True if this node has served with a share, so that it waits for none any more.
     has_served: bool,
-    /// When the store is asked again for the first assignment.
+    /// When the store is asked again for an assignment that this node lacks.
     next_read: Duration,
     /// The assignment that is being stored. Nobody may know it before.
     storing: Option<Outcome>,
@@ -141,8 +141,10 @@ impl Core {
         self.note_earlier_confirmations();
         self.settle_assignment(now.wall);
         self.assign_shares(now);
-        // The first assignment may come from a node that this one does not reach.
-        if self.needs_first_assignment() && now.mono >= self.limit_shares.next_read {
+        // An assignment may come from a node that this one does not reach, or that was killed before
+        // it had sent it to all.
+        let is_missing = self.needs_first_assignment() || self.has_missed_assignment();
+        if is_missing && now.mono >= self.limit_shares.next_read {
             self.limit_shares.next_read = now.mono + READ_EVERY;
             self.request_store(StoreRequest::LoadOutcomes);
         }
@@ -164,6 +166,12 @@ impl Core {
         self.leader_tasks.loaded
             && self.limit_shares.assignment.is_none()
             && self.lacking(CAP_RIGHTS).is_empty()
+    }
+
+    /// Returns true if a node has confirmed an assignment that this one does not know.
+    fn has_missed_assignment(&self) -> bool {
+        let mut confirmations = self.counter_sync.confirmations();
+        confirmations.any(|it| it.generation > self.limit_shares.applied)
     }
 
     /// Returns true if this node has yet to get its share of strict limits.

@@ -40,7 +40,7 @@ const DEAD: Duration = Duration::from_secs(5);
 /// Interval between digests to a random peer.
 pub(super) const DIGEST_EVERY: Duration = Duration::from_secs(10);
 
-/// Interval and number of digests after a member went down: some nodes may lack its last cells.
+/// Interval and number of digests while cells may be missing, as after a member went down.
 const HURRY: Duration = Duration::from_millis(500);
 const HURRIED: u32 = 8;
 
@@ -266,6 +266,12 @@ impl Core {
         }
     }
 
+    /// Sends the next digests sooner, because this node or another one may lack cells.
+    pub(super) fn hurry_digests(&mut self, now: Duration) {
+        self.hurried_digests = HURRIED;
+        self.next_digest = self.next_digest.min(now + HURRY);
+    }
+
     fn linked(&self) -> Vec<NodeKey> {
         let linked = self.peers.iter().filter(|(_, peer)| peer.link().is_some());
         linked.map(|(node, _)| *node).collect()
@@ -421,8 +427,7 @@ impl Core {
         }
         self.members_changed = true;
         self.name_taken = self.membership.name_taken_by();
-        self.hurried_digests = HURRIED;
-        self.next_digest = self.next_digest.min(now.mono + HURRY);
+        self.hurry_digests(now.mono);
         // A member that leaves closes its links itself: its last cells may still be on their way.
         let closing = self
             .link(origin.node)

@@ -96,6 +96,10 @@ impl Core {
             self.ready.caught_up = true;
             // The node may become a leader from now on.
             self.members_changed = true;
+            if !self.ready.loaded {
+                // A peer may have read the store since it answered this node's first digest.
+                self.hurry_digests(now.mono);
+            }
             tracing::info!(
                 loaded = self.ready.loaded,
                 merged = self.ready.merged,

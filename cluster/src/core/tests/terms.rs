@@ -81,6 +81,19 @@ fn a_smaller_term_makes_the_known_one_doubted() {
 }
 
 #[test]
+fn a_smaller_term_that_follows_a_check_closely_is_checked_later() {
+    let mut bench = Bench::serving();
+    bench.link(5, origin(2, 20));
+    told(&mut bench, outcome(6, 11));
+    bench.tell(row(Ok(Some(6))));
+    assert!(!asks_for_the_row(&told(&mut bench, outcome(5, 10))));
+    assert!(asks_for_the_row(&bench.pass(6_000)));
+    bench.tell(row(Ok(Some(6))));
+    // While one waits, a node does not rely on its share of strict limits.
+    assert!(bench.core.leader_tasks.outcomes.awaits_none());
+}
+
+#[test]
 fn a_term_that_was_given_after_the_question_is_asked_for_again() {
     let mut bench = Bench::serving();
     bench.link(5, origin(2, 20));

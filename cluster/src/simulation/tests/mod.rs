@@ -144,7 +144,6 @@ fn simulation_repeats_itself() {
 #[test]
 fn simulation_notices_what_is_wrong() {
     for (injected_bug, rule) in [
-        (InjectedBug::PassStrict, "I1"),
         (InjectedBug::LoseCells, "I2"),
         (InjectedBug::TellNothing, "I2"),
         (InjectedBug::ForgetCells, "I3"),

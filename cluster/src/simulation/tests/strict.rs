@@ -117,22 +117,45 @@ fn simulation_of_strict_limits_under_crashes() {
 }
 
 #[test]
-fn simulation_notices_a_disk_that_forgets_the_rights_log() {
+fn simulation_notices_a_strict_limit_that_is_exceeded() {
     let noticed = (0..40).any(|seed| {
-        let scenario = Scenario {
-            injected_bug: Some(InjectedBug::ForgetRights),
-            judges_recovery: false,
-            ..Scenario::crashes(seed)
-        };
-        outcome(&scenario).is_err_and(|what| what.contains("I1"))
+        let mut scenario = Scenario::strict(seed);
+        scenario.injected_bug = Some(InjectedBug::PassStrict);
+        // With a fixed window, the run would end at the first wrong right.
+        let limits = &mut scenario.load.limits;
+        limits.retain(|limit| limit.window == WindowKind::Sliding);
+        outcome(&scenario).is_err_and(|what| what.contains("I1:"))
     });
     assert!(noticed);
+}
+
+#[test]
+fn simulation_notices_wrong_rights() {
+    for (injected_bug, message) in [
+        (InjectedBug::ForgetRights, "I1"),
+        (InjectedBug::PassStrict, "I11: more rights"),
+        (InjectedBug::LoseCells, "I11: fewer rights"),
+    ] {
+        let noticed = (0..40).any(|seed| {
+            let scenario = Scenario {
+                injected_bug: Some(injected_bug),
+                judges_recovery: false,
+                ..Scenario::crashes(seed)
+            };
+            outcome(&scenario).is_err_and(|what| what.contains(message))
+        });
+        assert!(noticed, "{injected_bug:?}");
+    }
 }
 
 /// Each of these clusters has a rare order of events.
 #[test]
 fn simulation_of_strict_limits_in_rare_cases() {
-    let cases: [(&str, &[u64]); 5] = [
+    let cases: [(&str, &[u64]); 6] = [
+        (
+            "a node starts again, and gets an old assignment just after a new one",
+            &[99],
+        ),
         (
             "a node starts again during a partition, and learns of its earlier run just before it is ready",
             &[21_637, 23_769, 24_137, 29_302],
@@ -159,7 +182,15 @@ fn simulation_of_strict_limits_in_rare_cases() {
 
 #[test]
 fn simulation_of_strict_limits_after_rare_crashes() {
-    let cases: [(&str, &[u64]); 5] = [
+    let cases: [(&str, &[u64]); 7] = [
+        (
+            "a node loses its folder twice while the store is away",
+            &[1_852],
+        ),
+        (
+            "the leader is killed before all nodes have its assignment",
+            &[131, 135],
+        ),
         (
             "all nodes are killed, one loses its disk, and it learns the limit from a request",
             &[277, 384, 454, 953, 1_148, 1_461],

@@ -10,6 +10,7 @@ mod entities;
 mod network;
 mod operations;
 mod requests;
+mod rights;
 mod store;
 mod watch;
 

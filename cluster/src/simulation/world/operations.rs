@@ -65,6 +65,12 @@ impl World {
         }
     }
 
+    pub(in super::super) fn start_stopped_nodes(&mut self) {
+        for node in 0..self.nodes.len() {
+            self.start(node, true);
+        }
+    }
+
     fn set_health(&mut self, health: DatabaseHealth) {
         if std::mem::replace(&mut self.health, health) != health {
             self.observations.health_since = self.now();

@@ -136,6 +136,7 @@ impl World {
         }
         self.watch_clocks();
         self.watch_bounds();
+        self.watch_rights();
         self.watch_entities();
     }
 
@@ -155,49 +156,54 @@ impl World {
         self.check_caught_up(node, time.wall);
     }
 
-    /// Whoever serves knows at least what the database had when it started, if anyone could tell it.
+    /// I8: a node that serves knows what the database had when it started, if the database or a
+    /// peer could provide it.
     pub(super) fn check_caught_up(&mut self, node: usize, wall: Timestamp) {
-        let Some(process) = &self.nodes[node].process else {
-            return;
-        };
+        let lacking = self.lacks_stored_usage(node, wall);
         let peers = self.links.of_node(node).iter();
         let peers = peers.filter_map(|number| self.links.link(*number));
-        let reported = peers.map(|link| link.other(node)).any(|other| {
-            let peer = self.nodes[other].process.as_ref();
-            let wall = self.nodes[other].time(self.now()).wall;
-            // A peer may have started without the database too.
-            peer.is_some_and(|peer| {
-                let mut counters = peer.gateway.counters.iter();
-                peer.ready_at.is_some() && counters.any(|counter| counter.total(wall) > 0)
-            })
-        });
+        let peers = peers.filter_map(|link| self.nodes[link.other(node)].process.as_ref());
+        // A peer may have started without the database too. It sends what it has when it is asked.
+        let informed = peers.filter(|peer| peer.is_informed);
+        let informed_since = informed.filter_map(|peer| peer.ready_at).min();
+        let now = self.now();
+        let Some(process) = self.nodes[node].process.as_mut() else {
+            return;
+        };
+        process.is_informed = lacking.is_none();
         // A request that began before the database was well may still be waiting.
         let well_since = self.observations.health_since;
         let is_well = self.health == DatabaseHealth::Well
-            && (well_since <= process.started || well_since + SLOWEST <= self.now());
-        let alone = !is_well && !reported;
-        if alone || !self.observations.undisturbed(node, self.now()) {
-            return;
+            && (well_since <= process.started || well_since + SLOWEST <= now);
+        let has_informed_peer = informed_since.is_some_and(|since| since <= process.started);
+        let could_know = (is_well || has_informed_peer) && self.observations.undisturbed(node, now);
+        if let Some(what) = lacking.filter(|_| could_know) {
+            self.violate(what);
         }
+    }
+
+    /// Describes an account of which a node counts less than the database had when it started.
+    fn lacks_stored_usage(&self, node: usize, wall: Timestamp) -> Option<String> {
+        let process = self.nodes[node].process.as_ref()?;
         // A clock that was ahead at the start has let the oldest part of a window go, and the database
         // leaves out what has ended by its own clock.
         let newest = wall.max(true_time(self.now()));
         let skewed = newest.plus(Duration::from_millis(self.observations.skew_ms) + WATCH);
-        for (account, books) in self.ledger.accounts.iter().enumerate() {
+        let mut accounts = self.ledger.accounts.iter().enumerate();
+        accounts.find_map(|(account, books)| {
             let cells = process.at_start.iter();
             let known: u64 = cells
                 .filter(|(of, epoch, _)| *of == account && books.counts(*epoch, skewed))
                 .map(|(.., used)| used)
                 .sum();
             let total = process.gateway.counters[account].total(wall);
-            if total < known {
-                let what = format!(
+            (total < known).then(|| {
+                format!(
                     "I8: {} serves with {total} on {}, though {known} were known when it started",
                     self.nodes[node].name, books.text
-                );
-                return self.violate(what);
-            }
-        }
+                )
+            })
+        })
     }
 
     /// What the database has of every account: account, epoch, amount.

@@ -154,7 +154,9 @@ impl Counter {
         cluster.map_or(0, |cluster| cluster.largest.load(Ordering::Relaxed))
     }
 
-    pub(super) fn announced_usage(&self, limit: u64, now: Timestamp) -> u64 {
+    /// What this node may use in total before it has to announce more; `u64::MAX` = no bound.
+    #[must_use]
+    pub fn announced_usage(&self, limit: u64, now: Timestamp) -> u64 {
         let announced = self.cluster.get().map_or((UNSET, 0), |cluster| {
             let until = cluster.announced_until.load(Ordering::Acquire);
             (cluster.announced.load(Ordering::Acquire), until)
