@@ -16,15 +16,15 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
-use std::io::{self, BufRead, BufReader, BufWriter, Read, Write};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::io::{self, BufRead, BufReader, Read, Write};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use policy::{Cell, Charge, Timestamp};
 use serde::{Deserialize, Serialize};
 
-use crate::data_dir::sync_dir;
+use crate::data_dir::replace_file;
 use crate::frame;
 use crate::origin::{NodeKey, Origin};
 use crate::store::{ALL_ORIGINS, CellSums};
@@ -233,43 +233,14 @@ impl CounterLog {
         cells: &[(Origin, Cell)],
         offsets: &[SegmentOffset],
     ) -> io::Result<()> {
-        let aside = self.folder.join(ASIDE);
-        let file = OpenOptions::new()
-            .create(true)
-            .truncate(true)
-            .write(true)
-            .mode(0o600)
-            .open(&aside)?;
-        let mut writer = BufWriter::with_capacity(64 * 1024, file);
-        let mut bytes = 0;
-        let mut put = |line: CounterLogLine<'_>| {
-            let text = encode(&line);
-            bytes += text.len() as u64;
-            writer.write_all(&text)
-        };
-        for offset in offsets {
-            put(CounterLogLine::new(None, Some(*offset), Vec::new()))?;
-        }
-        let mut of: BTreeMap<Origin, Vec<CellEntry<'_>>> = BTreeMap::new();
-        for (origin, cell) in cells {
-            of.entry(*origin).or_default().push(CellEntry::of(cell));
-        }
-        for (origin, mut entries) in of {
-            while !entries.is_empty() {
-                let rest = entries.split_off(entries.len().min(CELLS_A_LINE));
-                put(CounterLogLine::new(Some(origin), None, entries))?;
-                entries = rest;
-            }
-        }
-        // Distinguishes an empty log from a torn one.
-        put(CounterLogLine::new(None, None, Vec::new()))?;
-        let file = writer
-            .into_inner()
-            .map_err(io::IntoInnerError::into_error)?;
-        file.sync_all()?;
-        let path = self.folder.join(FILE);
-        std::fs::rename(&aside, &path)?;
-        sync_dir(&self.folder)?;
+        let (path, mut bytes) = (self.folder.join(FILE), 0);
+        replace_file(&path, &self.folder.join(ASIDE), |file| {
+            snapshot(cells, offsets).iter().try_for_each(|line| {
+                let text = encode(line);
+                bytes += text.len() as u64;
+                file.write_all(&text)
+            })
+        })?;
         *state = CounterLogState {
             file: Some(OpenOptions::new().append(true).open(&path)?),
             bytes,
@@ -340,6 +311,26 @@ fn append(
         state.unsynced = true;
     }
     Ok(())
+}
+
+/// Returns the lines of a log that has these cells and offsets.
+fn snapshot<'a>(cells: &'a [(Origin, Cell)], offsets: &[SegmentOffset]) -> Vec<CounterLogLine<'a>> {
+    let offset_line = |offset: &SegmentOffset| CounterLogLine::new(None, Some(*offset), Vec::new());
+    let mut lines: Vec<_> = offsets.iter().map(offset_line).collect();
+    let mut of: BTreeMap<Origin, Vec<CellEntry<'_>>> = BTreeMap::new();
+    for (origin, cell) in cells {
+        of.entry(*origin).or_default().push(CellEntry::of(cell));
+    }
+    for (origin, entries) in of {
+        let mut entries = entries.into_iter().peekable();
+        while entries.peek().is_some() {
+            let some = entries.by_ref().take(CELLS_A_LINE).collect();
+            lines.push(CounterLogLine::new(Some(origin), None, some));
+        }
+    }
+    // Distinguishes an empty log from a torn one.
+    lines.push(CounterLogLine::new(None, None, Vec::new()));
+    lines
 }
 
 fn encode(line: &CounterLogLine<'_>) -> Vec<u8> {

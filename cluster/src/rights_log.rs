@@ -7,9 +7,8 @@
 //! If a write fails, the next one replaces the file.
 
 use std::collections::BTreeMap;
-use std::fs::{File, OpenOptions};
+use std::fs::File;
 use std::io::{self, BufRead, BufReader, Write};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -17,7 +16,7 @@ use policy::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use crate::cell::is_expired;
-use crate::data_dir::sync_dir;
+use crate::data_dir::replace_file;
 use crate::frame;
 use crate::message::WireCell;
 use crate::origin::{NodeKey, Origin};
@@ -124,18 +123,8 @@ impl RightsLog {
             encode(&mut lines, *origin, cell);
         }
         let path = self.folder.join(format!("{PREFIX}{}.log", self.me.boot));
-        let aside = path.with_extension("log.new");
-        let mut file = OpenOptions::new()
-            .create(true)
-            .truncate(true)
-            .write(true)
-            .mode(0o600)
-            .open(&aside)?;
-        file.write_all(&lines)?;
-        file.sync_all()?;
-        std::fs::rename(&aside, &path)?;
-        sync_dir(&self.folder)?;
-        self.file = Some(file);
+        let write = |file: &mut dyn Write| file.write_all(&lines);
+        self.file = Some(replace_file(&path, &path.with_extension("log.new"), write)?);
         self.room = self.cells.len().max(SHORT);
         for earlier in self.earlier.drain(..).filter(|earlier| *earlier != path) {
             // A file that stays is read again at the next start, which changes nothing.

@@ -13,14 +13,14 @@ mod line;
 
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
-use std::io::{self, BufRead, BufReader, BufWriter, Read, Seek, SeekFrom, Write};
+use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
 pub(super) use self::line::LastGoodLine;
 
-use crate::data_dir::sync_dir;
+use crate::data_dir::{replace_file, sync_dir};
 use crate::entity::{Change, Entity};
 
 const FILE: &str = "entities.log";
@@ -219,14 +219,6 @@ impl LastGoodFile {
         seen: u64,
         pending: &BTreeMap<String, Change>,
     ) -> io::Result<u64> {
-        let aside = self.folder.join(ASIDE);
-        let file = OpenOptions::new()
-            .create(true)
-            .truncate(true)
-            .write(true)
-            .mode(0o600)
-            .open(&aside)?;
-        let mut writer = BufWriter::with_capacity(256 * 1024, file);
         let lines = entities
             .map(|entity| LastGoodLine::Entity(entity.clone()))
             .chain([LastGoodLine::Seen(seen)])
@@ -236,16 +228,15 @@ impl LastGoodFile {
                     .map(|(hash, change)| LastGoodLine::Pending(hash.clone(), change.clone())),
             );
         let (mut count, mut bytes) = (0, Vec::new());
-        for line in lines {
-            bytes.clear();
-            line::encode(&line, &mut bytes);
-            writer.write_all(&bytes)?;
-            count += 1;
-        }
-        let file = writer.into_inner().map_err(|error| error.into_error())?;
-        file.sync_all()?;
-        std::fs::rename(&aside, self.folder.join(FILE))?;
-        sync_dir(&self.folder)?;
+        replace_file(&self.folder.join(FILE), &self.folder.join(ASIDE), |file| {
+            for line in lines {
+                bytes.clear();
+                line::encode(&line, &mut bytes);
+                file.write_all(&bytes)?;
+                count += 1;
+            }
+            Ok(())
+        })?;
         Ok(count)
     }
 }
