@@ -206,7 +206,7 @@ impl CounterSync {
     }
 
     /// Returns what each earlier run of this node may have used without a record, because it was
-    /// killed. Its requests in flight are a part of it. `unannounced`: what the last run may have used
+    /// killed. Its requests in flight are a part of it. `unannounced`: what a run may have used
     /// before its first announcement.
     pub(in crate::core) fn unreported(
         &self,
@@ -226,16 +226,11 @@ impl CounterSync {
             .filter(|(run, _)| is_earlier(run))
             .map(|(run, announced)| (run, self.most_used(run, announced)))
             .collect();
-        let runs = self.store.origins().map(|(run, _)| run).filter(is_earlier);
-        let last = runs.max_by_key(|run| run.boot);
-        // A run with another key forfeits all of its rights instead.
-        let last = last.filter(|last| last.node == self.me.node);
-        let last = last.filter(|_| counts(id.epoch(Timestamp(self.me.boot))));
-        if let Some((last, unannounced)) = last.zip(unannounced)
-            && !self.has_ended(last)
-        {
-            let most = used_by.entry(last).or_default();
-            *most = unannounced.max(*most);
+        if let Some(unannounced) = unannounced {
+            for run in self.killed_runs(|until| counts(id.epoch(until))) {
+                let most = used_by.entry(run).or_default();
+                *most = unannounced.max(*most);
+            }
         }
         let unreported = |(run, most): (Origin, u64)| {
             let at = match self.has_ended(run) {
@@ -251,6 +246,19 @@ impl CounterSync {
             (run, unreported)
         };
         used_by.into_iter().map(unreported).collect()
+    }
+
+    /// Returns the earlier runs that were killed, if `counts` is true for the start of the next one.
+    /// Runs with another key forfeit all of their rights instead.
+    fn killed_runs(&self, counts: impl Fn(Timestamp) -> bool) -> Vec<Origin> {
+        let runs = self.store.origins().map(|(run, _)| run);
+        let earlier = runs.filter(|run| run.node == self.me.node && *run != self.me);
+        let runs: Vec<Origin> = earlier.chain([self.me]).collect();
+        let recent = runs
+            .windows(2)
+            .filter(|pair| counts(Timestamp(pair[1].boot)));
+        let recent = recent.map(|pair| pair[0]);
+        recent.filter(|run| !self.has_ended(*run)).collect()
     }
 
     /// Returns the part of [`Self::unreported`] that other nodes cannot derive from the cells.

@@ -136,7 +136,7 @@ impl Core {
         }
         let rights = self.counter_sync.rights(slot);
         rights.note_unreported(&unreported);
-        let published = rights.withheld_by(me.node, term.index);
+        let published = rights.withheld_by(me, term.index);
         // Otherwise the others take these rights for free ones, and give this node none.
         let held = self.counter_sync.withheld(slot, id, now.wall);
         if held != published {

@@ -239,6 +239,7 @@ impl Core {
         used_by.extend(self.counter_sync.rights(slot).nodes());
         let nodes = self.rights_nodes(peers, used_by);
         let shares = self.assigned_shares();
+        let processes: Vec<_> = self.live_peers().map(|it| it.identity.origin()).collect();
         let mut needed_by_lost = Vec::new();
         let rights = self.counter_sync.rights(slot);
         let unreported = rights.unreported(now.wall);
@@ -279,7 +280,7 @@ impl Core {
                 }
             })
             .collect();
-        rights.note_holders(&mut holders, me, term.index);
+        rights.note_holders(&mut holders, &processes, term.index);
         self.note_unreachable_rights(counter, term, &holders, now);
         self.take_back_rights(slot, counter, term, &needed_by_lost, now);
         self.apply_rights(slot, counter, now);

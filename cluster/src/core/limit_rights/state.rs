@@ -156,9 +156,12 @@ impl CounterRights {
     }
 
     /// Subtracts what the other nodes withhold, and records the result with the sum of their excess.
-    pub(super) fn note_holders(&mut self, holders: &mut [Holder], me: NodeKey, term: i64) {
-        for other in holders.iter_mut().filter(|holder| holder.node != me) {
-            other.withhold(self.withheld_by(other.node, term));
+    /// `peers`: their processes. What an earlier one has withheld no longer applies.
+    pub(super) fn note_holders(&mut self, holders: &mut [Holder], peers: &[Origin], term: i64) {
+        for holder in &mut *holders {
+            if let Some(peer) = peers.iter().find(|peer| peer.node == holder.node) {
+                holder.withhold(self.withheld_by(*peer, term));
+            }
         }
         let excess = holders.iter().map(|holder| holder.excess);
         self.excess = excess.fold(0, u64::saturating_add);
@@ -281,11 +284,10 @@ impl CounterRights {
         counts.map(|(run, unreported)| (*run, unreported.amount))
     }
 
-    /// The rights that the newest process of `node` blocks for its earlier runs.
-    pub(super) fn withheld_by(&self, node: NodeKey, term: i64) -> u64 {
-        let mut all = self.withheld.iter();
-        let newest = all.rfind(|((of, process), _)| *of == term && process.node == node);
-        newest.map_or(0, |(_, amount)| *amount)
+    /// The rights that a process blocks for the earlier runs of its node.
+    pub(super) fn withheld_by(&self, process: Origin, term: i64) -> u64 {
+        let withheld = self.withheld.get(&(term, process));
+        withheld.copied().unwrap_or_default()
     }
 
     /// What each process will not exceed before it announces more.

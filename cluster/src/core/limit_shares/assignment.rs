@@ -244,7 +244,11 @@ impl Assignment {
                 }
                 Some(_) => {}
                 None => {
-                    let keys = vec![*key];
+                    // A node that was removed answers for what it used with its earlier keys.
+                    let removed = self.reserved.iter().rfind(|it| it.name == *name);
+                    let earlier = removed.into_iter().flat_map(|removed| &removed.keys);
+                    let keys = std::iter::once(key).chain(earlier.filter(|known| *known != key));
+                    let keys = keys.copied().take(MOST_KEYS).collect();
                     let name = name.clone();
                     let fewest = 0;
                     self.nodes.push(AssignedNode { name, keys, fewest });

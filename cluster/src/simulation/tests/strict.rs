@@ -182,7 +182,11 @@ fn simulation_of_strict_limits_in_rare_cases() {
 
 #[test]
 fn simulation_of_strict_limits_after_rare_crashes() {
-    let cases: [(&str, &[u64]); 7] = [
+    let cases: [(&str, &[u64]); 8] = [
+        (
+            "a node is killed, starts, shuts down and starts again",
+            &[13_152],
+        ),
         (
             "a node loses its folder twice while the store is away",
             &[1_852],
@@ -210,6 +214,12 @@ fn simulation_of_strict_limits_after_rare_crashes() {
         ),
     ];
     check_cases(&cases, Scenario::crashes);
+}
+
+#[test]
+fn simulation_of_strict_limits_after_rare_absences() {
+    let cases: [(&str, &[u64]); 1] = [("a removed node returns with a new key", &[1_378])];
+    check_cases(&cases, Scenario::lost_nodes);
 }
 
 fn check_cases(cases: &[(&str, &[u64])], scenario: fn(u64) -> Scenario) {
