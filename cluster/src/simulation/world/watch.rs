@@ -182,7 +182,7 @@ impl World {
         }
     }
 
-    /// Describes an account of which a node counts less than the database had when it started.
+    /// Returns a message if a node lacks usage that the database had at its start.
     fn lacks_stored_usage(&self, node: usize, wall: Timestamp) -> Option<String> {
         let process = self.nodes[node].process.as_ref()?;
         // A clock that was ahead at the start has let the oldest part of a window go, and the database
