@@ -331,6 +331,11 @@ impl Core {
         self.clock.newest
     }
 
+    #[cfg(test)]
+    pub(crate) fn settled_in(&self, origin: Origin, counter: &str, epoch: i64) -> u64 {
+        self.counter_sync.settled_in(origin, counter, epoch)
+    }
+
     /// Removes a step of the wall clock from `now`.
     fn remove_clock_step(&mut self, now: Now) -> Now {
         let (now, step) = self.clock.remove_clock_step(now);

@@ -95,8 +95,8 @@ pub(super) struct Process {
     pub(super) heard: Vec<Duration>,
     /// What the database had when it started: account, epoch, amount.
     pub(super) at_start: Vec<(usize, i64, u64)>,
-    /// Whether it knew all of that when it was ready.
-    pub(super) is_informed: bool,
+    /// The processes that served at that moment, and had all of it.
+    pub(super) informed_peers: Vec<Origin>,
 }
 
 /// One request being served.
@@ -172,7 +172,7 @@ impl SimNode {
             draining: false,
             leaving: 0,
             ready_at: None,
-            is_informed: false,
+            informed_peers: Vec::new(),
             paused: None,
             waiting: Vec::new(),
             woke_at: None,

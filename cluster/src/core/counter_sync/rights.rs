@@ -65,6 +65,11 @@ impl CounterSync {
         origins.filter(|origin| origin.node == node).max()
     }
 
+    fn next_run(&self, process: Origin) -> Option<Origin> {
+        let mut origins = self.store.origins().map(|(origin, _)| origin);
+        origins.find(|next| next.node == process.node && next.boot > process.boot)
+    }
+
     fn publish_fact(&mut self, name: &str, used: u64, now: Timestamp) -> CellKey {
         let epoch = now.0 / CONFIRMED_MS;
         let key = (self.slot(&name.into()), epoch.cast_signed());
@@ -199,10 +204,12 @@ impl CounterSync {
         Some(key)
     }
 
-    /// Returns true if there are cells of earlier runs of this node.
+    /// Returns true if there are cells of earlier runs of this node, or if it had another key. Such a
+    /// run may have received rights without leaving a cell.
     pub(in crate::core) fn has_earlier_runs(&self) -> bool {
         let mut origins = self.store.origins();
-        origins.any(|(origin, _)| origin != self.me && self.is_past(origin))
+        !self.predecessors.is_empty()
+            || origins.any(|(origin, _)| origin != self.me && self.is_past(origin))
     }
 
     /// Returns what each earlier run of this node may have used without a record, because it was
@@ -350,7 +357,9 @@ impl CounterSync {
             has_reserved |= state.held > 0;
         }
         let may_count = || used > 0 || has_reserved || self.ran_in(origin, slot, &counts);
-        match self.gone.contains(&origin) && may_count() {
+        // The cells of its successor can arrive before the member list has changed.
+        let is_gone = self.gone.contains(&origin) || self.next_run(origin).is_some();
+        match is_gone && may_count() {
             true => used.max(self.announced_by(origin, slot)),
             false => used,
         }
@@ -358,8 +367,7 @@ impl CounterSync {
 
     /// Returns true if the next process of the node started in an epoch for which `counts` is true.
     fn ran_in(&self, process: Origin, slot: Slot, counts: impl Fn(i64) -> bool) -> bool {
-        let mut origins = self.store.origins().map(|(origin, _)| origin);
-        let next = origins.find(|next| next.node == process.node && next.boot > process.boot);
+        let next = self.next_run(process);
         let ended = next.map(|next| Timestamp(next.boot.saturating_add(GRACE_MS)));
         let id = self.counters.at(slot).and_then(TrackedCounter::counter_id);
         id.zip(ended).is_some_and(|(id, at)| counts(id.epoch(at)))

@@ -369,6 +369,13 @@ impl CounterSync {
         self.counters.find(text)
     }
 
+    /// Returns the settled usage of a cell; 0 if there is none.
+    pub(crate) fn settled_in(&self, origin: Origin, counter: &str, epoch: i64) -> u64 {
+        let cell = self.store.origin(origin).zip(self.find(counter));
+        let state = cell.and_then(|(cells, slot)| cells.state((slot, epoch)));
+        state.map_or(0, |state| state.used)
+    }
+
     pub(crate) fn name_of(&self, slot: Slot) -> String {
         let text = self.counters.text(slot);
         text.map(ToString::to_string).unwrap_or_default()

@@ -69,6 +69,10 @@ impl Core {
         let is_needed = used > 0 || refused > 0 || is_long;
         let is_due = total > announced && used.saturating_add(ahead / 4 * 3) >= announced;
         if is_needed && is_due && !rights.is_announcing() {
+            // Whoever has the announcement relies on it, also if this node never learns that.
+            if is_long && total < counter.announced_usage(limit, now.wall) {
+                counter.set_announced_usage(total, total, term.announced_until(counter.id()));
+            }
             self.publish_announcement(counter, term, total, now);
             let version = self.counter_sync.published_version();
             self.counter_sync

@@ -56,7 +56,8 @@ pub(crate) fn transfers(counter: &str, me: NodeKey, holders: &[Holder]) -> Vec<(
     };
     let (mut received, mut transfers) = (0_u128, Vec::new());
     for (holder, target) in holders.iter().zip(&targets) {
-        if holder.free >= holder.refused.min(*target) && holder.free >= target / 2 {
+        let has_enough = holder.free >= holder.refused.min(*target).max(target / 2);
+        if has_enough && holder.excess == 0 {
             continue;
         }
         let end = received + u128::from(target.saturating_sub(holder.free));

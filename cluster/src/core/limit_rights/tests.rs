@@ -77,6 +77,15 @@ fn what_was_refused_comes_first() {
 }
 
 #[test]
+fn the_smallest_excess_is_covered() {
+    let indebted = Holder {
+        excess: 1,
+        ..holder(2, 0, 0.0, 0)
+    };
+    assert_eq!(after(&[holder(1, 1, 0.0, 0), indebted]), [0, 1]);
+}
+
+#[test]
 fn a_node_that_stops_gives_nearly_all_to_the_busiest() {
     let holders = [
         holder(1, 900, 1.0, 0),

@@ -182,7 +182,7 @@ fn simulation_of_strict_limits_in_rare_cases() {
 
 #[test]
 fn simulation_of_strict_limits_after_rare_crashes() {
-    let cases: [(&str, &[u64]); 8] = [
+    let cases: [(&str, &[u64]); 12] = [
         (
             "a node is killed, starts, shuts down and starts again",
             &[13_152],
@@ -211,6 +211,22 @@ fn simulation_of_strict_limits_after_rare_crashes() {
         (
             "a node joins, and the leader does not know that the first assignment is in force",
             &[3_031, 3_537],
+        ),
+        (
+            "a node joins, and has the cells of a successor before it knows of the crash",
+            &[17_799, 33_207],
+        ),
+        (
+            "a node is cut off before its first announcement is confirmed, and killed",
+            &[37_965],
+        ),
+        (
+            "a node loses its folder, and others have given rights to its earlier key",
+            &[48_882],
+        ),
+        (
+            "a killed node has announced one request more than its rights",
+            &[47_680],
         ),
     ];
     check_cases(&cases, Scenario::crashes);

@@ -108,10 +108,12 @@ impl World {
         let configured = joins_at.filter(|at| at.is_zero()).count();
         let nodes = self.nodes.len();
         let stored = self.stored_now();
+        let informed_peers = self.informed_processes();
         let entity_replica = self.initial_replica(node);
         let revision = entity_replica.revision;
         let process = self.nodes[node].start(&self.scenario.load, nodes, configured, seed, now);
         process.at_start = stored;
+        process.informed_peers = informed_peers;
         process.entity_replica = entity_replica;
         let process_id = process.process_id;
         let at_once = self.scenario.injected_bug == Some(InjectedBug::ServeAtOnce);

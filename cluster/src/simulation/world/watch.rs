@@ -162,24 +162,38 @@ impl World {
         let lacking = self.lacks_stored_usage(node, wall);
         let peers = self.links.of_node(node).iter();
         let peers = peers.filter_map(|number| self.links.link(*number));
-        let peers = peers.filter_map(|link| self.nodes[link.other(node)].process.as_ref());
-        // A peer may have started without the database too. It sends what it has when it is asked.
-        let informed = peers.filter(|peer| peer.is_informed);
-        let informed_since = informed.filter_map(|peer| peer.ready_at).min();
+        let mut peers = peers.filter_map(|link| self.nodes[link.other(node)].process.as_ref());
         let now = self.now();
-        let Some(process) = self.nodes[node].process.as_mut() else {
+        let Some(process) = self.nodes[node].process.as_ref() else {
             return;
         };
-        process.is_informed = lacking.is_none();
         // A request that began before the database was well may still be waiting.
         let well_since = self.observations.health_since;
         let is_well = self.health == DatabaseHealth::Well
             && (well_since <= process.started || well_since + SLOWEST <= now);
-        let has_informed_peer = informed_since.is_some_and(|since| since <= process.started);
+        let has_informed_peer = peers.any(|peer| process.informed_peers.contains(&peer.origin));
         let could_know = (is_well || has_informed_peer) && self.observations.undisturbed(node, now);
         if let Some(what) = lacking.filter(|_| could_know) {
             self.violate(what);
         }
+    }
+
+    /// Returns the processes that serve and have all usage that the database has. The last usage of a
+    /// killed process may have reached the database only.
+    pub(super) fn informed_processes(&self) -> Vec<Origin> {
+        let now = true_time(self.now());
+        let counts = |counter: &str, epoch| {
+            let mut accounts = self.ledger.accounts.iter();
+            accounts.any(|books| *books.text == *counter && books.counts(epoch, now))
+        };
+        let processes = self.nodes.iter().filter_map(|node| node.process.as_ref());
+        let serving = processes.filter(|process| process.ready_at.is_some());
+        let informed = serving.filter(|process| {
+            self.database.cells().all(|(origin, counter, epoch, used)| {
+                !counts(counter, epoch) || process.core.settled_in(origin, counter, epoch) >= used
+            })
+        });
+        informed.map(|process| process.origin).collect()
     }
 
     /// Returns a message if a node lacks usage that the database had at its start.
