@@ -111,3 +111,14 @@ fn a_target_that_is_away_breaks_the_run() {
     mock.child.wait().unwrap();
     mock.breaks(&UNARY, "the request failed");
 }
+
+#[test]
+fn under_overload_refusals_need_retry_after_and_timeouts_are_counted() {
+    let load = ["overload", "--rate", "20", "--seconds", "1"];
+    Mock::start("status=503 retry_after=1 times=5").keeps(&load);
+    Mock::start("status=503 times=5").breaks(&load, "retry-after");
+    Mock::start("status=500 times=5").breaks(&load, "status 500");
+    let output = Mock::start("hang").judge(&[&load[..], &["--timeout", "1"]].concat());
+    let said = String::from_utf8_lossy(&output.stdout);
+    assert!(said.contains("20 timed out"), "{said}");
+}

@@ -27,6 +27,12 @@ const INLINE_DECODE_MAX: usize = 4 * 1024;
 /// once would reset the connection, and the client could lose the response.
 const LINGER: Duration = Duration::from_secs(2);
 
+/// Reading a body up to this size costs less than a new connection.
+const SMALL_BODY: u64 = 64 * 1024;
+
+/// How long a refusal waits for such a body.
+const SMALL_BODY_WITHIN: Duration = Duration::from_millis(100);
+
 /// OpenAI's limit for the files of batches.
 const UPLOAD_MAX: u64 = 200 * 1024 * 1024;
 
@@ -70,8 +76,21 @@ fn max_upload(bounds: &RequestBounds) -> u64 {
 
 /// Discards what the client still sends, for at most `LINGER`.
 pub(super) async fn linger(session: &mut ServerSession) {
+    discard(session, LINGER).await;
+}
+
+/// Discards a small body that arrives at once, so that its connection can be used again.
+pub(super) async fn discard_if_small(session: &mut ServerSession) {
+    let headers = &session.req_header().headers;
+    let is_small = content_length(headers).is_some_and(|length| length <= SMALL_BODY);
+    if is_small && !expects_continue(headers) {
+        discard(session, SMALL_BODY_WITHIN).await;
+    }
+}
+
+async fn discard(session: &mut ServerSession, within: Duration) {
     let rest = async { while let Ok(Some(_)) = session.read_request_body().await {} };
-    let _ = tokio::time::timeout(LINGER, rest).await;
+    let _ = tokio::time::timeout(within, rest).await;
 }
 
 async fn read_raw(

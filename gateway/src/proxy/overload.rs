@@ -2,8 +2,8 @@
 //! others in time.
 
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::{Duration, Instant};
 
 use super::context::{RequestContext, SHED_RETRY};
 use super::error_reply::{ErrorReason, ErrorReply};
@@ -13,14 +13,18 @@ use crate::config::live::RequestBounds;
 /// How often the delay of the threads that serve requests is measured.
 const MEASURE_EVERY: Duration = Duration::from_millis(100);
 
-/// The least of so many delays counts. A single long one is no overload.
-const MEASUREMENTS: usize = 10;
+/// How long the threads must be late. A burst or a pause is no overload.
+const LATE_FOR: Duration = Duration::from_secs(1);
+
+/// For this long after an overload, a single long delay shows the next one: the threads have caught
+/// up because requests were refused, not because the load has ended. CoDel does likewise.
+const RESUMES_WITHIN: Duration = Duration::from_secs(10);
 
 /// What shows an overload.
 #[derive(Debug, Default)]
 pub struct Overload {
-    /// How late the threads have run for a second, in microseconds.
-    delay: AtomicU64,
+    /// Whether the threads that serve requests are late.
+    is_late: AtomicBool,
     /// The memory of the process, in bytes.
     memory: AtomicU64,
     is_measured: OnceLock<()>,
@@ -35,10 +39,9 @@ impl Overload {
     /// Returns what the node has too much of for a new request. `running`: the requests in flight,
     /// with the new one.
     fn reason(&self, running: u64, bounds: &RequestBounds) -> Option<&'static str> {
-        let delay = Duration::from_micros(self.delay.load(Ordering::Relaxed));
         if running > bounds.max_requests {
             Some("too many requests are running on this node; retry later")
-        } else if delay > bounds.max_thread_delay {
+        } else if self.is_late.load(Ordering::Relaxed) {
             Some("this node is overloaded; retry later")
         } else if self.memory.load(Ordering::Relaxed) > bounds.max_memory {
             Some("this node has no memory left for new requests; retry later")
@@ -48,23 +51,34 @@ impl Overload {
     }
 }
 
-/// The last delays of the threads that serve requests.
+/// Decides from the delays of the threads whether they are overloaded.
 #[derive(Debug, Default)]
-struct ThreadDelays {
-    last: [Duration; MEASUREMENTS],
-    next: usize,
+struct DelayDetector {
+    /// Since when every delay was too long.
+    late_since: Option<Instant>,
+    /// When the threads were overloaded last.
+    overloaded_at: Option<Instant>,
 }
 
-impl ThreadDelays {
-    /// Adds a delay, and returns by how much the threads have been late every time.
-    fn add(&mut self, delay: Duration) -> Duration {
-        self.last[self.next] = delay;
-        self.next = (self.next + 1) % MEASUREMENTS;
-        self.last.iter().min().copied().unwrap_or_default()
+impl DelayDetector {
+    /// Adds a measurement. Returns true if the threads are overloaded.
+    fn add(&mut self, is_late: bool, now: Instant) -> bool {
+        if !is_late {
+            self.late_since = None;
+            return false;
+        }
+        let is_lasting = now - *self.late_since.get_or_insert(now) >= LATE_FOR;
+        let resumes = self
+            .overloaded_at
+            .is_some_and(|at| now - at < RESUMES_WITHIN);
+        if is_lasting || resumes {
+            self.overloaded_at = Some(now);
+        }
+        is_lasting || resumes
     }
 }
 
-/// Refuses the request if the node is overloaded. Reads nothing of its body.
+/// Refuses the request if the node is overloaded. Needs nothing of its body.
 pub(super) fn check(ctx: &RequestContext) -> Result<(), ErrorReply> {
     let (services, bounds) = (&ctx.services, &ctx.live.bounds);
     // The first request starts the measurement, on the threads that serve requests.
@@ -81,13 +95,14 @@ pub(super) fn check(ctx: &RequestContext) -> Result<(), ErrorReply> {
 }
 
 async fn measure(services: std::sync::Arc<super::Services>) {
-    let mut delays = ThreadDelays::default();
+    let mut detector = DelayDetector::default();
     loop {
         let due = clock::monotonic() + MEASURE_EVERY;
         tokio::time::sleep_until(due.into()).await;
-        let least = delays.add(due.elapsed());
-        let micros = u64::try_from(least.as_micros()).unwrap_or(u64::MAX);
-        services.overload.delay.store(micros, Ordering::Relaxed);
+        let now = clock::monotonic();
+        let is_late = now - due > services.live.load().bounds.max_thread_delay;
+        let is_late = detector.add(is_late, now);
+        services.overload.is_late.store(is_late, Ordering::Relaxed);
     }
 }
 
@@ -108,32 +123,40 @@ mod tests {
             write_stall: Duration::ZERO,
             keep_alive: Duration::ZERO,
         };
-        for (running, delay, memory, reason) in [
-            (10, 500_000, 1_000, None),
-            (11, 0, 0, Some("too many requests")),
-            (1, 500_001, 0, Some("overloaded")),
-            (1, 0, 1_001, Some("no memory")),
+        for (running, is_late, memory, reason) in [
+            (10, false, 1_000, None),
+            (11, false, 0, Some("too many requests")),
+            (1, true, 0, Some("overloaded")),
+            (1, false, 1_001, Some("no memory")),
         ] {
             let overload = Overload::default();
-            overload.delay.store(delay, Ordering::Relaxed);
+            overload.is_late.store(is_late, Ordering::Relaxed);
             overload.set_memory(memory);
             let found = overload.reason(running, &bounds);
             let is_right = match reason {
                 None => found.is_none(),
                 Some(reason) => found.is_some_and(|found| found.contains(reason)),
             };
-            assert!(is_right, "{running} {delay} {memory}: {found:?}");
+            assert!(is_right, "{running} {is_late} {memory}: {found:?}");
         }
     }
 
     #[test]
-    fn one_long_delay_is_no_overload() {
-        let mut delays = ThreadDelays::default();
-        let late = Duration::from_secs(1);
-        for _ in 1..MEASUREMENTS {
-            assert_eq!(delays.add(late), Duration::ZERO);
+    fn threads_are_overloaded_after_a_second_of_delays() {
+        let (start, mut detector) = (clock::monotonic(), DelayDetector::default());
+        for (at_ms, is_late, is_overloaded, case) in [
+            (5_000, true, false, "one pause"),
+            (5_100, false, false, "its end"),
+            (6_000, true, false, "the first long delay"),
+            (6_700, true, false, "less than a second"),
+            (7_400, true, true, "a second"),
+            (7_600, false, false, "refusals have helped"),
+            (9_000, true, true, "the load goes on"),
+            (9_200, false, false, "it has ended"),
+            (19_000, true, false, "a later pause"),
+        ] {
+            let now = start + Duration::from_millis(at_ms);
+            assert_eq!(detector.add(is_late, now), is_overloaded, "{case}");
         }
-        assert_eq!(delays.add(late), late);
-        assert_eq!(delays.add(Duration::ZERO), Duration::ZERO);
     }
 }

@@ -362,6 +362,10 @@ async fn refuse(
     if let Some(account) = &mut ctx.account {
         account.status = status;
     }
+    // A new connection for each refusal would add to the overload.
+    if refusal.reason == ErrorReason::Overloaded && !refusal.close {
+        body::discard_if_small(session).await;
+    }
     // An unread body would be read as the next request.
     if !session.is_body_done() {
         session.set_keepalive(None);

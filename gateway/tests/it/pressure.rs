@@ -3,7 +3,7 @@
 use std::sync::Mutex;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::harness::api::chat;
 use crate::harness::conf::{KEY, OTHER_KEY};
@@ -94,6 +94,25 @@ fn too_many_requests_are_refused_and_running_ones_live() {
     let body: Value = refused.json();
     assert_eq!(body["error"]["code"], "overloaded");
     assert_eq!(node.readyz(), Some(200));
+    allow.send(()).unwrap();
+    assert_eq!(first.answer().status(), 200);
+}
+
+#[test]
+fn a_refusal_for_overload_keeps_the_connection() {
+    let (upstream, allow) = held();
+    let conf = Conf::for_upstream(upstream.address).server("max_requests: 1");
+    let node = Node::start(&conf);
+    let mut first = send(&node, KEY);
+    eventually("it runs", || (upstream.count() == 1).then_some(()));
+    let mut second = send(&node, KEY);
+    assert_eq!(second.answer().status(), 503);
+    second.ask(&Ask::post(CHAT, &chat("gpt-4o-mini", 5)).bearer(KEY));
+    assert_eq!(second.answer().status(), 503);
+    // A large body is not worth reading.
+    let large = json!({"model": "gpt-4o-mini", "user": "x".repeat(100_000)});
+    second.ask(&Ask::post(CHAT, &large).bearer(KEY));
+    assert_eq!(second.answer().header("connection"), Some("close"));
     allow.send(()).unwrap();
     assert_eq!(first.answer().status(), 200);
 }

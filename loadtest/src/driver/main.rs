@@ -4,6 +4,7 @@
 //! rate, latency is measured from the time at which a request was due, so the delays of a stalled
 //! server count in full.
 
+mod overload;
 mod report;
 mod scenarios;
 mod target;
@@ -43,6 +44,37 @@ struct TargetArgs {
     model: String,
 }
 
+#[derive(Debug, Args)]
+struct OverloadArgs {
+    /// Requests per second.
+    #[arg(long, default_value_t = 1_000)]
+    rate: u64,
+    #[arg(long, default_value_t = 10)]
+    seconds: u64,
+    /// Maximum number of parallel requests; further ones are not sent.
+    #[arg(long, default_value_t = 4_000)]
+    in_flight: usize,
+    /// Seconds after which a client gives up.
+    #[arg(long, default_value_t = 5)]
+    timeout: u64,
+    /// Request streams of so many tokens, one per millisecond.
+    #[arg(long)]
+    stream_tokens: Option<u64>,
+}
+
+impl OverloadArgs {
+    fn offered(&self) -> overload::OfferedLoad {
+        let requests = self.rate.saturating_mul(self.seconds.clamp(1, MAX_SECONDS));
+        overload::OfferedLoad {
+            rate: self.rate.max(1),
+            requests: requests.min(MAX_REQUESTS),
+            in_flight: self.in_flight.max(1),
+            timeout: Duration::from_secs(self.timeout.clamp(1, MAX_SECONDS)),
+            stream_tokens: self.stream_tokens,
+        }
+    }
+}
+
 #[derive(Debug, Subcommand)]
 enum Scenario {
     /// Send requests at a fixed rate; each response must be complete and report usage.
@@ -72,6 +104,13 @@ enum Scenario {
         /// Milliseconds between two output tokens.
         #[arg(long, default_value_t = 5)]
         token_ms: u64,
+    },
+    /// Send requests at a fixed rate, also above capacity; each refusal needs 503 and `retry-after`.
+    Overload {
+        #[command(flatten)]
+        at: TargetArgs,
+        #[command(flatten)]
+        load: OverloadArgs,
     },
     /// Exceed a request limit; exactly the limit must be admitted, the rest needs `retry-after`.
     Limits {
@@ -148,6 +187,7 @@ async fn run(scenario: Scenario) -> anyhow::Result<Report> {
             token_ms,
         )
         .await),
+        Scenario::Overload { at, load } => Ok(overload::run(target(&at)?, load.offered()).await),
         Scenario::Limits {
             at,
             limit,

@@ -12,6 +12,7 @@ pub(crate) struct Report {
     requests: u64,
     admitted: u64,
     refused: u64,
+    unanswered: u64,
     broken: u64,
     examples: Vec<String>,
     /// Microseconds.
@@ -26,6 +27,7 @@ impl Report {
             requests: 0,
             admitted: 0,
             refused: 0,
+            unanswered: 0,
             broken: 0,
             examples: Vec::new(),
             total: Vec::new(),
@@ -43,6 +45,7 @@ impl Report {
                 self.first_byte.push(micros(first_byte));
             }
             Ok(Outcome::Refused) => self.refused += 1,
+            Ok(Outcome::Unanswered) => self.unanswered += 1,
             Err(promise) => self.broke(promise),
         }
     }
@@ -70,6 +73,9 @@ impl Report {
             "{}: {} requests, {} answered, {} refused, {} failed",
             self.scenario, self.requests, self.admitted, self.refused, self.broken
         )?;
+        if self.unanswered > 0 {
+            writeln!(out, "  {} timed out or were not sent", self.unanswered)?;
+        }
         for example in &self.examples {
             writeln!(out, "  failed: {example}")?;
         }
@@ -100,6 +106,8 @@ pub(crate) enum Outcome {
         first_byte: Duration,
     },
     Refused,
+    /// It timed out or was not sent, in a scenario that allows that.
+    Unanswered,
 }
 
 fn micros(time: Duration) -> u32 {

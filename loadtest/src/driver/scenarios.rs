@@ -13,9 +13,10 @@ use crate::report::{Outcome, Report};
 use crate::target::{ChatResponse, Target};
 
 /// Repeated to fill a request to about 1 KiB.
-const FILLER: &str = "Tell me something about the sea, in plain words and not too long. ";
+pub(crate) const FILLER: &str =
+    "Tell me something about the sea, in plain words and not too long. ";
 
-fn request(target: &Target, text: &str, stream: bool) -> Bytes {
+pub(crate) fn request(target: &Target, text: &str, stream: bool) -> Bytes {
     let body = json!({
         "model": target.model, "stream": stream, "messages": [{"role": "user", "content": text}],
     });
@@ -52,14 +53,14 @@ pub(crate) async fn unary(target: Target, rate: u64, count: u64, in_flight: usiz
     report
 }
 
-async fn finish(mut running: JoinSet<Result<Outcome, String>>, report: &mut Report) {
+pub(crate) async fn finish(mut running: JoinSet<Result<Outcome, String>>, report: &mut Report) {
     while let Some(joined) = running.join_next().await {
         report.add(joined.unwrap_or_else(|e| Err(format!("the driver failed: {e}"))));
     }
 }
 
 /// Checks that a response has status 200 and is JSON with text and usage.
-fn whole(answer: ChatResponse) -> Result<Duration, String> {
+pub(crate) fn whole(answer: ChatResponse) -> Result<Duration, String> {
     if answer.status != 200 {
         return Err(format!("status {}: {}", answer.status, text(&answer.body)));
     }
@@ -134,7 +135,7 @@ pub(crate) async fn streaming(
 
 /// Checks that a stream has status 200, is SSE, contains every token and no unrequested usage
 /// chunk, and ends with `[DONE]`.
-fn complete(answer: &ChatResponse, tokens: u64) -> Result<Duration, String> {
+pub(crate) fn complete(answer: &ChatResponse, tokens: u64) -> Result<Duration, String> {
     if answer.status != 200 {
         return Err(format!("status {}: {}", answer.status, text(&answer.body)));
     }
@@ -258,7 +259,8 @@ async fn burst(
 }
 
 /// Checks that a refusal has `retry-after` and an error message.
-fn refused(answer: &ChatResponse) -> Result<Outcome, String> {
+pub(crate) fn refused(answer: &ChatResponse) -> Result<Outcome, String> {
+    let status = answer.status;
     let after = answer
         .headers
         .get("retry-after")
@@ -267,12 +269,12 @@ fn refused(answer: &ChatResponse) -> Result<Outcome, String> {
         .and_then(|text| text.parse::<u64>().ok())
         .is_none_or(|seconds| seconds == 0)
     {
-        return Err(format!("429 with invalid retry-after {after:?}"));
+        return Err(format!("{status} with invalid retry-after {after:?}"));
     }
     let body: Value = serde_json::from_slice(&answer.body)
-        .map_err(|e| format!("429 without a JSON body: {e}"))?;
+        .map_err(|e| format!("{status} without a JSON body: {e}"))?;
     if body["error"]["message"].as_str().is_none_or(str::is_empty) {
-        return Err("429 without error.message".into());
+        return Err(format!("{status} without error.message"));
     }
     Ok(Outcome::Refused)
 }

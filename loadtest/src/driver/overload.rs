@@ -1,0 +1,68 @@
+//! The scenario `overload`: requests at a fixed rate, whatever the target can serve.
+
+use std::time::Duration;
+
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+use crate::report::{Outcome, Report};
+use crate::scenarios::{self, FILLER};
+use crate::target::{ChatResponse, Target};
+
+/// The load that is offered.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct OfferedLoad {
+    /// Requests per second.
+    pub(crate) rate: u64,
+    pub(crate) requests: u64,
+    /// A request that is due while so many are running is not sent.
+    pub(crate) in_flight: usize,
+    /// After this time a client closes its connection.
+    pub(crate) timeout: Duration,
+    /// Output tokens of a stream; `None`: unary requests.
+    pub(crate) stream_tokens: Option<u64>,
+}
+
+/// Sends each request when it is due. It may be answered, refused with 503, or time out.
+pub(crate) async fn run(target: Target, load: OfferedLoad) -> Report {
+    let mut report = Report::new("overload");
+    let mut text = FILLER.repeat(14);
+    if let Some(tokens) = load.stream_tokens {
+        text.push_str(&format!("[[mock tokens={tokens} token_ms=1]]"));
+    }
+    let body = scenarios::request(&target, &text, load.stream_tokens.is_some());
+    let mut running = JoinSet::new();
+    let start = Instant::now();
+    for n in 0..load.requests {
+        let due = start + Duration::from_nanos(n * 1_000_000_000 / load.rate);
+        tokio::time::sleep_until(due).await;
+        while let Some(Ok(outcome)) = running.try_join_next() {
+            report.add(outcome);
+        }
+        if running.len() >= load.in_flight {
+            report.add(Ok(Outcome::Unanswered));
+            continue;
+        }
+        let (target, body) = (target.clone(), body.clone());
+        running.spawn(async move {
+            match tokio::time::timeout_at(due + load.timeout, target.chat(body)).await {
+                Ok(answer) => check(answer?, due, load.stream_tokens),
+                Err(_) => Ok(Outcome::Unanswered),
+            }
+        });
+    }
+    scenarios::finish(running, &mut report).await;
+    report
+}
+
+fn check(answer: ChatResponse, due: Instant, tokens: Option<u64>) -> Result<Outcome, String> {
+    if answer.status == 503 {
+        return scenarios::refused(&answer);
+    }
+    let total = due.elapsed();
+    let first_byte = match tokens {
+        Some(tokens) => scenarios::complete(&answer, tokens)?,
+        None => scenarios::whole(answer)?,
+    };
+    Ok(Outcome::Admitted { total, first_byte })
+}
