@@ -117,6 +117,7 @@ impl Core {
         let (me, keys) = (self.config.me, self.counter_sync.own_keys());
         let rights = self.counter_sync.rights(slot);
         let received = rights.received_by(&keys, term.index);
+        let by_earlier_keys = received.saturating_sub(rights.received_by(&[me.node], term.index));
         let request = counter.largest_request().max(rights.largest_request());
         let known = counter.last_limit().map(|(limit, _)| limit);
         let limit = known.or_else(|| rights.reported_limit(term.index));
@@ -130,7 +131,8 @@ impl Core {
             // Only one node may know what an earlier run of this one announced last. It may have
             // used all that it had received. The share of this node is blocked likewise.
             let received = Unreported {
-                most: 0,
+                // What was given to an earlier key is blocked however late this node learns of it.
+                most: by_earlier_keys,
                 amount: received,
                 until: id
                     .expires_at(id.epoch(now.wall))

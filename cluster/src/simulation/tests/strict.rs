@@ -222,7 +222,7 @@ fn simulation_of_strict_limits_after_rare_crashes() {
         ),
         (
             "a node loses its folder, and others have given rights to its earlier key",
-            &[48_882],
+            &[47_537, 48_882],
         ),
         (
             "a killed node has announced one request more than its rights",
