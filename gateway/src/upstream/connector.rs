@@ -30,8 +30,9 @@ const KEEPALIVE_AFTER: Duration = Duration::from_secs(30);
 /// Providers and their load balancers commonly close idle connections after 60 s.
 /// Closing earlier avoids sending a request into a closing connection.
 pub(super) const IDLE: Duration = Duration::from_secs(55);
-/// Idle connections kept for one origin.
-pub(super) const MAX_IDLE: usize = 256;
+/// Idle connections kept for one origin. On a busy node, thousands of responses can end before the
+/// next requests begin.
+pub(super) const MAX_IDLE: usize = 4_096;
 
 /// Dials the host of a URL under an egress rule.
 #[derive(Clone, Debug)]
