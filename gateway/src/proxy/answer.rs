@@ -43,7 +43,7 @@ pub(super) fn relayed_head(
         head.append(name.clone(), own(value));
     }
     if let Some(id) = headers::upstream_request_id(&parts.headers) {
-        head.insert("x-upstream-request-id", own(id));
+        head.insert(headers::UPSTREAM_REQUEST_ID, own(id));
     }
     if events {
         // Proxies in front must neither cache nor buffer events.
@@ -149,11 +149,11 @@ impl<'a> ResponseRecipient<'a> {
     }
 }
 
-/// The ids of the request and its prompt. OpenAI's SDKs read the first name, Anthropic's the second.
+/// The ids of the request and its prompt.
 fn request_ids(head: &mut HeaderMap, caller: ResponseRecipient<'_>) -> Option<()> {
     let request = HeaderValue::from_str(caller.request).ok()?;
-    head.insert("x-request-id", request.clone());
-    head.insert("request-id", request);
+    head.insert(headers::REQUEST_ID, request.clone());
+    head.insert(headers::ANTHROPIC_REQUEST_ID, request);
     if caller.record != caller.request {
         let record = HeaderValue::from_str(caller.record).ok()?;
         head.insert("x-tyr-record-id", record);

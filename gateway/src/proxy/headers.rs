@@ -12,6 +12,15 @@ use super::auth::{KEY_HEADERS, TYR_KEY_HEADER};
 use crate::protocol::{self, anthropic};
 use crate::users::UserResolver;
 
+/// The id of a request. Names that every request needs are constants, so that none is parsed again.
+pub(super) const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
+
+/// The same, as Anthropic names it.
+pub(super) const ANTHROPIC_REQUEST_ID: HeaderName = HeaderName::from_static("request-id");
+
+/// The id that the provider gave the request.
+pub(super) const UPSTREAM_REQUEST_ID: HeaderName = HeaderName::from_static("x-upstream-request-id");
+
 /// Hop-by-hop headers (RFC 9110, section 7.6.1), headers that the gateway sets
 /// itself, and those that select an account at the provider.
 const DROPPED: [&str; 21] = [
@@ -105,7 +114,7 @@ pub(super) fn towards_provider(
         header::ACCEPT_ENCODING,
         HeaderValue::from_static("identity"),
     );
-    headers.insert("x-request-id", HeaderValue::from_str(sender.request_id)?);
+    headers.insert(REQUEST_ID, HeaderValue::from_str(sender.request_id)?);
     Ok(headers)
 }
 
@@ -189,8 +198,8 @@ pub(super) fn towards_client(
 /// The provider's own id of the request, for its support.
 pub(super) fn upstream_request_id(upstream: &HeaderMap) -> Option<&HeaderValue> {
     upstream
-        .get("x-request-id")
-        .or_else(|| upstream.get("request-id"))
+        .get(REQUEST_ID)
+        .or_else(|| upstream.get(ANTHROPIC_REQUEST_ID))
 }
 
 /// Removes headers whose names contain an underscore. Servers behind the
@@ -206,7 +215,7 @@ pub(super) fn drop_underscored(head: &mut RequestHeader) {
 
 /// A caller's request id, if it is at most 128 safe characters.
 pub(super) fn accepted_request_id(client: &HeaderMap) -> Option<&str> {
-    let id = client.get("x-request-id")?.to_str().ok()?;
+    let id = client.get(REQUEST_ID)?.to_str().ok()?;
     let safe = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.:".contains(&byte);
     ((1..=128).contains(&id.len()) && id.bytes().all(safe)).then_some(id)
 }
