@@ -148,8 +148,12 @@ def start_mock(processes: Processes, profile: str, *args: str, host: str = "127.
 
 def tyr_config(
         folder: str | pathlib.Path, listen: int, admin: int, upstream: int, limit: int, threads: int | None,
-        host: str = "127.0.0.1", role: str = "viewer", store: str | None = None, more: str = "") -> pathlib.Path:
-    """A node with everything on: keys, limits, budget, prices, store; far from any limit but one."""
+        host: str = "127.0.0.1", role: str = "viewer", store: str | None = None, more: str = "",
+        sheds_load: bool = False) -> pathlib.Path:
+    """A node with everything on: keys, limits, budget, prices, store; far from any limit but one.
+
+    A measurement saturates the node on purpose, so by default it refuses nothing for being late.
+    """
     hashed = {name: hashlib.sha256(key.encode()).hexdigest() for name, key in KEYS.items()}
     text = f"""version: 1
 server:
@@ -159,6 +163,7 @@ server:
   max_connections_per_address: 20000
   drain_grace: 1s
   shutdown_delay: 0s
+{"" if sheds_load else "  max_thread_delay: 10m"}
 {f"  threads: {threads}" if threads else ""}
 admin:
   tokens: [{{name: loadtest, role: {role}, value: env.TYR_LOADTEST_ADMIN}}]

@@ -38,9 +38,6 @@ class Node:
         config = harness.tyr_config(
             self.folder, listen, admin, upstream, limit=50, threads=1
         )
-        # Under callgrind, one request can occupy the thread for so long that the node sheds load.
-        patient = "server:\n  max_thread_delay: 10m\n"
-        config.write_text(config.read_text().replace("server:\n", patient, 1))
         env = {
             "TYR_LOADTEST_ADMIN": "a" * 32,
             "TYR_LOADTEST_UPSTREAM": "sk-upstream",

@@ -57,7 +57,7 @@ struct OverloadArgs {
     /// Seconds after which a client gives up.
     #[arg(long, default_value_t = 5)]
     timeout: u64,
-    /// Request streams of so many tokens, one per millisecond.
+    /// Request streams of so many tokens, 5 ms apart.
     #[arg(long)]
     stream_tokens: Option<u64>,
 }

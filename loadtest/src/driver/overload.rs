@@ -28,7 +28,7 @@ pub(crate) async fn run(target: Target, load: OfferedLoad) -> Report {
     let mut report = Report::new("overload");
     let mut text = FILLER.repeat(14);
     if let Some(tokens) = load.stream_tokens {
-        text.push_str(&format!("[[mock tokens={tokens} token_ms=1]]"));
+        text.push_str(&format!("[[mock tokens={tokens} token_ms=5]]"));
     }
     let body = scenarios::request(&target, &text, load.stream_tokens.is_some());
     let mut running = JoinSet::new();
