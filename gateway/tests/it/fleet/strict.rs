@@ -7,6 +7,7 @@ use super::Check;
 use serde_json::json;
 
 use crate::harness::fleet::{Plan, chat};
+use crate::harness::node::number;
 use crate::harness::pressure::{Pressure, count};
 use crate::harness::wait::within;
 use crate::harness::{Fleet, Node, eventually};
@@ -42,6 +43,33 @@ fn one_node_can_use_the_whole_strict_limit() {
     );
     assert!(good + other <= LIMIT, "{good} and {other}");
     assert!(good * 100 >= LIMIT * 97, "{good}");
+}
+
+#[test]
+fn a_node_reports_where_the_rights_are_and_how_long_they_last() {
+    const LIMIT: u32 = 6_000;
+    const USED: u32 = 30;
+    let limit = format!("rate_limits: [{{requests: {LIMIT}, every: 1d, enforcement: strict}}]");
+    let fleet = Fleet::start(3, Plan::limited(&limit));
+    let mut used = 0;
+    eventually("the first node has served its requests", || {
+        used += ask_once(&fleet, 0);
+        (used == u64::from(USED)).then_some(())
+    });
+    let node = &fleet.nodes[0];
+    eventually("the rights add up, and only this node uses its own", || {
+        let cluster = node.admin("GET", "/api/cluster").json();
+        let limits = cluster["limits"].as_array()?.iter();
+        let rights = limits.filter_map(|limit| limit["rights"].as_array());
+        let rights: Vec<_> = rights.flatten().collect();
+        let free: f64 = rights.iter().map(|it| number(&it["free"])).sum();
+        let mut lasting = rights.iter().filter(|it| it["runway_s"].is_number());
+        let own = number(&lasting.next()?["free"]);
+        let is_whole = (free - f64::from(LIMIT - USED)).abs() < 0.5;
+        let is_exported = (node.metric("tyr_cluster_free_rights", "") - own).abs() < 0.5
+            && node.metric("tyr_cluster_rights_runway_seconds", "") > 0.0;
+        (rights.len() == 3 && is_whole && is_exported && lasting.next().is_none()).then_some(())
+    });
 }
 
 fn await_ready(fleet: &Fleet) {
