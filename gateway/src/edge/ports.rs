@@ -112,8 +112,9 @@ pub fn bind_shareable(address: SocketAddr, shared: bool) -> Result<TcpListener, 
     let bind = || {
         if !shared {
             // The kernel lets two sockets share a port if both allow it. Only a
-            // socket that does not allow it fails if the port is in use.
-            bound(address, false)?.listen(1)?;
+            // socket that does not allow it fails if the port is in use. It must
+            // not listen: a client that it accepted would be reset.
+            bound(address, false)?;
         }
         bound(address, true).map(TcpListener::from)
     };
