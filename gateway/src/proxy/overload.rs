@@ -62,8 +62,8 @@ struct DelayDetector {
 
 impl DelayDetector {
     /// Adds a measurement. Returns true if the threads are overloaded.
-    fn add(&mut self, is_late: bool, now: Instant) -> bool {
-        if !is_late {
+    fn add(&mut self, delay: Duration, max_delay: Duration, now: Instant) -> bool {
+        if delay <= max_delay {
             self.late_since = None;
             return false;
         }
@@ -100,8 +100,8 @@ async fn measure(services: std::sync::Arc<super::Services>) {
         let due = clock::monotonic() + MEASURE_EVERY;
         tokio::time::sleep_until(due.into()).await;
         let now = clock::monotonic();
-        let is_late = now - due > services.live.load().bounds.max_thread_delay;
-        let is_late = detector.add(is_late, now);
+        let max_delay = services.live.load().bounds.max_thread_delay;
+        let is_late = detector.add(now - due, max_delay, now);
         services.overload.is_late.store(is_late, Ordering::Relaxed);
     }
 }
@@ -144,19 +144,20 @@ mod tests {
     #[test]
     fn threads_are_overloaded_after_a_second_of_delays() {
         let (start, mut detector) = (clock::monotonic(), DelayDetector::default());
-        for (at_ms, is_late, is_overloaded, case) in [
-            (5_000, true, false, "one pause"),
-            (5_100, false, false, "its end"),
-            (6_000, true, false, "the first long delay"),
-            (6_700, true, false, "less than a second"),
-            (7_400, true, true, "a second"),
-            (7_600, false, false, "refusals have helped"),
-            (9_000, true, true, "the load goes on"),
-            (9_200, false, false, "it has ended"),
-            (19_000, true, false, "a later pause"),
+        for (at_ms, delay_us, is_overloaded, case) in [
+            (5_000, 500_001, false, "one pause"),
+            (5_100, 500_000, false, "its end"),
+            (6_000, 500_001, false, "the first long delay"),
+            (6_700, 500_001, false, "less than a second"),
+            (7_400, 500_001, true, "a second"),
+            (7_600, 500_000, false, "refusals have helped"),
+            (9_000, 500_001, true, "the load goes on"),
+            (9_200, 500_000, false, "it has ended"),
+            (19_000, 500_001, false, "a later pause"),
         ] {
             let now = start + Duration::from_millis(at_ms);
-            assert_eq!(detector.add(is_late, now), is_overloaded, "{case}");
+            let (delay, max_delay) = (Duration::from_micros(delay_us), Duration::from_millis(500));
+            assert_eq!(detector.add(delay, max_delay, now), is_overloaded, "{case}");
         }
     }
 }
