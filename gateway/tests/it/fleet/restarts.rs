@@ -122,9 +122,10 @@ fn nodes_of_an_older_version_are_replaced_one_by_one() {
     if !pinned {
         plan.conf = Box::new(move |provider| {
             let mut conf = conf(provider);
-            // A field that 0.1.0 does not have.
-            conf.server
-                .retain(|line| !line.starts_with("shutdown_delay"));
+            // Fields that 0.1.0 does not have.
+            for field in ["shutdown_delay", "max_thread_delay"] {
+                conf.server.retain(|line| !line.starts_with(field));
+            }
             conf
         });
     }

@@ -70,6 +70,8 @@ impl Conf {
                 "max_body: 32MiB".into(),
                 "drain_grace: 20s".into(),
                 "shutdown_delay: 1s".into(),
+                // A debug build on a busy machine would refuse a burst of requests.
+                "max_thread_delay: 10m".into(),
             ],
             admin: format!("  tokens: [{{name: ops, role: admin, value: {ADMIN}}}]\n"),
             providers: String::new(),
