@@ -1,10 +1,15 @@
 //! The clocks of a node. No other module reads the time.
 
+use std::fmt::Write;
+use std::future::poll_fn;
+use std::pin::Pin;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::time::{Instant, SystemTime, UNIX_EPOCH};
+use std::task::Poll;
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use policy::{Clock, Timestamp};
+use tokio::time::error::Elapsed;
 
 /// The machine's wall clock.
 #[derive(Debug, Clone, Copy, Default)]
@@ -135,14 +140,68 @@ impl SlewedClock {
     }
 }
 
+/// The machine's time for a log line: RFC 3339 with microseconds.
+pub fn log_time() -> String {
+    let since = SystemTime::now().duration_since(UNIX_EPOCH);
+    with_microseconds(since.unwrap_or_default())
+}
+
+fn with_microseconds(since_epoch: Duration) -> String {
+    let mut text = Timestamp(since_epoch.as_secs().saturating_mul(1_000)).to_rfc3339();
+    text.pop();
+    // Writing to a string cannot fail.
+    let _ = write!(text, ".{:06}Z", since_epoch.subsec_micros());
+    text
+}
+
 /// A point on the monotonic clock, for durations.
 pub fn monotonic() -> Instant {
     Instant::now()
 }
 
+/// Like Tokio's `timeout`, for operations that mostly finish at once: the limit is computed and the
+/// timer created only if the future has to wait.
+///
+/// # Errors
+/// The time has passed.
+pub async fn lazy_timeout<F: Future>(
+    limit: impl FnOnce() -> Duration,
+    mut future: Pin<&mut F>,
+) -> Result<F::Output, Elapsed> {
+    if let Poll::Ready(output) = poll_fn(|context| Poll::Ready(future.as_mut().poll(context))).await
+    {
+        return Ok(output);
+    }
+    tokio::time::timeout(limit(), future).await
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn log_times_have_six_decimals() {
+        for (nanos, text) in [
+            (0, "2027-01-15T08:00:00.000000Z"),
+            (4_005_999, "2027-01-15T08:00:00.004005Z"),
+        ] {
+            assert_eq!(with_microseconds(Duration::new(1_800_000_000, nanos)), text);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_lazy_timeout_starts_when_the_future_waits() {
+        use std::pin::pin;
+        let ready = lazy_timeout(|| panic!("no timer"), pin!(async { 7 })).await;
+        assert_eq!(ready, Ok(7));
+        let limit = || Duration::from_secs(2);
+        let waited = lazy_timeout(limit, pin!(tokio::task::yield_now())).await;
+        assert_eq!(waited, Ok(()));
+        let begun = tokio::time::Instant::now();
+        let never = lazy_timeout(limit, pin!(std::future::pending::<()>())).await;
+        assert!(never.is_err());
+        assert_eq!(begun.elapsed(), limit());
+    }
 
     #[test]
     fn time_goes_on_when_the_wall_clock_is_set_back() {

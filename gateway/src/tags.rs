@@ -5,10 +5,10 @@
 
 use std::collections::BTreeMap;
 
-use http::HeaderMap;
+use http::{HeaderMap, HeaderName};
 
 /// `x-tyr-tags: project=search,env=prod`.
-pub const HEADER: &str = "x-tyr-tags";
+pub const HEADER: HeaderName = HeaderName::from_static("x-tyr-tags");
 
 /// Maximum number of tags of a request, with those of its key.
 pub const MOST: usize = 10;

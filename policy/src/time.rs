@@ -56,17 +56,23 @@ impl Timestamp {
         let date = date_of(day_number(self));
         let of_day = self.0 % DAY_MS;
         let (seconds, millis) = (of_day / 1_000, of_day % 1_000);
-        let mut text = format!(
-            "{:04}-{:02}-{:02}T{:02}:{:02}:{:02}",
-            date.year,
-            date.month,
-            date.day,
-            seconds / 3_600,
-            seconds / 60 % 60,
-            seconds % 60
-        );
+        let year = date.year.unsigned_abs();
+        // Responses carry such times, and `format!` takes ten times as long.
+        let mut text = String::with_capacity(32);
+        push_digits(&mut text, year, year.max(1_000).ilog10() + 1);
+        for (separator, number) in [
+            ('-', date.month.unsigned_abs()),
+            ('-', date.day.unsigned_abs()),
+            ('T', seconds / 3_600),
+            (':', seconds / 60 % 60),
+            (':', seconds % 60),
+        ] {
+            text.push(separator);
+            push_digits(&mut text, number, 2);
+        }
         if millis > 0 {
-            text.push_str(&format!(".{millis:03}"));
+            text.push('.');
+            push_digits(&mut text, millis, 3);
         }
         text.push('Z');
         text
@@ -77,6 +83,14 @@ impl fmt::Display for Timestamp {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.to_rfc3339())
     }
+}
+
+/// Appends the last `count` decimal digits of a number.
+fn push_digits(text: &mut String, number: u64, count: u32) {
+    if count > 1 {
+        push_digits(text, number / 10, count - 1);
+    }
+    text.push(char::from(b'0' + (number % 10) as u8));
 }
 
 /// Days since 1970-01-01.

@@ -414,7 +414,7 @@ pub fn client_protocol(bytes: &[u8]) -> ClientProtocol {
     let named = |line: &[u8]| {
         let name = line.split(|&b| b == b':').next().unwrap_or_default();
         name.trim_ascii()
-            .eq_ignore_ascii_case(anthropic::VERSION_HEADER.as_bytes())
+            .eq_ignore_ascii_case(anthropic::VERSION_HEADER.as_ref())
     };
     match under || lines.any(named) {
         true => ClientProtocol::Anthropic,

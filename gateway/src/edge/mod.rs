@@ -23,6 +23,7 @@ mod trusted;
 
 use std::fmt;
 use std::net::IpAddr;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -32,7 +33,7 @@ use pingora_core::listeners::tls::Acceptor;
 use pingora_core::protocols::http::ServerSession;
 use pingora_core::protocols::{ALPN, GetSocketDigest, Ssl, Stream};
 use pingora_core::server::ShutdownWatch;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, timeout};
 
 pub use connections::{ConnectionLimiter, ConnectionPermit, Exchange, TooManyConnections};
 pub use head::{HeadError, HeadLimits, HeadStatus, HeadValidator, PREFACE, client_protocol};
@@ -41,6 +42,7 @@ pub use service::{DataService, HandOverError, ListeningSockets};
 pub use tls::{TlsError, TlsIdentity};
 pub use trusted::TrustedProxies;
 
+use crate::clock::lazy_timeout;
 use stream::GuardedStream;
 
 /// Maximum size of a request head in bytes.
@@ -349,7 +351,8 @@ where
                 false => self.read_head(stream, first).await,
             }
         };
-        match timeout_at(began + self.bounds.header_timeout, work).await {
+        let left = || self.bounds.header_timeout.saturating_sub(began.elapsed());
+        match lazy_timeout(left, pin!(work)).await {
             Ok(ahead) => ahead,
             Err(_) if http2 => HeadOutcome::Gone,
             Err(_) => HeadOutcome::Fault(HeadError::TooSlow),

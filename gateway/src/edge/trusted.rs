@@ -3,8 +3,10 @@
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use http::HeaderMap;
+use http::{HeaderMap, HeaderName};
 use ipnet::IpNet;
+
+const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 
 /// Maximum number of `x-forwarded-for` entries that are read, from the last one.
 const MAX_HOPS: usize = 32;
@@ -32,7 +34,7 @@ impl TrustedProxies {
     /// added it is trusted. Entries that a client wrote itself never count.
     pub fn client_of(&self, sender: IpAddr, headers: &HeaderMap) -> IpAddr {
         let mut client = sender;
-        let lists = headers.get_all("x-forwarded-for").iter().rev();
+        let lists = headers.get_all(FORWARDED_FOR).iter().rev();
         let entries = lists.flat_map(|list| list.as_bytes().rsplit(|byte| *byte == b','));
         for entry in entries.take(MAX_HOPS) {
             if !self.contains(client) {

@@ -349,8 +349,8 @@ pub(crate) fn rate_limit_left(headers: &HeaderMap) -> Option<u16> {
     if !headers.keys().any(may_say) {
         return None;
     }
-    let number = |name: &str| {
-        let (_, value) = headers.iter().find(|(known, _)| known.as_str() == name)?;
+    let number = |name: HeaderName| {
+        let (_, value) = headers.iter().find(|(known, _)| **known == name)?;
         value.to_str().ok()?.trim().parse::<u64>().ok()
     };
     let names = [LimitUnit::Requests, LimitUnit::Tokens]
@@ -400,7 +400,7 @@ impl ClientProtocol {
         self,
         unit: LimitUnit,
         level: LimitLevel,
-    ) -> [(&'static str, String); 3] {
+    ) -> [(HeaderName, String); 3] {
         match self {
             ClientProtocol::OpenAi | ClientProtocol::Gemini => openai::limit_headers(unit, level),
             ClientProtocol::Anthropic => anthropic::limit_headers(unit, level),

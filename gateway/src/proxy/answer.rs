@@ -1,6 +1,7 @@
 //! Writes response heads and bodies to the client.
 
 use std::future::Future;
+use std::pin::{Pin, pin};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -20,6 +21,7 @@ use super::limit_headers;
 use super::prompt;
 use super::request_error::RequestError;
 use super::settle::RequestAccount;
+use crate::clock;
 use crate::protocol::ClientProtocol;
 
 /// Builds the head of a relayed response. Answers about stored objects have no account. The
@@ -172,7 +174,7 @@ pub(super) async fn write_head(
 ) -> Result<(), RequestError> {
     let head = head.ok_or(RequestError::Abort)?;
     let stall = session.get_write_timeout();
-    taken(stall, session.write_response_header(Box::new(head))).await
+    taken(stall, pin!(session.write_response_header(Box::new(head)))).await
 }
 
 /// Writes the head of a response to another request of this client.
@@ -194,17 +196,16 @@ pub(super) async fn write_body(
     end: bool,
 ) -> Result<(), RequestError> {
     let stall = session.get_write_timeout();
-    taken(stall, session.write_response_body(bytes, end)).await
+    taken(stall, pin!(session.write_response_body(bytes, end))).await
 }
 
 /// Waits for a write for at most `stall`. Pingora limits only writes of body
 /// parts; writing a head or the end of a body could otherwise block forever.
 async fn taken(
     stall: Option<Duration>,
-    write: impl Future<Output = pingora_core::Result<()>>,
+    write: Pin<&mut impl Future<Output = pingora_core::Result<()>>>,
 ) -> Result<(), RequestError> {
-    let limit = stall.unwrap_or(Duration::MAX);
-    match tokio::time::timeout(limit, write).await {
+    match clock::lazy_timeout(|| stall.unwrap_or(Duration::MAX), write).await {
         Ok(Ok(())) => Ok(()),
         Ok(Err(_)) | Err(_) => Err(RequestError::ClientGone),
     }
@@ -215,7 +216,7 @@ pub(super) async fn send_json(
     session: &mut ServerSession,
     ctx: &RequestContext,
     status: StatusCode,
-    extra: &[(&'static str, String)],
+    extra: &[(HeaderName, String)],
     body: Bytes,
 ) -> Result<(), RequestError> {
     let head = own_head(ctx, status, extra, &body);
@@ -228,7 +229,7 @@ pub(super) async fn send_json(
 fn own_head(
     ctx: &RequestContext,
     status: StatusCode,
-    extra: &[(&'static str, String)],
+    extra: &[(HeaderName, String)],
     body: &Bytes,
 ) -> Option<ResponseHeader> {
     let mut head = HeaderMap::with_capacity(16);
@@ -237,8 +238,7 @@ fn own_head(
     head.insert(header::CONTENT_LENGTH, body.len().into());
     request_ids(&mut head, ResponseRecipient::new(ctx))?;
     for (name, value) in extra {
-        let value = HeaderValue::from_str(value).ok()?;
-        head.insert(HeaderName::from_static(name), value);
+        head.insert(name, HeaderValue::from_str(value).ok()?);
     }
     if let Some(account) = &ctx.account {
         if let Some(attempts) = account.shown_attempts() {
@@ -261,12 +261,12 @@ pub(super) async fn send_error(
 ) -> Result<(), RequestError> {
     let mut extra = reply.headers();
     if let Some(allow) = allow {
-        extra.push(("allow", allow.to_owned()));
+        extra.push((header::ALLOW, allow.to_owned()));
     }
     if reply.reason == super::error_reply::ErrorReason::Unauthenticated
         && ctx.protocol == ClientProtocol::OpenAi
     {
-        extra.push(("www-authenticate", "Bearer".to_owned()));
+        extra.push((header::WWW_AUTHENTICATE, "Bearer".to_owned()));
     }
     if reply.close {
         session.set_keepalive(None);

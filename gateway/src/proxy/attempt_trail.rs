@@ -4,6 +4,8 @@
 use std::fmt::Write;
 use std::time::{Duration, Instant};
 
+use http::HeaderName;
+
 use cluster::{AttemptDetails, UsageDetails};
 use policy::NanoUsd;
 
@@ -12,7 +14,7 @@ use crate::clock;
 use crate::otlp::Attempt;
 
 /// A request with this header gets a response with the same one, which lists the attempts.
-pub(super) const ATTEMPTS_HEADER: &str = "x-tyr-attempts";
+pub(super) const ATTEMPTS_HEADER: HeaderName = HeaderName::from_static("x-tyr-attempts");
 
 /// Most attempts in the response header.
 const SHOWN: usize = 16;

@@ -9,7 +9,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::{HeaderMap, HeaderValue};
+use http::header::{AUTHORIZATION, HeaderMap, HeaderName, HeaderValue};
 use policy::{KeyHash, KeyRefusal, Scope, Timestamp, VirtualKey};
 use subtle::ConstantTimeEq;
 
@@ -19,11 +19,20 @@ use crate::tags::{self, Tags};
 use crate::users::{TokenError, UserError};
 
 /// The header whose key takes precedence over all others.
-pub(super) const TYR_KEY_HEADER: &str = "x-tyr-key";
+pub(super) const TYR_KEY_HEADER: HeaderName = HeaderName::from_static("x-tyr-key");
 
 /// The other headers in which clients send keys.
-pub(super) const KEY_HEADERS: [&str; 4] =
-    ["authorization", "x-api-key", "api-key", "x-goog-api-key"];
+pub(super) static KEY_HEADERS: [HeaderName; 4] = [
+    AUTHORIZATION,
+    HeaderName::from_static("x-api-key"),
+    HeaderName::from_static("api-key"),
+    HeaderName::from_static("x-goog-api-key"),
+];
+
+/// Returns true for the name of a header that may carry a key.
+pub(super) fn is_key_header(name: &str) -> bool {
+    TYR_KEY_HEADER == name || KEY_HEADERS.iter().any(|known| known == name)
+}
 
 /// Retry delay while the keys that verify user tokens are not loaded yet.
 const KEYS_RETRY: Duration = Duration::from_secs(1);
@@ -128,11 +137,11 @@ fn credential(headers: &HeaderMap) -> Result<&[u8], ErrorReply> {
         return Ok(value);
     }
     let others = KEY_HEADERS.iter().flat_map(|name| {
-        let read = match *name {
-            "authorization" => bearer,
-            _ => HeaderValue::as_bytes,
+        let read = match name == AUTHORIZATION {
+            true => bearer,
+            false => HeaderValue::as_bytes,
         };
-        present(headers, name, read)
+        present(headers, name.clone(), read)
     });
     same(others)?.ok_or_else(|| {
         refuse(
@@ -144,7 +153,7 @@ fn credential(headers: &HeaderMap) -> Result<&[u8], ErrorReply> {
 
 fn present<'a>(
     headers: &'a HeaderMap,
-    name: &'static str,
+    name: HeaderName,
     read: fn(&'a HeaderValue) -> &'a [u8],
 ) -> impl Iterator<Item = &'a [u8]> {
     headers

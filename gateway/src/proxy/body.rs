@@ -3,6 +3,7 @@
 //! Pingora's own replay of a request body hangs above 64 KiB. The body is
 //! therefore read once here, and each attempt sends it anew.
 
+use std::pin::pin;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -90,7 +91,7 @@ pub(super) async fn discard_if_small(session: &mut ServerSession) {
 
 async fn discard(session: &mut ServerSession, within: Duration) {
     let rest = async { while let Ok(Some(_)) = session.read_request_body().await {} };
-    let _ = tokio::time::timeout(within, rest).await;
+    let _ = clock::lazy_timeout(|| within, pin!(rest)).await;
 }
 
 async fn read_raw(
@@ -105,8 +106,9 @@ async fn read_raw(
     loop {
         let size = (first.len() + rest.len()) as u64;
         let allowed = RATE_GRACE + Duration::from_secs(size / bounds.body_min_rate.max(1));
-        let left = allowed.saturating_sub(start.elapsed());
-        let chunk = match tokio::time::timeout(left, session.read_request_body()).await {
+        let left = || allowed.saturating_sub(start.elapsed());
+        let reading = pin!(session.read_request_body());
+        let chunk = match clock::lazy_timeout(left, reading).await {
             Err(_) => {
                 return Err(ErrorReply::new(
                     ErrorReason::RequestTimeout,

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::StatusCode;
+use http::header::{self, HeaderName};
 use policy::{NodeRefusal, Rejection, RejectionKind, Timestamp, Unit};
 
 use super::limit_headers;
@@ -17,6 +18,9 @@ pub(super) use crate::protocol::ErrorReason;
 /// Longest wait after which SDKs may retry on their own. The official SDKs
 /// sleep for as long as `retry-after` says, without informing the application.
 const WAIT_MAX: Duration = Duration::from_secs(60);
+
+const RETRY_AFTER_MS: HeaderName = HeaderName::from_static("retry-after-ms");
+pub(super) const SHOULD_RETRY: HeaderName = HeaderName::from_static("x-should-retry");
 
 /// Returns true if a retry may succeed, on this node or another one.
 fn is_passing(reason: ErrorReason) -> bool {
@@ -49,7 +53,7 @@ pub(super) struct ErrorReply {
     /// `scope/name/unit/every` of the limit that refused.
     pub limit: Option<String>,
     /// Rate limit headers of the limit that refused.
-    pub standing: Vec<(&'static str, String)>,
+    pub standing: Vec<(HeaderName, String)>,
     /// Overrides the status of the table.
     pub status: Option<u16>,
     /// The connection cannot be used again.
@@ -140,11 +144,12 @@ impl ErrorReply {
             code,
             request_id,
         });
-        Bytes::from(value.to_string())
+        // A third of the time of `to_string`, which counts under overload. It cannot fail.
+        Bytes::from(serde_json::to_vec(&value).unwrap_or_default())
     }
 
-    /// The headers about retries and limits, names in lower case.
-    pub(super) fn headers(&self) -> Vec<(&'static str, String)> {
+    /// The headers about retries and limits.
+    pub(super) fn headers(&self) -> Vec<(HeaderName, String)> {
         let again = self.should_retry.unwrap_or_else(|| is_passing(self.reason));
         let mut headers = retry_headers(self.retry_after, again);
         if let Some(limit) = &self.limit {
@@ -152,7 +157,7 @@ impl ErrorReply {
         }
         headers.extend(self.standing.iter().cloned());
         if self.reason == ErrorReason::UpgradeRefused {
-            headers.push(("upgrade", "h2c".to_owned()));
+            headers.push((header::UPGRADE, "h2c".to_owned()));
         }
         headers
     }
@@ -161,15 +166,15 @@ impl ErrorReply {
 /// The headers that say when to retry, and whether SDKs may do so on their own.
 /// They may not after a wait longer than `WAIT_MAX`, which would look like a
 /// hang.
-pub(super) fn retry_headers(wait: Option<Duration>, again: bool) -> Vec<(&'static str, String)> {
+pub(super) fn retry_headers(wait: Option<Duration>, again: bool) -> Vec<(HeaderName, String)> {
     let mut headers = Vec::with_capacity(8);
     if let Some(wait) = wait {
         let ms = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX);
-        headers.push(("retry-after", ms.div_ceil(1000).max(1).to_string()));
-        headers.push(("retry-after-ms", ms.max(1).to_string()));
+        headers.push((header::RETRY_AFTER, ms.div_ceil(1000).max(1).to_string()));
+        headers.push((RETRY_AFTER_MS, ms.max(1).to_string()));
     }
     let again = again && wait.is_none_or(|wait| wait <= WAIT_MAX);
-    headers.push(("x-should-retry", again.to_string()));
+    headers.push((SHOULD_RETRY, again.to_string()));
     headers
 }
 

@@ -15,7 +15,7 @@ use policy::{
 use rand::RngExt;
 
 use super::admit::route_error_reply;
-use super::auth::{KEY_HEADERS, TYR_KEY_HEADER, key_error_reply};
+use super::auth::{is_key_header, key_error_reply};
 use super::clamp::Clamp;
 use super::demand::{self, RequestProfile};
 use super::error_reply::ErrorReply;
@@ -159,7 +159,7 @@ fn route(
         .headers
         .iter()
         .map(|(name, value)| (name.to_ascii_lowercase(), value.as_str()))
-        .filter(|(name, _)| name != TYR_KEY_HEADER && !KEY_HEADERS.contains(&name.as_str()))
+        .filter(|(name, _)| !is_key_header(name))
         .collect();
     let headers: Vec<(&str, &str)> = lower
         .iter()
@@ -376,7 +376,7 @@ fn full_name(live: &LiveConfig, model: ModelId) -> String {
 fn shown(refusal: &ErrorReply, protocol: ClientProtocol) -> ExplainedRefusal {
     let headers = refusal.headers().into_iter();
     let headers: BTreeMap<String, String> = headers
-        .map(|(name, value)| (name.to_owned(), value))
+        .map(|(name, value)| (name.as_str().to_owned(), value))
         .collect();
     ExplainedRefusal {
         status: refusal.status(protocol).as_u16(),

@@ -8,7 +8,7 @@ use http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use pingora::http::RequestHeader;
 use policy::Dialect;
 
-use super::auth::{KEY_HEADERS, TYR_KEY_HEADER};
+use super::auth::{KEY_HEADERS, TYR_KEY_HEADER, is_key_header};
 use crate::protocol::{self, anthropic};
 use crate::users::UserResolver;
 
@@ -132,7 +132,7 @@ fn is_of_protocol(name: &str) -> bool {
 
 fn is_end_to_end(name: &str) -> bool {
     !(DROPPED.contains(&name)
-        || KEY_HEADERS.contains(&name)
+        || is_key_header(name)
         || name.starts_with("x-tyr-")
         || name.starts_with("x-forwarded-")
         || name.starts_with("x-envoy-"))
@@ -160,11 +160,11 @@ fn copy_credential(client: &HeaderMap, users: &UserResolver, headers: &mut Heade
         return false;
     };
     let mut any = false;
-    for name in KEY_HEADERS.map(HeaderName::from_static) {
-        if users.is_private(&name) {
+    for name in &KEY_HEADERS {
+        if users.is_private(name) {
             continue; // a user's token, not a provider credential
         }
-        for value in client.get_all(&name) {
+        for value in client.get_all(name) {
             // With any scheme in front, the value would end in the virtual key.
             if !value.as_bytes().trim_ascii().ends_with(own) {
                 headers.append(name.clone(), value.clone());

@@ -28,7 +28,7 @@ pub(super) fn insert(
         let Some(standing) = standing else { continue };
         for (name, value) in of_standing(unit, standing, protocol, now) {
             let value = HeaderValue::try_from(value).ok()?;
-            head.insert(HeaderName::from_static(name), value);
+            head.insert(name, value);
         }
     }
     let all = shown.into_iter().filter_map(|(_, standing)| standing);
@@ -39,7 +39,7 @@ pub(super) fn insert(
 }
 
 /// Names the limit that the numbers belong to.
-pub(super) const LIMIT: &str = "x-tyr-limit";
+pub(super) const LIMIT: HeaderName = HeaderName::from_static("x-tyr-limit");
 
 /// `scope/name/unit/every`, as refusals write it.
 fn label(standing: &Standing) -> String {
@@ -74,7 +74,7 @@ fn of_standing(
     standing: &Standing,
     protocol: ClientProtocol,
     now: Timestamp,
-) -> impl Iterator<Item = (&'static str, String)> + use<> {
+) -> impl Iterator<Item = (HeaderName, String)> + use<> {
     let level = LimitLevel {
         limit: standing.limit,
         remaining: standing.remaining,
@@ -91,7 +91,7 @@ pub(super) fn beside(
     judged: &[LimitCheck],
     protocol: ClientProtocol,
     now: Timestamp,
-) -> Vec<(&'static str, String)> {
+) -> Vec<(HeaderName, String)> {
     let mut headers = Vec::new();
     for (unit, header) in [
         (Unit::Requests, LimitUnit::Requests),
@@ -114,7 +114,7 @@ pub(super) fn of_rejection(
     rejection: &Rejection,
     protocol: ClientProtocol,
     now: Timestamp,
-) -> impl Iterator<Item = (&'static str, String)> {
+) -> impl Iterator<Item = (HeaderName, String)> {
     let unit = match rejection.unit {
         Unit::Requests => Some(LimitUnit::Requests),
         Unit::Tokens => Some(LimitUnit::Tokens),

@@ -433,8 +433,8 @@ pub(super) fn record_refusal(
     let key = ctx.key.as_deref();
     tracing::info!(
         target: "tyr::access",
-        request_id = %ctx.origin.request_id,
-        record_id = %ctx.origin.record_id,
+        request_id = &*ctx.origin.request_id,
+        record_id = &*ctx.origin.record_id,
         endpoint = ctx.endpoint.map(Endpoint::as_str),
         client = ctx.origin.client.map(tracing::field::display),
         key = key.map(|key| &*key.name),

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use http::HeaderMap;
+use http::{HeaderMap, HeaderName};
 use memchr::memmem;
 use rand::RngExt;
 use sha2::{Digest, Sha256};
@@ -23,7 +23,7 @@ use crate::prompts::{PromptError, PromptReference};
 use crate::protocol::{Endpoint, JsonObject};
 
 /// `x-tyr-prompt: greeting@production`. In responses: the version that was used.
-pub(super) const HEADER: &str = "x-tyr-prompt";
+pub(super) const HEADER: HeaderName = HeaderName::from_static("x-tyr-prompt");
 
 /// The field of the body, and the tag in usage records.
 const FIELD: &str = "prompt";

@@ -6,7 +6,7 @@
 use http::HeaderMap;
 use policy::Snapshot;
 
-use super::auth::{KEY_HEADERS, TYR_KEY_HEADER};
+use super::auth::is_key_header;
 
 /// Most parameters of a query that are read.
 const PARAMS_MAX: usize = 100;
@@ -48,9 +48,8 @@ impl<'a> RuleInput<'a> {
     }
 
     fn headers(&self) -> impl Iterator<Item = (&'a str, &'a str)> {
-        let secret = |name: &str| name == TYR_KEY_HEADER || KEY_HEADERS.contains(&name);
         let all = self.headers.iter();
-        all.filter(move |(name, _)| !secret(name.as_str()))
+        all.filter(|(name, _)| !is_key_header(name.as_str()))
             .filter_map(|(name, value)| Some((name.as_str(), value.to_str().ok()?)))
     }
 }

@@ -1,17 +1,18 @@
 //! The JSON format of log lines.
 //!
 //! Lines are those of `tracing_subscriber`. The access log has one for each request, so its lines
-//! are serialized at once instead of piece by piece, which takes half the time.
+//! are serialized at once instead of piece by piece, which is much faster.
 
 use std::fmt;
 
-use serde::ser::{SerializeMap, Serializer as _};
+use serde::Serialize;
+use tracing::field::{Field, Visit};
 use tracing::{Event, Subscriber};
-use tracing_serde::{AsSerde, SerdeMapVisitor};
 use tracing_subscriber::fmt::format::{Format, Json, Writer};
-use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
 use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
 use tracing_subscriber::registry::LookupSpan;
+
+use crate::clock;
 
 /// The target of the access log.
 const ACCESS: &str = "tyr::access";
@@ -43,25 +44,67 @@ where
         if event.metadata().target() != ACCESS || ctx.lookup_current().is_some() {
             return self.0.format_event(ctx, writer, event);
         }
-        let line = access_line(event).map_err(|_| fmt::Error)?;
+        let line = access_line(event)?;
         writer.write_str(std::str::from_utf8(&line).map_err(|_| fmt::Error)?)
     }
 }
 
-fn access_line(event: &Event<'_>) -> serde_json::Result<Vec<u8>> {
-    let mut time = String::with_capacity(32);
-    // Writing to a string cannot fail.
-    let _ = SystemTime.format_time(&mut Writer::new(&mut time));
-    let mut line = Vec::with_capacity(USUAL_LINE);
-    let mut serializer = serde_json::Serializer::new(&mut line);
-    let mut fields = serializer.serialize_map(None)?;
-    fields.serialize_entry("timestamp", &time)?;
-    fields.serialize_entry("level", &event.metadata().level().as_serde())?;
-    let mut visitor = SerdeMapVisitor::new(fields);
-    event.record(&mut visitor);
-    let mut fields = visitor.take_serializer()?;
-    fields.serialize_entry("target", ACCESS)?;
-    fields.end()?;
-    line.push(b'\n');
-    Ok(line)
+fn access_line(event: &Event<'_>) -> Result<Vec<u8>, fmt::Error> {
+    let mut line = Line {
+        bytes: Vec::with_capacity(USUAL_LINE),
+        has_failed: false,
+    };
+    line.bytes.extend_from_slice(br#"{"timestamp":""#);
+    line.bytes.extend_from_slice(clock::log_time().as_bytes());
+    line.bytes.push(b'"');
+    line.add("level", event.metadata().level().as_str());
+    event.record(&mut line);
+    line.add("target", ACCESS);
+    line.bytes.extend_from_slice(b"}\n");
+    match line.has_failed {
+        true => Err(fmt::Error),
+        false => Ok(line.bytes),
+    }
+}
+
+/// A JSON object that has its first field and is still open.
+struct Line {
+    bytes: Vec<u8>,
+    has_failed: bool,
+}
+
+impl Line {
+    /// Names are identifiers in the source, so they need no escapes.
+    fn add(&mut self, name: &'static str, value: impl Serialize) {
+        self.bytes.extend_from_slice(b",\"");
+        self.bytes.extend_from_slice(name.as_bytes());
+        self.bytes.extend_from_slice(b"\":");
+        self.has_failed |= serde_json::to_writer(&mut self.bytes, &value).is_err();
+    }
+}
+
+impl Visit for Line {
+    fn record_str(&mut self, field: &Field, value: &str) {
+        self.add(field.name(), value);
+    }
+
+    fn record_u64(&mut self, field: &Field, value: u64) {
+        self.add(field.name(), value);
+    }
+
+    fn record_i64(&mut self, field: &Field, value: i64) {
+        self.add(field.name(), value);
+    }
+
+    fn record_f64(&mut self, field: &Field, value: f64) {
+        self.add(field.name(), value);
+    }
+
+    fn record_bool(&mut self, field: &Field, value: bool) {
+        self.add(field.name(), value);
+    }
+
+    fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
+        self.add(field.name(), format_args!("{value:?}"));
+    }
 }

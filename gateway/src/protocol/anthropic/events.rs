@@ -55,17 +55,15 @@ impl UsageAccumulator {
 
     /// Reads the usage of an Anthropic message.
     pub(crate) fn message_usage(&mut self, value: &[u8]) {
-        self.message.merge(value);
-        self.usage = self.message.buckets();
         for (name, value) in view::fields(value) {
-            let Some(word) = word(value) else { continue };
-            match name {
-                b"service_tier" => self.terms.read_tier(word, Dialect::Anthropic),
-                b"speed" => self.terms.read_speed(word),
-                b"inference_geo" => self.terms.read_region(word),
-                _ => {}
+            match (name, word(value)) {
+                (b"service_tier", Some(tier)) => self.terms.read_tier(tier, Dialect::Anthropic),
+                (b"speed", Some(speed)) => self.terms.read_speed(speed),
+                (b"inference_geo", Some(region)) => self.terms.read_region(region),
+                _ => self.message.merge_field(name, value),
             }
         }
+        self.usage = self.message.buckets();
     }
 }
 

@@ -19,7 +19,7 @@ pub(crate) use usage::AnthropicUsage;
 pub(crate) const PREFIX: &str = "/anthropic";
 
 /// The header that every Anthropic client sends.
-pub(crate) const VERSION_HEADER: &str = "anthropic-version";
+pub(crate) const VERSION_HEADER: HeaderName = HeaderName::from_static("anthropic-version");
 
 /// Its value when the client sends none.
 pub(crate) const DEFAULT_VERSION: &str = "2023-06-01";
@@ -67,23 +67,31 @@ pub(super) fn error_body(error: &ErrorBody<'_>) -> Value {
 }
 
 /// The names of the headers for the amount of a limit, the rest and its reset.
-pub(super) fn limit_header_names(unit: LimitUnit) -> [&'static str; 3] {
+pub(super) fn limit_header_names(unit: LimitUnit) -> [HeaderName; 3] {
     match unit {
-        LimitUnit::Requests => [
-            "anthropic-ratelimit-requests-limit",
-            "anthropic-ratelimit-requests-remaining",
-            "anthropic-ratelimit-requests-reset",
-        ],
-        LimitUnit::Tokens => [
-            "anthropic-ratelimit-tokens-limit",
-            "anthropic-ratelimit-tokens-remaining",
-            "anthropic-ratelimit-tokens-reset",
-        ],
+        LimitUnit::Requests => {
+            const {
+                [
+                    HeaderName::from_static("anthropic-ratelimit-requests-limit"),
+                    HeaderName::from_static("anthropic-ratelimit-requests-remaining"),
+                    HeaderName::from_static("anthropic-ratelimit-requests-reset"),
+                ]
+            }
+        }
+        LimitUnit::Tokens => {
+            const {
+                [
+                    HeaderName::from_static("anthropic-ratelimit-tokens-limit"),
+                    HeaderName::from_static("anthropic-ratelimit-tokens-remaining"),
+                    HeaderName::from_static("anthropic-ratelimit-tokens-reset"),
+                ]
+            }
+        }
     }
 }
 
 /// The headers of a limit. Reset times are RFC 3339 times.
-pub(super) fn limit_headers(unit: LimitUnit, level: LimitLevel) -> [(&'static str, String); 3] {
+pub(super) fn limit_headers(unit: LimitUnit, level: LimitLevel) -> [(HeaderName, String); 3] {
     let [limit, remaining, reset] = limit_header_names(unit);
     [
         (limit, level.limit.to_string()),

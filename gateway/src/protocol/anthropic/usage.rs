@@ -84,18 +84,23 @@ impl AnthropicUsage {
     /// Reads a usage object.
     pub(crate) fn merge(&mut self, usage: &[u8]) {
         for (name, value) in view::fields(usage) {
-            match name {
-                b"iterations" => self.read_calls(value),
-                b"output_tokens_details" => {
-                    let thinking = view::field(value, b"thinking_tokens").map_or(0, number);
-                    self.thinking = self.thinking.max(thinking);
-                }
-                b"server_tool_use" => {
-                    let searches = view::field(value, b"web_search_requests").map_or(0, number);
-                    self.searches = self.searches.max(searches);
-                }
-                _ => self.counts.merge(name, value),
+            self.merge_field(name, value);
+        }
+    }
+
+    /// Reads one field of a usage object.
+    pub(super) fn merge_field(&mut self, name: &[u8], value: &[u8]) {
+        match name {
+            b"iterations" => self.read_calls(value),
+            b"output_tokens_details" => {
+                let thinking = view::field(value, b"thinking_tokens").map_or(0, number);
+                self.thinking = self.thinking.max(thinking);
             }
+            b"server_tool_use" => {
+                let searches = view::field(value, b"web_search_requests").map_or(0, number);
+                self.searches = self.searches.max(searches);
+            }
+            _ => self.counts.merge(name, value),
         }
     }
 

@@ -69,23 +69,31 @@ pub(super) fn error_body(error: &ErrorBody<'_>) -> Value {
 }
 
 /// The names of the headers for the amount of a limit, the rest and its reset.
-pub(super) fn limit_header_names(unit: LimitUnit) -> [&'static str; 3] {
+pub(super) fn limit_header_names(unit: LimitUnit) -> [HeaderName; 3] {
     match unit {
-        LimitUnit::Requests => [
-            "x-ratelimit-limit-requests",
-            "x-ratelimit-remaining-requests",
-            "x-ratelimit-reset-requests",
-        ],
-        LimitUnit::Tokens => [
-            "x-ratelimit-limit-tokens",
-            "x-ratelimit-remaining-tokens",
-            "x-ratelimit-reset-tokens",
-        ],
+        LimitUnit::Requests => {
+            const {
+                [
+                    HeaderName::from_static("x-ratelimit-limit-requests"),
+                    HeaderName::from_static("x-ratelimit-remaining-requests"),
+                    HeaderName::from_static("x-ratelimit-reset-requests"),
+                ]
+            }
+        }
+        LimitUnit::Tokens => {
+            const {
+                [
+                    HeaderName::from_static("x-ratelimit-limit-tokens"),
+                    HeaderName::from_static("x-ratelimit-remaining-tokens"),
+                    HeaderName::from_static("x-ratelimit-reset-tokens"),
+                ]
+            }
+        }
     }
 }
 
 /// The headers of a limit. Reset times are durations (`6m0s`).
-pub(super) fn limit_headers(unit: LimitUnit, level: LimitLevel) -> [(&'static str, String); 3] {
+pub(super) fn limit_headers(unit: LimitUnit, level: LimitLevel) -> [(HeaderName, String); 3] {
     let [limit, remaining, reset] = limit_header_names(unit);
     [
         (limit, level.limit.to_string()),

@@ -5,6 +5,7 @@ use http::Response;
 use policy::{RetryRule, StatusRange, Timestamp};
 
 use super::*;
+use crate::proxy::error_reply::SHOULD_RETRY;
 use crate::proxy::target::Target;
 
 fn retries(rules: Vec<RetryRule>, after_timeout: bool) -> Retries {
@@ -89,7 +90,7 @@ fn a_request_that_timed_out_is_not_sent_to_the_provider_again() {
         assert_eq!(failure.retry_delay(&retries, 1, &next(true, false)), None);
         assert!(failure.closes_provider());
         let headers = failure.reply("acme").headers();
-        assert!(headers.contains(&("x-should-retry", "false".to_owned())));
+        assert!(headers.contains(&(SHOULD_RETRY, "false".to_owned())));
     }
     let again = AttemptError::FirstByteTimeout.retry_delay(&willing, 1, &next(false, false));
     assert!(again.is_some(), "unless the configuration wants it");
@@ -100,7 +101,7 @@ fn a_request_that_timed_out_is_not_sent_to_the_provider_again() {
             .is_some()
     );
     let headers = unsent.reply("acme").headers();
-    assert!(headers.contains(&("x-should-retry", "true".to_owned())));
+    assert!(headers.contains(&(SHOULD_RETRY, "true".to_owned())));
 }
 
 /// A rule decides also where the classification of the error would not retry.

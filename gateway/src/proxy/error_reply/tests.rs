@@ -53,9 +53,9 @@ fn retry_after_is_whole_seconds_rounded_up() {
     assert_eq!(
         reply.headers(),
         vec![
-            ("retry-after", "2".to_owned()),
-            ("retry-after-ms", "1001".to_owned()),
-            ("x-should-retry", "true".to_owned())
+            (HeaderName::from_static("retry-after"), "2".to_owned()),
+            (HeaderName::from_static("retry-after-ms"), "1001".to_owned()),
+            (HeaderName::from_static("x-should-retry"), "true".to_owned())
         ]
     );
 }
@@ -79,7 +79,7 @@ fn every_refusal_says_whether_to_retry() {
     ] {
         let mut reply = ErrorReply::new(reason, "why");
         reply.retry_after = wait.map(Duration::from_secs);
-        let expected = ("x-should-retry", again.to_string());
+        let expected = (HeaderName::from_static("x-should-retry"), again.to_string());
         assert!(reply.headers().contains(&expected), "{reason:?} {wait:?}");
     }
 }

@@ -12,7 +12,7 @@ mod translated;
 mod wait;
 
 use std::collections::VecDeque;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -521,10 +521,10 @@ impl ResponseRelay<'_> {
         };
         self.after_cr = *last == b'\r';
         // After the deadline there is still a moment to send an error event.
-        let limit = self.deadline.max(clock::monotonic() + FINAL_WRITE_TIMEOUT);
-        let limit = tokio::time::Instant::from_std(limit);
-        let writing = self.session.write_response_body(bytes, false);
-        let sent = tokio::time::timeout_at(limit, writing).await;
+        let deadline = self.deadline;
+        let limit = || (deadline - clock::monotonic()).max(FINAL_WRITE_TIMEOUT);
+        let writing = pin!(self.session.write_response_body(bytes, false));
+        let sent = clock::lazy_timeout(limit, writing).await;
         self.last_sent = clock::monotonic();
         match sent {
             Ok(sent) => sent.map_err(|_| RequestError::ClientGone),
