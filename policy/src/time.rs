@@ -57,7 +57,7 @@ impl Timestamp {
         let of_day = self.0 % DAY_MS;
         let (seconds, millis) = (of_day / 1_000, of_day % 1_000);
         let year = date.year.unsigned_abs();
-        // Responses carry such times, and `format!` takes ten times as long.
+        // Responses carry such times, and `format!` is slow with padding.
         let mut text = String::with_capacity(32);
         push_digits(&mut text, year, year.max(1_000).ilog10() + 1);
         for (separator, number) in [

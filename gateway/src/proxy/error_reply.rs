@@ -144,7 +144,7 @@ impl ErrorReply {
             code,
             request_id,
         });
-        // A third of the time of `to_string`, which counts under overload. It cannot fail.
+        // Faster than `to_string`, which counts under overload. It cannot fail.
         Bytes::from(serde_json::to_vec(&value).unwrap_or_default())
     }
 
