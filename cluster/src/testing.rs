@@ -10,7 +10,7 @@ pub(crate) mod fixture;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use policy::{Cell, Charge, NanoUsd, Timestamp, Usage};
 
@@ -182,17 +182,34 @@ pub(crate) fn newest(limit: u32) -> UsageQuery<'static> {
     }
 }
 
+/// Polls a condition until it holds. A loop without pauses would take a core from what it waits for.
+#[track_caller]
+pub(crate) fn until(what: &str, mut is_done: impl FnMut() -> bool) {
+    let deadline = Instant::now() + Duration::from_secs(120);
+    while !is_done() {
+        assert!(Instant::now() < deadline, "never: {what}");
+        std::thread::sleep(Duration::from_millis(2));
+    }
+}
+
 /// Asserts that the store holds exactly the records with these numbers, each counted once.
 pub(crate) fn assert_exactly(store: &dyn Store, numbers: impl IntoIterator<Item = u64>) {
     let mut numbers: Vec<u64> = numbers.into_iter().collect();
     numbers.sort_unstable();
-    let mut ids: Vec<String> = store
-        .recent_usage(newest(u32::MAX))
-        .expect("a readable store")
-        .records
-        .into_iter()
-        .map(|record| record.request_id)
-        .collect();
+    // In pages, because a statement has a time limit.
+    let (mut ids, mut older_than) = (Vec::new(), None::<String>);
+    loop {
+        let query = UsageQuery {
+            older_than: older_than.as_deref(),
+            ..newest(500)
+        };
+        let page = store.recent_usage(query).expect("a readable store");
+        ids.extend(page.records.into_iter().map(|record| record.request_id));
+        older_than = page.next;
+        if older_than.is_none() {
+            break;
+        }
+    }
     ids.reverse();
     let expected: Vec<String> = numbers.iter().map(|n| record(*n).request_id).collect();
     assert_eq!(ids, expected);

@@ -9,7 +9,7 @@ use tempfile::TempDir;
 use super::*;
 use crate::data_dir::LockMode;
 use crate::error::FlushError;
-use crate::testing::{FlakyStore, assert_exactly, record};
+use crate::testing::{FlakyStore, assert_exactly, record, until};
 
 mod crash;
 mod handover;
@@ -168,9 +168,9 @@ fn the_store_recovers_without_being_asked() {
     let recorder = journal.recorder();
     record_all(&recorder, 1..=3);
     // Either the first attempt failed or this one does. The next one follows after a pause.
-    while recorder.status().snapshot().records_stored < 3 {
-        thread::yield_now();
-    }
+    until("the records are stored", || {
+        recorder.status().snapshot().records_stored >= 3
+    });
     bench.assert_stored(1..=3);
     journal.stop();
 }

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU16, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use policy::{CounterId, CounterTable};
 
@@ -55,14 +55,6 @@ fn settle(node: &Node, number: u64, amount: u64) {
         ..record(number)
     });
     node.recorder().flush().unwrap();
-}
-
-fn until(what: &str, done: impl Fn() -> bool) {
-    let end = Instant::now() + Duration::from_secs(60);
-    while !done() {
-        assert!(Instant::now() < end, "never: {what}");
-        thread::yield_now();
-    }
 }
 
 #[test]
@@ -128,9 +120,9 @@ fn usage_files_of_earlier_boots_are_booked_under_their_own() {
     for number in 3..=5 {
         node.recorder().record(record(number));
     }
-    while node.status().snapshot().records_written < 5 {
-        thread::yield_now();
-    }
+    until("the records are written", || {
+        node.status().snapshot().records_written >= 5
+    });
     let me = node.node_key();
     node.stop();
 
@@ -139,9 +131,7 @@ fn usage_files_of_earlier_boots_are_booked_under_their_own() {
     assert!(node.degraded() && node.cells().is_empty());
     node.recorder().record(record(6));
     server.resume();
-    while node.degraded() {
-        thread::yield_now();
-    }
+    until("the store is back", || !node.degraded());
     assert_eq!(
         node.take_recovered(),
         None,
@@ -220,9 +210,9 @@ fn a_member_hears_of_what_others_write_and_revocations_reach_the_store() {
 
     // Received from a peer: on disk at once, and in the store later.
     assert!(log.adopt_revocation("00ff", &change("key")));
-    while log.waiting_revocations() > 0 {
-        thread::yield_now();
-    }
+    until("the revocation is stored", || {
+        log.waiting_revocations() == 0
+    });
     let names: Vec<String> = other
         .entities()
         .unwrap()

@@ -1,13 +1,8 @@
 //! A node with Postgres and during its outages.
 
-use std::time::{Duration, Instant};
-
 use super::*;
 use crate::error::StoreError;
 use crate::testing::postgres::Postgres;
-
-/// Timeout of everything here.
-const DEADLINE: Duration = Duration::from_secs(60);
 
 /// A server with outages, and the folder of a node.
 struct Bench {
@@ -42,14 +37,6 @@ impl Bench {
 
     fn file(&self, name: &str) -> std::path::PathBuf {
         self.dir.path().join("data").join(name)
-    }
-}
-
-fn until(what: &str, done: impl Fn() -> bool) {
-    let end = Instant::now() + DEADLINE;
-    while !done() {
-        assert!(Instant::now() < end, "never: {what}");
-        thread::yield_now();
     }
 }
 
@@ -226,10 +213,10 @@ fn a_successor_on_postgres_counts_what_the_old_node_settles() {
     late.record(record(13));
     drop(late);
     let mut rest = Vec::new();
-    while !predecessor.has_ended() {
+    until("the old node has ended", || {
         rest.extend(predecessor.new_usage().unwrap());
-        thread::yield_now();
-    }
+        predecessor.has_ended()
+    });
     assert_eq!(amount(&rest, "usd"), 13);
     assert_exactly(&*new.store, (1..=13).chain(100..=101));
     new.stop();

@@ -13,7 +13,7 @@ use crate::audit::VerifyError;
 use crate::entity::{EntityWrite, Expect};
 use crate::entity_log::{LastGoodFile, Persisted};
 use crate::testing::{
-    EXPIRY, FlakyStore, amount, assert_exactly, change, entity_write, origin, record,
+    EXPIRY, FlakyStore, amount, assert_exactly, change, entity_write, origin, record, until,
 };
 
 fn config(dir: &Path) -> NodeConfig {
@@ -82,9 +82,9 @@ fn cells_of_windows_that_have_passed_are_removed() {
     let node = start(config(dir.path()), clock(EXPIRY.0)).unwrap();
     assert_eq!(node.cells(), []);
     // The driver requests it at once, and the store thread does it soon.
-    while node.status().snapshot().expired_cells < 2 {
-        thread::yield_now();
-    }
+    until("the cells are removed", || {
+        node.status().snapshot().expired_cells >= 2
+    });
     assert_eq!(node.store.load_cells(Timestamp(0)).unwrap().cells(), []);
     assert_eq!(node.usage_log().count().unwrap(), 1);
     node.stop();
@@ -131,10 +131,10 @@ fn a_successor_counts_what_the_old_node_settles_until_it_has_gone() {
     late.record(record(13));
     drop(late);
     let mut rest = Vec::new();
-    while !predecessor.has_ended() {
+    until("the old node has ended", || {
         rest.extend(predecessor.new_usage().unwrap());
-        thread::yield_now();
-    }
+        predecessor.has_ended()
+    });
     assert_eq!((amount(&rest, "usd"), amount(&rest, "requests")), (13, 1));
     assert_exactly(&*new.store, (1..=13).chain(100..=101));
 
@@ -215,9 +215,9 @@ fn a_waiting_revocation_is_brought_without_being_asked() {
     let revoked = log.revoke("00ff", &change("key")).unwrap();
     assert_eq!((revoked, log.waiting_revocations()), (Persisted(false), 1));
     store.set_down(false);
-    while log.waiting_revocations() > 0 {
-        thread::yield_now();
-    }
+    until("the revocation is stored", || {
+        log.waiting_revocations() == 0
+    });
     store.set_down(true);
     assert_eq!(
         log.revoke("11ff", &change("key")).unwrap(),

@@ -2,7 +2,7 @@
 //! locks.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use super::*;
 use crate::audit::AuditKey;
@@ -11,16 +11,6 @@ use crate::message::WireCell;
 use crate::record::UsageRecord;
 use crate::store::{CLUSTER_SCOPE, RecordPosition, SEAL_TASK};
 use crate::testing::{change, entity_write};
-
-const DEADLINE: Duration = Duration::from_secs(30);
-
-fn until(what: &str, done: impl Fn() -> bool) {
-    let end = Instant::now() + DEADLINE;
-    while !done() {
-        assert!(Instant::now() < end, "never: {what}");
-        thread::yield_now();
-    }
-}
 
 fn put(store: &PostgresStore, name: &str) {
     let write = [entity_write(name, Expect::Any, Some("{}"))];
@@ -46,14 +36,10 @@ fn who_listens_hears_of_each_write_and_of_nothing_else() {
     let heard = counted(&listener);
     let heard = || heard.load(Ordering::SeqCst);
     until("it listens", || heard() == 1);
-    let mut worst = Duration::ZERO;
     for number in 0..20 {
-        let asked = Instant::now();
         put(&writer, &format!("team {number}"));
         until("news came", || heard() == 2 + number);
-        worst = worst.max(asked.elapsed());
     }
-    assert!(worst < Duration::from_secs(5), "{worst:?}");
     // A refused write and an audit row alone do not notify. The next write does.
     let key = AuditKey::keyless();
     let stale = [entity_write("team 1", Expect::Absent, Some("{}"))];

@@ -15,7 +15,7 @@ use super::*;
 use crate::store::tests::suite::audit::old_rows_are_removed_and_the_rest_verifies;
 use crate::store::tests::suite::store_suite;
 use crate::testing::postgres::{self, Postgres};
-use crate::testing::{EXPIRY, amount, assert_exactly, charge, origin, record};
+use crate::testing::{EXPIRY, amount, assert_exactly, charge, origin, record, until};
 
 const ME: Origin = origin(9 << 70, 7);
 

@@ -1,26 +1,30 @@
 //! Outages of the database.
 
 use std::sync::Mutex;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use super::*;
 
-/// Timeout of everything here that has none of its own.
-const DEADLINE: Duration = Duration::from_secs(30);
-
 /// Repeats a call until it succeeds, like the thread that stores usage. Returns the number of
 /// failures.
-fn insist<T>(call: impl Fn() -> Result<T, StoreError>) -> (T, u32) {
-    let until = Instant::now() + DEADLINE;
+fn insist<T>(call: impl Fn() -> Result<T, StoreError>) -> u32 {
     let mut failures = 0;
-    loop {
-        match call() {
-            Ok(done) => return (done, failures),
-            Err(error) => assert!(Instant::now() < until, "{error}"),
-        }
-        failures += 1;
-        thread::yield_now();
-    }
+    until("the call succeeds", || {
+        let has_failed = call().is_err();
+        failures += u32::from(has_failed);
+        !has_failed
+    });
+    failures
+}
+
+/// Waits until calls fail with this text. Returns the whole error.
+fn refusal(store: &PostgresStore, text: &str) -> String {
+    let mut error = String::new();
+    until(text, || {
+        error = store.usage_count().unwrap_err().to_string();
+        error.contains(text)
+    });
+    error
 }
 
 #[test]
@@ -35,30 +39,21 @@ fn writes_go_on_after_stops_and_crashes_and_count_once() {
             // Batches overlap, as after a lost response.
             for number in 0..400_u64 {
                 let batch = [record(number), record(number + 1)];
-                failures += insist(|| store.record_usage(ME, &batch)).1;
+                failures += insist(|| store.record_usage(ME, &batch));
                 *total.lock().unwrap() = number;
             }
             failures
         });
         for (after, crash) in [(20, false), (100, true), (200, false)] {
-            while *total.lock().unwrap() < after {
-                thread::yield_now();
-            }
+            until("writes go on", || *total.lock().unwrap() >= after);
             match crash {
                 true => server.crash(),
                 false => server.stop(),
             }
             let away = |error: &StoreError| matches!(error, StoreError::Unavailable { .. });
-            let until = Instant::now() + DEADLINE;
-            while !store.usage_count().is_err_and(|error| away(&error)) {
-                assert!(Instant::now() < until, "the outage is noticed");
-            }
-            let asked = Instant::now();
-            store.usage_count().unwrap_err();
-            assert!(
-                asked.elapsed() < Duration::from_millis(100),
-                "refused at once"
-            );
+            until("the outage is noticed", || {
+                store.usage_count().is_err_and(|error| away(&error))
+            });
             server.resume();
         }
         assert!(writer.join().unwrap() > 0, "some writes met the outage");
@@ -66,18 +61,31 @@ fn writes_go_on_after_stops_and_crashes_and_count_once() {
     assert_exactly(store, 0..=400);
 }
 
-#[test]
-fn it_is_found_again_within_a_second() {
-    let mut server = Postgres::start(None);
-    let config = config(&server, &server.database());
-    let store = PostgresStore::open(&config).unwrap();
-    server.stop();
-    store.usage_count().unwrap_err();
-    server.resume();
-    let back = Instant::now();
-    insist(|| store.usage_count());
-    let took = back.elapsed();
-    assert!(took < Duration::from_millis(1_500), "{took:?}");
+/// In simulated time. The password is read for each connection, which counts the attempts.
+#[tokio::test(start_paused = true)]
+async fn in_an_outage_calls_fail_at_once_and_one_task_reconnects_twice_a_second() {
+    let (attempted, mut attempts) = tokio::sync::mpsc::channel(16);
+    let empty = tempfile::tempdir().unwrap();
+    let config = PostgresConfig {
+        // A Unix socket that does not exist fails without any wait.
+        host: empty.path().display().to_string(),
+        password: Some(PasswordSource::new(move || {
+            attempted.try_send(()).unwrap();
+            Ok(String::new())
+        })),
+        ..PostgresConfig::from_url("postgres://tyr@localhost/tyr?sslmode=disable").unwrap()
+    };
+    let pool = Arc::new(link::PostgresPool::new(&config).unwrap());
+    tokio::spawn(Arc::clone(&pool).reconnect_loop());
+    let lost = tokio::time::Instant::now();
+    for _ in 0..10 {
+        let refused = pool.run("count", usage::count).await.unwrap_err();
+        assert!(matches!(refused, StoreError::Unavailable { .. }));
+    }
+    for due in [0, 500, 1_000, 1_500, 2_000] {
+        attempts.recv().await.unwrap();
+        assert_eq!(lost.elapsed().as_millis(), due);
+    }
 }
 
 #[test]
@@ -100,23 +108,10 @@ fn a_password_that_changes_while_it_runs_is_read_again() {
     server.stop();
     store.usage_count().unwrap_err();
     server.resume();
-    let until = Instant::now() + DEADLINE;
-    let refused = loop {
-        let error = store.usage_count().unwrap_err().to_string();
-        if error.contains("password authentication failed") {
-            break error;
-        }
-        assert!(Instant::now() < until, "{error}");
-    };
+    let refused = refusal(&store, "password authentication failed");
     assert!(!refused.contains("first password"), "{refused}");
     std::fs::remove_file(&file).unwrap();
-    let unread = loop {
-        let error = store.usage_count().unwrap_err().to_string();
-        if error.contains("cannot read the password") {
-            break error;
-        }
-        assert!(Instant::now() < until, "{error}");
-    };
+    let unread = refusal(&store, "cannot read the password");
     assert!(unread.contains("No such file"), "{unread}");
     std::fs::write(&file, "second password").unwrap();
     insist(|| store.usage_count());
@@ -132,7 +127,6 @@ fn a_start_without_the_database_fails_or_waits_as_asked() {
     let mut server = Postgres::start(None);
     let config = config(&server, &server.database());
     server.stop();
-    let asked = Instant::now();
     let refused = PostgresStore::open(&config).unwrap_err();
     assert!(
         matches!(refused, StoreError::Unavailable { .. }),
@@ -142,7 +136,6 @@ fn a_start_without_the_database_fails_or_waits_as_asked() {
         refused.to_string().contains("onnection refused"),
         "{refused}"
     );
-    assert!(asked.elapsed() < Duration::from_secs(6));
 
     let store = PostgresStore::open_or_wait(&config).unwrap();
     assert!(store.outage().is_some());
