@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::num::NonZero;
 use std::sync::Arc;
+use std::sync::mpsc::sync_channel;
 use std::thread;
 
 use policy::{CounterId, KeyHash, VirtualKey};
@@ -49,8 +50,15 @@ pub(super) fn add_many_keys(
         left.extend(names.take(&*key));
     }
     let names: Vec<Arc<str>> = names.into_iter().collect();
-    for names in names.chunks(CHUNK) {
-        for (name, key) in names.iter().zip(resolve_all(running, state, next, names)) {
+    let before = &next.clone();
+    thread::scope(|scope| {
+        // The next keys are resolved while these are inserted.
+        let (sender, resolved) = sync_channel(1);
+        let mut chunks = names.chunks(CHUNK);
+        scope.spawn(move || {
+            chunks.try_for_each(|names| sender.send(resolve_all(running, state, before, names)))
+        });
+        for (name, key) in names.iter().zip(resolved.into_iter().flatten()) {
             match key.filter(|key| is_unique(next, name, key.hash)) {
                 Some(ResolvedKey { hash, like }) => {
                     let (revision, name) = (state.revision + 1, Arc::clone(name));
@@ -61,7 +69,7 @@ pub(super) fn add_many_keys(
                 }
             }
         }
-    }
+    });
     left
 }
 
