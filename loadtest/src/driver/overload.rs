@@ -1,5 +1,7 @@
 //! The scenario `overload`: requests at a fixed rate, whatever the target can serve.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use tokio::task::JoinSet;
@@ -24,6 +26,9 @@ pub(crate) struct OfferedLoad {
 }
 
 /// Sends each request when it is due. It may be answered, refused with 503, or time out.
+///
+/// Goodput counts the responses that end in the last two thirds of the load. Before, queues still
+/// fill; afterwards they drain without new requests.
 pub(crate) async fn run(target: Target, load: OfferedLoad) -> Report {
     let mut report = Report::new("overload");
     let mut text = FILLER.repeat(14);
@@ -33,8 +38,10 @@ pub(crate) async fn run(target: Target, load: OfferedLoad) -> Report {
     let body = scenarios::request(&target, &text, load.stream_tokens.is_some());
     let mut running = JoinSet::new();
     let start = Instant::now();
-    for n in 0..load.requests {
-        let due = start + Duration::from_nanos(n * 1_000_000_000 / load.rate);
+    let due = |n: u64| start + Duration::from_nanos(n * 1_000_000_000 / load.rate);
+    let (from, to) = (due(load.requests / 3), due(load.requests));
+    let steady = Arc::new(AtomicU32::new(0));
+    for due in (0..load.requests).map(due) {
         tokio::time::sleep_until(due).await;
         while let Some(Ok(outcome)) = running.try_join_next() {
             report.add(outcome);
@@ -43,15 +50,21 @@ pub(crate) async fn run(target: Target, load: OfferedLoad) -> Report {
             report.add(Ok(Outcome::Unanswered));
             continue;
         }
-        let (target, body) = (target.clone(), body.clone());
+        let (target, body, steady) = (target.clone(), body.clone(), Arc::clone(&steady));
         running.spawn(async move {
-            match tokio::time::timeout_at(due + load.timeout, target.chat(body)).await {
-                Ok(answer) => check(answer?, due, load.stream_tokens),
-                Err(_) => Ok(Outcome::Unanswered),
+            let chat = tokio::time::timeout_at(due + load.timeout, target.chat(body));
+            let Ok(answer) = chat.await else {
+                return Ok(Outcome::Unanswered);
+            };
+            let outcome = check(answer?, due, load.stream_tokens)?;
+            if matches!(outcome, Outcome::Admitted { .. }) && (from..to).contains(&Instant::now()) {
+                steady.fetch_add(1, Ordering::Relaxed);
             }
+            Ok(outcome)
         });
     }
     scenarios::finish(running, &mut report).await;
+    report.goodput = Some(f64::from(steady.load(Ordering::Relaxed)) / (to - from).as_secs_f64());
     report
 }
 

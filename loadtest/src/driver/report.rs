@@ -18,6 +18,8 @@ pub(crate) struct Report {
     /// Microseconds.
     total: Vec<u32>,
     first_byte: Vec<u32>,
+    /// Complete responses per second, if the scenario measures that.
+    pub(crate) goodput: Option<f64>,
 }
 
 impl Report {
@@ -32,6 +34,7 @@ impl Report {
             examples: Vec::new(),
             total: Vec::new(),
             first_byte: Vec::new(),
+            goodput: None,
         }
     }
 
@@ -75,6 +78,9 @@ impl Report {
         )?;
         if self.unanswered > 0 {
             writeln!(out, "  {} timed out or were not sent", self.unanswered)?;
+        }
+        if let Some(goodput) = self.goodput {
+            writeln!(out, "  goodput: {goodput:.1} per second")?;
         }
         for example in &self.examples {
             writeln!(out, "  failed: {example}")?;
