@@ -3,6 +3,7 @@
 
 use std::any::Any;
 use std::panic::AssertUnwindSafe;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -68,15 +69,14 @@ async fn run(session: &mut ServerSession, ctx: &mut RequestContext) -> Result<()
     if ctx.cross_origin.is_preflight(&head.method, &head.headers) {
         return cors::answer_preflight(session, ctx).await;
     }
-    if let RequestTarget::Upstream(endpoint) = &target {
-        ctx.endpoint = Some(*endpoint);
-        overload::check(ctx)?;
-    } else if target == RequestTarget::Mcp {
-        ctx.endpoint = Some(Endpoint::Mcp);
-        overload::check(ctx)?;
-    } else if let RequestTarget::Object(request) = &target {
-        ctx.endpoint = Some(request.kind.endpoint());
-        overload::check(ctx)?;
+    ctx.endpoint = match &target {
+        RequestTarget::Upstream(endpoint) => Some(*endpoint),
+        RequestTarget::Mcp => Some(Endpoint::Mcp),
+        RequestTarget::Object(request) => Some(request.kind.endpoint()),
+        _ => None,
+    };
+    if ctx.endpoint.is_some() {
+        overload::admit(ctx).await?;
     }
     validate_http2_head(session)?;
     let caller = match &target {
@@ -343,7 +343,13 @@ async fn finish(
         Err(_) => on_panic(session, ctx),
     };
     let sent = match stop {
-        RequestError::Reply(refusal) => refuse(session, ctx, &refusal).await,
+        RequestError::Reply(refusal) => {
+            let refusing = pin!(refuse(session, ctx, &refusal));
+            match refusal.reason {
+                ErrorReason::Overloaded => overload::charged(refusing).await,
+                _ => refusing.await,
+            }
+        }
         other => Err(other),
     };
     if matches!(sent, Err(RequestError::ClientGone)) {

@@ -2,12 +2,14 @@
 
 use std::sync::Mutex;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+use std::time::Instant;
 
 use serde_json::{Value, json};
 
 use crate::harness::api::chat;
 use crate::harness::conf::{KEY, OTHER_KEY};
 use crate::harness::upstream::chat_completion;
+use crate::harness::wait::SOON;
 use crate::harness::{Ask, Conf, Connection, Node, Upstream, eventually};
 
 const CHAT: &str = "/v1/chat/completions";
@@ -115,6 +117,49 @@ fn a_refusal_for_overload_keeps_the_connection() {
     assert_eq!(second.answer().header("connection"), Some("close"));
     allow.send(()).unwrap();
     assert_eq!(first.answer().status(), 200);
+}
+
+#[test]
+fn a_thread_that_stays_late_refuses_a_part_of_the_requests() {
+    let upstream = Upstream::chat();
+    let mut conf = Conf::for_upstream(upstream.address).server("threads: 1");
+    conf.server
+        .retain(|line| !line.starts_with("max_thread_delay"));
+    let node = Node::start(&conf.server("max_thread_delay: 1ms"));
+    // More work for the node than for its client.
+    let messages = vec![json!({"role": "user", "content": "a"}); 500];
+    let ask = Ask::post(CHAT, &json!({"model": "gpt-4o-mini", "messages": messages})).bearer(KEY);
+    let mut clients: Vec<_> = (0..100).map(|_| send(&node, KEY)).collect();
+    let (mut served, mut refused) = (0, 0);
+    let mut count = |client: &mut Connection| {
+        let answer = client.answer();
+        match answer.status() {
+            200 => served += 1,
+            _ => {
+                assert_eq!(answer.header("retry-after"), Some("1"));
+                assert!(answer.text().contains("is overloaded"), "{}", answer.text());
+                refused += 1;
+            }
+        }
+        refused > 0
+    };
+    // Each client sends its next request after an answer, so the queue never gets short.
+    let deadline = Instant::now() + SOON;
+    for number in (0..clients.len()).cycle() {
+        let is_overloaded = count(&mut clients[number]);
+        clients[number].ask(&ask);
+        if is_overloaded {
+            break;
+        }
+        assert!(Instant::now() < deadline, "no request is refused");
+    }
+    for client in &mut clients {
+        count(client);
+    }
+    assert_eq!(upstream.count(), served, "no refused request is sent");
+    let counted = node.metric("tyr_refusals_total", "reason=\"overloaded\"");
+    assert_eq!(counted, f64::from(refused));
+    assert_eq!(node.ask(&ask).status(), 200, "the load has ended");
 }
 
 #[test]

@@ -75,7 +75,7 @@ pub struct Server {
     /// Maximum number of requests that run at a time. Further ones are refused.
     #[schemars(range(min = 1, max = 10_000_000))]
     pub max_requests: u32,
-    /// New requests are refused while threads have been late by this much for a second.
+    /// A thread is overloaded once new requests have waited this long for it, for a second.
     pub max_thread_delay: DurationText,
     /// New requests are refused while the process has more memory than this; default: no
     /// limit.
