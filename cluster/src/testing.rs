@@ -7,10 +7,14 @@ pub(crate) mod postgres;
 #[path = "../../policy/tests/fixture/mod.rs"]
 pub(crate) mod fixture;
 
+#[path = "../tests/wait/mod.rs"]
+mod wait;
+pub(crate) use wait::{until, within};
+
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use policy::{Cell, Charge, NanoUsd, Timestamp, Usage};
 
@@ -179,16 +183,6 @@ pub(crate) fn newest(limit: u32) -> UsageQuery<'static> {
         limit,
         older_than: None,
         key: None,
-    }
-}
-
-/// Polls a condition until it holds. A loop without pauses would take a core from what it waits for.
-#[track_caller]
-pub(crate) fn until(what: &str, mut is_done: impl FnMut() -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(120);
-    while !is_done() {
-        assert!(Instant::now() < deadline, "never: {what}");
-        std::thread::sleep(Duration::from_millis(2));
     }
 }
 

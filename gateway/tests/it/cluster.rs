@@ -4,6 +4,7 @@
 use std::net::SocketAddr;
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
@@ -219,17 +220,26 @@ fn who_does_not_answer_is_told(nodes: &[Node]) {
     assert!(text.ends_with("checks failed\n"), "{text}");
 }
 
-/// Revoked on one node while Postgres is away: refused by all once the call returns,
+/// Revoked on one node while Postgres is away: refused by all within a second,
 /// and brought there later.
 fn a_revocation_needs_no_store(few: &mut Few) {
     few.database.server.crash();
     let nodes = &few.nodes;
     assert_eq!(nodes[0].ask(&chat(1)).status(), 429, "the key is known");
     let path = "/api/virtual-keys/demo/revoke";
-    let answer = nodes[2].call("POST", path, &Value::Null);
-    for node in nodes {
-        assert_eq!(node.ask(&chat(1).bearer(KEY)).status(), 401);
-    }
+    let begun = Instant::now();
+    let (took, answer) = std::thread::scope(|scope| {
+        let answer = scope.spawn(|| nodes[2].call("POST", path, &Value::Null));
+        let took = within(Duration::from_secs(10), || {
+            let mut nodes = nodes.iter();
+            nodes
+                .all(|node| node.ask(&chat(1).bearer(KEY)).status() == 401)
+                .then(|| begun.elapsed())
+        });
+        (took, answer.join().expect("no panic"))
+    });
+    let took = took.expect("all refuse it");
+    assert!(took < Duration::from_secs(1), "{took:?}");
     assert_eq!(answer.status(), 200, "{}", answer.text());
     assert_eq!(answer.json()["applied_on"], "3/3", "{}", answer.text());
     assert_eq!(answer.json()["persisted"], false, "{}", answer.text());

@@ -405,7 +405,7 @@ fn tests_do_not_sleep() {
             "gateway/tests/it/harness/wait.rs",
             "the one polling loop, with a deadline",
         ),
-        ("cluster/src/testing.rs", "the same for the cluster"),
+        ("cluster/tests/wait/mod.rs", "the same for the cluster"),
         (
             "gateway/tests/it/harness/fault.rs",
             "a slow network is what it makes",

@@ -2,7 +2,7 @@
 //! locks.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::*;
 use crate::audit::AuditKey;
@@ -36,10 +36,14 @@ fn who_listens_hears_of_each_write_and_of_nothing_else() {
     let heard = counted(&listener);
     let heard = || heard.load(Ordering::SeqCst);
     until("it listens", || heard() == 1);
+    let mut worst = Duration::ZERO;
     for number in 0..20 {
+        let asked = Instant::now();
         put(&writer, &format!("team {number}"));
         until("news came", || heard() == 2 + number);
+        worst = worst.max(asked.elapsed());
     }
+    assert!(worst < Duration::from_secs(5), "{worst:?}");
     // A refused write and an audit row alone do not notify. The next write does.
     let key = AuditKey::keyless();
     let stale = [entity_write("team 1", Expect::Absent, Some("{}"))];

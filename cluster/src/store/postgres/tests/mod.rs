@@ -15,9 +15,14 @@ use super::*;
 use crate::store::tests::suite::audit::old_rows_are_removed_and_the_rest_verifies;
 use crate::store::tests::suite::store_suite;
 use crate::testing::postgres::{self, Postgres};
-use crate::testing::{EXPIRY, amount, assert_exactly, charge, origin, record, until};
+use crate::testing::{EXPIRY, amount, assert_exactly, charge, origin, record, within};
 
 const ME: Origin = origin(9 << 70, 7);
+
+#[track_caller]
+fn until(what: &str, is_done: impl FnMut() -> bool) {
+    within(std::time::Duration::from_secs(30), what, is_done);
+}
 
 fn config(server: &Postgres, database: &str) -> PostgresConfig {
     PostgresConfig::from_url(&server.url(database)).unwrap()

@@ -1,7 +1,7 @@
 //! Outages of the database.
 
 use std::sync::Mutex;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use super::*;
 
@@ -54,6 +54,12 @@ fn writes_go_on_after_stops_and_crashes_and_count_once() {
             until("the outage is noticed", || {
                 store.usage_count().is_err_and(|error| away(&error))
             });
+            let asked = Instant::now();
+            store.usage_count().unwrap_err();
+            assert!(
+                asked.elapsed() < Duration::from_millis(100),
+                "refused at once"
+            );
             server.resume();
         }
         assert!(writer.join().unwrap() > 0, "some writes met the outage");
@@ -127,6 +133,7 @@ fn a_start_without_the_database_fails_or_waits_as_asked() {
     let mut server = Postgres::start(None);
     let config = config(&server, &server.database());
     server.stop();
+    let asked = Instant::now();
     let refused = PostgresStore::open(&config).unwrap_err();
     assert!(
         matches!(refused, StoreError::Unavailable { .. }),
@@ -136,6 +143,7 @@ fn a_start_without_the_database_fails_or_waits_as_asked() {
         refused.to_string().contains("onnection refused"),
         "{refused}"
     );
+    assert!(asked.elapsed() < Duration::from_secs(6));
 
     let store = PostgresStore::open_or_wait(&config).unwrap();
     assert!(store.outage().is_some());
