@@ -29,7 +29,7 @@ def postgres_bin() -> pathlib.Path:
     found = sorted(glob.glob("/usr/lib/postgresql/*/bin"))
     path = found[-1] if found else os.path.dirname(shutil.which("initdb") or "")
     if not path:
-        raise harness.Missing("Postgres is not installed: scripts/apt-packages no-initdb=postgresql")
+        raise harness.Missing("Postgres is not installed: scripts/setup-postgres")
     return pathlib.Path(path)
 
 
