@@ -6,6 +6,8 @@
 //! the spelling of numbers and words is not. Input that does not begin with one
 //! JSON object reports nothing; what follows the object is ignored.
 
+use super::gemini::SearchCounter;
+
 /// Top-level fields whose values are kept, and the longest value of each.
 const KEPT: [(&[u8], usize); 16] = [
     (b"id", 258),
@@ -29,6 +31,8 @@ const KEPT: [(&[u8], usize); 16] = [
 const ID: usize = 0;
 /// The deepest nesting followed.
 const MAX_DEPTH: usize = 1024;
+/// The nesting of Gemini's `candidates[].groundingMetadata.groundingChunks[]`.
+const GROUNDING_CHUNK_DEPTH: usize = 6;
 /// Longer names match none of the known ones.
 const MAX_NAME: usize = 32;
 
@@ -50,6 +54,7 @@ pub(crate) struct JsonScanner {
     /// The value of the `type` at hand.
     kind: Name,
     searches: u64,
+    gemini_searches: SearchCounter,
     cites: bool,
     /// The last `finish_reason` or `finishReason` below the response's output.
     finish_reason: Name,
@@ -164,6 +169,7 @@ impl JsonScanner {
             output_bytes: 0,
             kind: Name::EMPTY,
             searches: 0,
+            gemini_searches: SearchCounter::default(),
             cites: false,
             finish_reason: Name::EMPTY,
             error: false,
@@ -193,7 +199,7 @@ impl JsonScanner {
 
     /// Web searches in the output of a response.
     pub(crate) fn searches(&self) -> u64 {
-        self.searches
+        self.searches + self.gemini_searches.count()
     }
 
     /// Returns true if the response cites pages that a search found.
@@ -299,6 +305,9 @@ impl JsonScanner {
                 self.name.extend(content);
                 if ended {
                     self.role = Role::of(self.name.as_bytes());
+                    if self.depth == GROUNDING_CHUNK_DEPTH && self.name.as_bytes() == b"maps" {
+                        self.gemini_searches.cite_maps();
+                    }
                 }
             }
         } else if self.field == Field::Output {
@@ -310,7 +319,7 @@ impl JsonScanner {
                     }
                 }
                 Role::FinishReason => self.finish_reason.extend(content),
-                Role::Query => self.searches += u64::from(ended),
+                Role::Query => self.gemini_searches.push_query(content, ended),
                 // Any other string below the output is generated text.
                 Role::Text if self.depth > 1 => self.output_bytes += content.len() as u64,
                 Role::Text | Role::Description => {}

@@ -5,6 +5,7 @@
 
 use policy::Dialect;
 
+use super::SearchCounter;
 use crate::protocol::json_view as view;
 use crate::protocol::usage_accumulator::UsageAccumulator;
 
@@ -64,10 +65,7 @@ impl UsageAccumulator {
                     self.stop_for(value);
                 }
                 b"groundingMetadata" => {
-                    let lists = view::fields(value).filter(|(name, _)| {
-                        matches!(*name, b"webSearchQueries" | b"imageSearchQueries")
-                    });
-                    let count = lists.flat_map(|(_, list)| view::items(list)).count() as u64;
+                    let count = searches(value);
                     self.hosted.searches_seen = self.hosted.searches_seen.max(count);
                 }
                 _ => {}
@@ -76,6 +74,24 @@ impl UsageAccumulator {
         self.choices.see(index, is_finished);
         self.finish = self.choices.have_finished();
     }
+}
+
+/// The searches in `groundingMetadata`.
+fn searches(metadata: &[u8]) -> u64 {
+    let mut counter = SearchCounter::default();
+    for (name, list) in view::fields(metadata) {
+        for item in view::items(list) {
+            match name {
+                b"webSearchQueries" | b"imageSearchQueries" => {
+                    let query = item.get(1..item.len().saturating_sub(1));
+                    counter.push_query(query.unwrap_or_default(), true);
+                }
+                b"groundingChunks" if view::field(item, b"maps").is_some() => counter.cite_maps(),
+                _ => {}
+            }
+        }
+    }
+    counter.count()
 }
 
 /// Bytes of generated text in a part. The arguments of a call are an object.

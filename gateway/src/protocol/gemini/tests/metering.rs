@@ -149,3 +149,33 @@ fn the_second_generation_bills_one_search_for_a_prompt() {
         assert_eq!(gemini::billed_searches(model, searches), billed, "{model}");
     }
 }
+
+#[test]
+fn searches_are_the_distinct_queries_and_one_for_maps() {
+    for (metadata, expected) in [
+        (r#""webSearchQueries":["ab","ba","ab",""]"#, 2),
+        (r#""webSearchQueries":["ab"],"imageSearchQueries":["c"]"#, 2),
+        (r#""groundingChunks":[{"web":{"title":"maps"}}]"#, 0),
+        (r#""groundingChunks":[{"maps":{}},{"maps":{}}]"#, 1),
+        (
+            r#""groundingChunks":[{"maps":{}}],"webSearchQueries":["a","b"]"#,
+            2,
+        ),
+    ] {
+        let call = r#""content":{"parts":[{"functionCall":{"args":{"maps":1}}}]}"#;
+        let response =
+            format!(r#"{{"candidates":[{{{call},"groundingMetadata":{{{metadata}}}}}]}}"#);
+        let mut event = UsageAccumulator::default();
+        event.gemini(response.as_bytes());
+        assert_eq!(event.hosted.searches_seen, expected, "{metadata}");
+        for size in [1, 3, response.len()] {
+            let mut scanner = crate::protocol::json_scanner::JsonScanner::new();
+            (response.as_bytes().chunks(size)).for_each(|chunk| scanner.push(chunk));
+            assert_eq!(
+                scanner.searches(),
+                expected,
+                "{metadata} in chunks of {size}"
+            );
+        }
+    }
+}
