@@ -6,6 +6,7 @@
 //! provider's error, or a reply that describes the last failure.
 
 use std::collections::VecDeque;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -24,7 +25,7 @@ use super::context::RequestContext;
 use super::headers::{self, UpstreamHeaderOptions};
 use super::opening::{self, Opening};
 use super::provider_error::ProviderError;
-use super::request_error::RequestError;
+use super::request_error::{RequestError, until_cancel, until_disconnect};
 use super::rewrite::RequestFacts;
 use super::settle::{AttemptTarget, RequestAccount};
 use super::target::{NextTarget, Target, TargetSelector};
@@ -370,7 +371,7 @@ async fn wait(session: &mut ServerSession, delay: Duration) -> Result<(), Reques
     if delay.is_zero() {
         return Ok(());
     }
-    super::request_error::until_disconnect(session, tokio::time::sleep(delay)).await
+    until_disconnect(session, tokio::time::sleep(delay)).await
 }
 
 fn served(
@@ -420,19 +421,18 @@ async fn send_once(
     let mut active = upstream.begin(endpoint, ours.then_some(target.credential));
     let calling = endpoint.send_to(request, &written.path, written.query.as_deref(), &send);
     let sending = tokio::time::timeout_at(limit, calling);
-    let tried = match super::request_error::until_disconnect(session, sending).await? {
+    let mut is_gone = false;
+    let must_complete =
+        || send.started() && (ctx.account.as_ref()).is_some_and(RequestAccount::must_complete);
+    let sent = until_cancel(session, &mut is_gone, must_complete, pin!(sending)).await?;
+    let tried = match sent {
         Ok(Ok(response)) if is_answer(response.status(), written.endpoint) => {
             if let Some(left) = protocol::rate_limit_left(response.headers()) {
                 active.note_rate_limit(left);
             }
-            let opening = open(
-                ctx,
-                upstream,
-                response,
-                written.endpoint,
-                (ours, has_alternative),
-            );
-            super::request_error::until_disconnect(session, opening).await?
+            let options = (ours, has_alternative);
+            let opening = pin!(open(ctx, upstream, response, written.endpoint, options));
+            until_cancel(session, &mut is_gone, must_complete, opening).await?
         }
         Ok(Ok(response)) => {
             let now = ctx.services.clock.now();
@@ -449,6 +449,7 @@ async fn send_once(
     ctx.services.metrics.attempt(&upstream.config.name, outcome);
     if let Some(account) = &mut ctx.account {
         account.end_attempt(outcome);
+        account.is_client_gone = is_gone;
     }
     if ours && let Some(served) = ctx.account.as_ref().and_then(|it| it.served.as_ref()) {
         let at = (endpoint, &active);
@@ -456,6 +457,9 @@ async fn send_once(
     }
     if let Some(failure) = failure {
         on_failure(ctx, upstream, failure);
+        if is_gone {
+            return Err(RequestError::ClientGone);
+        }
     }
     active.latency = now.elapsed();
     Ok(tried.map(|(parts, body)| (parts, body, active)))

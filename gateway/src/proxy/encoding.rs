@@ -6,6 +6,7 @@
 use std::io::{self, Read, Write};
 
 use bytes::Bytes;
+use http::header::{CONTENT_ENCODING, HeaderMap, HeaderValue};
 
 /// A body is decoded in steps of this many bytes.
 const STEP: u64 = 64 * 1024;
@@ -37,6 +38,11 @@ pub(super) enum DecodeError {
 }
 
 impl Coding {
+    /// The coding of a message with these headers; see [`Coding::parse`].
+    pub(super) fn of(headers: &HeaderMap) -> Option<Coding> {
+        Self::parse(headers.get(CONTENT_ENCODING).map(HeaderValue::as_bytes))
+    }
+
     /// The coding that a `content-encoding` value names; `None` if it is
     /// unknown or names several codings.
     pub(super) fn parse(value: Option<&[u8]>) -> Option<Coding> {

@@ -8,8 +8,8 @@ use std::num::NonZeroU32;
 use std::time::Duration;
 
 use bytes::Bytes;
+use http::header;
 use http::response::Parts;
-use http::{HeaderValue, header};
 use http_body::Body as _;
 use http_body_util::BodyExt;
 use serde::de::IgnoredAny;
@@ -46,8 +46,7 @@ pub(super) enum Opening {
 
 /// Returns true if the beginning of the response can be read.
 pub(super) fn is_readable(parts: &Parts) -> bool {
-    let coding = parts.headers.get(header::CONTENT_ENCODING);
-    let coding = Coding::parse(coding.map(HeaderValue::as_bytes));
+    let coding = Coding::of(&parts.headers);
     event_stream::is_labelled(&parts.headers) && coding == Some(Coding::Identity)
 }
 

@@ -358,9 +358,7 @@ fn passed_on(
 }
 
 fn decoded(headers: &HeaderMap, body: &Bytes) -> Option<Bytes> {
-    let coding = headers.get(header::CONTENT_ENCODING);
-    let coding = Coding::parse(coding.map(HeaderValue::as_bytes))?;
-    coding.decode(body, BODY_MAX as u64).ok()
+    Coding::of(headers)?.decode(body, BODY_MAX as u64).ok()
 }
 
 /// The body with `***` in place of each secret, also where JSON spells one with

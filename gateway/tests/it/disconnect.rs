@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::harness::conf::KEY;
+use crate::harness::conf::{KEY, OPENAI_SECRET, model, provider};
 use crate::harness::events::Events;
 use crate::harness::node::number;
-use crate::harness::upstream::{chat_chunk, chat_end};
+use crate::harness::upstream::{chat_chunk, chat_completion, chat_end};
 use crate::harness::{Ask, Conf, Connection, Mock, Node, Upstream};
 
 /// Tokens the mock would send, one frame each, slowly enough to leave between them.
@@ -258,4 +258,93 @@ fn hidden_reasoning_is_charged_if_the_client_leaves_just_before_the_end() {
         count += 1;
         (node.records_exactly(count)[count - 1].output == 4_000).then_some(())
     });
+}
+
+/// Leaves a request for `name` once the provider has it. Returns the output tokens that were
+/// charged, if the provider could send its 4,000.
+fn charged_after_leaving(field: &str, limit: &str, name: &str, stream: bool) -> Option<u64> {
+    let (cancelled, was_cancelled) = std::sync::mpsc::sync_channel(1);
+    let (left, has_left) = std::sync::mpsc::sync_channel(1);
+    let has_left = std::sync::Mutex::new(has_left);
+    let upstream = Upstream::start(move |exchange| {
+        if stream {
+            exchange.stream();
+            exchange.event(&chat_chunk("42"));
+        }
+        let _ = has_left.lock().expect("no panic").recv();
+        let closed = exchange.left_within(Duration::from_secs(2));
+        cancelled.send(closed.is_some()).expect("the test waits");
+        if !stream {
+            return exchange.json(200, &chat_completion("42", 10, 4_000));
+        }
+        exchange.event(&chat_chunk("more"));
+        for event in chat_end(10, 4_000) {
+            exchange.event(&event);
+        }
+        exchange.event("[DONE]");
+        exchange.end();
+    });
+    let mut conf = Conf::for_upstream(upstream.address).limited(limit);
+    conf.providers = provider("openai", "openai", upstream.address, OPENAI_SECRET, field)
+        + &provider(
+            "anthropic",
+            "anthropic",
+            upstream.address,
+            OPENAI_SECRET,
+            "",
+        );
+    let price = match name {
+        "unlisted" => "{input: 1, output: 10}",
+        _ => "catalogue",
+    };
+    conf.models = model(name, "openai", price, 4_096);
+    let node = Node::start(&conf);
+    let body = json!({"model": name, "stream": stream,
+        "messages": [{"role": "user", "content": "hi"}]});
+    let ask = Ask::post("/v1/chat/completions", &body);
+    if stream {
+        leave_after(&node, &ask, 1);
+    } else {
+        let mut connection = Connection::open(node.data);
+        connection.ask(&ask);
+        crate::harness::eventually("the provider has it", || {
+            (upstream.count() == 1).then_some(())
+        });
+        connection.leave();
+    }
+    left.send(()).expect("the provider waits");
+    let was_cancelled = was_cancelled.recv().expect("the provider reports");
+    let record = node.records_exactly(1).remove(0);
+    assert_eq!(record.end_reason, "client_gone", "{record:?}");
+    assert_eq!(number(&node.settled("demo", "usd")["reserved"]), 0.0);
+    (!was_cancelled).then_some(record.output)
+}
+
+const STRICT: &str = "budgets: [{limit_usd: 1, every: 1d, enforcement: strict}]";
+const EVENTUAL: &str = "budgets: [{limit_usd: 1, every: 1d}]";
+
+#[test]
+fn a_strict_limit_is_charged_what_the_provider_does_not_show() {
+    for (name, stream) in [
+        ("gpt-6-luna", true),
+        ("unlisted", true),
+        ("gpt-4o-mini", false),
+    ] {
+        let charged = charged_after_leaving("", STRICT, name, stream);
+        assert_eq!(charged, Some(4_000), "{name}");
+    }
+}
+
+#[test]
+fn other_requests_are_cancelled_by_default() {
+    assert_eq!(charged_after_leaving("", STRICT, "gpt-4o-mini", true), None);
+    assert_eq!(charged_after_leaving("", EVENTUAL, "unlisted", true), None);
+}
+
+#[test]
+fn on_disconnect_overrides_the_default() {
+    let complete = charged_after_leaving("on_disconnect: complete", EVENTUAL, "unlisted", true);
+    assert_eq!(complete, Some(4_000));
+    let cancel = charged_after_leaving("on_disconnect: cancel", STRICT, "unlisted", true);
+    assert_eq!(cancel, None);
 }

@@ -52,8 +52,8 @@ pub use prompt::{
     PromptVariable, VariableType, VariableValue,
 };
 pub use provider::{
-    Balancing, ClientCredential, HealthCheck, Http2, ModelEntry, Price, Provider, ProviderEndpoint,
-    ProviderKey, ProviderKind, ProviderTls, Timeouts, UsageInStream,
+    Balancing, ClientCredential, HealthCheck, Http2, ModelEntry, OnDisconnect, Price, Provider,
+    ProviderEndpoint, ProviderKey, ProviderKind, ProviderTls, Timeouts, UsageInStream,
 };
 pub use retry::{Retries, RetryAction, RetryRule, Texts};
 pub use rule::{RoutingRule, RuleScope, RuleTarget};

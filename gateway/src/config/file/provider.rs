@@ -75,6 +75,10 @@ pub struct Provider {
     /// Whether Tyr requests usage data in streams if the client does not.
     #[serde(default)]
     pub usage_in_stream: UsageInStream,
+    /// What happens to a request whose client disconnects. Default: `cancel`, unless a strict
+    /// limit needs the usage that the provider reports at the end.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub on_disconnect: Option<OnDisconnect>,
     /// Whether the client's own provider credential is passed on if the virtual
     /// key was sent in `x-tyr-key`.
     #[serde(default)]
@@ -306,6 +310,17 @@ pub enum UsageInStream {
     Always,
     /// The body is not changed. Usage is estimated if the stream has none.
     Never,
+}
+
+/// What happens to a request whose client disconnects.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+#[schemars(inline)]
+pub enum OnDisconnect {
+    /// The connection to the provider is closed, and usage is estimated.
+    Cancel,
+    /// The response is read to its end, and the reported usage is charged.
+    Complete,
 }
 
 /// What happens to a client's own provider credential.

@@ -18,7 +18,7 @@ use super::served::check_listed;
 use super::url::parse_url;
 use super::{Checks, retry, unknown};
 use crate::config::file::{
-    self, AddressText, Balancing, ClientCredential, ConfigFile, UsageInStream,
+    self, AddressText, Balancing, ClientCredential, ConfigFile, OnDisconnect, UsageInStream,
 };
 use crate::config::problem::FieldPath;
 use crate::config::reference::ResolvedText;
@@ -160,6 +160,7 @@ fn plan(
         retries,
         responses_api: responses_api(checks, provider),
         usage_in_stream: provider.usage_in_stream == UsageInStream::Always,
+        complete_on_disconnect: (provider.on_disconnect).map(|it| it == OnDisconnect::Complete),
         pass_client_credential: provider.client_credential == ClientCredential::Pass,
         ca_pem: certificates(checks, &at.key("tls").key("ca"), provider.tls.as_ref()),
         http2: match provider.http2 {

@@ -1,7 +1,7 @@
 //! Relays an answer about a stored object. It costs nothing, so nothing is reserved for it.
 
 use bytes::Bytes;
-use http::{Response, header};
+use http::Response;
 use pingora_core::protocols::http::ServerSession;
 
 use super::ObjectAccount;
@@ -34,8 +34,7 @@ pub(in crate::proxy) async fn relay(
 ) -> Result<(), RequestError> {
     let (parts, mut body) = response.into_parts();
     let events = event_stream::is_labelled(&parts.headers);
-    let encoded = parts.headers.get(header::CONTENT_ENCODING);
-    let coding = Coding::parse(encoded.map(header::HeaderValue::as_bytes));
+    let coding = Coding::of(&parts.headers);
     if coding != Some(Coding::Identity) || !parts.status.is_success() {
         meter = None;
     }

@@ -5,7 +5,8 @@
 //! inserted between them. More is read from the provider only when the client
 //! has taken what was sent, so a slow client uses a bounded amount of memory.
 //! If the client disconnects, the upstream request ends at once, even while no
-//! data flows. If the provider fails during a stream, the stream ends with an
+//! data flows, unless the account needs the usage: then the rest is read and
+//! discarded. If the provider fails during a stream, the stream ends with an
 //! error event or a closed connection, never as if it were complete.
 
 mod translated;
@@ -130,6 +131,9 @@ pub(super) async fn relay(
         after_cr: false,
         cut,
     };
+    if relay.account.is_client_gone {
+        relay.go_on_without_client();
+    }
     let mut ours_since = from.head_at;
     let mut events = relay
         .has_events(&parts, coding, keep_alive, &mut ours_since)
@@ -150,7 +154,10 @@ pub(super) async fn relay(
     if ctx.services.readiness.is_draining() {
         relay.session.set_keepalive(None);
     }
-    answer::write_head(relay.session, head).await?;
+    match answer::write_head(relay.session, head).await {
+        Err(RequestError::ClientGone) => relay.on_disconnect()?,
+        written => written?,
+    }
     relay.account.overhead += ours_since.elapsed();
     if let Some(document) = document {
         return relay.send_whole(document).await;
@@ -527,18 +534,20 @@ impl ResponseRelay<'_> {
     }
 
     async fn write(&mut self, bytes: Bytes) -> Result<(), RequestError> {
-        let Some(last) = bytes.last() else {
+        let Some(last) = bytes.last().filter(|_| !self.account.is_client_gone) else {
             return Ok(());
         };
         self.after_cr = *last == b'\r';
         // After the deadline there is still a moment to send an error event.
         let deadline = self.deadline;
         let limit = || (deadline - clock::monotonic()).max(FINAL_WRITE_TIMEOUT);
-        let writing = pin!(self.session.write_response_body(bytes, false));
-        let sent = clock::lazy_timeout(limit, writing).await;
+        let sent = {
+            let writing = pin!(self.session.write_response_body(bytes, false));
+            clock::lazy_timeout(limit, writing).await
+        };
         self.last_sent = clock::monotonic();
         match sent {
-            Ok(sent) => sent.map_err(|_| RequestError::ClientGone),
+            Ok(sent) => sent.or_else(|_| self.on_disconnect()),
             Err(_) => {
                 self.account.end = EndReason::Timeout;
                 Err(RequestError::Abort)
@@ -547,6 +556,15 @@ impl ResponseRelay<'_> {
     }
 
     async fn finish(&mut self, end: EndReason) -> Result<(), RequestError> {
+        if self.account.is_client_gone {
+            let is_success = end == EndReason::Success;
+            self.account.settle(if is_success {
+                EndReason::ClientGone
+            } else {
+                end
+            });
+            return Err(RequestError::ClientGone);
+        }
         self.account.end = end;
         // Once the last event is relayed the request has succeeded, even if the
         // client disconnects before the end of the framing.

@@ -1,5 +1,7 @@
 //! Waits for the next event of a relay: data, a disconnect or a timeout.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use cluster::EndReason;
 use tokio::sync::watch;
@@ -7,6 +9,9 @@ use tokio::sync::watch;
 use super::ResponseRelay;
 use crate::clock;
 use crate::proxy::request_error::{RequestError, client_disconnected};
+
+/// How long a response is read after its client has disconnected. Streams have no total timeout.
+const COMPLETE_WITHIN: Duration = Duration::from_secs(600);
 
 /// What happened next.
 pub(super) enum RelayEvent {
@@ -86,13 +91,26 @@ impl ResponseRelay<'_> {
                         }
                     }
                 },
-                () = client_disconnected(self.session) => return Err(RequestError::ClientGone),
+                () = client_disconnected(self.session), if !self.account.is_client_gone => {
+                    self.on_disconnect()?;
+                }
                 () = cut_off(&mut self.cut) => return Ok(RelayEvent::UpstreamLost(SHUTDOWN)),
                 () = &mut self.timer => if let Some(step) = self.on_timer() {
                     return Ok(step);
                 },
             }
         }
+    }
+
+    /// Fails with `ClientGone`, unless the response must be read to its end.
+    pub(super) fn on_disconnect(&mut self) -> Result<(), RequestError> {
+        if !self.account.is_client_gone && !self.account.must_complete() {
+            return Err(RequestError::ClientGone);
+        }
+        self.account.is_client_gone = true;
+        self.deadline = self.deadline.min(clock::monotonic() + COMPLETE_WITHIN);
+        self.arm();
+        Ok(())
     }
 
     /// The timer is set to the earliest of three deadlines, which move while it

@@ -15,6 +15,7 @@ use policy::{
 };
 
 mod abandoned;
+mod disconnect;
 mod media;
 mod request_cost;
 mod session;
@@ -73,13 +74,6 @@ pub(super) struct AttemptTarget {
 }
 
 impl AttemptTarget {
-    /// Returns true if the model reasons, and its protocol reports that only at the end of a stream.
-    pub(in crate::proxy) fn hides_reasoning(&self) -> bool {
-        let model = self.model();
-        self.live.policy.provider(model.provider).dialect == policy::Dialect::OpenAi
-            && model.capabilities.supports(policy::Capability::Reasoning) == Some(true)
-    }
-
     pub(super) fn model(&self) -> &Model {
         self.live.policy.model(self.model)
     }
@@ -140,6 +134,8 @@ pub(super) struct RequestAccount {
     is_noted: bool,
     /// The request at the provider, while its response is relayed.
     pub active: Option<ActiveRequest>,
+    /// The client has disconnected, and the request goes on to learn its usage.
+    pub is_client_gone: bool,
     /// Why the client gets an error, and the limit.
     refusal: OnceLock<(&'static str, Option<String>)>,
     /// The end to record unless a later step sets another one.
@@ -187,6 +183,7 @@ impl RequestAccount {
             is_translated: false,
             is_noted: false,
             active: None,
+            is_client_gone: false,
             refusal: OnceLock::new(),
             end: EndReason::Shutdown,
         };
@@ -330,16 +327,6 @@ impl RequestAccount {
             tracing::debug!(record_id = %self.origin.record_id, limit = %rejection.limit_label(),
                 "a strict limit has no room for a longer response");
         }
-    }
-
-    /// Returns true if output has passed from a model that reasons without showing it, as OpenAI's do.
-    pub(super) fn has_hidden_output(&self) -> bool {
-        let has_output = self.meter.as_ref().is_some_and(Meter::output_seen);
-        has_output
-            && self
-                .served
-                .as_ref()
-                .is_some_and(AttemptTarget::hides_reasoning)
     }
 
     /// The open reservation, for the rate limit headers.

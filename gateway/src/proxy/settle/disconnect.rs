@@ -1,0 +1,56 @@
+//! Decides whether a request goes on after its client has disconnected.
+//!
+//! A cancelled request is charged for the output that was relayed. The provider also bills what it
+//! has not sent: hidden reasoning, or a whole response. Only the end of the response reports that.
+
+use policy::{Capabilities, Capability, Dialect, Enforcement, Standing, Unit};
+
+use super::RequestAccount;
+use crate::proxy::meter::Meter;
+
+impl RequestAccount {
+    /// Returns true if the response must be read to its end although the client has disconnected.
+    pub(in crate::proxy) fn must_complete(&self) -> bool {
+        let Some(served) = &self.served else {
+            return false;
+        };
+        if self.meter.as_ref().is_some_and(Meter::saw_terminal) {
+            return false;
+        }
+        let model = served.model();
+        let upstream = &served.live.upstreams[usize::from(model.provider.0)];
+        upstream.config.complete_on_disconnect.unwrap_or_else(|| {
+            let is_unseen = !self.request.stream || may_reason(model.capabilities);
+            is_unseen && self.has_strict_usage_limit()
+        })
+    }
+
+    /// Returns true if output has passed from a model that reasons without showing it, as OpenAI's do.
+    pub(in crate::proxy) fn has_hidden_output(&self) -> bool {
+        let has_output = self.meter.as_ref().is_some_and(Meter::output_seen);
+        has_output
+            && self.served.as_ref().is_some_and(|served| {
+                let model = served.model();
+                served.live.policy.provider(model.provider).dialect == Dialect::OpenAi
+                    && model.capabilities.supports(Capability::Reasoning) == Some(true)
+            })
+    }
+
+    fn has_strict_usage_limit(&self) -> bool {
+        let is_strict = |limit: &Standing| {
+            limit.enforcement == Enforcement::Strict
+                && !limit.shadow
+                && matches!(limit.unit, Unit::Tokens | Unit::Usd)
+        };
+        let now = self.services.clock.now();
+        (self.reservation.as_ref()).is_some_and(|it| it.all_standings(now).iter().any(is_strict))
+    }
+}
+
+/// The price list marks the models that reason. Any model that it does not know may do so too.
+fn may_reason(capabilities: Capabilities) -> bool {
+    let is_unknown = capabilities == Capabilities::default();
+    capabilities
+        .supports(Capability::Reasoning)
+        .unwrap_or(is_unknown)
+}
