@@ -3,8 +3,11 @@
 //! The provider runs them with our credential and bills them, so the key's
 //! allow-list applies to them too. Only upstream choices that may serve the
 //! whole request are kept.
+//!
+//! A request is charged to the limits of one model. An additional model with
+//! limits of its own would escape them, so it is refused.
 
-use policy::{Choice, ProviderId, VirtualKey};
+use policy::{Choice, Model, ProviderId, Unit, VirtualKey};
 
 use super::error_reply::{ErrorReason, ErrorReply, truncated_name};
 use crate::config::live::LiveConfig;
@@ -26,23 +29,45 @@ pub(super) fn keep_allowed(
     if named.is_empty() {
         return Ok(());
     }
-    let forbidden = |choice: &Choice| {
-        let provider = live.policy.model(choice.model).provider;
-        let mut named = named.iter();
-        named.find(|name| !is_allowed(live, key, provider, name))
+    let refusal = |choice: &Choice| {
+        let model = live.policy.model(choice.model);
+        named.iter().find_map(|name| {
+            let shown = truncated_name(name);
+            if !is_allowed(live, key, model.provider, name) {
+                return Some(format!(
+                    "this key may not use the additional model '{shown}' that the request names"
+                ));
+            }
+            escapes_limits(live, model, name).then(|| {
+                format!(
+                    "the additional model '{shown}' has a budget or token limit of its own, \
+                     which cannot count this request; use it as the model of a request"
+                )
+            })
+        })
     };
-    let first = choices.first().and_then(forbidden).cloned();
-    choices.retain(|choice| forbidden(choice).is_none());
+    let first = choices.first().and_then(refusal);
+    choices.retain(|choice| refusal(choice).is_none());
     match (choices.is_empty(), first) {
-        (true, Some(name)) => {
-            let shown = truncated_name(&name);
-            let message = format!(
-                "this key may not use the additional model '{shown}' that the request names"
-            );
+        (true, Some(message)) => {
             Err(ErrorReply::new(ErrorReason::Forbidden, message).param(Some("model")))
         }
         _ => Ok(()),
     }
+}
+
+/// Returns true if the model has a limit of its own in this unit that refuses requests.
+pub(super) fn has_own_limit(model: &Model, unit: Unit) -> bool {
+    let mut limits = model.scope.iter().flat_map(|scope| &scope.limits);
+    limits.any(|limit| limit.id.unit == unit && !limit.shadow)
+}
+
+/// Returns true if the named model has limits on usage that a request for `main` does not count in.
+fn escapes_limits(live: &LiveConfig, main: &Model, name: &str) -> bool {
+    let is_named = |model: &&Model| is_same_model(&model.upstream_name, name);
+    let is_limited = |model| has_own_limit(model, Unit::Usd) || has_own_limit(model, Unit::Tokens);
+    let mut entries = live.entries_of(main.provider).filter(is_named);
+    !is_named(&main) && entries.any(is_limited)
 }
 
 /// Returns true if the key may use the named model. A configured model must be

@@ -55,6 +55,7 @@ mod mcp_gateway;
 mod media;
 mod metering;
 mod mislabelled;
+mod model_limits;
 mod money;
 mod moving;
 mod names;

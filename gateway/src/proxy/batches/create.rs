@@ -7,7 +7,7 @@ use cluster::UsageRecord;
 use pingora_core::protocols::http::ServerSession;
 use policy::{
     ActualUsage, AdmissionDecision, Candidate, Demand, ModelId, NanoUsd, Rejection, RejectionKind,
-    Reservation,
+    Reservation, Unit,
 };
 use serde::Deserialize;
 
@@ -20,6 +20,7 @@ use crate::proxy::body;
 use crate::proxy::context::RequestContext;
 use crate::proxy::error_reply::{ErrorReason, ErrorReply};
 use crate::proxy::jobs::{Job, JobDetails};
+use crate::proxy::named_models::has_own_limit;
 use crate::proxy::objects::{self, ObjectAccount};
 use crate::proxy::pipeline::invalid_body;
 use crate::proxy::request_error::RequestError;
@@ -180,6 +181,17 @@ fn reserve(
     let model = model.ok_or_else(|| {
         ErrorReply::new(ErrorReason::ModelNotFound, "the model of the batch is gone")
     })?;
+    // A batch is charged to the limits of one model.
+    let has_budget = |name: &&str| {
+        let model = policy.model_of(provider, name);
+        model.is_some_and(|id| has_own_limit(policy.model(id), Unit::Usd))
+    };
+    let mut names = estimate.models.iter().map(|name| &**name);
+    if let Some(name) = names.find(has_budget).filter(|_| estimate.models.len() > 1) {
+        let message =
+            format!("the model '{name}' has a budget of its own; send a separate batch for it");
+        return Err(ErrorReply::new(ErrorReason::InvalidRequest, message).param(Some("model")));
+    }
     let now = ctx.services.clock.now();
     let admit = |demand| {
         let candidate = Candidate { model, demand };
