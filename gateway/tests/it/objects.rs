@@ -257,3 +257,28 @@ fn a_provider_that_stalls_in_its_answer_to_a_batch_is_given_up() {
     let answer = node.post("/v1/messages/batches", &batch);
     assert!(answer.text().contains("stalled"), "{}", answer.text());
 }
+
+#[test]
+fn a_conversation_cannot_contain_the_file_of_another_key() {
+    let upstream = Upstream::start(|exchange| {
+        let is_file = exchange.seen.path.ends_with("/files");
+        let id = if is_file { "file-1" } else { "conv_1" };
+        exchange.json(200, &json!({"id": id}));
+    });
+    let node = Node::start(&Conf::for_upstream(upstream.address));
+    let form = "--b\r\ncontent-disposition: form-data; name=\"purpose\"\r\n\r\nuser_data\r\n\
+        --b\r\ncontent-disposition: form-data; name=\"file\"; filename=\"a\"\r\n\r\ntext\r\n--b--\r\n";
+    let upload = Ask::post_bytes("/v1/files", form).bearer(OTHER_KEY);
+    let upload = upload.without("content-type");
+    let file = node.ask(&upload.header("content-type", "multipart/form-data; boundary=b"));
+    assert_eq!(file.status(), 200, "{}", file.text());
+    assert_eq!(node.post("/v1/conversations", &json!({})).status(), 200);
+    let content = json!([{"type": "input_file", "file_id": "file-1"}]);
+    let body = json!({"items": [{"role": "user", "content": content}]});
+    for path in ["/v1/conversations", "/v1/conversations/conv_1/items"] {
+        assert_eq!(node.post(path, &body).status(), 404, "{path}");
+    }
+    assert_eq!(upstream.count(), 2);
+    let own = node.ask(&Ask::post("/v1/conversations", &body).bearer(OTHER_KEY));
+    assert_eq!(own.status(), 200, "{}", own.text());
+}

@@ -38,8 +38,10 @@ use super::context::RequestContext;
 use super::error_reply::{ErrorReason, ErrorReply};
 use super::jobs;
 use super::meter::Meter;
+use super::pipeline::invalid_body;
 use super::provider_error::ProviderError;
 use super::request_error::{RequestError, until_disconnect};
+use super::rewrite::StoredState;
 use super::route::{ObjectEffect, ObjectKind, ObjectRequest};
 use crate::clock;
 use crate::objects::{FoundObject, LookupError};
@@ -61,7 +63,9 @@ pub(super) async fn serve(
         Some(id) => Some(find(ctx, &caller.key.name, request.kind, id).await?),
         None => None,
     };
-    let account = match &object {
+    let named = StoredState::from_object_body(&body).map_err(invalid_body)?;
+    let holder = holder(ctx, &caller.key.name, &named).await?;
+    let account = match object.as_ref().or(holder.as_ref().map(|it| &it.object)) {
         Some(object) => ObjectAccount::of(&ctx.live, &caller.key, object)?,
         None => ObjectAccount::for_new(&ctx.live, &caller.key, request.kind)?,
     };

@@ -26,6 +26,24 @@ pub struct StoredState {
     pub is_background: bool,
 }
 
+impl StoredState {
+    /// The files in the body of a request that creates or changes an object.
+    ///
+    /// # Errors
+    /// The body is not JSON, or refers to too many files.
+    pub(crate) fn from_object_body(body: &[u8]) -> Result<Self, RequestBodyError> {
+        let text = std::str::from_utf8(body).map_err(|_| RequestBodyError::NotUtf8)?;
+        let files = match text.trim_ascii() {
+            "" => Vec::new(),
+            text => files(text)?,
+        };
+        Ok(Self {
+            files,
+            ..Self::default()
+        })
+    }
+}
+
 #[derive(Deserialize)]
 #[serde(untagged)]
 enum Reference {
