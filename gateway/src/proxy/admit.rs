@@ -5,6 +5,8 @@
 //! limit is nearly used up, the tokens of the prompt are counted. If such a
 //! limit has `on_tight: clamp`, the response is limited to what is left.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use policy::{
     AdmissionDecision, Admitted, Candidate, Choice, Dialect, Rejection, RouteDecision,
@@ -12,7 +14,7 @@ use policy::{
 };
 use rand::RngExt;
 
-use super::auth::CallerIdentity;
+use super::auth::{self, CallerIdentity};
 use super::clamp::Clamp;
 use super::context::RequestContext;
 use super::demand::{self, RequestProfile};
@@ -49,15 +51,50 @@ pub(super) struct AdmissionRequest<'a> {
 }
 
 /// Admits a request and opens its account in `ctx`, or returns the refusal.
+///
+/// A request may have waited for its body or in a queue. If the configuration has changed meanwhile,
+/// it is admitted once more, so that it does not outlast a revocation.
 pub(super) async fn admit(
     ctx: &mut RequestContext,
-    caller: CallerIdentity,
+    mut caller: CallerIdentity,
     request: &AdmissionRequest<'_>,
 ) -> Result<UpstreamPlan, ErrorReply> {
-    let live = ctx.live.clone();
-    let mut routed = route(ctx, &live, &caller, request)?;
+    let mut is_repeated = false;
+    loop {
+        let outcome = decide(ctx, &caller, request).await?;
+        if Arc::ptr_eq(&ctx.live, &ctx.services.live.load()) {
+            return Ok(open_account(ctx, caller, request.facts, outcome));
+        }
+        let live = ctx.services.live.load_full();
+        let renewed = auth::renew(&live, &caller, ctx.services.clock.now());
+        // Frequent changes must not keep it waiting.
+        if is_repeated && renewed.is_ok() {
+            return Ok(open_account(ctx, caller, request.facts, outcome));
+        }
+        drop(outcome);
+        ctx.services.queues.wake();
+        (caller, ctx.live, is_repeated) = (renewed?, live, true);
+    }
+}
+
+/// A request with its route and its reservation.
+struct AdmissionOutcome {
+    routed: RouteDecision,
+    admitted: Admitted,
+    profile: RequestProfile,
+    candidates: Vec<Candidate>,
+    clamp: Option<u64>,
+}
+
+async fn decide(
+    ctx: &RequestContext,
+    caller: &CallerIdentity,
+    request: &AdmissionRequest<'_>,
+) -> Result<AdmissionOutcome, ErrorReply> {
+    let live = &*ctx.live;
+    let mut routed = route(ctx, live, caller, request)?;
     named_models::keep_allowed(
-        &live,
+        live,
         &caller.key,
         &mut routed.choices,
         &request.facts.named_models,
@@ -65,8 +102,8 @@ pub(super) async fn admit(
     let facts = request.facts;
     let mut admission = Admission {
         ctx,
-        live: &live,
-        caller: &caller,
+        live,
+        caller,
         choices: &routed.choices,
         profile: RequestProfile::from_body(request.endpoint, facts),
         named: &facts.named_models,
@@ -86,7 +123,28 @@ pub(super) async fn admit(
         clamp,
         ..
     } = admission;
-    let clamp = clamp.to;
+    Ok(AdmissionOutcome {
+        routed,
+        admitted,
+        profile,
+        candidates,
+        clamp: clamp.to,
+    })
+}
+
+fn open_account(
+    ctx: &mut RequestContext,
+    caller: CallerIdentity,
+    facts: &RequestFacts<'_>,
+    outcome: AdmissionOutcome,
+) -> UpstreamPlan {
+    let AdmissionOutcome {
+        routed,
+        admitted,
+        profile,
+        candidates,
+        clamp,
+    } = outcome;
     let rule = routed.decided_by().cloned();
     record_admission(ctx, &admitted, clamp);
     let call = AdmittedRequest {
@@ -105,18 +163,18 @@ pub(super) async fn admit(
     let reservation = admitted.reservation;
     let account = RequestAccount::open(
         &ctx.services,
-        &live,
+        &ctx.live,
         &ctx.origin,
         started,
         call,
         (reservation, first),
     );
     ctx.account = Some(account);
-    Ok(UpstreamPlan {
+    UpstreamPlan {
         choices: routed.choices,
         first,
         clamp,
-    })
+    }
 }
 
 fn record_admission(ctx: &RequestContext, admitted: &Admitted, clamp: Option<u64>) {

@@ -82,10 +82,34 @@ pub(super) fn authenticate(
     headers: &HeaderMap,
     now: Timestamp,
 ) -> Result<Arc<VirtualKey>, ErrorReply> {
-    let hash = KeyHash::new(credential(headers)?);
-    let found = live.policy.authenticate(&hash, now);
+    find_key(live, &KeyHash::new(credential(headers)?), now)
+}
+
+/// The same caller in a newer configuration.
+///
+/// # Errors
+/// Its virtual key is not valid any more.
+pub(super) fn renew(
+    live: &LiveConfig,
+    caller: &CallerIdentity,
+    now: Timestamp,
+) -> Result<CallerIdentity, ErrorReply> {
+    let user = caller.user.as_deref();
+    Ok(CallerIdentity {
+        key: find_key(live, &caller.key.hash, now)?,
+        user_scope: user.and_then(|user| live.policy.users()?.scope(user, now)),
+        ..caller.clone()
+    })
+}
+
+fn find_key(
+    live: &LiveConfig,
+    hash: &KeyHash,
+    now: Timestamp,
+) -> Result<Arc<VirtualKey>, ErrorReply> {
+    let found = live.policy.authenticate(hash, now);
     found.cloned().map_err(|refusal| {
-        let key = live.policy.key(&hash);
+        let key = live.policy.key(hash);
         let unresolved = key.and_then(|key| live.unresolved.get(&key.name));
         key_error_reply(refusal, unresolved.map(|why| &**why))
     })

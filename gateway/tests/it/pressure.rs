@@ -69,6 +69,31 @@ fn a_full_limit_lets_requests_wait_in_turn() {
 }
 
 #[test]
+fn a_request_that_has_waited_obeys_the_current_configuration() {
+    let queue = "rate_limits: [{concurrent: 1, queue: {max: 3, timeout: 60s}}]\n";
+    let budget = "budgets: [{limit_usd: 0.000000001, every: 1d, enforcement: strict}]";
+    for (change, status) in [("active: false", 403), (budget, 429), ("tags: {a: b}", 200)] {
+        let (upstream, allow) = held();
+        let conf =
+            |more: &str| Conf::for_upstream(upstream.address).limited(&format!("{queue}{more}"));
+        let node = Node::start(&conf(""));
+        let mut first = send(&node, KEY);
+        eventually("it runs", || (upstream.count() == 1).then_some(()));
+        let queued = [send(&node, KEY), send(&node, KEY)];
+        eventually("they wait", || (waiting(&node) == 2.0).then_some(()));
+        node.write_conf(&conf(change));
+        assert_eq!(node.admin("POST", "/api/reload").status(), 200);
+        let sent = if status == 200 { 3 } else { 1 };
+        (0..sent).for_each(|_| allow.send(()).unwrap());
+        assert_eq!(first.answer().status(), 200);
+        for mut connection in queued {
+            assert_eq!(connection.answer().status(), status, "{change}");
+        }
+        assert_eq!(upstream.count(), sent);
+    }
+}
+
+#[test]
 fn a_request_waits_no_longer_than_the_queue_allows() {
     let (upstream, _allow) = held();
     let lines = "rate_limits: [{concurrent: 1, queue: {max: 3, timeout: 100ms}}]\n";

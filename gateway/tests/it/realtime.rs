@@ -232,3 +232,19 @@ fn a_shutdown_lets_a_response_end() {
     assert!(ended.is_some_and(|status| status.success()));
     assert!(start.elapsed() < Duration::from_secs(8));
 }
+
+#[test]
+fn a_session_ends_when_its_key_may_not_use_the_model_any_more() {
+    let (mock, node) = node("");
+    let mut client = Client::open_with(&node, &handshake());
+    respond(&mut client, "[[mock tokens=1]]");
+    await_event(&mut client, "response.done");
+    let mut conf = Conf::for_upstream(mock.address);
+    conf.keys = format!("  - {{name: demo, value: {KEY}, providers: [{{name: anthropic}}]}}\n");
+    node.write_conf(&conf);
+    assert_eq!(node.admin("POST", "/api/reload").status(), 200);
+    respond(&mut client, "[[mock tokens=500 token_ms=20]]");
+    let error = await_event(&mut client, "error").to_string();
+    assert!(error.contains("may not use the model"), "{error}");
+    assert_eq!(client.event(), Err(Some(1008)));
+}

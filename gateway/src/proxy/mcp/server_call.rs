@@ -22,7 +22,7 @@ use crate::config::live::LiveConfig;
 use crate::mcp::{McpError, ToolRedaction};
 use crate::otlp::{self, Content, RequestExporter, TraceContext};
 use crate::protocol::{ClientProtocol, Endpoint};
-use crate::proxy::auth::CallerIdentity;
+use crate::proxy::auth::{self, CallerIdentity};
 use crate::proxy::context::{RequestContext, Services};
 use crate::proxy::error_reply::{ErrorReason, ErrorReply, truncated_name};
 use crate::proxy::origin::Origin;
@@ -83,16 +83,12 @@ impl CallContext {
     }
 
     /// The same for a further call, which has a usage record of its own and the configuration of
-    /// now. `None` if the virtual key is gone.
+    /// now. `None` if the virtual key is not valid any more.
     pub(super) fn as_new_request(&self) -> Option<Self> {
         let live = self.services.live.load_full();
-        let key = live.policy.key_named(&self.caller.key.name)?.clone();
         Some(CallContext {
+            caller: auth::renew(&live, &self.caller, self.services.clock.now()).ok()?,
             live,
-            caller: CallerIdentity {
-                key,
-                ..self.caller.clone()
-            },
             origin: Arc::new(Origin {
                 record_id: Uuid::now_v7().to_string(),
                 ..(*self.origin).clone()
@@ -161,7 +157,7 @@ impl ServerCall {
     /// Reserves what the call needs on all limits. Waits for its turn if a full limit has a queue.
     ///
     /// # Errors
-    /// A limit refuses.
+    /// A limit refuses, or the virtual key is not valid any more.
     pub(super) async fn admit(
         context: &CallContext,
         (server, name): (&str, &str),
@@ -179,6 +175,13 @@ impl ServerCall {
             let reply = ErrorReply::from_rejection(&rejection, status, ClientProtocol::OpenAi, now);
             context.refuse(&name, &reply)
         })?;
+        // The key may have been revoked during the wait.
+        let (live, now) = (services.live.load_full(), services.clock.now());
+        if let Err(reply) = auth::renew(&live, &context.caller, now) {
+            drop(admitted);
+            services.queues.wake();
+            return Err(context.refuse(&name, &reply));
+        }
         for would in &admitted.shadowed {
             governance.shadow_refused(would.scope, would.unit);
         }

@@ -266,7 +266,16 @@ impl Responses {
             let message = format!("the model '{name}' is not configured any more");
             return Err(ErrorReply::new(ErrorReason::ModelNotFound, message));
         };
-        self.served.model = ModelId(model);
+        let model = ModelId(model);
+        if live
+            .policy
+            .grant_of(&self.caller.key, live.policy.model(model))
+            .is_none()
+        {
+            let message = format!("this key may not use the model '{name}' any more");
+            return Err(ErrorReply::new(ErrorReason::Forbidden, message));
+        }
+        self.served.model = model;
         self.served.live = live;
         Ok(())
     }
