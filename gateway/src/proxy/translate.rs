@@ -16,7 +16,7 @@ use crate::protocol::conversation::{
     Caller, Content, MediaKind, Notes, Request, Target, ToolKind, TranslationError, call_ids,
     replace_tool_names,
 };
-use crate::protocol::openai::chat::with_known_bound;
+use crate::protocol::openai::chat::{knows_only_max_tokens, with_known_bound};
 use crate::protocol::openai::realtime;
 use crate::protocol::translation::{self, ResponseTranslation};
 use crate::protocol::{Endpoint, gemini};
@@ -203,13 +203,15 @@ impl OutgoingRequest<'_> {
         let body = rewrite::upstream_body(self.body, self.facts, model, ask_usage, clamp);
         let body =
             translation::without_foreign_reasoning(self.endpoint, &body).map_or(body, Bytes::from);
-        Ok(match ctx.prompt {
-            // The prompt was added before the provider was known.
-            Some(_) if self.endpoint == Endpoint::ChatCompletions => {
-                with_known_bound(&upstream.config.name, body)
-            }
-            _ => body,
-        })
+        // A prompt or a limit adds a bound before the provider is known.
+        let provider = &upstream.config.name;
+        let is_added = ctx.prompt.is_some() || clamp.is_some() && knows_only_max_tokens(provider);
+        Ok(
+            match is_added && self.endpoint == Endpoint::ChatCompletions {
+                true => with_known_bound(provider, body),
+                false => body,
+            },
+        )
     }
 
     fn parsed(&self) -> Result<&(Request, Notes), TranslationError> {

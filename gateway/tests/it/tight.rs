@@ -209,3 +209,22 @@ fn a_strict_budget_reserves_the_searches_that_a_request_allows() {
         assert_eq!(answer.status(), status, "{max_uses}: {}", answer.text());
     }
 }
+
+#[test]
+fn an_added_bound_has_the_name_that_the_provider_reads() {
+    let upstream = Upstream::chat();
+    let limit = "rate_limits: [{tokens: 500, every: 1h, enforcement: strict, on_tight: clamp}]";
+    let mut conf = Conf::for_upstream(upstream.address).limited(limit);
+    conf.providers = conf.providers.replace("name: openai", "name: deepseek");
+    conf.models = conf
+        .models
+        .replace("provider: openai", "provider: deepseek");
+    conf.keys = conf.keys.replace("name: openai", "name: deepseek");
+    let answer = Node::start(&conf).post(CHAT, &chat(json!({})));
+    let seen = upstream.seen().pop().expect("a request").json();
+    assert_eq!(
+        Some(&*seen["max_tokens"].to_string()),
+        answer.header("x-tyr-clamped")
+    );
+    assert_eq!(seen["max_completion_tokens"], Value::Null);
+}

@@ -9,6 +9,7 @@ use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 
 use super::RequestBodyError;
+use crate::protocol::json_view;
 
 /// Keeps a value as its bytes; unlike a plain `Option`, `null` is present.
 pub(super) fn raw<'de, D>(deserializer: D) -> Result<Option<&'de RawValue>, D::Error>
@@ -23,6 +24,13 @@ pub(super) fn span(body: &[u8], value: &RawValue) -> Range<usize> {
     let text = value.get();
     let start = text.as_ptr() as usize - body.as_ptr() as usize;
     start..start + text.len()
+}
+
+/// The number of prompts of a legacy completion, at least 1. A list of numbers is the tokens of one.
+pub(super) fn prompts(prompt: Option<&RawValue>) -> u64 {
+    let items = json_view::items(prompt.map_or(&[], |raw| raw.get().as_bytes()));
+    let prompts = items.filter(|item| matches!(item.first(), Some(b'"' | b'[')));
+    (prompts.count() as u64).max(1)
 }
 
 /// Returns true if a document starts like an object.

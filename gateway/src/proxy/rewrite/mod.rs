@@ -53,7 +53,7 @@ pub struct RequestFacts<'a> {
     /// servers read -1 as "no bound").
     pub max_output_tokens: Option<u64>,
     /// How many choices the upstream will generate: the larger of `n` and
-    /// `best_of`, at least 1.
+    /// `best_of` for each prompt, at least 1.
     pub choices_n: u64,
     /// The client itself asked for the usage chunk of a stream.
     pub include_usage: bool,
@@ -341,6 +341,7 @@ pub fn read_facts(
     }
     if endpoint == Endpoint::Completions {
         choices_n = choices_n.max(fields::count("best_of", known.best_of)?.unwrap_or(1));
+        choices_n = choices_n.saturating_mul(fields::prompts(known.prompt));
     }
     let mut include_usage = false;
     let mut usage_splice = UsageSplice::Nothing;

@@ -7,7 +7,7 @@ mod reasoning;
 mod write_request;
 mod write_response;
 
-pub(crate) use provider::with_known_bound;
+pub(crate) use provider::{knows_only_max_tokens, with_known_bound};
 pub(crate) use read_request::read_request;
 pub(crate) use read_response::{Reader, read_response};
 pub(crate) use write_request::write_request;

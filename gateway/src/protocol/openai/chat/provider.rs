@@ -86,6 +86,14 @@ impl Provider {
     }
 }
 
+/// Returns true if a provider is known to ignore or refuse `max_completion_tokens`.
+pub(crate) fn knows_only_max_tokens(provider: &str) -> bool {
+    matches!(
+        Provider::named(provider),
+        Provider::DeepSeek | Provider::Mistral
+    )
+}
+
 /// Returns the body of a chat for a provider. All but OpenAI know the output bound by its older name.
 pub(crate) fn with_known_bound(provider: &str, body: Bytes) -> Bytes {
     if Provider::named(provider) == Provider::OpenAi {

@@ -37,6 +37,21 @@ fn reads_what_a_chat_request_asks_for() {
 }
 
 #[test]
+fn each_prompt_of_a_completion_has_its_own_choices() {
+    for (prompt, expected) in [
+        (r#""a""#, 2),
+        ("[]", 2),
+        ("[1, 2, 3]", 2),
+        (r#"["a", "b,c", ""]"#, 6),
+        ("[[1, 2], [3]]", 4),
+    ] {
+        let body = format!(r#"{{"model":"m","n":2,"prompt":{prompt}}}"#);
+        let facts = read_facts(body.as_bytes(), Endpoint::Completions, DEPTH);
+        assert_eq!(facts.expect("a good body").choices_n, expected, "{prompt}");
+    }
+}
+
+#[test]
 fn absent_null_and_negative_are_no_bound() {
     for value in ["null", "-1", "-99999999999999999999"] {
         let facts = read_facts(
