@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use http::header::CONTENT_LENGTH;
 use http::response::Parts;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
 use http_body::{Body as _, Frame};
@@ -24,7 +25,7 @@ use super::availability::record_attempt;
 use super::context::RequestContext;
 use super::headers::{self, UpstreamHeaderOptions};
 use super::opening::{self, Opening};
-use super::provider_error::ProviderError;
+use super::provider_error::{self, ProviderError};
 use super::request_error::{RequestError, until_cancel, until_disconnect};
 use super::rewrite::RequestFacts;
 use super::settle::{AttemptTarget, RequestAccount};
@@ -335,6 +336,10 @@ async fn try_choice(
         };
         match send_once(session, ctx, prepared, upstream, deadline, has_alternative).await? {
             Ok(response) => return Ok(Ok(written.answered_with(response, upstream, deadline))),
+            // No client waits for another attempt.
+            Err(_) if (ctx.account.as_ref()).is_some_and(|it| it.is_client_gone) => {
+                return Err(RequestError::ClientGone);
+            }
             Err(failure) => {
                 targets.note_failure(target, &failure);
                 last = failure;
@@ -457,9 +462,6 @@ async fn send_once(
     }
     if let Some(failure) = failure {
         on_failure(ctx, upstream, failure);
-        if is_gone {
-            return Err(RequestError::ClientGone);
-        }
     }
     active.latency = now.elapsed();
     Ok(tried.map(|(parts, body)| (parts, body, active)))
@@ -501,11 +503,19 @@ async fn open(
         Opening::Slow => AttemptError::Slow,
         Opening::Lost => AttemptError::StreamLost(Box::new((parts, body))),
         Opening::Error(event) => {
-            let mut error = ProviderError::in_stream(event, upstream, ours, now);
-            error.stream = Some((parts, body));
+            let mut error = ProviderError::in_stream(event.clone(), upstream, ours, now);
+            error.stream = Some(match endpoint {
+                Some(_) => (parts, body),
+                None => whole_response(parts, provider_error::masked(upstream, event)),
+            });
             AttemptError::ErrorResponse(Box::new(error))
         }
     })
+}
+
+fn whole_response(mut parts: Parts, body: Bytes) -> (Parts, Body) {
+    parts.headers.insert(CONTENT_LENGTH, body.len().into());
+    (parts, Body::Whole(Some(body)))
 }
 
 /// Updates the request's account after a failed attempt, and reports the failure.

@@ -257,6 +257,11 @@ impl ProviderError {
     }
 }
 
+/// An error of a provider that came with the status 200, without our credentials.
+pub(super) fn masked(upstream: &Upstream, error: Bytes) -> Bytes {
+    without(&texts(&upstream.secrets()), error)
+}
+
 fn texts(secrets: &[Secret]) -> Vec<&str> {
     let secrets = secrets.iter().map(Secret::expose);
     secrets.filter(|secret| !secret.is_empty()).collect()

@@ -102,3 +102,32 @@ fn an_error_that_quotes_our_credential_does_not_reach_the_client() {
         );
     }
 }
+
+#[test]
+fn an_error_with_the_status_200_does_not_show_the_credential() {
+    use crate::harness::conf::OPENAI_SECRET;
+
+    let upstream = Upstream::start(|exchange| {
+        let message = format!("cannot serve {OPENAI_SECRET}");
+        let error = json!({"error": {"message": message, "type": "invalid_request_error"}});
+        let request = exchange.seen.json();
+        if request["stream"] != true {
+            return exchange.json(200, &error);
+        }
+        exchange.stream();
+        if request["messages"][0]["content"] == "late" {
+            exchange.event(&crate::harness::upstream::chat_chunk("a"));
+        }
+        exchange.event(&error.to_string());
+        exchange.end();
+    });
+    let node = Node::start(&Conf::for_upstream(upstream.address));
+    for path in ["/v1/chat/completions", "/v1/messages"] {
+        for (stream, when) in [(false, "first"), (true, "first"), (true, "late")] {
+            let body = json!({"model": "gpt-4o-mini", "max_tokens": 9, "stream": stream,
+                "messages": [{"role": "user", "content": when}]});
+            let text = node.post(path, &body).text();
+            assert!(text.contains("cannot serve ***"), "{path} {when}: {text}");
+        }
+    }
+}

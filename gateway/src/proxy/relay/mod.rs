@@ -14,11 +14,13 @@ mod wait;
 
 use std::collections::VecDeque;
 use std::pin::{Pin, pin};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use cluster::EndReason;
 use http::{Version, header};
+use pingora::http::ResponseHeader;
 use pingora_core::protocols::http::ServerSession;
 use policy::BillingUnit;
 use tokio::sync::watch;
@@ -31,10 +33,12 @@ use super::encoding::{Coding, ResponseDecoder};
 use super::error_reply::{ErrorReason, ErrorReply};
 use super::event_stream::{self, BYTE_ORDER_MARK as MARK};
 use super::meter::{self, Batch, EVENT_HELD_MAX, EventSplitter, Meter};
+use super::provider_error;
 use super::request_error::RequestError;
 use super::settle::RequestAccount;
 use crate::clock;
 use crate::protocol::{self, Endpoint};
+use crate::upstream::Upstream;
 use translated::EventTranslator;
 pub(super) use wait::cut_off;
 use wait::{EARLY_END, RelayEvent, UpstreamLost};
@@ -69,6 +73,7 @@ struct ResponseRelay<'a> {
     session: &'a mut ServerSession,
     account: &'a mut RequestAccount,
     body: Body,
+    upstream: Arc<Upstream>,
     /// Events that were read before the head was written.
     ahead: VecDeque<RelayEvent>,
     /// Translates the events if the client has another protocol.
@@ -111,8 +116,7 @@ pub(super) async fn relay(
     };
     let (mut parts, body) = (from.parts, from.body);
     account.active = from.active;
-    let encoded = parts.headers.get(header::CONTENT_ENCODING);
-    let coding = Coding::parse(encoded.map(header::HeaderValue::as_bytes));
+    let coding = Coding::of(&parts.headers);
     let last_received = clock::monotonic();
     let mut relay = ResponseRelay {
         session,
@@ -123,6 +127,7 @@ pub(super) async fn relay(
         request_id: &ctx.origin.request_id,
         last_received,
         idle: from.upstream.config.timeouts.idle,
+        upstream: from.upstream,
         deadline: from.deadline,
         timer: Box::pin(tokio::time::sleep(Duration::ZERO)),
         keep_alive: Duration::ZERO,
@@ -131,9 +136,6 @@ pub(super) async fn relay(
         after_cr: false,
         cut,
     };
-    if relay.account.is_client_gone {
-        relay.go_on_without_client();
-    }
     let mut ours_since = from.head_at;
     let mut events = relay
         .has_events(&parts, coding, keep_alive, &mut ours_since)
@@ -154,10 +156,7 @@ pub(super) async fn relay(
     if ctx.services.readiness.is_draining() {
         relay.session.set_keepalive(None);
     }
-    match answer::write_head(relay.session, head).await {
-        Err(RequestError::ClientGone) => relay.on_disconnect()?,
-        written => written?,
-    }
+    relay.write_head(head).await?;
     relay.account.overhead += ours_since.elapsed();
     if let Some(document) = document {
         return relay.send_whole(document).await;
@@ -491,10 +490,13 @@ impl ResponseRelay<'_> {
     /// Meters a part of the stream and returns the bytes for the client.
     fn read(&mut self, batch: Batch) -> Bytes {
         let is_part = matches!(batch, Batch::Part { last: false, .. });
-        let bytes = match (&mut self.account.meter, batch) {
+        let mut bytes = match (&mut self.account.meter, batch) {
             (Some(meter), batch) => meter.on_batch(batch),
             (None, Batch::Events(bytes) | Batch::Part { bytes, .. }) => bytes,
         };
+        if self.account.meter.as_ref().is_some_and(Meter::saw_error) {
+            bytes = provider_error::masked(&self.upstream, bytes);
+        }
         self.account.note_response();
         match &mut self.translator {
             Some(translator) => translator.push(bytes, is_part),
@@ -520,6 +522,16 @@ impl ResponseRelay<'_> {
         match self.account.status {
             200..=299 if !failed => EndReason::Success,
             _ => EndReason::UpstreamError,
+        }
+    }
+
+    async fn write_head(&mut self, head: Option<ResponseHeader>) -> Result<(), RequestError> {
+        if self.account.is_client_gone {
+            return self.on_disconnect();
+        }
+        match answer::write_head(self.session, head).await {
+            Err(RequestError::ClientGone) => self.on_disconnect(),
+            written => written,
         }
     }
 
