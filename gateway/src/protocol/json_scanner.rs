@@ -54,6 +54,8 @@ pub(crate) struct JsonScanner {
     /// The value of the `type` at hand.
     kind: Name,
     searches: u64,
+    /// Those of `searches` that only read a page.
+    page_reads: u64,
     gemini_searches: SearchCounter,
     cites: bool,
     /// The last `finish_reason` or `finishReason` below the response's output.
@@ -169,6 +171,7 @@ impl JsonScanner {
             output_bytes: 0,
             kind: Name::EMPTY,
             searches: 0,
+            page_reads: 0,
             gemini_searches: SearchCounter::default(),
             cites: false,
             finish_reason: Name::EMPTY,
@@ -199,7 +202,7 @@ impl JsonScanner {
 
     /// Web searches in the output of a response.
     pub(crate) fn searches(&self) -> u64 {
-        self.searches + self.gemini_searches.count()
+        self.searches.saturating_sub(self.page_reads) + self.gemini_searches.count()
     }
 
     /// Returns true if the response cites pages that a search found.
@@ -338,6 +341,7 @@ impl JsonScanner {
     fn end_of_type(&mut self) {
         match self.kind.as_bytes() {
             b"web_search_call" if self.depth == 3 => self.searches += 1,
+            b"open_page" | b"find_in_page" if self.depth == 4 => self.page_reads += 1,
             b"url_citation" => self.cites = true,
             _ => {}
         }

@@ -45,7 +45,15 @@ impl UsageAccumulator {
         if usage.is_none() {
             return false;
         }
-        self.usage = usage;
+        self.usage = match (self.usage, usage) {
+            // A later report without the prompt is only a part of one.
+            (Some(known), Some(part)) if part.prompt() == 0 && known.prompt() > 0 => {
+                let more = part.answer().saturating_sub(known.answer());
+                let output = known.output.saturating_add(more);
+                Some(Usage { output, ..known })
+            }
+            _ => usage,
+        };
         // Some servers count up in every chunk; only what comes with or after
         // the finish is the whole.
         self.usage_is_final = no_choices || self.finish;
@@ -199,9 +207,14 @@ impl UsageAccumulator {
     }
 }
 
-/// Returns true if an item of a response is a web search.
+/// Returns true if an item of a response is a web search. Reading a page that was found is free.
 fn is_search(item: &[u8]) -> bool {
+    let action = view::field(item, b"action").and_then(|action| view::field(action, b"type"));
     view::field(item, b"type") == Some(b"\"web_search_call\"")
+        && !matches!(
+            action.and_then(view::text),
+            Some(b"open_page" | b"find_in_page")
+        )
 }
 
 /// Bytes of generated text in the `delta` of a chat choice.
@@ -235,4 +248,60 @@ fn function_text(function: &[u8]) -> u64 {
         .filter(|(name, _)| matches!(*name, b"name" | b"arguments"))
         .map(|(_, value)| view::text_len(value))
         .sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::protocol::json_scanner::JsonScanner;
+
+    #[test]
+    fn a_later_report_without_the_prompt_keeps_what_is_known() {
+        for (later, output) in [
+            (r#"{"completion_tokens":25}"#, 25),
+            (r#"{"prompt_tokens":0,"completion_tokens":0}"#, 20),
+        ] {
+            let mut seen = UsageAccumulator::default();
+            seen.chat(
+                b"",
+                br#"{"usage":{"prompt_tokens":100,"completion_tokens":20}}"#,
+            );
+            seen.chat(
+                b"",
+                format!(r#"{{"choices":[],"usage":{later}}}"#).as_bytes(),
+            );
+            let usage = seen.usage.expect("usage");
+            assert_eq!((usage.input, usage.output), (100, output), "{later}");
+        }
+    }
+
+    #[test]
+    fn perplexity_has_a_fee_and_tokens_beside_the_total() {
+        for (more, expected) in [
+            (r#""search_context_size":"low""#, [10, 20, 0, 1]),
+            (
+                r#""num_search_queries":3,"reasoning_tokens":500,"citation_tokens":90"#,
+                [100, 20, 500, 3],
+            ),
+            (r#""reasoning_tokens":15"#, [10, 20, 0, 0]),
+        ] {
+            let text = format!(
+                r#"{{"prompt_tokens":10,"completion_tokens":20,"total_tokens":30,{more}}}"#
+            );
+            let usage = read_usage(text.as_bytes()).expect("usage");
+            let read = [usage.input, usage.output, usage.reasoning, usage.web_search];
+            assert_eq!(read, expected, "{more}");
+        }
+    }
+
+    #[test]
+    fn reading_a_page_is_no_search() {
+        for (action, expected) in [("search", 1), ("open_page", 0), ("find_in_page", 0)] {
+            let item = format!(r#"{{"action":{{"type":"{action}"}},"type":"web_search_call"}}"#);
+            assert_eq!(u64::from(is_search(item.as_bytes())), expected, "{action}");
+            let mut scanner = JsonScanner::new();
+            scanner.push(format!(r#"{{"output":[{item}]}}"#).as_bytes());
+            assert_eq!(scanner.searches(), expected, "{action}");
+        }
+    }
 }

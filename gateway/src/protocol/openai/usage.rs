@@ -26,6 +26,11 @@ struct OpenAiUsage {
     image_output: u64,
     total: Option<u64>,
     searches: u64,
+    /// Only Perplexity reports a number of queries or the size of the search context.
+    is_perplexity: bool,
+    citations: u64,
+    /// Perplexity counts these in no other number. Other servers include them in the output.
+    top_level_reasoning: u64,
 }
 
 impl OpenAiUsage {
@@ -47,7 +52,13 @@ impl OpenAiUsage {
                     read.answer_details(value);
                 }
                 // Searches of Perplexity and xAI.
-                b"num_search_queries" => read.searches = number(value),
+                b"num_search_queries" => {
+                    read.searches = number(value);
+                    read.is_perplexity = true;
+                }
+                b"search_context_size" => read.is_perplexity |= view::is_set(value),
+                b"citation_tokens" => read.citations = number(value),
+                b"reasoning_tokens" => read.top_level_reasoning = number(value),
                 b"server_side_tool_usage_details" => {
                     let searches = view::fields(value).filter(|(name, _)| {
                         matches!(*name, b"web_search_calls" | b"x_search_calls")
@@ -108,7 +119,16 @@ pub(crate) fn openai(usage: &[u8]) -> Option<Usage> {
         (Some(_), Some(_), Some(total)) => total.saturating_sub(prompt.saturating_add(output)),
         _ => 0,
     };
-    let mut input = prompt;
+    let (citations, beside, searches) = match read.is_perplexity {
+        // Each request has the fee of a search.
+        true => (
+            read.citations,
+            beside.max(read.top_level_reasoning),
+            read.searches.max(1),
+        ),
+        false => (0, beside, read.searches),
+    };
+    let mut input = prompt.saturating_add(citations);
     let mut cache_read = take(&mut input, read.cached.unwrap_or(read.cache_hits));
     let image_cache_read = take(&mut cache_read, read.cached_images);
     let mut cache_write = take(&mut input, read.cache_written);
@@ -131,7 +151,7 @@ pub(crate) fn openai(usage: &[u8]) -> Option<Usage> {
         audio_output: take(&mut output, read.audio_output),
         image_output: take(&mut output, read.image_output),
         output,
-        web_search: read.searches,
+        web_search: searches,
         ..Usage::default()
     })
 }

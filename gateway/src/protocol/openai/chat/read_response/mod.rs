@@ -115,7 +115,7 @@ impl Reader {
             "model_length" => StopReason::ContextWindow,
             "tool_calls" | "function_call" => StopReason::ToolCalls,
             "content_filter" => StopReason::Refusal,
-            "error" | "insufficient_system_resource" => {
+            "error" | "network_error" | "abort" | "insufficient_system_resource" => {
                 return self.error("the provider stopped the response", &reason, events);
             }
             _ if sequence.is_some() => StopReason::StopSequence(sequence),

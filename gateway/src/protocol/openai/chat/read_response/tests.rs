@@ -322,6 +322,12 @@ fn errors_end_a_stream() {
         ("error", r#"{"message":"no","code":"x"}"#, "no", "x"),
         (
             "",
+            r#"{"id":"1","choices":[{"delta":{},"finish_reason":"abort"}]}"#,
+            "the provider stopped the response",
+            "abort",
+        ),
+        (
+            "",
             r#"{"id":"1","choices":[{"delta":{},"finish_reason":"insufficient_system_resource"}]}"#,
             "the provider stopped the response",
             "insufficient_system_resource",
