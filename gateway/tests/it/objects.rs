@@ -282,3 +282,23 @@ fn a_conversation_cannot_contain_the_file_of_another_key() {
     let own = node.ask(&Ask::post("/v1/conversations", &body).bearer(OTHER_KEY));
     assert_eq!(own.status(), 200, "{}", own.text());
 }
+
+#[test]
+fn a_background_response_whose_model_is_removed_costs_its_estimate() {
+    let (upstream, node, done) = start(|conf| conf);
+    create(
+        &node,
+        json!({"background": true, "max_output_tokens": 1000}),
+    );
+    let mut conf = Conf::for_upstream(upstream.address);
+    conf.models = conf.models.replace("gpt-4o-mini", "another");
+    node.write_conf(&conf);
+    assert_eq!(node.admin("POST", "/api/reload").status(), 200);
+    done.store(true, Ordering::SeqCst);
+    let result = node.records_exactly(2).remove(1);
+    assert_eq!(result.basis, "partial_estimate");
+    assert!(
+        (600_000..610_000).contains(&result.cost_nano_usd),
+        "{result:?}"
+    );
+}

@@ -96,6 +96,7 @@ pub(super) async fn serve(
         named_models: Vec::new(),
         prompt_tokens: 0,
         output_tokens: 0,
+        cost: 0,
         batch: Some(estimate),
     };
     batch.body = listed(answer.body());

@@ -51,6 +51,9 @@ pub(super) struct JobDetails {
     /// The tokens that it is expected to use. They are charged if the provider does not say.
     pub(super) prompt_tokens: u64,
     pub(super) output_tokens: u64,
+    /// What these cost, in nano-dollars. It is charged if the model is not configured any more.
+    #[serde(default)]
+    pub(super) cost: u64,
     /// What a batch is expected to need, which replaces the tokens.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) batch: Option<BatchEstimate>,

@@ -94,8 +94,11 @@ fn billed(
         tracing::warn!(
             id = job.object.id,
             model = job.details.record.model_served,
-            "the model of a background response is not configured any more: it costs nothing"
+            "the model of a background response is not configured any more: it costs its estimate"
         );
+        if !usage.is_zero() {
+            result.cost = NanoUsd(job.details.cost);
+        }
         return result;
     };
     let calls = calls.iter().copied();

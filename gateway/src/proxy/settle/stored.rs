@@ -80,10 +80,18 @@ impl RequestAccount {
             details: std::mem::take(&mut self.trail).add_to(None),
             ..self.record_of_response(end)
         };
+        let likely = Usage {
+            input: self.prompt_estimate.0,
+            output: self.likely_output(),
+            ..Usage::default()
+        };
+        let terms = self.request.profile.terms.as_terms();
+        let price = self.served.as_ref().map(|served| &served.model().price);
         let details = JobDetails {
             named_models: self.request.named_models.clone(),
-            prompt_tokens: self.prompt_estimate.0,
-            output_tokens: self.likely_output(),
+            prompt_tokens: likely.input,
+            output_tokens: likely.output,
+            cost: price.map_or(0, |price| price.cost(&likely, terms).0),
             batch: None,
             record: UsageRecord {
                 details: None,
