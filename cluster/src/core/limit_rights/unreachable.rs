@@ -1,4 +1,4 @@
-//! Tells the counters which nodes hold rights that this one cannot get, for refusals.
+//! Records on the counters which nodes hold rights that this one cannot get, for refusals.
 
 use std::time::Duration;
 
@@ -50,10 +50,16 @@ impl Core {
             let holders = holders.iter().filter(|it| it.reachable == is_reachable);
             holders.fold(0, |sum: u64, holder| sum.saturating_add(holder.free))
         };
+        let keys: Vec<NodeKey> = unreachable.iter().map(|holder| holder.node).collect();
+        let silent = now
+            .mono
+            .saturating_sub(self.heard_at(&keys).unwrap_or(now.mono));
+        let silent_ms = u64::try_from(silent.as_millis()).unwrap_or(u64::MAX);
+        let heard = Timestamp(now.wall.0.saturating_sub(silent_ms));
         counter.set_unreachable_rights(Some(UnreachableRights {
             nodes,
             amount: free(false),
-            most_since: (free(false) / MOST_TIMES > free(true)).then_some(now.wall),
+            most_since: (free(false) / MOST_TIMES > free(true)).then_some(heard),
             until: returns_at.max().unwrap_or(term.returns_at),
         }));
     }

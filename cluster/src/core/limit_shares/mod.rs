@@ -400,7 +400,7 @@ impl Core {
         })
     }
 
-    fn heard_at(&self, keys: &[NodeKey]) -> Option<Duration> {
+    pub(super) fn heard_at(&self, keys: &[NodeKey]) -> Option<Duration> {
         let peers = keys.iter().filter_map(|key| self.peers.get(key));
         peers.filter_map(Peer::heard).max()
     }
