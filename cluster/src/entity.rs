@@ -31,7 +31,7 @@ pub struct Entity {
 pub enum Expect {
     /// None. Deleting an entity that does not exist is still stale.
     Any,
-    /// The entity does not exist or was deleted.
+    /// The entity does not exist or was deleted. A deletion then only writes a tombstone.
     Absent,
     /// The entity exists with this revision.
     Revision(u64),

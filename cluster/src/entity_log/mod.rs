@@ -192,6 +192,7 @@ impl EntityLog {
         let mut seen = lock(&self.shared.seen);
         loop {
             let offered = lock(&self.shared.peer_changes).take(seen.revision);
+            let is_offered = offered.is_some();
             let mut page = match offered {
                 Some(page) => page,
                 None => {
@@ -207,7 +208,11 @@ impl EntityLog {
             let Some(last) = page.last() else {
                 return Ok(page);
             };
-            seen.revision = last.revision;
+            let last = last.revision;
+            if is_offered {
+                self.check_offer(&mut seen, &mut page)?;
+            }
+            seen.revision = last;
             page.retain(|entity| !seen.own.contains(&entity.revision));
             let after = seen.revision + 1;
             seen.own = seen.own.split_off(&after);

@@ -6,6 +6,9 @@
 //! which the others notice. Each node then compares all entities once: it writes lost changes back
 //! from its last-good file and reads the others. An interrupted comparison is repeated with the
 //! next poll.
+//!
+//! That first node may have missed changes, and what it writes back gets a new revision. So between
+//! revisions on both sides of the step, the time of the change decides.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -34,14 +37,13 @@ impl EntityLog {
             );
             seen.needs_resync = true;
         }
-        if !seen.needs_resync && revision < most.saturating_add(REVISION_GAP) {
+        if !seen.needs_resync && !is_across_restore(most, revision) {
             return Ok(());
         }
         seen.needs_resync = true;
-        let known = self.shared.last_good.read();
-        let known = known.map_err(|error| StoreError::failed("read the local copy", error))?;
+        let known = self.known()?;
         let stored = self.stored()?;
-        let lost = lost(&known.entities, &stored);
+        let lost = lost(&known, &stored);
         let places: BTreeSet<_> = lost
             .iter()
             .map(|write| (&write.kind, &write.name))
@@ -49,7 +51,7 @@ impl EntityLog {
         let mut news: Vec<Entity> = stored
             .into_iter()
             .filter(|(place, entity)| {
-                known.entities.get(place) != Some(entity) && !places.contains(&(&place.0, &place.1))
+                known.get(place) != Some(entity) && !places.contains(&(&place.0, &place.1))
             })
             .map(|(_, entity)| entity)
             .collect();
@@ -73,6 +75,31 @@ impl EntityLog {
         Ok(())
     }
 
+    /// Prepares changes from a peer. If they show that the store was restored, removes those that
+    /// would undo a later change, and schedules the comparison.
+    pub(super) fn check_offer(
+        &self,
+        seen: &mut EntityReadProgress,
+        page: &mut Vec<Entity>,
+    ) -> Result<(), StoreError> {
+        let last = page.last().map_or(0, |entity| entity.revision);
+        seen.needs_resync |= is_across_restore(seen.revision, last);
+        if seen.needs_resync {
+            let known = self.known()?;
+            page.retain(|offered| {
+                let known = known.get(&(offered.kind.clone(), offered.name.clone()));
+                known.is_none_or(|known| !is_later(known, offered))
+            });
+        }
+        Ok(())
+    }
+
+    fn known(&self) -> Result<Entities, StoreError> {
+        let contents = self.shared.last_good.read();
+        let contents = contents.map_err(|error| StoreError::failed("read the local copy", error));
+        Ok(contents?.entities)
+    }
+
     fn stored(&self) -> Result<Entities, StoreError> {
         let (mut after, mut stored) = (0, Entities::new());
         loop {
@@ -88,16 +115,10 @@ impl EntityLog {
     }
 
     fn write_again(&self, lost: &[EntityWrite]) -> Result<(), StoreError> {
-        let at = self.shared.last_good.read();
-        let newest = at.map(|contents| {
-            contents
-                .entities
-                .into_values()
-                .map(|one| one.changed_at)
-                .max()
-        });
+        // No change that this node has missed is older than the newest one that it knows.
+        let newest = self.known()?.into_values().map(|one| one.changed_at).max();
         let change = Change {
-            at: newest.ok().flatten().unwrap_or_default(),
+            at: newest.unwrap_or_default(),
             actor: "tyr".to_owned(),
             peer: String::new(),
             action: "restore".to_owned(),
@@ -118,17 +139,29 @@ impl EntityLog {
     }
 }
 
-/// Returns the entities to write back: those of which this node knows a later change.
+/// Returns true if the revision was raised between two revisions. The node that raised it may have
+/// seen less than this one, so the distance can be less than the whole step.
+fn is_across_restore(before: u64, after: u64) -> bool {
+    after.saturating_sub(before) >= REVISION_GAP / 2
+}
+
+/// Returns true if `known` is a later state of the entity than `other`.
+fn is_later(known: &Entity, other: &Entity) -> bool {
+    match is_across_restore(known.revision, other.revision) {
+        true => known.changed_at > other.changed_at && known.body != other.body,
+        false => known.revision > other.revision,
+    }
+}
+
+/// Returns the entities to write back: those of which this node knows a later change. That includes
+/// the deletion of one that the store never had, because a node that was cut off may still have it.
 fn lost(known: &Entities, stored: &Entities) -> Vec<EntityWrite> {
     let write = |(place, entity): (&(String, String), &Entity)| {
         let found = stored.get(place);
-        if found.is_some_and(|found| found.revision >= entity.revision) {
+        if found.is_some_and(|found| !is_later(entity, found)) {
             return None;
         }
         let live = found.filter(|found| found.body.is_some());
-        if live.is_none() && entity.body.is_none() {
-            return None;
-        }
         Some(EntityWrite {
             kind: entity.kind.clone(),
             name: entity.name.clone(),

@@ -322,7 +322,7 @@ pub(crate) struct WrittenEntities {
 fn check_expectation(write: &EntityWrite, found: Option<u64>) -> Result<(), WriteError> {
     let as_expected = match write.expect {
         Expect::Any => write.body.is_some() || found.is_some(),
-        Expect::Absent => found.is_none() && write.body.is_some(),
+        Expect::Absent => found.is_none(),
         Expect::Revision(revision) => found == Some(revision),
     };
     match as_expected {

@@ -1,5 +1,7 @@
 //! The database is restored to an earlier state while nodes run.
 
+use std::sync::atomic::{AtomicU64, Ordering};
+
 use super::*;
 use crate::entity::Expect;
 use crate::entity_log::EntityLog;
@@ -15,8 +17,11 @@ const PUT_BACK: &str = "
     INSERT INTO audit_log TABLE saved_log; INSERT INTO audit_head TABLE saved_head; COMMIT";
 
 fn put(log: &EntityLog, name: &str, body: Option<&str>) -> u64 {
+    static CLOCK: AtomicU64 = AtomicU64::new(1);
     let writes = [entity_write(name, Expect::Any, body)];
-    log.write(&writes, &change(name)).unwrap()[0].revision
+    let mut change = change(name);
+    change.at.0 += CLOCK.fetch_add(1, Ordering::Relaxed);
+    log.write(&writes, &change).unwrap()[0].revision
 }
 
 /// Returns all further changes that a node reports: name and body, the newest of each.
@@ -81,4 +86,58 @@ fn what_a_restored_database_lost_is_written_again_and_later_changes_reach_every_
     // The repair is complete: no node reports anything again.
     told(second);
     assert_eq!(logs.each_ref().map(told), [vec![], vec![], vec![]]);
+}
+
+#[test]
+fn a_node_that_missed_changes_does_not_undo_them() {
+    // Whether the node that missed them reaches the restored store first, and offers its changes.
+    for (is_first, is_offered) in [(false, false), (true, false), (true, true)] {
+        let server = postgres::shared();
+        let database = server.database();
+        let store = || Arc::new(PostgresStore::open(&config(server, &database)).unwrap());
+        let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let open =
+            |dir: &tempfile::TempDir| EntityLog::open(store(), AuditKey::keyless(), dir.path());
+        let [current, cut_off] = dirs.each_ref().map(|dir| open(dir).unwrap());
+        put(&current, "old", Some("1"));
+        server.admin(&database, SAVE);
+        for name in ["changed", "deleted", "kept"] {
+            put(&current, name, Some("1"));
+        }
+        let mut seen_there: std::collections::BTreeMap<_, _> = told(&cut_off).into_iter().collect();
+        put(&current, "changed", Some("2"));
+        put(&current, "deleted", None);
+        put(&current, "old", None);
+
+        server.admin(&database, PUT_BACK);
+        if is_first {
+            seen_there.extend(told(&cut_off));
+        }
+        if is_offered {
+            let after = current.revision();
+            assert!(current.offer(after, cut_off.since(after).unwrap()));
+        }
+        let expected = [
+            ("changed", Some("2")),
+            ("deleted", None),
+            ("kept", Some("1")),
+            ("old", None),
+        ];
+        let expected = expected.map(|(name, body)| (name.to_owned(), body.map(str::to_owned)));
+        for page in std::iter::from_fn(|| Some(current.poll().unwrap()).filter(|it| !it.is_empty()))
+        {
+            for entity in page {
+                let seen = (entity.name, entity.body.map(String::from));
+                assert!(expected.contains(&seen), "{seen:?} came back");
+            }
+        }
+        seen_there.extend(told(&cut_off));
+        assert_eq!(Vec::from_iter(seen_there), expected);
+        let stored = store().entities_since(0, 100).unwrap().into_iter();
+        let mut stored: Vec<_> = stored
+            .map(|it| (it.name, it.body.map(String::from)))
+            .collect();
+        stored.sort();
+        assert_eq!(stored, expected);
+    }
 }

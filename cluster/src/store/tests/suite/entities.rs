@@ -71,7 +71,7 @@ pub(crate) fn what_is_not_as_expected_is_stale(stores: Factory<'_>) {
     let store = &**store;
     let nobody = try_write(store, "a", Expect::Revision(1), Some("{}"));
     assert_eq!(stale(nobody), None);
-    for expect in [Expect::Any, Expect::Absent, Expect::Revision(1)] {
+    for expect in [Expect::Any, Expect::Revision(1)] {
         assert_eq!(
             stale(try_write(store, "a", expect, None)),
             None,
