@@ -368,6 +368,7 @@ impl Core {
         self.publish_all(now);
         self.flush_last(now.mono);
         self.request_store(StoreRequest::FinalHeartbeat);
+        self.flush_all_again(now.mono);
         self.end_round_trips();
         self.membership.leave(now.mono);
         self.left = true;

@@ -98,6 +98,19 @@ impl Core {
         }
     }
 
+    /// Writes all cells of this node and those that it has adopted, because it leaves. The store may
+    /// have lost some in a failover that no node noticed, and they may exist nowhere else afterwards.
+    pub(super) fn flush_all_again(&mut self, now: Duration) {
+        if !self.store_sync.ok {
+            return;
+        }
+        for origin in self.store_sync.heir_of.clone() {
+            self.queue_cells_of(origin, now);
+        }
+        self.queue_cells_of(self.config.me, now);
+        self.flush_last(now);
+    }
+
     fn flushed(&mut self, cells: &[(Origin, WireCell)], ok: bool, now: Now) {
         self.store_sync.flushing = false;
         if ok {

@@ -77,3 +77,17 @@ fn an_outage_of_the_store_queues_written_cells_again() {
         assert_eq!(bench.core.view(bench.now()).figures.unflushed, queued);
     }
 }
+
+#[test]
+fn a_node_that_leaves_writes_its_written_cells_again() {
+    let mut bench = Bench::serving();
+    change(&mut bench, 3, 0);
+    while bench.core.store_sync.next_dirty().is_some() {}
+    let effects = bench.order(Command::Leave).into_iter();
+    let written = effects.flat_map(|effect| match effect {
+        Effect::Store(StoreRequest::FlushCells(cells)) => cells,
+        _ => Vec::new(),
+    });
+    let of_keys = written.filter(|(_, cell)| cell.counter.starts_with("virtual_key/k"));
+    assert_eq!(of_keys.count(), 3);
+}
