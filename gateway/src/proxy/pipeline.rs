@@ -166,6 +166,7 @@ fn begin(session: &mut ServerSession, ctx: &mut RequestContext) -> RouteMatch {
         session,
         &services.trusted_proxies,
         services.exporter.as_ref(),
+        ctx.started_at,
     );
     ctx.origin = Arc::new(origin);
     let head = session.req_header();

@@ -14,7 +14,6 @@ use policy::{
 use rmcp::ErrorData;
 use rmcp::model::{CallToolResponse, CallToolResult};
 use serde::Serialize;
-use uuid::Uuid;
 
 use super::call_error;
 use crate::clock;
@@ -25,7 +24,7 @@ use crate::protocol::{ClientProtocol, Endpoint};
 use crate::proxy::auth::{self, CallerIdentity};
 use crate::proxy::context::{RequestContext, Services};
 use crate::proxy::error_reply::{ErrorReason, ErrorReply, truncated_name};
-use crate::proxy::origin::Origin;
+use crate::proxy::origin::{Origin, new_record_id};
 use crate::telemetry::FinishedRequest;
 use crate::tool_audit::{AuditedCall, CallDetails};
 
@@ -90,7 +89,7 @@ impl CallContext {
             caller: auth::renew(&live, &self.caller, self.services.clock.now()).ok()?,
             live,
             origin: Arc::new(Origin {
-                record_id: Uuid::now_v7().to_string(),
+                record_id: new_record_id(self.services.clock.now()),
                 ..(*self.origin).clone()
             }),
             started: clock::monotonic(),

@@ -10,7 +10,6 @@ use cluster::EndReason;
 use http::{HeaderMap, StatusCode};
 use policy::{AdmissionDecision, Candidate, Demand, ModelId, Reservation, Usage};
 use tokio::sync::watch;
-use uuid::Uuid;
 
 use crate::clock;
 use crate::protocol::openai::realtime::{
@@ -22,7 +21,7 @@ use crate::proxy::context::{RequestContext, Services};
 use crate::proxy::demand::{self, RequestProfile};
 use crate::proxy::error_reply::{ErrorReason, ErrorReply};
 use crate::proxy::meter::Meter;
-use crate::proxy::origin::Origin;
+use crate::proxy::origin::{Origin, new_record_id};
 use crate::proxy::rewrite::StoredState;
 use crate::proxy::settle::{AdmittedRequest, AttemptTarget, RequestAccount};
 
@@ -284,7 +283,7 @@ impl Responses {
     fn origin_of_response(&self) -> Arc<Origin> {
         let exporter = self.services.exporter.as_ref();
         Arc::new(Origin {
-            record_id: Uuid::now_v7().to_string(),
+            record_id: new_record_id(self.services.clock.now()),
             trace: exporter.map(|exporter| exporter.trace(&self.headers)),
             ..Origin::clone(&self.origin)
         })
