@@ -16,7 +16,7 @@ use crate::protocol::conversation::{
     Caller, Content, MediaKind, Notes, Request, Target, ToolKind, TranslationError, call_ids,
     replace_tool_names,
 };
-use crate::protocol::openai::chat::{knows_only_max_tokens, with_known_bound};
+use crate::protocol::openai::chat::{self, knows_only_max_tokens, with_known_bound};
 use crate::protocol::openai::realtime;
 use crate::protocol::translation::{self, ResponseTranslation};
 use crate::protocol::{Endpoint, gemini};
@@ -77,6 +77,10 @@ pub(super) fn provider_endpoint(caller: Endpoint, upstream: &Upstream) -> Endpoi
     }
 }
 
+fn rules_name<'a>(upstream: &'a Upstream, model: &str) -> &'a str {
+    chat::rules_name(&upstream.config.name, upstream.config.vendor, model)
+}
+
 impl ProviderRequest {
     /// The handshake of a realtime session, whose query names the model.
     fn for_session(model: &str, query: Option<&str>) -> Self {
@@ -133,7 +137,7 @@ impl OutgoingRequest<'_> {
         }
         let target = Target {
             model: name,
-            provider: &upstream.config.name,
+            provider: rules_name(upstream, name),
             max_output_tokens: model.max_output_tokens,
         };
         let past_calls = call_ids::all(&request);
@@ -203,15 +207,17 @@ impl OutgoingRequest<'_> {
         let body = rewrite::upstream_body(self.body, self.facts, model, ask_usage, clamp);
         let body =
             translation::without_foreign_reasoning(self.endpoint, &body).map_or(body, Bytes::from);
+        if self.endpoint != Endpoint::ChatCompletions {
+            return Ok(body);
+        }
+        let provider = rules_name(upstream, model);
+        let body = chat::with_accepted_history(provider, model, &body).map_or(body, Bytes::from);
         // A prompt or a limit adds a bound before the provider is known.
-        let provider = &upstream.config.name;
         let is_added = ctx.prompt.is_some() || clamp.is_some() && knows_only_max_tokens(provider);
-        Ok(
-            match is_added && self.endpoint == Endpoint::ChatCompletions {
-                true => with_known_bound(provider, body),
-                false => body,
-            },
-        )
+        Ok(match is_added {
+            true => with_known_bound(provider, body),
+            false => body,
+        })
     }
 
     fn parsed(&self) -> Result<&(Request, Notes), TranslationError> {

@@ -73,6 +73,8 @@ pub struct UpstreamConfig {
     pub credentials: Vec<Secret>,
     /// How it signs in to its cloud; `None`: it has keys.
     pub auth: Option<CloudAuth>,
+    /// Its vendor's name in price lists, if its address or its name shows it.
+    pub vendor: Option<&'static str>,
     /// Timeouts of an attempt.
     pub timeouts: Timeouts,
     /// Further attempts after a failure.

@@ -245,6 +245,7 @@ impl ClientPool {
             responses_api: ResponsesApi::Passed,
             usage_in_stream: false,
             complete_on_disconnect: None,
+            vendor: None,
             pass_client_credential: false,
             ca_pem,
             http2: Http2::Auto,

@@ -38,6 +38,7 @@ fn config(base_url: &str) -> UpstreamConfig {
         responses_api: ResponsesApi::Passed,
         usage_in_stream: true,
         complete_on_disconnect: None,
+        vendor: None,
         pass_client_credential: false,
         ca_pem: None,
         http2: Http2::Auto,

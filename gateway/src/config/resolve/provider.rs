@@ -156,6 +156,7 @@ fn plan(
         allow_private_addresses: provider.allow_private_addresses,
         credentials: secrets,
         auth,
+        vendor: Vendor::of(checks, provider).name,
         timeouts: timeouts(checks, &at.key("timeouts"), &provider.timeouts),
         retries,
         responses_api: responses_api(checks, provider),

@@ -181,7 +181,7 @@ pub(crate) enum OutputFormat {
 pub(crate) struct Target<'a> {
     /// The model's name at the provider.
     pub(crate) model: &'a str,
-    /// The provider's name in the configuration.
+    /// The name of the provider or its vendor, which says what it does differently.
     pub(crate) provider: &'a str,
     /// Maximum output of the model, if it is known.
     pub(crate) max_output_tokens: Option<u64>,

@@ -18,7 +18,7 @@ pub(crate) fn fold_instructions(request: &mut Request, model: &str) {
 /// Puts a placeholder before the first call of each message that Gemini has not signed. Its
 /// endpoint for chat completions refuses such calls as its own API does.
 pub(crate) fn sign_foreign_calls(request: &mut Request, model: &str) {
-    if !Capabilities::of(model).is_third_generation() {
+    if !checks_signatures(model) {
         return;
     }
     let is_call = |part: &Part| matches!(part.content, Content::ToolCall(_));
@@ -40,6 +40,11 @@ pub(crate) fn sign_foreign_calls(request: &mut Request, model: &str) {
             message.parts.insert(first, placeholder.into());
         }
     }
+}
+
+/// Returns true if a model refuses calls without its signature.
+pub(crate) fn checks_signatures(model: &str) -> bool {
+    Capabilities::of(model).is_third_generation()
 }
 
 /// What Gemini takes in place of a signature for the call of another model.

@@ -30,7 +30,9 @@ use serde_json::{Value, json};
 use super::conversation::StreamError;
 use super::{ErrorBody, ErrorReason};
 
-pub(crate) use adapt::{fold_instructions, placeholder_signature, sign_foreign_calls};
+pub(crate) use adapt::{
+    checks_signatures, fold_instructions, placeholder_signature, sign_foreign_calls,
+};
 pub(crate) use binary::is_marked;
 pub(crate) use method::{endpoint_of_method, path, with_model, with_output_bound};
 pub(crate) use read_request::read_request;

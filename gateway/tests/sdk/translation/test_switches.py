@@ -39,8 +39,6 @@ FIRST: dict[str, Json] = {
 # in it. Each pair is a first provider and one that refuses this.
 REFUSED = {
     "/v1/chat/completions": {
-        ("openai", "deepseek"),
-        ("openai-chat", "deepseek"),
         ("deepseek", "openai"),
         ("deepseek", "openai-chat"),
         ("gemini", "openai"),

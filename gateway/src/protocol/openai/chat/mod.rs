@@ -1,5 +1,6 @@
 //! Translates OpenAI Chat Completions.
 
+mod history;
 mod provider;
 mod read_request;
 mod read_response;
@@ -7,7 +8,8 @@ mod reasoning;
 mod write_request;
 mod write_response;
 
-pub(crate) use provider::{knows_only_max_tokens, with_known_bound};
+pub(crate) use history::with_accepted_history;
+pub(crate) use provider::{knows_only_max_tokens, rules_name, with_known_bound};
 pub(crate) use read_request::read_request;
 pub(crate) use read_response::{Reader, read_response};
 pub(crate) use write_request::write_request;

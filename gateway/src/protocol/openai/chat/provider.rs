@@ -31,11 +31,7 @@ const ID_MAX: usize = 40;
 impl Provider {
     /// Recognizes a provider by a word of its name in the configuration, such as `azure-eu`.
     pub(super) fn named(name: &str) -> Self {
-        let name = name.to_ascii_lowercase();
-        let has = |word| {
-            name.split(|it: char| !it.is_alphanumeric())
-                .any(|it| it == word)
-        };
+        let has = |word| has_word(name, word);
         let is_compatible = has("like") || has("compatible") || has("custom");
         match () {
             () if has("azure") || has("openai") && !is_compatible => Provider::OpenAi,
@@ -83,6 +79,24 @@ impl Provider {
             _ if id.len() > ID_MAX => Cow::Owned(format!("call_{:016x}", fingerprint(id))),
             _ => Cow::Borrowed(id),
         }
+    }
+}
+
+pub(super) fn has_word(name: &str, word: &str) -> bool {
+    let mut words = name.split(|it: char| !it.is_alphanumeric());
+    words.any(|it| it.eq_ignore_ascii_case(word))
+}
+
+/// Returns the name that says which rules apply to a model at a provider: its name in the
+/// configuration if that has a known word, else that of its vendor.
+pub(crate) fn rules_name<'a>(name: &'a str, vendor: Option<&'a str>, model: &str) -> &'a str {
+    if Provider::named(name) != Provider::Other {
+        return name;
+    }
+    match vendor.unwrap_or(name) {
+        // Vertex AI also serves open models.
+        vendor if has_word(vendor, "vertex") && model.contains("gemini-") => "gemini",
+        vendor => vendor,
     }
 }
 
@@ -159,5 +173,27 @@ mod tests {
         assert!(own.len() == 9 && own.bytes().all(|it| it.is_ascii_alphanumeric()));
         assert_eq!(own, Provider::Mistral.call_id("call_1"));
         assert_ne!(own, Provider::Mistral.call_id("call_2"));
+    }
+
+    #[test]
+    fn the_vendor_decides_if_the_name_does_not() {
+        for (name, vendor, model, provider) in [
+            ("cn", Some("deepseek"), "m", Provider::DeepSeek),
+            ("deepseek-eu", Some("azure"), "m", Provider::DeepSeek),
+            (
+                "eu",
+                Some("vertex_ai"),
+                "google/gemini-3.8-flash",
+                Provider::Gemini,
+            ),
+            ("vertex", None, "meta/llama-4", Provider::Other),
+            ("gpu", None, "gemini-like", Provider::Other),
+        ] {
+            assert_eq!(
+                Provider::named(rules_name(name, vendor, model)),
+                provider,
+                "{name}"
+            );
+        }
     }
 }

@@ -182,6 +182,9 @@ impl Detail {
     }
 }
 
+/// Stands in for reasoning that is not known. DeepSeek refuses an empty text.
+pub(super) const NO_REASONING: &str = " ";
+
 /// Gemini's signature, as Google's compatible endpoint has it in a call.
 #[derive(Clone, Debug, Serialize)]
 pub(super) struct ExtraContent {

@@ -11,12 +11,10 @@ use crate::protocol::conversation::{
 };
 use crate::protocol::openai::chat::provider::Provider;
 use crate::protocol::openai::chat::reasoning::ExtraContent;
+use crate::protocol::openai::chat::reasoning::NO_REASONING;
 
 /// Stands in for the model's answer where two roles must not follow one another.
 const ANSWER: &str = "OK.";
-
-/// Stands in for reasoning that is not known. DeepSeek refuses an empty text.
-const NO_REASONING: &str = " ";
 
 #[derive(Debug, Serialize)]
 pub(super) struct Message<'a> {
