@@ -99,7 +99,10 @@ impl Node {
             Node::Other(_) => return,
         };
         let mut limits = Vec::new();
+        let is_enum = fields.iter().any(|(name, _)| name == "enum");
         fields.retain(|(name, value)| match value {
+            // Claude refuses the values of an enum that has several types.
+            Node::Array(_) if name == "type" && is_enum => false,
             // Lists may have to have one item, but not more.
             Node::Other(limit) if name == "minItems" && limit.as_u64() <= Some(1) => true,
             Node::Other(limit) if REFUSED.contains(&name.as_str()) => {

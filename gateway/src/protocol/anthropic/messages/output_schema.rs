@@ -88,6 +88,8 @@ impl Adapter {
                 "$defs" | "definitions" => kept.push((name, self.definitions(value, depth)?)),
                 // With a union, they would only repeat what its schemas say.
                 "type" if has_union => {}
+                // Claude refuses the values of an enum that has several types.
+                "type" if value.starts_with(b"[") && view::field(schema, b"enum").is_some() => {}
                 "properties" | "items" | "required" | "enum" | "const" if has_union => return None,
                 "anyOf" | "oneOf" => kept.push(("anyOf", self.list(value, depth)?)),
                 "allOf" if items(value).count() == 1 => {
@@ -234,6 +236,10 @@ mod tests {
             (
                 r#"{"oneOf":[{"type":"string","format":"email"},{"type":"null"}],"default":null}"#,
                 r#"{"anyOf":[{"type":"string","format":"email"},{"type":"null"}],"description":"{default: null}"}"#,
+            ),
+            (
+                r#"{"type":["string","null"],"enum":["F",null]}"#,
+                r#"{"enum":["F",null]}"#,
             ),
             (
                 r##"{"$ref":"#/$defs/A","$defs":{"A":{"type":"array","items":{"$ref":"#/$defs/B"}},"B":{"const":1}}}"##,

@@ -32,6 +32,8 @@ fn structured_outputs_get_closed_objects_without_limits() {
         r#""additionalProperties":false}"#,
     );
     assert_eq!(for_output(&raw(given)), expected);
+    let nullable = raw(r#"{"type":["string","null"],"enum":["F",null]}"#);
+    assert_eq!(for_output(&nullable), r#"{"enum":["F",null]}"#);
 }
 
 #[test]
