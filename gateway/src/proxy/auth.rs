@@ -85,6 +85,18 @@ pub(super) fn authenticate(
     find_key(live, &KeyHash::new(credential(headers)?), now)
 }
 
+/// The query for a provider, without parameters in which clients repeat their virtual key.
+pub(super) fn without_keys(query: &str) -> Option<String> {
+    let is_key = |pair: &&str| {
+        let name = pair.split('=').next().unwrap_or_default();
+        ["key", "api-key", "api_key"]
+            .iter()
+            .any(|it| name.eq_ignore_ascii_case(it))
+    };
+    let kept: Vec<&str> = query.split('&').filter(|pair| !is_key(pair)).collect();
+    (!kept.is_empty()).then(|| kept.join("&"))
+}
+
 /// The same caller in a newer configuration.
 ///
 /// # Errors

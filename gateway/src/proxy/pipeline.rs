@@ -279,7 +279,10 @@ async fn open_response(
     // The client may have given up while its request waited, and a provider would bill it.
     check_connected(session)?;
     let head = session.req_header();
-    let (client_headers, query) = (head.headers.clone(), head.uri.query().map(str::to_owned));
+    let (client_headers, query) = (
+        head.headers.clone(),
+        head.uri.query().and_then(auth::without_keys),
+    );
     if let Some(account) = &mut ctx.account {
         account.shows_attempts = client_headers.contains_key(ATTEMPTS_HEADER);
     }

@@ -105,8 +105,6 @@ fn an_error_that_quotes_our_credential_does_not_reach_the_client() {
 
 #[test]
 fn an_error_with_the_status_200_does_not_show_the_credential() {
-    use crate::harness::conf::OPENAI_SECRET;
-
     let upstream = Upstream::start(|exchange| {
         let message = format!("cannot serve {OPENAI_SECRET}");
         let error = json!({"error": {"message": message, "type": "invalid_request_error"}});
@@ -129,5 +127,18 @@ fn an_error_with_the_status_200_does_not_show_the_credential() {
             let text = node.post(path, &body).text();
             assert!(text.contains("cannot serve ***"), "{path} {when}: {text}");
         }
+    }
+}
+
+#[test]
+fn a_virtual_key_in_the_query_is_not_forwarded() {
+    let upstream = Upstream::chat();
+    let node = Node::start(&Conf::for_upstream(upstream.address));
+    let body = json!({"model": "gpt-4o-mini", "messages": [{"role": "user", "content": "hi"}]});
+    for (sent, forwarded) in [("key=K", ""), ("a=1&api-key=K&monkey=2", "?a=1&monkey=2")] {
+        let path = format!("/v1/chat/completions?{}", sent.replace('K', KEY));
+        assert_eq!(node.post(&path, &body).status(), 200);
+        let seen = upstream.seen().pop().expect("a request");
+        assert_eq!(seen.path, format!("/v1/chat/completions{forwarded}"));
     }
 }
