@@ -1,12 +1,15 @@
 """The proxies that Tyr is compared with, and wrk, which loads them."""
 
 import dataclasses
+import json
 import os
 import pathlib
 import re
 import shutil
 import subprocess
 import sys
+import urllib.error
+import urllib.request
 from collections.abc import Sequence
 
 import harness
@@ -51,8 +54,17 @@ LITELLM = """
 model_list:
   - model_name: {model}
     litellm_params: {{model: anthropic/{model}, api_base: "http://127.0.0.1:{upstream}", api_key: sk-upstream}}
-general_settings: {{master_key: {key}}}
+general_settings: {settings}
 """
+
+# Its own virtual keys need Prisma's engine, which is in no package registry.
+LITELLM_AUTH = """
+from litellm.proxy._types import UserAPIKeyAuth
+
+async def auth(request, api_key):
+    return UserAPIKeyAuth(api_key=api_key, max_budget={budgets}[api_key])
+"""
+SMALL_KEY = "sk-with-a-small-budget"
 
 
 class Invalid(Exception):
@@ -168,17 +180,20 @@ def _litellm(no_install: bool) -> str:
     if no_install:
         raise harness.Missing("not installed")
     print("installing LiteLLM", file=sys.stderr)
-    pip: list[str | pathlib.Path] = [
-        venv / "bin/pip",
-        "install",
-        "--quiet",
-        # If a dependency is missing, pip would go back to a version without the Rust path.
-        "litellm[proxy]>=1.113.5",
-        "litellm-proxy",
-    ]
+    # A mirror may lack the exact version of the enterprise features, which are not used.
+    overrides = venv / "overrides.txt"
+    install: list[str | pathlib.Path] = [venv / "bin/uv", "pip", "install", "--quiet"]
+    install += ["--python", venv, "--override", overrides]
+    # Earlier versions have no Rust path.
+    install += ["litellm[proxy]>=1.113.5", "litellm-proxy"]
     try:
         subprocess.run([sys.executable, "-m", "venv", venv], check=True, timeout=60)
-        subprocess.run(pip, check=True, timeout=900)
+        overrides.write_text("litellm-enterprise\n")
+        subprocess.run(
+            [venv / "bin/pip", "install", "-q", "uv"], check=True, timeout=300
+        )
+        env = {**os.environ, "RUST_LOG": "error"}
+        subprocess.run(install, check=True, timeout=900, env=env)
     except subprocess.SubprocessError as problem:
         shutil.rmtree(venv, ignore_errors=True)
         raise harness.Missing(f"cannot be installed: {problem}") from problem
@@ -186,20 +201,51 @@ def _litellm(no_install: bool) -> str:
 
 
 def start_litellm(
-    processes: harness.Processes, upstream: int, model: str, no_install: bool
+    processes: harness.Processes,
+    upstream: int,
+    model: str,
+    no_install: bool,
+    has_budget: bool,
 ) -> Target:
-    """Its Rust path serves `/v1/messages` only."""
+    """Its Rust path serves `/v1/messages` only, and passes keys with a budget to Python."""
     program, port = _litellm(no_install), harness.free_port()
-    conf = pathlib.Path(processes.folder) / "litellm.yaml"
-    key = harness.KEYS["load"]
-    conf.write_text(LITELLM.format(model=model, upstream=upstream, key=key))
+    name = "litellm-budget" if has_budget else "litellm"
+    conf, key = pathlib.Path(processes.folder) / f"{name}.yaml", harness.KEYS["load"]
+    settings: dict[str, object] = {"master_key": key}
+    if has_budget:
+        auth = LITELLM_AUTH.format(budgets={key: 1e9, SMALL_KEY: 1e-6})
+        conf.with_name("budgets.py").write_text(auth)
+        settings = {
+            "master_key": f"{key}-master",
+            "custom_auth": "budgets.auth",
+            "custom_auth_run_common_checks": True,
+        }
+    conf.write_text(
+        LITELLM.format(model=model, upstream=upstream, settings=json.dumps(settings))
+    )
     command = [program, "--config", conf, "--host", "127.0.0.1", "--port", port]
     env = {"LITELLM_RUST_FIRST": "true", "LITELLM_LOCAL_MODEL_COST_MAP": "true"}
     process = processes.start(
-        "litellm", command, port, "/health/liveliness", env, seconds=180
+        name, command, port, "/health/liveliness", env, seconds=180
     )
+    if has_budget and not any(_is_over_budget(port, model) for _ in range(20)):
+        raise Invalid("LiteLLM does not enforce the budget")
     # A supervisor, the proxy in Python and the gateway in Rust.
     return Target(process, port, [process.pid, *process.children()])
+
+
+def _is_over_budget(port: int, model: str) -> bool:
+    """Sends a request with the key whose budget is too small for two."""
+    messages = [{"role": "user", "content": "hi"}]
+    body = json.dumps({"model": model, "max_tokens": 20, "messages": messages})
+    headers = {"content-type": "application/json", "x-api-key": SMALL_KEY}
+    url = f"http://127.0.0.1:{port}/v1/messages"
+    try:
+        request = urllib.request.Request(url, body.encode(), headers)
+        with urllib.request.urlopen(request, timeout=60):
+            return False
+    except urllib.error.HTTPError as refusal:
+        return b"Budget has been exceeded" in refusal.read()
 
 
 def wrk(
