@@ -153,8 +153,8 @@ fn is_later(known: &Entity, other: &Entity) -> bool {
     }
 }
 
-/// Returns the entities to write back: those of which this node knows a later change. That includes
-/// the deletion of one that the store never had, because a node that was cut off may still have it.
+/// Returns a write for each entity whose local state is newer than the stored one. A deletion is
+/// written even if the store lacks the entity, because a node that was cut off may still have it.
 fn lost(known: &Entities, stored: &Entities) -> Vec<EntityWrite> {
     let write = |(place, entity): (&(String, String), &Entity)| {
         let found = stored.get(place);

@@ -25,7 +25,7 @@ fn put(log: &EntityLog, name: &str, body: Option<&str>) -> u64 {
 }
 
 /// Returns all further changes that a node reports: name and body, the newest of each.
-fn told(log: &EntityLog) -> Vec<(String, Option<String>)> {
+fn poll_all(log: &EntityLog) -> Vec<(String, Option<String>)> {
     let mut all = std::collections::BTreeMap::new();
     loop {
         let page = log.poll().unwrap();
@@ -52,13 +52,13 @@ fn what_a_restored_database_lost_is_written_again_and_later_changes_reach_every_
     for name in ["changed", "deleted", "key"] {
         put(first, name, Some("1"));
     }
-    logs.iter().for_each(|log| drop(told(log)));
+    logs.iter().for_each(|log| drop(poll_all(log)));
     server.admin(&database, SAVE);
     put(first, "changed", Some("2"));
     put(first, "deleted", None);
     let lost = put(first, "made", Some("1"));
-    told(second);
-    told(third);
+    poll_all(second);
+    poll_all(third);
 
     server.admin(&database, PUT_BACK);
     // The next revision would be one that the other nodes have seen.
@@ -66,7 +66,7 @@ fn what_a_restored_database_lost_is_written_again_and_later_changes_reach_every_
     assert!(after > lost);
     let expected = |name: &str, body: Option<&str>| (name.to_owned(), body.map(str::to_owned));
     for log in [first, third] {
-        assert!(told(log).contains(&expected("key", Some("off"))));
+        assert!(poll_all(log).contains(&expected("key", Some("off"))));
     }
     let store = PostgresStore::open(&config).unwrap();
     let now: Vec<_> = store.entities_since(0, 100).unwrap();
@@ -84,8 +84,8 @@ fn what_a_restored_database_lost_is_written_again_and_later_changes_reach_every_
     assert_eq!(now, whole);
     crate::store::verify_store(&store, &[]).unwrap();
     // The repair is complete: no node reports anything again.
-    told(second);
-    assert_eq!(logs.each_ref().map(told), [vec![], vec![], vec![]]);
+    poll_all(second);
+    assert_eq!(logs.each_ref().map(poll_all), [vec![], vec![], vec![]]);
 }
 
 #[test]
@@ -104,14 +104,15 @@ fn a_node_that_missed_changes_does_not_undo_them() {
         for name in ["changed", "deleted", "kept"] {
             put(&current, name, Some("1"));
         }
-        let mut seen_there: std::collections::BTreeMap<_, _> = told(&cut_off).into_iter().collect();
+        let mut on_cut_off_node: std::collections::BTreeMap<_, _> =
+            poll_all(&cut_off).into_iter().collect();
         put(&current, "changed", Some("2"));
         put(&current, "deleted", None);
         put(&current, "old", None);
 
         server.admin(&database, PUT_BACK);
         if is_first {
-            seen_there.extend(told(&cut_off));
+            on_cut_off_node.extend(poll_all(&cut_off));
         }
         if is_offered {
             let after = current.revision();
@@ -131,8 +132,8 @@ fn a_node_that_missed_changes_does_not_undo_them() {
                 assert!(expected.contains(&seen), "{seen:?} came back");
             }
         }
-        seen_there.extend(told(&cut_off));
-        assert_eq!(Vec::from_iter(seen_there), expected);
+        on_cut_off_node.extend(poll_all(&cut_off));
+        assert_eq!(Vec::from_iter(on_cut_off_node), expected);
         let stored = store().entities_since(0, 100).unwrap().into_iter();
         let mut stored: Vec<_> = stored
             .map(|it| (it.name, it.body.map(String::from)))
