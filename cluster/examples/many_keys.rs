@@ -57,6 +57,7 @@ fn key(number: u64, limited: bool) -> EntityWrite {
         name,
         expect: Expect::Absent,
         body: Some(body.to_string()),
+        changed_at: None,
     }
 }
 

@@ -45,6 +45,8 @@ pub struct EntityWrite {
     pub expect: Expect,
     /// JSON; `None` deletes.
     pub body: Option<String>,
+    /// The time of an earlier change that is written again; `None` for that of the audit row.
+    pub changed_at: Option<Timestamp>,
 }
 
 /// One change for the audit log. The caller masks secrets in the texts.

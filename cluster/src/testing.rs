@@ -516,5 +516,6 @@ pub(crate) fn entity_write(name: &str, expect: Expect, body: Option<&str>) -> En
         name: name.to_owned(),
         expect,
         body: body.map(str::to_owned),
+        changed_at: None,
     }
 }

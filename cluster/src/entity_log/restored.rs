@@ -7,8 +7,8 @@
 //! from its last-good file and reads the others. An interrupted comparison is repeated with the
 //! next poll.
 //!
-//! That first node may have missed changes, and what it writes back gets a new revision. So between
-//! revisions on both sides of the step, the time of the change decides.
+//! That first node may have missed changes, and what it writes back gets a new revision but keeps its
+//! time. So between revisions on both sides of a step, the time of the change decides.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -115,8 +115,7 @@ impl EntityLog {
     }
 
     fn write_again(&self, lost: &[EntityWrite]) -> Result<(), StoreError> {
-        // No change that this node has missed is older than the newest one that it knows.
-        let newest = self.known()?.into_values().map(|one| one.changed_at).max();
+        let newest = lost.iter().filter_map(|write| write.changed_at).max();
         let change = Change {
             at: newest.unwrap_or_default(),
             actor: "tyr".to_owned(),
@@ -167,6 +166,7 @@ fn lost(known: &Entities, stored: &Entities) -> Vec<EntityWrite> {
             name: entity.name.clone(),
             expect: live.map_or(Expect::Absent, |found| Expect::Revision(found.revision)),
             body: entity.body.as_deref().map(str::to_owned),
+            changed_at: Some(entity.changed_at),
         })
     };
     known.iter().filter_map(write).collect()

@@ -207,6 +207,7 @@ impl EntityLog {
             name: hash.to_owned(),
             expect: Expect::Absent,
             body: Some(BODY.to_owned()),
+            changed_at: None,
         };
         let written = match self.commit(&[write], change) {
             Ok(written) => written.entities,

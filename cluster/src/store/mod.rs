@@ -81,8 +81,8 @@ pub(crate) const PURGE_BATCH: u32 = 1_000;
 /// How long the node that stored a job watches it before another one may. Nodes renew it.
 pub(crate) const JOB_LEASE: Duration = Duration::from_secs(60);
 
-/// How far the revision is raised above the one that a node has seen, if the store has a smaller
-/// one. The step is so large that every node notices it and no revision is used twice.
+/// How far the revision is raised at least above the one that a node has seen, if the store has a
+/// smaller one. The step is so large that every node notices it and no revision is used twice.
 pub(crate) const REVISION_GAP: u64 = 1 << 20;
 
 /// Options for reading settled cells.
@@ -241,8 +241,8 @@ pub(crate) trait Store: ClusterStore + Send + Sync + Debug {
     /// A revision is never split, so the next call continues after the last one.
     fn entities_since(&self, after: u64, limit: u32) -> Result<Vec<Entity>, StoreError>;
 
-    /// Returns the present revision, and true if it had to be raised to [`REVISION_GAP`] above
-    /// `seen`. The latter means that the store was restored to an earlier state.
+    /// Returns the present revision, and true if it had to be raised to at least [`REVISION_GAP`]
+    /// above `seen`. The latter means that the store was restored to an earlier state.
     fn ensure_revision(&self, seen: u64) -> Result<(u64, bool), StoreError> {
         Ok((seen, false))
     }

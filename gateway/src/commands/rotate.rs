@@ -135,6 +135,7 @@ fn resealed(
         name: name.to_owned(),
         expect: Expect::Revision(entity.revision),
         body: Some(body.to_string()),
+        changed_at: None,
     };
     let change = Change {
         at: now,

@@ -370,7 +370,7 @@ impl Store for MemoryStore {
                 name: write.name.clone(),
                 revision,
                 body: write.body.as_deref().map(Into::into),
-                changed_at: change.at,
+                changed_at: write.changed_at.unwrap_or(change.at),
             };
             entities.insert(place, entity.clone());
             written.push(entity);

@@ -17,9 +17,16 @@ use crate::store::{REVISION_GAP, WrittenEntities, check_expectation};
 const RAISE_REVISION: &str =
     "UPDATE entity_revision SET revision = revision + $1 RETURNING revision";
 
+// One step per second of the clock, at least: after a second restore, a node that missed the first
+// one must not raise the revision to a number that the others have seen. The clock counts from 2026,
+// so that revisions stay exact as numbers of JavaScript.
 const RAISE_LOST: &str = "
     WITH raised AS (
-        UPDATE entity_revision SET revision = $1 + $2 WHERE revision < $1 RETURNING revision
+        UPDATE entity_revision SET revision = greatest(
+            $1::bigint + $2::bigint,
+            (extract(epoch FROM clock_timestamp() - timestamptz '2026-01-01 00:00Z')
+                * $2::bigint)::bigint)
+        WHERE revision < $1 RETURNING revision
     )
     SELECT coalesce((SELECT revision FROM raised), (SELECT revision FROM entity_revision)),
         EXISTS (SELECT 1 FROM raised)";
@@ -118,6 +125,7 @@ async fn write_one(
     if let Err(refused) = check_expectation(write, found) {
         return Ok(Err(refused));
     }
+    let at = write.changed_at.unwrap_or(at);
     let keep = transaction.prepare_cached(WRITE_ENTITY).await?;
     let parameters: [&(dyn ToSql + Sync); 5] = [
         &write.kind,

@@ -90,6 +90,7 @@ fn write_one(
         })
         .map_err(|source| failed("read an entity", source))?;
     check_expectation(write, found.map(unsigned))?;
+    let at = write.changed_at.unwrap_or(at);
     transaction
         .prepare_cached(WRITE_ENTITY)
         .and_then(|mut statement| {

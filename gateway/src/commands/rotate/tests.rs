@@ -56,6 +56,7 @@ fn put(
         name: name.to_owned(),
         expect,
         body: Some(body.to_string()),
+        changed_at: None,
     };
     let change = Change {
         at: Timestamp(1),

@@ -279,6 +279,7 @@ impl EntityService {
             name: step.name.to_owned(),
             expect: step.expect,
             body: step.body.clone(),
+            changed_at: None,
         };
         let written = entity_store
             .write(&[write], &change)

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use super::*;
 use crate::entity::Expect;
 use crate::entity_log::EntityLog;
+use crate::store::REVISION_GAP;
 use crate::testing::{change, entity_write};
 
 const SAVE: &str = "
@@ -140,5 +141,44 @@ fn a_node_that_missed_changes_does_not_undo_them() {
             .collect();
         stored.sort();
         assert_eq!(stored, expected);
+    }
+}
+
+#[test]
+fn a_second_restore_does_not_bring_a_deleted_entity_back() {
+    // Whether the node that missed the deletion repairs the first restore too.
+    for repairs_both in [false, true] {
+        let server = postgres::shared();
+        let database = server.database();
+        let store = || Arc::new(PostgresStore::open(&config(server, &database)).unwrap());
+        let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let open =
+            |dir: &tempfile::TempDir| EntityLog::open(store(), AuditKey::keyless(), dir.path());
+        let [current, cut_off] = dirs.each_ref().map(|dir| open(dir).unwrap());
+        server.admin(&database, SAVE);
+        put(&current, "deleted", Some("1"));
+        poll_all(&cut_off);
+        put(&current, "deleted", None);
+
+        server.admin(&database, PUT_BACK);
+        let first = if repairs_both { &cut_off } else { &current };
+        let raised = put(first, "unrelated", Some("1"));
+        server.admin(&database, PUT_BACK);
+        until("a second has passed since the first repair", || {
+            let (next, _) = store().ensure_revision(1).unwrap();
+            server.admin(&database, PUT_BACK);
+            next > raised + REVISION_GAP
+        });
+        for name in ["a", "b", "c"] {
+            put(&cut_off, name, Some("1"));
+        }
+
+        let has_it = |log| poll_all(log).contains(&("deleted".into(), Some("1".into())));
+        assert!(!has_it(&current), "{repairs_both}");
+        let on_cut_off_node = poll_all(&cut_off);
+        assert!(
+            on_cut_off_node.contains(&("deleted".into(), None)),
+            "{repairs_both}: {on_cut_off_node:?}"
+        );
     }
 }

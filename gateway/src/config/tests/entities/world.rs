@@ -176,6 +176,7 @@ impl EntityStore for Shelf {
             name: hash.to_owned(),
             expect: Expect::Any,
             body: Some("{}".to_owned()),
+            changed_at: None,
         };
         match self.write(&[write], change) {
             Ok(_) => Ok(Persisted(true)),
