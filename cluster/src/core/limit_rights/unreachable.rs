@@ -56,10 +56,12 @@ impl Core {
             .saturating_sub(self.heard_at(&keys).unwrap_or(now.mono));
         let silent_ms = u64::try_from(silent.as_millis()).unwrap_or(u64::MAX);
         let heard = Timestamp(now.wall.0.saturating_sub(silent_ms));
+        // After a restart, its own rights are blocked until it has heard those nodes.
+        let has_little = free(false) / MOST_TIMES > free(true) || !self.knows_earlier_runs();
         counter.set_unreachable_rights(Some(UnreachableRights {
             nodes,
             amount: free(false),
-            most_since: (free(false) / MOST_TIMES > free(true)).then_some(heard),
+            most_since: has_little.then_some(heard),
             until: returns_at.max().unwrap_or(term.returns_at),
         }));
     }
