@@ -25,6 +25,7 @@ use super::objects::ObjectHolder;
 use super::rewrite::{self, RequestFacts};
 use super::rule_input::RuleInput;
 use super::settle::{AdmittedRequest, RequestAccount};
+use super::wait_queue::Waiter;
 use crate::config::live::LiveConfig;
 use crate::protocol::Endpoint;
 
@@ -52,29 +53,28 @@ pub(super) struct AdmissionRequest<'a> {
 
 /// Admits a request and opens its account in `ctx`, or returns the refusal.
 ///
-/// A request may have waited for its body or in a queue. If the configuration has changed meanwhile,
-/// it is admitted once more, so that it does not outlast a revocation.
+/// A request may have waited for its body or in a queue, so it is judged by the configuration of the
+/// moment of its reservation.
 pub(super) async fn admit(
     ctx: &mut RequestContext,
     mut caller: CallerIdentity,
     request: &AdmissionRequest<'_>,
 ) -> Result<UpstreamPlan, ErrorReply> {
-    let mut is_repeated = false;
-    loop {
-        let outcome = decide(ctx, &caller, request).await?;
-        if Arc::ptr_eq(&ctx.live, &ctx.services.live.load()) {
-            return Ok(open_account(ctx, caller, request.facts, outcome));
+    let services = &*ctx.services;
+    let mut waiter = Waiter::new(&services.queues, &services.metrics);
+    let mut is_current = Arc::ptr_eq(&ctx.live, &services.live.load());
+    let outcome = loop {
+        if !is_current {
+            ctx.live = services.live.load_full();
+            caller = auth::renew(&ctx.live, &caller, services.clock.now())?;
         }
-        let live = ctx.services.live.load_full();
-        let renewed = auth::renew(&live, &caller, ctx.services.clock.now());
-        // Frequent changes must not keep it waiting.
-        if is_repeated && renewed.is_ok() {
-            return Ok(open_account(ctx, caller, request.facts, outcome));
+        match decide(ctx, &caller, request, &mut waiter).await? {
+            Some(outcome) => break outcome,
+            None => is_current = false,
         }
-        drop(outcome);
-        ctx.services.queues.wake();
-        (caller, ctx.live, is_repeated) = (renewed?, live, true);
-    }
+    };
+    drop(waiter);
+    Ok(open_account(ctx, caller, request.facts, outcome))
 }
 
 /// A request with its route and its reservation.
@@ -86,11 +86,13 @@ struct AdmissionOutcome {
     clamp: Option<u64>,
 }
 
+/// Returns `None` if the configuration has changed or the key has expired during a wait.
 async fn decide(
     ctx: &RequestContext,
     caller: &CallerIdentity,
     request: &AdmissionRequest<'_>,
-) -> Result<AdmissionOutcome, ErrorReply> {
+    waiter: &mut Waiter<'_>,
+) -> Result<Option<AdmissionOutcome>, ErrorReply> {
     let live = &*ctx.live;
     let mut routed = route(ctx, live, caller, request)?;
     named_models::keep_allowed(
@@ -113,23 +115,31 @@ async fn decide(
     };
     admission.candidates = admission.estimate_demand();
     admission.count_if_tight(request).await;
-    let admitted = admission
-        .reserve_in_turn(request)
-        .await
-        .map_err(|rejection| admission.refusal(&rejection))?;
+    let admitted = loop {
+        let rejection = match admission.reserve(request) {
+            Ok(admitted) => break admitted,
+            Err(rejection) => rejection,
+        };
+        if !waiter.wait(&caller.key.name, &rejection).await {
+            return Err(admission.refusal(&rejection));
+        }
+        if !admission.is_current() {
+            return Ok(None);
+        }
+    };
     let Admission {
         profile,
         candidates,
         clamp,
         ..
     } = admission;
-    Ok(AdmissionOutcome {
+    Ok(Some(AdmissionOutcome {
         routed,
         admitted,
         profile,
         candidates,
         clamp: clamp.to,
-    })
+    }))
 }
 
 fn open_account(
@@ -325,15 +335,11 @@ impl Admission<'_> {
         self.candidates = self.estimate_demand();
     }
 
-    /// Reserves what the request needs. If a limit on requests in flight is full and has a
-    /// queue, waits there.
-    async fn reserve_in_turn(
-        &mut self,
-        request: &AdmissionRequest<'_>,
-    ) -> Result<Admitted, Box<Rejection>> {
-        let (services, key) = (&self.ctx.services, &self.caller.key.name);
-        let reserve = || self.reserve(request);
-        services.queues.admit(&services.metrics, key, reserve).await
+    /// Returns true if the configuration and the validity of the key are as at the start.
+    fn is_current(&self) -> bool {
+        let services = &self.ctx.services;
+        Arc::ptr_eq(&self.ctx.live, &services.live.load())
+            && auth::renew(self.live, self.caller, services.clock.now()).is_ok()
     }
 
     /// Reserves what the request needs. Lowers its output bound for limits with

@@ -6,7 +6,7 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use policy::{Admitted, OnTight, Rejection};
+use policy::{OnTight, Rejection};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -32,9 +32,18 @@ struct WaitQueue {
     again: bool,
 }
 
+/// The waiting of one request. It keeps its place and its deadline from one attempt to the next.
+#[derive(Debug)]
+pub(super) struct Waiter<'a> {
+    queues: &'a WaitQueues,
+    metrics: &'a Metrics,
+    until: Option<Instant>,
+    place: Option<QueuePlace<'a>>,
+}
+
 /// The place of a request in a queue.
 #[derive(Debug)]
-pub(super) struct QueuePlace<'a> {
+struct QueuePlace<'a> {
     queues: &'a WaitQueues,
     limit: String,
     turn: oneshot::Receiver<()>,
@@ -46,7 +55,7 @@ pub(super) struct QueuePlace<'a> {
 impl WaitQueues {
     /// Adds a request to the queue of a limit. `before`: the place whose turn it has used in
     /// vain; it comes first again. Returns `None` if `max` requests wait already.
-    pub(super) fn enter<'a>(
+    fn enter<'a>(
         &'a self,
         limit: String,
         key: &Arc<str>,
@@ -76,42 +85,6 @@ impl WaitQueues {
         })
     }
 
-    /// Repeats `reserve` while a limit on requests in flight is full and has a queue.
-    ///
-    /// # Errors
-    /// A limit without a queue refuses, the queue is full, or the request has waited too long.
-    pub(super) async fn admit(
-        &self,
-        metrics: &Metrics,
-        key: &Arc<str>,
-        mut reserve: impl FnMut() -> Result<Admitted, Box<Rejection>>,
-    ) -> Result<Admitted, Box<Rejection>> {
-        let mut until = None;
-        let mut place = None;
-        loop {
-            let rejection = match reserve() {
-                Ok(admitted) => return Ok(admitted),
-                Err(rejection) => rejection,
-            };
-            let OnTight::Queue(queue) = rejection.on_tight else {
-                return Err(rejection);
-            };
-            let limit = rejection.limit_label();
-            let Some(mut entered) = self.enter(limit, key, queue.max, place.take()) else {
-                return Err(rejection);
-            };
-            let until = *until.get_or_insert_with(|| Instant::now() + queue.timeout);
-            let _waits = metrics.queued();
-            if tokio::time::timeout_at(until, entered.turn())
-                .await
-                .is_err()
-            {
-                return Err(rejection);
-            }
-            place = Some(entered);
-        }
-    }
-
     /// Lets the next request of each limit try again, because another one has ended.
     pub fn wake(&self) {
         // Without a queue, the end of a request costs no more than this.
@@ -133,9 +106,11 @@ impl WaitQueues {
         self.len() == 0
     }
 
-    fn end_turn(&self, limit: &str) {
+    fn pass_turn(&self, limit: &str) {
         let mut queues = self.lock();
         if let Some(queue) = queues.get_mut(limit) {
+            // The limit may have room for more than the request that leaves.
+            queue.again = true;
             queue.end_turn();
         }
         self.clean(&mut queues);
@@ -212,11 +187,43 @@ impl WaitQueue {
     }
 }
 
+// === impl Waiter ===
+
+impl<'a> Waiter<'a> {
+    pub(super) fn new(queues: &'a WaitQueues, metrics: &'a Metrics) -> Self {
+        Waiter {
+            queues,
+            metrics,
+            until: None,
+            place: None,
+        }
+    }
+
+    /// Waits until the request may try again. Returns false if the rejection is final: its limit has
+    /// no queue, the queue is full, or the request has waited too long.
+    pub(super) async fn wait(&mut self, key: &Arc<str>, rejection: &Rejection) -> bool {
+        let OnTight::Queue(queue) = rejection.on_tight else {
+            return false;
+        };
+        let (limit, before) = (rejection.limit_label(), self.place.take());
+        let Some(mut place) = self.queues.enter(limit, key, queue.max, before) else {
+            return false;
+        };
+        let until = *self
+            .until
+            .get_or_insert_with(|| Instant::now() + queue.timeout);
+        let _waits = self.metrics.queued();
+        let has_turn = tokio::time::timeout_at(until, place.turn()).await.is_ok();
+        self.place = has_turn.then_some(place);
+        has_turn
+    }
+}
+
 // === impl QueuePlace ===
 
 impl QueuePlace<'_> {
     /// Waits for the turn, which lasts until the place is dropped.
-    pub(super) async fn turn(&mut self) {
+    async fn turn(&mut self) {
         if !self.has_turn {
             // The sender is dropped only after the turn.
             let _ = (&mut self.turn).await;
@@ -229,7 +236,7 @@ impl Drop for QueuePlace<'_> {
     fn drop(&mut self) {
         // The turn may have come just when the time was over.
         if self.has_turn || self.turn.try_recv().is_ok() {
-            self.queues.end_turn(&self.limit);
+            self.queues.pass_turn(&self.limit);
         }
     }
 }
@@ -257,8 +264,8 @@ mod tests {
         let mut waiting = ["a", "a", "a", "b"].map(|key| enter(&queues, key, None));
         assert!(enter(&queues, "c", None).is_none(), "the queue is full");
         let mut order = Vec::new();
+        queues.wake();
         for _ in 0..4 {
-            queues.wake();
             let next = waiting
                 .iter_mut()
                 .position(|place| place.as_mut().is_some_and(has_turn));
@@ -282,9 +289,7 @@ mod tests {
         let mut first = enter(&queues, "a", Some(first)).unwrap();
         assert!(has_turn(&mut first) && !has_turn(&mut second));
         drop(first);
-        assert!(!has_turn(&mut second), "nothing has ended");
-        queues.wake();
-        assert!(has_turn(&mut second));
+        assert!(has_turn(&mut second), "the limit may have more room");
     }
 
     #[test]
@@ -298,9 +303,7 @@ mod tests {
         let third = enter(&queues, "c", None).unwrap();
         let mut fourth = enter(&queues, "d", None).unwrap();
         drop(second);
-        queues.wake();
         drop(third);
-        queues.wake();
         assert!(has_turn(&mut fourth));
     }
 }

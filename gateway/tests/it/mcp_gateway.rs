@@ -9,15 +9,19 @@ use crate::harness::conf::{KEY, OTHER_KEY};
 use crate::harness::mcp::{self, VERSIONS, request};
 use crate::harness::{Ask, Conf, Connection, Node, Upstream, eventually};
 
-/// A node with a server `files`; `key_lines` are more fields of the demo key.
-fn node(server: &Upstream, server_lines: &str, key_lines: &str) -> Node {
+/// A configuration with a server `files`; `key_lines` are more fields of the demo key.
+fn conf(server: &Upstream, server_lines: &str, key_lines: &str) -> Conf {
     let mut conf = Conf::for_upstream(server.address).limited(key_lines);
     conf.more = format!(
         "mcp_servers:\n  - name: files\n    url: http://{}/mcp\n{server_lines}\
          mcp_tool_groups: [{{name: reading, tools: [files/read_*]}}]\n",
         server.address
     );
-    let node = Node::start(&conf);
+    conf
+}
+
+fn node(server: &Upstream, server_lines: &str, key_lines: &str) -> Node {
+    let node = Node::start(&conf(server, server_lines, key_lines));
     eventually("the tools of the server are known", || {
         (node.metric("tyr_mcp_server_tools", "files") > 0.0).then_some(())
     });
@@ -301,6 +305,38 @@ fn a_client_that_leaves_cancels_its_call() {
     // The server may have done what it was asked.
     let ended = (record.end_reason.as_str(), record.cost_nano_usd);
     assert_eq!(ended, ("client_gone", 1_000_000_000));
+}
+
+#[test]
+fn a_call_that_waits_loses_what_is_revoked_meanwhile() {
+    let queue = "rate_limits: [{concurrent: 1, queue: {max: 3, timeout: 60s}}]\n";
+    for (change, refusal) in [
+        ("mcp: {tools: [files/wait]}", "may not use"),
+        ("mcp: {tools: [\"*\"]}\nactive: false", "not active"),
+    ] {
+        let server = mcp::server(&["wait", "write_file"], |exchange, _, _| {
+            exchange.left_within(Duration::from_secs(20));
+            None
+        });
+        let calls = || {
+            let seen = server.seen();
+            let bodies = seen.iter().map(|it| String::from_utf8_lossy(&it.body));
+            bodies.filter(|body| body.contains("tools/call")).count()
+        };
+        let node = node(&server, "", &format!("{queue}mcp: {{tools: [\"*\"]}}"));
+        let [mut first, mut second] = [(); 2].map(|()| Connection::open(node.data));
+        first.ask(&call("files__wait"));
+        eventually("the first runs", || (calls() == 1).then_some(()));
+        second.ask(&call("files__write_file"));
+        eventually("the second waits", || {
+            (node.metric("tyr_queued_requests", "") == 1.0).then_some(())
+        });
+        node.write_conf(&conf(&server, "", &format!("{queue}{change}")));
+        assert_eq!(node.admin("POST", "/api/reload").status(), 200);
+        let answer = second.answer().text();
+        assert!(answer.contains(refusal), "{answer}");
+        assert_eq!(calls(), 1);
+    }
 }
 
 #[test]

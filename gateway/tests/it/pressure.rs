@@ -94,6 +94,33 @@ fn a_request_that_has_waited_obeys_the_current_configuration() {
 }
 
 #[test]
+fn waiting_requests_follow_every_change_of_their_limit() {
+    let (upstream, allow) = held();
+    let conf = |most: u32, more: &str| {
+        let limit = format!("{{concurrent: {most}, queue: {{max: 9, timeout: 60s}}}}");
+        Conf::for_upstream(upstream.address).limited(&format!("rate_limits: [{limit}]\n{more}"))
+    };
+    let node = Node::start(&conf(1, ""));
+    let mut all: Vec<Connection> = (0..5).map(|_| send(&node, KEY)).collect();
+    for (most, more, running, queued) in [
+        (1, "", 1, 4.0),
+        (2, "", 2, 3.0),
+        (4, "", 4, 1.0),
+        (5, "active: false", 4, 0.0),
+    ] {
+        node.write_conf(&conf(most, more));
+        assert_eq!(node.admin("POST", "/api/reload").status(), 200);
+        eventually("the queue follows", || {
+            ((upstream.count(), waiting(&node)) == (running, queued)).then_some(())
+        });
+    }
+    (0..4).for_each(|_| allow.send(()).unwrap());
+    let mut statuses: Vec<u16> = all.iter_mut().map(|it| it.answer().status()).collect();
+    statuses.sort_unstable();
+    assert_eq!(statuses, [200, 200, 200, 200, 403]);
+}
+
+#[test]
 fn a_request_waits_no_longer_than_the_queue_allows() {
     let (upstream, _allow) = held();
     let lines = "rate_limits: [{concurrent: 1, queue: {max: 3, timeout: 100ms}}]\n";

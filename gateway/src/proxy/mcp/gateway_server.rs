@@ -6,6 +6,7 @@ use std::sync::Arc;
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 use http::HeaderMap;
+use policy::NanoUsd;
 use rmcp::model::{
     CallToolRequestParams, CallToolResponse, CompleteRequestParams, CompleteResult,
     GetPromptRequestParams, GetPromptResponse, Implementation, ListPromptsResult,
@@ -193,36 +194,13 @@ impl GatewayServer {
         let Some((server, tool)) = self.find(&params.name, tools).await else {
             return Err(self.unknown("tool", &params.name));
         };
-        if !self.may_use(&server, &tool) {
-            return Err(self.call.refuse(&params.name, &forbidden(&params.name)));
-        }
-        let price = self.check_approval((&server, &tool), &params)?;
-        let mut call = ServerCall::admit(&self.call, (&server, &tool), price).await?;
+        let authorize = |call: &CallContext| authorize_tool(call, (&server, &tool), &params);
+        let mut call = ServerCall::admit(&self.call, (&server, &tool), authorize).await?;
         call.keep_arguments(&params.arguments);
         params.name = tool.into();
         let pool = &self.call.services.mcp;
         let result = pool.call_tool(&self.caller(&server), &server, params).await;
         call.finish_tool(result)
-    }
-
-    /// Returns the price of a call that needs no approval or has it.
-    fn check_approval(
-        &self,
-        (server, tool): (&str, &str),
-        params: &CallToolRequestParams,
-    ) -> Result<policy::NanoUsd, ErrorData> {
-        let live = &self.call.live;
-        let Some(policy) = live.policy.tool_server(server) else {
-            return Ok(policy::NanoUsd::ZERO);
-        };
-        let name = format!("{server}/{tool}");
-        let call = (&*self.call.caller.key.name, &*name);
-        let now = self.call.services.clock.now();
-        if policy.needs_approval(tool) && !live.approves(call, params.arguments.as_ref(), now) {
-            let refused = self.call.refuse(&name, &not_approved(&params.name));
-            return Err(call_error::with_wanted_approval(refused, call, params));
-        }
-        Ok(policy.price_of(tool))
     }
 
     async fn fill_prompt(
@@ -282,8 +260,39 @@ impl GatewayServer {
     }
 
     async fn admit(&self, server: &str, method: &str) -> Result<ServerCall, ErrorData> {
-        ServerCall::admit(&self.call, (server, method), policy::NanoUsd::ZERO).await
+        let authorize = |call: &CallContext| match call
+            .live
+            .policy
+            .may_use_tool_server(&call.caller.key, server)
+        {
+            true => Ok(NanoUsd::ZERO),
+            false => Err(call.refuse(server, &forbidden(server))),
+        };
+        ServerCall::admit(&self.call, (server, method), authorize).await
     }
+}
+
+/// Returns the price of a call that the key may make, and that needs no approval or has it.
+fn authorize_tool(
+    context: &CallContext,
+    (server, tool): (&str, &str),
+    params: &CallToolRequestParams,
+) -> Result<NanoUsd, ErrorData> {
+    let (live, key) = (&context.live, &context.caller.key);
+    if !live.policy.may_use_tool(key, server, tool) {
+        return Err(context.refuse(&params.name, &forbidden(&params.name)));
+    }
+    let Some(policy) = live.policy.tool_server(server) else {
+        return Ok(NanoUsd::ZERO);
+    };
+    let name = format!("{server}/{tool}");
+    let call = (&*key.name, &*name);
+    let now = context.services.clock.now();
+    if policy.needs_approval(tool) && !live.approves(call, params.arguments.as_ref(), now) {
+        let refused = context.refuse(&name, &not_approved(&params.name));
+        return Err(call_error::with_wanted_approval(refused, call, params));
+    }
+    Ok(policy.price_of(tool))
 }
 
 fn cursor(params: Option<PaginatedRequestParams>) -> Option<String> {

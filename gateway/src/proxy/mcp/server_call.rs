@@ -25,6 +25,7 @@ use crate::proxy::auth::{self, CallerIdentity};
 use crate::proxy::context::{RequestContext, Services};
 use crate::proxy::error_reply::{ErrorReason, ErrorReply, truncated_name};
 use crate::proxy::origin::{Origin, new_record_id};
+use crate::proxy::wait_queue::Waiter;
 use crate::telemetry::FinishedRequest;
 use crate::tool_audit::{AuditedCall, CallDetails};
 
@@ -81,20 +82,32 @@ impl CallContext {
         }
     }
 
+    /// The same with the configuration of now.
+    ///
+    /// # Errors
+    /// The virtual key is not valid any more.
+    fn renewed(&self) -> Result<Self, ErrorReply> {
+        let live = self.services.live.load_full();
+        Ok(CallContext {
+            caller: auth::renew(&live, &self.caller, self.services.clock.now())?,
+            live,
+            services: self.services.clone(),
+            origin: self.origin.clone(),
+            ..*self
+        })
+    }
+
     /// The same for a further call, which has a usage record of its own and the configuration of
     /// now. `None` if the virtual key is not valid any more.
     pub(super) fn as_new_request(&self) -> Option<Self> {
-        let live = self.services.live.load_full();
         Some(CallContext {
-            caller: auth::renew(&live, &self.caller, self.services.clock.now()).ok()?,
-            live,
             origin: Arc::new(Origin {
                 record_id: new_record_id(self.services.clock.now()),
                 ..(*self.origin).clone()
             }),
             started: clock::monotonic(),
             started_at: self.services.clock.now(),
-            services: self.services.clone(),
+            ..self.renewed().ok()?
         })
     }
 
@@ -154,43 +167,46 @@ impl CallContext {
 
 impl ServerCall {
     /// Reserves what the call needs on all limits. Waits for its turn if a full limit has a queue.
+    /// `authorize` returns the price of a call that the key may make. It is asked before each attempt,
+    /// because the configuration can change during a wait.
     ///
     /// # Errors
-    /// A limit refuses, or the virtual key is not valid any more.
+    /// `authorize` or a limit refuses, or the virtual key is not valid any more.
     pub(super) async fn admit(
-        context: &CallContext,
+        arrived: &CallContext,
         (server, name): (&str, &str),
-        price: NanoUsd,
+        authorize: impl Fn(&CallContext) -> Result<NanoUsd, ErrorData>,
     ) -> Result<Self, ErrorData> {
-        let services = &context.services;
-        let name = format!("{server}/{name}");
-        let reserve = || context.reserve(server, price);
-        let key = &context.caller.key.name;
-        let admitted = services.queues.admit(&services.metrics, key, reserve).await;
+        let services = &arrived.services;
         let governance = services.metrics.governance();
-        let admitted = admitted.map_err(|rejection| {
-            governance.limit_refused(rejection.scope, rejection.unit);
-            let (status, now) = (context.live.budget_status, services.clock.now());
-            let reply = ErrorReply::from_rejection(&rejection, status, ClientProtocol::OpenAi, now);
-            context.refuse(&name, &reply)
-        })?;
-        // The key may have been revoked during the wait.
-        let (live, now) = (services.live.load_full(), services.clock.now());
-        if let Err(reply) = auth::renew(&live, &context.caller, now) {
-            drop(admitted);
-            services.queues.wake();
-            return Err(context.refuse(&name, &reply));
-        }
+        let name = format!("{server}/{name}");
+        let mut waiter = Waiter::new(&services.queues, &services.metrics);
+        let (context, price, admitted) = loop {
+            let renewed = arrived.renewed();
+            let context = renewed.map_err(|reply| arrived.refuse(&name, &reply))?;
+            let price = authorize(&context)?;
+            let rejection = match context.reserve(server, price) {
+                Ok(admitted) => break (context, price, admitted),
+                Err(rejection) => rejection,
+            };
+            if !waiter.wait(&context.caller.key.name, &rejection).await {
+                governance.limit_refused(rejection.scope, rejection.unit);
+                let (status, now) = (context.live.budget_status, services.clock.now());
+                let reply =
+                    ErrorReply::from_rejection(&rejection, status, ClientProtocol::OpenAi, now);
+                return Err(context.refuse(&name, &reply));
+            }
+        };
         for would in &admitted.shadowed {
             governance.shadow_refused(would.scope, would.unit);
         }
         Ok(ServerCall {
-            context: context.clone(),
+            began: context.started.elapsed(),
+            context,
             server: server.into(),
             name,
             price,
             reservation: Some(admitted.reservation),
-            began: context.started.elapsed(),
             arguments: None,
         })
     }
