@@ -13,6 +13,7 @@ use serde_json::value::RawValue;
 #[derive(Debug, Default)]
 pub(crate) struct JsonObject<'a> {
     fields: Vec<(Cow<'a, str>, Cow<'a, str>)>,
+    is_changed: bool,
 }
 
 impl<'a> JsonObject<'a> {
@@ -40,12 +41,14 @@ impl<'a> JsonObject<'a> {
     /// Removes a field, and returns it as it was written.
     pub(crate) fn take(&mut self, name: &str) -> Option<Cow<'a, str>> {
         let at = self.fields.iter().position(|(known, _)| known == name)?;
+        self.is_changed = true;
         Some(self.fields.remove(at).1)
     }
 
     /// Sets a field to a JSON value.
     pub(crate) fn set(&mut self, name: &'a str, value: impl Into<Cow<'a, str>>) {
         let value = value.into();
+        self.is_changed = true;
         match self.fields.iter_mut().find(|(known, _)| known == name) {
             Some((_, old)) => *old = value,
             None => self.fields.push((name.into(), value)),
@@ -57,6 +60,27 @@ impl<'a> JsonObject<'a> {
         if let (None, Some(value)) = (self.value(name), value) {
             self.set(name, value.to_string());
         }
+    }
+
+    /// Lets `change` edit the objects of a list. Without an edit nothing is copied. A field that is
+    /// not a list of objects stays as it is.
+    pub(crate) fn edit_items(&mut self, name: &'a str, change: impl FnOnce(&mut [JsonObject<'_>])) {
+        let items = self
+            .value(name)
+            .map(serde_json::from_str::<Vec<JsonObject<'_>>>);
+        let Some(Ok(mut items)) = items else {
+            return;
+        };
+        change(&mut items);
+        if items.iter().any(JsonObject::is_changed) {
+            let items: Vec<String> = items.iter().map(ToString::to_string).collect();
+            self.set(name, format!("[{}]", items.join(",")));
+        }
+    }
+
+    /// Returns true if a field was set or removed.
+    pub(crate) fn is_changed(&self) -> bool {
+        self.is_changed
     }
 
     /// The names and values, in order.
@@ -114,7 +138,10 @@ impl<'de> Visitor<'de> for Fields {
                 return Err(A::Error::custom(format!("duplicate field `{name}`")));
             }
         }
-        Ok(JsonObject { fields })
+        Ok(JsonObject {
+            fields,
+            is_changed: false,
+        })
     }
 }
 

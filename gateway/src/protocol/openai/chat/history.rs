@@ -2,111 +2,113 @@
 //! of another provider, and have fields that this one refuses or lack one that it requires.
 
 use memchr::memmem;
-use serde_json::{Map, Value, json};
+use serde_json::json;
 
-use super::provider::{Provider, has_word};
+use super::provider::Provider;
 use super::reasoning::{ExtraContent, NO_REASONING};
-use crate::protocol::{JsonObject, gemini};
+use crate::protocol::{JsonObject, gemini, json_text, json_view as view};
 
 const REASONING: &str = "reasoning_content";
-const DETAILS: &str = "reasoning_details";
 const SIGNATURE: &str = "extra_content";
 const CALLS: &str = "tool_calls";
 
 /// Fields of an answer that Mistral, Groq and Cerebras refuse.
 const REFUSED: [&str; 6] = [
     REASONING,
-    DETAILS,
+    "reasoning_details",
     SIGNATURE,
     "refusal",
     "annotations",
     "audio",
 ];
 
-type Message = Map<String, Value>;
-
 /// Returns the body with messages that the provider accepts; `None` if it accepts them as they are.
 pub(crate) fn with_accepted_history(provider: &str, model: &str, body: &[u8]) -> Option<String> {
-    let adapt: fn(&mut [Message]) = match Provider::named(provider) {
+    let adapt: fn(&mut [JsonObject<'_>]) = match Provider::named(provider) {
         Provider::DeepSeek => add_reasoning,
         Provider::Gemini if gemini::checks_signatures(model) => add_signatures,
         Provider::Mistral => adapt_for_mistral,
-        Provider::Other if has_word(provider, "groq") || has_word(provider, "cerebras") => {
-            remove_refused
-        }
+        Provider::Groq => remove_refused,
         _ => return None,
     };
-    // Most bodies need not be parsed.
-    let mut names = REFUSED.iter().chain([&CALLS]);
-    names.find_map(|name| memmem::find(body, name.as_bytes()))?;
+    // A first request need not be parsed.
+    memmem::find(body, b"\"assistant\"")?;
     let mut request = JsonObject::parse(std::str::from_utf8(body).ok()?).ok()?;
-    let sent: Vec<Message> = serde_json::from_str(request.value("messages")?).ok()?;
-    let mut messages = sent.clone();
-    adapt(&mut messages);
-    if messages == sent {
-        return None;
-    }
-    request.set("messages", serde_json::to_string(&messages).ok()?);
-    Some(request.to_string())
+    request.edit_items("messages", adapt);
+    request.is_changed().then(|| request.to_string())
 }
 
-fn answers(messages: &mut [Message]) -> impl Iterator<Item = &mut Message> {
-    let is_answer =
-        |message: &&mut Message| message.get("role").is_some_and(|it| it == "assistant");
+fn answers<'m, 'a>(
+    messages: &'m mut [JsonObject<'a>],
+) -> impl Iterator<Item = &'m mut JsonObject<'a>> {
+    let is_answer = |message: &&mut JsonObject<'_>| message.value("role") == Some("\"assistant\"");
     messages.iter_mut().filter(is_answer)
 }
 
-fn calls(message: &mut Message) -> impl Iterator<Item = &mut Message> {
-    let calls = message.get_mut(CALLS).and_then(Value::as_array_mut);
-    calls.into_iter().flatten().filter_map(Value::as_object_mut)
-}
-
-fn set_if_missing(object: &mut Message, name: &str, value: Value) {
-    if object.get(name).is_none_or(Value::is_null) {
-        object.insert(name.to_owned(), value);
-    }
-}
-
 /// Once a conversation has a call, DeepSeek requires the reasoning of every answer.
-fn add_reasoning(messages: &mut [Message]) {
-    let has_calls = answers(messages).any(|answer| calls(answer).next().is_some());
+fn add_reasoning(messages: &mut [JsonObject<'_>]) {
+    let has_calls = answers(messages).any(|answer| {
+        let calls = answer.value(CALLS).unwrap_or_default();
+        view::items(calls.as_bytes()).next().is_some()
+    });
     for answer in answers(messages).filter(|_| has_calls) {
-        set_if_missing(answer, REASONING, NO_REASONING.into());
+        answer.set_default(REASONING, Some(json_text(NO_REASONING)));
     }
 }
 
 /// Only the first of parallel calls has a signature.
-fn add_signatures(messages: &mut [Message]) {
+fn add_signatures(messages: &mut [JsonObject<'_>]) {
     let placeholder = json!(ExtraContent::new(&gemini::placeholder_signature()));
-    for first in answers(messages).filter_map(|answer| calls(answer).next()) {
-        set_if_missing(first, SIGNATURE, placeholder.clone());
-    }
-}
-
-fn remove_refused(messages: &mut [Message]) {
     for answer in answers(messages) {
-        answer.retain(|name, _| !REFUSED.contains(&name.as_str()));
-        for call in calls(answer) {
-            call.remove(SIGNATURE);
-        }
+        answer.edit_items(CALLS, |calls| {
+            if let Some(first) = calls.first_mut() {
+                first.set_default(SIGNATURE, Some(&placeholder));
+            }
+        });
     }
 }
 
-fn adapt_for_mistral(messages: &mut [Message]) {
-    remove_refused(messages);
-    let shorten = |id: Option<&mut Value>| {
-        if let Some(Value::String(id)) = id {
-            *id = Provider::Mistral.call_id(id).into_owned();
+fn remove_refused(messages: &mut [JsonObject<'_>]) {
+    for answer in answers(messages) {
+        for name in REFUSED {
+            answer.take(name);
         }
-    };
+        answer.edit_items(CALLS, |calls| {
+            for call in calls {
+                call.take(SIGNATURE);
+            }
+        });
+    }
+}
+
+fn adapt_for_mistral(messages: &mut [JsonObject<'_>]) {
+    remove_refused(messages);
     for message in messages {
-        shorten(message.get_mut("tool_call_id"));
-        calls(message).for_each(|call| shorten(call.get_mut("id")));
+        // Groq and Cerebras write their reasoning here.
+        message.take("reasoning");
+        shorten_id(message, "tool_call_id");
+        message.edit_items(CALLS, |calls| {
+            for call in calls {
+                shorten_id(call, "id");
+            }
+        });
+    }
+}
+
+fn shorten_id(object: &mut JsonObject<'_>, field: &'static str) {
+    let Some(id) = object.text(field) else {
+        return;
+    };
+    let short = Provider::Mistral.call_id(&id);
+    if short != id {
+        object.set(field, json_text(&short));
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::Value;
+
     use super::*;
 
     #[test]
@@ -150,7 +152,7 @@ mod tests {
         let body = json!({"messages": [
             {"role": "assistant", "tool_calls": [{"id": "toolu_246"}]},
             {"role": "tool", "tool_call_id": "toolu_246"},
-            {"role": "assistant", "content": "done"}]});
+            {"role": "assistant", "content": "done", "reasoning": "thought"}]});
         let messages = |provider| {
             let text = with_accepted_history(provider, "m", body.to_string().as_bytes()).unwrap();
             serde_json::from_str::<Value>(&text).unwrap()["messages"].take()
@@ -160,5 +162,6 @@ mod tests {
         let id = mistral[1]["tool_call_id"].as_str().unwrap();
         assert!(id != "toolu_246" && id.len() == 9, "{id}");
         assert_eq!(mistral[0][CALLS][0]["id"], id);
+        assert_eq!(mistral[2].get("reasoning"), None);
     }
 }

@@ -17,6 +17,8 @@ pub(super) enum Provider {
     DeepSeek,
     /// Refuses every field that it does not know.
     Mistral,
+    /// Groq and Cerebras. They serve open models, and refuse unknown fields of a message.
+    Groq,
     /// Google's compatible endpoint.
     Gemini,
     /// Passes more on to other providers than OpenAI's fields.
@@ -43,6 +45,7 @@ impl Provider {
             }
             () if has("mistral") || has("codestral") => Provider::Mistral,
             () if has("gemini") || has("google") => Provider::Gemini,
+            () if has("groq") || has("cerebras") => Provider::Groq,
             () if has("openrouter") => Provider::OpenRouter,
             () => Provider::Other,
         }
@@ -53,7 +56,7 @@ impl Provider {
     pub(super) fn fills_template(self) -> bool {
         matches!(
             self,
-            Provider::DeepSeek | Provider::Mistral | Provider::Other
+            Provider::DeepSeek | Provider::Mistral | Provider::Groq | Provider::Other
         )
     }
 
@@ -73,7 +76,9 @@ impl Provider {
                 Cow::Owned(digits.collect())
             }
             // Kimi's own form, which contains the name of the tool.
-            Provider::DeepSeek | Provider::Other if id.starts_with("functions.") => {
+            Provider::DeepSeek | Provider::Groq | Provider::Other
+                if id.starts_with("functions.") =>
+            {
                 Cow::Borrowed(id)
             }
             _ if id.len() > ID_MAX => Cow::Owned(format!("call_{:016x}", fingerprint(id))),
@@ -82,7 +87,7 @@ impl Provider {
     }
 }
 
-pub(super) fn has_word(name: &str, word: &str) -> bool {
+fn has_word(name: &str, word: &str) -> bool {
     let mut words = name.split(|it: char| !it.is_alphanumeric());
     words.any(|it| it.eq_ignore_ascii_case(word))
 }
@@ -155,7 +160,7 @@ mod tests {
             ("mistral", Provider::Mistral),
             ("gemini", Provider::Gemini),
             ("openrouter", Provider::OpenRouter),
-            ("groq", Provider::Other),
+            ("groq", Provider::Groq),
             ("gpu", Provider::Other),
         ] {
             assert_eq!(Provider::named(name), provider, "{name}");

@@ -54,11 +54,13 @@ pub(super) fn reasoning(
         Provider::DeepSeek => wanted,
         // Its models cannot all be kept from reasoning.
         Provider::Gemini => wanted.map(|it| it.clamp(Effort::Minimal, Effort::High)),
-        Provider::Mistral | Provider::Other if target.model.contains("gpt-oss") => {
+        Provider::Mistral | Provider::Groq | Provider::Other
+            if target.model.contains("gpt-oss") =>
+        {
             wanted.map(|it| it.clamp(Effort::Low, Effort::High))
         }
         // Most servers refuse the field for models that do not know it. Others reason by default.
-        Provider::Mistral | Provider::Other => None,
+        Provider::Mistral | Provider::Groq | Provider::Other => None,
     };
     if wanted.is_some() && sent.is_none() {
         notes.ignore("reasoning_effort");

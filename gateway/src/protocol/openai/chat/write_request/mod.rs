@@ -159,7 +159,7 @@ impl Body<'_> {
                 leave_out(&mut self.seed, "seed", notes);
                 leave_out(&mut self.user, "user", notes);
             }
-            Provider::DeepSeek | Provider::OpenRouter | Provider::Other => {}
+            Provider::DeepSeek | Provider::Groq | Provider::OpenRouter | Provider::Other => {}
         }
         if !matches!(provider, Provider::OpenAi | Provider::OpenRouter) {
             leave_out(&mut self.service_tier, "service_tier", notes);
