@@ -63,6 +63,12 @@ impl CallDelta {
         delta
     }
 
+    /// Returns true if it has nothing but arguments, and the call lacks some.
+    fn continues(&self, call: &Call) -> bool {
+        let is_new = self.name.is_some() || self.id.is_some() && self.id != call.given;
+        !is_new && self.arguments.is_some() && !call.arguments.is_complete
+    }
+
     fn read_tool(&mut self, tool: &[u8], arguments: &[u8]) {
         for (name, value) in view::fields(tool) {
             match name {
@@ -99,7 +105,12 @@ pub(super) struct Call {
 /// Finds the call that a delta continues, or adds one.
 pub(super) fn find(calls: &mut Vec<Call>, delta: &mut CallDelta) -> usize {
     let known = match delta.index {
-        Some(_) => calls.iter().rposition(|call| call.index == delta.index),
+        Some(_) => {
+            let same = calls.iter().rposition(|call| call.index == delta.index);
+            // Some servers count the pieces of a call instead of the calls.
+            let is_continued = |last: &usize| delta.continues(&calls[*last]);
+            same.or_else(|| calls.len().checked_sub(1).filter(is_continued))
+        }
         None => {
             let same = |call: &Call| delta.id.is_some() && call.given == delta.id;
             let last = calls.len().checked_sub(1);

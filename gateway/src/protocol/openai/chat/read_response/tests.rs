@@ -179,6 +179,15 @@ fn calls_are_told_apart_however_they_are_numbered() {
             ],
         ),
         (
+            "an index for each piece",
+            vec![
+                json!([{"index": 0, "id": "x", "function": {"name": "f"}}]),
+                json!([{"index": 1, "function": {"arguments": "{\"a\""}}]),
+                json!([{"index": 2, "id": "x", "function": {"arguments": ":1}"}}]),
+                json!([whole(json!(3), json!("y"), "g")]),
+            ],
+        ),
+        (
             "a name in each piece",
             vec![
                 json!([{"index": 0, "id": "x", "function": {"name": "f", "arguments": "{\"a\""}}]),
