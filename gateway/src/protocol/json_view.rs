@@ -4,6 +4,8 @@
 //! is absent. There is no recursion and no panic. Names are compared as
 //! written, so a name spelled with escapes is not found.
 
+use super::surrogates::replace_unpaired;
+
 /// The fields of an object, name and raw value, in order; none when the value
 /// is something else.
 pub(crate) fn fields(value: &[u8]) -> Fields<'_> {
@@ -28,7 +30,7 @@ pub(crate) fn text(value: &[u8]) -> Option<&[u8]> {
 /// The text of a string, escapes resolved; `None` for empty or other values.
 pub(crate) fn owned_text(value: &[u8]) -> Option<String> {
     let owned = match text(value)? {
-        raw if raw.contains(&b'\\') => serde_json::from_slice(value).ok(),
+        raw if raw.contains(&b'\\') => serde_json::from_slice(&replace_unpaired(value)).ok(),
         raw => std::str::from_utf8(raw).ok().map(str::to_owned),
     };
     owned.filter(|text| !text.is_empty())

@@ -15,6 +15,7 @@ pub(crate) mod openai;
 mod price_terms;
 mod prompt;
 pub(crate) mod provider_error;
+mod surrogates;
 mod text;
 pub(crate) mod translation;
 mod usage_accumulator;

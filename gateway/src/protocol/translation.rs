@@ -21,6 +21,7 @@ pub(crate) fn read_request(
     body: &[u8],
     notes: &mut Notes,
 ) -> Result<Request, TranslationError> {
+    let body = &*super::surrogates::replace_unpaired(body);
     match endpoint {
         Endpoint::Responses => responses::read_request(body, notes),
         Endpoint::Messages => messages::read_request(body, notes),
