@@ -2,6 +2,7 @@
 
 mod foreign_reasoning;
 mod response_editor;
+pub(crate) mod tool_choice;
 
 use std::collections::BTreeSet;
 

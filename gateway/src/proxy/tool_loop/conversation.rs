@@ -13,7 +13,8 @@ use crate::protocol::conversation::{
     Content, Message, Notes, Part, Request, Role, Target, Tool, ToolCall, ToolResult,
     TranslationError,
 };
-use crate::protocol::{Endpoint, JsonObject, translation};
+use crate::protocol::translation::{self, tool_choice};
+use crate::protocol::{Endpoint, JsonObject};
 
 /// The model of the parts that are written here; they do not contain it.
 const NO_TARGET: Target<'static> = Target {
@@ -29,6 +30,7 @@ pub(super) struct Conversation {
     body: String,
     /// The tools that were added.
     added: BTreeSet<String>,
+    has_own_tools: bool,
 }
 
 impl Conversation {
@@ -44,6 +46,7 @@ impl Conversation {
             Some(tools) => serde_json::from_str(tools).ok()?,
             None => Vec::new(),
         };
+        let has_own_tools = !known.is_empty();
         let known: BTreeSet<&str> = known.iter().filter_map(name).collect();
         let new = tools.iter().filter(|tool| !known.contains(&*tool.name));
         let tools: Vec<Tool> = new.cloned().collect();
@@ -61,6 +64,7 @@ impl Conversation {
             endpoint,
             body,
             added,
+            has_own_tools,
         })
     }
 
@@ -108,7 +112,10 @@ impl Conversation {
             Endpoint::Responses => "input",
             _ => "messages",
         };
+        // A client with tools that demands a call expects one of its own in the end.
+        let keep_any = self.has_own_tools;
         self.change(|endpoint, request| {
+            tool_choice::end_forced_call(endpoint, request, keep_any);
             if let Some(text) = request.value("input").filter(|it| it.starts_with('"')) {
                 let message = format!(r#"[{{"role":"user","content":{text}}}]"#);
                 request.set("input", message);
@@ -120,11 +127,7 @@ impl Conversation {
     /// Asks for an answer without further calls. The tools stay, because the messages refer to them.
     pub(super) fn forbid_calls(&mut self) -> Result<(), TranslationError> {
         self.change(|endpoint, request| {
-            let none = match endpoint {
-                Endpoint::Messages => r#"{"type":"none"}"#,
-                _ => "\"none\"",
-            };
-            request.set("tool_choice", none);
+            tool_choice::forbid_calls(endpoint, request);
             Ok(())
         })
     }

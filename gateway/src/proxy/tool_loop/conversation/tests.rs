@@ -107,3 +107,14 @@ fn some_requests_are_not_continued() {
         assert!(made.is_none(), "{body}");
     }
 }
+
+#[test]
+fn a_call_is_forced_only_in_the_first_round() {
+    let body = r#"{"messages":[{"role":"user","content":"hi"}],"tool_choice":"required"}"#;
+    let made = Conversation::new(Endpoint::ChatCompletions, body, &[tool("web__search")]);
+    let mut conversation = made.expect("it is valid");
+    assert!(conversation.body().contains(r#""tool_choice":"required""#));
+    let answer = vec![Content::ToolCall(call("web__search")).into()];
+    conversation.push(answer, vec![result()]).unwrap();
+    assert!(conversation.body().contains(r#""tool_choice":"auto""#));
+}
