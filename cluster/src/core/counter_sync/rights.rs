@@ -65,11 +65,6 @@ impl CounterSync {
         origins.filter(|origin| origin.node == node).max()
     }
 
-    fn next_run(&self, process: Origin) -> Option<Origin> {
-        let mut origins = self.store.origins().map(|(origin, _)| origin);
-        origins.find(|next| next.node == process.node && next.boot > process.boot)
-    }
-
     fn publish_fact(&mut self, name: &str, used: u64, now: Timestamp) -> CellKey {
         let epoch = now.0 / CONFIRMED_MS;
         let key = (self.slot(&name.into()), epoch.cast_signed());
@@ -358,7 +353,7 @@ impl CounterSync {
         }
         let may_count = || used > 0 || has_reserved || self.ran_in(origin, slot, &counts);
         // The cells of its successor can arrive before the member list has changed.
-        let is_gone = self.gone.contains(&origin) || self.next_run(origin).is_some();
+        let is_gone = self.gone.contains(&origin) || self.store.next_run(origin).is_some();
         match is_gone && may_count() {
             true => used.max(self.announced_by(origin, slot)),
             false => used,
@@ -367,7 +362,7 @@ impl CounterSync {
 
     /// Returns true if the next process of the node started in an epoch for which `counts` is true.
     fn ran_in(&self, process: Origin, slot: Slot, counts: impl Fn(i64) -> bool) -> bool {
-        let next = self.next_run(process);
+        let next = self.store.next_run(process);
         let ended = next.map(|next| Timestamp(next.boot.saturating_add(GRACE_MS)));
         let id = self.counters.at(slot).and_then(TrackedCounter::counter_id);
         id.zip(ended).is_some_and(|(id, at)| counts(id.epoch(at)))
