@@ -25,7 +25,7 @@ use std::fmt::Write;
 
 use http::header::{HeaderMap, HeaderName, HeaderValue, InvalidHeaderValue};
 use policy::{BillingUnit, Dialect, Timestamp, VisibleModel};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 pub(crate) use batch_state::BatchState;
 pub(crate) use error_reason::ErrorReason;
@@ -416,6 +416,26 @@ impl ClientProtocol {
             ClientProtocol::Anthropic => anthropic::model(model, now),
             ClientProtocol::Gemini => gemini::model(model),
         }
+    }
+
+    /// Returns false for OpenAI, whose SDKs treat the first page of models as the whole list.
+    pub(crate) fn pages_models(self) -> bool {
+        self != ClientProtocol::OpenAi
+    }
+
+    /// Returns a page of `GET /v1/models`.
+    pub(crate) fn model_list(self, page: &[VisibleModel], has_more: bool, now: Timestamp) -> Value {
+        let entries: Vec<Value> = page.iter().map(|model| self.model(model, now)).collect();
+        let [first, last] = [page.first(), page.last()].map(|it| it.map(|model| &model.name));
+        if self == ClientProtocol::Gemini {
+            return json!({"models": entries, "nextPageToken": last.filter(|_| has_more)});
+        }
+        let mut list =
+            json!({"data": entries, "has_more": has_more, "first_id": first, "last_id": last});
+        if self == ClientProtocol::OpenAi {
+            list["object"] = json!("list");
+        }
+        list
     }
 }
 

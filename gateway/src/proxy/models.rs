@@ -2,7 +2,6 @@
 
 use bytes::Bytes;
 use policy::{Snapshot, Timestamp, VirtualKey, VisibleModel};
-use serde_json::json;
 
 use super::error_reply::{ErrorReason, ErrorReply, truncated_name};
 use super::route::percent_decoded;
@@ -19,30 +18,12 @@ pub(super) fn list(
     query: &str,
 ) -> Bytes {
     let models = policy::visible_models(snapshot, key);
-    // OpenAI's SDKs treat the first page as the whole list.
-    let unasked = match protocol {
-        ClientProtocol::OpenAi => usize::MAX,
-        ClientProtocol::Anthropic | ClientProtocol::Gemini => PAGE_MAX,
+    let unasked = match protocol.pages_models() {
+        true => PAGE_MAX,
+        false => usize::MAX,
     };
     let ModelPage { shown, more } = page(&models, query, unasked);
-    if protocol == ClientProtocol::Gemini {
-        let next = shown.last().filter(|_| more).map(|model| &model.name);
-        let value = json!({
-            "models": shown.iter().map(|model| protocol.model(model, now)).collect::<Vec<_>>(),
-            "nextPageToken": next,
-        });
-        return Bytes::from(value.to_string());
-    }
-    let mut value = json!({
-        "data": shown.iter().map(|model| protocol.model(model, now)).collect::<Vec<_>>(),
-        "has_more": more,
-        "first_id": shown.first().map(|model| &model.name),
-        "last_id": shown.last().map(|model| &model.name),
-    });
-    if protocol == ClientProtocol::OpenAi {
-        value["object"] = json!("list");
-    }
-    Bytes::from(value.to_string())
+    Bytes::from(protocol.model_list(shown, more, now).to_string())
 }
 
 /// Returns one model, or 404 if it does not exist or the key may not use it.
@@ -115,6 +96,7 @@ fn page<'a>(models: &'a [VisibleModel], query: &str, unasked: usize) -> ModelPag
 #[cfg(test)]
 mod tests {
     use policy::{Capabilities, Capability};
+    use serde_json::json;
 
     use super::*;
 
