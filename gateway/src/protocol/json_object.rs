@@ -62,6 +62,22 @@ impl<'a> JsonObject<'a> {
         }
     }
 
+    /// Removes the fields whose name `keep` refuses.
+    pub(crate) fn retain(&mut self, keep: impl Fn(&str) -> bool) {
+        let count = self.fields.len();
+        self.fields.retain(|(name, _)| keep(name));
+        self.is_changed |= self.fields.len() < count;
+    }
+
+    /// Replaces the values for which `change` returns another one.
+    pub(crate) fn edit_values(&mut self, change: impl Fn(&str) -> Option<String>) {
+        for (_, value) in &mut self.fields {
+            if let Some(changed) = change(value) {
+                (*value, self.is_changed) = (changed.into(), true);
+            }
+        }
+    }
+
     /// Lets `change` edit the objects of a list. Without an edit nothing is copied. A field that is
     /// not a list of objects stays as it is.
     pub(crate) fn edit_items(&mut self, name: &'a str, change: impl FnOnce(&mut [JsonObject<'_>])) {

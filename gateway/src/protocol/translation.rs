@@ -67,10 +67,14 @@ pub(crate) fn adapt_request(
     }
     match endpoint {
         Endpoint::ChatCompletions => {
+            openai::remove_foreign_patterns(request, notes);
             openai::relax_schemas(request, notes);
             gemini::sign_foreign_calls(request, model);
         }
-        Endpoint::Responses => openai::relax_schemas(request, notes),
+        Endpoint::Responses => {
+            openai::remove_foreign_patterns(request, notes);
+            openai::relax_schemas(request, notes);
+        }
         Endpoint::Converse => bedrock::place_cache_points(request, model, notes),
         Endpoint::GenerateContent => gemini::fold_instructions(request, model),
         _ => {}

@@ -7,6 +7,7 @@ mod events;
 mod media;
 mod media_source;
 mod model;
+mod patterns;
 pub(crate) mod realtime;
 pub(crate) mod responses;
 mod strict;
@@ -22,6 +23,7 @@ use serde_json::{Value, json};
 use super::{ErrorBody, ErrorReason, LimitLevel, LimitUnit, StreamPosition};
 
 pub(crate) use media::{RERANK, media_usage, rerank_prefix};
+pub(crate) use patterns::remove_foreign_patterns;
 pub(crate) use strict::relax_schemas;
 pub(crate) use text::{prompt, response};
 pub(crate) use usage::{embeddings, image_tool, openai as usage};

@@ -70,9 +70,7 @@ fn add_signatures(messages: &mut [JsonObject<'_>]) {
 
 fn remove_refused(messages: &mut [JsonObject<'_>]) {
     for answer in answers(messages) {
-        for name in REFUSED {
-            answer.take(name);
-        }
+        answer.retain(|name| !REFUSED.contains(&name));
         answer.edit_items(CALLS, |calls| {
             for call in calls {
                 call.take(SIGNATURE);

@@ -162,6 +162,29 @@ fn a_schema_with_optional_properties_is_not_strict_at_openai() {
 }
 
 #[test]
+fn patterns_that_openai_refuses_are_left_out() {
+    let schema = |text: Value, keys: Value| {
+        json!({"type": "object", "properties": {
+            "pattern": {"type": "string", "pattern": "^a+$", "default": r"\p{L}"},
+            "list": {"items": {"anyOf": [text, {"patternProperties": keys}]}}}})
+    };
+    let given = schema(
+        json!({"type": "string", "pattern": r"^[^\p{Cc}]+$"}),
+        json!({r"\p{L}": {"type": "null"}}),
+    );
+    let expected = schema(json!({"type": "string"}), json!({".*": {}}));
+    let body =
+        json!({"messages": [say("user", "hi")], "tools": [{"name": "f", "input_schema": given}]});
+    for (to, path) in [
+        (Responses, "/tools/0/parameters"),
+        (ChatCompletions, "/tools/0/function/parameters"),
+    ] {
+        let sent = sent(Messages, body.clone(), to, "gpt-5.4");
+        assert_eq!(sent.pointer(path), Some(&expected));
+    }
+}
+
+#[test]
 fn tools_get_a_schema_that_the_provider_accepts() {
     let body = json!({"messages": [say("user", "hi")], "tools": tools()});
     let responses = sent(Messages, body, Responses, "gpt-5.4");
