@@ -7,6 +7,7 @@ use rmcp::model::{
     CallToolRequestParams, CallToolResponse, CallToolResult, ContentBlock, JsonObject,
     ResourceContents,
 };
+use serde_json::Value;
 use serde_json::value::to_raw_value;
 
 use super::gateway_server::GatewayServer;
@@ -17,6 +18,15 @@ use crate::protocol::conversation::{
 use crate::proxy::auth::CallerIdentity;
 use crate::proxy::context::RequestContext;
 use crate::proxy::tool_loop::ToolRunner;
+
+/// The types of pictures that providers commonly accept.
+const PICTURES: [&str; 5] = [
+    "image/png",
+    "image/jpeg",
+    "image/jpg",
+    "image/gif",
+    "image/webp",
+];
 
 /// The tools that Tyr adds to a request.
 pub(in crate::proxy) struct KeyTools {
@@ -58,7 +68,7 @@ impl ToolRunner for KeyTools {
         Box::pin(async {
             let (content, is_error) = match run(&self.server, call).await {
                 Ok(result) => (
-                    result.content.into_iter().map(part).collect(),
+                    parts(result.content, result.structured_content),
                     result.is_error == Some(true),
                 ),
                 Err(why) => (vec![Content::Text(why).into()], true),
@@ -98,25 +108,85 @@ fn tool(tool: rmcp::model::Tool) -> Tool {
     }
 }
 
-fn part(block: ContentBlock) -> Part {
-    let media = |kind, media_type, data| {
-        Content::Media(Media {
-            kind,
-            source: MediaSource::Inline { media_type, data },
-            name: None,
-            detail: None,
-        })
-    };
-    let content = match block {
+/// The result as the model gets it.
+fn parts(content: Vec<ContentBlock>, structured: Option<Value>) -> Vec<Part> {
+    let structured = structured.filter(|structured| !is_repeated(structured, &content));
+    let structured = structured.map(|structured| Content::Text(structured.to_string()));
+    let content = content.into_iter().map(part).chain(structured);
+    content.map(Part::from).collect()
+}
+
+/// Servers should send a structured result as text too. Their SDKs wrap one that is no object in
+/// `result`.
+fn is_repeated(structured: &Value, content: &[ContentBlock]) -> bool {
+    let is_wrapped = structured
+        .as_object()
+        .is_some_and(|fields| fields.keys().eq(["result"]));
+    let texts = content.iter().filter_map(ContentBlock::as_text);
+    let mut texts = texts.map(|text| serde_json::from_str::<Value>(&text.text));
+    texts.any(|read| is_wrapped || read.is_ok_and(|read| read == *structured))
+}
+
+fn part(block: ContentBlock) -> Content {
+    // A provider would refuse the whole request, after the tool has run.
+    let left_out = |media_type| Content::Text(format!("[{media_type}: cannot be shown]"));
+    match block {
         ContentBlock::Text(text) => Content::Text(text.text),
-        ContentBlock::Image(image) => media(MediaKind::Image, image.mime_type, image.data),
-        ContentBlock::Audio(audio) => media(MediaKind::Audio, audio.mime_type, audio.data),
+        ContentBlock::Image(image) if PICTURES.contains(&&*image.mime_type) => {
+            Content::Media(Media {
+                kind: MediaKind::Image,
+                source: MediaSource::Inline {
+                    media_type: image.mime_type,
+                    data: image.data,
+                },
+                name: None,
+                detail: None,
+            })
+        }
+        ContentBlock::Image(image) => left_out(image.mime_type),
+        ContentBlock::Audio(audio) => left_out(audio.mime_type),
         ContentBlock::Resource(it) => match it.resource {
             ResourceContents::TextResourceContents { text, .. } => Content::Text(text),
             other => Content::Text(serde_json::to_string(&other).unwrap_or_default()),
         },
         ContentBlock::ResourceLink(link) => Content::Text(link.uri),
         other => Content::Text(serde_json::to_string(&other).unwrap_or_default()),
-    };
-    content.into()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn the_model_gets_all_that_it_can_read_once() {
+        let text = |text: &str| json!({"type": "text", "text": text});
+        let media = |kind, media_type| json!({"type": kind, "mimeType": media_type, "data": ""});
+        let rows = Some(json!({"rows": 2}));
+        for (content, structured, expected) in [
+            (json!([]), &rows, &[r#"{"rows":2}"#][..]),
+            (json!([text("two")]), &rows, &["two", r#"{"rows":2}"#]),
+            (json!([text(r#"{"rows": 2}"#)]), &rows, &[r#"{"rows": 2}"#]),
+            (json!([text("a")]), &Some(json!({"result": "a"})), &["a"]),
+            (
+                json!([media("image", "image/svg+xml"), media("audio", "audio/wav")]),
+                &None,
+                &[
+                    "[image/svg+xml: cannot be shown]",
+                    "[audio/wav: cannot be shown]",
+                ],
+            ),
+        ] {
+            let texts = expected
+                .iter()
+                .map(|text| Content::Text((*text).to_owned()));
+            let expected: Vec<Part> = texts.map(Part::from).collect();
+            let content = serde_json::from_value(content).unwrap();
+            assert_eq!(parts(content, structured.clone()), expected);
+        }
+        let picture = serde_json::from_value(media("image", "image/png")).unwrap();
+        assert!(matches!(part(picture), Content::Media(_)));
+    }
 }
