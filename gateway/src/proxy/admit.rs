@@ -5,9 +5,11 @@
 //! limit is nearly used up, the tokens of the prompt are counted. If such a
 //! limit has `on_tight: clamp`, the response is limited to what is left.
 
+use std::pin::pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use pingora_core::protocols::http::ServerSession;
 use policy::{
     AdmissionDecision, Admitted, Candidate, Choice, Dialect, Rejection, RouteDecision,
     RouteRefusal, RuleOutcome, RuleStep, Timestamp,
@@ -22,6 +24,7 @@ use super::error_reply::{ErrorReason, ErrorReply, truncated_name};
 use super::limit_headers;
 use super::named_models;
 use super::objects::ObjectHolder;
+use super::request_error::{RequestError, until_disconnect};
 use super::rewrite::{self, RequestFacts};
 use super::rule_input::RuleInput;
 use super::settle::{AdmittedRequest, RequestAccount};
@@ -51,11 +54,24 @@ pub(super) struct AdmissionRequest<'a> {
     pub holder: Option<&'a ObjectHolder>,
 }
 
-/// Admits a request and opens its account in `ctx`, or returns the refusal.
-///
+/// Admits a request and opens its account in `ctx`, or returns the refusal. A client that leaves gives
+/// up its place in a queue.
+pub(super) async fn admit(
+    session: &mut ServerSession,
+    ctx: &mut RequestContext,
+    caller: CallerIdentity,
+    request: &AdmissionRequest<'_>,
+) -> Result<UpstreamPlan, RequestError> {
+    let admitted = until_disconnect(session, pin!(admit_in_turn(ctx, caller, request))).await?;
+    if admitted.is_err() {
+        ctx.refused_model = Some(truncated_name(&request.facts.model));
+    }
+    Ok(admitted?)
+}
+
 /// A request may have waited for its body or in a queue, so it is judged by the configuration of the
 /// moment of its reservation.
-pub(super) async fn admit(
+async fn admit_in_turn(
     ctx: &mut RequestContext,
     mut caller: CallerIdentity,
     request: &AdmissionRequest<'_>,

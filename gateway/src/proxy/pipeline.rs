@@ -20,7 +20,7 @@ use super::attempt_trail::ATTEMPTS_HEADER;
 use super::auth::CallerIdentity;
 use super::context::RequestContext;
 use super::cors::{self, CrossOrigin};
-use super::error_reply::{ErrorReason, ErrorReply, truncated_name};
+use super::error_reply::{ErrorReason, ErrorReply};
 use super::mcp::KeyTools;
 use super::origin::{self, Origin};
 use super::overload;
@@ -253,36 +253,26 @@ async fn open_response(
     let body = reader.with_model(body).map_err(invalid_body)?;
     let facts = reader.facts(&body).map_err(invalid_body)?;
     let holder = objects::holder(ctx, &caller.key.name, &facts.stored).await?;
-    let plan = {
-        let head = session.req_header();
-        let input = RuleInput {
-            headers: &head.headers,
-            query: head.uri.query(),
-        };
-        let request = AdmissionRequest {
-            endpoint,
-            body: &body,
-            facts: &facts,
-            input,
-            holder: holder.as_ref(),
-        };
-        let admitted = admit::admit(ctx, caller, &request).await;
-        if admitted.is_err() {
-            ctx.refused_model = Some(truncated_name(&facts.model));
-        }
-        admitted?
+    let head = session.req_header();
+    let (client_headers, uri) = (head.headers.clone(), head.uri.clone());
+    let request = AdmissionRequest {
+        endpoint,
+        body: &body,
+        facts: &facts,
+        input: RuleInput {
+            headers: &client_headers,
+            query: uri.query(),
+        },
+        holder: holder.as_ref(),
     };
+    let plan = admit::admit(session, ctx, caller, &request).await?;
     if let Some(account) = &mut ctx.account {
         account.overhead = before_body + received.elapsed();
         account.keep_prompt(&body);
     }
     // The client may have given up while its request waited, and a provider would bill it.
     check_connected(session)?;
-    let head = session.req_header();
-    let (client_headers, query) = (
-        head.headers.clone(),
-        head.uri.query().and_then(auth::without_keys),
-    );
+    let query = uri.query().and_then(auth::without_keys);
     if let Some(account) = &mut ctx.account {
         account.shows_attempts = client_headers.contains_key(ATTEMPTS_HEADER);
     }

@@ -121,6 +121,23 @@ fn waiting_requests_follow_every_change_of_their_limit() {
 }
 
 #[test]
+fn a_client_that_leaves_gives_up_its_place_in_the_queue() {
+    let (upstream, allow) = held();
+    let lines = "rate_limits: [{concurrent: 1, queue: {max: 1, timeout: 600s}}]\n";
+    let node = Node::start(&Conf::for_upstream(upstream.address).limited(lines));
+    let _first = send(&node, KEY);
+    eventually("it runs", || (upstream.count() == 1).then_some(()));
+    let impatient = send(&node, KEY);
+    eventually("it waits", || (waiting(&node) == 1.0).then_some(()));
+    impatient.leave();
+    eventually("it has left", || (waiting(&node) == 0.0).then_some(()));
+    let mut next = send(&node, KEY);
+    eventually("the next waits", || (waiting(&node) == 1.0).then_some(()));
+    (0..2).for_each(|_| allow.send(()).unwrap());
+    assert_eq!((next.answer().status(), upstream.count()), (200, 2));
+}
+
+#[test]
 fn a_request_waits_no_longer_than_the_queue_allows() {
     let (upstream, _allow) = held();
     let lines = "rate_limits: [{concurrent: 1, queue: {max: 3, timeout: 100ms}}]\n";

@@ -21,7 +21,7 @@ use crate::proxy::admit::{self, AdmissionRequest};
 use crate::proxy::attempt::{self, OutgoingRequest, UpstreamResponse};
 use crate::proxy::auth::CallerIdentity;
 use crate::proxy::context::RequestContext;
-use crate::proxy::error_reply::{ErrorReason, ErrorReply, truncated_name};
+use crate::proxy::error_reply::{ErrorReason, ErrorReply};
 use crate::proxy::pipeline::invalid_body;
 use crate::proxy::relay as http_relay;
 use crate::proxy::request_error::RequestError;
@@ -113,11 +113,7 @@ async fn open(
         },
         holder: None,
     };
-    let admitted = admit::admit(ctx, caller.clone(), &request).await;
-    if admitted.is_err() {
-        ctx.refused_model = Some(truncated_name(&facts.model));
-    }
-    let plan = admitted?;
+    let plan = admit::admit(session, ctx, caller.clone(), &request).await?;
     let outgoing = OutgoingRequest {
         endpoint: Endpoint::Realtime,
         body: &body,
