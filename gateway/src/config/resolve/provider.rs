@@ -25,6 +25,7 @@ use crate::config::reference::ResolvedText;
 use crate::encryption::SecretContext;
 use crate::known_providers;
 use crate::prices::PriceQuery;
+use crate::protocol::openai::chat;
 use crate::upstream::{
     EndpointConfig, HealthCheckConfig, Http2, ResponseTimeout, ResponsesApi, Timeouts,
     UpstreamConfig,
@@ -147,6 +148,10 @@ fn plan(
         });
         secrets.push(auth.placeholder());
     }
+    let refuses_usage_option = endpoints.iter().all(|endpoint| {
+        let host = endpoint.base_url.host();
+        host.is_some_and(chat::refuses_stream_options)
+    });
     let upstream = UpstreamConfig {
         name: Arc::clone(&name),
         dialect,
@@ -160,7 +165,7 @@ fn plan(
         timeouts: timeouts(checks, &at.key("timeouts"), &provider.timeouts),
         retries,
         responses_api: responses_api(checks, provider),
-        usage_in_stream: provider.usage_in_stream == UsageInStream::Always,
+        usage_in_stream: provider.usage_in_stream == UsageInStream::Always && !refuses_usage_option,
         complete_on_disconnect: (provider.on_disconnect).map(|it| it == OnDisconnect::Complete),
         pass_client_credential: provider.client_credential == ClientCredential::Pass,
         ca_pem: certificates(checks, &at.key("tls").key("ca"), provider.tls.as_ref()),

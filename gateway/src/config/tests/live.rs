@@ -45,6 +45,17 @@ governance: {budget_status: 403}
 "#;
 
 #[test]
+fn mistral_is_not_asked_for_the_usage_of_streams() {
+    for (more, is_asked) in [("", false), (", base_url: 'https://gpu.example/v1'", true)] {
+        let text =
+            format!("version: 1\nproviders: [{{name: mistral, keys: [{{value: k}}]{more}}}]");
+        let live = resolved(&text, &Arc::new(CounterTable::new())).live;
+        let asked = live.upstreams.iter().map(|it| it.config.usage_in_stream);
+        assert_eq!(asked.collect::<Vec<_>>(), [is_asked]);
+    }
+}
+
+#[test]
 fn a_known_provider_needs_a_key_only() {
     let counters = Arc::new(CounterTable::new());
     let text = "version: 1\nproviders: [{name: groq, keys: [{value: sk-g}]}, {name: anthropic, keys: [{value: sk-a}]}]\n";

@@ -9,7 +9,9 @@ mod write_request;
 mod write_response;
 
 pub(crate) use history::with_accepted_history;
-pub(crate) use provider::{knows_only_max_tokens, rules_name, with_known_bound};
+pub(crate) use provider::{
+    knows_only_max_tokens, refuses_stream_options, rules_name, with_known_bound,
+};
 pub(crate) use read_request::read_request;
 pub(crate) use read_response::{Reader, read_response};
 pub(crate) use write_request::write_request;

@@ -113,6 +113,12 @@ pub(crate) fn knows_only_max_tokens(provider: &str) -> bool {
     )
 }
 
+/// Returns true for Mistral's own API, whose streams always end with the usage. A server of the
+/// operator may have the same name, and reports usage only if it is asked.
+pub(crate) fn refuses_stream_options(host: &str) -> bool {
+    host.ends_with(".mistral.ai")
+}
+
 /// Returns the body of a chat for a provider. All but OpenAI know the output bound by its older name.
 pub(crate) fn with_known_bound(provider: &str, body: Bytes) -> Bytes {
     if Provider::named(provider) == Provider::OpenAi {
