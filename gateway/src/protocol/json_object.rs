@@ -78,6 +78,20 @@ impl<'a> JsonObject<'a> {
         }
     }
 
+    /// Reads an object and lets `change` edit it. `None` if it is no object, or stays as it is.
+    pub(crate) fn edited(text: &str, change: impl FnOnce(&mut JsonObject<'_>)) -> Option<String> {
+        let mut object = JsonObject::parse(text).ok()?;
+        change(&mut object);
+        object.is_changed.then(|| object.to_string())
+    }
+
+    /// Lets `change` edit a field that is an object.
+    pub(crate) fn edit_object(&mut self, name: &'a str, change: impl FnOnce(&mut JsonObject<'_>)) {
+        if let Some(changed) = self.value(name).and_then(|text| Self::edited(text, change)) {
+            self.set(name, changed);
+        }
+    }
+
     /// Lets `change` edit the objects of a list. Without an edit nothing is copied. A field that is
     /// not a list of objects stays as it is.
     pub(crate) fn edit_items(&mut self, name: &'a str, change: impl FnOnce(&mut [JsonObject<'_>])) {

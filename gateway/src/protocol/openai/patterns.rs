@@ -51,7 +51,7 @@ fn remove_from(schema: &mut Box<RawValue>, field: &str, notes: &mut Notes) {
     if !schema.get().contains("\"pattern") {
         return;
     }
-    let changed = changed(schema.get(), |schema| remove(schema, 0));
+    let changed = JsonObject::edited(schema.get(), |schema| remove(schema, 0));
     if let Some(Ok(changed)) = changed.map(RawValue::from_string) {
         *schema = changed;
         notes.ignore(field);
@@ -66,36 +66,25 @@ fn remove(schema: &mut JsonObject<'_>, depth: usize) {
         schema.take("pattern");
     }
     for keyword in NESTED {
-        edit(schema, keyword, |nested| remove(nested, depth + 1));
+        schema.edit_object(keyword, |nested| remove(nested, depth + 1));
         schema.edit_items(keyword, |all| {
             all.iter_mut().for_each(|nested| remove(nested, depth + 1));
         });
     }
     for keyword in NAMED {
-        edit(schema, keyword, |named| {
-            named.edit_values(|nested| changed(nested, |nested| remove(nested, depth + 1)));
+        schema.edit_object(keyword, |named| {
+            named.edit_values(|nested| {
+                JsonObject::edited(nested, |nested| remove(nested, depth + 1))
+            });
         });
     }
-    edit(schema, "patternProperties", |named| {
+    schema.edit_object("patternProperties", |named| {
         // Without a replacement, `additionalProperties` might forbid these names.
         named.retain(|name| !is_foreign(name));
         if named.is_changed() {
             named.set(".*", "{}");
         }
     });
-}
-
-fn edit(object: &mut JsonObject<'_>, name: &'static str, change: impl FnOnce(&mut JsonObject<'_>)) {
-    if let Some(changed) = object.value(name).and_then(|value| changed(value, change)) {
-        object.set(name, changed);
-    }
-}
-
-/// Returns `None` if `json` is no object, or stays as it is.
-fn changed(json: &str, change: impl FnOnce(&mut JsonObject<'_>)) -> Option<String> {
-    let mut object = JsonObject::parse(json).ok()?;
-    change(&mut object);
-    object.is_changed().then(|| object.to_string())
 }
 
 /// Returns true for Unicode properties, code points in braces, control letters and named groups.

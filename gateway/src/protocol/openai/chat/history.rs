@@ -12,30 +12,19 @@ const REASONING: &str = "reasoning_content";
 const SIGNATURE: &str = "extra_content";
 const CALLS: &str = "tool_calls";
 
-/// Fields of an answer that Mistral, Groq and Cerebras refuse.
-const REFUSED: [&str; 6] = [
-    REASONING,
-    "reasoning_details",
-    SIGNATURE,
-    "refusal",
-    "annotations",
-    "audio",
-];
-
 /// Returns the body with messages that the provider accepts; `None` if it accepts them as they are.
 pub(crate) fn with_accepted_history(provider: &str, model: &str, body: &[u8]) -> Option<String> {
     let adapt: fn(&mut [JsonObject<'_>]) = match Provider::named(provider) {
         Provider::DeepSeek => add_reasoning,
         Provider::Gemini if gemini::checks_signatures(model) => add_signatures,
         Provider::Mistral => adapt_for_mistral,
-        Provider::Groq => remove_refused,
+        Provider::Groq => adapt_for_groq,
         _ => return None,
     };
     // A first request need not be parsed.
     memmem::find(body, b"\"assistant\"")?;
-    let mut request = JsonObject::parse(std::str::from_utf8(body).ok()?).ok()?;
-    request.edit_items("messages", adapt);
-    request.is_changed().then(|| request.to_string())
+    let body = std::str::from_utf8(body).ok()?;
+    JsonObject::edited(body, |request| request.edit_items("messages", adapt))
 }
 
 fn answers<'m, 'a>(
@@ -68,22 +57,34 @@ fn add_signatures(messages: &mut [JsonObject<'_>]) {
     }
 }
 
-fn remove_refused(messages: &mut [JsonObject<'_>]) {
+/// Keeps only these fields of an answer, and the standard ones of its calls. Other providers and SDKs
+/// add many more.
+fn keep_fields(answer: &mut JsonObject<'_>, known: &[&'static str]) {
+    answer.retain(|name| matches!(name, "role" | "content") || known.contains(&name));
+    for name in known {
+        if answer.value(name).is_none() {
+            answer.take(name);
+        }
+    }
+    answer.edit_items(CALLS, |calls| {
+        for call in calls {
+            call.retain(|name| matches!(name, "id" | "type" | "function"));
+            call.edit_object("function", |function| {
+                function.retain(|name| matches!(name, "name" | "arguments"));
+            });
+        }
+    });
+}
+
+fn adapt_for_groq(messages: &mut [JsonObject<'_>]) {
     for answer in answers(messages) {
-        answer.retain(|name| !REFUSED.contains(&name));
-        answer.edit_items(CALLS, |calls| {
-            for call in calls {
-                call.take(SIGNATURE);
-            }
-        });
+        keep_fields(answer, &[CALLS, "function_call", "name", "reasoning"]);
     }
 }
 
 fn adapt_for_mistral(messages: &mut [JsonObject<'_>]) {
-    remove_refused(messages);
+    answers(messages).for_each(|answer| keep_fields(answer, &[CALLS, "prefix"]));
     for message in messages {
-        // Groq and Cerebras write their reasoning here.
-        message.take("reasoning");
         shorten_id(message, "tool_call_id");
         message.edit_items(CALLS, |calls| {
             for call in calls {
@@ -142,6 +143,23 @@ mod tests {
             let adapted = with_accepted_history(provider, "gemini-3.8-flash", sent.as_bytes());
             let adapted = adapted.map(|text| serde_json::from_str::<Value>(&text).unwrap());
             assert_eq!(adapted, expected.map(body), "{provider}: {sent}");
+        }
+    }
+
+    #[test]
+    fn what_an_sdk_adds_is_removed() {
+        let function = json!({"name": "f", "arguments": "{}"});
+        let call = json!({"id": "aaaaaaaaa", "type": "function", "function": function});
+        let clean = json!({"messages": [{"role": "assistant", "content": null, CALLS: [call]},
+            {"role": "assistant", "content": "done"}]});
+        let mut sent = clean.clone();
+        sent["messages"][0]["function_call"] = Value::Null;
+        sent["messages"][0][CALLS][0]["function"]["parsed_arguments"] = json!({});
+        sent["messages"][1][CALLS] = Value::Null;
+        sent["messages"][1]["parsed"] = Value::Null;
+        for provider in ["mistral", "cerebras"] {
+            let adapted = with_accepted_history(provider, "m", sent.to_string().as_bytes());
+            assert_eq!(adapted.unwrap().parse::<Value>().unwrap(), clean);
         }
     }
 
