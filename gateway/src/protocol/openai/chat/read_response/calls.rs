@@ -130,9 +130,12 @@ pub(super) fn find(calls: &mut Vec<Call>, delta: &mut CallDelta) -> usize {
         return at;
     }
     let given = delta.id.take();
+    // Some servers give parallel calls the same id.
+    let is_unused = |id: &String| calls.iter().all(|call| call.id != *id);
+    let id = given.clone().filter(is_unused).unwrap_or_else(new_id);
     calls.push(Call {
         index: delta.index,
-        id: given.clone().unwrap_or_else(new_id),
+        id,
         given,
         name: delta.name.take(),
         is_custom: delta.is_custom,

@@ -501,3 +501,14 @@ fn no_call_loses_its_arguments() {
     let read = read_response(split.to_string().as_bytes()).unwrap();
     assert_eq!(contents(read), [text("look"), call("a", "f", r#"{"x":1}"#)]);
 }
+
+#[test]
+fn parallel_calls_with_one_id_get_two() {
+    let call = |index| json!({"index": index, "id": "null", "function": {"name": "f"}});
+    let stream = [json!({"delta": {"tool_calls": [call(0), call(1)]}, "finish_reason": "stop"})];
+    let read = contents(response(choices(&stream)).unwrap());
+    let [Content::ToolCall(first), Content::ToolCall(second)] = &read[..] else {
+        panic!("two calls: {read:?}");
+    };
+    assert!(first.id == "null" && second.id != first.id);
+}
