@@ -50,7 +50,9 @@ impl ProviderErrorBody {
             text(details, "error_code"),
         ];
         let message = error.get("message").or(error.get("Message"));
-        let message = message.unwrap_or(error).as_str();
+        let message = message.unwrap_or(error);
+        let detail = message.get("detail").and_then(validation_detail);
+        let message = message.as_str().or(detail.as_deref());
         ProviderErrorBody {
             is_readable: true,
             codes: codes.into_iter().flatten().collect(),
@@ -123,6 +125,16 @@ impl ProviderErrorBody {
                 .any(|w| code.contains(w))
         })
     }
+}
+
+/// Mistral and other servers on FastAPI have a text in `detail`, or a list of faults. These also quote
+/// the request, which is left out.
+fn validation_detail(detail: &Value) -> Option<String> {
+    if let Some(text) = detail.as_str() {
+        return Some(text.to_owned());
+    }
+    let first = detail.get(0)?;
+    Some(format!("{} at {}", first["msg"].as_str()?, first["loc"]))
 }
 
 /// The beginning of a text, without control characters.

@@ -187,3 +187,15 @@ fn a_full_context_window_has_the_words_that_agents_look_for() {
         assert_eq!(error(400, &[], &body).into_reply("acme").message, expected);
     }
 }
+
+#[test]
+fn a_validation_error_names_its_field_and_not_its_input() {
+    let detail = r#"{"detail":[{"loc":["body","x"],"msg":"Not permitted","input":"secret"}]}"#;
+    for body in [detail.to_owned(), format!(r#"{{"message":{detail}}}"#)] {
+        let message = error(422, &[], &body).into_reply("acme").message;
+        assert!(
+            message.ends_with(r#"Not permitted at ["body","x"]"#),
+            "{message}"
+        );
+    }
+}
