@@ -12,6 +12,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use policy::Timestamp;
+
 use crate::entity::{Change, Entity, EntityWrite, Expect};
 use crate::entity_log::{EntityLog, EntityReadProgress, PAGE};
 use crate::error::{StoreError, WriteError};
@@ -56,8 +58,10 @@ impl EntityLog {
             .map(|(_, entity)| entity)
             .collect();
         news.sort_by_key(|entity| entity.revision);
+        // The time of the audit rows. Lost entities may be older than the log's retention.
+        let newest = known.values().map(|entity| entity.changed_at).max();
         for some in lost.chunks(WRITE_AT_ONCE) {
-            self.write_again(some)?;
+            self.write_again(some, newest.unwrap_or_default())?;
         }
         if !lost.is_empty() {
             tracing::warn!(
@@ -114,10 +118,9 @@ impl EntityLog {
         }
     }
 
-    fn write_again(&self, lost: &[EntityWrite]) -> Result<(), StoreError> {
-        let newest = lost.iter().filter_map(|write| write.changed_at).max();
+    fn write_again(&self, lost: &[EntityWrite], at: Timestamp) -> Result<(), StoreError> {
         let change = Change {
-            at: newest.unwrap_or_default(),
+            at,
             actor: "tyr".to_owned(),
             peer: String::new(),
             action: "restore".to_owned(),
