@@ -17,6 +17,16 @@ const PUT_BACK: &str = "
     INSERT INTO entity TABLE saved_entity; INSERT INTO entity_revision TABLE saved_revision;
     INSERT INTO audit_log TABLE saved_log; INSERT INTO audit_head TABLE saved_head; COMMIT";
 
+/// The entity logs of nodes with one database, and their folders.
+fn nodes<const N: usize>(config: &PostgresConfig) -> ([tempfile::TempDir; N], [EntityLog; N]) {
+    let dirs = [(); N].map(|()| tempfile::tempdir().unwrap());
+    let logs = dirs.each_ref().map(|dir| {
+        let store = Arc::new(PostgresStore::open(config).unwrap());
+        EntityLog::open(store, AuditKey::keyless(), dir.path()).unwrap()
+    });
+    (dirs, logs)
+}
+
 fn put(log: &EntityLog, name: &str, body: Option<&str>) -> u64 {
     static CLOCK: AtomicU64 = AtomicU64::new(1);
     let writes = [entity_write(name, Expect::Any, body)];
@@ -44,11 +54,7 @@ fn what_a_restored_database_lost_is_written_again_and_later_changes_reach_every_
     let server = postgres::shared();
     let database = server.database();
     let config = config(server, &database);
-    let dirs = [(); 3].map(|()| tempfile::tempdir().unwrap());
-    let logs = dirs.each_ref().map(|dir| {
-        let store = Arc::new(PostgresStore::open(&config).unwrap());
-        EntityLog::open(store, AuditKey::keyless(), dir.path()).unwrap()
-    });
+    let (_dirs, logs) = nodes::<3>(&config);
     let [first, second, third] = &logs;
     for name in ["changed", "deleted", "key"] {
         put(first, name, Some("1"));
@@ -96,10 +102,7 @@ fn a_node_that_missed_changes_does_not_undo_them() {
         let server = postgres::shared();
         let database = server.database();
         let store = || Arc::new(PostgresStore::open(&config(server, &database)).unwrap());
-        let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
-        let open =
-            |dir: &tempfile::TempDir| EntityLog::open(store(), AuditKey::keyless(), dir.path());
-        let [current, cut_off] = dirs.each_ref().map(|dir| open(dir).unwrap());
+        let (_dirs, [current, cut_off]) = nodes(&config(server, &database));
         put(&current, "old", Some("1"));
         server.admin(&database, SAVE);
         for name in ["changed", "deleted", "kept"] {
@@ -151,10 +154,7 @@ fn a_second_restore_does_not_bring_a_deleted_entity_back() {
         let server = postgres::shared();
         let database = server.database();
         let store = || Arc::new(PostgresStore::open(&config(server, &database)).unwrap());
-        let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
-        let open =
-            |dir: &tempfile::TempDir| EntityLog::open(store(), AuditKey::keyless(), dir.path());
-        let [current, cut_off] = dirs.each_ref().map(|dir| open(dir).unwrap());
+        let (_dirs, [current, cut_off]) = nodes(&config(server, &database));
         server.admin(&database, SAVE);
         put(&current, "deleted", Some("1"));
         poll_all(&cut_off);
