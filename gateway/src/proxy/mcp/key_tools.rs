@@ -1,5 +1,7 @@
 //! The tools of a virtual key for requests to models.
 
+use std::iter::zip;
+
 use futures_util::future::BoxFuture;
 use http::HeaderMap;
 use policy::ChatTools;
@@ -117,14 +119,20 @@ fn parts(content: Vec<ContentBlock>, structured: Option<Value>) -> Vec<Part> {
 }
 
 /// Servers should send a structured result as text too. Their SDKs wrap one that is no object in
-/// `result`.
+/// `result`, and send a text for each item of a list.
 fn is_repeated(structured: &Value, content: &[ContentBlock]) -> bool {
-    let is_wrapped = structured
-        .as_object()
-        .is_some_and(|fields| fields.keys().eq(["result"]));
-    let texts = content.iter().filter_map(ContentBlock::as_text);
-    let mut texts = texts.map(|text| serde_json::from_str::<Value>(&text.text));
-    texts.any(|read| is_wrapped || read.is_ok_and(|read| read == *structured))
+    let says = |block: &ContentBlock, value: &Value| {
+        block.as_text().is_some_and(|it| {
+            *value == it.text || it.text.parse::<Value>().is_ok_and(|read| read == *value)
+        })
+    };
+    let has = |value| content.iter().any(|block| says(block, value));
+    let has_each = |items: &Vec<Value>| {
+        items.len() == content.len() && zip(content, items).all(|(block, item)| says(block, item))
+    };
+    let only_field = structured.as_object().filter(|fields| fields.len() == 1);
+    let wrapped = only_field.and_then(|fields| fields.get("result"));
+    has(structured) || wrapped.is_some_and(|it| has(it) || it.as_array().is_some_and(has_each))
 }
 
 fn part(block: ContentBlock) -> Content {
@@ -165,11 +173,18 @@ mod tests {
         let text = |text: &str| json!({"type": "text", "text": text});
         let media = |kind, media_type| json!({"type": kind, "mimeType": media_type, "data": ""});
         let rows = Some(json!({"rows": 2}));
+        let list = Some(json!({"result": ["a", 2]}));
         for (content, structured, expected) in [
             (json!([]), &rows, &[r#"{"rows":2}"#][..]),
             (json!([text("two")]), &rows, &["two", r#"{"rows":2}"#]),
             (json!([text(r#"{"rows": 2}"#)]), &rows, &[r#"{"rows": 2}"#]),
             (json!([text("a")]), &Some(json!({"result": "a"})), &["a"]),
+            (json!([text("a"), text("2")]), &list, &["a", "2"]),
+            (
+                json!([text("two")]),
+                &list,
+                &["two", r#"{"result":["a",2]}"#],
+            ),
             (
                 json!([media("image", "image/svg+xml"), media("audio", "audio/wav")]),
                 &None,
