@@ -260,13 +260,12 @@ impl GatewayServer {
     }
 
     async fn admit(&self, server: &str, method: &str) -> Result<ServerCall, ErrorData> {
-        let authorize = |call: &CallContext| match call
-            .live
-            .policy
-            .may_use_tool_server(&call.caller.key, server)
-        {
-            true => Ok(NanoUsd::ZERO),
-            false => Err(call.refuse(server, &forbidden(server))),
+        let authorize = |call: &CallContext| {
+            let (policy, key) = (&call.live.policy, &call.caller.key);
+            match policy.may_use_tool_server(key, server) {
+                true => Ok(NanoUsd::ZERO),
+                false => Err(call.refuse(server, &forbidden(server))),
+            }
         };
         ServerCall::admit(&self.call, (server, method), authorize).await
     }
