@@ -6,7 +6,8 @@ and key is changed.
 
 import dataclasses
 from collections.abc import Iterator
-from concurrent.futures import Future, ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor, wait
+from itertools import chain
 
 import pytest
 from clients import CLIENTS, VERCEL, Session
@@ -42,10 +43,14 @@ Played = dict[tuple[str, str], list[Future[Session]]]
 def played(stack: Stack) -> Iterator[Played]:
     """All conversations, which run at the same time."""
     with ThreadPoolExecutor(len(CLIENTS)) as pool:
-        yield {
+        conversations = {
             cell: [pool.submit(play, stack, *cell, stream) for stream in (False, True)]
             for cell in cells()
         }
+        # They end before the first test: pytest changes the environment between tests, which
+        # breaks a client that is reading it.
+        wait(chain.from_iterable(conversations.values()), timeout=900)
+        yield conversations
     for client in VERCEL.values():
         client.end()
 
@@ -66,7 +71,7 @@ def by_size(record: tuple[bool, dict[str, int]]) -> tuple[bool, int]:
 def test_a_tool_loop(stack: Stack, played: Played, client: str, provider: str) -> None:
     expected = []
     for future in played[client, provider]:
-        session = future.result(120)
+        session = future.result(timeout=0)
         assert sorted(session.called) == CALLED
         assert session.text == TEXT
         served = stack.provider.of(session.name)
