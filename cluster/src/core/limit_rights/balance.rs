@@ -1,6 +1,6 @@
 //! Calculates which rights a node gives to others. Pure.
 //!
-//! All nodes calculate the same transfers from the same figures, and each carries out its own.
+//! All nodes calculate the transfers from nearly the same figures, and each carries out its own.
 //! Wrong figures make a transfer useless, but never unsafe: a node gives only what it has.
 
 use crate::enforcement;
@@ -40,6 +40,15 @@ impl Holder {
 /// A node should have the amount that it refused, and a part of the rest according to its use. It
 /// receives rights when it has less than half of that.
 pub(crate) fn transfers(counter: &str, me: NodeKey, holders: &[Holder]) -> Vec<(NodeKey, u64)> {
+    let transfers = of_surplus(counter, me, holders);
+    match transfers.is_empty() {
+        true => for_refusals(counter, me, holders),
+        false => transfers,
+    }
+}
+
+/// Returns what `me` gives of the rights that it has beyond its target.
+fn of_surplus(counter: &str, me: NodeKey, holders: &[Holder]) -> Vec<(NodeKey, u64)> {
     let targets = targets(counter, holders);
     // Those who have too much and those who have too little are laid side by side. Where they
     // overlap, one gives to the other.
@@ -70,15 +79,38 @@ pub(crate) fn transfers(counter: &str, me: NodeKey, holders: &[Holder]) -> Vec<(
     transfers
 }
 
-/// Returns how much of all free rights each holder should have. The sum is what is free.
-fn targets(counter: &str, holders: &[Holder]) -> Vec<u64> {
+/// Returns what refusing nodes lack, if `me` can spare most.
+///
+/// Each node measures the rates itself, so each may see the surplus at another one. This rule does
+/// without rates.
+fn for_refusals(counter: &str, me: NodeKey, holders: &[Holder]) -> Vec<(NodeKey, u64)> {
+    let (needs, _) = needs(counter, holders);
+    let with_needs = || holders.iter().zip(&needs);
+    let spare = with_needs().map(|(holder, need)| (holder.free.saturating_sub(*need), holder.node));
+    let Some((mut spare, _)) = spare.max().filter(|(_, node)| *node == me) else {
+        return Vec::new();
+    };
+    let mut transfers = Vec::new();
+    for (holder, need) in with_needs().filter(|(holder, _)| holder.refused > 0) {
+        let amount = need.saturating_sub(holder.free).min(spare);
+        if amount > 0 {
+            transfers.push((holder.node, amount));
+            spare -= amount;
+        }
+    }
+    transfers
+}
+
+/// Returns what each holder needs for its excess and its refusals, as far as the free rights
+/// suffice, and the rest of them.
+fn needs(counter: &str, holders: &[Holder]) -> (Vec<u64>, u64) {
     let free = |holder: &Holder| holder.free;
     let mut rest = holders.iter().map(free).fold(0, u64::saturating_add);
-    let mut targets = vec![0_u64; holders.len()];
+    let mut needs = vec![0_u64; holders.len()];
     // What was used is gone, whoever had the rights to it.
-    for (target, holder) in targets.iter_mut().zip(holders) {
-        *target = holder.excess.min(rest);
-        rest -= *target;
+    for (need, holder) in needs.iter_mut().zip(holders) {
+        *need = holder.excess.min(rest);
+        rest -= *need;
     }
     // If the rest is not enough for all, the same nodes get it on every node's account.
     let mut refusing: Vec<usize> = (0..holders.len())
@@ -88,10 +120,16 @@ fn targets(counter: &str, holders: &[Holder]) -> Vec<u64> {
     for index in refusing {
         let refused = holders[index].refused;
         if refused <= rest {
-            targets[index] += refused;
+            needs[index] += refused;
             rest -= refused;
         }
     }
+    (needs, rest)
+}
+
+/// Returns how much of all free rights each holder should have. The sum is what is free.
+fn targets(counter: &str, holders: &[Holder]) -> Vec<u64> {
+    let (mut targets, rest) = needs(counter, holders);
     // If nobody uses the limit, all have the same part.
     let (places, rates): (Vec<usize>, Vec<(NodeKey, f64)>) = holders
         .iter()

@@ -77,6 +77,21 @@ fn what_was_refused_comes_first() {
 }
 
 #[test]
+fn a_refusal_is_covered_although_the_nodes_disagree_on_the_rates() {
+    // Each of two nodes takes itself for the busy one, and so the other for the one that should give.
+    let seen = |first: f64, second: f64| {
+        [
+            holder(1, 170, first, 0),
+            holder(2, 16, second, 0),
+            holder(3, 4, 0.0, 10),
+        ]
+    };
+    let by_first = transfers(COUNTER, NodeKey(1), &seen(1.0, 0.0));
+    let by_second = transfers(COUNTER, NodeKey(2), &seen(1.0, 1.0));
+    assert_eq!([by_first, by_second].concat(), [(NodeKey(3), 6)]);
+}
+
+#[test]
 fn the_smallest_excess_is_covered() {
     let indebted = Holder {
         excess: 1,

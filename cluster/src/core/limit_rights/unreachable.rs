@@ -37,6 +37,7 @@ impl Core {
         let mut nodes = named.join(", ");
         match (named.len(), more) {
             (_, 0) => {}
+            (0, 1) => nodes = "1 node".to_owned(),
             (0, more) => nodes = format!("{more} nodes"),
             (_, more) => nodes.push_str(&format!(" and {more} more")),
         }
