@@ -139,8 +139,9 @@ pub enum StartError {
     /// The store cannot be opened or migrated.
     #[error("cannot open the store: {0}")]
     Store(StoreError),
-    /// The usage records of the last run cannot be written to the store. Without them the node
-    /// would grant budgets twice, so it does not start. The files stay for the next attempt.
+    /// The usage records of the last run cannot be written to the store, and there is no local
+    /// copy of the counters. The node would grant budgets twice, so it does not start. The files
+    /// stay for the next attempt.
     #[error("cannot replay the usage files of the last run: {0}")]
     Replay(#[source] FlushError),
     /// The node cannot join its cluster with the configuration under `cluster`.

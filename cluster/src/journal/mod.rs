@@ -89,7 +89,7 @@ pub(crate) struct StoreMaintenance {
     pub(crate) entities: Option<EntityLog>,
     /// The local copy of the settled cells.
     pub(crate) counter_log: Option<Arc<CounterLog>>,
-    /// Pending if the store was unreachable at the start.
+    /// Pending if the store was unreachable or accepted no records at the start.
     pub(crate) recovery: Arc<StoreRecovery>,
     /// The retention of usage records and audit rows; set once the node is up.
     pub(crate) retention: Arc<OnceLock<Retention>>,
@@ -121,8 +121,8 @@ impl Default for JournalLimits {
 
 impl Journal {
     /// Writes the usage files of earlier runs to the store, except those of a process that is still
-    /// alive, and starts both threads. If the store is unreachable, the files stay, and the sum of
-    /// them and of the local copy of the cells is returned instead.
+    /// alive, and starts both threads. If the store does not take them, the files stay, and the sum
+    /// of them and of the local copy of the cells is returned instead.
     pub(crate) fn start(
         data_dir: DataDir,
         store: Arc<dyn Store>,
@@ -177,12 +177,8 @@ impl JournalParts {
         let data_dir = Arc::new(data_dir);
         let segment_dir = Arc::new(SegmentDir::new(data_dir.path(), data_dir.boot()));
         let backlog = Arc::new(Backlog::new(Arc::clone(&status), sizes.held, sizes.handed));
-        let own = match (maintenance.recovery.is_pending(), &maintenance.counter_log) {
-            (true, Some(counter_log)) => {
-                Some(resume(&data_dir, &segment_dir, &backlog, counter_log)?)
-            }
-            _ => None,
-        };
+        let recovery = Arc::clone(&maintenance.recovery);
+        let counter_log = maintenance.counter_log.clone();
         let mut uploader = SegmentUploader::new(
             Arc::clone(&segment_dir),
             Arc::clone(&backlog),
@@ -191,9 +187,21 @@ impl JournalParts {
             DataDirTakeover::from_data_dir(&data_dir),
             (data_dir.node_key(), maintenance),
         );
-        if own.is_none() {
-            replay(&data_dir, &segment_dir, &backlog, &mut uploader)?;
+        if !recovery.is_pending() {
+            // A store may be reachable and still accept no records, as with a full disk.
+            let has_copy = counter_log.as_ref().is_some_and(|log| log.exists());
+            match replay(&data_dir, &segment_dir, &backlog, &mut uploader) {
+                Err(StartError::Replay(reason)) if has_copy && data_dir.predecessor().is_none() => {
+                    tracing::warn!(%reason, "starting from the local copy of the counters");
+                    recovery.begin();
+                }
+                replayed => replayed?,
+            }
         }
+        let own = counter_log
+            .filter(|_| recovery.is_pending())
+            .map(|log| resume(&data_dir, &segment_dir, &backlog, &log))
+            .transpose()?;
 
         let (queue, entries) = sync_channel(sizes.queue);
         let writer = BatchWriter::new(

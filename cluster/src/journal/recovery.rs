@@ -26,6 +26,10 @@ impl StoreRecovery {
         }
     }
 
+    pub(super) fn begin(&self) {
+        self.pending.store(true, Ordering::Release);
+    }
+
     pub(crate) fn is_pending(&self) -> bool {
         self.pending.load(Ordering::Acquire)
     }

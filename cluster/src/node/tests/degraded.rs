@@ -102,6 +102,36 @@ fn a_node_that_has_run_before_starts_without_postgres_and_catches_up() {
     node.stop();
 }
 
+#[test]
+fn a_node_starts_while_postgres_accepts_no_records() {
+    let bench = Bench::new();
+    let node = bench.start().unwrap();
+    record_and_store(&node, 1..=10);
+    let fill_disk = "
+        CREATE FUNCTION disk_full() RETURNS trigger LANGUAGE plpgsql
+            AS 'BEGIN RAISE disk_full; END';
+        CREATE TRIGGER disk_full BEFORE INSERT ON usage_record EXECUTE FUNCTION disk_full()";
+    bench.server.admin(&bench.database, fill_disk);
+    record_all(&node, 11..=14);
+    until("on disk", || node.status().snapshot().records_written == 14);
+    node.stop();
+
+    let node = bench.start().unwrap();
+    assert!(node.degraded() && !node.status().store_ok());
+    assert_eq!(amount(&node.cells(), "usd"), (1..=14).sum::<u64>());
+    record_all(&node, 15..=16);
+    let free_disk = "DROP FUNCTION disk_full CASCADE";
+    bench.server.admin(&bench.database, free_disk);
+    until("it has caught up", || !node.degraded());
+    node.recorder().flush().unwrap();
+    assert_exactly(&*node.store, 1..=16);
+    node.stop();
+
+    let node = bench.start().unwrap();
+    assert_eq!(amount(&node.cells(), "usd"), (1..=16).sum::<u64>());
+    node.stop();
+}
+
 /// Usage that was stored after an outage is included in the cells of the store. It must not be
 /// added again from the usage file that still has it.
 #[test]
