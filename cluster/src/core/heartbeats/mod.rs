@@ -50,7 +50,10 @@ impl Core {
         let names = young
             .map(|row| row.name)
             .filter(|name| name != DEPARTED_NAME);
-        let names = names.take(MOST).collect();
+        let unknown = names.take(MOST).collect();
+        // Gossip may not know a process of an older build yet when its row is first read.
+        let before = std::mem::replace(&mut self.heartbeats.unknown, unknown);
+        let names = &before & &self.heartbeats.unknown;
         if self.heartbeats.foreign != names {
             if !names.is_empty() {
                 tracing::warn!(

@@ -38,7 +38,9 @@ pub(crate) struct HeartbeatTable {
     /// Processes whose row was stale when last read, and that were not heard since.
     stale: BTreeSet<Origin>,
     pub(super) non_members: BTreeMap<NodeKey, NonMember>,
-    /// Names in fresh rows that are not authentic.
+    /// Names in fresh rows that are not authentic, as last read.
+    pub(super) unknown: BTreeSet<String>,
+    /// Those of them that were unknown at the read before, too.
     pub(super) foreign: BTreeSet<String>,
 }
 

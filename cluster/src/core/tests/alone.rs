@@ -42,6 +42,21 @@ fn a_heartbeat_without_the_cluster_secret_is_reported_and_ignored() {
 }
 
 #[test]
+fn a_member_of_an_older_build_is_not_reported_while_it_joins() {
+    let mut fleet = Fleet::begun(2, |_| {});
+    fleet.side = vec![0, 1];
+    fleet.is_foreign = vec![true, true];
+    for step in 0..120 {
+        if step == 6 {
+            fleet.side = vec![0, 0];
+        }
+        fleet.pass(100);
+        let degraded = [fleet.degraded(0), fleet.degraded(1)].concat();
+        assert!(!degraded.contains(&"foreign_heartbeats"), "{step}");
+    }
+}
+
+#[test]
 fn two_islands_are_seen_though_each_is_whole() {
     let mut fleet = Fleet::begun(4, |config| config.configured_nodes = 2);
     fleet.side = vec![0, 0, 1, 1];
