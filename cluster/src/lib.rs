@@ -72,6 +72,7 @@ mod testing;
 mod transport;
 mod usage_log;
 pub mod view;
+mod yielding;
 
 pub use self::core::{ClusterEvent, Command, Diagnosis};
 pub use archive::Archive;

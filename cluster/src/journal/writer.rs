@@ -15,6 +15,7 @@ use super::log_throttle::LogThrottle;
 use super::segment::{SegmentDir, SegmentId, SegmentWriter};
 use crate::record::UsageRecord;
 use crate::status::NodeStatus;
+use crate::yielding::yielding;
 
 /// Pause between attempts while the disk fails.
 pub(super) const RETRY: Duration = Duration::from_secs(1);
@@ -124,7 +125,7 @@ impl BatchWriter {
             }
         };
         self.buffer.clear();
-        for record in records {
+        for record in yielding(records) {
             line::encode(record, &mut self.buffer);
         }
         active.append(&self.segment_dir, &self.buffer)?;

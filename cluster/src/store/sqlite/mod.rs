@@ -51,6 +51,7 @@ use crate::origin::{NodeKey, Origin};
 use crate::record::{
     StoredObject, UsageRecord, append_charges, charges_from_json, from_column, to_column,
 };
+use crate::yielding::yielding;
 
 /// Migrations in order, never edited after a release. `user_version` counts those that were
 /// applied.
@@ -396,7 +397,7 @@ fn insert<'a>(
         .map_err(|source| failed("prepare to insert usage records", source))?;
     let (mut fresh, mut additions) = (Vec::new(), ChargeSums::default());
     let mut charges = Vec::new();
-    for record in batch {
+    for record in yielding(batch) {
         charges.clear();
         append_charges(&record.charges, &mut charges);
         let charges = std::str::from_utf8(&charges).expect("JSON text made of texts");
