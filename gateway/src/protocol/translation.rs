@@ -1,5 +1,6 @@
 //! Chooses the modules that translate between two protocols.
 
+mod code_fence;
 mod foreign_reasoning;
 mod response_editor;
 pub(crate) mod tool_choice;

@@ -13,8 +13,8 @@ use super::attempt::OutgoingRequest;
 use super::context::RequestContext;
 use super::rewrite;
 use crate::protocol::conversation::{
-    Caller, Content, MediaKind, Notes, Request, Target, ToolKind, TranslationError, call_ids,
-    replace_tool_names,
+    Caller, Content, MediaKind, Notes, OutputFormat, Request, Target, ToolKind, TranslationError,
+    call_ids, replace_tool_names,
 };
 use crate::protocol::openai::chat::{self, knows_only_max_tokens, with_known_bound};
 use crate::protocol::openai::realtime;
@@ -151,6 +151,7 @@ impl OutgoingRequest<'_> {
                 request_id: ctx.origin.record_id.clone(),
                 created: ctx.started_at.millis() / 1_000,
                 include_usage: self.facts.include_usage,
+                wants_json: !matches!(request.format, OutputFormat::Text),
                 custom_tools,
                 tool_names: names,
             },

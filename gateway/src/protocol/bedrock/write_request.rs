@@ -31,7 +31,7 @@ pub(crate) fn write_request(
         ..Body::default()
     };
     body.additional_model_request_fields.tool_choice = tools.claude_choice;
-    write_format(&request.format, &model, &mut body)?;
+    write_format(&request.format, &model, &mut body, notes)?;
     write_response_fields(&model, &mut body);
     serde_json::to_string(&body)
         .map_err(|error| TranslationError::invalid("body", error.to_string()))
@@ -58,6 +58,7 @@ fn write_format<'a>(
     format: &'a OutputFormat,
     model: &Model<'_>,
     body: &mut Body<'a>,
+    notes: &mut Notes,
 ) -> Result<(), TranslationError> {
     let instruction = match format {
         OutputFormat::Text => return Ok(()),
@@ -87,10 +88,14 @@ fn write_format<'a>(
             let reason = "it cannot be made to match a schema";
             return Err(TranslationError::unsupported("response_format", reason));
         }
-        OutputFormat::JsonSchema { schema, .. } => format!(
-            "Answer with JSON that matches this schema and nothing else, without a code block: {}",
-            schema.get()
-        ),
+        OutputFormat::JsonSchema { schema, .. } => {
+            notes.ignore("response_format");
+            format!(
+                "Answer with JSON that matches this schema and nothing else, without a code \
+                 block: {}",
+                schema.get()
+            )
+        }
     };
     body.system.push(Block::Text(instruction.into()));
     Ok(())

@@ -85,6 +85,8 @@ pub(crate) struct Caller {
     pub(crate) created: u64,
     /// A stream of chat completions ends with the usage.
     pub(crate) include_usage: bool,
+    /// The text of the response has to be JSON.
+    pub(crate) wants_json: bool,
     /// The names of custom tools. Their calls arrive as calls of a function with one string, `input`.
     pub(crate) custom_tools: BTreeSet<String>,
     /// The client's names of the tools that the provider knows by another one.

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::ResponseTranslation;
+use super::code_fence::CodeFenceFilter;
 use crate::protocol::conversation::{
     Caller, Content, Signature, SignatureOrigin, StopFilter, StreamEvent, call_ids,
 };
@@ -13,6 +14,7 @@ pub(super) struct ResponseEditor {
     caller: Caller,
     past_calls: BTreeSet<String>,
     stop: StopFilter,
+    fence: CodeFenceFilter,
     /// The client is Gemini's, whose models refuse a message with calls and without a signature.
     needs_signature: bool,
     /// The client returns reasoning in a form that the providers of its protocol refuse without a
@@ -29,6 +31,7 @@ impl ResponseEditor {
             caller: translation.caller.clone(),
             past_calls: translation.past_calls.clone(),
             stop: translation.stop.clone(),
+            fence: CodeFenceFilter::default(),
             needs_signature: from != to && to == Endpoint::GenerateContent,
             marks_unsigned: from != to && matches!(to, Endpoint::Messages | Endpoint::Responses),
             unsigned: None,
@@ -64,7 +67,10 @@ impl ResponseEditor {
             }
             self.stop.push(event, &mut edited);
         }
-        edited
+        match self.caller.wants_json {
+            true => self.fence.filter(edited),
+            false => edited,
+        }
     }
 
     fn ends_unsigned_reasoning(&mut self, event: &StreamEvent) -> bool {

@@ -324,6 +324,7 @@ fn write_format(
             if let Some(schema) = accepted.flatten() {
                 return Some(Format { schema });
             }
+            notes.ignore("response_format");
             text = format!("{text} It must match this JSON schema:\n{}", schema.get());
         }
     }

@@ -309,7 +309,8 @@ fn formats_are_guaranteed_or_told() {
         ("claude-sonnet-4-20250514", schema(plain), false, plain),
     ] {
         let request = Request { format, ..asks() };
-        let (body, _) = write(&request, model).unwrap();
+        let (body, ignored) = write(&request, model).unwrap();
+        assert_eq!(ignored.contains("response_format"), told.starts_with('{'));
         assert_eq!(
             body["output_config"]["format"]["type"] == "json_schema",
             is_guaranteed
