@@ -432,7 +432,8 @@ fn write_rest<'a>(request: &'a Request, body: &mut Body<'a>, notes: &mut Notes) 
     let stop = request.stop.iter().map(String::as_str);
     body.stop_sequences = stop.filter(|text| !text.trim().is_empty()).collect();
     let user = request.user.as_deref().filter(|id| !id.is_empty());
-    let user_id = user.filter(|id| id.chars().count() <= USER_MAX);
+    // Email addresses are refused.
+    let user_id = user.filter(|id| id.chars().count() <= USER_MAX && !id.contains('@'));
     body.metadata = user_id.map(|user_id| Metadata { user_id });
     let is_set = |penalty: Option<f64>| penalty.is_some_and(|penalty| penalty != 0.0);
     let tier = request.service_tier.as_deref();

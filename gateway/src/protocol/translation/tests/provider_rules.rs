@@ -451,3 +451,12 @@ fn foreign_reasoning_is_left_out_of_counts_and_compactions() {
         Some(kept)
     );
 }
+
+#[test]
+fn claude_gets_no_email_address_as_the_user() {
+    for (user, expected) in [("ann", json!("ann")), ("ann@example.com", Value::Null)] {
+        let body = json!({"model": "m", "user": user, "messages": [say("user", "hi")]});
+        let sent = sent(ChatCompletions, body, Messages, CLAUDE);
+        assert_eq!(sent["metadata"]["user_id"], expected);
+    }
+}
