@@ -6,6 +6,7 @@ use serde_json::value::RawValue;
 use crate::protocol::conversation::{
     Content, Part, ReasoningText, Response, Signature, SignatureOrigin, StopReason, ToolCall,
 };
+use crate::protocol::json_view as view;
 use crate::protocol::openai::usage;
 
 /// A response, as far as it is read.
@@ -19,6 +20,9 @@ pub(super) struct Body<'a> {
     incomplete_details: Option<IncompleteDetails>,
     #[serde(borrow)]
     usage: Option<&'a RawValue>,
+    /// The request's settings for text.
+    #[serde(borrow)]
+    text: Option<&'a RawValue>,
 }
 
 /// Why a response is not complete.
@@ -35,6 +39,8 @@ pub(super) enum Item {
     Message {
         #[serde(default)]
         content: Option<Vec<TextPart>>,
+        #[serde(default)]
+        phase: Option<String>,
     },
     Reasoning {
         #[serde(default)]
@@ -95,9 +101,21 @@ pub(crate) fn read_response(body: &[u8]) -> Option<Response> {
 impl Body<'_> {
     /// The content of the output. `None` if it is absent or not valid.
     pub(super) fn parts(&self) -> Option<Vec<Part>> {
-        let items: Vec<Item> = serde_json::from_str(self.output?.get()).ok()?;
+        let mut items: Vec<Item> = serde_json::from_str(self.output?.get()).ok()?;
+        items.retain(|item| !(item.is_commentary() && self.is_json()));
         let contents = items.into_iter().flat_map(Item::into_parts);
         Some(contents.map(Part::from).collect())
+    }
+
+    /// Returns true if JSON was requested.
+    pub(super) fn is_json(&self) -> bool {
+        let kind = || {
+            view::field(
+                view::field(self.text?.get().as_bytes(), b"format")?,
+                b"type",
+            )
+        };
+        kind().is_some_and(|kind| kind.starts_with(b"\"json_"))
     }
 
     pub(super) fn usage(&self) -> policy::Usage {
@@ -120,9 +138,15 @@ impl Body<'_> {
 }
 
 impl Item {
+    /// Returns true for a message before the final answer. Other protocols cannot mark it, so it
+    /// would spoil an answer in JSON.
+    pub(super) fn is_commentary(&self) -> bool {
+        matches!(self, Item::Message { phase: Some(phase), .. } if phase == "commentary")
+    }
+
     pub(super) fn into_parts(self) -> Vec<Content> {
         match self {
-            Item::Message { content } => {
+            Item::Message { content, .. } => {
                 let parts = content.into_iter().flatten();
                 let parts = parts.filter_map(|part| match part.refusal {
                     Some(refusal) => Some(Content::Refusal(refusal)),

@@ -24,11 +24,13 @@ pub(crate) struct Reader {
     is_over: bool,
     has_refusal: bool,
     has_call: bool,
+    /// JSON was requested, so commentary is left out.
+    is_json: bool,
     /// The `output_index` of the item that is read.
     index: Option<u64>,
     /// The part of it that is read.
     part: Option<OpenPart>,
-    /// Items that began while that one was open. They are read when they are done.
+    /// Items that began while that one was open, and commentary on JSON. Their pieces are not read.
     late: BTreeSet<u64>,
     /// Those of them that are done already.
     waiting: Vec<Item>,
@@ -70,6 +72,16 @@ struct EventBody<'a> {
     response: Option<&'a RawValue>,
     #[serde(borrow)]
     error: Option<&'a RawValue>,
+}
+
+impl EventBody<'_> {
+    /// The item of the event. One that is absent or not valid has no content.
+    fn item(&self) -> Item {
+        let item = self
+            .item
+            .and_then(|item| serde_json::from_str(item.get()).ok());
+        item.unwrap_or(Item::Hosted)
+    }
 }
 
 impl StreamReader for Reader {
@@ -114,27 +126,30 @@ impl Reader {
     fn start(&mut self, response: Option<&RawValue>, events: &mut Vec<StreamEvent>) {
         if !self.has_started {
             self.has_started = true;
+            let response = read_body(response);
+            self.is_json = response.is_json();
             events.push(StreamEvent::Start {
-                id: read_body(response).id.unwrap_or_default(),
+                id: response.id.unwrap_or_default(),
                 usage: Usage::default(),
             });
         }
     }
 
     fn begin_item(&mut self, event: &EventBody<'_>, events: &mut Vec<StreamEvent>) {
-        if self.index.is_some() {
+        let item = event.item();
+        if self.index.is_some() || self.is_left_out(&item) {
             self.late.extend(event.output_index);
             return;
         }
         self.start(None, events);
         self.index = event.output_index;
-        let item = event
-            .item
-            .and_then(|item| serde_json::from_str(item.get()).ok());
-        let Some(item @ (Item::FunctionCall { .. } | Item::CustomToolCall { .. })) = item else {
+        if !matches!(
+            item,
+            Item::FunctionCall { .. } | Item::CustomToolCall { .. }
+        ) {
             // Texts begin with their first piece.
             return;
-        };
+        }
         for mut content in item.into_parts() {
             if let Content::ToolCall(call) = &mut content {
                 call.arguments.clear();
@@ -203,6 +218,10 @@ impl Reader {
         indexes.is_some_and(|(open, index)| open != index)
     }
 
+    fn is_left_out(&self, item: &Item) -> bool {
+        self.is_json && item.is_commentary()
+    }
+
     fn is_late(&self, event: &EventBody<'_>) -> bool {
         event
             .output_index
@@ -210,10 +229,7 @@ impl Reader {
     }
 
     fn end_item(&mut self, event: &EventBody<'_>, events: &mut Vec<StreamEvent>) {
-        let item = event
-            .item
-            .and_then(|item| serde_json::from_str(item.get()).ok());
-        let item: Item = item.unwrap_or(Item::Hosted);
+        let item = event.item();
         if self.is_other(event) {
             self.waiting.push(item);
             return;
@@ -250,6 +266,9 @@ impl Reader {
     }
 
     fn read_whole(&mut self, item: Item, events: &mut Vec<StreamEvent>) {
+        if self.is_left_out(&item) {
+            return;
+        }
         let parts = item.into_parts().into_iter().map(Part::from);
         self.read_parts(parts.collect(), events);
     }

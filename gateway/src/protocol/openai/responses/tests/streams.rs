@@ -4,9 +4,9 @@ use policy::Usage;
 
 use super::*;
 use crate::protocol::conversation::{
-    Event, Response, StopReason, StreamError, StreamEvent, StreamReader, StreamWriter,
+    Event, Part, Response, StopReason, StreamError, StreamEvent, StreamReader, StreamWriter,
 };
-use crate::protocol::openai::responses::{Reader, Writer, write_response};
+use crate::protocol::openai::responses::{Reader, Writer, read_response, write_response};
 
 /// Reads events, and returns what each one means.
 fn read_each(data: &[Value]) -> Vec<Vec<StreamEvent>> {
@@ -448,4 +448,29 @@ fn the_id_of_an_item_never_changes() {
     assert_eq!(items.len(), 2);
     assert_eq!(items[0]["id"], items[1]["id"]);
     assert_eq!(items[1]["encrypted_content"], "tyr.responses.rs_9:gAAA");
+}
+
+#[test]
+fn commentary_is_left_out_of_an_answer_in_json() {
+    let messages = [("commentary", "Let me see."), ("final_answer", "{}")];
+    for (format, expected) in [("text", &messages[..]), ("json_schema", &messages[1..])] {
+        let mut response = json!({"id": "r", "text": {"format": {"type": format}}, "output": []});
+        let mut data = vec![json!({"type": "response.created", "response": response})];
+        for (index, (phase, text)) in messages.into_iter().enumerate() {
+            let item = json!({"type": "message", "phase": phase, "content": [{"text": text}]});
+            data.extend([
+                json!({"type": "response.output_item.added", "output_index": index, "item": item}),
+                json!({"type": "response.output_text.delta", "output_index": index, "delta": text}),
+                json!({"type": "response.output_item.done", "output_index": index, "item": item}),
+            ]);
+            response["output"].as_array_mut().unwrap().push(item);
+        }
+        data.push(json!({"type": "response.completed", "response": response}));
+        let texts = expected.iter().map(|(_, text)| (*text).to_owned());
+        let expected: Vec<Part> = texts.map(|text| Content::Text(text).into()).collect();
+        let streamed = Response::from_events(read_all(&data));
+        let whole = read_response(response.to_string().as_bytes());
+        assert_eq!(streamed.unwrap().parts, expected);
+        assert_eq!(whole.unwrap().parts, expected);
+    }
 }
