@@ -129,16 +129,12 @@ pub(crate) fn read_response(endpoint: Endpoint, body: &[u8]) -> Option<Response>
 }
 
 /// Writes a complete response of `endpoint`.
-pub(crate) fn write_response(
-    endpoint: Endpoint,
-    response: Response,
-    caller: &Caller,
-) -> serde_json::Value {
+pub(crate) fn write_response(endpoint: Endpoint, response: Response, caller: &Caller) -> String {
     match endpoint {
-        Endpoint::Responses => responses::write_response(response, caller),
+        Endpoint::Responses => responses::write_response(response, caller).to_string(),
         Endpoint::Messages => messages::write_response(response, caller),
         Endpoint::GenerateContent => gemini::write_response(response, caller),
-        _ => chat::write_response(response, caller),
+        _ => chat::write_response(response, caller).to_string(),
     }
 }
 
@@ -184,7 +180,7 @@ impl ResponseTranslation {
     /// Translates a complete response. `None`: the provider's is not valid.
     pub(crate) fn document(&self, body: &[u8]) -> Option<String> {
         let response = self.read(body)?;
-        Some(write_response(self.to, response, &self.caller).to_string())
+        Some(write_response(self.to, response, &self.caller))
     }
 
     /// Translates a complete response into a stream, for a provider that does not stream.

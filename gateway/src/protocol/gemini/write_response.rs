@@ -3,7 +3,6 @@
 
 use policy::Usage;
 use serde::Serialize;
-use serde_json::Value;
 
 use crate::protocol::conversation::{
     Caller, Content as Neutral, Response, StopReason, StreamEvent, StreamWriter, ToolCall,
@@ -54,14 +53,14 @@ impl End {
 }
 
 /// Writes a whole response.
-pub(crate) fn write_response(response: Response, caller: &Caller) -> Value {
+pub(crate) fn write_response(response: Response, caller: &Caller) -> String {
     let mut writer = Writer::new(caller.clone());
     let end = End::new(&response.stop, response.usage);
     let mut parts: Vec<Part> = Vec::new();
     for event in response.into_events() {
         parts.extend(writer.parts(event));
     }
-    serde_json::to_value(writer.chunk(parts, Some(end))).unwrap_or_default()
+    serde_json::to_string(&writer.chunk(parts, Some(end))).unwrap_or_default()
 }
 
 /// Writes the events of a stream.

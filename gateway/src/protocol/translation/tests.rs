@@ -143,7 +143,7 @@ fn responses_mean_the_same_in_every_protocol() {
         assert_eq!(original.usage.prompt(), 100, "{provider:?}");
         assert_eq!(original.usage.answer(), 30, "{provider:?}");
         for caller in CALLERS {
-            let body = write_response(caller, original.clone(), &Caller::default()).to_string();
+            let body = write_response(caller, original.clone(), &Caller::default());
             let again = read_response(caller, body.as_bytes()).expect(&body);
             let pair = (provider, caller);
             assert_eq!(

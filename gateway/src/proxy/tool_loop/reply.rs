@@ -196,8 +196,7 @@ impl Reply {
             false => std::mem::take(&mut self.document),
             true => {
                 response.parts.splice(..0, std::mem::take(&mut self.parts));
-                let written = translation::write_response(self.endpoint, response, &self.caller);
-                written.to_string().into()
+                translation::write_response(self.endpoint, response, &self.caller).into()
             }
         };
         self.document = document;

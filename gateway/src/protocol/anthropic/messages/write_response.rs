@@ -3,55 +3,62 @@
 use policy::Usage;
 use serde_json::{Value, json};
 
-use crate::protocol::ErrorBody;
 use crate::protocol::anthropic::error_body;
 use crate::protocol::conversation::{
     Caller, Content, Media, MediaSource, Response, SignatureOrigin, StopReason, StreamError,
     StreamEvent, StreamWriter, ToolCall, write_event,
 };
+use crate::protocol::{ErrorBody, JsonObject};
 
 /// Writes the body of a response.
-pub(crate) fn write_response(response: Response, caller: &Caller) -> Value {
+pub(crate) fn write_response(response: Response, caller: &Caller) -> String {
     let mut has_calls = false;
     let mut content = Vec::new();
     for part in response.parts {
         match part.content {
             Content::Text(text) | Content::Refusal(text) => {
                 if !text.is_empty() {
-                    content.push(json!({"type": "text", "text": text}));
+                    content.push(json!({"type": "text", "text": text}).to_string());
                 }
             }
             Content::Reasoning(it) => {
                 let signature = it.signature.map(|it| it.to_text(SignatureOrigin::Thinking));
                 if signature.is_some() || !it.text.is_empty() {
-                    content.push(json!({
+                    let block = json!({
                         "type": "thinking",
                         "thinking": it.text,
                         "signature": signature.unwrap_or_default(),
-                    }));
+                    });
+                    content.push(block.to_string());
                 }
             }
             Content::ToolCall(call) => {
                 has_calls = true;
-                content.push(tool_use(&call, input(&call.arguments)));
+                content.push(with_field(
+                    &tool_use(&call),
+                    "input",
+                    input(&call.arguments),
+                ));
             }
             Content::Media(media) => {
-                content.push(json!({"type": "text", "text": describe(&media)}));
+                content.push(json!({"type": "text", "text": describe(&media)}).to_string());
             }
             Content::ToolResult(_) => {}
         }
     }
     let (reason, sequence) = stop_words(response.stop, has_calls);
-    message(caller, &content, Some((reason, sequence)), &response.usage)
+    let message = message(caller, Some((reason, sequence)), &response.usage);
+    with_field(&message, "content", format!("[{}]", content.join(",")))
 }
 
-/// Writes the object `message`. `stop`: the reason and the sequence that ended it.
-fn message(
-    caller: &Caller,
-    content: &[Value],
-    stop: Option<(&str, Option<String>)>,
-    usage: &Usage,
-) -> Value {
+/// Sets a field to JSON text. A `Value` would round large numbers in the arguments of a call.
+fn with_field(object: &Value, name: &'static str, text: String) -> String {
+    let object = object.to_string();
+    JsonObject::edited(&object, |object| object.set(name, text)).unwrap_or(object)
+}
+
+/// Writes the object `message` without content. `stop`: the reason and the sequence that ended it.
+fn message(caller: &Caller, stop: Option<(&str, Option<String>)>, usage: &Usage) -> Value {
     let (reason, sequence) = stop.unzip();
     let mut usage = usage_object(usage);
     usage["service_tier"] = Value::Null;
@@ -60,7 +67,7 @@ fn message(
         "type": "message",
         "role": "assistant",
         "model": caller.model,
-        "content": content,
+        "content": [],
         "container": null,
         "stop_reason": reason,
         "stop_sequence": sequence.flatten(),
@@ -109,16 +116,16 @@ fn usage_object(usage: &Usage) -> Value {
     })
 }
 
-fn tool_use(call: &ToolCall, input: Value) -> Value {
-    json!({"type": "tool_use", "id": call.id, "name": call.name, "input": input})
+fn tool_use(call: &ToolCall) -> Value {
+    json!({"type": "tool_use", "id": call.id, "name": call.name, "input": {}})
 }
 
 /// Arguments that were cut off or are no object are kept as a text.
-fn input(arguments: &str) -> Value {
-    match serde_json::from_str(arguments) {
-        Ok(Value::Object(input)) => Value::Object(input),
-        _ if arguments.trim().is_empty() => json!({}),
-        _ => json!({"input": arguments}),
+fn input(arguments: &str) -> String {
+    match JsonObject::parse(arguments) {
+        Ok(_) => arguments.to_owned(),
+        Err(_) if arguments.trim().is_empty() => "{}".to_owned(),
+        Err(_) => json!({"input": arguments}).to_string(),
     }
 }
 
@@ -225,7 +232,7 @@ impl Writer {
             Content::Reasoning(_) => self.block = Block::Expected("thinking"),
             Content::ToolCall(call) => {
                 self.has_calls = true;
-                self.open(&tool_use(&call, json!({})), "partial_json", out);
+                self.open(&tool_use(&call), "partial_json", out);
             }
             Content::Media(media) => {
                 self.block = Block::Expected("text");
@@ -256,7 +263,7 @@ impl StreamWriter for Writer {
     fn write(&mut self, event: StreamEvent, out: &mut String) {
         match event {
             StreamEvent::Start { usage, .. } => {
-                let message = message(&self.caller, &[], None, &usage);
+                let message = message(&self.caller, None, &usage);
                 let data = json!({"type": "message_start", "message": message});
                 write_event(out, Some("message_start"), &data);
             }

@@ -89,7 +89,8 @@ fn a_whole_response() {
         "modelVersion": "claude",
         "responseId": "msg_1",
     });
-    assert_eq!(write_response(agent(), &caller()), expected);
+    let written: Value = write_response(agent(), &caller()).parse().unwrap();
+    assert_eq!(written, expected);
 }
 
 #[test]
@@ -139,6 +140,7 @@ fn text_passes_on_at_once() {
 #[test]
 fn each_message_has_a_part() {
     let empty = write_response(response([], StopReason::Refusal), &caller());
+    let empty: Value = empty.parse().unwrap();
     let candidate = &empty["candidates"][0];
     assert_eq!(candidate["content"]["parts"], json!([{"text": ""}]));
     assert_eq!(candidate["finishReason"], "SAFETY");
@@ -169,7 +171,7 @@ fn written_responses_are_read_back() {
         let out = stream(expected.clone());
         let events = read_all(&mut Reader::default(), &data(&out));
         assert_eq!(Response::from_events(events).as_ref(), Some(&expected));
-        let body = write_response(expected.clone(), &caller()).to_string();
+        let body = write_response(expected.clone(), &caller());
         assert_eq!(read_response(body.as_bytes()), Some(expected));
     }
 }

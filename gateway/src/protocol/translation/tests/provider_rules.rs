@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 
 use super::*;
+use crate::protocol::conversation::ToolCall;
 use Endpoint::{ChatCompletions, Converse, GenerateContent, Messages, Responses};
 
 const CLAUDE: &str = "claude-haiku-4-5";
@@ -458,5 +459,24 @@ fn claude_gets_no_email_address_as_the_user() {
         let body = json!({"model": "m", "user": user, "messages": [say("user", "hi")]});
         let sent = sent(ChatCompletions, body, Messages, CLAUDE);
         assert_eq!(sent["metadata"]["user_id"], expected);
+    }
+}
+
+#[test]
+fn large_numbers_in_arguments_are_not_rounded() {
+    let amount = "25000000000000000001";
+    let call = ToolCall {
+        id: "c".to_owned(),
+        name: "pay".to_owned(),
+        arguments: format!(r#"{{"amount":{amount}}}"#),
+        is_custom: false,
+    };
+    let response = Response {
+        parts: vec![Content::ToolCall(call).into()],
+        ..Response::default()
+    };
+    for to in [ChatCompletions, Responses, Messages, GenerateContent] {
+        let written = write_response(to, response.clone(), &Caller::default());
+        assert!(written.contains(amount), "{written}");
     }
 }

@@ -404,7 +404,7 @@ fn a_complete_response_is_written() {
             stop,
             usage: usage(40, 10),
         };
-        let written = write_response(response, &caller());
+        let written: Value = write_response(response, &caller()).parse().unwrap();
         assert_eq!(written["content"], expected);
         assert_eq!(
             (&written["stop_reason"], &written["stop_sequence"]),

@@ -94,7 +94,7 @@ fn responses_come_back() {
         request_id: "r1".to_owned(),
         ..Caller::default()
     };
-    let body = write_response(response.clone(), &caller).to_string();
+    let body = write_response(response.clone(), &caller);
     assert_eq!(read_response(body.as_bytes()), Some(response.clone()));
 
     let mut writer = Writer::new(caller);
