@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::harness::conf::OPENAI_SECRET;
 use crate::harness::upstream::{Exchange, chat_chunk, chat_completion, chat_end};
-use crate::harness::{Ask, Conf, Node, Upstream, conf, eventually, mcp};
+use crate::harness::{Ask, Conf, Node, Upstream, api, conf, eventually, mcp};
 
 const TOOL: &str = "files__read_file";
 
@@ -280,4 +280,22 @@ fn a_last_event_without_its_blank_line_completes_the_round() {
     let text = world.node.ask(&ask).text();
     assert!(text.contains("read_file of"), "{text}");
     assert!(!text.contains("interrupted"), "{text}");
+}
+
+#[test]
+fn a_thread_is_refused_so_that_the_sdks_go_on_without_it() {
+    let world = world("max_rounds: 3");
+    let continued = json!({"type": "continue", "previous_message_id": "msg_1"});
+    for (thread, cause) in [
+        (json!({"type": "create"}), "not supported by this model"),
+        (continued, "the gateway's tools"),
+    ] {
+        let mut body = api::chat("gpt-4o-mini", 100);
+        body["thread"] = thread;
+        let answer = world.node.post("/v1/messages", &body);
+        assert_eq!(answer.status(), 400);
+        assert!(answer.text().contains(cause), "{}", answer.text());
+        let details = &answer.json()["error"]["details"];
+        assert_eq!(details["error_code"], "thread_unsupported_request");
+    }
 }

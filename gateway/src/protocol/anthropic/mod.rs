@@ -11,7 +11,7 @@ use http::header::{HeaderName, HeaderValue, InvalidHeaderValue};
 use policy::{Capabilities, Capability, Timestamp, VisibleModel};
 use serde_json::{Value, json};
 
-use super::{ErrorBody, ErrorReason, LimitLevel, LimitUnit};
+use super::{ErrorBody, ErrorReason, JsonObject, LimitLevel, LimitUnit, json_view};
 
 pub(crate) use text::{prompt, response};
 pub(crate) use usage::AnthropicUsage;
@@ -24,6 +24,9 @@ pub(crate) const VERSION_HEADER: HeaderName = HeaderName::from_static("anthropic
 
 /// Its value when the client sends none.
 pub(crate) const DEFAULT_VERSION: &str = "2023-06-01";
+
+/// The field by which a request has the provider keep its conversation.
+pub(crate) const THREAD: &str = "thread";
 
 /// Status and type of an error.
 #[rustfmt::skip]
@@ -60,11 +63,22 @@ pub(super) fn error(reason: ErrorReason) -> (u16, &'static str) {
 }
 
 pub(super) fn error_body(error: &ErrorBody<'_>) -> Value {
-    json!({
+    let mut body = json!({
         "type": "error",
         "error": {"type": error.kind, "message": error.message},
         "request_id": error.request_id,
-    })
+    });
+    if error.param == Some(THREAD) {
+        // The SDKs then send the whole conversation, without a thread.
+        body["error"]["details"] = json!({"error_code": "thread_unsupported_request"});
+    }
+    body
+}
+
+/// Returns true if the provider has the earlier messages of a request.
+pub(crate) fn continues_thread(request: &JsonObject<'_>) -> bool {
+    let thread = request.value(THREAD).unwrap_or_default();
+    json_view::field(thread.as_bytes(), b"previous_message_id").is_some()
 }
 
 /// The names of the headers for the amount of a limit, the rest and its reset.

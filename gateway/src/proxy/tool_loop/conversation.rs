@@ -14,7 +14,7 @@ use crate::protocol::conversation::{
     TranslationError,
 };
 use crate::protocol::translation::{self, tool_choice};
-use crate::protocol::{Endpoint, JsonObject};
+use crate::protocol::{Endpoint, JsonObject, anthropic};
 
 /// The model of the parts that are written here; they do not contain it.
 const NO_TARGET: Target<'static> = Target {
@@ -31,6 +31,7 @@ pub(super) struct Conversation {
     /// The tools that were added.
     added: BTreeSet<String>,
     has_own_tools: bool,
+    continues_thread: bool,
 }
 
 impl Conversation {
@@ -47,6 +48,7 @@ impl Conversation {
             None => Vec::new(),
         };
         let has_own_tools = !known.is_empty();
+        let continues_thread = anthropic::continues_thread(&request);
         let known: BTreeSet<&str> = known.iter().filter_map(name).collect();
         let new = tools.iter().filter(|tool| !known.contains(&*tool.name));
         let tools: Vec<Tool> = new.cloned().collect();
@@ -65,12 +67,18 @@ impl Conversation {
             body,
             added,
             has_own_tools,
+            continues_thread,
         })
     }
 
     /// The body of the next request.
     pub(super) fn body(&self) -> &str {
         &self.body
+    }
+
+    /// Returns true if the provider has the earlier messages. They can be continued only once.
+    pub(super) fn continues_thread(&self) -> bool {
+        self.continues_thread
     }
 
     /// Returns true if this tool was added to the client's.

@@ -6,6 +6,7 @@ use serde_json::value::RawValue;
 
 use super::read_content::{ContentReader, cache_lifetime};
 use super::read_tools::Tools;
+use crate::protocol::anthropic::THREAD;
 use crate::protocol::conversation::{
     Content, Effort, Fields, Message, Notes, OutputFormat, Reasoning, Request, Role, Tool,
     ToolChoice, TranslationError,
@@ -21,7 +22,7 @@ const USER_MAX: usize = 64;
 /// Fields that refer to something that only Anthropic has.
 const BOUND: [(&str, &str); 5] = [
     ("container", "there is no container"),
-    ("thread", "the conversation is not stored"),
+    (THREAD, "the conversation is not stored"),
     ("compaction", "there is no compaction"),
     ("user_profile_id", "the profile is not known"),
     ("billing_policy", "the bill cannot go to somebody else"),
