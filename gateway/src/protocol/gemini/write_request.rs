@@ -216,7 +216,7 @@ fn generation_config<'a>(
             notes.ignore(field);
         }
     }
-    set_format(&mut config, request, model)?;
+    set_format(&mut config, request, model, notes)?;
     Ok(config)
 }
 
@@ -224,11 +224,21 @@ fn set_format<'a>(
     config: &mut GenerationConfig<'a>,
     request: &'a Request,
     model: Capabilities<'_>,
+    notes: &mut Notes,
 ) -> Result<(), TranslationError> {
     let schema = match &request.format {
         OutputFormat::Text => return Ok(()),
         OutputFormat::JsonObject => None,
-        OutputFormat::JsonSchema { schema, .. } => Some(&**schema),
+        OutputFormat::JsonSchema {
+            schema,
+            description,
+            ..
+        } => {
+            if description.is_some() {
+                notes.ignore("response_format.description");
+            }
+            Some(&**schema)
+        }
     };
     if !request.tools.is_empty() {
         let is_forced = tool_config(&request.tool_choice)
