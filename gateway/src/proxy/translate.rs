@@ -13,8 +13,8 @@ use super::attempt::OutgoingRequest;
 use super::context::RequestContext;
 use super::rewrite;
 use crate::protocol::conversation::{
-    Caller, Content, MediaKind, Notes, OutputFormat, Request, Target, ToolKind, TranslationError,
-    call_ids, replace_tool_names,
+    Caller, Content, MediaKind, Notes, OutputFormat, Request, Target, TranslationError, call_ids,
+    replace_tool_names,
 };
 use crate::protocol::openai::chat::{self, knows_only_max_tokens, with_known_bound};
 use crate::protocol::openai::realtime;
@@ -126,9 +126,7 @@ impl OutgoingRequest<'_> {
         }
         let (mut request, mut notes) = self.parsed()?.clone();
         check_capabilities(&request, model)?;
-        let custom = request.tools.iter();
-        let custom = custom.filter(|tool| matches!(tool.kind, ToolKind::Custom));
-        let custom_tools = custom.map(|tool| tool.name.clone()).collect();
+        let custom_tools = request.custom_tools();
         let names = replace_tool_names(&mut request, translation::tool_name_rule(endpoint));
         let stop = translation::take_stop_sequences(endpoint, &mut request);
         if let Some(clamp) = self.plan.clamp {

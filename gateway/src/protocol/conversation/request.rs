@@ -1,5 +1,7 @@
 //! Requests for the next message of a conversation.
 
+use std::collections::BTreeSet;
+
 use serde_json::value::RawValue;
 
 use super::Message;
@@ -117,6 +119,15 @@ pub(crate) enum Effort {
     High,
     XHigh,
     Max,
+}
+
+impl Request {
+    /// The names of the tools that take any text.
+    pub(crate) fn custom_tools(&self) -> BTreeSet<String> {
+        let tools = self.tools.iter();
+        let custom = tools.filter(|tool| matches!(tool.kind, ToolKind::Custom));
+        custom.map(|tool| tool.name.clone()).collect()
+    }
 }
 
 impl Effort {

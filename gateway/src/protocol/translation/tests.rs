@@ -11,7 +11,7 @@ use std::path::PathBuf;
 use serde_json::Value;
 
 use super::*;
-use crate::protocol::conversation::{Content, ToolKind};
+use crate::protocol::conversation::Content;
 
 const CALLERS: [Endpoint; 4] = [
     Endpoint::ChatCompletions,
@@ -54,14 +54,12 @@ fn read(name: &str) -> String {
 }
 
 fn caller(request: &Request) -> Caller {
-    let custom = request.tools.iter();
-    let custom = custom.filter(|tool| matches!(tool.kind, ToolKind::Custom));
     Caller {
         model: "m".to_owned(),
         request_id: "req1".to_owned(),
         created: 1_790_000_000,
         include_usage: true,
-        custom_tools: custom.map(|tool| tool.name.clone()).collect(),
+        custom_tools: request.custom_tools(),
         ..Caller::default()
     }
 }
