@@ -13,7 +13,7 @@ list: ## lists the targets
 run: ## builds and starts tyr beside mock-llm without any API key, prints what to try
 	@exec scripts/run
 
-package: ## builds a release: a tarball, a Debian package and checksums in target/package
+package: ## builds a release: a tarball, a Debian package, an SBOM and checksums in target/package
 	@exec scripts/package
 
 cluster: ## starts Postgres, three nodes on 127.0.0.1 to 127.0.0.3 and mock-llm; prints how to see one limit shared by them

@@ -1,9 +1,11 @@
 """What `make package` makes, with the debug build as its binary."""
 
+import json
 import os
 import re
 import shutil
 import subprocess
+import tomllib
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -45,7 +47,19 @@ def only(folder: Path, pattern: str) -> Path:
 
 def test_checksums_cover_every_file(packages: Path) -> None:
     checked = run("sha256sum", "--check", "SHA256SUMS", cwd=packages)
-    assert checked.count(": OK") == len(list(packages.iterdir())) - 1 == 2
+    assert checked.count(": OK") == len(list(packages.iterdir())) - 1 == 3
+
+
+def test_the_bill_of_materials_has_the_locked_crates_of_the_binary(
+    packages: Path,
+) -> None:
+    components = json.loads(only(packages, "*.cdx.json").read_text())["components"]
+    listed = {(it["name"], it["version"]) for it in components}
+    crates = tomllib.loads((ROOT / "Cargo.lock").read_text())["package"]
+    assert listed <= {(it["name"], it["version"]) for it in crates if "source" in it}
+    names = {name for name, _ in listed}
+    assert {"pingora-core", "tonic", "foca", "libc"} <= names
+    assert "proptest" not in names
 
 
 def test_the_tarball_runs(packages: Path, tmp_path: Path) -> None:
