@@ -126,8 +126,17 @@ impl OutgoingRequest<'_> {
         }
         let (mut request, mut notes) = self.parsed()?.clone();
         check_capabilities(&request, model)?;
-        let custom_tools = request.custom_tools();
-        let names = replace_tool_names(&mut request, translation::tool_name_rule(endpoint));
+        let mut caller = Caller {
+            model: self.facts.model.clone().into_owned(),
+            request_id: ctx.origin.record_id.clone(),
+            created: ctx.started_at.millis() / 1_000,
+            include_usage: self.facts.include_usage,
+            wants_json: !matches!(request.format, OutputFormat::Text),
+            has_legacy_functions: request.has_legacy_functions,
+            custom_tools: request.custom_tools(),
+            ..Caller::default()
+        };
+        caller.tool_names = replace_tool_names(&mut request, translation::tool_name_rule(endpoint));
         let stop = translation::take_stop_sequences(endpoint, &mut request);
         if let Some(clamp) = self.plan.clamp {
             let asked = request.max_output_tokens.unwrap_or(clamp);
@@ -144,15 +153,7 @@ impl OutgoingRequest<'_> {
         let translation = ResponseTranslation {
             from: endpoint,
             to: self.endpoint,
-            caller: Caller {
-                model: self.facts.model.clone().into_owned(),
-                request_id: ctx.origin.record_id.clone(),
-                created: ctx.started_at.millis() / 1_000,
-                include_usage: self.facts.include_usage,
-                wants_json: !matches!(request.format, OutputFormat::Text),
-                custom_tools,
-                tool_names: names,
-            },
+            caller,
             past_calls,
             stop,
             notes,

@@ -17,6 +17,8 @@ pub(crate) struct Request {
     pub(crate) tool_choice: ToolChoice,
     /// Whether it may make several calls in one message.
     pub(crate) parallel_tool_calls: Option<bool>,
+    /// The tools are the older `functions` of chat completions.
+    pub(crate) has_legacy_functions: bool,
     /// Maximum length of the response in tokens, reasoning included.
     pub(crate) max_output_tokens: Option<u64>,
     /// Sampling.

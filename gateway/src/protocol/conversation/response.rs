@@ -87,6 +87,8 @@ pub(crate) struct Caller {
     pub(crate) include_usage: bool,
     /// The text of the response has to be JSON.
     pub(crate) wants_json: bool,
+    /// A chat completion has one `function_call` instead of `tool_calls`.
+    pub(crate) has_legacy_functions: bool,
     /// The names of custom tools. Their calls arrive as calls of a function with one string, `input`.
     pub(crate) custom_tools: BTreeSet<String>,
     /// The client's names of the tools that the provider knows by another one.

@@ -59,6 +59,7 @@ fn caller(request: &Request) -> Caller {
         request_id: "req1".to_owned(),
         created: 1_790_000_000,
         include_usage: true,
+        has_legacy_functions: request.has_legacy_functions,
         custom_tools: request.custom_tools(),
         ..Caller::default()
     }

@@ -26,7 +26,12 @@ pub(super) fn read(
             None => hosted.push(("tools[].type", tool.path("type"))),
         }
     }
-    for mut function in fields.objects("functions")? {
+    let functions = fields.objects("functions")?;
+    if request.tools.is_empty() && !functions.is_empty() {
+        request.has_legacy_functions = true;
+        request.parallel_tool_calls = Some(false);
+    }
+    for mut function in functions {
         request.tools.push(read_function(&mut function)?);
         function.ignore_rest(notes);
     }

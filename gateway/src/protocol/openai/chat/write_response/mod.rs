@@ -20,11 +20,8 @@ pub(crate) fn write_response(response: Response, caller: &Caller) -> Value {
     while let Some(part) = parts.next() {
         message.add(part, parts.peek(), caller);
     }
-    let reason = finish_reason(
-        &response.stop,
-        !message.calls.is_empty(),
-        message.has_refused,
-    );
+    let calls = (!message.calls.is_empty()).then(|| calls_field(caller));
+    let reason = finish_reason(&response.stop, calls, message.has_refused);
     json!({
         "id": id(caller),
         "object": "chat.completion",
@@ -32,7 +29,7 @@ pub(crate) fn write_response(response: Response, caller: &Caller) -> Value {
         "model": caller.model,
         "choices": [{
             "index": 0,
-            "message": message.finish(),
+            "message": message.finish(caller),
             "logprobs": null,
             "finish_reason": reason,
         }],
@@ -99,7 +96,7 @@ impl Message {
         }
     }
 
-    fn finish(self) -> Map<String, Value> {
+    fn finish(mut self, caller: &Caller) -> Map<String, Value> {
         let text = |text: String| match text.is_empty() {
             true => Value::Null,
             false => Value::String(text),
@@ -117,7 +114,11 @@ impl Message {
             set("reasoning_details", json!(self.details));
         }
         if !self.calls.is_empty() {
-            set("tool_calls", Value::Array(self.calls));
+            let calls = match caller.has_legacy_functions {
+                true => self.calls[0]["function"].take(),
+                false => Value::Array(self.calls),
+            };
+            set(calls_field(caller), calls);
         }
         if !self.images.is_empty() {
             set("images", Value::Array(self.images));
@@ -155,11 +156,24 @@ fn image(media: &Media, index: usize) -> Option<Value> {
     Some(json!({"type": "image_url", "image_url": {"url": url}, "index": index}))
 }
 
-fn finish_reason(stop: &StopReason, has_calls: bool, has_refused: bool) -> &'static str {
+/// The field of a message that has the calls. It is also the reason of a response that ends with them.
+fn calls_field(caller: &Caller) -> &'static str {
+    match caller.has_legacy_functions {
+        true => "function_call",
+        false => "tool_calls",
+    }
+}
+
+/// `calls`: their field, if there are any.
+fn finish_reason(
+    stop: &StopReason,
+    calls: Option<&'static str>,
+    has_refused: bool,
+) -> &'static str {
     match stop {
         StopReason::MaxTokens | StopReason::ContextWindow => "length",
         StopReason::Refusal if !has_refused => "content_filter",
-        StopReason::ToolCalls | StopReason::End if has_calls => "tool_calls",
+        StopReason::ToolCalls | StopReason::End => calls.unwrap_or("stop"),
         _ => "stop",
     }
 }

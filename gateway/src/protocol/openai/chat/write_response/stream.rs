@@ -3,7 +3,7 @@
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::{TokenCounts, finish_reason, id, image, next_call};
+use super::{TokenCounts, calls_field, finish_reason, id, image, next_call};
 use crate::protocol::conversation::{
     Caller, Content, Signature, StopReason, StreamError, StreamEvent, StreamWriter, ToolCall,
     write_event,
@@ -44,6 +44,8 @@ struct Delta<'a> {
     reasoning_details: Option<[Detail; 1]>,
     #[serde(skip_serializing_if = "Option::is_none")]
     tool_calls: Option<[CallDelta<'a>; 1]>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    function_call: Option<Function<'a>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     images: Option<[Value; 1]>,
 }
@@ -301,14 +303,14 @@ impl Writer {
     /// Writes more of the last call.
     fn call(&self, mut call: CallDelta<'_>, out: &mut String) {
         call.index = self.calls.saturating_sub(1);
-        let tool_calls = Some([call]);
-        self.delta(
-            Delta {
-                tool_calls,
-                ..Delta::default()
-            },
-            out,
-        );
+        let mut delta = Delta::default();
+        match (self.caller.has_legacy_functions, call.index) {
+            (false, _) => delta.tool_calls = Some([call]),
+            (true, 0) => delta.function_call = call.function,
+            // The model repeats further calls after the result of the first.
+            (true, _) => return,
+        }
+        self.delta(delta, out);
     }
 
     fn delta(&self, delta: Delta<'_>, out: &mut String) {
@@ -316,7 +318,8 @@ impl Writer {
     }
 
     fn finish(&self, stop: &StopReason, out: &mut String) {
-        let reason = finish_reason(stop, self.calls > 0, self.has_refused);
+        let calls = (self.calls > 0).then(|| calls_field(&self.caller));
+        let reason = finish_reason(stop, calls, self.has_refused);
         self.choice(Delta::default(), Some(reason), out);
     }
 
