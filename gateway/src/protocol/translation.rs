@@ -73,6 +73,7 @@ pub(crate) fn adapt_request(
             gemini::sign_foreign_calls(request, model);
         }
         Endpoint::Responses => {
+            openai::prompt_for_other_schemas(request, notes);
             openai::remove_foreign_patterns(request, notes);
             openai::relax_schemas(request, notes);
         }

@@ -24,7 +24,7 @@ use super::{ErrorBody, ErrorReason, LimitLevel, LimitUnit, StreamPosition};
 
 pub(crate) use media::{RERANK, media_usage, rerank_prefix};
 pub(crate) use patterns::remove_foreign_patterns;
-pub(crate) use strict::relax_schemas;
+pub(crate) use strict::{prompt_for_other_schemas, relax_schemas};
 pub(crate) use text::{prompt, response};
 pub(crate) use usage::{embeddings, image_tool, openai as usage};
 

@@ -1,9 +1,35 @@
-//! OpenAI's strict schemas, which have no optional properties. Those of Anthropic do.
+//! The schemas that OpenAI enforces: objects, and without optional properties if they are strict.
 
 use serde_json::Value;
 use serde_json::value::RawValue;
 
-use crate::protocol::conversation::{Notes, OutputFormat, Request, ToolKind};
+use crate::protocol::conversation::{
+    Content, Message, Notes, OutputFormat, Request, Role, ToolKind,
+};
+use crate::protocol::json_view as view;
+
+/// Asks in a system message for output whose schema is not that of an object, such as a list.
+pub(crate) fn prompt_for_other_schemas(request: &mut Request, notes: &mut Notes) {
+    let OutputFormat::JsonSchema { schema, .. } = &request.format else {
+        return;
+    };
+    if view::field(schema.get().as_bytes(), b"type") == Some(b"\"object\"") {
+        return;
+    }
+    let text =
+        format!("Answer with JSON only, without Markdown. It must match this schema: {schema}");
+    let instruction = Message {
+        role: Role::System,
+        parts: vec![Content::Text(text).into()],
+    };
+    let leading = request
+        .messages
+        .iter()
+        .take_while(|it| it.role == Role::System);
+    request.messages.insert(leading.count(), instruction);
+    request.format = OutputFormat::Text;
+    notes.ignore("response_format");
+}
 
 /// Makes only those schemas strict that OpenAI accepts as such.
 pub(crate) fn relax_schemas(request: &mut Request, notes: &mut Notes) {

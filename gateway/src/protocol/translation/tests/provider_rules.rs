@@ -148,7 +148,8 @@ fn claude_at_bedrock_gets_up_to_four_cache_points() {
 fn a_schema_with_optional_properties_is_not_strict_at_openai() {
     for (required, is_strict) in [(json!(["a", "b"]), true), (json!(["a"]), false)] {
         let inner = json!({"properties": {"a": {}, "b": {}}, "required": required});
-        let schema = json!({"properties": {"list": {"items": inner}}, "required": ["list"]});
+        let properties = json!({"list": {"items": inner}});
+        let schema = json!({"type": "object", "properties": properties, "required": ["list"]});
         let body = json!({"messages": [say("user", "hi")],
             "tools": [{"name": "ls", "input_schema": schema, "strict": true}],
             "output_config": {"format": {"type": "json_schema", "schema": schema}}});
@@ -509,5 +510,16 @@ fn a_client_with_legacy_functions_gets_one_function_call() {
         );
         assert!(has(r#""finish_reason":"function_call""#), "{written}");
         assert!(!has("tool_calls") && !has(r#""name":"b""#), "{written}");
+    }
+}
+
+#[test]
+fn openai_is_asked_in_the_prompt_for_a_list() {
+    for (kind, is_enforced) in [("object", true), ("array", false)] {
+        let format = json!({"format": {"type": "json_schema", "schema": {"type": kind}}});
+        let body = json!({"model": "m", "output_config": format, "messages": [say("user", "hi")]});
+        let sent = sent(Messages, body, Responses, "gpt-5");
+        assert_eq!(sent["text"]["format"]["type"] == "json_schema", is_enforced);
+        assert_eq!(sent.to_string().contains("match this schema"), !is_enforced);
     }
 }
