@@ -160,11 +160,9 @@ impl StreamReader for Reader {
             }
             self.stop = Some(StopReason::Refusal);
         }
-        if usage.is_some() {
-            self.end(events);
-        }
     }
 
+    /// Only now is the response complete: some servers send more text after a finish reason.
     fn end(&mut self, events: &mut Vec<StreamEvent>) {
         if let Some(stop) = self.stop.take() {
             self.state = State::Ended;

@@ -204,8 +204,8 @@ fn errors_and_broken_streams() {
 fn usage_may_follow_the_finish() {
     let events = read(&[
         r#"{"candidates":[{"content":{"parts":[{"text":"a"}]},"finishReason":"STOP"}],"responseId":"r-1"}"#,
-        r#"{"usageMetadata":{"promptTokenCount":9,"candidatesTokenCount":1}}"#,
         r#"{"usageMetadata":{"promptTokenCount":99}}"#,
+        r#"{"usageMetadata":{"promptTokenCount":9,"candidatesTokenCount":1}}"#,
     ]);
     let usage = Usage {
         input: 9,

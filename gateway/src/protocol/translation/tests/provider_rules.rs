@@ -523,3 +523,17 @@ fn openai_is_asked_in_the_prompt_for_a_list() {
         assert_eq!(sent.to_string().contains("match this schema"), !is_enforced);
     }
 }
+
+#[test]
+fn text_after_a_finish_reason_of_gemini_is_kept() {
+    let (mut reader, mut events) = (stream_reader(GenerateContent), Vec::new());
+    for text in ["", "A", "B"] {
+        let candidate = json!({"content": {"parts": [{"text": text}]}, "finishReason": "STOP"});
+        let data = json!({"candidates": [candidate], "usageMetadata": {"promptTokenCount": 1}});
+        let data = &data.to_string();
+        reader.read(&Event { name: "", data }, &mut events);
+    }
+    reader.end(&mut events);
+    let parts = Response::from_events(events).unwrap().parts;
+    assert_eq!(parts, [Content::Text("AB".to_owned()).into()]);
+}
