@@ -71,6 +71,12 @@ pub(super) fn file(uri: String, media_type: Option<String>, name: Option<String>
     }
 }
 
+/// Writes the name of a document as text, because its own part has no field for it.
+pub(super) fn caption(media: &Media) -> Option<Part> {
+    let name = media.name.as_ref().filter(|name| !name.is_empty())?;
+    (media.kind == MediaKind::Document).then(|| Part::text(format!("Document: {name}")))
+}
+
 /// Writes a medium as a part.
 pub(super) fn write(media: &Media) -> Result<Part, TranslationError> {
     let inline = |mime_type: &str, data| Part {

@@ -136,7 +136,10 @@ impl<'a> Turns<'a> {
                 }
                 Neutral::Text(text) | Neutral::Refusal(text) if text.is_empty() => {}
                 Neutral::Text(text) | Neutral::Refusal(text) => others.push(Part::text(text)),
-                Neutral::Media(medium) => others.push(media::write(medium)?),
+                Neutral::Media(medium) => {
+                    others.extend(media::caption(medium));
+                    others.push(media::write(medium)?);
+                }
                 Neutral::Reasoning(_) | Neutral::ToolCall(_) => {}
             }
         }

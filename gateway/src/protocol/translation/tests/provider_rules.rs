@@ -537,3 +537,14 @@ fn text_after_a_finish_reason_of_gemini_is_kept() {
     let parts = Response::from_events(events).unwrap().parts;
     assert_eq!(parts, [Content::Text("AB".to_owned()).into()]);
 }
+
+#[test]
+fn gemini_gets_the_name_of_a_document() {
+    let file = json!({"filename": "new.pdf", "file_data": "data:application/pdf;base64,JVBERi0="});
+    let message = say("user", json!([{"type": "file", "file": file}]));
+    let body = json!({"model": "m", "messages": [message]});
+    let sent = sent(ChatCompletions, body, GenerateContent, "gemini-3-flash");
+    let parts = &sent["contents"][0]["parts"];
+    assert_eq!(parts[0]["text"], "Document: new.pdf");
+    assert_eq!(parts[1]["inlineData"]["mimeType"], "application/pdf");
+}
