@@ -10,7 +10,7 @@ use super::{
     ModelText, OutputLimits, OutputModality, RequestBodyError, RequestFacts, UsageSplice, not_json,
     parse_known, prompt_size, read_facts, units, upstream_body,
 };
-use crate::protocol::{Endpoint, PriceTerms};
+use crate::protocol::{Endpoint, JsonObject, PriceTerms};
 
 /// What the path of a request says about it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,6 +32,9 @@ pub(crate) fn with_model(
         Ok(facts) => Ok(upstream_body(body, &facts, model, false, None)),
         Err(RequestBodyError::MissingModel) => {
             let text = std::str::from_utf8(body).map_err(|_| RequestBodyError::NotUtf8)?;
+            // The field may be empty.
+            let without = JsonObject::edited(text, |object| drop(object.take("model")));
+            let text = without.as_deref().unwrap_or(text);
             let (at, field) = units::missing_model(text, model);
             Ok([&text[..at], &field, &text[at..]].concat().into())
         }
@@ -114,6 +117,7 @@ mod tests {
             (r#" { }"#, r#" {"model":"a/b" }"#),
             (r#"{"model":"x","n":1}"#, r#"{"model":"a/b","n":1}"#),
             (r#"{"model":"a/b"}"#, r#"{"model":"a/b"}"#),
+            (r#"{"model":"","n":1}"#, r#"{"model":"a/b","n":1}"#),
         ] {
             let body = Bytes::from_static(body.as_bytes());
             let written = with_model(&body, Endpoint::ChatCompletions, "a/b", 64).unwrap();
