@@ -36,16 +36,25 @@ impl ClusterClock {
         }
     }
 
-    /// Reads both clocks for the driver, which has to notice that the wall clock was set.
+    /// Reads both clocks. A step of the wall clock is not in the result.
     pub(crate) fn read(&self) -> Now {
-        Now {
+        let mono = self.started.elapsed();
+        let wall = self.guarded(mono);
+        Now { mono, wall }
+    }
+
+    /// Gives the core a time that includes any step of the wall clock, and applies the offset that it
+    /// returns. Nothing else may see such a time: a counter that is read with it begins a new window.
+    pub(crate) fn drive(&self, core: impl FnOnce(Now) -> i64) {
+        let now = Now {
             mono: self.started.elapsed(),
             wall: self.unguarded(),
-        }
+        };
+        self.follow(now, core(now));
     }
 
     /// Applies the offset that the core derived from `read`: adds `millis` to the wall clock.
-    pub(crate) fn follow(&self, read: Now, millis: i64) {
+    fn follow(&self, read: Now, millis: i64) {
         let before = self.offset.swap(millis, Ordering::AcqRel);
         let wall = signed(read.wall).saturating_add(millis.saturating_sub(before));
         let anchor = wall.saturating_sub(millis_of(read.mono));
@@ -107,11 +116,25 @@ mod tests {
         // The wall clock jumps an hour ahead; the driver has not noticed yet.
         wall.advance(Duration::from_secs(3_600));
         assert_eq!(clock.guarded(at(115)), Timestamp(1_000_015));
-        assert_eq!(clock.read().wall, Timestamp(4_600_010));
+        assert_eq!(clock.unguarded(), Timestamp(4_600_010));
         clock.follow(read(120, 4_600_010), -3_599_990);
         assert_eq!(clock.guarded(at(121)), Timestamp(1_000_020));
         // The offset changes slowly.
         clock.follow(read(130, 1_000_030), -3_599_989);
         assert_eq!(clock.guarded(at(900)), Timestamp(1_000_801));
+    }
+
+    #[test]
+    fn only_the_core_sees_a_step() {
+        const DAY: u64 = 86_400_000;
+        let wall = Arc::new(ManualClock::new(Timestamp(0)));
+        let clock = ClusterClock::new(Arc::clone(&wall) as Arc<dyn Clock>);
+        clock.drive(|_| 0);
+        wall.advance(Duration::from_millis(2 * DAY));
+        assert!(clock.read().wall < Timestamp(DAY));
+        clock.drive(|now| {
+            assert_eq!(now.wall, Timestamp(2 * DAY));
+            0
+        });
     }
 }

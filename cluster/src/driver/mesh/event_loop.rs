@@ -271,9 +271,10 @@ impl EventLoop {
     }
 
     fn apply_input_quietly(&mut self, input: Input) {
-        let now = self.now();
-        self.core.handle(input, now);
-        self.clock.follow(now, self.core.offset());
+        self.clock.drive(|now| {
+            self.core.handle(input, now);
+            self.core.offset()
+        });
     }
 
     fn tick(&mut self, sources: &EventSources) {
@@ -287,10 +288,11 @@ impl EventLoop {
         for command in self.outputs.view_publisher.take_late() {
             self.apply_input(Input::Command(command));
         }
-        let now = self.now();
-        self.core.tick(now);
-        self.clock.follow(now, self.core.offset());
-        let age = now.mono.saturating_sub(self.published_at);
+        self.clock.drive(|now| {
+            self.core.tick(now);
+            self.core.offset()
+        });
+        let age = self.now().mono.saturating_sub(self.published_at);
         if age >= VIEW_EVERY || self.view_changed && age >= NEWS_EVERY {
             self.publish(sources);
         }
