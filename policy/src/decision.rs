@@ -254,11 +254,11 @@ impl Rejection {
             NodeRefusal::UnknownUsage { since } => {
                 write!(
                     f,
-                    "this node does not know how much of the strict {noun} is used, \
-                     because neither the store nor another node has responded"
+                    "this node does not know how much of the strict {noun} it may use, \
+                     because no other node knows it and the store has not responded"
                 )?;
                 write_since(since, f)?;
-                return f.write_str("; it refuses requests until one of them responds");
+                return f.write_str("; it refuses requests until it learns that from either");
             }
         }
         self.write_level(f)

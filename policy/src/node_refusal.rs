@@ -27,7 +27,7 @@ pub enum NodeRefusal {
         /// Among how many nodes the limit is divided.
         nodes: u64,
     },
-    /// The limit is strict, and this node does not know how much of it is used.
+    /// The limit is strict, and this node does not know how much of it is used, or its share.
     UnknownUsage {
         /// When the usage became unknown.
         since: Option<Timestamp>,

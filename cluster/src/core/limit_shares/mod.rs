@@ -228,6 +228,9 @@ impl Core {
         if !self.lacking(CAP_RIGHTS).is_empty() || is_first() || awaits_first {
             // Nodes of earlier versions divide by the number of nodes that they know.
             shares.push(self.shares_of_known_nodes());
+        } else if shares.is_empty() && !self.store_sync.is_ok() {
+            // All nodes have started without the store, which alone keeps the assignment.
+            return StrictDivision::Unknown;
         } else if shares.is_empty() {
             shares.push(EvenShares {
                 rank: None,

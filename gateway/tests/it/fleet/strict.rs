@@ -336,3 +336,23 @@ fn a_strict_limit_changes_while_it_is_in_use() {
     );
     assert!(all <= 1_600, "{all}");
 }
+
+#[test]
+fn nodes_that_all_start_without_postgres_say_why_they_refuse() {
+    let limit = "rate_limits: [{requests: 600, every: 1d, enforcement: strict}]";
+    let mut fleet = Fleet::start(2, Plan::limited(limit));
+    let is_served = |fleet: &Fleet| (ask_once(fleet, 0) == 1).then_some(());
+    eventually("a request is served", || is_served(&fleet));
+    fleet.database.server.crash();
+    for node in &mut fleet.nodes {
+        node.process.kill();
+    }
+    fleet.nodes.iter_mut().for_each(Node::launch_again);
+    await_ready(&fleet);
+    let answer = fleet.nodes[0].ask(&chat(2));
+    let text = answer.text();
+    assert_eq!(answer.status(), 503, "{text}");
+    assert!(text.contains("the store has not responded"), "{text}");
+    fleet.database.server.resume();
+    eventually("requests are served again", || is_served(&fleet));
+}

@@ -148,8 +148,8 @@ fn a_strict_limit_whose_use_is_unknown_names_what_ends_that() {
         let text = rejection.to_string();
         assert!(
             text.ends_with(
-                "is used, because neither the store nor another node has responded since \
-                 2026-11-22T20:42:20Z; it refuses requests until one of them responds"
+                "it may use, because no other node knows it and the store has not responded since \
+                 2026-11-22T20:42:20Z; it refuses requests until it learns that from either"
             ),
             "{text}"
         );

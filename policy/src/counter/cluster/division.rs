@@ -18,7 +18,7 @@ pub enum StrictDivision {
     /// There is one node, and it may use all.
     #[default]
     Whole,
-    /// This node does not know how much is used, so it may use nothing.
+    /// This node does not know how much is used, or its share, so it may use nothing.
     Unknown,
     /// The smallest of these shares. There are several while the nodes change.
     Shares(Vec<EvenShares>),
