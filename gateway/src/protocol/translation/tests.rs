@@ -3,6 +3,7 @@
 //! `UPDATE_EXPECT=1` writes the expected files anew.
 
 mod provider_rules;
+mod responses;
 
 use std::fmt::Write as _;
 use std::fs;

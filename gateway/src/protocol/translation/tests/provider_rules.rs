@@ -3,7 +3,6 @@
 use serde_json::{Value, json};
 
 use super::*;
-use crate::protocol::conversation::{Part, ToolCall};
 use Endpoint::{ChatCompletions, Converse, GenerateContent, Messages, Responses};
 
 const CLAUDE: &str = "claude-haiku-4-5";
@@ -463,56 +462,6 @@ fn claude_gets_no_email_address_as_the_user() {
     }
 }
 
-fn called(name: &str, arguments: &str) -> Part {
-    let call = ToolCall {
-        id: format!("call_{name}"),
-        name: name.to_owned(),
-        arguments: arguments.to_owned(),
-        is_custom: false,
-    };
-    Content::ToolCall(call).into()
-}
-
-#[test]
-fn large_numbers_in_arguments_are_not_rounded() {
-    let amount = "25000000000000000001";
-    let response = Response {
-        parts: vec![called("pay", &format!(r#"{{"amount":{amount}}}"#))],
-        ..Response::default()
-    };
-    for to in [ChatCompletions, Responses, Messages, GenerateContent] {
-        let written = write_response(to, response.clone(), &Caller::default());
-        assert!(written.contains(amount), "{written}");
-    }
-}
-
-#[test]
-fn a_client_with_legacy_functions_gets_one_function_call() {
-    let body = json!({"model": "m", "messages": [say("user", "hi")], "functions": [{"name": "a"}]});
-    let body = body.to_string();
-    let request = read_request(ChatCompletions, body.as_bytes(), &mut Notes::default()).unwrap();
-    assert_eq!(request.parallel_tool_calls, Some(false));
-    let response = Response {
-        parts: vec![called("a", "{}"), called("b", "{}")],
-        ..Response::default()
-    };
-    let caller = caller(&request);
-    let whole = write_response(ChatCompletions, response.clone(), &caller);
-    let (mut writer, mut stream) = (stream_writer(ChatCompletions, caller), String::new());
-    for event in response.into_events() {
-        writer.write(event, &mut stream);
-    }
-    for written in [whole, stream] {
-        let has = |text| written.contains(text);
-        assert!(
-            has(r#""function_call":{"#) && has(r#""name":"a""#),
-            "{written}"
-        );
-        assert!(has(r#""finish_reason":"function_call""#), "{written}");
-        assert!(!has("tool_calls") && !has(r#""name":"b""#), "{written}");
-    }
-}
-
 #[test]
 fn openai_is_asked_in_the_prompt_for_a_list() {
     for (kind, is_enforced) in [("object", true), ("array", false)] {
@@ -522,20 +471,6 @@ fn openai_is_asked_in_the_prompt_for_a_list() {
         assert_eq!(sent["text"]["format"]["type"] == "json_schema", is_enforced);
         assert_eq!(sent.to_string().contains("match this schema"), !is_enforced);
     }
-}
-
-#[test]
-fn text_after_a_finish_reason_of_gemini_is_kept() {
-    let (mut reader, mut events) = (stream_reader(GenerateContent), Vec::new());
-    for text in ["", "A", "B"] {
-        let candidate = json!({"content": {"parts": [{"text": text}]}, "finishReason": "STOP"});
-        let data = json!({"candidates": [candidate], "usageMetadata": {"promptTokenCount": 1}});
-        let data = &data.to_string();
-        reader.read(&Event { name: "", data }, &mut events);
-    }
-    reader.end(&mut events);
-    let parts = Response::from_events(events).unwrap().parts;
-    assert_eq!(parts, [Content::Text("AB".to_owned()).into()]);
 }
 
 #[test]
