@@ -78,9 +78,12 @@ impl<'a> Turns<'a> {
         if parts.is_empty() {
             return;
         }
+        // Vertex AI refuses a turn that has other parts after results.
+        let has_results =
+            |turn: &Content| turn.parts.iter().any(|it| it.function_response.is_some());
         match self.contents.last_mut() {
             // What was between them is empty.
-            Some(last) if last.role == role => last.parts.extend(parts),
+            Some(last) if last.role == role && !has_results(last) => last.parts.extend(parts),
             _ => self.contents.push(Content { role, parts }),
         }
     }
@@ -157,8 +160,8 @@ impl<'a> Turns<'a> {
                 beside.push(media::write(medium)?);
             }
         }
-        let parts = responses.into_iter().chain(beside).chain(others);
-        self.push("user", parts.collect());
+        self.push("user", responses);
+        self.push("user", beside.into_iter().chain(others).collect());
         Ok(())
     }
 
@@ -198,8 +201,7 @@ impl<'a> Turns<'a> {
         match self.contents.last() {
             None => self.push("user", vec![Part::text(" ")]),
             Some(last) if last.role == "model" && !self.model.can_continue() => {
-                let reason = "the conversation ends with a message of the model";
-                return Err(TranslationError::unsupported("messages", reason));
+                self.push("user", vec![Part::text("Continue.")]);
             }
             Some(_) => {}
         }

@@ -132,10 +132,8 @@ fn calls_and_results_are_paired() {
             {"functionCall": {"id": "1", "name": "f", "args": {}}, "thoughtSignature": PLACEHOLDER},
             {"functionCall": {"id": "2", "name": "g", "args": {"a": 1}}},
         ]},
-        {"role": "user", "parts": [
-            output("1", "f", "one"), output("2", "g", "two"),
-            {"text": "lost"}, {"text": "Hurry."}, {"text": "Go on."},
-        ]},
+        {"role": "user", "parts": [output("1", "f", "one"), output("2", "g", "two")]},
+        {"role": "user", "parts": [{"text": "lost"}, {"text": "Hurry."}, {"text": "Go on."}]},
         {"role": "model", "parts": [
             {"functionCall": {"id": "3", "name": "f", "args": {}}, "thoughtSignature": PLACEHOLDER},
         ]},
@@ -259,10 +257,12 @@ fn media_in_messages_and_results() {
             {"inlineData": {"mimeType": "text/plain", "data": "aGk="}},
         ])
     );
-    assert_eq!(older[2]["parts"], json!([response, inline, remote]));
+    assert_eq!(older[2]["parts"], json!([response]));
+    assert_eq!(older[3]["parts"], json!([inline, remote]));
     let newer = contents(messages, "gemini-3.8-flash");
     response["functionResponse"]["parts"] = json!([inline]);
-    assert_eq!(newer[2]["parts"], json!([response, remote]));
+    assert_eq!(newer[2]["parts"], json!([response]));
+    assert_eq!(newer[3]["parts"], json!([remote]));
 }
 
 #[test]
@@ -388,8 +388,6 @@ fn what_the_api_refuses() {
         assert!(matches!(error, TranslationError::Unsupported { .. }));
         error.field().to_owned()
     };
-    let field = with(|it| it.messages.push(message(Role::Assistant, [text("{")])));
-    assert_eq!(field, "messages");
     let field = with(|it| {
         let file = MediaSource::File("file-1".to_owned());
         it.messages
@@ -406,7 +404,13 @@ fn what_the_api_refuses() {
     );
     // Older models continue a message.
     let prefilled = vec![hello().remove(0), message(Role::Assistant, [text("{")])];
-    assert_eq!(contents(prefilled, "gemini-2.5-pro")[1]["role"], "model");
+    let older = contents(prefilled.clone(), "gemini-2.5-pro");
+    assert_eq!(
+        (&older[1]["role"], &older[2]),
+        (&json!("model"), &json!(null))
+    );
+    let newer = contents(prefilled, "gemini-3.8-flash");
+    assert_eq!(newer[2]["parts"], json!([{"text": "Continue."}]));
 }
 
 #[test]

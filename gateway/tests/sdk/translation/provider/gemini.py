@@ -2,6 +2,7 @@
 
 import json
 from collections.abc import Iterator
+from itertools import takewhile
 from typing import Any
 
 from google.genai import types
@@ -135,6 +136,9 @@ def check_contents(contents: list[Json]) -> None:
         ]
         rule = "Please ensure that the number of function response parts is equal to the number of function call parts"
         demand([one["name"] for one in answered] == waiting, f"{rule}: {waiting}")
+        # Vertex AI's words for a turn that has other parts beside results.
+        rule = "Requests ending with a model turn are not supported."
+        demand(len(answered) in (0, len(parts)), rule)
         calls = [part for part in parts if "functionCall" in part]
         waiting = [part["functionCall"]["name"] for part in calls]
         follows_user = at > 0 and contents[at - 1].get("role", "user") == "user"
@@ -180,9 +184,11 @@ def question(path: str, body: Json) -> Question:
         for content in contents
         if content.get("role", "user") == "user"
     ]
+    last_turns = takewhile(lambda it: it.get("role") != "model", reversed(contents))
     responses = [
         part["functionResponse"]
-        for part in contents[-1]["parts"]
+        for content in last_turns
+        for part in content["parts"]
         if "functionResponse" in part
     ]
     return Question(
