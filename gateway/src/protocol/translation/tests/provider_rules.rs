@@ -483,3 +483,15 @@ fn gemini_gets_the_name_of_a_document() {
     assert_eq!(parts[0]["text"], "Document: new.pdf");
     assert_eq!(parts[1]["inlineData"]["mimeType"], "application/pdf");
 }
+
+#[test]
+fn servers_of_open_models_get_a_detail_that_they_know() {
+    let image =
+        json!({"type": "input_image", "image_url": "https://a/b.png", "detail": "original"});
+    let body = json!({"model": "m", "input": [say("user", json!([image]))]});
+    let sent = sent(Responses, body, ChatCompletions, "qwen");
+    assert_eq!(
+        sent["messages"][0]["content"][0]["image_url"]["detail"],
+        "high"
+    );
+}

@@ -126,7 +126,14 @@ fn media_content(media: &Media, provider: Provider) -> Result<Content<'_>, Trans
         }
         (_, MediaSource::File(_)) => refuse("it has no access to files stored elsewhere"),
         (MediaKind::Image, source) => Ok(Content::ImageUrl {
-            image_url: address(source, media.detail.as_deref()),
+            image_url: address(
+                source,
+                match media.detail.as_deref() {
+                    // Other servers refuse this newer value.
+                    Some("original") if !is_openai => Some("high"),
+                    detail => detail,
+                },
+            ),
         }),
         (MediaKind::Video, source) if !is_openai => Ok(Content::VideoUrl {
             video_url: address(source, None),
