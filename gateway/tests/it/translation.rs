@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use crate::harness::records::Record;
-use crate::harness::{Answer, Ask, Conf, Mock, Node, Upstream};
+use crate::harness::{Answer, Ask, Conf, Mock, Node, Upstream, conf};
 
 const CHAT: &str = "/v1/chat/completions";
 const MESSAGES: &str = "/v1/messages";
@@ -259,4 +259,22 @@ fn tyr_applies_stop_sequences_that_the_responses_api_lacks() {
         events.contains(r#""stop_reason":"stop_sequence""#),
         "{events}"
     );
+}
+
+#[test]
+fn a_stream_without_an_answer_or_its_end_gives_an_error() {
+    let cut = r#"{"choices":[{"index":0,"delta":{"content":"a"},"finish_reason":""}]}"#;
+    for (path, event) in [(CHAT, cut), (MESSAGES, "[DONE]")] {
+        let provider = Upstream::start(move |exchange| {
+            exchange.stream();
+            exchange.event(event);
+            exchange.end();
+        });
+        let mut conf = Conf::for_upstream(provider.address);
+        let options = "responses_api: false";
+        conf.providers = conf::provider("openai", "openai", provider.address, "a-secret", options)
+            + &conf::provider("anthropic", "anthropic", provider.address, "b-secret", "");
+        let answer = Node::start(&conf).ask(&request(path, GPT, "hi", true));
+        assert!(last(&answer)["error"].is_object(), "{}", answer.text());
+    }
 }

@@ -74,7 +74,8 @@ impl UsageAccumulator {
                 b"usage" => usage = read_usage(value),
                 b"text" => self.output_bytes += view::text_len(value),
                 b"index" => index = view::count(value).unwrap_or(0),
-                b"finish_reason" if view::is_set(value) => {
+                // Some servers have an empty one in every chunk.
+                b"finish_reason" if view::is_set(value) && value != b"\"\"" => {
                     finished = true;
                     self.stop_for(value);
                 }

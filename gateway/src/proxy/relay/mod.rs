@@ -322,12 +322,16 @@ impl ResponseRelay<'_> {
             }
         };
         if self.account.meter.as_ref().is_some_and(Meter::saw_terminal) {
+            let last = self.translator.as_mut().map(EventTranslator::end);
+            self.write(last.unwrap_or_default()).await?;
             // The client has everything; only the end of the connection failed.
-            if let Some(translator) = &mut self.translator {
-                let last = translator.end();
-                self.write(last).await?;
+            if self
+                .translator
+                .as_ref()
+                .is_none_or(EventTranslator::has_ended)
+            {
+                return self.finish(self.whole_end()).await;
             }
-            return self.finish(self.whole_end()).await;
         }
         self.end_lost_stream(lost, splitter.is_between_events())
             .await
