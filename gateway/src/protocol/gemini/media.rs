@@ -29,9 +29,8 @@ const TYPES: [(&str, &str); 18] = [
 
 /// Reads `inlineData`.
 pub(super) fn inline(media_type: String, data: String, name: Option<String>) -> Media {
-    let text = media_type
-        .starts_with("text/")
-        .then(|| binary::decode(&data));
+    let is_text = media_type.starts_with("text/") || media_type == "application/json";
+    let text = is_text.then(|| binary::decode(&data));
     let text = text
         .flatten()
         .and_then(|bytes| String::from_utf8(bytes).ok());

@@ -495,3 +495,11 @@ fn servers_of_open_models_get_a_detail_that_they_know() {
         "high"
     );
 }
+
+#[test]
+fn a_json_file_of_a_gemini_client_is_text() {
+    let file = json!({"inlineData": {"mimeType": "application/json", "data": "WzQyXQ=="}});
+    let body = json!({"contents": [{"parts": [file]}]});
+    let sent = sent(GenerateContent, body, ChatCompletions, "qwen");
+    assert_eq!(sent["messages"][0]["content"], "[42]");
+}
