@@ -207,11 +207,15 @@ fn write_frame(
         _ if headers.event_type == "chunk" => return write_chunk(payload, out),
         _ => return write_event(headers.event_type, payload, out),
     };
+    let message = view::field(&payload, b"message").and_then(view::owned_text);
+    // Before any output, the type decides the status of the response.
+    let kind = anthropic_error(exception);
     match operation {
-        StreamOperation::Converse => write_event(exception, &payload, out),
+        StreamOperation::Converse => {
+            let error = json!({"type": kind, "message": message});
+            write_event(exception, error.to_string().as_bytes(), out)
+        }
         StreamOperation::Invoke => {
-            let message = view::field(&payload, b"message").and_then(view::owned_text);
-            let kind = anthropic_error(exception);
             let error = json!({"type": "error", "error": {"type": kind, "message": message}});
             write_event("error", error.to_string().as_bytes(), out)
         }

@@ -140,7 +140,8 @@ fn errors_are_written_in_the_protocol_of_the_stream() {
         (
             StreamOperation::Converse,
             &throttled,
-            "event: throttlingException\ndata: {\"message\":\"Too \\\"many\\\" tokens\"}\n\n",
+            "event: throttlingException\ndata: {\"message\":\"Too \\\"many\\\" tokens\",\
+             \"type\":\"rate_limit_error\"}\n\n",
         ),
         (
             StreamOperation::Invoke,
@@ -152,7 +153,7 @@ fn errors_are_written_in_the_protocol_of_the_stream() {
             StreamOperation::Converse,
             &undefined,
             "event: internalServerException\n\
-             data: {\"message\":\"InternalFailure: try again\"}\n\n",
+             data: {\"message\":\"InternalFailure: try again\",\"type\":\"api_error\"}\n\n",
         ),
         (
             StreamOperation::Invoke,
