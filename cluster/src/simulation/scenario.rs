@@ -1,9 +1,12 @@
 //! What a seed means: the size of a cluster, its clocks, its network, its load, and the list of what
 //! goes wrong in it. All of it is data, so that a run can be told, repeated and made smaller.
 
+use std::ops::Range;
 use std::time::Duration;
 
-use super::load::Load;
+use policy::Enforcement;
+
+use super::load::{LimitOwner, LimitSpec, Load};
 use super::network_conditions::NetworkConditions;
 use super::rng::SimRng;
 use crate::config::{PartitionPolicy, SHARE_LEASE};
@@ -30,6 +33,8 @@ pub(super) struct Scenario {
     /// How long a node that is cut off keeps its share of strict limits.
     pub(super) share_lease: Duration,
     pub(super) load: Load,
+    /// If there are any, requests come only in these times, and go to these nodes.
+    pub(super) bursts: Vec<(Range<Duration>, usize)>,
     /// By time.
     pub(super) operations: Vec<(Duration, Operation)>,
     /// When the network is whole again, nothing is paused and the database is well.
@@ -177,6 +182,7 @@ impl Scenario {
             operations,
             heal_at,
             idle_at: heal_at + Duration::from_secs(4),
+            bursts: Vec::new(),
             injected_bug: None,
         }
     }
@@ -256,6 +262,34 @@ impl Scenario {
         scenario
     }
 
+    /// Bursts on changing nodes over several terms of a sliding window, with pauses in which rights
+    /// are not renewed. Every second run has faults.
+    pub(super) fn bursts(seed: u64) -> Self {
+        let mut rng = SimRng::new(seed ^ 0xb075);
+        let mut scenario = Self::strict(seed ^ (1 << 41));
+        let (nodes, lasts) = (scenario.clocks.len(), Duration::from_secs(200));
+        let later = rng.time(Duration::ZERO, lasts - scenario.heal_at);
+        scenario
+            .operations
+            .iter_mut()
+            .for_each(|(at, _)| *at += later);
+        scenario.operations.retain(|_| seed % 4 >= 2);
+        scenario.joins_at.fill(Duration::ZERO);
+        (scenario.heal_at, scenario.idle_at) = (lasts, lasts);
+        let every = *rng.pick(&["15s", "30s"]);
+        scenario.load.limits = vec![LimitSpec {
+            enforcement: Enforcement::Strict,
+            ..LimitSpec::requests(LimitOwner::Team, every, 60.0)
+        }];
+        let mut at = Duration::ZERO;
+        while at < lasts {
+            let end = at + rng.time(Duration::from_millis(200), Duration::from_secs(3));
+            scenario.bursts.push((at..end, rng.index(nodes)));
+            at = end + Duration::from_secs(*rng.pick(&[0, 0, 0, 0, 3, 10, 25, 70]));
+        }
+        scenario
+    }
+
     /// Some nodes are away for longer than the lease of their share, and return.
     pub(super) fn lost_nodes(seed: u64) -> Self {
         let mut rng = SimRng::new(seed ^ 0x105e);
@@ -313,6 +347,7 @@ impl Scenario {
             operations: Vec::new(),
             heal_at: lasts,
             idle_at: lasts,
+            bursts: Vec::new(),
             injected_bug: None,
         }
     }

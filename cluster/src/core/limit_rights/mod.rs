@@ -250,9 +250,11 @@ impl Core {
                 let (used, forfeited) = (sum_of(&usage, keys), sum_of(&forfeited, keys));
                 let gone = rights.given_by(keys, id, now.wall);
                 let gone = gone.saturating_add(forfeited);
+                let passed_on = rights.passed_on_by(keys, id, now.wall);
                 let (free, excess) = if node == me {
                     rights.set_forfeited(forfeited);
                     let unused = counter.unused_rights(limit, now.wall);
+                    let gone = gone.saturating_sub(passed_on);
                     (unused.saturating_sub(gone.saturating_add(unreported)), 0)
                 } else {
                     let mut taken = used.saturating_add(gone);
@@ -265,7 +267,9 @@ impl Core {
                             lost.share
                         }
                     };
-                    let received = rights.received_by(keys, term.index);
+                    let received = rights
+                        .received_by(keys, term.index)
+                        .saturating_add(passed_on);
                     let held = rights.held_by(keys, id, now.wall);
                     let excess = taken.saturating_sub(share.saturating_add(held));
                     (share.saturating_add(received).saturating_sub(taken), excess)

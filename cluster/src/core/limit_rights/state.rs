@@ -22,6 +22,9 @@ const IDLE: Duration = Duration::from_secs(60);
 /// Least time between two calculations of who needs rights.
 const BALANCE_EVERY: Duration = Duration::from_millis(30);
 
+/// How long after the end of a term a request may still be admitted with a time within it.
+const LATE_REQUESTS: Duration = Duration::from_secs(1);
+
 /// Term, giver and receiver.
 type TransferKey = (i64, NodeKey, NodeKey);
 
@@ -203,12 +206,29 @@ impl CounterRights {
 
     /// What these nodes have given to others and cannot use now.
     pub(crate) fn given_by(&self, nodes: &[NodeKey], id: &CounterId, now: Timestamp) -> u64 {
-        self.away(id, now, |from, _| nodes.contains(&from))
+        self.away(id, now, |_, from, _| nodes.contains(&from))
     }
 
     /// What these nodes have received and may have used.
     pub(super) fn held_by(&self, nodes: &[NodeKey], id: &CounterId, now: Timestamp) -> u64 {
-        self.away(id, now, |_, to| nodes.contains(&to))
+        self.away(id, now, |_, _, to| nodes.contains(&to))
+    }
+
+    /// What these nodes have both received and given in a term that has ended, and that was not
+    /// renewed. They need not block it, because those who gave it to them still do. Otherwise rights
+    /// that went back and forth would be blocked on every node until they return.
+    pub(super) fn passed_on_by(&self, nodes: &[NodeKey], id: &CounterId, now: Timestamp) -> u64 {
+        if !id.slides() {
+            return 0;
+        }
+        let ended = |is_counted: &dyn Fn(NodeKey, NodeKey) -> bool| {
+            let all = self.away(id, now, |_, from, to| is_counted(from, to));
+            let current = self.away(id, now, |term, from, to| {
+                now < term.until.plus(LATE_REQUESTS) && is_counted(from, to)
+            });
+            all.saturating_sub(current)
+        };
+        ended(&|from, _| nodes.contains(&from)).min(ended(&|_, to| nodes.contains(&to)))
     }
 
     /// Returns what nodes have given each other and not taken back.
@@ -244,12 +264,12 @@ impl CounterRights {
         &self,
         id: &CounterId,
         now: Timestamp,
-        is_counted: impl Fn(NodeKey, NodeKey) -> bool,
+        is_counted: impl Fn(Term, NodeKey, NodeKey) -> bool,
     ) -> u64 {
         let mut largest: BTreeMap<(NodeKey, NodeKey), u64> = BTreeMap::new();
         for ((term, from, to), amount) in self.transfers(..) {
-            let away = Term::new(id, *term).is_some_and(|term| now < term.returns_at);
-            if away && is_counted(*from, *to) {
+            let away = Term::new(id, *term).filter(|term| now < term.returns_at);
+            if away.is_some_and(|term| is_counted(term, *from, *to)) {
                 // Rights for two terms are the same ones.
                 let before = largest.entry((*from, *to)).or_default();
                 *before = (*before).max(amount);
@@ -262,6 +282,7 @@ impl CounterRights {
     /// and what its earlier runs may have used. `me` are all keys that it has had.
     pub(crate) fn blocked(&self, me: &[NodeKey], id: &CounterId, now: Timestamp) -> u64 {
         self.given_by(me, id, now)
+            .saturating_sub(self.passed_on_by(me, id, now))
             .saturating_add(self.excess)
             .saturating_add(self.written_off(now))
     }

@@ -106,6 +106,36 @@ fn simulation_of_strict_limits_over_several_terms() {
     }
 }
 
+/// Idle nodes divide the rights evenly again, so each has given as many as its share. The term ends
+/// without a renewal.
+#[test]
+fn simulation_of_a_strict_limit_keeps_rights_free_during_a_pause() {
+    let limit = LimitSpec {
+        enforcement: Enforcement::Strict,
+        ..LimitSpec::requests(LimitOwner::Team, "15s", 30.0)
+    };
+    let mut world = world_with(limit, 3, 1, LASTS * 4);
+    world.scenario.bursts = vec![(Duration::ZERO..Duration::from_secs(8), 0)];
+    let mut seconds_without = 0;
+    for second in 30..LASTS.as_secs() * 4 {
+        world.run_until(Duration::from_secs(second));
+        let free = world.nodes.iter().map(|node| {
+            let wall = node.time(world.now()).wall;
+            let counter = &node.process.as_ref().unwrap().gateway.counters[0];
+            let unused = counter.unused_rights(30, wall);
+            unused.saturating_sub(counter.given_rights(wall))
+        });
+        seconds_without += u32::from(free.sum::<u64>() < 10);
+    }
+    assert_eq!(world.violation, None);
+    assert!(seconds_without <= 4, "{seconds_without}");
+}
+
+#[test]
+fn simulation_of_strict_limits_with_bursts() {
+    check_seeds("BURST", 12, Scenario::bursts);
+}
+
 #[test]
 fn simulation_of_strict_limits_under_faults() {
     check_seeds("STRICT", 100, Scenario::strict);

@@ -20,6 +20,12 @@ impl World {
         let mean = Duration::from_secs_f64(1.0 / self.scenario.load.rate);
         let gap = self.rng.exponential(mean);
         self.event_queue.after(gap, SimEvent::NextRequest);
+        let bursts = &self.scenario.bursts;
+        let node = match bursts.iter().find(|(time, _)| time.contains(&self.now())) {
+            Some((_, node)) => *node,
+            None if bursts.is_empty() => node,
+            None => return,
+        };
         self.dispatch(SimEvent::Arrival { node, request });
     }
 
