@@ -243,47 +243,42 @@ impl Core {
         let mut needed_by_lost = Vec::new();
         let rights = self.counter_sync.rights(slot);
         let unreported = rights.unreported(now.wall);
-        let mut holders: Vec<Holder> = nodes
-            .into_iter()
-            .map(|(node, known)| {
-                let keys = &known.keys;
-                let (used, forfeited) = (sum_of(&usage, keys), sum_of(&forfeited, keys));
-                let gone = rights.given_by(keys, id, now.wall);
-                let gone = gone.saturating_add(forfeited);
-                let passed_on = rights.passed_on_by(keys, id, now.wall);
-                let (free, excess) = if node == me {
-                    rights.set_forfeited(forfeited);
-                    let unused = counter.unused_rights(limit, now.wall);
-                    let gone = gone.saturating_sub(passed_on);
-                    (unused.saturating_sub(gone.saturating_add(unreported)), 0)
-                } else {
-                    let mut taken = used.saturating_add(gone);
-                    let share = match (known.rank, lost.get(&node)) {
-                        (Some(rank), _) => shares.share_of(id, limit, rank, now.wall),
-                        (None, None) => 0,
-                        (None, Some(lost)) => {
-                            taken = taken.saturating_add(lost.unrecorded);
-                            needed_by_lost.push((node, taken));
-                            lost.share
-                        }
-                    };
-                    let received = rights
-                        .received_by(keys, term.index)
-                        .saturating_add(passed_on);
-                    let held = rights.held_by(keys, id, now.wall);
-                    let excess = taken.saturating_sub(share.saturating_add(held));
-                    (share.saturating_add(received).saturating_sub(taken), excess)
+        let mut holders = Vec::with_capacity(nodes.len());
+        for (node, known) in nodes {
+            let keys = &known.keys;
+            let (used, forfeited) = (sum_of(&usage, keys), sum_of(&forfeited, keys));
+            let gone = forfeited.saturating_add(rights.given_by(keys, id, now.wall));
+            let passed_on = rights.passed_on_by(keys, id, now.wall);
+            let (free, excess) = if node == me {
+                rights.set_forfeited(forfeited);
+                let unused = counter.unused_rights(limit, now.wall);
+                let blocked = gone.saturating_sub(passed_on).saturating_add(unreported);
+                (unused.saturating_sub(blocked), 0)
+            } else {
+                let mut taken = used.saturating_add(gone);
+                let share = match (known.rank, lost.get(&node)) {
+                    (Some(rank), _) => shares.share_of(id, limit, rank, now.wall),
+                    (None, None) => 0,
+                    (None, Some(lost)) => {
+                        taken = taken.saturating_add(lost.unrecorded);
+                        needed_by_lost.push((node, taken));
+                        lost.share
+                    }
                 };
-                Holder {
-                    node,
-                    free,
-                    excess,
-                    rate: rights.note_usage(node, used, now.mono),
-                    refused: rights.refused_by(node, term.index),
-                    reachable: known.reachable,
-                }
-            })
-            .collect();
+                let received = passed_on.saturating_add(rights.received_by(keys, term.index));
+                let held = rights.held_by(keys, id, now.wall);
+                let excess = taken.saturating_sub(share.saturating_add(held));
+                (share.saturating_add(received).saturating_sub(taken), excess)
+            };
+            holders.push(Holder {
+                node,
+                free,
+                excess,
+                rate: rights.note_usage(node, used, now.mono),
+                refused: rights.refused_by(node, term.index),
+                reachable: known.reachable,
+            });
+        }
         rights.note_holders(&mut holders, &processes, term.index);
         self.note_unreachable_rights(counter, term, &holders, now);
         self.take_back_rights(slot, counter, term, &needed_by_lost, now);
