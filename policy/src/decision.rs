@@ -255,10 +255,11 @@ impl Rejection {
                 write!(
                     f,
                     "this node does not know how much of the strict {noun} it may use, \
-                     because no other node knows it and the store has not responded"
+                     because it reaches no node that knows it and the store has not responded"
                 )?;
                 write_since(since, f)?;
-                return f.write_str("; it refuses requests until it learns that from either");
+                return f
+                    .write_str("; it refuses requests until the store or such a node responds");
             }
         }
         self.write_level(f)

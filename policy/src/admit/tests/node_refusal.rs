@@ -148,8 +148,9 @@ fn a_strict_limit_whose_use_is_unknown_names_what_ends_that() {
         let text = rejection.to_string();
         assert!(
             text.ends_with(
-                "it may use, because no other node knows it and the store has not responded since \
-                 2026-11-22T20:42:20Z; it refuses requests until it learns that from either"
+                "it may use, because it reaches no node that knows it and the store has not \
+                 responded since 2026-11-22T20:42:20Z; it refuses requests until the store or \
+                 such a node responds"
             ),
             "{text}"
         );
