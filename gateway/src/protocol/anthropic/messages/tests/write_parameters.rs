@@ -287,7 +287,7 @@ fn sampling_suits_the_model() {
 }
 
 #[test]
-fn formats_are_guaranteed_or_told() {
+fn a_format_is_enforced_or_requested_in_the_prompt() {
     let schema = |schema: &str| OutputFormat::JsonSchema {
         name: Some("n".to_owned()),
         description: None,
@@ -296,7 +296,7 @@ fn formats_are_guaranteed_or_told() {
     };
     let plain = r#"{"type":"object","properties":{"a":{"type":"null"}},"required":["a"]}"#;
     let open = r#"{"type":"object","additionalProperties":{"type":"string"}}"#;
-    for (model, format, is_guaranteed, told) in [
+    for (model, format, is_guaranteed, prompt_end) in [
         ("claude-opus-5-5", OutputFormat::Text, false, ""),
         (
             "claude-opus-5-5",
@@ -310,14 +310,15 @@ fn formats_are_guaranteed_or_told() {
     ] {
         let request = Request { format, ..asks() };
         let (body, ignored) = write(&request, model).unwrap();
-        assert_eq!(ignored.contains("response_format"), told.starts_with('{'));
+        let has_schema_in_prompt = prompt_end.starts_with('{');
+        assert_eq!(ignored.contains("response_format"), has_schema_in_prompt);
         assert_eq!(
             body["output_config"]["format"]["type"] == "json_schema",
             is_guaranteed
         );
         let system = body["system"][0]["text"].as_str().unwrap_or_default();
         assert!(
-            system.ends_with(told) && system.is_empty() == told.is_empty(),
+            system.ends_with(prompt_end) && system.is_empty() == prompt_end.is_empty(),
             "{system}"
         );
     }
