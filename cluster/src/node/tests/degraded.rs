@@ -46,6 +46,18 @@ fn record_all(node: &Node, numbers: std::ops::RangeInclusive<u64>) {
     }
 }
 
+/// Adds four records to ten stored ones while the store takes none, and starts the node again.
+fn restart_with_waiting_records(bench: &Bench, node: Node) -> Node {
+    record_all(&node, 11..=14);
+    until("on disk", || node.status().snapshot().records_written == 14);
+    node.stop();
+
+    let node = bench.start().unwrap();
+    assert!(node.degraded() && !node.status().store_ok());
+    assert_eq!(amount(&node.cells(), "usd"), (1..=14).sum::<u64>());
+    node
+}
+
 #[test]
 fn a_node_that_has_run_before_starts_without_postgres_and_catches_up() {
     let mut bench = Bench::new();
@@ -58,15 +70,8 @@ fn a_node_that_has_run_before_starts_without_postgres_and_catches_up() {
             &change("demo"),
         )
         .unwrap();
-    // These wait in a usage file when the node ends.
     bench.server.stop();
-    record_all(&node, 11..=14);
-    until("on disk", || node.status().snapshot().records_written == 14);
-    node.stop();
-
-    let node = bench.start().unwrap();
-    assert!(node.degraded() && !node.status().store_ok());
-    assert_eq!(amount(&node.cells(), "usd"), (1..=14).sum::<u64>());
+    let node = restart_with_waiting_records(&bench, node);
     assert_eq!(amount(&node.cells(), "requests"), 14);
     let names: Vec<String> = node
         .entities()
@@ -112,13 +117,7 @@ fn a_node_starts_while_postgres_accepts_no_records() {
             AS 'BEGIN RAISE disk_full; END';
         CREATE TRIGGER disk_full BEFORE INSERT ON usage_record EXECUTE FUNCTION disk_full()";
     bench.server.admin(&bench.database, fill_disk);
-    record_all(&node, 11..=14);
-    until("on disk", || node.status().snapshot().records_written == 14);
-    node.stop();
-
-    let node = bench.start().unwrap();
-    assert!(node.degraded() && !node.status().store_ok());
-    assert_eq!(amount(&node.cells(), "usd"), (1..=14).sum::<u64>());
+    let node = restart_with_waiting_records(&bench, node);
     record_all(&node, 15..=16);
     let free_disk = "DROP FUNCTION disk_full CASCADE";
     bench.server.admin(&bench.database, free_disk);
