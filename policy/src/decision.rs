@@ -231,6 +231,13 @@ impl Rejection {
                 )?;
             }
             NodeRefusal::MissingRights { since } => self.write_unreachable(since, f)?,
+            NodeRefusal::BlockedRights => {
+                write!(
+                    f,
+                    "the rest of the strict {noun} is blocked, because a node that was killed \
+                     may have used it"
+                )?;
+            }
             NodeRefusal::StrictShare { part, nodes } => {
                 let part = self.amount(part);
                 if let RejectionKind::TooLargeForLimit {

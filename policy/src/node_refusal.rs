@@ -19,6 +19,9 @@ pub enum NodeRefusal {
         /// Since when some of them are unreachable.
         since: Option<Timestamp>,
     },
+    /// The limit is strict, and no node may use its rest, because a node that was
+    /// killed may have used it without a record.
+    BlockedRights,
     /// The limit is strict and counts requests in flight, and this node has used
     /// its part of it.
     StrictShare {
@@ -53,6 +56,6 @@ impl NodeRefusal {
     /// Returns true if the reason can end before the limit's window does.
     #[must_use]
     pub fn is_temporary(self) -> bool {
-        !matches!(self, Self::StrictShare { .. })
+        !matches!(self, Self::StrictShare { .. } | Self::BlockedRights)
     }
 }

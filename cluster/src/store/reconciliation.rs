@@ -43,6 +43,9 @@ const GIVEN: &str = "rights/given/";
 /// The same for what it took back, because the other one was lost.
 const TAKEN_BACK: &str = "rights/taken_back/";
 
+/// The same for what it returned to the node that gave it.
+const RETURNED: &str = "rights/returned/";
+
 /// Which counters to reconcile, and for which time.
 #[derive(Clone, Debug)]
 pub struct ReconciliationQuery {
@@ -105,8 +108,8 @@ pub struct CounterUsage {
     pub leaving: u64,
     /// Rights that nodes have given to others, by term, giver and receiver.
     given: BTreeMap<(i64, NodeKey, NodeKey), u64>,
-    /// The part that the givers have taken back.
-    taken_back: BTreeMap<(i64, NodeKey, NodeKey), u64>,
+    /// The part that the givers have again.
+    recovered: BTreeMap<(i64, NodeKey, NodeKey), u64>,
 }
 
 /// The time in which usage counts.
@@ -277,16 +280,18 @@ impl StoredUsage {
 
     /// Adds a total, or the rights that a node has given away.
     pub(super) fn add_cell(&mut self, row: CellRow<'_>) {
-        for (prefix, is_given) in [(GIVEN, true), (TAKEN_BACK, false)] {
-            let Some((to, counter)) = row.counter.strip_prefix(prefix).and_then(receiver) else {
+        for prefix in [GIVEN, TAKEN_BACK, RETURNED] {
+            let Some((other, counter)) = row.counter.strip_prefix(prefix).and_then(other_node)
+            else {
                 continue;
             };
             if let Some(usage) = self.counter(counter) {
-                let rights = match is_given {
-                    true => &mut usage.given,
-                    false => &mut usage.taken_back,
+                let amount = match prefix {
+                    GIVEN => usage.given.entry((row.epoch, row.node, other)),
+                    TAKEN_BACK => usage.recovered.entry((row.epoch, row.node, other)),
+                    _ => usage.recovered.entry((row.epoch, other, row.node)),
                 };
-                let amount = rights.entry((row.epoch, row.node, to)).or_default();
+                let amount = amount.or_default();
                 *amount = amount.saturating_add(row.live.max(row.amount));
             }
             return;
@@ -384,7 +389,7 @@ fn add(sums: &mut BTreeMap<NodeKey, u64>, node: NodeKey, amount: u64) {
 }
 
 /// Splits `NODE/COUNTER`.
-fn receiver(text: &str) -> Option<(NodeKey, &str)> {
+fn other_node(text: &str) -> Option<(NodeKey, &str)> {
     let (node, counter) = text.split_once('/')?;
     let node = u128::from_str_radix(node, 16).ok()?;
     Some((NodeKey(node), counter))
@@ -407,7 +412,7 @@ impl CounterUsage {
             sealed: None,
             leaving: 0,
             given: BTreeMap::new(),
-            taken_back: BTreeMap::new(),
+            recovered: BTreeMap::new(),
         }
     }
 
@@ -418,9 +423,9 @@ impl CounterUsage {
         let mut rights: BTreeMap<(NodeKey, NodeKey), u64> = BTreeMap::new();
         for (key, amount) in &self.given {
             let (_, from, to) = key;
-            let taken_back = self.taken_back.get(key).copied().unwrap_or_default();
+            let recovered = self.recovered.get(key).copied().unwrap_or_default();
             let given = rights.entry((*from, *to)).or_default();
-            *given = (*given).max(amount.saturating_sub(taken_back));
+            *given = (*given).max(amount.saturating_sub(recovered));
         }
         rights
     }

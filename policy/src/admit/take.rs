@@ -163,9 +163,9 @@ fn refusal(limit: &Limit, requested: u64, kind: RejectionKind, now: Timestamp) -
         Enforcement::Eventual => requested.min(amount).max(1),
         Enforcement::Strict => requested.max(1),
     };
-    let has_room = taken.saturating_add(needed) <= amount;
-    let node_refusal = has_room.then(|| limit.counter().node_refusal(limit.bound(now), now));
-    let node_refusal = node_refusal.flatten();
+    let spare = amount.checked_sub(taken.saturating_add(needed));
+    let node_refusal =
+        spare.and_then(|spare| limit.counter().node_refusal(limit.bound(now), spare, now));
     let retry_after = match node_refusal.is_some_and(NodeRefusal::is_temporary) {
         true => TEMPORARY_RETRY,
         false => {

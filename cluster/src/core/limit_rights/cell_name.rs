@@ -15,6 +15,9 @@ pub(crate) enum RightsCellKind {
     Given(NodeKey),
     /// `used` is what the origin has taken back from this node, which was removed.
     TakenBack(NodeKey),
+    /// `used` is what the origin has returned to this node after the term, because it does not
+    /// need it for its usage.
+    Returned(NodeKey),
     /// `held` is the amount of the limit, for nodes that have not seen a request for it. Of long
     /// windows, `used` is the largest request.
     Limit,
@@ -65,6 +68,10 @@ impl RightsCell {
                 let (node, counter) = split_node(counter)?;
                 (RightsCellKind::TakenBack(node), counter)
             }
+            "returned" => {
+                let (node, counter) = split_node(counter)?;
+                (RightsCellKind::Returned(node), counter)
+            }
             _ => return None,
         };
         Some(Self {
@@ -87,6 +94,7 @@ impl fmt::Display for RightsCell {
             RightsCellKind::TakenBack(node) => {
                 write!(f, "{PREFIX}taken_back/{node}/{counter}")
             }
+            RightsCellKind::Returned(node) => write!(f, "{PREFIX}returned/{node}/{counter}"),
             RightsCellKind::Limit => write!(f, "{PREFIX}limit/{counter}"),
             RightsCellKind::Withheld => write!(f, "{PREFIX}withheld/{counter}"),
             RightsCellKind::Refused => write!(f, "{PREFIX}refused/{counter}"),
@@ -105,6 +113,7 @@ mod tests {
         for kind in [
             RightsCellKind::Given(NodeKey(0x2a)),
             RightsCellKind::TakenBack(NodeKey(0x2a)),
+            RightsCellKind::Returned(NodeKey(0x2a)),
             RightsCellKind::Limit,
             RightsCellKind::Refused,
             RightsCellKind::Announced,

@@ -10,6 +10,7 @@ mod balance;
 pub(super) mod cell_name;
 pub(super) mod log_sync;
 mod lost_nodes;
+mod returns;
 pub(super) mod state;
 pub(super) mod term;
 mod unreachable;
@@ -59,6 +60,7 @@ impl Core {
             return;
         }
         let holders = self.holders(slot, &counter, limit, term, peers, now);
+        self.return_rights(slot, &counter, limit, term, now);
         // Others may have taken the rights of a node that was cut off for long.
         let keeps_rights = !is_long || self.keeps_share(now.mono);
         let rights = self.counter_sync.rights(slot);
@@ -280,6 +282,7 @@ impl Core {
             });
         }
         rights.note_holders(&mut holders, &processes, term.index);
+        self.note_blocked_rights(slot, counter, term, &forfeited);
         self.note_unreachable_rights(counter, term, &holders, now);
         self.take_back_rights(slot, counter, term, &needed_by_lost, now);
         self.apply_rights(slot, counter, now);

@@ -1,6 +1,6 @@
 //! What is known of the rights to one strict limit.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeBounds;
 use std::time::Duration;
 
@@ -33,8 +33,8 @@ type TransferKey = (i64, NodeKey, NodeKey);
 pub(crate) struct CounterRights {
     /// What each giver has given.
     given: BTreeMap<TransferKey, u64>,
-    /// What givers have taken back from receivers that were removed, likewise.
-    taken_back: BTreeMap<TransferKey, u64>,
+    /// What givers have again, likewise: receivers returned it, or were removed.
+    recovered: BTreeMap<TransferKey, u64>,
     /// The amount of the limit, by term and node.
     limits: BTreeMap<(i64, NodeKey), u64>,
     /// The largest request that any node has seen; only of long windows.
@@ -110,8 +110,16 @@ impl CounterRights {
             }
             RightsCellKind::TakenBack(to) => {
                 add(
-                    &mut self.taken_back,
+                    &mut self.recovered,
                     (term, node, to),
+                    before.used,
+                    after.used,
+                );
+            }
+            RightsCellKind::Returned(from) => {
+                add(
+                    &mut self.recovered,
+                    (term, from, node),
                     before.used,
                     after.used,
                 );
@@ -221,24 +229,46 @@ impl CounterRights {
         if !id.slides() {
             return 0;
         }
-        let ended = |is_counted: &dyn Fn(NodeKey, NodeKey) -> bool| {
-            let all = self.away(id, now, |_, from, to| is_counted(from, to));
-            let current = self.away(id, now, |term, from, to| {
-                now < term.until.plus(LATE_REQUESTS) && is_counted(from, to)
-            });
-            all.saturating_sub(current)
-        };
-        ended(&|from, _| nodes.contains(&from)).min(ended(&|_, to| nodes.contains(&to)))
+        let given = self.expired(id, now, |from, _| nodes.contains(&from));
+        given.min(self.expired(id, now, |_, to| nodes.contains(&to)))
     }
 
-    /// Returns what nodes have given each other and not taken back.
+    /// Returns what `me` has received in a term that has ended and was not renewed, by giver.
+    pub(super) fn expired_receipts(
+        &self,
+        me: NodeKey,
+        id: &CounterId,
+        now: Timestamp,
+    ) -> Vec<(NodeKey, u64)> {
+        let receipts = self.given.keys().filter(|(_, _, to)| *to == me);
+        let givers: BTreeSet<NodeKey> = receipts.map(|(_, from, _)| *from).collect();
+        let expired = |giver| self.expired(id, now, |from, to| (from, to) == (giver, me));
+        let receipts = givers.into_iter().map(|giver| (giver, expired(giver)));
+        receipts.filter(|(_, amount)| *amount > 0).collect()
+    }
+
+    /// Sums up the rights that their receivers can no longer use and their givers still block.
+    fn expired(
+        &self,
+        id: &CounterId,
+        now: Timestamp,
+        is_counted: impl Fn(NodeKey, NodeKey) -> bool,
+    ) -> u64 {
+        let all = self.away(id, now, |_, from, to| is_counted(from, to));
+        let usable = self.away(id, now, |term, from, to| {
+            now < term.until.plus(LATE_REQUESTS) && is_counted(from, to)
+        });
+        all.saturating_sub(usable)
+    }
+
+    /// Returns what nodes have given each other and not recovered.
     fn transfers(
         &self,
         range: impl RangeBounds<TransferKey>,
     ) -> impl Iterator<Item = (&TransferKey, u64)> {
         self.given.range(range).map(|(key, given)| {
-            let taken_back = self.taken_back.get(key).copied().unwrap_or_default();
-            (key, given.saturating_sub(taken_back))
+            let recovered = self.recovered.get(key).copied().unwrap_or_default();
+            (key, given.saturating_sub(recovered))
         })
     }
 

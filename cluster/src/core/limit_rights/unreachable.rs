@@ -1,11 +1,13 @@
-//! Records on the counters which nodes hold rights that this one cannot get, for refusals.
+//! Records on the counters which rights this node cannot get, for refusals.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use policy::{Counter, Timestamp, UnreachableRights};
 
 use super::balance::Holder;
 use super::term::Term;
+use crate::cell::Slot;
 use crate::core::{Core, Now};
 use crate::origin::NodeKey;
 
@@ -65,6 +67,22 @@ impl Core {
             most_since: has_little.then_some(heard),
             until: returns_at.max().unwrap_or(term.returns_at),
         }));
+    }
+
+    /// Sets on the counter what killed processes may have used without a record.
+    pub(super) fn note_blocked_rights(
+        &mut self,
+        slot: Slot,
+        counter: &Counter,
+        term: Term,
+        forfeited: &BTreeMap<NodeKey, u64>,
+    ) {
+        let peers = self.live_peers().map(|peer| peer.identity.origin());
+        let running: Vec<_> = peers.chain([self.config.me]).collect();
+        let rights = self.counter_sync.rights(slot);
+        let withheld = running.iter().map(|it| rights.withheld_by(*it, term.index));
+        let blocked = withheld.chain(forfeited.values().copied());
+        counter.set_blocked_rights(blocked.fold(0, u64::saturating_add));
     }
 
     fn name_of(&self, node: NodeKey) -> Option<&str> {

@@ -106,29 +106,44 @@ fn simulation_of_strict_limits_over_several_terms() {
     }
 }
 
-/// Idle nodes divide the rights evenly again, so each has given as many as its share. The term ends
-/// without a renewal.
+/// The terms in which the rights were given end without a renewal.
 #[test]
 fn simulation_of_a_strict_limit_keeps_rights_free_during_a_pause() {
-    let limit = LimitSpec {
-        enforcement: Enforcement::Strict,
-        ..LimitSpec::requests(LimitOwner::Team, "15s", 30.0)
-    };
-    let mut world = world_with(limit, 3, 1, LASTS * 4);
-    world.scenario.bursts = vec![(Duration::ZERO..Duration::from_secs(8), 0)];
-    let mut seconds_without = 0;
-    for second in 30..LASTS.as_secs() * 4 {
-        world.run_until(Duration::from_secs(second));
-        let free = world.nodes.iter().map(|node| {
-            let wall = node.time(world.now()).wall;
-            let counter = &node.process.as_ref().unwrap().gateway.counters[0];
-            let unused = counter.unused_rights(30, wall);
-            unused.saturating_sub(counter.given_rights(wall))
-        });
-        seconds_without += u32::from(free.sum::<u64>() < 10);
+    // After a short burst, the rights stay where they are. After a long one, idle nodes divide them
+    // evenly again, so that each has given and received some.
+    for (nodes, burst_ms) in [(3, 150), (3, 8_000), (10, 8_000)] {
+        let limit = LimitSpec {
+            enforcement: Enforcement::Strict,
+            ..LimitSpec::requests(LimitOwner::Team, "15s", 30.0)
+        };
+        let mut world = world_with(limit, nodes, 1, LASTS * 4);
+        world.scenario.bursts = vec![(Duration::ZERO..Duration::from_millis(burst_ms), 0)];
+        let mut lacking = Vec::new();
+        for second in 30..LASTS.as_secs() * 4 {
+            world.run_until(Duration::from_secs(second));
+            let free = free_rights(&world, 30);
+            assert!(free <= 30, "{free} after {second} s");
+            if free < 30 {
+                lacking.push((second, free));
+            }
+        }
+        assert_eq!(world.violation, None);
+        assert!(
+            lacking.len() <= 6,
+            "{nodes} nodes, {burst_ms} ms: {lacking:?}"
+        );
     }
-    assert_eq!(world.violation, None);
-    assert!(seconds_without <= 4, "{seconds_without}");
+}
+
+/// What all nodes together may still use of the first limit.
+fn free_rights(world: &World, limit: u64) -> u64 {
+    let free = world.nodes.iter().map(|node| {
+        let wall = node.time(world.now()).wall;
+        let counter = &node.process.as_ref().unwrap().gateway.counters[0];
+        let unused = counter.unused_rights(limit, wall);
+        unused.saturating_sub(counter.given_rights(wall))
+    });
+    free.sum()
 }
 
 #[test]

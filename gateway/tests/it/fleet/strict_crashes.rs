@@ -77,6 +77,11 @@ fn a_killed_node_without_its_folder_forfeits_its_rights() {
     kill_with_requests_in_flight(&mut fleet);
     fleet.nodes[2] = fleet.launch(2);
     use_up(&fleet, &check, "back without its folder");
+    eventually("refusals name the forfeited rights", || {
+        let text = fleet.nodes[0].ask(&chat(2)).text();
+        text.contains("is blocked, because a node that was killed")
+            .then_some(())
+    });
 }
 
 #[test]

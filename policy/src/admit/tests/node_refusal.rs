@@ -181,3 +181,23 @@ fn a_dead_node_that_holds_most_of_the_rest_is_unreachable() {
         assert_eq!(refusal, Some(NodeRefusal::MissingRights { since }));
     }
 }
+
+#[test]
+fn a_rest_that_a_killed_node_may_have_used_is_not_promised_in_a_second() {
+    let table = Arc::new(CounterTable::tracking());
+    let world = World::with(&table, &[("key", &["3 requests/1h strict"])], |_| {});
+    table.divide(StrictDivision::even(3, 0));
+    let _held = admitted(world.ask(&demand()));
+    let counter = table.counter(&"virtual_key/demo/requests/1h/sliding".parse().unwrap());
+
+    counter.set_blocked_rights(1);
+    let refusal = rejected(world.ask(&demand())).node_refusal;
+    assert_eq!(refusal, Some(NodeRefusal::MissingRights { since: None }));
+
+    counter.set_blocked_rights(2);
+    let rejection = rejected(world.ask(&demand()));
+    assert_eq!(rejection.node_refusal, Some(NodeRefusal::BlockedRights));
+    assert!(rejection.retry_after.as_secs() >= 3_600, "{rejection:?}");
+    let text = rejection.to_string();
+    assert!(text.contains("a node that was killed may have"), "{text}");
+}

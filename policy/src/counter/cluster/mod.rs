@@ -115,6 +115,8 @@ pub(super) struct ClusterState {
     refused: AtomicU64,
     /// What nodes hold that this one cannot reach, only for refusals.
     unreachable: ArcSwapOption<UnreachableRights>,
+    /// What killed nodes may have used without a record, only for refusals.
+    blocked: AtomicU64,
     /// The largest observed overshoot.
     overshoot: AtomicU64,
     /// When that overshoot has left the window, in milliseconds since 1970.
@@ -206,6 +208,7 @@ impl Default for ClusterState {
             largest: AtomicU64::new(0),
             refused: AtomicU64::new(0),
             unreachable: ArcSwapOption::empty(),
+            blocked: AtomicU64::new(0),
             overshoot: AtomicU64::new(0),
             overshoot_until: AtomicU64::new(0),
         }

@@ -129,8 +129,13 @@ impl Counter {
     }
 
     /// Why this node refuses although the limit as a whole has room; `None` if the
-    /// limit itself is the reason.
-    pub(crate) fn node_refusal(&self, bound: Bound, now: Timestamp) -> Option<NodeRefusal> {
+    /// limit itself is the reason. `spare`: the room that the request would leave.
+    pub(crate) fn node_refusal(
+        &self,
+        bound: Bound,
+        spare: u64,
+        now: Timestamp,
+    ) -> Option<NodeRefusal> {
         let tracker = self
             .tracker_handle
             .as_ref()
@@ -141,6 +146,7 @@ impl Counter {
             return Some(match nodes {
                 None => NodeRefusal::UnknownUsage { since },
                 Some(nodes) if !self.can_move_rights() => NodeRefusal::StrictShare { part, nodes },
+                Some(_) if self.blocked_rights() > spare => NodeRefusal::BlockedRights,
                 // A node that is declared dead keeps its rights for a while.
                 Some(_) => NodeRefusal::MissingRights {
                     since: since.or_else(|| self.unreachable_rights()?.most_since),
@@ -172,13 +178,15 @@ impl Counter {
     /// What this node may use of its share and of the rights that it received,
     /// after the usage of its earlier runs.
     pub(in crate::counter) fn own_share(&self, share: u64, now: Timestamp) -> u64 {
-        let previous_run = self
-            .cluster
-            .get()
-            .and_then(|cluster| cluster.previous_run.get());
-        share.saturating_add(self.received_at(now)).saturating_sub(
-            previous_run.map_or(0, |previous_run| previous_run.total(self.present(now), now)),
-        )
+        let rights = share.saturating_add(self.received_at(now));
+        rights.saturating_sub(self.previous_run_total(now))
+    }
+
+    /// What earlier runs of this node have used in the window.
+    pub(super) fn previous_run_total(&self, now: Timestamp) -> u64 {
+        let cluster = self.cluster.get();
+        let previous_run = cluster.and_then(|cluster| cluster.previous_run.get());
+        previous_run.map_or(0, |run| run.total(self.present(now), now))
     }
 
     /// What a limit may reach here.

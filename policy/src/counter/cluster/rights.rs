@@ -102,6 +102,18 @@ impl Counter {
             .saturating_sub(self.own_total(now))
     }
 
+    /// By how much this node's usage, and what it has given, exceed its rights at
+    /// `now`. It had more rights when it used them.
+    #[must_use]
+    pub fn usage_beyond_rights(&self, limit: u64, now: Timestamp) -> u64 {
+        // Requests raise the total only within the rights, so a concurrent one changes nothing.
+        let taken = self
+            .own_total(now)
+            .saturating_add(self.previous_run_total(now))
+            .saturating_add(self.given_rights(now));
+        taken.saturating_sub(self.rights(limit, now).unwrap_or(limit))
+    }
+
     /// This node's rights of a strict limit: its share, and what it received from
     /// others. `None` if it is the only node.
     #[must_use]
@@ -144,6 +156,20 @@ impl Counter {
         if known.as_deref() != rights.as_ref() {
             self.cluster_state().unreachable.store(rights.map(Arc::new));
         }
+    }
+
+    /// Sets what no node may use, because killed nodes may have used it without a record.
+    pub fn set_blocked_rights(&self, amount: u64) {
+        if amount != self.blocked_rights() {
+            self.cluster_state()
+                .blocked
+                .store(amount, Ordering::Relaxed);
+        }
+    }
+
+    pub(super) fn blocked_rights(&self) -> u64 {
+        let cluster = self.cluster.get();
+        cluster.map_or(0, |cluster| cluster.blocked.load(Ordering::Relaxed))
     }
 
     pub(crate) fn unreachable_rights(&self) -> Option<Arc<UnreachableRights>> {

@@ -91,7 +91,9 @@ pub(crate) fn records_and_totals_are_read_by_node(stores: Factory<'_>) {
     store.record_usage(TWO, &second).unwrap();
     let rights = format!("rights/given/{}/{BUDGET}", ONE.node);
     let taken_back = format!("rights/taken_back/{}/{BUDGET}", ONE.node);
+    let returned = format!("rights/returned/{}/{BUDGET}", TWO.node);
     let cells = [
+        reported(ONE, &returned, &today(0), 1),
         reported(TWO, BUDGET, &today(0), 8),
         reported(TWO, &rights, &today(0), 6),
         reported(TWO, &taken_back, &today(0), 2),
@@ -103,7 +105,7 @@ pub(crate) fn records_and_totals_are_read_by_node(stores: Factory<'_>) {
     assert_eq!((&usage.recorded, &usage.stored), (&sums, &sums));
     assert_eq!((usage.requests, usage.estimated), (2, (1, 5)));
     assert_eq!(usage.unstored, BTreeMap::from([(TWO.node, 3)]));
-    let given = BTreeMap::from([((TWO.node, ONE.node), 4)]);
+    let given = BTreeMap::from([((TWO.node, ONE.node), 3)]);
     assert_eq!(usage.given_rights(), given);
     assert_eq!(usage.sealed, None);
 

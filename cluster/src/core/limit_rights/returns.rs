@@ -1,0 +1,50 @@
+//! Returns the rights to a sliding window that a node did not need, after their term.
+//!
+//! A giver blocks rights for one window after their term, because it cannot know when the receiver
+//! used them. The receiver knows. It keeps what covers its usage in the window and what it has
+//! passed on, and returns the rest. Otherwise most of a limit would be blocked after each pause.
+
+use policy::Counter;
+
+use super::cell_name::RightsCellKind;
+use super::term::Term;
+use crate::cell::{Amounts, Slot};
+use crate::core::{Core, Now};
+
+impl Core {
+    /// Returns what this node does not need of the rights that it had in the term before `term`.
+    /// The counter must have what is known of its rights.
+    pub(super) fn return_rights(
+        &mut self,
+        slot: Slot,
+        counter: &Counter,
+        limit: u64,
+        term: Term,
+        now: Now,
+    ) {
+        let id = counter.id();
+        // An earlier run may have used or returned them.
+        if !id.slides() || !self.knows_earlier_runs() {
+            return;
+        }
+        let Some(ended) = Term::new(id, term.index - 1).filter(|it| now.wall < it.returns_at)
+        else {
+            return;
+        };
+        let keys = self.counter_sync.own_keys();
+        let rights = self.counter_sync.rights(slot);
+        let receipts = rights.expired_receipts(self.config.me.node, id, now.wall);
+        // This cannot grow: a node admits no request beyond its current rights.
+        let beyond = counter.usage_beyond_rights(limit, now.wall);
+        let mut needed = beyond.saturating_add(rights.passed_on_by(&keys, id, now.wall));
+        for (giver, amount) in receipts {
+            let spare = amount.saturating_sub(needed);
+            needed = needed.saturating_sub(amount);
+            let add = |before: Amounts| Amounts {
+                used: before.used.saturating_add(spare),
+                held: 0,
+            };
+            self.publish_rights(counter, RightsCellKind::Returned(giver), ended, add, now);
+        }
+    }
+}
