@@ -22,6 +22,7 @@ use super::context::RequestContext;
 use super::demand::{self, RequestProfile};
 use super::error_reply::{ErrorReason, ErrorReply, truncated_name};
 use super::limit_headers;
+use super::message_thread;
 use super::named_models;
 use super::objects::ObjectHolder;
 use super::request_error::{RequestError, until_disconnect};
@@ -129,6 +130,16 @@ async fn decide(
         candidates: Vec::new(),
         clamp: Clamp::default(),
     };
+    if message_thread::is_continued(request.endpoint, request.body) {
+        let now = ctx.services.clock.now();
+        message_thread::check_room(
+            &live.policy,
+            caller,
+            &routed.choices,
+            &admission.profile,
+            now,
+        )?;
+    }
     admission.candidates = admission.estimate_demand();
     admission.count_if_tight(request).await;
     let admitted = loop {
@@ -318,7 +329,7 @@ impl Admission<'_> {
             let Some(price) = self.live.price_of(model.provider, name) else {
                 continue;
             };
-            let beside = profile.additional_model_demand(price, demand.prompt_tokens, output);
+            let beside = profile.most_demand(price, demand.prompt_tokens, output);
             demand.strict_tokens = demand.strict_tokens.saturating_add(beside.strict_tokens);
             demand.strict_cost = demand.strict_cost.saturating_add(beside.strict_cost);
         }

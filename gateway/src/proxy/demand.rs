@@ -135,14 +135,9 @@ impl RequestProfile {
         demand
     }
 
-    /// The most tokens and cost of one additional model that the provider runs
-    /// for the request.
-    pub(crate) fn additional_model_demand(
-        &self,
-        price: &Price,
-        prompt: Tokens,
-        output: u64,
-    ) -> Demand {
+    /// The most tokens and cost of one response with these lengths, for strict
+    /// limits.
+    pub(crate) fn most_demand(&self, price: &Price, prompt: Tokens, output: u64) -> Demand {
         let most = self.answer.usage(prompt.0, output);
         Demand {
             strict_tokens: most.counted_tokens(),

@@ -36,6 +36,7 @@ mod held_bytes;
 mod jobs;
 mod limit_headers;
 mod mcp;
+mod message_thread;
 pub mod meter;
 mod models;
 mod named_models;

@@ -228,3 +228,31 @@ fn an_added_bound_has_the_name_that_the_provider_reads() {
     );
     assert_eq!(seen["max_completion_tokens"], Value::Null);
 }
+
+#[test]
+fn a_thread_is_continued_only_if_its_longest_prompt_fits_a_strict_limit() {
+    let upstream = Upstream::start(|exchange| {
+        let usage = json!({"input_tokens": 10, "output_tokens": 5});
+        exchange.json(
+            200,
+            &json!({"type": "message", "content": [], "usage": usage}),
+        );
+    });
+    let continued = json!({"type": "continue", "previous_message_id": "msg_1"});
+    for (budget, thread, status) in [
+        ("0.05, enforcement: strict", &continued, 400),
+        ("0.05, enforcement: strict", &json!({"type": "create"}), 200),
+        ("500, enforcement: strict", &continued, 200),
+        ("0.05", &continued, 200),
+    ] {
+        let node = limited(
+            &upstream,
+            &format!("budgets: [{{every: 1d, limit_usd: {budget}}}]"),
+        );
+        let body = chat(json!({"model": "claude-haiku-4-5", "max_tokens": 9, "thread": thread}));
+        let answer = node.post("/v1/messages", &body);
+        assert_eq!(answer.status(), status, "{budget}: {}", answer.text());
+        let is_understood = answer.text().contains("thread_unsupported_request");
+        assert_eq!(is_understood, status == 400);
+    }
+}

@@ -28,6 +28,9 @@ pub(crate) const DEFAULT_VERSION: &str = "2023-06-01";
 /// The field by which a request has the provider keep its conversation.
 pub(crate) const THREAD: &str = "thread";
 
+/// The field of a thread that names the message which a request continues.
+pub(crate) const PREVIOUS_MESSAGE: &str = "previous_message_id";
+
 /// Status and type of an error.
 #[rustfmt::skip]
 pub(super) fn error(reason: ErrorReason) -> (u16, &'static str) {
@@ -78,7 +81,7 @@ pub(super) fn error_body(error: &ErrorBody<'_>) -> Value {
 /// Returns true if the provider has the earlier messages of a request.
 pub(crate) fn continues_thread(request: &JsonObject<'_>) -> bool {
     let thread = request.value(THREAD).unwrap_or_default();
-    json_view::field(thread.as_bytes(), b"previous_message_id").is_some()
+    json_view::field(thread.as_bytes(), PREVIOUS_MESSAGE.as_bytes()).is_some()
 }
 
 /// The names of the headers for the amount of a limit, the rest and its reset.

@@ -14,10 +14,10 @@ use pingora_core::protocols::http::ServerSession;
 
 use super::body;
 use super::context::RequestContext;
-use super::error_reply::ErrorReply;
+use super::message_thread;
 use super::request_error::RequestError;
+use crate::protocol::Endpoint;
 use crate::protocol::conversation::{Content, Response, Tool, ToolCall, ToolResult};
-use crate::protocol::{Endpoint, ErrorReason, anthropic};
 use conversation::Conversation;
 use reply::Reply;
 
@@ -65,9 +65,7 @@ pub(super) async fn serve(
         return round::pass(session, ctx, body).await;
     }
     if conversation.continues_thread() {
-        let text = "a thread cannot be continued with the gateway's tools: send all messages";
-        let reply = ErrorReply::new(ErrorReason::InvalidRequest, text);
-        return Err(reply.param(Some(anthropic::THREAD)).into());
+        return Err(message_thread::refusal("with the gateway's tools").into());
     }
     let mut round = 0;
     loop {
