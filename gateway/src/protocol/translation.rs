@@ -83,12 +83,23 @@ pub(crate) fn adapt_request(
     }
 }
 
-/// Takes the stop sequences out of a request if the provider's `endpoint` has none.
-pub(crate) fn take_stop_sequences(endpoint: Endpoint, request: &mut Request) -> StopFilter {
-    match endpoint {
-        Endpoint::Responses => StopFilter::take_from(&mut request.stop),
-        _ => StopFilter::default(),
-    }
+/// Takes the stop sequences out of a request that the provider's `endpoint` would refuse.
+pub(crate) fn take_stop_sequences(
+    endpoint: Endpoint,
+    request: &mut Request,
+    model: &str,
+) -> StopFilter {
+    let most = match endpoint {
+        Endpoint::Responses => 0,
+        Endpoint::ChatCompletions => 4,
+        Endpoint::GenerateContent => 5,
+        _ => usize::MAX,
+    };
+    StopFilter::take_from(&mut request.stop, most, |sequence| match endpoint {
+        Endpoint::Messages => messages::stops_at(sequence),
+        Endpoint::Converse => bedrock::stops_at(model, sequence),
+        _ => true,
+    })
 }
 
 /// The names of tools that a provider's `endpoint` accepts.

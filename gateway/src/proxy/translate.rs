@@ -137,7 +137,7 @@ impl OutgoingRequest<'_> {
             ..Caller::default()
         };
         caller.tool_names = replace_tool_names(&mut request, translation::tool_name_rule(endpoint));
-        let stop = translation::take_stop_sequences(endpoint, &mut request);
+        let stop = translation::take_stop_sequences(endpoint, &mut request, name);
         if let Some(clamp) = self.plan.clamp {
             let asked = request.max_output_tokens.unwrap_or(clamp);
             request.max_output_tokens = Some(asked.min(clamp));

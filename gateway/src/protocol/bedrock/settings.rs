@@ -3,7 +3,8 @@
 use super::model::Model;
 use super::reasoning::write_reasoning;
 use super::wire::{InferenceConfig, ModelFields, NovaInference, Thinking};
-use crate::protocol::conversation::{Notes, Request, Target, TranslationError};
+use crate::protocol::anthropic::messages;
+use crate::protocol::conversation::{Notes, Request, StopFilter, Target, TranslationError};
 
 /// The settings of a request: Converse's own, and those of the model's protocol.
 #[derive(Debug, Default)]
@@ -21,7 +22,10 @@ pub(super) fn write_settings<'a>(
     notes: &mut Notes,
 ) -> Result<Settings<'a>, TranslationError> {
     let mut settings = Settings::default();
-    settings.inference.stop_sequences = stop_sequences(request, model)?;
+    if !request.stop.iter().all(|it| stops_at(target.model, it)) {
+        return Err(StopFilter::refusal());
+    }
+    settings.inference.stop_sequences = &request.stop;
     settings.inference.max_tokens = max_tokens(request, target, model);
     write_reasoning(request, target, model, forces_tool, &mut settings, notes);
     write_sampling(request, model, &mut settings, notes);
@@ -41,20 +45,10 @@ pub(super) fn write_settings<'a>(
     Ok(settings)
 }
 
-fn stop_sequences<'a>(
-    request: &'a Request,
-    model: &Model<'_>,
-) -> Result<&'a [String], TranslationError> {
-    let is_blank = |text: &String| text.trim().is_empty();
-    let reason = match request.stop.is_empty() {
-        true => return Ok(&[]),
-        false if !model.takes_stop() => "it does not take stop sequences",
-        false if model.is_claude() && request.stop.iter().any(is_blank) => {
-            "it does not stop at white space"
-        }
-        false => return Ok(&request.stop),
-    };
-    Err(TranslationError::unsupported("stop", reason))
+/// Returns true if a model takes a stop sequence.
+pub(crate) fn stops_at(model: &str, sequence: &str) -> bool {
+    let model = Model::new(model);
+    model.takes_stop() && (!model.is_claude() || messages::stops_at(sequence))
 }
 
 /// Without a maximum, Claude stops after 4096 tokens, reasoning included. Versions before 4.5

@@ -60,11 +60,8 @@ fn write_format<'a>(
     body: &mut Body<'a>,
     notes: &mut Notes,
 ) -> Result<(), TranslationError> {
-    let instruction = match format {
-        OutputFormat::Text => return Ok(()),
-        OutputFormat::JsonObject => {
-            "Answer with one JSON object and nothing else, without a code block.".to_owned()
-        }
+    match format {
+        OutputFormat::Text | OutputFormat::JsonObject => {}
         OutputFormat::JsonSchema {
             name,
             description,
@@ -88,16 +85,11 @@ fn write_format<'a>(
             let reason = "it cannot be made to match a schema";
             return Err(TranslationError::unsupported("response_format", reason));
         }
-        OutputFormat::JsonSchema { schema, .. } => {
-            notes.ignore("response_format");
-            format!(
-                "Answer with JSON that matches this schema and nothing else, without a code \
-                 block: {}",
-                schema.get()
-            )
-        }
-    };
-    body.system.push(Block::Text(instruction.into()));
+        OutputFormat::JsonSchema { .. } => notes.ignore("response_format"),
+    }
+    let instruction = format.instruction();
+    body.system
+        .extend(instruction.map(|text| Block::Text(text.into())));
     Ok(())
 }
 

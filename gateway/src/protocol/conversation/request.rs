@@ -189,6 +189,21 @@ pub(crate) enum OutputFormat {
     },
 }
 
+impl OutputFormat {
+    /// Asks for the format in words, for a model that cannot be made to keep to it.
+    pub(crate) fn instruction(&self) -> Option<String> {
+        match self {
+            OutputFormat::Text => None,
+            OutputFormat::JsonObject => {
+                Some("Answer with one JSON object only, without Markdown.".to_owned())
+            }
+            OutputFormat::JsonSchema { schema, .. } => Some(format!(
+                "Answer with JSON only, without Markdown. It must match this schema: {schema}"
+            )),
+        }
+    }
+}
+
 /// The model that a request is written for.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Target<'a> {

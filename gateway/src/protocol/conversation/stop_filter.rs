@@ -1,8 +1,8 @@
-//! Ends a response at a stop sequence, for providers whose API has none.
+//! Ends a response at a stop sequence, for providers that do not take it.
 //!
 //! The provider generates and bills the whole response. What follows the sequence is left out.
 
-use super::{Content, StopReason, StreamEvent};
+use super::{Content, StopReason, StreamEvent, TranslationError};
 
 /// Most sequences, and most bytes of one. Each piece of a stream is searched for all of them.
 const SEQUENCES_MAX: usize = 16;
@@ -21,17 +21,30 @@ pub(crate) struct StopFilter {
 }
 
 impl StopFilter {
-    /// Takes the sequences of a request, unless they are too many or too long.
-    pub(crate) fn take_from(sequences: &mut Vec<String>) -> Self {
-        let is_short = |sequence: &String| sequence.len() <= SEQUENCE_MAX;
-        if sequences.len() > SEQUENCES_MAX || !sequences.iter().all(is_short) {
+    /// Takes those sequences of a request that its provider does not apply, unless they are too
+    /// many or too long. The provider applies the first `most` for which `stops_at` is true.
+    pub(crate) fn take_from(
+        sequences: &mut Vec<String>,
+        most: usize,
+        stops_at: impl Fn(&str) -> bool,
+    ) -> Self {
+        sequences.retain(|sequence| !sequence.is_empty());
+        let (mut left, mut taken): (Vec<_>, Vec<_>) =
+            sequences.iter().cloned().partition(|it| stops_at(it));
+        taken.extend(left.split_off(most.min(left.len())));
+        if taken.len() > SEQUENCES_MAX || taken.iter().any(|it| it.len() > SEQUENCE_MAX) {
             return Self::default();
         }
-        sequences.retain(|sequence| !sequence.is_empty());
+        *sequences = left;
         StopFilter {
-            sequences: std::mem::take(sequences),
+            sequences: taken,
             ..Self::default()
         }
+    }
+
+    /// The error for sequences that neither the provider nor a filter applies.
+    pub(crate) fn refusal() -> TranslationError {
+        TranslationError::unsupported("stop", "it takes at most 16 stop sequences of 256 bytes")
     }
 
     /// Appends what the client gets of an event to `out`.
@@ -95,7 +108,7 @@ mod tests {
     use super::*;
 
     fn filtered(pieces: &[String], sequences: &[String]) -> Response {
-        let mut filter = StopFilter::take_from(&mut sequences.to_vec());
+        let mut filter = StopFilter::take_from(&mut sequences.to_vec(), 0, |_| true);
         let mut events = vec![StreamEvent::Begin(Content::Text(String::new()))];
         events.extend(pieces.iter().cloned().map(StreamEvent::Append));
         events.extend(Response::default().into_events().pop());
@@ -130,7 +143,8 @@ mod tests {
     #[test]
     fn sequences_beyond_the_bounds_stay_in_the_request() {
         for mut sequences in [vec!["a".to_owned(); 17], vec!["a".repeat(257)]] {
-            assert!(StopFilter::take_from(&mut sequences).sequences.is_empty());
+            let filter = StopFilter::take_from(&mut sequences, 0, |_| true);
+            assert!(filter.sequences.is_empty());
             assert!(!sequences.is_empty());
         }
     }

@@ -13,11 +13,10 @@ pub(crate) fn prompt_for_other_schemas(request: &mut Request, notes: &mut Notes)
     let OutputFormat::JsonSchema { schema, .. } = &request.format else {
         return;
     };
-    if view::field(schema.get().as_bytes(), b"type") == Some(b"\"object\"") {
+    if is_of_object(schema) {
         return;
     }
-    let text =
-        format!("Answer with JSON only, without Markdown. It must match this schema: {schema}");
+    let text = request.format.instruction().unwrap_or_default();
     let instruction = Message {
         role: Role::System,
         parts: vec![Content::Text(text).into()],
@@ -29,6 +28,11 @@ pub(crate) fn prompt_for_other_schemas(request: &mut Request, notes: &mut Notes)
     request.messages.insert(leading.count(), instruction);
     request.format = OutputFormat::Text;
     notes.ignore("response_format");
+}
+
+/// Returns true if a schema describes an object.
+pub(super) fn is_of_object(schema: &RawValue) -> bool {
+    view::field(schema.get().as_bytes(), b"type") == Some(b"\"object\"")
 }
 
 /// Makes only those schemas strict that OpenAI accepts as such.

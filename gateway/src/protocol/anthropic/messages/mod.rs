@@ -13,5 +13,5 @@ mod write_response;
 
 pub(crate) use read_request::read_request;
 pub(crate) use read_response::{Reader, read_response};
-pub(crate) use write_request::write_request;
+pub(crate) use write_request::{stops_at, write_request};
 pub(crate) use write_response::{Writer, write_response};

@@ -299,36 +299,31 @@ fn past_tools<'a>(messages: &[Turn<'_>]) -> Vec<ToolBody<'a>> {
     tools.collect()
 }
 
-/// Writes the format of the answer. What the API cannot guarantee, the model is told to do.
+/// Writes the format of the answer. What the API cannot guarantee becomes an instruction.
 fn write_format(
     format: &OutputFormat,
     model: Model,
     system: &mut Vec<Block<'_>>,
     notes: &mut Notes,
 ) -> Option<Format> {
-    let mut text = "Answer with one JSON object only, without Markdown.".to_owned();
-    match format {
-        OutputFormat::Text => return None,
-        OutputFormat::JsonObject => {}
-        OutputFormat::JsonSchema {
-            schema,
-            description,
-            ..
-        } => {
-            if description.is_some() {
-                notes.ignore("response_format.description");
-            }
-            let accepted = model
-                .takes_schemas()
-                .then(|| output_schema::accepted(schema));
-            if let Some(schema) = accepted.flatten() {
-                return Some(Format { schema });
-            }
-            notes.ignore("response_format");
-            text = format!("{text} It must match this JSON schema:\n{}", schema.get());
+    if let OutputFormat::JsonSchema {
+        schema,
+        description,
+        ..
+    } = format
+    {
+        if description.is_some() {
+            notes.ignore("response_format.description");
         }
+        let accepted = model
+            .takes_schemas()
+            .then(|| output_schema::accepted(schema));
+        if let Some(schema) = accepted.flatten() {
+            return Some(Format { schema });
+        }
+        notes.ignore("response_format");
     }
-    system.push(BlockKind::text(text).into());
+    system.push(BlockKind::text(format.instruction()?).into());
     None
 }
 
@@ -426,11 +421,15 @@ fn write_sampling(request: &Request, model: Model, body: &mut Body<'_>, notes: &
     }
 }
 
+/// Returns true if Claude takes a stop sequence. It refuses white space.
+pub(crate) fn stops_at(sequence: &str) -> bool {
+    !sequence.trim().is_empty()
+}
+
 /// Writes the remaining parameters, and lists those that the API does not have.
 fn write_rest<'a>(request: &'a Request, body: &mut Body<'a>, notes: &mut Notes) {
-    // Blank sequences are refused.
     let stop = request.stop.iter().map(String::as_str);
-    body.stop_sequences = stop.filter(|text| !text.trim().is_empty()).collect();
+    body.stop_sequences = stop.filter(|text| stops_at(text)).collect();
     let user = request.user.as_deref().filter(|id| !id.is_empty());
     // Email addresses are refused.
     let user_id = user.filter(|id| id.chars().count() <= USER_MAX && !id.contains('@'));

@@ -60,6 +60,11 @@ impl Provider {
         )
     }
 
+    /// DeepSeek's own API has only the mode for any JSON object.
+    pub(super) fn takes_schemas(self, model: &str) -> bool {
+        self != Provider::DeepSeek || !model.starts_with("deepseek")
+    }
+
     /// Returns an id of a call that the provider accepts. Equal ids stay equal.
     pub(super) fn call_id(self, id: &str) -> Cow<'_, str> {
         match self {

@@ -7,8 +7,8 @@ use serde_json::value::RawValue;
 
 use super::write_input::{ID_MAX, InputPart, Item, short_id, write_input};
 use crate::protocol::conversation::{
-    Content, Effort, Message, Notes, OutputFormat, Request, Role, Target, Tool, ToolChoice,
-    ToolKind, TranslationError, identifier, mentions_json, schema,
+    Content, Effort, Message, Notes, OutputFormat, Request, Role, StopFilter, Target, Tool,
+    ToolChoice, ToolKind, TranslationError, identifier, mentions_json, schema,
 };
 use crate::protocol::openai::model::ReasoningModel;
 
@@ -119,17 +119,19 @@ pub(crate) fn write_request(
     notes: &mut Notes,
 ) -> Result<String, TranslationError> {
     if !request.stop.is_empty() {
-        let why = "it takes at most 16 stop sequences of 256 bytes";
-        return Err(TranslationError::unsupported("stop", why));
+        return Err(StopFilter::refusal());
     }
     let model = ReasoningModel::of(target.model);
     let (reasoning, include) = write_reasoning(request, model, notes);
     let (temperature, top_p) = write_sampling(request, model, reasoning.as_ref(), notes);
     let (instructions, rest) = split_instructions(&request.messages);
     let mut input = write_input(rest)?;
-    if matches!(request.format, OutputFormat::JsonObject) && !mentions_json(rest) {
+    if matches!(request.format, OutputFormat::JsonObject)
+        && !mentions_json(rest)
+        && let Some(text) = request.format.instruction()
+    {
         // The API refuses the format otherwise, and `instructions` do not count.
-        let text = "Answer with a JSON object.".into();
+        let text = text.into();
         input.push(Item::Message {
             role: "developer",
             content: vec![InputPart::InputText { text }],

@@ -70,3 +70,37 @@ fn text_after_a_finish_reason_of_gemini_is_kept() {
     let parts = Response::from_events(events).unwrap().parts;
     assert_eq!(parts, [Content::Text("AB".to_owned()).into()]);
 }
+
+#[test]
+fn a_stop_sequence_that_the_provider_would_refuse_ends_the_answer_too() {
+    let stop = ["a", "b", "c", "d", "e", "\n"];
+    for (to, model, sent) in [
+        (Responses, "gpt-6-luna", 0),
+        (ChatCompletions, "llama", 4),
+        (GenerateContent, "gemini-3.8-flash", 5),
+        (Messages, "claude-haiku-4-5", 5),
+        (
+            Endpoint::Converse,
+            "anthropic.claude-haiku-4-5-20251001-v1:0",
+            5,
+        ),
+        (Endpoint::Converse, "openai.gpt-oss-120b-1:0", 0),
+    ] {
+        let mut request = Request {
+            stop: stop.map(str::to_owned).into(),
+            ..Request::default()
+        };
+        let mut filter = take_stop_sequences(to, &mut request, model);
+        assert_eq!(request.stop, stop[..sent], "{model}");
+        let answer = Response {
+            parts: vec![Content::Text("1\n2".to_owned()).into()],
+            ..Response::default()
+        };
+        let mut events = Vec::new();
+        for event in answer.into_events() {
+            filter.push(event, &mut events);
+        }
+        let parts = Response::from_events(events).unwrap().parts;
+        assert_eq!(parts[0].content, Content::Text("1".to_owned()), "{model}");
+    }
+}

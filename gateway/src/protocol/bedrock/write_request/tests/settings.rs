@@ -237,9 +237,10 @@ fn nova_keeps_a_maximum_and_reasons_less() {
 
 #[test]
 fn stop_sequences_are_kept_or_refused() {
+    let bounds = Some("it takes at most 16 stop sequences of 256 bytes");
     for (model, stop, reason) in [
-        (GPT_OSS, "END", Some("it does not take stop sequences")),
-        (HAIKU, "\n\n", Some("it does not stop at white space")),
+        (GPT_OSS, "END", bounds),
+        (HAIKU, "\n\n", bounds),
         (NOVA, "\n\n", None),
     ] {
         let request = Request {

@@ -6,9 +6,7 @@ use serde::Serialize;
 use serde_json::value::RawValue;
 
 use super::parts::{self, Content, Part};
-use crate::protocol::conversation::{
-    self as model, OutputFormat, Request, Role, ToolResult, TranslationError,
-};
+use crate::protocol::conversation::{self as model, Request, Role, ToolResult, TranslationError};
 use crate::protocol::openai::chat::provider::Provider;
 use crate::protocol::openai::chat::reasoning::ExtraContent;
 use crate::protocol::openai::chat::reasoning::NO_REASONING;
@@ -74,20 +72,18 @@ struct Draft<'a> {
     call_id: Option<Cow<'a, str>>,
 }
 
-/// Returns the field `messages`.
+/// Returns the field `messages`, which begins with `instruction`.
 pub(super) fn write(
     request: &Request,
     provider: Provider,
+    instruction: Option<String>,
 ) -> Result<Vec<Message<'_>>, TranslationError> {
     let mut conversation = Conversation {
         provider,
         drafts: Vec::with_capacity(request.messages.len() + 1),
     };
-    if matches!(request.format, OutputFormat::JsonObject)
-        && !model::mentions_json(&request.messages)
-    {
-        let parts = vec![Part::text("Answer with a JSON object.")];
-        conversation.push("system", parts);
+    if let Some(text) = instruction {
+        conversation.push("system", vec![Part::text(text)]);
     }
     for message in &request.messages {
         match message.role {

@@ -12,7 +12,10 @@ use serde_json::value::RawValue;
 
 use super::provider::Provider;
 use crate::protocol::conversation::identifier::{fingerprint, sanitized};
-use crate::protocol::conversation::{Notes, OutputFormat, Request, Target, TranslationError};
+use crate::protocol::conversation::{
+    Notes, OutputFormat, Request, Target, TranslationError, mentions_json,
+};
+use crate::protocol::openai::strict::is_of_object;
 use effort::Thinking;
 
 /// The longest id of a user that OpenAI accepts, in bytes.
@@ -99,13 +102,15 @@ pub(crate) fn write_request(
     let provider = Provider::named(target.provider);
     let reasoning = effort::reasoning(request, target, provider, notes);
     let (tools, tool_choice) = tools::write(request, provider)?;
+    let (response_format, instruction) =
+        format(request, provider.takes_schemas(target.model), notes);
     let length = match (request.max_output_tokens, target.max_output_tokens) {
         (Some(wanted), Some(most)) => Some(wanted.min(most)),
         (wanted, _) => wanted,
     };
     let mut body = Body {
         model: target.model,
-        messages: messages::write(request, provider)?,
+        messages: messages::write(request, provider, instruction)?,
         parallel_tool_calls: request.parallel_tool_calls.filter(|_| !tools.is_empty()),
         tools,
         tool_choice,
@@ -120,7 +125,7 @@ pub(crate) fn write_request(
         stop: Some(&*request.stop).filter(|stop| !stop.is_empty()),
         reasoning_effort: reasoning.effort,
         thinking: reasoning.thinking,
-        response_format: format(&request.format),
+        response_format,
         user: request.user.as_deref().map(user),
         service_tier: request.service_tier.as_deref(),
         stream: request.stream.then_some(true),
@@ -186,23 +191,38 @@ fn user(id: &str) -> Cow<'_, str> {
     }
 }
 
-fn format(format: &OutputFormat) -> Option<Format<'_>> {
-    match format {
-        OutputFormat::Text => None,
-        OutputFormat::JsonObject => Some(Format::JsonObject),
+/// Returns the format of the answer, and the instruction that it needs.
+fn format<'a>(
+    request: &'a Request,
+    takes_schemas: bool,
+    notes: &mut Notes,
+) -> (Option<Format<'a>>, Option<String>) {
+    match &request.format {
+        OutputFormat::Text => (None, None),
+        // The API refuses the format unless a message mentions JSON.
+        OutputFormat::JsonObject if mentions_json(&request.messages) => {
+            (Some(Format::JsonObject), None)
+        }
+        OutputFormat::JsonObject => (Some(Format::JsonObject), request.format.instruction()),
+        OutputFormat::JsonSchema { schema, .. } if !takes_schemas => {
+            notes.ignore("response_format");
+            let format = is_of_object(schema).then_some(Format::JsonObject);
+            (format, request.format.instruction())
+        }
         OutputFormat::JsonSchema {
             name,
             description,
             schema,
             strict,
-        } => Some(Format::JsonSchema {
-            json_schema: Schema {
+        } => {
+            let json_schema = Schema {
                 name: schema_name(name.as_deref()),
                 description: description.as_deref(),
                 schema,
                 strict: *strict,
-            },
-        }),
+            };
+            (Some(Format::JsonSchema { json_schema }), None)
+        }
     }
 }
 

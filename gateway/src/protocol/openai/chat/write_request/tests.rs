@@ -489,5 +489,27 @@ fn formats_are_written_as_they_are_accepted() {
         );
     }
     let (body, _) = write(&request(json!({"response_format": object})), "groq/llama").unwrap();
-    assert_eq!(body["messages"][0]["content"], "Answer with a JSON object.");
+    let instruction = "Answer with one JSON object only, without Markdown.";
+    assert_eq!(body["messages"][0]["content"], instruction);
+}
+
+#[test]
+fn deepseek_gets_a_schema_as_an_instruction() {
+    for (kind, format) in [
+        ("object", json!({"type": "json_object"})),
+        ("array", json!(null)),
+    ] {
+        let schema = json!({"name": "n", "schema": {"type": kind}});
+        let asked = json!({"response_format": {"type": "json_schema", "json_schema": schema}});
+        let request = request(asked);
+        let (body, ignored) = write(&request, "deepseek/deepseek-v4-pro").unwrap();
+        assert_eq!(
+            (&body["response_format"], &*ignored),
+            (&format, "response_format")
+        );
+        let instruction = body["messages"][0]["content"].as_str().unwrap();
+        assert!(instruction.contains(kind), "{instruction}");
+        let (body, _) = write(&request, "moonshot/kimi-k3").unwrap();
+        assert_eq!(body["response_format"]["type"], "json_schema");
+    }
 }
