@@ -298,7 +298,7 @@ impl CounterRights {
     ) -> u64 {
         let mut largest: BTreeMap<(NodeKey, NodeKey), u64> = BTreeMap::new();
         for ((term, from, to), amount) in self.transfers(..) {
-            let away = Term::new(id, *term).filter(|term| now < term.returns_at);
+            let away = Term::new(id, *term).filter(|term| term.is_blocked(now));
             if away.is_some_and(|term| is_counted(term, *from, *to)) {
                 // Rights for two terms are the same ones.
                 let before = largest.entry((*from, *to)).or_default();

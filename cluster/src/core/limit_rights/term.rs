@@ -16,6 +16,9 @@ const WINDOWS: u64 = 2;
 /// How much the clocks of nodes may differ, in milliseconds.
 const SKEW_MS: u64 = 5_000;
 
+/// How long before the preceding term begins rights may be known, in milliseconds.
+const AHEAD_MS: u64 = 60_000;
+
 /// One term of a counter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Term {
@@ -75,6 +78,13 @@ impl Term {
         }
     }
 
+    /// Returns true if the giver of rights for this term blocks them at `now`. A term that is far
+    /// ahead is known only after clocks were wrong; its rights are blocked when it comes near.
+    pub(crate) fn is_blocked(&self, now: Timestamp) -> bool {
+        let ahead = (self.until.0 - self.from.0).saturating_add(AHEAD_MS);
+        now < self.returns_at && self.from.0 <= now.0.saturating_add(ahead)
+    }
+
     /// Returns true in the last quarter of a term that is followed by another one with the same
     /// usage. Rights are renewed then.
     pub(crate) fn is_ending(&self, now: Timestamp) -> bool {
@@ -128,6 +138,22 @@ mod tests {
         assert_eq!(day.returns_at, day.until);
         assert!(!day.is_ending(Timestamp(day.until.0 - 1)));
         assert_eq!(term("team/a/concurrent/-/fixed"), None);
+    }
+
+    #[test]
+    fn rights_are_blocked_from_before_the_preceding_term_until_they_return() {
+        for window in ["1s/fixed", "1m/fixed", "1m/sliding"] {
+            let term = term(&format!("team/a/requests/{window}")).expect("a term");
+            let preceding = 2 * term.from.0 - term.until.0;
+            for (at, is_blocked) in [
+                (NOW.0 - 3_600_000, false),
+                (preceding - SKEW_MS, true),
+                (term.returns_at.0 - 1, true),
+                (term.returns_at.0, false),
+            ] {
+                assert_eq!(term.is_blocked(Timestamp(at)), is_blocked, "{window} {at}");
+            }
+        }
     }
 
     #[test]
