@@ -352,12 +352,30 @@ impl CounterSync {
             has_reserved |= state.held > 0;
         }
         let may_count = || used > 0 || has_reserved || self.ran_in(origin, slot, &counts);
-        // The cells of its successor can arrive before the member list has changed.
-        let is_gone = self.gone.contains(&origin) || self.store.next_run(origin).is_some();
-        match is_gone && may_count() {
+        match self.is_gone(origin) && may_count() {
             true => used.max(self.announced_by(origin, slot)),
             false => used,
         }
+    }
+
+    /// The cells of a successor can arrive before the member list has changed.
+    fn is_gone(&self, process: Origin) -> bool {
+        self.gone.contains(&process) || self.store.next_run(process).is_some()
+    }
+
+    /// Returns what counts as the usage of killed processes although it has no record.
+    pub(in crate::core) fn unrecorded_by_killed(
+        &self,
+        slot: Slot,
+        counts: impl Fn(i64) -> bool,
+    ) -> u64 {
+        let runs = self.store.origins().map(|(run, _)| run);
+        let killed = runs.filter(|run| self.is_gone(*run) && !self.has_ended(*run));
+        let unrecorded = killed.map(|run| {
+            let recorded = self.settled_by(run, slot, &counts);
+            self.usage_by(run, slot, &counts).saturating_sub(recorded)
+        });
+        unrecorded.fold(0, u64::saturating_add)
     }
 
     /// Returns true if the next process of the node started in an epoch for which `counts` is true.

@@ -282,7 +282,7 @@ impl Core {
             });
         }
         rights.note_holders(&mut holders, &processes, term.index);
-        self.note_blocked_rights(slot, counter, term, &forfeited);
+        self.note_blocked_rights(slot, counter, (limit, term), &forfeited, now);
         self.note_unreachable_rights(counter, term, &holders, now);
         self.take_back_rights(slot, counter, term, &needed_by_lost, now);
         self.apply_rights(slot, counter, now);

@@ -69,20 +69,27 @@ impl Core {
         }));
     }
 
-    /// Sets on the counter what killed processes may have used without a record.
+    /// Sets on the counter what no node may use, because killed processes may have used it.
     pub(super) fn note_blocked_rights(
         &mut self,
         slot: Slot,
         counter: &Counter,
-        term: Term,
+        (limit, term): (u64, Term),
         forfeited: &BTreeMap<NodeKey, u64>,
+        now: Now,
     ) {
+        let counts = |epoch| self.counts_elsewhere(counter.id(), epoch, now.wall);
+        let announced = self.counter_sync.unrecorded_by_killed(slot, counts);
         let peers = self.live_peers().map(|peer| peer.identity.origin());
         let running: Vec<_> = peers.chain([self.config.me]).collect();
         let rights = self.counter_sync.rights(slot);
         let withheld = running.iter().map(|it| rights.withheld_by(*it, term.index));
-        let blocked = withheld.chain(forfeited.values().copied());
-        counter.set_blocked_rights(blocked.fold(0, u64::saturating_add));
+        let most = withheld.chain(forfeited.values().copied());
+        let most = most.fold(announced, u64::saturating_add);
+        // That is an upper bound, and so is all that is neither used nor free.
+        let free = rights.holders().map(|holder| holder.free);
+        let known = free.fold(counter.total(now.wall), u64::saturating_add);
+        counter.set_blocked_rights(most.min(limit.saturating_sub(known)));
     }
 
     fn name_of(&self, node: NodeKey) -> Option<&str> {

@@ -61,6 +61,17 @@ fn use_up(fleet: &Fleet, check: &Check, what: &str) {
     assert!(served <= LIMIT, "{served}");
 }
 
+/// The requests in flight have no record, so the limit seems to have room.
+fn await_blocked_rest(fleet: &Fleet) {
+    for node in &fleet.nodes {
+        eventually("refusals name the blocked rights", || {
+            let text = node.ask(&chat(2)).text();
+            text.contains("is blocked, because a node that was killed")
+                .then_some(())
+        });
+    }
+}
+
 #[test]
 fn a_node_that_was_killed_while_it_was_cut_off_counts_its_requests_in_flight() {
     let check = Check::begin("strict");
@@ -68,6 +79,7 @@ fn a_node_that_was_killed_while_it_was_cut_off_counts_its_requests_in_flight() {
     kill_with_requests_in_flight(&mut fleet);
     fleet.nodes[2].launch_again();
     use_up(&fleet, &check, "back with its folder");
+    await_blocked_rest(&fleet);
 }
 
 #[test]
@@ -77,11 +89,7 @@ fn a_killed_node_without_its_folder_forfeits_its_rights() {
     kill_with_requests_in_flight(&mut fleet);
     fleet.nodes[2] = fleet.launch(2);
     use_up(&fleet, &check, "back without its folder");
-    eventually("refusals name the forfeited rights", || {
-        let text = fleet.nodes[0].ask(&chat(2)).text();
-        text.contains("is blocked, because a node that was killed")
-            .then_some(())
-    });
+    await_blocked_rest(&fleet);
 }
 
 #[test]
