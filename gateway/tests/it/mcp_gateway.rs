@@ -103,6 +103,9 @@ fn resources_and_prompts_are_passed_on() {
         assert_eq!(names(&resources, "resources"), ["one"]);
         let read = ask("resources/read", json!({"uri": "memo://one"}));
         assert_eq!(read["contents"][0]["text"], "the first memo");
+        // A tool may link to one that is not listed.
+        let linked = ask("resources/read", json!({"uri": "export://job/7"}));
+        assert_eq!(linked["contents"][0]["uri"], "export://job/7");
         let prompts = ask("prompts/list", json!({}));
         assert_eq!(names(&prompts, "prompts"), ["files__greet"]);
         let prompt = ask("prompts/get", json!({"name": "files__greet"}));

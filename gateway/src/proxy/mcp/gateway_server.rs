@@ -160,7 +160,8 @@ impl GatewayServer {
     }
 
     /// Finds the server that has a resource: the first one that lists it, or that has a template
-    /// with the same beginning.
+    /// with the same beginning. A tool may link to a resource that is in no list; it is read from the
+    /// only server, or the only one with its scheme. Other servers must not learn its URI.
     async fn server_of(&self, uri: &str) -> Result<Arc<str>, ErrorData> {
         let offers = self.whole_offers().await;
         let lists_it = |(_, lists): &&Offer| lists.resources.iter().any(|it| it.uri == uri);
@@ -171,6 +172,11 @@ impl GatewayServer {
         };
         let found = offers.iter().find(lists_it);
         let found = found.or_else(|| offers.iter().find(fits));
+        let found = found.or_else(|| {
+            let may_have = |(_, lists): &&Offer| offers.len() == 1 || has_scheme(lists, uri);
+            let mut servers = offers.iter().filter(may_have);
+            servers.next().filter(|_| servers.next().is_none())
+        });
         found.map(|(server, _)| server.clone()).ok_or_else(|| {
             let message = "there is no such resource that this key may read";
             ErrorData::resource_not_found(message, None)
@@ -292,6 +298,13 @@ fn authorize_tool(
         return Err(call_error::with_wanted_approval(refused, call, params));
     }
     Ok(policy.price_of(tool))
+}
+
+/// Returns true if a server lists resources with the scheme of `uri`.
+fn has_scheme(lists: &ServerLists, uri: &str) -> bool {
+    let templates = lists.resource_templates.iter().map(|it| &it.uri_template);
+    let mut known = lists.resources.iter().map(|it| &it.uri).chain(templates);
+    known.any(|known| known.split(':').next() == uri.split(':').next())
 }
 
 fn cursor(params: Option<PaginatedRequestParams>) -> Option<String> {
