@@ -104,6 +104,18 @@ impl ProviderErrorBody {
             ])
     }
 
+    /// Returns true if the signature or the encrypted content of earlier reasoning is not valid.
+    pub(crate) fn is_about_reasoning(&self) -> bool {
+        self.names(&["invalid_encrypted_content"])
+            || self.mentions(&[
+                "encrypted content",
+                "encrypted_content",
+                "`signature` in `thinking`",
+                "`data` in `redacted_thinking`",
+                "thought signature",
+            ])
+    }
+
     /// Returns true if a code is about the credential, whatever the status.
     pub(crate) fn names_credential(&self) -> bool {
         self.names(&[

@@ -14,7 +14,7 @@ use super::conversation::{
 };
 use super::openai::{self, chat, responses};
 use super::{Endpoint, anthropic::messages, bedrock, gemini};
-pub(crate) use foreign_reasoning::without_foreign_reasoning;
+pub(crate) use foreign_reasoning::{without_foreign_reasoning, without_signed_reasoning};
 use response_editor::ResponseEditor;
 
 /// Reads the body of a request to `endpoint`.

@@ -23,6 +23,7 @@ use super::admit::UpstreamPlan;
 use super::attempt_error::AttemptError;
 use super::availability::record_attempt;
 use super::context::RequestContext;
+use super::final_error::final_response;
 use super::headers::{self, UpstreamHeaderOptions};
 use super::opening::{self, Opening};
 use super::provider_error::{self, ProviderError};
@@ -30,12 +31,12 @@ use super::request_error::{RequestError, until_cancel, until_disconnect};
 use super::rewrite::RequestFacts;
 use super::settle::{AttemptTarget, RequestAccount};
 use super::target::{NextTarget, Target, TargetSelector};
-use super::translate::{self, ParsedRequest, ProviderRequest};
+use super::translate::{ParsedRequest, ProviderRequest};
 use super::websocket;
 use crate::clock;
 use crate::config::live::LiveConfig;
 use crate::otlp::TRACEPARENT;
-use crate::protocol::translation::ResponseTranslation;
+use crate::protocol::translation::{self, ResponseTranslation};
 use crate::protocol::{self, Endpoint};
 use crate::upstream::{ActiveRequest, AnswerBody, SendError, SendProgress, Upstream};
 
@@ -203,75 +204,6 @@ pub(super) async fn send_with_failover(
     }
 }
 
-/// What the client receives after the last attempt at a provider with another protocol.
-fn translated_error(
-    ctx: &RequestContext,
-    failure: AttemptError,
-    upstream: &Upstream,
-) -> RequestError {
-    let running = (ctx.account.as_ref()).is_some_and(RequestAccount::has_timed_out);
-    let name = &upstream.config.name;
-    let mut reply = match failure {
-        AttemptError::ErrorResponse(error) => error.into_reply(name),
-        other => other.reply(name),
-    };
-    if running {
-        reply.should_retry = Some(false);
-    }
-    RequestError::Reply(Box::new(reply))
-}
-
-/// What the client receives after the last attempt: the provider's own error if
-/// it may be shown, else an error reply.
-fn final_response(
-    ctx: &RequestContext,
-    endpoint: Endpoint,
-    (failure, upstream, deadline): (AttemptError, Arc<Upstream>, Instant),
-) -> Result<UpstreamResponse, RequestError> {
-    if translate::provider_endpoint(endpoint, &upstream) != endpoint {
-        return Err(translated_error(ctx, failure, &upstream));
-    }
-    // A provider may still run a timed-out attempt, and would bill a retry too.
-    let running = ctx
-        .account
-        .as_ref()
-        .is_some_and(RequestAccount::has_timed_out);
-    let reason = failure.reason();
-    let as_it_is = |(parts, body)| UpstreamResponse {
-        parts,
-        body,
-        upstream: upstream.clone(),
-        active: None,
-        hide_usage: false,
-        endpoint,
-        translation: None,
-        deadline,
-        head_at: clock::monotonic(),
-    };
-    let error = match failure {
-        AttemptError::ErrorResponse(mut error) => match error.stream.take() {
-            // The client finds the error in the stream.
-            Some(stream) => return Ok(as_it_is(stream)),
-            None => error,
-        },
-        AttemptError::StreamLost(stream) => return Ok(as_it_is(*stream)),
-        other => {
-            let mut reply = other.reply(&upstream.config.name);
-            if running {
-                reply.should_retry = Some(false);
-            }
-            return Err(RequestError::Reply(Box::new(reply)));
-        }
-    };
-    let (parts, body) = error
-        .into_response(&upstream.config.name, !running)
-        .map_err(RequestError::Reply)?;
-    if let Some(reason) = reason {
-        super::pipeline::record_refusal(ctx, reason, parts.status.as_u16(), None);
-    }
-    Ok(as_it_is((parts, Body::Whole(Some(body)))))
-}
-
 fn move_reservation(ctx: &mut RequestContext, choice: usize) -> bool {
     let account = ctx.account.as_mut();
     account.is_some_and(|account| account.move_to(choice))
@@ -284,20 +216,14 @@ async fn try_choice(
     outgoing: &OutgoingRequest<'_>,
     target: ChoiceTarget<'_>,
 ) -> Result<Result<UpstreamResponse, AttemptError>, RequestError> {
-    let ChoiceTarget {
-        choice,
-        upstream,
-        deadline,
-        is_last_resort,
-        has_alternative,
-    } = target;
+    let (choice, upstream, deadline) = (target.choice, target.upstream, target.deadline);
+    let (is_last_resort, has_alternative) = (target.is_last_resort, target.has_alternative);
     let live = ctx.live.clone();
     let model = live.policy.model(choice.model);
     // The price list may be wrong, so the provider of the last choice decides itself.
-    if has_alternative && let Err(error) = outgoing.check_model(model) {
-        return Ok(Err(AttemptError::Untranslatable(error)));
-    }
-    let written = match outgoing.write_for(ctx, model, upstream) {
+    let checked = has_alternative.then(|| outgoing.check_model(model));
+    let checked = checked.unwrap_or(Ok(()));
+    let mut written = match checked.and_then(|()| outgoing.write_for(ctx, model, upstream)) {
         Ok(written) => written,
         Err(error) => return Ok(Err(AttemptError::Untranslatable(error))),
     };
@@ -329,19 +255,15 @@ async fn try_choice(
             wait(session, delay).await?;
         }
         attempt += 1;
-        let target = next.target;
-        let served = served(&live, choice.model, upstream, target);
-        let Some(prepared) = prepare(ctx, outgoing, upstream, (target, served), &written) else {
-            return Ok(Err(AttemptError::BadHeader));
-        };
-        match send_once(session, ctx, prepared, upstream, deadline, has_alternative).await? {
+        match try_target(session, ctx, outgoing, &target, next.target, &mut written).await? {
             Ok(response) => return Ok(Ok(written.answered_with(response, upstream, deadline))),
+            Err(AttemptError::BadHeader) => return Ok(Err(AttemptError::BadHeader)),
             // No client waits for another attempt.
             Err(_) if (ctx.account.as_ref()).is_some_and(|it| it.is_client_gone) => {
                 return Err(RequestError::ClientGone);
             }
             Err(failure) => {
-                targets.note_failure(target, &failure);
+                targets.note_failure(next.target, &failure);
                 last = failure;
             }
         }
@@ -349,7 +271,49 @@ async fn try_choice(
     Ok(Err(last))
 }
 
+/// Sends a request with one credential to one endpoint, and again if its reasoning is refused.
+async fn try_target(
+    session: &mut ServerSession,
+    ctx: &mut RequestContext,
+    outgoing: &OutgoingRequest<'_>,
+    choice: &ChoiceTarget<'_>,
+    target: Target,
+    written: &mut ProviderRequest,
+) -> Result<AttemptResult, RequestError> {
+    let mut is_first = true;
+    loop {
+        let served = served(&ctx.live, choice.choice.model, choice.upstream, target);
+        let Some(next) = prepare(ctx, outgoing, choice.upstream, (target, served), written) else {
+            return Ok(Err(AttemptError::BadHeader));
+        };
+        match send_once(session, ctx, next, choice).await? {
+            Err(it) if is_first && written.remove_refused_reasoning(ctx, &it)? => is_first = false,
+            result => return Ok(result),
+        }
+    }
+}
+
 impl ProviderRequest {
+    /// Removes the earlier reasoning if the provider has refused it, because another account signed
+    /// it. Returns true if the request is worth another attempt then.
+    fn remove_refused_reasoning(
+        &mut self,
+        ctx: &mut RequestContext,
+        failure: &AttemptError,
+    ) -> Result<bool, RequestError> {
+        let is_refused =
+            matches!(failure, AttemptError::ErrorResponse(it) if it.is_about_reasoning());
+        if !is_refused || ctx.account.as_ref().is_some_and(|it| it.is_client_gone) {
+            return Ok(false);
+        }
+        let Some(body) = translation::without_signed_reasoning(self.endpoint, &self.body) else {
+            return Ok(false);
+        };
+        ctx.hold_bytes(body.len())?;
+        self.body = body.into();
+        Ok(true)
+    }
+
     /// The response to this request.
     fn answered_with(
         self,
@@ -400,10 +364,9 @@ async fn send_once(
     session: &mut ServerSession,
     ctx: &mut RequestContext,
     prepared: PreparedAttempt<'_>,
-    upstream: &Arc<Upstream>,
-    deadline: Instant,
-    has_alternative: bool,
+    choice: &ChoiceTarget<'_>,
 ) -> Result<AttemptResult, RequestError> {
+    let (upstream, deadline) = (choice.upstream, choice.deadline);
     let PreparedAttempt {
         target,
         request,
@@ -435,7 +398,7 @@ async fn send_once(
             if let Some(left) = protocol::rate_limit_left(response.headers()) {
                 active.note_rate_limit(left);
             }
-            let options = (ours, has_alternative);
+            let options = (ours, choice.has_alternative);
             let opening = pin!(open(ctx, upstream, response, written.endpoint, options));
             until_cancel(session, &mut is_gone, must_complete, opening).await?
         }

@@ -31,6 +31,7 @@ mod encoding;
 mod error_reply;
 mod event_stream;
 mod explain;
+mod final_error;
 mod headers;
 mod held_bytes;
 mod jobs;

@@ -114,6 +114,11 @@ impl ProviderError {
         )
     }
 
+    /// Returns true if the provider refuses the reasoning in the request.
+    pub(super) fn is_about_reasoning(&self) -> bool {
+        self.category == ErrorCategory::Request && self.said.is_about_reasoning()
+    }
+
     /// The fault and the details of the error, for the retry policy.
     pub(super) fn as_failed_attempt(&self) -> FailedAttempt<'_> {
         FailedAttempt {
@@ -299,12 +304,13 @@ const OF_ACCOUNT: [&str; 18] = [
 ];
 
 /// Messages of providers that report a credential error with status 400.
-const OF_ACCOUNT_IN_400: [&str; 5] = [
+const OF_ACCOUNT_IN_400: [&str; 6] = [
     "reached your specified",
     "your credit balance is too low",
     "this organization has been disabled",
     "api key not valid",
     "api key expired",
+    "incorrect api key provided",
 ];
 
 fn category(status: StatusCode, error: &ProviderErrorBody, ours: bool) -> ErrorCategory {

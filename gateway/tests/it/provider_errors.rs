@@ -330,3 +330,38 @@ fn the_log_explains_https_to_a_server_without_tls() {
     assert_eq!(node.ask(&crate::harness::fleet::chat(1)).status(), 502);
     node.await_log(&["does not use TLS"]);
 }
+
+/// After a failover, or with keys of several organizations, a conversation reaches another account.
+#[test]
+fn reasoning_that_another_account_signed_is_left_out_of_a_second_attempt() {
+    let upstream = Upstream::start(|exchange| {
+        let error = match exchange.seen.json().to_string() {
+            sent if sent.contains("gAAAA") => json!({"code": "invalid_encrypted_content"}),
+            sent if sent.contains("c2ln") => {
+                json!({"message": "messages.1.content.0: Invalid `signature` in `thinking` block"})
+            }
+            _ => return exchange.json(200, &json!({"usage": {"input_tokens": 9}})),
+        };
+        exchange.json(400, &json!({"error": error}));
+    });
+    let node = Node::start(&conf(&upstream));
+    let asked = json!({"role": "user", "content": "hi"});
+    let responses = |kind: &str| {
+        let signed = json!({"type": kind, "encrypted_content": "gAAAA"});
+        json!({"model": "gpt-4o-mini", "store": false, "input": [signed, asked]})
+    };
+    let thought = json!({"type": "thinking", "thinking": "plan", "signature": "c2ln"});
+    let messages = json!([asked, {"role": "assistant", "content": [thought]}, asked]);
+    let message = json!({"model": "claude-haiku-4-5", "max_tokens": 5, "messages": messages});
+    for (path, body, status, attempts) in [
+        ("/v1/responses", responses("reasoning"), 200, 2),
+        (MESSAGES, message, 200, 2),
+        // It is the conversation itself.
+        ("/v1/responses", responses("compaction"), 400, 1),
+    ] {
+        let before = upstream.count();
+        let answer = node.post(path, &body);
+        assert_eq!(answer.status(), status, "{}", answer.text());
+        assert_eq!(upstream.count() - before, attempts, "{body}");
+    }
+}

@@ -4,6 +4,7 @@
 
 mod provider_rules;
 mod responses;
+mod signed_reasoning;
 
 use std::fmt::Write as _;
 use std::fs;

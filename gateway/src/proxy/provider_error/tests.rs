@@ -43,6 +43,7 @@ fn errors_are_told_apart() {
         (400, r#"{"error":{"type":"invalid_request_error","message":"Your credit balance is too low to use the API"}}"#, Credential),
         (400, r#"{"error":{"status":"INVALID_ARGUMENT","message":"API key not valid. Please pass a valid one."}}"#, Credential),
         (400, r#"{"error":{"status":"INVALID_ARGUMENT","message":"API key expired. Please renew it."}}"#, Credential),
+        (400, r#"{"code":"invalid argument","error":"Incorrect API key provided: xa***01."}"#, Credential),
         (401, r#"{"error":{"message":"no"}}"#, Credential),
         (400, r#"{"error":{"message":"You have reached your specified API usage limits."}}"#, Credential),
         (403, r#"{"error":{"message":"Insufficient balance"}}"#, Credential),
