@@ -25,6 +25,8 @@ pub(crate) struct AnthropicUsage {
     covered: Usage,
     /// Calls that the counts leave out: compactions, advisors.
     beside: Usage,
+    /// The prompt of the first call, if it is one of those. A stream begins with its counts.
+    first_prompt: Usage,
     calls: Vec<ModelCall>,
 }
 
@@ -127,6 +129,10 @@ impl AnthropicUsage {
             let usage = counts.buckets();
             let sum = match kind {
                 Some(b"message" | b"fallback_message") => &mut covered,
+                _ if calls.is_empty() => {
+                    self.first_prompt = Usage { output: 0, ..usage };
+                    &mut beside
+                }
                 _ => &mut beside,
             };
             *sum = sum.plus(&usage);
@@ -148,20 +154,17 @@ impl AnthropicUsage {
     /// The usage that is in none of `calls`.
     pub(crate) fn rest(&self) -> Usage {
         let counted = self.counts.buckets();
+        let listed = self.covered.plus(&self.first_prompt);
+        let is_listed = listed.prompt() >= counted.prompt() && listed.answer() >= counted.answer();
         let missing = match self.calls.is_empty() {
             true => self.with_thinking(counted),
-            false if self.is_covered(&counted) => Usage::default(),
-            false => counted.with(&self.covered, u64::saturating_sub),
+            false if is_listed => Usage::default(),
+            false => counted.with(&listed, u64::saturating_sub),
         };
         Usage {
             web_search: self.searches,
             ..missing
         }
-    }
-
-    /// Returns true if the calls account for all that the message counts.
-    fn is_covered(&self, counted: &Usage) -> bool {
-        self.covered.prompt() >= counted.prompt() && self.covered.answer() >= counted.answer()
     }
 
     /// The buckets so far; `None` if no usage was reported.
@@ -187,5 +190,34 @@ fn replace(known: &mut Option<u64>, value: &[u8]) {
         && (said > 0 || known.is_none())
     {
         *known = Some(said);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn the_counts_at_the_start_of_a_stream_may_be_those_of_its_compaction() {
+        for (field, at_the_end) in [
+            ("cache_read_input_tokens", json!(0)),
+            ("cache_creation_input_tokens", json!(0)),
+            ("cache_read_input_tokens", json!(null)),
+        ] {
+            let start = json!({"input_tokens": 40, field: 9_000, "output_tokens": 1});
+            let end = json!({"input_tokens": 200, field: at_the_end, "output_tokens": 30,
+            "iterations": [
+                {"type": "compaction", "input_tokens": 40, field: 9_000, "output_tokens": 100},
+                {"type": "message", "input_tokens": 200, "output_tokens": 30},
+            ]});
+            let mut usage = AnthropicUsage::default();
+            for event in [start, end] {
+                usage.merge(event.to_string().as_bytes());
+            }
+            let total = usage.buckets().unwrap();
+            assert_eq!((total.prompt(), total.answer()), (9_240, 130), "{field}");
+        }
     }
 }

@@ -42,8 +42,14 @@ impl UsageAccumulator {
             }
         }
         let usage = usage.or(usage_of_choice);
-        if usage.is_none() {
-            return false;
+        let is_last = no_choices || self.finish;
+        match usage {
+            None => return false,
+            // Some servers fill the field with zeros while they do not count.
+            Some(usage) if usage.is_zero() && (self.output_bytes > 0 || !is_last) => {
+                return no_choices;
+            }
+            Some(_) => {}
         }
         self.usage = match (self.usage, usage) {
             // A later report without the prompt is only a part of one.
@@ -56,7 +62,7 @@ impl UsageAccumulator {
         };
         // Some servers count up in every chunk; only what comes with or after
         // the finish is the whole.
-        self.usage_is_final = no_choices || self.finish;
+        self.usage_is_final = is_last;
         no_choices
     }
 
@@ -273,6 +279,16 @@ mod tests {
             );
             let usage = seen.usage.expect("usage");
             assert_eq!((usage.input, usage.output), (100, output), "{later}");
+        }
+    }
+
+    #[test]
+    fn zeros_beside_output_are_no_report() {
+        let mut seen = UsageAccumulator::default();
+        for choices in [r#"{"delta":{}}"#, r#"{"delta":{"content":"a"}}"#, ""] {
+            let chunk = format!(r#"{{"choices":[{choices}],"usage":{{"prompt_tokens":0}}}}"#);
+            assert_eq!(seen.chat(b"", chunk.as_bytes()), choices.is_empty());
+            assert_eq!(seen.usage, None, "{choices}");
         }
     }
 

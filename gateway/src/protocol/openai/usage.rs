@@ -81,7 +81,10 @@ impl OpenAiUsage {
                     self.cached_audio = cached(b"audio_tokens");
                     self.cached_images = cached(b"image_tokens");
                 }
-                b"cache_write_tokens" => self.cache_written = number(value),
+                // The second name is Alibaba's.
+                b"cache_write_tokens" | b"cache_creation_input_tokens" => {
+                    self.cache_written = self.cache_written.max(number(value));
+                }
                 b"cache_write_tokens_details" => {
                     self.cache_written_long =
                         view::field(value, b"ttl_12h_tokens").map_or(0, number);

@@ -464,6 +464,9 @@ fn odd_usage_is_read_with_care() {
     let more_cached_than_sent = r#"{"prompt_tokens":10,"completion_tokens":0,
         "prompt_tokens_details":{"cached_tokens":99,"cache_write_tokens":99}}"#;
     assert_eq!(chat(more_cached_than_sent), Some(usage(0, 10, 0, 0, 0)));
+    let alibaba = r#"{"prompt_tokens":10,"completion_tokens":0,
+        "prompt_tokens_details":{"cache_creation_input_tokens":7}}"#;
+    assert_eq!(chat(alibaba), Some(usage(3, 0, 7, 0, 0)));
     let zeros = r#"{"prompt_tokens":0,"completion_tokens":0,"total_tokens":0}"#;
     assert_eq!(chat(zeros), Some(Usage::default()));
     let huge = r#"{"prompt_tokens":99999999999999999999,"completion_tokens":-3}"#;
