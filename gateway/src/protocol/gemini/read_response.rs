@@ -290,7 +290,8 @@ impl Reader {
             // The rest are failures, such as a call that the provider could not parse. An answer
             // before them is kept.
             _ if !self.has_answer => {
-                return self.fail(message, Some(reason), events);
+                let message = message.unwrap_or_else(|| format!("the model stopped: {reason}"));
+                return self.fail(Some(message), Some(reason), events);
             }
             _ => StopReason::End,
         };

@@ -512,3 +512,22 @@ fn parallel_calls_with_one_id_get_two() {
     };
     assert!(first.id == "null" && second.id != first.id);
 }
+
+#[test]
+fn reasons_of_other_servers_are_known_by_their_words() {
+    for (reason, expected) in [
+        (
+            "model_context_window_exceeded",
+            Some(StopReason::ContextWindow),
+        ),
+        ("MAX_TOKENS", Some(StopReason::MaxTokens)),
+        ("sensitive", Some(StopReason::Refusal)),
+        ("content_filter: RECITATION", Some(StopReason::Refusal)),
+        ("aborted", None),
+        ("MALFORMED_FUNCTION_CALL", None),
+        ("eos_token", Some(StopReason::End)),
+        ("stop_sequence", Some(StopReason::End)),
+    ] {
+        assert_eq!(stop_reason(reason), expected, "{reason}");
+    }
+}
