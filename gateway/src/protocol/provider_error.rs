@@ -107,13 +107,17 @@ impl ProviderErrorBody {
     /// Returns true if the signature or the encrypted content of earlier reasoning is not valid.
     pub(crate) fn is_about_reasoning(&self) -> bool {
         self.names(&["invalid_encrypted_content"])
+            || self.mentions(&["encrypted"]) && self.mentions(&["decrypt", "be verified"])
             || self.mentions(&[
-                "encrypted content",
-                "encrypted_content",
                 "`signature` in `thinking`",
                 "`data` in `redacted_thinking`",
                 "thought signature",
             ])
+    }
+
+    /// Returns true if the account does not have an item of the conversation.
+    pub(crate) fn is_about_unknown_item(&self) -> bool {
+        self.mentions(&["item with id"]) && self.mentions(&["not found"])
     }
 
     /// Returns true if a code is about the credential, whatever the status.

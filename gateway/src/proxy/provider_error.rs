@@ -119,10 +119,21 @@ impl ProviderError {
         self.category == ErrorCategory::Request && self.said.is_about_reasoning()
     }
 
+    /// Returns true if another account may accept the request: it has the items or can read the
+    /// reasoning of the conversation, or its limit of tokens per minute is larger than the request.
+    pub(super) fn needs_other_account(&self) -> bool {
+        let said = &self.said;
+        let is_too_large =
+            self.status == StatusCode::PAYLOAD_TOO_LARGE && said.names(&["rate_limit_exceeded"]);
+        self.category == ErrorCategory::Request
+            && (said.is_about_unknown_item() || said.is_about_reasoning() || is_too_large)
+    }
+
     /// The fault and the details of the error, for the retry policy.
     pub(super) fn as_failed_attempt(&self) -> FailedAttempt<'_> {
         FailedAttempt {
             fault: match self.category {
+                ErrorCategory::Request if self.needs_other_account() => Fault::Credential,
                 ErrorCategory::Request => Fault::Request,
                 ErrorCategory::Credential => Fault::Credential,
                 ErrorCategory::Limit => Fault::RateLimit,
@@ -139,7 +150,9 @@ impl ProviderError {
     pub(super) fn may_repeat(&self) -> bool {
         match self.category {
             ErrorCategory::Credential | ErrorCategory::Address => false,
-            ErrorCategory::Request => self.should_retry != Some(false),
+            ErrorCategory::Request => {
+                self.should_retry != Some(false) && !self.needs_other_account()
+            }
             ErrorCategory::Limit | ErrorCategory::Provider => self.is_retryable(),
         }
     }
@@ -317,7 +330,8 @@ fn category(status: StatusCode, error: &ProviderErrorBody, ours: bool) -> ErrorC
     match status.as_u16() {
         ..400 => ErrorCategory::Address,
         429 => ErrorCategory::Limit,
-        500.. => ErrorCategory::Provider,
+        // 498 is Groq's status for a service tier without capacity.
+        498 | 500.. => ErrorCategory::Provider,
         // Errors about the client's own credential are for the client.
         _ if !ours => ErrorCategory::Request,
         401 | 407 => ErrorCategory::Credential,

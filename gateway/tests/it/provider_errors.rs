@@ -365,3 +365,34 @@ fn reasoning_that_another_account_signed_is_left_out_of_a_second_attempt() {
         assert_eq!(upstream.count() - before, attempts, "{body}");
     }
 }
+
+#[test]
+fn a_request_that_only_another_account_accepts_goes_to_the_next_key() {
+    for (status, error) in [
+        (404, json!({"message": "Item with id 'msg_1' not found."})),
+        (400, json!({"code": "invalid_encrypted_content"})),
+        (413, json!({"code": "rate_limit_exceeded"})),
+    ] {
+        let upstream =
+            Upstream::start(
+                move |exchange| match exchange.seen.header("authorization") {
+                    Some("Bearer sk-second-0001") => exchange.json(200, &json!({"output": []})),
+                    _ => exchange.json(status, &json!({"error": error})),
+                },
+            );
+        let mut conf = conf(&upstream);
+        let keys = "keys: [{name: second, value: sk-second-0001, weight: 0}, ";
+        conf.providers = conf.providers.replacen("keys: [", keys, 1);
+        let node = Node::start(&conf);
+        let body = json!({"model": "gpt-4o-mini", "store": false, "input": "hi"});
+        // The first key is not avoided afterwards.
+        for attempts in [2, 4] {
+            let answer = node.post("/v1/responses", &body);
+            assert_eq!(
+                (answer.status(), upstream.count()),
+                (200, attempts),
+                "{status}"
+            );
+        }
+    }
+}

@@ -57,6 +57,7 @@ fn errors_are_told_apart() {
         (403, r#"{"error":{"type":"permission_error","message":"This is not allowed"}}"#, Request),
         (403, "<html>blocked</html>", Credential),
         (404, r#"{"error":{"code":"model_not_found","message":"no such model"}}"#, Request),
+        (498, r#"{"error":{"code":"capacity_exceeded"}}"#, Provider),
         (308, "", Address),
         (429, r#"{"error":{"code":"insufficient_quota"}}"#, Limit),
         (500, "", Provider),
