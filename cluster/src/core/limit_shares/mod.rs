@@ -390,17 +390,26 @@ impl Core {
     /// Returns a time after which all other nodes with a share have heard this one. `None` if one is
     /// not linked or has yet to send what it knows.
     fn heard_all_with_share(&self, now: Duration) -> Option<Duration> {
-        let assignment = self.limit_shares.assignment.as_ref()?;
         if !self.leader_tasks.outcomes.awaits_none() {
             return None;
         }
-        let others = assignment.nodes.iter();
-        let mut others = others.filter(|node| node.name != self.config.name);
-        others.try_fold(now, |heard, node| {
-            let link = node.keys.first().and_then(|key| self.link(*key));
-            let link = link.filter(|link| link.is_caught_up())?;
-            Some(heard.min(link.answered()?))
-        })
+        let heard = |before: Duration, key: Option<NodeKey>| {
+            let link = self.link(key?).filter(|link| link.is_caught_up())?;
+            Some(before.min(link.answered()?))
+        };
+        if let Some(assignment) = &self.limit_shares.assignment {
+            let others = assignment.nodes.iter();
+            let others = others.filter(|node| node.name != self.config.name);
+            return others
+                .map(|node| node.keys.first().copied())
+                .try_fold(now, heard);
+        }
+        // There is no assignment while nodes of earlier versions run. All known nodes have a share.
+        let live: Vec<NodeKey> = self.live_peers().map(|it| it.identity.node).collect();
+        let are_all = live.len() as u64 + 1 >= self.shares_of_known_nodes().nodes;
+        let is_upgrading = self.leader_tasks.loaded && !self.lacking(CAP_RIGHTS).is_empty();
+        let heard = live.into_iter().map(Some).try_fold(now, heard);
+        heard.filter(|_| are_all && is_upgrading)
     }
 
     pub(super) fn heard_at(&self, keys: &[NodeKey]) -> Option<Duration> {

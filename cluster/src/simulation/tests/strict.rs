@@ -6,7 +6,8 @@ use std::time::Duration;
 use policy::{Enforcement, Unit, WindowKind};
 
 use super::super::load::{LimitOwner, LimitSpec, Load, TOKEN_COST};
-use super::super::scenario::{InjectedBug, Scenario};
+use super::super::node::SimNode;
+use super::super::scenario::{InjectedBug, Operation, Scenario};
 use super::super::world::World;
 use super::{check_seeds, outcome};
 
@@ -17,6 +18,10 @@ const LASTS: Duration = Duration::from_secs(60);
 
 /// A cluster with one limit, of which only the first nodes get requests.
 fn world_with(limit: LimitSpec, nodes: usize, busy: usize, lasts: Duration) -> World {
+    World::new(scenario_with(limit, nodes, busy, lasts))
+}
+
+fn scenario_with(limit: LimitSpec, nodes: usize, busy: usize, lasts: Duration) -> Scenario {
     let load = Load {
         rate: RATE,
         keys: 1,
@@ -27,7 +32,7 @@ fn world_with(limit: LimitSpec, nodes: usize, busy: usize, lasts: Duration) -> W
         skewed: false,
         busy,
     };
-    World::new(Scenario::without_faults(7, nodes, load, lasts))
+    Scenario::without_faults(7, nodes, load, lasts)
 }
 
 /// Sends requests to some nodes of a cluster. Returns how much of the limit was used, and which part
@@ -121,7 +126,8 @@ fn simulation_of_a_strict_limit_keeps_rights_free_during_a_pause() {
         let mut lacking = Vec::new();
         for second in 30..LASTS.as_secs() * 4 {
             world.run_until(Duration::from_secs(second));
-            let free = free_rights(&world, 30);
+            let free = world.nodes.iter().map(|node| free_rights(&world, node, 30));
+            let free: u64 = free.sum();
             assert!(free <= 30, "{free} after {second} s");
             if free < 30 {
                 lacking.push((second, free));
@@ -135,15 +141,43 @@ fn simulation_of_a_strict_limit_keeps_rights_free_during_a_pause() {
     }
 }
 
-/// What all nodes together may still use of the first limit.
-fn free_rights(world: &World, limit: u64) -> u64 {
-    let free = world.nodes.iter().map(|node| {
-        let wall = node.time(world.now()).wall;
-        let counter = &node.process.as_ref().unwrap().gateway.counters[0];
-        let unused = counter.unused_rights(limit, wall);
-        unused.saturating_sub(counter.given_rights(wall))
-    });
-    free.sum()
+/// What a node may still use of the first limit.
+fn free_rights(world: &World, node: &SimNode, limit: u64) -> u64 {
+    let wall = node.time(world.now()).wall;
+    let counter = &node.process.as_ref().unwrap().gateway.counters[0];
+    let unused = counter.unused_rights(limit, wall);
+    unused.saturating_sub(counter.given_rights(wall))
+}
+
+/// There is no assignment of shares until the last node is upgraded.
+#[test]
+fn simulation_of_an_upgrade_leaves_each_node_its_share() {
+    const LIMIT: u64 = 30_000;
+    let limit = LimitSpec {
+        enforcement: Enforcement::Strict,
+        ..LimitSpec::requests(LimitOwner::Team, "1h", LIMIT as f64)
+    };
+    let mut scenario = scenario_with(limit, 3, 3, LASTS);
+    scenario.old.fill(true);
+    let at = |node: usize, seconds: u64| Duration::from_secs(node as u64 * 15 + seconds);
+    for node in 0..3 {
+        let keeps_key = true;
+        let start = Operation::Start { node, keeps_key };
+        let restart = [
+            (at(node, 5), Operation::Leave { node }),
+            (at(node, 12), start),
+        ];
+        scenario.operations.extend(restart);
+    }
+    let mut world = World::new(scenario);
+    for node in 0..3 {
+        world.run_until(at(node, 11));
+        world.nodes[node].old = false;
+        world.run_until(at(node, 19));
+        let free = free_rights(&world, &world.nodes[node], LIMIT);
+        assert!(free > LIMIT / 10, "node {node}: {free}");
+    }
+    assert_eq!(world.violation, None);
 }
 
 #[test]
