@@ -234,8 +234,8 @@ impl Rejection {
             NodeRefusal::BlockedRights => {
                 write!(
                     f,
-                    "the rest of the strict {noun} is blocked, because a node that was killed \
-                     may have used it"
+                    "the rest of the strict {noun} is blocked, because a node may have used it \
+                     before it failed"
                 )?;
             }
             NodeRefusal::StrictShare { part, nodes } => {

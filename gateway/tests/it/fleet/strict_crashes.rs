@@ -66,7 +66,7 @@ fn await_blocked_rest(fleet: &Fleet) {
     for node in &fleet.nodes {
         eventually("refusals name the blocked rights", || {
             let text = node.ask(&chat(2)).text();
-            text.contains("is blocked, because a node that was killed")
+            text.contains("is blocked, because a node may have used it")
                 .then_some(())
         });
     }

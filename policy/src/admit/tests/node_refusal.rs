@@ -199,5 +199,5 @@ fn a_rest_that_a_killed_node_may_have_used_is_not_promised_in_a_second() {
     assert_eq!(rejection.node_refusal, Some(NodeRefusal::BlockedRights));
     assert!(rejection.retry_after.as_secs() >= 3_600, "{rejection:?}");
     let text = rejection.to_string();
-    assert!(text.contains("a node that was killed may have"), "{text}");
+    assert!(text.contains("may have used it before it failed"), "{text}");
 }

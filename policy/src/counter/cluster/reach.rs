@@ -146,7 +146,9 @@ impl Counter {
             return Some(match nodes {
                 None => NodeRefusal::UnknownUsage { since },
                 Some(nodes) if !self.can_move_rights() => NodeRefusal::StrictShare { part, nodes },
-                Some(_) if self.blocked_rights() > spare => NodeRefusal::BlockedRights,
+                Some(_) if since.is_none() && self.blocked_rights() > spare => {
+                    NodeRefusal::BlockedRights
+                }
                 // A node that is declared dead keeps its rights for a while.
                 Some(_) => NodeRefusal::MissingRights {
                     since: since.or_else(|| self.unreachable_rights()?.most_since),
