@@ -115,9 +115,16 @@ impl ProviderErrorBody {
             ])
     }
 
-    /// Returns true if the account does not have an item of the conversation.
-    pub(crate) fn is_about_unknown_item(&self) -> bool {
-        self.mentions(&["item with id"]) && self.mentions(&["not found"])
+    /// Returns true if the account does not have an object that the request refers to.
+    pub(crate) fn is_about_unknown_object(&self) -> bool {
+        let objects = ["item with id", "container", "vector store", "cachedcontent"];
+        self.mentions(&objects) && self.mentions(&["not found"])
+            || self.mentions(&["permission to access the file"])
+    }
+
+    /// Returns true if the request is larger than the account's limit of tokens per minute.
+    pub(crate) fn exceeds_rate_limit(&self) -> bool {
+        self.names(&["rate_limit_exceeded"]) && self.mentions(&["request too large"])
     }
 
     /// Returns true if a code is about the credential, whatever the status.
@@ -132,14 +139,16 @@ impl ProviderErrorBody {
         ])
     }
 
-    /// Returns true if a code says that the user or the content is at fault.
+    /// Returns true if the user or the content is at fault.
     pub(crate) fn names_caller(&self) -> bool {
         let mut codes = self.codes.iter();
-        codes.any(|code| {
-            ["user", "content", "policy", "safety"]
-                .iter()
-                .any(|w| code.contains(w))
-        })
+        // OpenRouter has no code for it.
+        self.mentions(&["input was flagged"])
+            || codes.any(|code| {
+                ["user", "content", "policy", "safety"]
+                    .iter()
+                    .any(|w| code.contains(w))
+            })
     }
 }
 

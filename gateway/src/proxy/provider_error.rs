@@ -119,14 +119,14 @@ impl ProviderError {
         self.category == ErrorCategory::Request && self.said.is_about_reasoning()
     }
 
-    /// Returns true if another account may accept the request: it has the items or can read the
+    /// Returns true if another account may accept the request: it has the objects or can read the
     /// reasoning of the conversation, or its limit of tokens per minute is larger than the request.
     pub(super) fn needs_other_account(&self) -> bool {
         let said = &self.said;
-        let is_too_large =
-            self.status == StatusCode::PAYLOAD_TOO_LARGE && said.names(&["rate_limit_exceeded"]);
         self.category == ErrorCategory::Request
-            && (said.is_about_unknown_item() || said.is_about_reasoning() || is_too_large)
+            && (said.is_about_unknown_object()
+                || said.is_about_reasoning()
+                || said.exceeds_rate_limit())
     }
 
     /// The fault and the details of the error, for the retry policy.
@@ -329,6 +329,8 @@ const OF_ACCOUNT_IN_400: [&str; 6] = [
 fn category(status: StatusCode, error: &ProviderErrorBody, ours: bool) -> ErrorCategory {
     match status.as_u16() {
         ..400 => ErrorCategory::Address,
+        // Waiting does not help, and smaller requests pass.
+        429 if error.exceeds_rate_limit() => ErrorCategory::Request,
         429 => ErrorCategory::Limit,
         // 498 is Groq's status for a service tier without capacity.
         498 | 500.. => ErrorCategory::Provider,

@@ -368,10 +368,13 @@ fn reasoning_that_another_account_signed_is_left_out_of_a_second_attempt() {
 
 #[test]
 fn a_request_that_only_another_account_accepts_goes_to_the_next_key() {
+    let too_large = json!({"code": "rate_limit_exceeded", "message": "Request too large for m"});
     for (status, error) in [
+        (404, json!({"message": "Container with id 'c' not found."})),
         (404, json!({"message": "Item with id 'msg_1' not found."})),
         (400, json!({"code": "invalid_encrypted_content"})),
-        (413, json!({"code": "rate_limit_exceeded"})),
+        (413, too_large.clone()),
+        (429, too_large),
     ] {
         let upstream =
             Upstream::start(

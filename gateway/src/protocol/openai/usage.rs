@@ -41,8 +41,10 @@ impl OpenAiUsage {
                 b"prompt_tokens" | b"input_tokens" => read.input = view::count(value),
                 b"completion_tokens" | b"output_tokens" => read.output = view::count(value),
                 b"total_tokens" => read.total = view::count(value),
-                // DeepSeek's and Moonshot's own spellings of cached tokens.
-                b"prompt_cache_hit_tokens" | b"cached_tokens" => read.cache_hits = number(value),
+                // The spellings of DeepSeek, Moonshot and Mistral for cached tokens.
+                b"prompt_cache_hit_tokens" | b"cached_tokens" | b"num_cached_tokens" => {
+                    read.cache_hits = number(value)
+                }
                 b"prompt_tokens_details" | b"input_tokens_details" | b"input_token_details" => {
                     read.prompt_details(value);
                 }

@@ -58,6 +58,7 @@ fn errors_are_told_apart() {
         (403, "<html>blocked</html>", Credential),
         (404, r#"{"error":{"code":"model_not_found","message":"no such model"}}"#, Request),
         (498, r#"{"error":{"code":"capacity_exceeded"}}"#, Provider),
+        (403, r#"{"error":{"code":403,"message":"Your input was flagged. No credits were charged."}}"#, Request),
         (308, "", Address),
         (429, r#"{"error":{"code":"insufficient_quota"}}"#, Limit),
         (500, "", Provider),

@@ -467,6 +467,8 @@ fn odd_usage_is_read_with_care() {
     let alibaba = r#"{"prompt_tokens":10,"completion_tokens":0,
         "prompt_tokens_details":{"cache_creation_input_tokens":7}}"#;
     assert_eq!(chat(alibaba), Some(usage(3, 0, 7, 0, 0)));
+    let mistral = r#"{"prompt_tokens":10,"completion_tokens":0,"num_cached_tokens":7}"#;
+    assert_eq!(chat(mistral), Some(usage(3, 7, 0, 0, 0)));
     let zeros = r#"{"prompt_tokens":0,"completion_tokens":0,"total_tokens":0}"#;
     assert_eq!(chat(zeros), Some(Usage::default()));
     let huge = r#"{"prompt_tokens":99999999999999999999,"completion_tokens":-3}"#;
