@@ -135,6 +135,10 @@ impl ProviderErrorBody {
             "billing_error",
             "account_deactivated",
             "billing_not_active",
+            // Unpaid bills at Alibaba, Volcengine and others.
+            "arrearage",
+            "accountoverdueerror",
+            "insufficient_balance",
             "unsupported_country_region_territory",
         ])
     }

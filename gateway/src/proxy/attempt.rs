@@ -449,16 +449,16 @@ async fn open(
     // Sound is played while it arrives.
     let is_stream = is_stream || endpoint == Endpoint::Speech;
     let is_text = endpoint.unit() == BillingUnit::Token;
-    let endpoint = Some(endpoint).filter(|_| opening::is_readable(&parts));
-    let (begins, body) = match endpoint {
-        Some(endpoint) => {
+    let has_events = opening::is_readable(&parts);
+    let (begins, body) = match has_events {
+        true => {
             let min_rate = upstream.config.timeouts.min_tokens_per_second;
             let min_rate = min_rate.filter(|_| has_alternative && is_text);
             // Boxed: large beside what a response in one piece needs.
             Box::pin(opening::read(body, endpoint, min_rate)).await
         }
-        None if is_stream => return Ok((parts, Body::Flowing(body))),
-        None => opening::read_whole(&parts, body).await,
+        false if is_stream => return Ok((parts, Body::Flowing(body))),
+        false => opening::read_whole(&parts, body, endpoint).await,
     };
     let now = ctx.services.clock.now();
     Err(match begins {
@@ -467,9 +467,9 @@ async fn open(
         Opening::Lost => AttemptError::StreamLost(Box::new((parts, body))),
         Opening::Error(event) => {
             let mut error = ProviderError::in_stream(event.clone(), upstream, ours, now);
-            error.stream = Some(match endpoint {
-                Some(_) => (parts, body),
-                None => whole_response(parts, provider_error::masked(upstream, event)),
+            error.stream = Some(match has_events {
+                true => (parts, body),
+                false => whole_response(parts, provider_error::masked(upstream, event)),
             });
             AttemptError::ErrorResponse(Box::new(error))
         }

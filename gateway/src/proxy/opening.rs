@@ -20,6 +20,7 @@ use super::encoding::Coding;
 use super::event_stream;
 use super::meter::{EVENT_HELD_MAX, EventSplitter, Meter};
 use crate::protocol::Endpoint;
+use crate::protocol::openai::responses;
 use crate::upstream::AnswerBody;
 
 /// Most bytes that are held back.
@@ -53,7 +54,11 @@ pub(super) fn is_readable(parts: &Parts) -> bool {
 /// Reads a response that is not streamed, if it is short and complete in time. The client has
 /// seen nothing of it, so that one that breaks off can be repeated elsewhere. `parts`: its
 /// head.
-pub(super) async fn read_whole(parts: &Parts, mut body: AnswerBody) -> (Opening, Body) {
+pub(super) async fn read_whole(
+    parts: &Parts,
+    mut body: AnswerBody,
+    endpoint: Endpoint,
+) -> (Opening, Body) {
     let until = Instant::now() + TIME_MAX;
     let (mut ahead, mut held) = (VecDeque::new(), 0);
     let opening = loop {
@@ -68,7 +73,7 @@ pub(super) async fn read_whole(parts: &Parts, mut body: AnswerBody) -> (Opening,
             Err(_) => break Opening::Output,
             // Without a length, one that was cut short ends like a complete one.
             Ok(None) if is_cut_short(parts, &ahead) => break Opening::Lost,
-            Ok(None) if is_error(&ahead) => break Opening::Error(joined(&ahead).into()),
+            Ok(None) if is_error(&ahead, endpoint) => break Opening::Error(joined(&ahead).into()),
             Ok(None) => break Opening::Output,
             Ok(Some(Ok(frame))) => {
                 let data = frame.into_data().unwrap_or_default();
@@ -96,8 +101,11 @@ fn is_cut_short(parts: &Parts, read: &VecDeque<Result<Bytes, ()>>) -> bool {
     checked.is_err_and(|error| error.is_eof())
 }
 
-/// Returns true if a body begins like an error. Some servers send the status 200 before they know.
-fn is_error(read: &VecDeque<Result<Bytes, ()>>) -> bool {
+/// Returns true if a body is an error. Some servers send the status 200 before they know.
+fn is_error(read: &VecDeque<Result<Bytes, ()>>, endpoint: Endpoint) -> bool {
+    if endpoint == Endpoint::Responses && responses::has_failed_unbilled(&joined(read)) {
+        return true;
+    }
     [&br#"{"error":{"#[..], br#"{"type":"error""#]
         .into_iter()
         .any(|start| {

@@ -399,3 +399,24 @@ fn a_request_that_only_another_account_accepts_goes_to_the_next_key() {
         }
     }
 }
+
+#[test]
+fn a_whole_response_that_failed_is_repeated_unless_it_was_billed() {
+    for (usage, attempts) in [(Value::Null, 3), (json!({"input_tokens": 9}), 1)] {
+        let upstream = Upstream::start(move |exchange| {
+            let error = json!({"code": "server_error", "message": "why"});
+            // Written by hand: the order of the fields is the provider's.
+            let body = format!(r#"{{"id":"r","status":"failed","error":{error},"usage":{usage}}}"#);
+            exchange.reply(
+                200,
+                &[("content-type", "application/json")],
+                body.as_bytes(),
+            );
+        });
+        let node = Node::start(&conf(&upstream));
+        let body = json!({"model": "gpt-4o-mini", "store": false, "input": "hi"});
+        let answer = node.post("/v1/responses", &body);
+        assert_eq!(answer.json()["error"]["message"], "why");
+        assert_eq!(upstream.count(), attempts);
+    }
+}

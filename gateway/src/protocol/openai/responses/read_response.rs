@@ -9,6 +9,12 @@ use crate::protocol::conversation::{
 use crate::protocol::json_view as view;
 use crate::protocol::openai::usage;
 
+/// Returns true for a response that has failed and reports no usage, so that repeating it costs nothing.
+pub(crate) fn has_failed_unbilled(body: &[u8]) -> bool {
+    view::field(body, b"status") == Some(b"\"failed\"")
+        && view::field(body, b"usage").and_then(usage).is_none()
+}
+
 /// A response, as far as it is read.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
