@@ -294,7 +294,12 @@ impl McpServerPool {
             let connection = session.connection(&server, &caller).await?;
             let config = server.config();
             let answer = answer(connection.peer().clone());
-            let answer = connection.request(config.timeout, answer).await?;
+            let answer = connection.request(config.timeout, answer).await;
+            // Some servers answer 401 for a session that they have forgotten.
+            if matches!(answer, Err(McpError::Unauthorized { .. })) {
+                session.forget(&connection).await;
+            }
+            let answer = answer?;
             match answer.fits(config.max_result) {
                 true => Ok(answer),
                 false => Err(McpError::TooLarge),

@@ -196,6 +196,12 @@ impl SessionUse {
         Ok(opened)
     }
 
+    /// Makes the next call open a new connection, unless `refused` was replaced already.
+    pub(super) async fn forget(&self, refused: &Arc<Connection>) {
+        let mut connection = self.0.connection.lock().await;
+        connection.take_if(|open| Arc::ptr_eq(open, refused));
+    }
+
     /// Returns what the server offers to this caller.
     pub(super) async fn lists(
         &self,

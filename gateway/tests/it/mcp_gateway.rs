@@ -373,3 +373,20 @@ fn the_budget_of_a_server_is_in_its_standing_and_in_the_metrics() {
         (node.metric("tyr_budget_used_ratio", "mcp_server/files") > 0.2).then_some(())
     });
 }
+
+#[test]
+fn a_connection_that_the_server_refuses_is_replaced() {
+    let server = crate::harness::mcp::server(&["read_file"], |exchange, _, _| {
+        exchange.reply(401, &[], b"");
+        None
+    });
+    let node = node(&server, "", "mcp: {tools: [\"files/*\"]}");
+    let refuse = || {
+        error(&node, &call("files__read_file"));
+        let seen = server.seen().into_iter().filter(|it| it.method == "POST");
+        seen.filter(|it| it.json()["method"] == "initialize")
+            .count()
+    };
+    let before = refuse();
+    assert!(refuse() > before);
+}
