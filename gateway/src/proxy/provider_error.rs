@@ -162,6 +162,8 @@ impl ProviderError {
     pub(super) fn is_quota_spent(&self) -> bool {
         self.said
             .names(&["insufficient_quota", "billing_hard_limit_reached"])
+            // Alibaba has the same code for its limit of tokens per minute.
+            && !self.said.mentions(&["#token-limit"])
     }
 
     /// Returns true if a retry with the same credential may succeed.

@@ -203,3 +203,11 @@ fn a_validation_error_names_its_field_and_not_its_input() {
         );
     }
 }
+
+#[test]
+fn alibabas_limit_per_minute_is_no_spent_quota() {
+    for (message, is_spent) in [("no quota", true), ("see error-code#token-limit", false)] {
+        let body = format!(r#"{{"error":{{"code":"insufficient_quota","message":"{message}"}}}}"#);
+        assert_eq!(error(429, &[], &body).is_quota_spent(), is_spent);
+    }
+}
