@@ -55,6 +55,8 @@ pub struct HealthSample {
     pub succeeded: u32,
     /// Requests that failed, although a healthy target would have served them.
     pub failed: u32,
+    /// Responses that broke off. They were counted in `succeeded` when they began.
+    pub broken: u32,
     /// Requests whose latency is known.
     pub timed: u32,
     /// The sum of the logarithms of their latencies in relation to what was expected, in
@@ -177,8 +179,9 @@ impl HealthEvaluator {
         let new = f64::from(sample.succeeded) + f64::from(sample.failed);
         let halved = new / HALF_LIFE + passed.as_secs_f64() / HALF_LIFE_TIME.as_secs_f64();
         let keeps = (-halved).exp2();
-        self.requests = self.requests * keeps + new;
-        self.failures = self.failures * keeps + f64::from(sample.failed);
+        self.failures = self.failures * keeps + f64::from(sample.failed) + f64::from(sample.broken);
+        // A long response may have begun too long ago to count still.
+        self.requests = (self.requests * keeps + new).max(self.failures);
         if sample.timed > 0 {
             let timed = f64::from(sample.timed);
             let mean = sample.latency as f64 / 1_000.0 / timed;

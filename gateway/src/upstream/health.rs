@@ -30,6 +30,7 @@ const MOST_MODELS: usize = 10_000;
 pub struct TargetHealth {
     succeeded: AtomicU32,
     failed: AtomicU32,
+    broken: AtomicU32,
     timed: AtomicU32,
     latency: AtomicI64,
     /// What is left of the rate limit, in thousandths, as last reported.
@@ -93,6 +94,7 @@ impl Default for TargetHealth {
         TargetHealth {
             succeeded: AtomicU32::new(0),
             failed: AtomicU32::new(0),
+            broken: AtomicU32::new(0),
             timed: AtomicU32::new(0),
             latency: AtomicI64::new(0),
             rate_limit_left: AtomicU16::new(FULL_LOAD),
@@ -148,6 +150,7 @@ impl TargetHealth {
         let sample = HealthSample {
             succeeded: self.succeeded.swap(0, Ordering::Relaxed),
             failed: self.failed.swap(0, Ordering::Relaxed),
+            broken: self.broken.swap(0, Ordering::Relaxed),
             timed: self.timed.swap(0, Ordering::Relaxed),
             latency: self.latency.swap(0, Ordering::Relaxed),
         };
@@ -155,8 +158,10 @@ impl TargetHealth {
             .evaluation
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
-        if sample.succeeded + sample.failed > 0 {
-            evaluation.worked_at = (sample.succeeded > sample.failed).then_some(now);
+        let failed = sample.failed + sample.broken;
+        if sample.succeeded + failed > 0 {
+            let completed = sample.succeeded.saturating_sub(sample.broken);
+            evaluation.worked_at = (completed > failed).then_some(now);
         }
         let worked_at = evaluation.worked_at;
         let works = worked_at.is_some_and(|at| now.saturating_sub(at) < WORKED_LATELY);
@@ -262,6 +267,13 @@ impl ActiveRequest {
     /// Records a failure that another endpoint or credential might not have.
     pub fn failed(&self) {
         self.targets().for_each(|target| target.record(false));
+    }
+
+    /// Records that a response which had begun has failed.
+    pub fn broke_off(&self) {
+        for target in self.targets() {
+            target.broken.fetch_add(1, Ordering::Relaxed);
+        }
     }
 
     /// Records a failure to reach the endpoint, which says nothing about a credential.

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use crate::harness::api::chat;
 use crate::harness::conf::{KEY, OPENAI_SECRET, provider};
 use crate::harness::upstream::{chat_chunk, chat_completion};
-use crate::harness::{Ask, Conf, Connection, Exchange, Node, Upstream};
+use crate::harness::{Ask, Conf, Connection, Exchange, Node, Upstream, eventually};
 
 const CHAT: &str = "/v1/chat/completions";
 const FIRST: &str = "first-upstream-key-0001";
@@ -230,4 +230,22 @@ fn a_short_pause_of_the_only_provider_is_waited_for() {
         "{}",
         answer.text()
     );
+}
+
+#[test]
+fn a_provider_whose_streams_break_off_is_avoided() {
+    let broken = Upstream::start(|exchange| {
+        exchange.stream();
+        exchange.event(&chat_chunk("a"));
+        exchange.left_within(Duration::from_millis(30));
+        exchange.hang_up();
+    });
+    let fine = Upstream::chat();
+    let node = Node::start(&conf(&[&broken, &fine]));
+    let mut body = chat("any", 5);
+    body["stream"] = true.into();
+    eventually("the second choice answers", || {
+        node.post(CHAT, &body);
+        (fine.count() > 0).then_some(())
+    });
 }

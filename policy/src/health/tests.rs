@@ -166,3 +166,20 @@ fn rare_requests_are_enough() {
     let states: Vec<HealthState> = (0..6).map(|_| one(1).0).collect();
     assert!(states.contains(&HealthState::Degraded), "{states:?}");
 }
+
+#[test]
+fn a_response_that_breaks_off_counts_once() {
+    for (broken, expected) in [(10, HealthState::Failed), (1, HealthState::Healthy)] {
+        let mut evaluator = HealthEvaluator::default();
+        let sample = HealthSample {
+            succeeded: 10,
+            broken,
+            ..HealthSample::default()
+        };
+        for tick in 0..3 {
+            evaluator.evaluate(sample, EVERY * tick);
+        }
+        assert_eq!(evaluator.state(), expected);
+        assert_eq!(u32::from(evaluator.error_rate()), broken * 100);
+    }
+}

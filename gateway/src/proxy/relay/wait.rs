@@ -123,7 +123,7 @@ impl ResponseRelay<'_> {
         }
         if now >= self.last_received + self.idle {
             if let Some(active) = self.account.active.take() {
-                active.failed();
+                active.broke_off();
             }
             return Some(RelayEvent::UpstreamLost(SILENT));
         }

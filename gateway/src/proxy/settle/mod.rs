@@ -485,7 +485,7 @@ impl RequestAccount {
             return;
         };
         match end {
-            EndReason::UpstreamError => active.failed(),
+            EndReason::UpstreamError => active.broke_off(),
             _ if basis == Basis::Reported && !self.is_media() => {
                 let model = &served.model().upstream_name;
                 active.compare_latency(model, self.request.stream, usage.answer());
