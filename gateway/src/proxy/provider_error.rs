@@ -319,14 +319,13 @@ const OF_ACCOUNT: [&str; 18] = [
 ];
 
 /// Messages of providers that report a credential error with status 400.
-const OF_ACCOUNT_IN_400: [&str; 7] = [
+const OF_ACCOUNT_IN_400: [&str; 6] = [
     "reached your specified",
     "your credit balance is too low",
     "this organization has been disabled",
     "api key not valid",
     "api key expired",
     "incorrect api key provided",
-    "insufficient balance",
 ];
 
 fn category(status: StatusCode, error: &ProviderErrorBody, ours: bool) -> ErrorCategory {

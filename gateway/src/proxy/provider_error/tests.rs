@@ -60,6 +60,7 @@ fn errors_are_told_apart() {
         (498, r#"{"error":{"code":"capacity_exceeded"}}"#, Provider),
         (403, r#"{"error":{"code":403,"message":"Your input was flagged. No credits were charged."}}"#, Request),
         (400, r#"{"error":{"code":"Arrearage","message":"Access denied"}}"#, Credential),
+        (400, r#"{"error":{"message":"'insufficient balance' is not a valid value of enum"}}"#, Request),
         (308, "", Address),
         (429, r#"{"error":{"code":"insufficient_quota"}}"#, Limit),
         (500, "", Provider),
