@@ -73,7 +73,7 @@ pub(super) async fn read_whole(
             Err(_) => break Opening::Output,
             // Without a length, one that was cut short ends like a complete one.
             Ok(None) if is_cut_short(parts, &ahead) => break Opening::Lost,
-            Ok(None) if is_error(&ahead, endpoint) => break Opening::Error(joined(&ahead).into()),
+            Ok(None) if is_error(&ahead, endpoint) => break Opening::Error(joined(&ahead)),
             Ok(None) => break Opening::Output,
             Ok(Some(Ok(frame))) => {
                 let data = frame.into_data().unwrap_or_default();
@@ -115,9 +115,13 @@ fn is_error(read: &VecDeque<Result<Bytes, ()>>, endpoint: Endpoint) -> bool {
         })
 }
 
-fn joined(read: &VecDeque<Result<Bytes, ()>>) -> Vec<u8> {
+/// Most short bodies arrive in one part, which is not copied.
+fn joined(read: &VecDeque<Result<Bytes, ()>>) -> Bytes {
+    if let (1, Some(Ok(only))) = (read.len(), read.front()) {
+        return only.clone();
+    }
     let parts: Vec<&[u8]> = read.iter().flatten().map(AsRef::as_ref).collect();
-    parts.concat()
+    parts.concat().into()
 }
 
 /// Reads a stream until it is known how it begins. The returned body has all of
