@@ -221,9 +221,10 @@ async fn try_choice(
     let live = ctx.live.clone();
     let model = live.policy.model(choice.model);
     // The price list may be wrong, so the provider of the last choice decides itself.
-    let checked = has_alternative.then(|| outgoing.check_model(model));
-    let checked = checked.unwrap_or(Ok(()));
-    let mut written = match checked.and_then(|()| outgoing.write_for(ctx, model, upstream)) {
+    if has_alternative && let Err(error) = outgoing.check_model(model) {
+        return Ok(Err(AttemptError::Untranslatable(error)));
+    }
+    let mut written = match outgoing.write_for(ctx, model, upstream) {
         Ok(written) => written,
         Err(error) => return Ok(Err(AttemptError::Untranslatable(error))),
     };
