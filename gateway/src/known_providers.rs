@@ -1,5 +1,7 @@
 //! Providers that Tyr knows by name.
 
+use std::sync::LazyLock;
+
 use policy::Dialect;
 
 use crate::upstream::ResponsesApi;
@@ -48,16 +50,21 @@ impl KnownProvider {
 
 /// All of them.
 pub(crate) fn all() -> impl Iterator<Item = KnownProvider> {
-    let lines = TABLE.lines().filter(|line| !line.starts_with('#'));
-    lines.filter_map(|line| {
-        let mut words = line.split_whitespace();
-        let (name, address, variable) = (words.next()?, words.next()?, words.next()?);
-        Some(KnownProvider {
-            name,
-            base_url: Some(address).filter(|address| *address != "-"),
-            key_variable: Some(variable).filter(|variable| *variable != "-"),
-            listed: words.next(),
-        })
+    static ALL: LazyLock<Vec<KnownProvider>> = LazyLock::new(|| {
+        let lines = TABLE.lines().filter(|line| !line.starts_with('#'));
+        lines.filter_map(parse).collect()
+    });
+    ALL.iter().copied()
+}
+
+fn parse(line: &'static str) -> Option<KnownProvider> {
+    let mut words = line.split_whitespace();
+    let (name, address, variable) = (words.next()?, words.next()?, words.next()?);
+    Some(KnownProvider {
+        name,
+        base_url: Some(address).filter(|address| *address != "-"),
+        key_variable: Some(variable).filter(|variable| *variable != "-"),
+        listed: words.next(),
     })
 }
 

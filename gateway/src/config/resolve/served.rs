@@ -143,10 +143,10 @@ pub(super) fn served(
                 served.push(plan(id, name, listed));
             }
         };
+        let has_sessions = dialect(provider) == policy::Dialect::OpenAi;
         for pattern in provider.models.iter().filter(|name| name.contains('*')) {
             let current = listed.iter().filter(|(_, (_, listed))| {
                 let mode = listed.facts.mode;
-                let has_sessions = super::provider::dialect(provider) == policy::Dialect::OpenAi;
                 let is_session = has_sessions && mode == crate::prices::ModelMode::Realtime;
                 (mode.is_served() || is_session) && !listed.is_retired(&in_use.today)
             });
