@@ -191,11 +191,10 @@ impl Rejection {
         match &self.unreachable {
             Some(rights) => {
                 let (nodes, amount) = (&rights.nodes, self.amount(rights.amount));
-                write!(f, "{nodes} with up to {amount} of the rest")?;
+                write!(f, "cannot reach {nodes} (with up to {amount} of the rest)")?;
             }
-            None => f.write_str("other nodes, which hold the rest,")?,
+            None => f.write_str("other nodes, which hold the rest, are unreachable")?,
         }
-        f.write_str(" are unreachable")?;
         write_since(since, f)?;
         if let Some(rights) = &self.unreachable {
             write!(f, "; that returns by {}", rights.until)?;

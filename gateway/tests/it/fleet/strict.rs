@@ -132,12 +132,11 @@ fn a_node_that_is_cut_off_names_the_nodes_with_the_rest() {
         (answer.status() == 503 && answer.text().contains("with up to")).then(|| answer.text())
     });
     // Either of them may have given its rights to the other.
-    let named = ["and n2", "and n3"].iter().any(|name| text.contains(name));
+    let named = ["reach n2", "reach n3"]
+        .iter()
+        .any(|name| text.contains(name));
     assert!(named, "{text}");
-    assert!(
-        text.contains(" of the rest are unreachable since"),
-        "{text}"
-    );
+    assert!(text.contains(" of the rest) since"), "{text}");
     assert!(text.contains("that returns by"), "{text}");
 }
 

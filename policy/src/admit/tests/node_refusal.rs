@@ -112,7 +112,7 @@ fn a_strict_limit_names_this_nodes_part() {
     assert_eq!(
         second("3 requests/1h strict", named).to_string(),
         "virtual key 'demo': this node has used its part of the strict limit of 3 requests per 1h, \
-         and eu-2, eu-3 with up to 2 requests of the rest are unreachable since \
+         and cannot reach eu-2, eu-3 (with up to 2 requests of the rest) since \
          2026-11-22T20:42:20Z; that returns by 2026-11-22T21:42:20Z; retry on another node \
          (0 used, 1 reserved), resets at 2026-11-22T21:44:00Z"
     );
