@@ -11,6 +11,52 @@ const TEXT_MAX: usize = 512;
 /// Claude Code compacts its conversation after an error with these words.
 pub(crate) const TOO_LONG: &str = "prompt is too long";
 
+/// Words in messages about the account behind a credential.
+const OF_ACCOUNT: [&str; 18] = [
+    "api key",
+    "api-key",
+    "apikey",
+    "api_key",
+    "access token",
+    "credential",
+    "organization",
+    "workspace",
+    "project",
+    "your account",
+    "balance",
+    "billing",
+    "credit",
+    "country",
+    // AWS and Azure
+    "security token",
+    "signature",
+    "not authorized",
+    "principal",
+];
+
+/// Messages of providers that report a credential error with status 400.
+const OF_ACCOUNT_IN_400: [&str; 9] = [
+    "reached your specified",
+    "your credit balance is too low",
+    "this organization has been disabled",
+    "api key not valid",
+    "api key expired",
+    "incorrect api key provided",
+    // Google. The code `FAILED_PRECONDITION` alone may also be about a file of the client.
+    "free tier is not available in your country",
+    "location is not supported for the api use",
+    "is not allowed to use publisher model",
+];
+
+/// Beginnings of the messages with which Bedrock refuses a blocked account, with status 400 or 404.
+const OF_BLOCKED_ACCOUNT: [&str; 5] = [
+    "operation not allowed",
+    "your account is not authorized",
+    "access to anthropic models is not allowed",
+    "access to bedrock models is not allowed",
+    "model use case details have not been submitted",
+];
+
 /// The fields of an error body that decide its category, in any protocol.
 #[derive(Debug, Default)]
 pub(crate) struct ProviderErrorBody {
@@ -127,8 +173,25 @@ impl ProviderErrorBody {
         self.names(&["rate_limit_exceeded"]) && self.mentions(&["request too large"])
     }
 
+    /// Returns true if the quota of the account is spent.
+    pub(crate) fn is_quota_spent(&self) -> bool {
+        self.names(&["insufficient_quota", "billing_hard_limit_reached"])
+            // Alibaba has the same code for its limit of tokens per minute.
+            && !self.mentions(&["#token-limit"])
+    }
+
+    /// Returns true if an error with this status is about the credential or its account.
+    pub(crate) fn is_about_account(&self, status: StatusCode) -> bool {
+        let message = self.message.to_lowercase();
+        let is_blocked = |words: &&str| message.starts_with(words);
+        self.names_credential()
+            || OF_BLOCKED_ACCOUNT.iter().any(is_blocked)
+            || status == StatusCode::FORBIDDEN && self.mentions(&OF_ACCOUNT)
+            || status == StatusCode::BAD_REQUEST && self.mentions(&OF_ACCOUNT_IN_400)
+    }
+
     /// Returns true if a code is about the credential, whatever the status.
-    pub(crate) fn names_credential(&self) -> bool {
+    fn names_credential(&self) -> bool {
         self.names(&[
             "invalid_api_key",
             "authentication_error",

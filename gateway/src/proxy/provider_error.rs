@@ -160,10 +160,7 @@ impl ProviderError {
     /// Returns true if the quota of the account is spent. Waiting does not restore
     /// it.
     pub(super) fn is_quota_spent(&self) -> bool {
-        self.said
-            .names(&["insufficient_quota", "billing_hard_limit_reached"])
-            // Alibaba has the same code for its limit of tokens per minute.
-            && !self.said.mentions(&["#token-limit"])
+        self.said.is_quota_spent()
     }
 
     /// Returns true if a retry with the same credential may succeed.
@@ -295,42 +292,9 @@ pub(super) fn not_available(provider: &str) -> String {
     )
 }
 
-/// Words in messages about the account behind a credential.
-const OF_ACCOUNT: [&str; 18] = [
-    "api key",
-    "api-key",
-    "apikey",
-    "api_key",
-    "access token",
-    "credential",
-    "organization",
-    "workspace",
-    "project",
-    "your account",
-    "balance",
-    "billing",
-    "credit",
-    "country",
-    // AWS and Azure
-    "security token",
-    "signature",
-    "not authorized",
-    "principal",
-];
-
-/// Messages of providers that report a credential error with status 400.
-const OF_ACCOUNT_IN_400: [&str; 6] = [
-    "reached your specified",
-    "your credit balance is too low",
-    "this organization has been disabled",
-    "api key not valid",
-    "api key expired",
-    "incorrect api key provided",
-];
-
 fn category(status: StatusCode, error: &ProviderErrorBody, ours: bool) -> ErrorCategory {
     match status.as_u16() {
-        ..400 => ErrorCategory::Address,
+        ..=399 => ErrorCategory::Address,
         // Waiting does not help, and smaller requests pass.
         429 if error.exceeds_rate_limit() => ErrorCategory::Request,
         429 => ErrorCategory::Limit,
@@ -343,9 +307,8 @@ fn category(status: StatusCode, error: &ProviderErrorBody, ours: bool) -> ErrorC
         402 => ErrorCategory::Credential,
         // Without a readable body, a proxy in front of the API refused the
         // request.
-        403 if !error.is_readable || error.mentions(&OF_ACCOUNT) => ErrorCategory::Credential,
-        400 if error.mentions(&OF_ACCOUNT_IN_400) => ErrorCategory::Credential,
-        _ if error.names_credential() => ErrorCategory::Credential,
+        403 if !error.is_readable => ErrorCategory::Credential,
+        _ if error.is_about_account(status) => ErrorCategory::Credential,
         _ => ErrorCategory::Request,
     }
 }
