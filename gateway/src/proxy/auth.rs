@@ -85,15 +85,17 @@ pub(super) fn authenticate(
     find_key(live, &KeyHash::new(credential(headers)?), now)
 }
 
-/// The query for a provider, without parameters in which clients repeat their virtual key.
-pub(super) fn without_keys(query: &str) -> Option<String> {
-    let is_key = |pair: &&str| {
-        let name = pair.split('=').next().unwrap_or_default();
-        ["key", "api-key", "api_key"]
+/// The query for a provider, without parameters in which clients repeat their virtual key, and
+/// without `model`: some servers prefer it to the model in the body, which the key may use.
+pub(super) fn upstream_query(query: &str) -> Option<String> {
+    let is_dropped = |pair: &&str| {
+        let name = form_urlencoded::parse(pair.as_bytes()).next();
+        let name = name.map(|(name, _)| name).unwrap_or_default();
+        ["key", "api-key", "api_key", "model"]
             .iter()
             .any(|it| name.eq_ignore_ascii_case(it))
     };
-    let kept: Vec<&str> = query.split('&').filter(|pair| !is_key(pair)).collect();
+    let kept: Vec<&str> = query.split('&').filter(|pair| !is_dropped(pair)).collect();
     (!kept.is_empty()).then(|| kept.join("&"))
 }
 

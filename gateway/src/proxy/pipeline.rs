@@ -272,7 +272,7 @@ async fn open_response(
     }
     // The client may have given up while its request waited, and a provider would bill it.
     check_connected(session)?;
-    let query = uri.query().and_then(auth::without_keys);
+    let query = uri.query().and_then(auth::upstream_query);
     if let Some(account) = &mut ctx.account {
         account.shows_attempts = client_headers.contains_key(ATTEMPTS_HEADER);
     }

@@ -142,3 +142,16 @@ fn a_virtual_key_in_the_query_is_not_forwarded() {
         assert_eq!(seen.path, format!("/v1/chat/completions{forwarded}"));
     }
 }
+
+#[test]
+fn a_model_in_the_query_is_not_forwarded() {
+    let upstream = Upstream::chat();
+    let node = Node::start(&Conf::for_upstream(upstream.address));
+    let body = json!({"model": "gpt-4o-mini", "messages": [{"role": "user", "content": "hi"}]});
+    for sent in ["model=big&a=1", "a=1&%6Dodel=big"] {
+        let path = format!("/v1/chat/completions?{sent}");
+        assert_eq!(node.post(&path, &body).status(), 200);
+        let seen = upstream.seen().pop().expect("a request");
+        assert_eq!(seen.path, "/v1/chat/completions?a=1");
+    }
+}
