@@ -328,6 +328,12 @@ impl PriceList {
         if let Some(listed) = wanted.vendor.and_then(|vendor| self.of(vendor, model)) {
             return Some(listed);
         }
+        // Azure AI Foundry also serves the models of Azure OpenAI.
+        if wanted.vendor == Some("azure_ai")
+            && let Some(listed) = self.of("azure", model)
+        {
+            return Some(listed);
+        }
         let by_vendor = |vendor: &str| self.entry(&format!("{vendor}/{model}"));
         if let Some(listed) = by_vendor(provider) {
             return Some(listed);

@@ -301,14 +301,17 @@ impl Admission<'_> {
             &self.profile,
             self.choices.iter().map(|choice| choice.model),
         );
-        if !self.named.is_empty() || self.named_terms.searches > 0 {
-            candidates.iter_mut().for_each(|one| self.add_named(one));
+        let is_named = !self.named.is_empty() || self.named_terms.searches > 0;
+        for candidate in &mut candidates {
+            if is_named || named_models::is_router(self.live.policy.model(candidate.model)) {
+                self.add_named(candidate);
+            }
         }
         candidates
     }
 
-    /// Adds one response of each additional model, and the fees of the searches, to what strict
-    /// limits reserve.
+    /// Adds one response of each additional model, and the fees of the searches, to what limits
+    /// reserve.
     fn add_named(&self, candidate: &mut Candidate) {
         let model = self.live.policy.model(candidate.model);
         let demand = &mut candidate.demand;
@@ -325,14 +328,7 @@ impl Admission<'_> {
             profile.terms.read_speed(speed);
         }
         let output = profile.most_output(model).max(self.named_terms.max_tokens);
-        for name in self.named {
-            let Some(price) = self.live.price_of(model.provider, name) else {
-                continue;
-            };
-            let beside = profile.most_demand(price, demand.prompt_tokens, output);
-            demand.strict_tokens = demand.strict_tokens.saturating_add(beside.strict_tokens);
-            demand.strict_cost = demand.strict_cost.saturating_add(beside.strict_cost);
-        }
+        named_models::add_demand(self.live, (model, self.named), (&profile, output), demand);
     }
 
     /// Counts the tokens of the prompt if a strict limit is so close that the

@@ -1,4 +1,5 @@
-//! Checks the key's access to the additional models that a request names.
+//! The additional models that a request names: the key's access to them, and what they may need of
+//! its limits.
 //!
 //! The provider runs them with our credential and bills them, so the key's
 //! allow-list applies to them too. Only upstream choices that may serve the
@@ -7,8 +8,9 @@
 //! A request is charged to the limits of one model. An additional model with
 //! limits of its own would escape them, so it is refused.
 
-use policy::{Choice, Model, ProviderId, Unit, VirtualKey};
+use policy::{Choice, Demand, Model, NanoUsd, ProviderId, Unit, VirtualKey};
 
+use super::demand::RequestProfile;
 use super::error_reply::{ErrorReason, ErrorReply, truncated_name};
 use crate::config::live::LiveConfig;
 use crate::prices::{is_same_model, undated};
@@ -54,6 +56,40 @@ pub(super) fn keep_allowed(
         }
         _ => Ok(()),
     }
+}
+
+/// Returns true for Azure's model router if its price is only its fee, which has no rate for output.
+/// The model that the router chooses is billed too.
+pub(super) fn is_router(model: &Model) -> bool {
+    matches!(&*model.upstream_name, "model-router" | "model_router")
+        && model.price.standard.rates.output.0 == 0
+}
+
+/// Adds one response of each additional model to the demand of a request for `model`. A router may
+/// run the most expensive model of its provider. `output`: the longest of these responses, in tokens.
+pub(super) fn add_demand(
+    live: &LiveConfig,
+    (model, named): (&Model, &[Box<str>]),
+    (profile, output): (&RequestProfile, u64),
+    demand: &mut Demand,
+) {
+    let prompt = demand.prompt_tokens;
+    let most = |price| profile.most_demand(price, prompt, output);
+    let routed = is_router(model).then(|| {
+        let prices = live.entries_of(model.provider).map(|other| &other.price);
+        prices.max_by_key(|price| most(*price).strict_cost)
+    });
+    let named = named.iter();
+    let prices = named.filter_map(|name| live.price_of(model.provider, name));
+    for price in prices.chain(routed.flatten()) {
+        let beside = most(price);
+        demand.strict_tokens = demand.strict_tokens.saturating_add(beside.strict_tokens);
+        demand.strict_cost = demand.strict_cost.saturating_add(beside.strict_cost);
+        let likely = profile.most_demand(price, prompt, profile.likely_output(model, None));
+        demand.cost = demand.cost.max(likely.strict_cost);
+    }
+    // A budget does not apply to a request that costs nothing.
+    demand.cost = demand.cost.max(demand.strict_cost.min(NanoUsd(1)));
 }
 
 /// Returns true if the model has a limit of its own in this unit that refuses requests.

@@ -157,3 +157,58 @@ fn the_fallback_of_a_provider_costs_its_own_price() {
     assert_eq!(node.post("/v1/chat/completions", &body).status(), 200);
     assert_eq!(node.records_exactly(1)[0].cost_nano_usd, 100_000_000);
 }
+
+/// A provider whose answers name `model`, with 10,000 tokens of input and 2,000 of output.
+fn answers_as(model: &'static str) -> Upstream {
+    Upstream::start(move |exchange| {
+        let mut answer = crate::harness::upstream::chat_completion("hi", 10_000, 2_000);
+        answer["model"] = model.into();
+        exchange.json(200, &answer);
+    })
+}
+
+fn ask_for(node: &Node, model: &str, others: &[&str]) -> u16 {
+    let body = json!({"model": model, "models": others, "max_tokens": 2_000,
+        "messages": [{"role": "user", "content": "hi"}]});
+    node.post("/v1/chat/completions", &body).status()
+}
+
+#[test]
+fn a_spent_budget_refuses_a_free_model_with_a_paid_fallback() {
+    let upstream = answers_as("big");
+    let mut conf =
+        Conf::for_upstream(upstream.address).limited("budgets: [{limit_usd: 0.2, every: 1Y}]");
+    conf.models += &crate::harness::conf::model("big", "openai", "{input: 0, output: 100}", 2_000);
+    conf.models += &crate::harness::conf::model("gift", "openai", "free", 2_000);
+    let node = Node::start(&conf);
+    assert_eq!(ask_for(&node, "gift", &["big"]), 200);
+    assert_eq!(node.records_exactly(1)[0].cost_nano_usd, 200_000_000);
+    assert_eq!(ask_for(&node, "gift", &["big"]), 429);
+    assert_eq!(ask_for(&node, "gift", &[]), 200);
+}
+
+#[test]
+fn a_router_costs_its_fee_and_the_model_that_it_chooses() {
+    let upstream = answers_as("gpt-5-2025-08-07");
+    let start = |budget: &str| {
+        let mut conf = Conf::for_upstream(upstream.address).limited(budget);
+        conf.providers += &crate::harness::conf::provider(
+            "azure_ai",
+            "openai",
+            upstream.address,
+            "sk-azure-secret",
+            "",
+        );
+        conf.models += "  - {name: model-router, provider: azure_ai, price: catalogue}\n";
+        conf.models += "  - {name: dear, provider: azure_ai, price: {input: 1, output: 100}}\n";
+        conf.keys = conf.keys.replace("{name: openai", "{name: azure_ai");
+        Node::start(&conf)
+    };
+    let node = start("budgets: [{limit_usd: 1, every: 1Y, enforcement: strict}]");
+    assert_eq!(ask_for(&node, "model-router", &[]), 200);
+    let (fee, model) = (10_000 * 140, 10_000 * 1_250 + 2_000 * 10_000);
+    assert_eq!(node.records_exactly(1)[0].cost_nano_usd, fee + model);
+    // It may choose `dear`, whose answer costs $0.20.
+    let node = start("budgets: [{limit_usd: 0.1, every: 1Y, enforcement: strict}]");
+    assert_eq!(ask_for(&node, "model-router", &[]), 429);
+}

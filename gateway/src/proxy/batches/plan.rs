@@ -198,7 +198,10 @@ impl Planner {
         for (group, profile) in requests.profiles() {
             let model = policy.model(models[group]);
             let dialect = policy.provider(model.provider).dialect;
-            let demand: Demand = profile.demand(model, dialect, predicted[group]);
+            let mut demand = profile.demand(model, dialect, predicted[group]);
+            let models = (model, &*requests.groups[group].named_models);
+            let longest = (&profile, profile.most_output(model));
+            named_models::add_demand(&self.live, models, longest, &mut demand);
             costs[group] = costs[group].saturating_add(demand.cost);
             estimate.cost = estimate.cost.saturating_add(demand.cost.0);
             estimate.strict_cost = estimate.strict_cost.saturating_add(demand.strict_cost.0);

@@ -24,6 +24,7 @@ mod trace;
 
 use abandoned::AbandonedAttempt;
 pub(super) use request_cost::RequestCost;
+use request_cost::routed_call;
 pub(super) use trace::export_refused;
 
 use super::attempt_trail::AttemptTrail;
@@ -418,6 +419,7 @@ impl RequestAccount {
                     (ServedBy::Requested, Some(name)) => (ServedBy::Named(name), usage),
                     (by, _) => (by, usage),
                 });
+                let calls = calls.chain(routed_call(served, meter, usage));
                 RequestCost::new(served, calls, meter.terms(), named)
             }
             // Terms that the response has not stated are assumed to be as
@@ -428,8 +430,9 @@ impl RequestAccount {
                     .map(Meter::terms)
                     .filter(|_| !self.is_media());
                 let terms = told.filter(|terms| !terms.is_standard()).unwrap_or(asked);
-                let only = (ServedBy::Requested, *usage);
-                RequestCost::new(served, [only].into_iter(), terms, named)
+                let routed = meter.iter().flat_map(|it| routed_call(served, it, usage));
+                let calls = routed.chain([(ServedBy::Requested, *usage)]);
+                RequestCost::new(served, calls, terms, named)
             }
         })
     }

@@ -6,7 +6,8 @@ use policy::{NanoUsd, Price, PriceTermsRef, Usage};
 use super::AttemptTarget;
 use crate::prices::is_same_model;
 use crate::protocol::{PriceTerms, gemini};
-use crate::proxy::meter::ServedBy;
+use crate::proxy::meter::{Meter, ServedBy};
+use crate::proxy::named_models::is_router;
 
 /// The model of OpenAI's image tool where the request names none.
 const IMAGE_MODEL: &str = "gpt-image-2.6-sunburst";
@@ -75,6 +76,17 @@ impl RequestCost {
         self.cost = self.cost.saturating_add(cost);
         cost
     }
+}
+
+/// Returns the call of the model that a router has chosen, which is billed beside the router's fee.
+pub(super) fn routed_call<'a>(
+    served: &AttemptTarget,
+    meter: &'a Meter,
+    usage: &Usage,
+) -> Option<(ServedBy<'a>, Usage)> {
+    let router = Some(served.model()).filter(|model| is_router(model))?;
+    let name = meter.served_model()?;
+    (!is_same_model(&router.upstream_name, name)).then_some((ServedBy::Named(name), *usage))
 }
 
 fn image_model(named: &[Box<str>]) -> &str {
