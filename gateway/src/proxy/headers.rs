@@ -136,6 +136,7 @@ fn is_end_to_end(name: &str) -> bool {
     !(DROPPED.contains(&name)
         || is_key_header(name)
         || name.starts_with("x-tyr-")
+        || name.starts_with("x-mcp-") && name.ends_with("-authorization")
         || name.starts_with("x-forwarded-")
         || name.starts_with("x-envoy-"))
 }

@@ -36,6 +36,7 @@ fn what_names_a_hop_or_a_credential_stays_here() {
         ("x-tyr-key", "sk-tyr-x"),
         ("x-tyr-user", "ann"),
         ("x-who", "ann"),
+        ("x-mcp-my-mail-authorization", "Bearer of-ann"),
         ("anthropic-workspace-id", "w"),
         ("x-goog-user-project", "p"),
         ("connection", "keep-alive, x-private"),
