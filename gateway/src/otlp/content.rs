@@ -32,9 +32,9 @@ impl Redaction {
     }
 
     fn apply(&self, text: &str) -> String {
-        let mut text = text.to_owned();
-        for pattern in &self.0 {
-            text = pattern.replace_all(&text, REMOVED).into_owned();
+        let mut text = self.replace(text);
+        if text.contains('\\') {
+            text = self.replace_after_escapes(&text);
         }
         // Not before, or half of a secret could remain at the end.
         let mut end = text.len().min(TEXT_MAX);
@@ -43,6 +43,28 @@ impl Redaction {
         }
         text.truncate(end);
         text
+    }
+
+    fn replace(&self, text: &str) -> String {
+        let mut text = text.to_owned();
+        for pattern in &self.0 {
+            text = pattern.replace_all(&text, REMOVED).into_owned();
+        }
+        text
+    }
+
+    /// Results of tools are often JSON. To a pattern, the `n` of `\n` belongs to the next word.
+    fn replace_after_escapes(&self, text: &str) -> String {
+        let mut pieces = text.split('\\');
+        let mut replaced = pieces.next().unwrap_or_default().to_owned();
+        for piece in pieces {
+            let length = if piece.starts_with('u') { 5 } else { 1 };
+            let (escape, rest) = piece.split_at_checked(length).unwrap_or((piece, ""));
+            replaced.push('\\');
+            replaced.push_str(escape);
+            replaced.push_str(&self.replace(rest));
+        }
+        replaced
     }
 }
 

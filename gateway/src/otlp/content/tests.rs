@@ -104,3 +104,16 @@ fn documents_are_read_and_other_bodies_have_no_text() {
     assert_eq!(texts(Endpoint::Responses, "{}", response), [output("ab")]);
     assert!(texts(Endpoint::Messages, "\u{0}", "<html>").is_empty());
 }
+
+#[test]
+fn an_escape_does_not_hide_a_secret() {
+    let redaction = Redaction::new(&[]).expect("patterns");
+    for (text, kept) in [
+        (r"key:\nsk-proj-0123456789abcdefgh\n", r"key:\n[redacted]\n"),
+        (r"ann\\t4111 1111 1111 1111", r"ann\\t[redacted]"),
+        (r"k\u003dghp_0123456789abcdefgh", r"k\u003d[redacted]"),
+        (r"C:\ä\u1\", r"C:\ä\u1\"),
+    ] {
+        assert_eq!(redaction.apply(text), kept);
+    }
+}
