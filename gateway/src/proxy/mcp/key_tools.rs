@@ -136,30 +136,37 @@ fn is_repeated(structured: &Value, content: &[ContentBlock]) -> bool {
 }
 
 fn part(block: ContentBlock) -> Content {
-    // A provider would refuse the whole request, after the tool has run.
-    let left_out = |media_type| Content::Text(format!("[{media_type}: cannot be shown]"));
     match block {
         ContentBlock::Text(text) => Content::Text(text.text),
-        ContentBlock::Image(image) if PICTURES.contains(&&*image.mime_type) => {
-            Content::Media(Media {
-                kind: MediaKind::Image,
-                source: MediaSource::Inline {
-                    media_type: image.mime_type,
-                    data: image.data,
-                },
-                name: None,
-                detail: None,
-            })
-        }
-        ContentBlock::Image(image) => left_out(image.mime_type),
-        ContentBlock::Audio(audio) => left_out(audio.mime_type),
+        ContentBlock::Image(image) => binary(image.mime_type, image.data),
+        ContentBlock::Audio(audio) => binary(audio.mime_type, audio.data),
         ContentBlock::Resource(it) => match it.resource {
             ResourceContents::TextResourceContents { text, .. } => Content::Text(text),
+            ResourceContents::BlobResourceContents {
+                uri,
+                mime_type,
+                blob,
+                ..
+            } => binary(mime_type.unwrap_or(uri), blob),
             other => Content::Text(serde_json::to_string(&other).unwrap_or_default()),
         },
         ContentBlock::ResourceLink(link) => Content::Text(link.uri),
         other => Content::Text(serde_json::to_string(&other).unwrap_or_default()),
     }
+}
+
+/// Returns a picture, or else a note. A provider would refuse other media with the whole request,
+/// after the tool has run, and would bill base64 as text.
+fn binary(media_type: String, data: String) -> Content {
+    if !PICTURES.contains(&&*media_type) {
+        return Content::Text(format!("[{media_type}: cannot be shown]"));
+    }
+    Content::Media(Media {
+        kind: MediaKind::Image,
+        source: MediaSource::Inline { media_type, data },
+        name: None,
+        detail: None,
+    })
 }
 
 #[cfg(test)]
@@ -203,5 +210,16 @@ mod tests {
         }
         let picture = serde_json::from_value(media("image", "image/png")).unwrap();
         assert!(matches!(part(picture), Content::Media(_)));
+    }
+
+    #[test]
+    fn a_binary_resource_is_a_picture_or_a_note() {
+        let read = |media_type: &str| {
+            let resource = json!({"uri": "repo://a", "mimeType": media_type, "blob": "AAAA"});
+            part(serde_json::from_value(json!({"type": "resource", "resource": resource})).unwrap())
+        };
+        assert!(matches!(read("image/png"), Content::Media(_)));
+        let note = "[application/pdf: cannot be shown]".to_owned();
+        assert_eq!(read("application/pdf"), Content::Text(note));
     }
 }
