@@ -17,6 +17,28 @@ const ANY_TEXT: &str =
 /// Keywords that combine schemas.
 const COMBINATORS: [&str; 3] = ["allOf", "anyOf", "oneOf"];
 
+/// The deepest nesting that is looked at.
+const DEPTH_MAX: usize = 32;
+
+/// Keywords whose value has a schema for each name.
+const NAMED: [&str; 4] = ["properties", "patternProperties", "$defs", "definitions"];
+
+/// Keywords whose value is a schema, or a list of them.
+const NESTED: [&str; 12] = [
+    "items",
+    "prefixItems",
+    "contains",
+    "additionalProperties",
+    "propertyNames",
+    "allOf",
+    "anyOf",
+    "oneOf",
+    "not",
+    "if",
+    "then",
+    "else",
+];
+
 /// Returns the schema of a tool's arguments with `type` and `properties`. Providers require them,
 /// and many tools without arguments lack them.
 pub(crate) fn object(schema: Option<&RawValue>) -> Cow<'_, RawValue> {
@@ -46,6 +68,43 @@ pub(crate) fn object(schema: Option<&RawValue>) -> Cow<'_, RawValue> {
 pub(crate) fn flat_object(schema: Option<&RawValue>) -> Cow<'_, RawValue> {
     let schema = object(schema);
     flattened(schema.get()).map_or(schema, raw)
+}
+
+/// The same with `items` in each array, which OpenAI requires.
+pub(crate) fn portable(schema: &RawValue) -> Box<RawValue> {
+    let add_items = |schema: &mut JsonObject<'_>| {
+        if schema
+            .value("type")
+            .is_some_and(|it| it.contains("\"array\""))
+        {
+            schema.set_default("items", Some("{}"));
+        }
+    };
+    let flat = flat_object(Some(schema));
+    let edited = JsonObject::edited(flat.get(), |root| edit_all(root, add_items));
+    edited.map_or(flat, raw).into_owned()
+}
+
+/// Applies `change` to a schema and to all schemas within it.
+pub(crate) fn edit_all(schema: &mut JsonObject<'_>, change: fn(&mut JsonObject<'_>)) {
+    edit_within(schema, change, 0);
+}
+
+fn edit_within(schema: &mut JsonObject<'_>, change: fn(&mut JsonObject<'_>), depth: usize) {
+    if depth > DEPTH_MAX {
+        return;
+    }
+    let edit = |nested: &mut JsonObject<'_>| edit_within(nested, change, depth + 1);
+    for keyword in NESTED {
+        schema.edit_object(keyword, edit);
+        schema.edit_items(keyword, |all| all.iter_mut().for_each(edit));
+    }
+    for keyword in NAMED {
+        schema.edit_object(keyword, |named| {
+            named.edit_values(|nested| JsonObject::edited(nested, edit));
+        });
+    }
+    change(schema);
 }
 
 /// Returns `None` if there is nothing to change.

@@ -6,29 +6,7 @@
 use serde_json::value::RawValue;
 
 use crate::protocol::JsonObject;
-use crate::protocol::conversation::{Notes, OutputFormat, Request, ToolKind};
-
-/// The deepest nesting that is looked at.
-const DEPTH_MAX: usize = 32;
-
-/// Keywords whose value has a schema for each name.
-const NAMED: [&str; 4] = ["properties", "patternProperties", "$defs", "definitions"];
-
-/// Keywords whose value is a schema, or a list of them.
-const NESTED: [&str; 12] = [
-    "items",
-    "prefixItems",
-    "contains",
-    "additionalProperties",
-    "propertyNames",
-    "allOf",
-    "anyOf",
-    "oneOf",
-    "not",
-    "if",
-    "then",
-    "else",
-];
+use crate::protocol::conversation::{Notes, OutputFormat, Request, ToolKind, schema};
 
 /// Removes such patterns from the schemas of the tools and of the answer.
 pub(crate) fn remove_foreign_patterns(request: &mut Request, notes: &mut Notes) {
@@ -51,32 +29,16 @@ fn remove_from(schema: &mut Box<RawValue>, field: &str, notes: &mut Notes) {
     if !schema.get().contains("\"pattern") {
         return;
     }
-    let changed = JsonObject::edited(schema.get(), |schema| remove(schema, 0));
+    let changed = JsonObject::edited(schema.get(), |root| schema::edit_all(root, remove));
     if let Some(Ok(changed)) = changed.map(RawValue::from_string) {
         *schema = changed;
         notes.ignore(field);
     }
 }
 
-fn remove(schema: &mut JsonObject<'_>, depth: usize) {
-    if depth > DEPTH_MAX {
-        return;
-    }
+fn remove(schema: &mut JsonObject<'_>) {
     if schema.text("pattern").is_some_and(|it| is_foreign(&it)) {
         schema.take("pattern");
-    }
-    for keyword in NESTED {
-        schema.edit_object(keyword, |nested| remove(nested, depth + 1));
-        schema.edit_items(keyword, |all| {
-            all.iter_mut().for_each(|nested| remove(nested, depth + 1));
-        });
-    }
-    for keyword in NAMED {
-        schema.edit_object(keyword, |named| {
-            named.edit_values(|nested| {
-                JsonObject::edited(nested, |nested| remove(nested, depth + 1))
-            });
-        });
     }
     schema.edit_object("patternProperties", |named| {
         // Without a replacement, `additionalProperties` might forbid these names.

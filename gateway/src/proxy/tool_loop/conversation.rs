@@ -10,11 +10,11 @@ use serde_json::Value;
 use serde_json::value::RawValue;
 
 use crate::protocol::conversation::{
-    Content, Message, Notes, Part, Request, Role, Target, Tool, ToolCall, ToolResult,
-    TranslationError,
+    Content, Message, Notes, Part, Request, Role, Target, Tool, ToolCall, ToolKind, ToolResult,
+    TranslationError, schema,
 };
 use crate::protocol::translation::{self, tool_choice};
-use crate::protocol::{Endpoint, JsonObject, anthropic};
+use crate::protocol::{Endpoint, JsonObject, anthropic, openai};
 
 /// The model of the parts that are written here; they do not contain it.
 const NO_TARGET: Target<'static> = Target {
@@ -56,10 +56,7 @@ impl Conversation {
             return None;
         }
         let added = tools.iter().map(|tool| tool.name.clone()).collect();
-        let parts = Request {
-            tools,
-            ..Request::default()
-        };
+        let parts = offer(endpoint, tools);
         append(endpoint, &mut request, ("tools", 0), &parts).ok()?;
         let body = request.to_string();
         Some(Conversation {
@@ -150,6 +147,24 @@ impl Conversation {
         self.body = body;
         Ok(())
     }
+}
+
+/// Returns a request with these tools. A provider with the client's protocol gets them without a
+/// translation, and refuses the whole request for one schema that it does not accept.
+fn offer(endpoint: Endpoint, mut tools: Vec<Tool>) -> Request {
+    for tool in &mut tools {
+        if let ToolKind::Function { parameters, .. } = &mut tool.kind {
+            *parameters = parameters.as_deref().map(schema::portable);
+        }
+    }
+    let mut request = Request {
+        tools,
+        ..Request::default()
+    };
+    if endpoint != Endpoint::Messages {
+        openai::remove_foreign_patterns(&mut request, &mut Notes::default());
+    }
+    request
 }
 
 /// The name of a tool in any of the protocols.

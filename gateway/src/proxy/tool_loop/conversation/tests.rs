@@ -2,7 +2,6 @@ use serde_json::json;
 use serde_json::value::RawValue;
 
 use super::*;
-use crate::protocol::conversation::ToolKind;
 
 fn tool(name: &str) -> Tool {
     let schema = r#"{"type":"object","properties":{"q":{"type":"string"}}}"#;
@@ -117,4 +116,28 @@ fn a_call_is_forced_only_in_the_first_round() {
     let answer = vec![Content::ToolCall(call("web__search")).into()];
     conversation.push(answer, vec![result()]).unwrap();
     assert!(conversation.body().contains(r#""tool_choice":"auto""#));
+}
+
+#[test]
+fn added_schemas_have_nothing_that_openai_refuses() {
+    let tags = json!({"type": ["array", "null"]});
+    let name = json!({"type": "string", "pattern": r"\p{L}"});
+    let schema = json!({"properties": {"name": name}, "anyOf": [{"properties": {"tags": tags}}]});
+    let mut added = tool("a");
+    added.kind = ToolKind::Function {
+        parameters: RawValue::from_string(schema.to_string()).ok(),
+        strict: None,
+    };
+    let expected = json!({"name": {"type": "string"},
+        "tags": {"type": ["array", "null"], "items": {}}});
+    for (endpoint, path) in [
+        (Endpoint::ChatCompletions, "/tools/0/function/parameters"),
+        (Endpoint::Responses, "/tools/0/parameters"),
+    ] {
+        let made = Conversation::new(endpoint, "{}", std::slice::from_ref(&added)).unwrap();
+        let body: Value = made.body().parse().unwrap();
+        let sent = body.pointer(path).unwrap();
+        assert_eq!(sent.get("anyOf"), None);
+        assert_eq!(sent["properties"], expected);
+    }
 }
