@@ -173,6 +173,19 @@ fn the_model_gets_its_results_and_the_client_one_response() {
 }
 
 #[test]
+fn an_answer_in_json_has_no_text_of_earlier_rounds() {
+    let world = world("max_rounds: 3");
+    for stream in [false, true] {
+        let mut body = api::chat("gpt-4o-mini", 100);
+        body["stream"] = stream.into();
+        body["response_format"] = json!({"type": "json_object"});
+        let text = world.node.post("/v1/chat/completions", &body).text();
+        assert!(text.contains("read_file of"), "{text}");
+        assert!(!text.contains("Let me look"), "{text}");
+    }
+}
+
+#[test]
 fn after_the_last_round_the_model_has_to_answer() {
     let world = world("max_rounds: 2");
     let answer = world

@@ -12,8 +12,8 @@ use tokio::time::{Instant, timeout_at};
 use super::conversation::Conversation;
 use crate::protocol::Endpoint;
 use crate::protocol::conversation::{
-    Caller, Content, Notes, Part, Response, StopReason, StreamError, StreamEvent, StreamWriter,
-    ToolKind,
+    Caller, Content, Notes, OutputFormat, Part, Response, StopReason, StreamError, StreamEvent,
+    StreamWriter, ToolKind,
 };
 use crate::protocol::translation;
 use crate::proxy::answer;
@@ -42,6 +42,8 @@ pub(super) struct Reply {
     last_sent: Instant,
     /// The text of earlier rounds of a response that is not streamed.
     parts: Vec<Part>,
+    /// The events of this round, if the response has to be JSON: a remark before a call would spoil it.
+    held: Vec<StreamEvent>,
     /// The usage of earlier rounds.
     usage: Usage,
 }
@@ -65,6 +67,7 @@ impl Reply {
             keep_alive: ctx.live.bounds.keep_alive,
             last_sent: Instant::now(),
             parts: Vec::new(),
+            held: Vec::new(),
             usage: Usage::default(),
         }
     }
@@ -110,7 +113,18 @@ impl Reply {
             }
             self.has_begun = true;
             self.has_failed = matches!(event, StreamEvent::Error(_));
-            self.writer.write(event, &mut out);
+            match event {
+                StreamEvent::Begin(_) | StreamEvent::Append(_) | StreamEvent::Sign(_)
+                    if self.caller.wants_json =>
+                {
+                    self.held.push(event);
+                }
+                _ => {
+                    for event in self.held.drain(..).chain([event]) {
+                        self.writer.write(event, &mut out);
+                    }
+                }
+            }
         }
         let mut out = Bytes::from(out);
         if out.is_empty() {
@@ -161,9 +175,12 @@ impl Reply {
         }
     }
 
-    /// Keeps what a round has written besides its calls.
+    /// Keeps what a round has written besides its calls, unless the response has to be JSON.
     pub(super) fn keep_text(&mut self, response: &Response) {
         self.usage = self.usage.plus(&response.usage);
+        if self.caller.wants_json {
+            return self.held.clear();
+        }
         let is_text = |part: &&Part| matches!(part.content, Content::Text(_) | Content::Media(_));
         self.parts
             .extend(response.parts.iter().filter(is_text).cloned());
@@ -245,6 +262,7 @@ fn read_caller(endpoint: Endpoint, body: &[u8], ctx: &RequestContext) -> Caller 
         caller.include_usage = facts.include_usage;
     }
     if let Ok(request) = translation::read_request(endpoint, body, &mut Notes::default()) {
+        caller.wants_json = !matches!(request.format, OutputFormat::Text);
         let custom = request.tools.into_iter();
         let custom = custom.filter(|tool| matches!(tool.kind, ToolKind::Custom));
         caller.custom_tools = custom.map(|tool| tool.name).collect();
