@@ -132,11 +132,18 @@ def test_a_server_killed_during_a_call(tyr):
         records = [one for one in tyr.records() if one["endpoint"] == "mcp"]
         return [one for one in records if one["provider"] == "remote"]
 
+    def received():
+        return (tyr.folder / "remote.log").read_text().count("MCP POST request")
+
     async def exchange():
         async with client(tyr, "auto") as session:
             await session.call_tool("remote__echo", {"message": "first"})
-            tool = "remote__trigger-long-running-operation"
+            tool, before = "remote__trigger-long-running-operation", received()
             call = asyncio.create_task(session.call_tool(tool, operation))
+            # A later call can overtake it, and a server without it is only unavailable.
+            await asyncio.to_thread(
+                eventually, "the server has the call", lambda: received() > before
+            )
             # The server answers others while the call runs.
             await session.call_tool("remote__echo", {"message": "second"})
             assert not call.done()
