@@ -38,6 +38,18 @@ impl<'a> JsonObject<'a> {
         serde_json::from_str(self.value(name)?).ok()
     }
 
+    /// The items of a field that is a list, as they were written.
+    pub(crate) fn items(&self, name: &str) -> Vec<String> {
+        let items = self.value(name).map(serde_json::from_str::<Vec<&RawValue>>);
+        let items = items.and_then(Result::ok).unwrap_or_default();
+        items.iter().map(|item| item.get().to_owned()).collect()
+    }
+
+    /// Sets a field to a list of JSON values.
+    pub(crate) fn set_items(&mut self, name: &'a str, items: &[String]) {
+        self.set(name, format!("[{}]", items.join(",")));
+    }
+
     /// Removes a field, and returns it as it was written.
     pub(crate) fn take(&mut self, name: &str) -> Option<Cow<'a, str>> {
         let at = self.fields.iter().position(|(known, _)| known == name)?;
@@ -104,7 +116,7 @@ impl<'a> JsonObject<'a> {
         change(&mut items);
         if items.iter().any(JsonObject::is_changed) {
             let items: Vec<String> = items.iter().map(ToString::to_string).collect();
-            self.set(name, format!("[{}]", items.join(",")));
+            self.set_items(name, &items);
         }
     }
 

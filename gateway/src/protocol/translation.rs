@@ -7,6 +7,7 @@ pub(crate) mod tool_choice;
 
 use std::collections::BTreeSet;
 
+use super::conversation::merge::{HiddenTools, ResponseMerger};
 use super::conversation::{
     Caller, Content, Event, NameRule, Notes, Request, Response, Signature, SignatureOrigin,
     StopFilter, StreamError, StreamEvent, StreamReader, StreamWriter, Target, TranslationError,
@@ -168,6 +169,15 @@ pub(crate) fn stream_writer(endpoint: Endpoint, caller: Caller) -> Box<dyn Strea
         Endpoint::Messages => Box::new(messages::Writer::new(caller)),
         Endpoint::GenerateContent => Box::new(gemini::Writer::new(caller)),
         _ => Box::new(chat::Writer::new(caller)),
+    }
+}
+
+/// Merges responses of `endpoint`, without the calls of `hidden` tools.
+pub(crate) fn response_merger(endpoint: Endpoint, hidden: HiddenTools) -> Box<dyn ResponseMerger> {
+    match endpoint {
+        Endpoint::Responses => Box::new(responses::Merger::new(hidden)),
+        Endpoint::Messages => Box::new(messages::Merger::new(hidden)),
+        _ => Box::new(chat::Merger::new(hidden)),
     }
 }
 

@@ -12,6 +12,7 @@ pub(crate) mod call_ids;
 mod error;
 mod fields;
 pub(crate) mod identifier;
+pub(crate) mod merge;
 mod request;
 mod response;
 pub(crate) mod schema;

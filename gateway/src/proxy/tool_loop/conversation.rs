@@ -5,10 +5,9 @@ mod tests;
 
 use std::collections::BTreeSet;
 
-use serde::Deserialize;
 use serde_json::Value;
-use serde_json::value::RawValue;
 
+use crate::protocol::conversation::merge::HiddenTools;
 use crate::protocol::conversation::{
     Content, Message, Notes, Part, Request, Role, Target, Tool, ToolCall, ToolKind, ToolResult,
     TranslationError, schema,
@@ -29,7 +28,7 @@ pub(super) struct Conversation {
     endpoint: Endpoint,
     body: String,
     /// The tools that were added.
-    added: BTreeSet<String>,
+    added: HiddenTools,
     has_own_tools: bool,
     continues_thread: bool,
 }
@@ -55,9 +54,9 @@ impl Conversation {
         if tools.is_empty() {
             return None;
         }
-        let added = tools.iter().map(|tool| tool.name.clone()).collect();
-        let parts = offer(endpoint, tools);
-        append(endpoint, &mut request, ("tools", 0), &parts).ok()?;
+        let added = HiddenTools::new(tools.iter().map(|tool| tool.name.clone()).collect());
+        let written = write_list(endpoint, &offer(endpoint, tools), "tools").ok()?;
+        append(&mut request, "tools", written);
         let body = request.to_string();
         Some(Conversation {
             endpoint,
@@ -83,16 +82,18 @@ impl Conversation {
         self.added.contains(&call.name)
     }
 
-    /// Returns true for a call that the client does not see.
-    pub(super) fn hides(&self, content: &Content) -> bool {
-        matches!(content, Content::ToolCall(call) if self.is_added(call))
+    /// The names of the tools that were added.
+    pub(super) fn added(&self) -> HiddenTools {
+        self.added.clone()
     }
 
-    /// Adds the model's message and the results of its calls.
+    /// Adds the model's message and the results of its calls. `restore` puts back what the neutral
+    /// model has lost of the message.
     pub(super) fn push(
         &mut self,
         answer: Vec<Part>,
         results: Vec<ToolResult>,
+        restore: impl FnOnce(&mut Vec<Value>),
     ) -> Result<(), TranslationError> {
         let results = results.into_iter().map(Content::ToolResult).map(Part::from);
         let turns = Request {
@@ -117,32 +118,31 @@ impl Conversation {
             Endpoint::Responses => "input",
             _ => "messages",
         };
+        let mut history = write_list(self.endpoint, &turns, field)?;
+        history.drain(..history.len().min(1));
+        restore(&mut history);
         // A client with tools that demands a call expects one of its own in the end.
         let keep_any = self.has_own_tools;
         self.change(|endpoint, request| {
             tool_choice::end_forced_call(endpoint, request, keep_any);
-            if let Some(text) = request.value("input").filter(|it| it.starts_with('"')) {
-                let message = format!(r#"[{{"role":"user","content":{text}}}]"#);
-                request.set("input", message);
+            if endpoint == Endpoint::Responses {
+                openai::responses::continue_input(request, &mut history);
             }
-            append(endpoint, request, (field, 1), &turns)
+            append(request, field, history);
         })
     }
 
     /// Asks for an answer without further calls. The tools stay, because the messages refer to them.
     pub(super) fn forbid_calls(&mut self) -> Result<(), TranslationError> {
-        self.change(|endpoint, request| {
-            tool_choice::forbid_calls(endpoint, request);
-            Ok(())
-        })
+        self.change(tool_choice::forbid_calls)
     }
 
     fn change(
         &mut self,
-        change: impl FnOnce(Endpoint, &mut JsonObject<'_>) -> Result<(), TranslationError>,
+        change: impl FnOnce(Endpoint, &mut JsonObject<'_>),
     ) -> Result<(), TranslationError> {
         let mut request = JsonObject::parse(&self.body).map_err(|_| invalid("body"))?;
-        change(self.endpoint, &mut request)?;
+        change(self.endpoint, &mut request);
         let body = request.to_string();
         self.body = body;
         Ok(())
@@ -173,31 +173,21 @@ fn name(tool: &Value) -> Option<&str> {
     function["name"].as_str()
 }
 
-/// Writes `parts` in the protocol of `endpoint`, and appends one of its lists to that of the request,
-/// without the first items.
-fn append(
+/// Writes `parts` in the protocol of `endpoint`, and returns one of its lists.
+fn write_list(
     endpoint: Endpoint,
-    request: &mut JsonObject<'_>,
-    (field, skipped): (&'static str, usize),
     parts: &Request,
-) -> Result<(), TranslationError> {
-    let mut notes = Notes::default();
-    let written = translation::write_request(endpoint, parts, NO_TARGET, &mut notes)?;
+    field: &'static str,
+) -> Result<Vec<Value>, TranslationError> {
+    let written = translation::write_request(endpoint, parts, NO_TARGET, &mut Notes::default())?;
     let written = JsonObject::parse(&written).map_err(|_| invalid(field))?;
-    let known: Vec<&RawValue> = read_list(request.value(field), field)?;
-    let new: Vec<Value> = read_list(written.value(field), field)?;
-    let known = known.into_iter().map(|item| item.get().to_owned());
-    let new = new.into_iter().skip(skipped).map(without_cache_marks);
-    let items: Vec<String> = known.chain(new).collect();
-    request.set(field, format!("[{}]", items.join(",")));
-    Ok(())
+    serde_json::from_str(written.value(field).unwrap_or("[]")).map_err(|_| invalid(field))
 }
 
-fn read_list<'a, T: Deserialize<'a>>(
-    list: Option<&'a str>,
-    field: &'static str,
-) -> Result<Vec<T>, TranslationError> {
-    serde_json::from_str(list.unwrap_or("[]")).map_err(|_| invalid(field))
+fn append(request: &mut JsonObject<'_>, field: &'static str, new: Vec<Value>) {
+    let mut items = request.items(field);
+    items.extend(new.into_iter().map(without_cache_marks));
+    request.set_items(field, &items);
 }
 
 /// Anthropic allows four marks in a request. The client decides where they are.

@@ -1,7 +1,7 @@
 //! Runs the tools that a model calls, and continues the conversation with their results.
 //!
 //! The tools are added to the client's own. Each round is a request of its own for limits, usage records
-//! and metrics. The client gets one response with the text of all rounds. A call of a tool that the client
+//! and metrics. The client gets one response with the content of all rounds. A call of a tool that the client
 //! has brought ends the loop: the client runs it.
 
 mod conversation;
@@ -56,7 +56,6 @@ pub(super) async fn serve(
     let body = body::read(session, ctx).await?;
     let text = std::str::from_utf8(&body).ok();
     let conversation = text.and_then(|text| Conversation::new(endpoint, text, runner.tools()));
-    let mut reply = Reply::new(endpoint, &body, ctx);
     let Some(mut conversation) = conversation else {
         return round::pass(session, ctx, body).await;
     };
@@ -67,6 +66,7 @@ pub(super) async fn serve(
     if conversation.continues_thread() {
         return Err(message_thread::refusal("with the gateway's tools").into());
     }
+    let mut reply = Reply::new(endpoint, &body, conversation.added(), ctx);
     let mut round = 0;
     loop {
         round += 1;
@@ -78,11 +78,10 @@ pub(super) async fn serve(
         // models still call tools in the last round, although they must not.
         let is_last = round > runner.max_rounds();
         if is_last || calls.is_empty() || !calls.iter().all(|call| conversation.is_added(call)) {
-            return reply.finish(session, response, &conversation).await;
+            return reply.finish(session).await;
         }
-        reply.keep_text(&response);
         let results = reply.wait_for(session, run_all(runner, &calls)).await?;
-        let continued = conversation.push(response.parts, results);
+        let continued = conversation.push(response.parts, results, |it| reply.next_round(it));
         let continued = continued.and_then(|()| match round < runner.max_rounds() {
             true => Ok(()),
             false => conversation.forbid_calls(),

@@ -1,4 +1,4 @@
-//! What the client gets: one response with the text of all rounds.
+//! What the client gets: one response with the content of all rounds.
 
 use std::time::Duration;
 
@@ -6,69 +6,67 @@ use bytes::Bytes;
 use http::header::{self, HeaderValue};
 use pingora::http::ResponseHeader;
 use pingora_core::protocols::http::ServerSession;
-use policy::Usage;
+use serde_json::Value;
 use tokio::time::{Instant, timeout_at};
 
-use super::conversation::Conversation;
 use crate::protocol::Endpoint;
-use crate::protocol::conversation::{
-    Caller, Content, Notes, OutputFormat, Part, Response, StopReason, StreamError, StreamEvent,
-    StreamWriter, ToolKind,
-};
+use crate::protocol::conversation::merge::{HiddenTools, ResponseMerger, add_usage};
+use crate::protocol::conversation::{Event, Notes, OutputFormat};
 use crate::protocol::translation;
-use crate::proxy::answer;
 use crate::proxy::context::RequestContext;
 use crate::proxy::error_reply::{ErrorReason, ErrorReply};
-use crate::proxy::prompt;
 use crate::proxy::relay::KEEP_ALIVE;
 use crate::proxy::request_error::{RequestError, until_disconnect};
-use crate::proxy::rewrite::BodyReader;
+use crate::proxy::{answer, event_stream, prompt};
 
 /// The response to the client.
 pub(super) struct Reply {
     endpoint: Endpoint,
-    caller: Caller,
-    /// The head of the first round's response, until it is sent.
+    request_id: String,
+    hidden: HiddenTools,
+    merger: Box<dyn ResponseMerger>,
+    /// The client gets only the last round: a remark before a call would spoil its JSON.
+    wants_json: bool,
+    /// The head of the latest round's response, until one is sent.
     head: Option<ResponseHeader>,
-    /// The last round's response as it arrived, unless it is streamed.
+    is_stream: bool,
+    /// The latest round's response as it arrived, unless it is streamed.
     document: Bytes,
-    writer: Box<dyn StreamWriter>,
+    /// Events that wait to be sent.
+    pending: String,
     prompt: Option<HeaderValue>,
-    /// Events were sent.
+    /// The stream has begun.
     has_begun: bool,
-    /// The client has an error.
-    has_failed: bool,
     keep_alive: Duration,
     last_sent: Instant,
-    /// The text of earlier rounds of a response that is not streamed.
-    parts: Vec<Part>,
-    /// The events of this round, if the response has to be JSON: a remark before a call would spoil it.
-    held: Vec<StreamEvent>,
-    /// The usage of earlier rounds.
-    usage: Usage,
+    /// The usage of the earlier rounds; null in the first.
+    usage: Value,
 }
 
 impl Reply {
-    pub(super) fn new(endpoint: Endpoint, body: &[u8], ctx: &RequestContext) -> Self {
-        let caller = Caller {
-            request_id: ctx.origin.record_id.clone(),
-            created: ctx.started_at.millis() / 1_000,
-            ..read_caller(endpoint, body, ctx)
-        };
+    pub(super) fn new(
+        endpoint: Endpoint,
+        body: &[u8],
+        hidden: HiddenTools,
+        ctx: &RequestContext,
+    ) -> Self {
+        // An invalid request is refused by its provider.
+        let request = translation::read_request(endpoint, body, &mut Notes::default());
         Reply {
             endpoint,
-            writer: translation::stream_writer(endpoint, caller.clone()),
-            caller,
+            request_id: ctx.origin.record_id.clone(),
+            merger: translation::response_merger(endpoint, hidden.clone()),
+            hidden,
+            wants_json: request.is_ok_and(|it| !matches!(it.format, OutputFormat::Text)),
             head: None,
+            is_stream: false,
             document: Bytes::new(),
+            pending: String::new(),
             prompt: None,
             has_begun: false,
-            has_failed: false,
             keep_alive: ctx.live.bounds.keep_alive,
             last_sent: Instant::now(),
-            parts: Vec::new(),
-            held: Vec::new(),
-            usage: Usage::default(),
+            usage: Value::Null,
         }
     }
 
@@ -76,7 +74,7 @@ impl Reply {
         self.endpoint
     }
 
-    /// Returns true if events were sent.
+    /// Returns true if the stream has begun.
     pub(super) fn has_begun(&self) -> bool {
         self.has_begun
     }
@@ -86,56 +84,39 @@ impl Reply {
         self.prompt.as_ref()
     }
 
-    /// Keeps the head of a response for the client's.
-    pub(super) fn set_head(&mut self, head: ResponseHeader) {
+    /// Keeps the head of a response for the client's. Returns true if it is that of a stream.
+    pub(super) fn set_head(&mut self, head: ResponseHeader) -> bool {
         self.prompt = head.headers.get(prompt::HEADER).cloned();
+        self.is_stream = event_stream::is_labelled(&head.headers);
         if !self.has_begun {
             self.head = Some(head);
         }
+        self.is_stream
     }
 
-    /// Keeps a response that is not streamed.
-    pub(super) fn set_document(&mut self, document: Bytes) {
+    /// Reads a response that is not streamed.
+    pub(super) fn read_document(&mut self, document: Bytes) {
+        let text = std::str::from_utf8(&document).unwrap_or_default();
+        self.merger.read_document(text);
         self.document = document;
     }
 
+    /// Reads an event. [`Self::send`] sends what the client gets of it.
+    pub(super) fn read_event(&mut self, event: &Event<'_>) {
+        self.merger.read_event(event, &mut self.pending);
+    }
+
     /// Sends events, if there are any, else a comment when the client has heard nothing for long.
-    pub(super) async fn send(
-        &mut self,
-        session: &mut ServerSession,
-        events: Vec<StreamEvent>,
-    ) -> Result<(), RequestError> {
-        let mut out = String::new();
-        for event in events {
-            let repeats_start = matches!(event, StreamEvent::Start { .. }) && self.has_begun;
-            if repeats_start || self.has_failed {
-                continue;
-            }
-            self.has_begun = true;
-            self.has_failed = matches!(event, StreamEvent::Error(_));
-            match event {
-                StreamEvent::Begin(_) | StreamEvent::Append(_) | StreamEvent::Sign(_)
-                    if self.caller.wants_json =>
-                {
-                    self.held.push(event);
-                }
-                _ => {
-                    for event in self.held.drain(..).chain([event]) {
-                        self.writer.write(event, &mut out);
-                    }
-                }
-            }
-        }
-        let mut out = Bytes::from(out);
-        if out.is_empty() {
-            let is_silent = self.last_sent.elapsed() >= self.keep_alive;
-            if !self.has_begun || self.keep_alive.is_zero() || !is_silent {
-                return Ok(());
-            }
-            out = KEEP_ALIVE;
-        }
-        self.send_head(session, None).await?;
+    pub(super) async fn send(&mut self, session: &mut ServerSession) -> Result<(), RequestError> {
+        let is_silent = !self.keep_alive.is_zero() && self.last_sent.elapsed() >= self.keep_alive;
+        let out = match self.wants_json || self.pending.is_empty() {
+            false => std::mem::take(&mut self.pending).into(),
+            true if self.is_stream && is_silent => KEEP_ALIVE,
+            true => return Ok(()),
+        };
+        self.has_begun = true;
         self.last_sent = Instant::now();
+        self.send_head(session, None).await?;
         answer::write_body(session, out, false).await
     }
 
@@ -161,63 +142,53 @@ impl Reply {
         session: &mut ServerSession,
         work: impl Future<Output = T>,
     ) -> Result<T, RequestError> {
+        if !self.is_stream || self.keep_alive.is_zero() {
+            return until_disconnect(session, work).await;
+        }
         let mut work = std::pin::pin!(work);
         loop {
-            let silence = match self.keep_alive.is_zero() {
-                true => Duration::from_secs(3_600),
-                false => self.keep_alive,
-            };
-            let step = timeout_at(self.last_sent + silence, &mut work);
+            let step = timeout_at(self.last_sent + self.keep_alive, &mut work);
             match until_disconnect(session, step).await? {
                 Ok(done) => return Ok(done),
-                Err(_) => self.send(session, Vec::new()).await?,
+                Err(_) => self.send(session).await?,
             }
         }
     }
 
-    /// Keeps what a round has written besides its calls, unless the response has to be JSON.
-    pub(super) fn keep_text(&mut self, response: &Response) {
-        self.usage = self.usage.plus(&response.usage);
-        if self.caller.wants_json {
-            return self.held.clear();
+    /// Ends a round that is not the last, and completes its message in `history`.
+    pub(super) fn next_round(&mut self, history: &mut Vec<Value>) {
+        add_usage(&mut self.usage, self.merger.usage());
+        self.merger.next_round(history);
+        if self.wants_json {
+            self.pending.clear();
+            self.merger = translation::response_merger(self.endpoint, self.hidden.clone());
         }
-        let is_text = |part: &&Part| matches!(part.content, Content::Text(_) | Content::Media(_));
-        self.parts
-            .extend(response.parts.iter().filter(is_text).cloned());
     }
 
-    /// Ends the response with that of the last round.
-    pub(super) async fn finish(
-        mut self,
-        session: &mut ServerSession,
-        mut response: Response,
-        conversation: &Conversation,
-    ) -> Result<(), RequestError> {
-        let count = response.parts.len();
-        response
-            .parts
-            .retain(|part| !conversation.hides(&part.content));
-        let is_call = |part: &Part| matches!(part.content, Content::ToolCall(_));
-        if response.stop == StopReason::ToolCalls && !response.parts.iter().any(is_call) {
-            response.stop = StopReason::End;
+    /// Ends the response with the last round.
+    pub(super) async fn finish(mut self, session: &mut ServerSession) -> Result<(), RequestError> {
+        let mut total = Some(self.usage.take()).filter(|usage| !usage.is_null());
+        if let Some(total) = &mut total {
+            add_usage(total, self.merger.usage());
         }
-        let is_changed = response.parts.len() < count || !self.usage.is_zero();
-        response.usage = self.usage.plus(&response.usage);
-        if self.has_begun {
-            let Response { stop, usage, .. } = response;
-            let end = vec![StreamEvent::Finish { stop, usage }];
-            self.send(session, end).await?;
-            return answer::write_body(session, Bytes::new(), true).await;
+        if self.is_stream {
+            self.merger.end_stream(total.as_ref(), &mut self.pending);
+            return self.end_stream(session).await;
         }
-        let document = match is_changed {
-            false => std::mem::take(&mut self.document),
-            true => {
-                response.parts.splice(..0, std::mem::take(&mut self.parts));
-                translation::write_response(self.endpoint, response, &self.caller).into()
-            }
-        };
-        self.document = document;
+        let document = std::str::from_utf8(&self.document).unwrap_or_default();
+        if let Some(merged) = self.merger.end_document(document, total.as_ref()) {
+            self.document = merged.into();
+        }
         self.send_document(session).await
+    }
+
+    /// Ends a stream with the events that were read.
+    pub(super) async fn end_stream(
+        &mut self,
+        session: &mut ServerSession,
+    ) -> Result<(), RequestError> {
+        self.send_head(session, None).await?;
+        answer::write_body(session, std::mem::take(&mut self.pending).into(), true).await
     }
 
     /// Sends a response that is not streamed.
@@ -239,33 +210,8 @@ impl Reply {
         if !self.has_begun {
             return Err(ErrorReply::new(ErrorReason::UpstreamFailed, message).into());
         }
-        let error = StreamError {
-            message: message.to_owned(),
-            kind: String::new(),
-        };
-        self.send(session, vec![StreamEvent::Error(error)]).await?;
-        answer::write_body(session, Bytes::new(), true).await
+        let error = self.merger.stream_error(&self.request_id, message);
+        self.pending.push_str(&error);
+        self.end_stream(session).await
     }
-}
-
-/// What the response repeats of the request. An invalid one is refused by its provider.
-fn read_caller(endpoint: Endpoint, body: &[u8], ctx: &RequestContext) -> Caller {
-    let reader = BodyReader {
-        endpoint,
-        named: None,
-        form: None,
-        max_depth: ctx.live.bounds.max_json_depth,
-    };
-    let mut caller = Caller::default();
-    if let Ok(facts) = reader.facts(body) {
-        caller.model = facts.model.into_owned();
-        caller.include_usage = facts.include_usage;
-    }
-    if let Ok(request) = translation::read_request(endpoint, body, &mut Notes::default()) {
-        caller.wants_json = !matches!(request.format, OutputFormat::Text);
-        let custom = request.tools.into_iter();
-        let custom = custom.filter(|tool| matches!(tool.kind, ToolKind::Custom));
-        caller.custom_tools = custom.map(|tool| tool.name).collect();
-    }
-    caller
 }

@@ -12,7 +12,6 @@ use crate::protocol::conversation::{Response, StreamEvent, StreamReader};
 use crate::protocol::{Endpoint, translation};
 use crate::proxy::answer::{pass_head, write_body};
 use crate::proxy::context::RequestContext;
-use crate::proxy::event_stream;
 use crate::proxy::meter::{EventTooLarge, Events, WholeEvents};
 use crate::proxy::prompt;
 use crate::proxy::request_error::{RequestError, until_disconnect};
@@ -30,7 +29,7 @@ pub(super) async fn run(
 ) -> Result<Option<Response>, RequestError> {
     let body = Bytes::copy_from_slice(conversation.body().as_bytes());
     let (request, handle) = begin(session, ctx, reply.prompt(), body.len()).await?;
-    let ((), response) = tokio::join!(request, receive(session, handle, body, reply, conversation));
+    let ((), response) = tokio::join!(request, receive(session, handle, body, reply));
     response
 }
 
@@ -101,7 +100,6 @@ async fn receive(
     handle: SubrequestHandle,
     body: Bytes,
     reply: &mut Reply,
-    conversation: &Conversation,
 ) -> Result<Option<Response>, RequestError> {
     let SubrequestHandle { tx, mut rx, .. } = handle;
     let _ = tx.send(HttpTask::Body(Some(body), true)).await;
@@ -125,8 +123,8 @@ async fn receive(
                 document.extend_from_slice(&bytes);
             }
             (HttpTask::Body(Some(bytes), _), Body::Events(reader)) => {
-                match reader.push(bytes, conversation) {
-                    Ok(shown) => reply.send(session, shown).await?,
+                match reader.push(bytes, reply) {
+                    Ok(()) => reply.send(session).await?,
                     Err(error) => {
                         return reply.fail(session, &error.to_string()).await.map(|()| None);
                     }
@@ -148,13 +146,13 @@ async fn receive(
         Body::Document(document) => {
             let document = document.freeze();
             let response = translation::read_response(reply.endpoint(), &document);
-            reply.set_document(document);
+            reply.read_document(document);
             match response {
                 Some(response) => Ok(Some(response)),
                 None => reply.send_document(session).await.map(|()| None),
             }
         }
-        Body::Events(reader) => end_stream(session, reader, reply, conversation).await,
+        Body::Events(reader) => end_stream(session, reader, reply).await,
     }
 }
 
@@ -163,11 +161,13 @@ async fn end_stream(
     session: &mut ServerSession,
     mut reader: EventReader,
     reply: &mut Reply,
-    conversation: &Conversation,
 ) -> Result<Option<Response>, RequestError> {
-    let shown = reader.push_remainder(conversation);
-    if !shown.is_empty() {
-        reply.send(session, shown).await?;
+    // A last event may lack its blank line.
+    let remainder = reader.whole.take_remainder();
+    reader.read(remainder, reply);
+    if let Some(StreamEvent::Error(_)) = reader.events.last() {
+        // The client gets the provider's own error.
+        return reply.end_stream(session).await.map(|()| None);
     }
     let response = reader.end();
     if response.is_none() {
@@ -184,12 +184,14 @@ async fn open(
     reply: &mut Reply,
 ) -> Result<Body, RequestError> {
     if head.status.is_success() {
-        let events = event_stream::is_labelled(&head.headers);
-        reply.set_head(head);
-        return Ok(match events {
-            true => Body::Events(EventReader::new(reply.endpoint())),
-            false => Body::Document(BytesMut::new()),
-        });
+        if reply.set_head(head) {
+            return Ok(Body::Events(EventReader::new(reply.endpoint())));
+        }
+        if !reply.has_begun() {
+            return Ok(Body::Document(BytesMut::new()));
+        }
+        let why = "the response to the results of tools is not a stream";
+        return reply.fail(session, why).await.map(|()| Body::Ended);
     }
     if reply.has_begun() {
         // The log of the round has the reason.
@@ -204,7 +206,7 @@ async fn open(
     Ok(Body::Passed)
 }
 
-/// Reads a stream, and separates what the client sees.
+/// Reads a stream for its calls, and passes its events to the reply.
 struct EventReader {
     reader: Box<dyn StreamReader>,
     whole: WholeEvents,
@@ -214,8 +216,6 @@ struct EventReader {
     size: usize,
     /// The first event has passed.
     has_begun: bool,
-    /// The current part is a call that the client does not see.
-    is_hidden: bool,
 }
 
 /// Why a stream cannot be read any further.
@@ -235,53 +235,28 @@ impl EventReader {
             events: Vec::new(),
             size: 0,
             has_begun: false,
-            is_hidden: false,
         }
     }
 
-    /// Returns the events for the client.
-    fn push(
-        &mut self,
-        bytes: Bytes,
-        conversation: &Conversation,
-    ) -> Result<Vec<StreamEvent>, StreamTooLarge> {
+    fn push(&mut self, bytes: Bytes, reply: &mut Reply) -> Result<(), StreamTooLarge> {
         self.size += bytes.len();
         if self.size > RESPONSE_MAX {
             return Err(StreamTooLarge::Response);
         }
         let batches = self.whole.push(bytes)?;
-        Ok(self.read(batches, conversation))
+        self.read(batches, reply);
+        Ok(())
     }
 
-    /// The same for a last event that lacks its blank line.
-    fn push_remainder(&mut self, conversation: &Conversation) -> Vec<StreamEvent> {
-        let remainder = self.whole.take_remainder();
-        self.read(remainder, conversation)
-    }
-
-    fn read(
-        &mut self,
-        batches: impl IntoIterator<Item = Bytes>,
-        conversation: &Conversation,
-    ) -> Vec<StreamEvent> {
-        let first = self.events.len();
+    fn read(&mut self, batches: impl IntoIterator<Item = Bytes>, reply: &mut Reply) {
         for batch in batches {
             let at_start = !std::mem::replace(&mut self.has_begun, true);
             for event in Events::new(&batch, at_start) {
-                self.reader.read(&event.as_text(), &mut self.events);
+                let event = event.as_text();
+                self.reader.read(&event, &mut self.events);
+                reply.read_event(&event);
             }
         }
-        let mut shown = Vec::new();
-        for event in &self.events[first..] {
-            if let StreamEvent::Begin(content) = event {
-                self.is_hidden = conversation.hides(content);
-            }
-            // The last round ends the response.
-            if !self.is_hidden && !matches!(event, StreamEvent::Finish { .. }) {
-                shown.push(event.clone());
-            }
-        }
-        shown
     }
 
     /// The whole response; `None` if it is not complete.

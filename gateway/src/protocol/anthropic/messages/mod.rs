@@ -1,5 +1,6 @@
 //! Translates Anthropic Messages.
 
+mod merge;
 mod output_schema;
 mod read_content;
 mod read_request;
@@ -11,6 +12,7 @@ mod write_content;
 mod write_request;
 mod write_response;
 
+pub(crate) use merge::Merger;
 pub(crate) use read_request::read_request;
 pub(crate) use read_response::{Reader, read_response};
 pub(crate) use write_request::{stops_at, write_request};

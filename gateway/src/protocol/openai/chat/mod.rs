@@ -1,6 +1,7 @@
 //! Translates OpenAI Chat Completions.
 
 mod history;
+mod merge;
 mod provider;
 mod read_request;
 mod read_response;
@@ -9,6 +10,7 @@ mod write_request;
 mod write_response;
 
 pub(crate) use history::with_accepted_history;
+pub(crate) use merge::Merger;
 pub(crate) use provider::{
     knows_only_max_tokens, refuses_stream_options, rules_name, with_known_bound,
 };

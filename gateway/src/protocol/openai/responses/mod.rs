@@ -2,6 +2,7 @@
 
 mod builtin_tools;
 mod custom_input;
+mod merge;
 mod output_items;
 mod read_input;
 mod read_media;
@@ -18,6 +19,7 @@ mod write_request;
 mod write_response;
 mod write_stream;
 
+pub(crate) use merge::{Merger, continue_input};
 pub(crate) use read_request::read_request;
 pub(crate) use read_response::{has_failed_unbilled, read_response};
 pub(crate) use read_stream::Reader;

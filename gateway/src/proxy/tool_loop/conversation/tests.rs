@@ -66,7 +66,7 @@ fn calls_and_results_follow_the_messages() {
             "{before}"
         );
         let answer = vec![Content::ToolCall(called).into()];
-        conversation.push(answer, vec![result()]).unwrap();
+        conversation.push(answer, vec![result()], |_| ()).unwrap();
         conversation.forbid_calls().unwrap();
         assert!(
             conversation.body().contains(r#""x":1.50"#),
@@ -114,7 +114,7 @@ fn a_call_is_forced_only_in_the_first_round() {
     let mut conversation = made.expect("it is valid");
     assert!(conversation.body().contains(r#""tool_choice":"required""#));
     let answer = vec![Content::ToolCall(call("web__search")).into()];
-    conversation.push(answer, vec![result()]).unwrap();
+    conversation.push(answer, vec![result()], |_| ()).unwrap();
     assert!(conversation.body().contains(r#""tool_choice":"auto""#));
 }
 

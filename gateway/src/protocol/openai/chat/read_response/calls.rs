@@ -146,6 +146,28 @@ pub(super) fn find(calls: &mut Vec<Call>, delta: &mut CallDelta) -> usize {
     calls.len() - 1
 }
 
+/// Finds out which call each piece of `tool_calls` belongs to.
+#[derive(Debug, Default)]
+pub(crate) struct CallNames(Vec<Call>);
+
+impl CallNames {
+    /// Reads `tool_calls`, and returns the place of each item's call.
+    pub(crate) fn read(&mut self, calls: &[u8]) -> Vec<usize> {
+        let places = call_deltas(calls).into_iter().map(|mut delta| {
+            let at = find(&mut self.0, &mut delta);
+            let arguments = delta.arguments.unwrap_or_default();
+            self.0[at].arguments.take(&arguments);
+            at
+        });
+        places.collect()
+    }
+
+    /// The names of the calls, as far as they have arrived.
+    pub(crate) fn names(&self) -> Vec<Option<&str>> {
+        self.0.iter().map(|call| call.name.as_deref()).collect()
+    }
+}
+
 /// An id that no other call of the conversation has.
 fn new_id() -> String {
     format!("call_{:016x}", RandomState::new().hash_one(()))

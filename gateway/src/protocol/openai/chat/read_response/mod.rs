@@ -11,6 +11,7 @@ use crate::protocol::conversation::{
 };
 use crate::protocol::json_view as view;
 use crate::protocol::openai::usage;
+pub(super) use calls::CallNames;
 use calls::{CallDelta, call_deltas};
 use sequence::{Kind, Sequence};
 
