@@ -173,6 +173,18 @@ fn the_model_gets_its_results_and_the_client_one_response() {
 }
 
 #[test]
+fn a_stream_ends_with_the_usage_of_all_rounds() {
+    let world = world("max_rounds: 3");
+    let mut body = api::chat("gpt-4o-mini", 100);
+    body["stream"] = true.into();
+    body["stream_options"] = json!({"include_usage": true});
+    let text = world.node.post("/v1/chat/completions", &body).text();
+    assert_eq!(text.matches("prompt_tokens\"").count(), 1, "{text}");
+    assert!(text.contains("\"prompt_tokens\":30"), "{text}");
+    assert!(text.ends_with("data: [DONE]\n\n"), "{text}");
+}
+
+#[test]
 fn an_answer_in_json_has_no_text_of_earlier_rounds() {
     let world = world("max_rounds: 3");
     for stream in [false, true] {

@@ -2,6 +2,7 @@
 //!
 //! `UPDATE_EXPECT=1` writes the expected files anew.
 
+mod merge;
 mod provider_rules;
 mod responses;
 mod signed_reasoning;
