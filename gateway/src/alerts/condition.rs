@@ -30,7 +30,7 @@ pub struct Alert {
     pub kind: AlertKind,
     /// One sentence.
     pub text: String,
-    /// Ids of alerts that include this one.
+    /// The beginnings of the ids of alerts that include this one.
     pub(super) beyond: Vec<String>,
 }
 
@@ -62,16 +62,23 @@ fn budget(limit: &Limit, now: Timestamp) -> Option<Alert> {
     let name = standing.id_text();
     let id = |threshold: u64| format!("budget {name} {threshold} {}", standing.resets_at.0);
     let threshold = THRESHOLDS[reached];
-    let text = match threshold {
-        100 => format!(
-            "Budget {name} is used up until {}.",
-            standing.resets_at.to_rfc3339()
+    let (own, text) = match threshold {
+        // A raised budget can be used up again in the same period.
+        100 => (
+            format!("{} {}", id(threshold), standing.limit),
+            format!(
+                "Budget {name} is used up until {}.",
+                standing.resets_at.to_rfc3339()
+            ),
         ),
-        _ => format!("Budget {name} is used by {threshold} %."),
+        _ => (
+            id(threshold),
+            format!("Budget {name} is used by {threshold} %."),
+        ),
     };
     Some(Alert {
         beyond: THRESHOLDS[..reached].iter().map(|it| id(*it)).collect(),
-        ..Alert::new(AlertKind::Budget, id(threshold), text)
+        ..Alert::new(AlertKind::Budget, own, text)
     })
 }
 

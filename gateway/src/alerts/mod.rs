@@ -180,6 +180,12 @@ fn key(channel: &AlertChannel, id: &str) -> String {
 }
 
 impl SentAlerts {
+    /// The first key that begins with `start`.
+    fn starting(&self, start: &str) -> Option<String> {
+        let (key, _) = self.0.range(start.to_owned()..).next()?;
+        key.starts_with(start).then(|| key.clone())
+    }
+
     /// Returns what has to be sent, and forgets conditions that ended long ago.
     fn new_ones<'a>(
         &mut self,
@@ -191,10 +197,9 @@ impl SentAlerts {
         for channel in channels {
             for alert in current.iter().filter(|it| channel.on.contains(&it.kind)) {
                 // A budget at 80 % is past 50 %, too, so nothing is sent if its limit is raised.
-                let ids = std::iter::once(&alert.id).chain(&alert.beyond);
-                let known = ids
-                    .map(|id| key(channel, id))
-                    .find(|key| self.0.contains_key(key));
+                let own = Some(key(channel, &alert.id)).filter(|key| self.0.contains_key(key));
+                let mut beyond = alert.beyond.iter();
+                let known = own.or_else(|| beyond.find_map(|id| self.starting(&key(channel, id))));
                 match known {
                     Some(known) => {
                         self.0.insert(known, now.0);

@@ -110,6 +110,29 @@ fn a_budget_is_reported_at_each_threshold_once() {
 }
 
 #[test]
+fn a_raised_budget_is_reported_when_it_is_used_up_again() {
+    let provider =
+        Upstream::start(|exchange| exchange.json(200, &chat_completion("pong", 10_000, 0)));
+    let webhook = Upstream::start(|exchange| exchange.reply(200, &[], b"ok"));
+    let first = conf(&provider, &webhook);
+    let mut raised =
+        Conf::for_upstream(provider.address).limited("budgets: [{limit_usd: 0.002, every: 1Y}]");
+    raised.more.clone_from(&first.more);
+    let node = Node::start(&first);
+    for count in [1, 2] {
+        eventually("the budget admits a request", || {
+            (node.post(CHAT, &chat()).status() == 200).then_some(())
+        });
+        let all = eventually("the alert arrives", || {
+            Some(received(&webhook, "budget")).filter(|all| all.len() == count)
+        });
+        assert!(all[count - 1].to_string().contains("used up"), "{all:?}");
+        node.write_conf(&raised);
+        node.process.signal("HUP");
+    }
+}
+
+#[test]
 fn a_provider_that_fails_is_reported() {
     let provider = Upstream::start(|exchange| exchange.fail(500, &[]));
     let webhook = Upstream::start(|exchange| exchange.reply(200, &[], b"ok"));
