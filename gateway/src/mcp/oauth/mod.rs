@@ -95,6 +95,21 @@ struct DocumentClient {
     allow_private: bool,
 }
 
+// === impl OauthError ===
+
+impl OauthError {
+    /// Returns true if the server may not have found the client's id or secret.
+    fn is_about_client(&self) -> bool {
+        match self {
+            OauthError::Refused { code, .. } => {
+                matches!(code.as_str(), "invalid_client" | "invalid_request")
+            }
+            OauthError::Status { status, .. } => matches!(status.as_u16(), 400 | 401),
+            _ => false,
+        }
+    }
+}
+
 // === impl OauthCredential ===
 
 impl OauthCredential {
@@ -214,7 +229,7 @@ impl OauthCredential {
         &self,
         known: &mut Option<TokenEndpoint>,
     ) -> Result<(HeaderValue, TokenAnswer), OauthError> {
-        let endpoint = match (&known, &self.client.issuer) {
+        let mut endpoint = match (&known, &self.client.issuer) {
             (Some(known), _) => known.clone(),
             (None, OauthIssuer::TokenUrl(url)) => TokenEndpoint::at(url.clone()),
             (None, OauthIssuer::Issuer(issuer)) => {
@@ -225,7 +240,16 @@ impl OauthCredential {
             }
         };
         *known = Some(endpoint.clone());
-        let answer: TokenAnswer = self.calls.document(self.token_request(&endpoint)).await?;
+        let mut answer = self.calls.document(self.token_request(&endpoint)).await;
+        // Without metadata, only a refusal shows that the server reads the secret from the body.
+        let is_guessed = matches!(self.client.issuer, OauthIssuer::TokenUrl(_));
+        let has_header = endpoint.takes_basic && self.client.client_secret.is_some();
+        if is_guessed && has_header && answer.as_ref().is_err_and(OauthError::is_about_client) {
+            endpoint.takes_basic = false;
+            answer = self.calls.document(self.token_request(&endpoint)).await;
+        }
+        let answer: TokenAnswer = answer?;
+        *known = Some(endpoint.clone());
         let host = host(&endpoint.url);
         let is_bearer = |kind: &String| kind.eq_ignore_ascii_case("bearer");
         if !answer.token_type.as_ref().is_none_or(is_bearer) {
@@ -250,7 +274,11 @@ impl OauthCredential {
         if !self.client.scopes.is_empty() {
             form.append_pair("scope", &self.client.scopes.join(" "));
         }
-        form.append_pair("resource", &self.resource.to_string());
+        // Microsoft Entra names the resource in the scopes, and refuses another name beside them.
+        let has_resource = |it: &String| it.starts_with("api://") || it.ends_with("/.default");
+        if !self.client.scopes.iter().any(has_resource) {
+            form.append_pair("resource", &self.resource.to_string());
+        }
         let id = &self.client.client_id;
         let mut basic = None;
         match &self.client.client_secret {

@@ -29,9 +29,12 @@ async fn guarded() -> (SocketAddr, Arc<AtomicUsize>) {
         let is_known = headers
             .get(header::AUTHORIZATION)
             .is_some_and(|it| it == "Basic dHlyOnAlNDBzcw==");
-        let is_asked =
-            form["grant_type"] == "client_credentials" && form["resource"].ends_with("/mcp");
-        if !is_known || !is_asked {
+        let is_asked = form["grant_type"] == "client_credentials"
+            && form.get("resource").is_some_and(|it| it.ends_with("/mcp"));
+        // A client of Microsoft Entra's kind, whose secret has to be in the body.
+        let is_other = form.get("client_secret").is_some_and(|it| it == "in-body")
+            && !form.contains_key("resource");
+        if !(is_other || is_known && is_asked) {
             let error = json!({"error": "invalid_client", "error_description": "p@ss is wrong"});
             return (StatusCode::UNAUTHORIZED, Json(error)).into_response();
         }
@@ -111,6 +114,19 @@ async fn a_token_is_found_used_and_replaced() {
         .await
         .expect("a result with a new token");
     assert_eq!(issued.load(Ordering::SeqCst), 3);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_secret_goes_in_the_body_and_a_scope_names_the_resource() {
+    let (address, _) = guarded().await;
+    let client = McpSignIn::Oauth(OauthClient {
+        client_id: "tyr".to_owned(),
+        client_secret: Some(Secret::new("in-body".to_owned())),
+        refresh_token: None,
+        issuer: OauthIssuer::TokenUrl(format!("http://{address}/token").parse().expect("a URL")),
+        scopes: vec!["api://crm/.default".to_owned()],
+    });
+    wait_for_tools(&pool(signing_in(address, client)), &["x"]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
