@@ -15,6 +15,8 @@ const NESTED_MAX: usize = 3;
 pub struct ToolRedaction {
     /// Names of fields, in lower case.
     fields: BTreeSet<String>,
+    /// Finds these fields in a text that is not JSON as a whole: prose, lines, or a part that was cut off.
+    fields_in_text: Option<Regex>,
     patterns: Vec<Regex>,
     /// True if clients do not get it either.
     pub is_for_clients: bool,
@@ -30,7 +32,12 @@ impl ToolRedaction {
         patterns: &[String],
         is_for_clients: bool,
     ) -> Result<Self, regex::Error> {
+        let names: Vec<String> = fields.iter().map(|name| regex::escape(name)).collect();
+        let value = r#""(?:[^"\\]|\\.)*"?|-?[0-9][0-9.eE+-]*"#;
+        let in_text = format!(r#"((?i:"(?:{})")\s*:\s*)(?:{value})"#, names.join("|"));
+        let in_text = (!names.is_empty()).then(|| Regex::new(&in_text));
         Ok(ToolRedaction {
+            fields_in_text: in_text.transpose()?,
             fields: fields.iter().map(|name| name.to_lowercase()).collect(),
             patterns: patterns
                 .iter()
@@ -80,6 +87,10 @@ impl ToolRedaction {
             }
             return;
         }
+        if let Some(fields) = self.fields_in_text.as_ref().filter(|it| it.is_match(text)) {
+            let removed = format!(r#"${{1}}"{REMOVED}""#);
+            *text = fields.replace_all(text, removed).into_owned();
+        }
         for pattern in &self.patterns {
             if pattern.is_match(text) {
                 *text = pattern.replace_all(text, REMOVED).into_owned();
@@ -111,6 +122,13 @@ mod tests {
                 json!("{\"n\":1,\"password\":\"[redacted]\"}"),
             ),
             (json!("{ \"n\": 1 }"), json!("{ \"n\": 1 }")),
+            (
+                json!(r#"Found: {"Password": "a\"b", "n": 1}, {"password":-12} {"password":"cut"#),
+                json!(concat!(
+                    r#"Found: {"Password": "[redacted]", "n": 1}, {"password":"[redacted]"} "#,
+                    r#"{"password":"[redacted]""#
+                )),
+            ),
             (json!("{not JSON 1234"), json!("{not JSON [redacted]")),
         ] {
             let mut value = before.clone();

@@ -90,6 +90,12 @@ impl Vetted for Tool {
             ));
             self.output_schema = None;
         }
+        // The official clients refuse the whole list for a schema without it.
+        for schema in std::iter::once(&mut self.input_schema).chain(&mut self.output_schema) {
+            if !schema.contains_key("type") {
+                Arc::make_mut(schema).insert("type".to_owned(), "object".into());
+            }
+        }
         clean(&mut self.title);
         self.description = self
             .description
@@ -244,6 +250,15 @@ mod tests {
         let mut warnings = Warnings::default();
         let result = tool.vet(&mut warnings).map(|()| tool);
         (result, warnings.into_texts().len())
+    }
+
+    #[test]
+    fn schemas_get_their_type() {
+        let (tool, _) = vetted(json!({"name": "x", "inputSchema": {}, "outputSchema": {}}));
+        let tool = tool.expect("it is valid");
+        for schema in [tool.input_schema, tool.output_schema.expect("it stays")] {
+            assert_eq!(schema["type"], "object");
+        }
     }
 
     #[test]
