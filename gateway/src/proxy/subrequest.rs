@@ -31,7 +31,12 @@ pub(super) async fn like(
     let (mut request, handle) = HttpSession::new_from_session(session);
     let read = request.read_request().await;
     read.map_err(|_| RequestError::Abort)?;
-    Ok((ServerSession::new_subrequest(request), handle))
+    let mut request = ServerSession::new_subrequest(request);
+    // Pingora copies the bytes that a subrequest was made from, without the changes to its head.
+    if matches!(session, ServerSession::Subrequest(_)) {
+        *request.req_header_mut() = session.req_header().clone();
+    }
+    Ok((request, handle))
 }
 
 /// The same with another body, of `length` bytes.
