@@ -185,6 +185,16 @@ fn a_stream_ends_with_the_usage_of_all_rounds() {
 }
 
 #[test]
+fn a_message_of_a_websocket_gets_the_tools() {
+    let world = world("max_rounds: 3");
+    let mut client = crate::websocket::Client::open(&world.node);
+    client.create("hi");
+    let last = client.last_event();
+    assert_eq!(last["type"], "response.completed", "{last}");
+    assert!(last.to_string().contains("read_file of"), "{last}");
+}
+
+#[test]
 fn an_answer_in_json_has_no_text_of_earlier_rounds() {
     let world = world("max_rounds: 3");
     for stream in [false, true] {
@@ -224,6 +234,7 @@ fn a_round_that_fails_ends_the_response_with_an_error() {
         .node
         .ask(&question("/v1/chat/completions", "fail", false));
     assert_eq!(whole.status(), 400, "{}", whole.text());
+    assert_eq!(whole.header("x-should-retry"), Some("false"));
     for path in ["/v1/chat/completions", "/v1/messages", "/v1/responses"] {
         let streamed = world.node.ask(&question(path, "fail", true));
         // Its first round has begun the response.

@@ -28,7 +28,7 @@ pub fn upgrade(path: &str) -> Ask {
 pub struct Client(pub WebSocket<TcpStream>);
 
 impl Client {
-    fn open(node: &Node) -> Self {
+    pub fn open(node: &Node) -> Self {
         Self::open_with(node, &handshake())
     }
 
@@ -51,7 +51,7 @@ impl Client {
         ))
     }
 
-    fn create(&mut self, input: &str) {
+    pub fn create(&mut self, input: &str) {
         let message = json!({"type": "response.create", "model": MODEL, "input": input});
         let sent = self.0.send(Message::text(message.to_string()));
         sent.expect("the connection is open");
@@ -69,7 +69,7 @@ impl Client {
         }
     }
 
-    fn last_event(&mut self) -> Value {
+    pub fn last_event(&mut self) -> Value {
         loop {
             let event = self.event().expect("the response goes on");
             let kind = event["type"].as_str().unwrap_or_default();

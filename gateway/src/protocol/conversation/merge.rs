@@ -25,8 +25,9 @@ pub(crate) trait ResponseMerger: Send {
     fn usage(&self) -> Value;
 
     /// Ends a round that is not the last. `history` has the model's message and the results of its
-    /// calls, written from the neutral model, and gets back what that has lost.
-    fn next_round(&mut self, history: &mut Vec<Value>);
+    /// calls, written from the neutral model, and gets back what that has lost. It is then appended to
+    /// `request`.
+    fn next_round(&mut self, request: &mut JsonObject<'_>, history: &mut Vec<Value>);
 
     /// Appends the events that end the response. `usage` replaces that of the last round.
     fn end_stream(&mut self, usage: Option<&Value>, out: &mut String);

@@ -93,9 +93,11 @@ impl Conversation {
         &mut self,
         answer: Vec<Part>,
         results: Vec<ToolResult>,
-        restore: impl FnOnce(&mut Vec<Value>),
+        restore: impl FnOnce(&mut JsonObject<'_>, &mut Vec<Value>),
     ) -> Result<(), TranslationError> {
         let results = results.into_iter().map(Content::ToolResult).map(Part::from);
+        let mut results: Vec<Part> = results.collect();
+        results.iter_mut().for_each(Part::correct_image_type);
         let turns = Request {
             messages: vec![
                 // A conversation begins with the user. This message is not used.
@@ -109,7 +111,7 @@ impl Conversation {
                 },
                 Message {
                     role: Role::User,
-                    parts: results.collect(),
+                    parts: results,
                 },
             ],
             ..Request::default()
@@ -120,14 +122,11 @@ impl Conversation {
         };
         let mut history = write_list(self.endpoint, &turns, field)?;
         history.drain(..history.len().min(1));
-        restore(&mut history);
         // A client with tools that demands a call expects one of its own in the end.
         let keep_any = self.has_own_tools;
         self.change(|endpoint, request| {
             tool_choice::end_forced_call(endpoint, request, keep_any);
-            if endpoint == Endpoint::Responses {
-                openai::responses::continue_input(request, &mut history);
-            }
+            restore(request, &mut history);
             append(request, field, history);
         })
     }

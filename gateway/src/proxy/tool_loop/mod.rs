@@ -81,7 +81,9 @@ pub(super) async fn serve(
             return reply.finish(session).await;
         }
         let results = reply.wait_for(session, run_all(runner, &calls)).await?;
-        let continued = conversation.push(response.parts, results, |it| reply.next_round(it));
+        let continued = conversation.push(response.parts, results, |request, history| {
+            reply.next_round(request, history)
+        });
         let continued = continued.and_then(|()| match round < runner.max_rounds() {
             true => Ok(()),
             false => conversation.forbid_calls(),

@@ -9,10 +9,9 @@ use pingora_core::protocols::http::ServerSession;
 use serde_json::Value;
 use tokio::time::{Instant, timeout_at};
 
-use crate::protocol::Endpoint;
 use crate::protocol::conversation::merge::{HiddenTools, ResponseMerger, add_usage};
 use crate::protocol::conversation::{Event, Notes, OutputFormat};
-use crate::protocol::translation;
+use crate::protocol::{Endpoint, JsonObject, translation};
 use crate::proxy::context::RequestContext;
 use crate::proxy::error_reply::{ErrorReason, ErrorReply};
 use crate::proxy::relay::KEEP_ALIVE;
@@ -37,6 +36,7 @@ pub(super) struct Reply {
     prompt: Option<HeaderValue>,
     /// The stream has begun.
     has_begun: bool,
+    has_run_tools: bool,
     keep_alive: Duration,
     last_sent: Instant,
     /// The usage of the earlier rounds; null in the first.
@@ -64,6 +64,7 @@ impl Reply {
             pending: String::new(),
             prompt: None,
             has_begun: false,
+            has_run_tools: false,
             keep_alive: ctx.live.bounds.keep_alive,
             last_sent: Instant::now(),
             usage: Value::Null,
@@ -77,6 +78,11 @@ impl Reply {
     /// Returns true if the stream has begun.
     pub(super) fn has_begun(&self) -> bool {
         self.has_begun
+    }
+
+    /// Returns true if a retry by the client would run tools a second time.
+    pub(super) fn has_run_tools(&self) -> bool {
+        self.has_run_tools
     }
 
     /// The version of the prompt that the first round used.
@@ -156,9 +162,10 @@ impl Reply {
     }
 
     /// Ends a round that is not the last, and completes its message in `history`.
-    pub(super) fn next_round(&mut self, history: &mut Vec<Value>) {
+    pub(super) fn next_round(&mut self, request: &mut JsonObject<'_>, history: &mut Vec<Value>) {
+        self.has_run_tools = true;
         add_usage(&mut self.usage, self.merger.usage());
-        self.merger.next_round(history);
+        self.merger.next_round(request, history);
         if self.wants_json {
             self.pending.clear();
             self.merger = translation::response_merger(self.endpoint, self.hidden.clone());
@@ -208,7 +215,9 @@ impl Reply {
         message: &str,
     ) -> Result<(), RequestError> {
         if !self.has_begun {
-            return Err(ErrorReply::new(ErrorReason::UpstreamFailed, message).into());
+            let mut error = ErrorReply::new(ErrorReason::UpstreamFailed, message);
+            error.should_retry = self.has_run_tools.then_some(false);
+            return Err(error.into());
         }
         let error = self.merger.stream_error(&self.request_id, message);
         self.pending.push_str(&error);

@@ -12,6 +12,7 @@ use crate::protocol::conversation::{Response, StreamEvent, StreamReader};
 use crate::protocol::{Endpoint, translation};
 use crate::proxy::answer::{pass_head, write_body};
 use crate::proxy::context::RequestContext;
+use crate::proxy::error_reply::SHOULD_RETRY;
 use crate::proxy::meter::{EventTooLarge, Events, WholeEvents};
 use crate::proxy::prompt;
 use crate::proxy::request_error::{RequestError, until_disconnect};
@@ -180,7 +181,7 @@ async fn end_stream(
 /// Decides by the head what is done with the body.
 async fn open(
     session: &mut ServerSession,
-    head: ResponseHeader,
+    mut head: ResponseHeader,
     reply: &mut Reply,
 ) -> Result<Body, RequestError> {
     if head.status.is_success() {
@@ -201,6 +202,10 @@ async fn open(
         );
         reply.fail(session, &why).await?;
         return Ok(Body::Ended);
+    }
+    if reply.has_run_tools() {
+        let inserted = head.insert_header(SHOULD_RETRY, "false");
+        inserted.map_err(|_| RequestError::Abort)?;
     }
     pass_head(session, head).await?;
     Ok(Body::Passed)

@@ -8,7 +8,7 @@ use crate::protocol::conversation::Event;
 use crate::protocol::conversation::merge::{
     HiddenTools, Indexes, ResponseMerger, add_delta, field, relay_event,
 };
-use crate::protocol::{JsonObject, anthropic, json_view as view};
+use crate::protocol::{JsonObject, anthropic, json_text};
 
 /// Merges messages, streamed or not.
 #[derive(Debug, Default)]
@@ -28,6 +28,7 @@ struct Round {
     /// All blocks, for the next request.
     blocks: BTreeMap<u64, Value>,
     usage: Value,
+    container: Value,
     has_hidden_call: bool,
     has_shown_call: bool,
     /// The data of `message_delta` and `message_stop`.
@@ -98,7 +99,8 @@ impl ResponseMerger for Merger {
         match kind.as_str() {
             "message_start" => {
                 let message = field(&data, "message");
-                self.count(message.get("usage").cloned().unwrap_or_default());
+                self.count(message["usage"].clone());
+                self.round.container = message["container"].clone();
                 if std::mem::replace(&mut self.has_started, true) {
                     return;
                 }
@@ -109,6 +111,10 @@ impl ResponseMerger for Merger {
             "content_block_delta" => self.append(index, field(&data, "delta")),
             "message_delta" => {
                 self.count(field(&data, "usage"));
+                add_delta(
+                    &mut self.round.container,
+                    field(&data, "delta")["container"].clone(),
+                );
                 self.round.delta = Some(event.data.to_owned());
                 return;
             }
@@ -132,6 +138,7 @@ impl ResponseMerger for Merger {
             return;
         };
         self.count(field(&message, "usage"));
+        self.round.container = field(&message, "container");
         for (index, block) in (0..).zip(message.items("content")) {
             if !self.begin_block(index, block.parse().unwrap_or_default()) {
                 self.content.push(block);
@@ -143,15 +150,22 @@ impl ResponseMerger for Merger {
         self.round.usage.clone()
     }
 
-    fn next_round(&mut self, history: &mut Vec<Value>) {
+    fn next_round(&mut self, request: &mut JsonObject<'_>, history: &mut Vec<Value>) {
         self.indexes.next_round();
         self.is_merged = true;
-        // The API refuses a message whose thinking comes from several responses.
-        self.content.retain(|block| {
-            let kind = view::field(block.as_bytes(), b"type").and_then(view::text);
-            !matches!(kind, Some(b"thinking" | b"redacted_thinking"))
-        });
-        let blocks = std::mem::take(&mut self.round).blocks;
+        let Round {
+            blocks, container, ..
+        } = std::mem::take(&mut self.round);
+        // Code that has called a tool goes on in its container.
+        if let Some(id) = container["id"].as_str().map(json_text) {
+            match request
+                .value("container")
+                .is_some_and(|it| it.starts_with('{'))
+            {
+                true => request.edit_object("container", |container| container.set("id", id)),
+                false => request.set("container", id),
+            }
+        }
         let is_lost = |block: &Value| match block["type"].as_str() {
             Some("thinking" | "redacted_thinking" | "tool_use") => false,
             Some("text") => block["citations"].is_array(),

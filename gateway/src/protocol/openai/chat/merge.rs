@@ -201,7 +201,7 @@ impl ResponseMerger for Merger {
         self.round.usage.clone()
     }
 
-    fn next_round(&mut self, history: &mut Vec<Value>) {
+    fn next_round(&mut self, _: &mut JsonObject<'_>, history: &mut Vec<Value>) {
         let round = std::mem::take(&mut self.round);
         self.is_merged = true;
         self.text.push_str(&round.text);

@@ -6,12 +6,12 @@ use crate::protocol::conversation::Event;
 use crate::protocol::conversation::merge::{
     HiddenTools, Indexes, ResponseMerger, field, relay_event,
 };
-use crate::protocol::{JsonObject, json_view as view, openai};
+use crate::protocol::{JsonObject, json_text, json_view as view, openai};
 
 /// Merges responses, streamed or not.
 ///
-/// A stream begins with the id of the first round and ends with that of the last. Only that one can
-/// be continued: the others wait for the results of their calls.
+/// A stream keeps the id of its first round, because the official SDK raises an error if it changes.
+/// Other responses have that of the last round, the only one that can be continued by its id.
 #[derive(Debug, Default)]
 pub(crate) struct Merger {
     hidden: HiddenTools,
@@ -61,6 +61,9 @@ impl Merger {
     }
 
     fn relay(&mut self, kind: &str, mut data: JsonObject<'_>, out: &mut String) {
+        if let Some(id) = self.id.as_deref().filter(|_| self.is_merged) {
+            data.edit_object("response", |response| response.set("id", json_text(id)));
+        }
         if data.value("sequence_number").is_some() {
             data.set("sequence_number", self.sequence_number.to_string());
         }
@@ -130,7 +133,7 @@ impl ResponseMerger for Merger {
         self.round.usage.clone()
     }
 
-    fn next_round(&mut self, history: &mut Vec<Value>) {
+    fn next_round(&mut self, request: &mut JsonObject<'_>, history: &mut Vec<Value>) {
         self.indexes.next_round();
         self.is_merged = true;
         self.earlier.append(&mut self.shown());
@@ -142,6 +145,7 @@ impl ResponseMerger for Merger {
             history.retain(|item| item["type"] == "function_call_output");
             history.splice(..0, output.iter().filter_map(|item| item.parse().ok()));
         }
+        continue_input(request, history);
     }
 
     fn end_stream(&mut self, usage: Option<&Value>, out: &mut String) {
@@ -164,7 +168,7 @@ impl ResponseMerger for Merger {
 }
 
 /// Prepares the `input` of a request and the items that are appended to it for the next round.
-pub(crate) fn continue_input(request: &mut JsonObject<'_>, history: &mut Vec<Value>) {
+fn continue_input(request: &mut JsonObject<'_>, history: &mut Vec<Value>) {
     if request.value("conversation").is_some() {
         // The provider has added the round's input and output to it.
         request.take("input");

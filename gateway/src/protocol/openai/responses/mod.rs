@@ -19,7 +19,7 @@ mod write_request;
 mod write_response;
 mod write_stream;
 
-pub(crate) use merge::{Merger, continue_input};
+pub(crate) use merge::Merger;
 pub(crate) use read_request::read_request;
 pub(crate) use read_response::{has_failed_unbilled, read_response};
 pub(crate) use read_stream::Reader;

@@ -4,7 +4,6 @@ use serde_json::{Value, json};
 
 use crate::protocol::conversation::merge::{HiddenTools, ResponseMerger};
 use crate::protocol::conversation::{Caller, Content, Event, Response, StopReason, ToolCall};
-use crate::protocol::openai::responses::continue_input;
 use crate::protocol::translation::{
     read_response, response_merger, stream_reader, stream_writer, write_response,
 };
@@ -57,7 +56,7 @@ fn merged(endpoint: Endpoint, is_stream: bool, rounds: &[Vec<Content>]) -> Respo
     let (mut out, mut document) = (String::new(), String::new());
     for (number, content) in rounds.iter().enumerate() {
         if number > 0 {
-            merger.next_round(&mut Vec::new());
+            merger.next_round(&mut JsonObject::default(), &mut Vec::new());
         }
         if is_stream {
             let (mut writer, mut stream) = (stream_writer(endpoint, caller.clone()), String::new());
@@ -146,7 +145,7 @@ fn messages_keep_searches_and_citations() {
     );
     let written = json!({"type": "tool_use", "id": "t_1"});
     let mut history = vec![json!({"content": [{"type": "text", "text": "a"}, written]})];
-    merger.next_round(&mut history);
+    merger.next_round(&mut JsonObject::default(), &mut history);
     let cited = json!({"type": "text", "text": "a", "citations": [{"url": "u"}]});
     assert_eq!(
         history[0]["content"],
@@ -157,7 +156,7 @@ fn messages_keep_searches_and_citations() {
 }
 
 #[test]
-fn responses_keep_hosted_items_and_end_with_the_last_id() {
+fn responses_keep_hosted_items_and_the_first_id() {
     let picture = json!({"type": "image_generation_call", "id": "ig", "result": "x"});
     let reasoning = json!({"type": "reasoning", "id": "rs"});
     let hidden = json!({"type": "function_call", "name": "hidden"});
@@ -178,7 +177,7 @@ fn responses_keep_hosted_items_and_end_with_the_last_id() {
     assert_eq!(relayed(&mut *merger, &first), first[..3]);
     let result = json!({"type": "function_call_output"});
     let mut history = vec![json!({"type": "function_call"}), result.clone()];
-    merger.next_round(&mut history);
+    merger.next_round(&mut JsonObject::default(), &mut history);
     assert_eq!(json!(history), json!([picture, reasoning, hidden, result]));
     let second = relayed(&mut *merger, &stream("r2", &[&picture]));
     let places = ["sequence_number", "output_index"].map(|name| &second[0][name]);
@@ -186,7 +185,7 @@ fn responses_keep_hosted_items_and_end_with_the_last_id() {
     let mut out = String::new();
     merger.end_stream(Some(&json!({"total_tokens": 7})), &mut out);
     let end: Value = events(&out).next().unwrap().data.parse().unwrap();
-    let expected = json!({"id": "r2", "output": [picture, picture], "usage": {"total_tokens": 7}});
+    let expected = json!({"id": "r1", "output": [picture, picture], "usage": {"total_tokens": 7}});
     assert_eq!(
         (&end["response"], &end["sequence_number"]),
         (&expected, &json!(4))
@@ -211,7 +210,7 @@ fn the_next_input_has_nothing_that_the_provider_has_or_cannot_find() {
     ] {
         let mut request = JsonObject::parse(request).unwrap();
         let mut history = vec![reasoning.clone(), call.clone(), result.clone()];
-        continue_input(&mut request, &mut history);
+        merger(Endpoint::Responses).next_round(&mut request, &mut history);
         assert_eq!(
             (request.value("input").is_some(), json!(history)),
             (has_input, expected)
@@ -242,7 +241,7 @@ fn chunks_of_later_rounds_continue_the_first() {
     let mut merger = merger(Endpoint::ChatCompletions);
     assert_eq!(relayed(&mut *merger, &first), first[..2]);
     let mut history = vec![json!({})];
-    merger.next_round(&mut history);
+    merger.next_round(&mut JsonObject::default(), &mut history);
     assert_eq!(history[0], json!({"reasoning_details": [detail(0, "xy")]}));
     let calls = |index, name| json!({"tool_calls": [{"index": index, "function": {"name": name}}]});
     let second = [
@@ -262,4 +261,27 @@ fn chunks_of_later_rounds_continue_the_first() {
         chunk("c1", calls(0, "own")),
     ];
     assert_eq!(relayed(&mut *merger, &second), expected);
+}
+
+#[test]
+fn thinking_stays_and_the_container_is_used_again() {
+    let thinking = json!({"type": "thinking", "thinking": "", "signature": "s"});
+    let first = json!({"container": {"id": "c"}, "content": [thinking]});
+    for (request, expected) in [
+        ("{}", r#"{"container":"c"}"#),
+        (
+            r#"{"container":{"skills":[]}}"#,
+            r#"{"container":{"skills":[],"id":"c"}}"#,
+        ),
+    ] {
+        let (mut merger, mut request) = (
+            merger(Endpoint::Messages),
+            JsonObject::parse(request).unwrap(),
+        );
+        merger.read_document(&first.to_string());
+        merger.next_round(&mut request, &mut Vec::new());
+        assert_eq!(request.to_string(), expected);
+        let merged = merger.end_document("{}", None);
+        assert_eq!(merged, Some(json!({"content": [thinking]}).to_string()));
+    }
 }

@@ -66,7 +66,11 @@ fn calls_and_results_follow_the_messages() {
             "{before}"
         );
         let answer = vec![Content::ToolCall(called).into()];
-        conversation.push(answer, vec![result()], |_| ()).unwrap();
+        let mut merger = translation::response_merger(endpoint, conversation.added());
+        let pushed = conversation.push(answer, vec![result()], |request, history| {
+            merger.next_round(request, history)
+        });
+        pushed.unwrap();
         conversation.forbid_calls().unwrap();
         assert!(
             conversation.body().contains(r#""x":1.50"#),
@@ -114,7 +118,9 @@ fn a_call_is_forced_only_in_the_first_round() {
     let mut conversation = made.expect("it is valid");
     assert!(conversation.body().contains(r#""tool_choice":"required""#));
     let answer = vec![Content::ToolCall(call("web__search")).into()];
-    conversation.push(answer, vec![result()], |_| ()).unwrap();
+    conversation
+        .push(answer, vec![result()], |_, _| ())
+        .unwrap();
     assert!(conversation.body().contains(r#""tool_choice":"auto""#));
 }
 
@@ -140,4 +146,27 @@ fn added_schemas_have_nothing_that_openai_refuses() {
         assert_eq!(sent.get("anyOf"), None);
         assert_eq!(sent["properties"], expected);
     }
+}
+
+#[test]
+fn a_picture_is_labelled_by_its_content() {
+    let (endpoint, body, _) = CASES[1];
+    let mut conversation = Conversation::new(endpoint, body, &[tool("a")]).unwrap();
+    let picture = r#"{"max_tokens":1,"model":"m","messages":[{"role":"user","content":[{"type":"image",
+        "source":{"type":"base64","media_type":"image/jpeg","data":"iVBORw0KGgoAAAANSUhEUg=="}}]}]}"#;
+    let read = translation::read_request(endpoint, picture.as_bytes(), &mut Notes::default());
+    let content = read.unwrap().messages.remove(0).parts;
+    let (answer, results) = (
+        vec![Content::ToolCall(call("a")).into()],
+        vec![ToolResult {
+            content,
+            ..result()
+        }],
+    );
+    conversation.push(answer, results, |_, _| ()).unwrap();
+    assert!(
+        conversation.body().contains("image/png"),
+        "{}",
+        conversation.body()
+    );
 }
