@@ -35,12 +35,13 @@ const OF_ACCOUNT: [&str; 18] = [
 ];
 
 /// Messages of providers that report a credential error with status 400.
-const OF_ACCOUNT_IN_400: [&str; 9] = [
+const OF_ACCOUNT_IN_400: [&str; 10] = [
     "reached your specified",
     "your credit balance is too low",
     "this organization has been disabled",
     "api key not valid",
     "api key expired",
+    "api key not found",
     "incorrect api key provided",
     // Google. The code `FAILED_PRECONDITION` alone may also be about a file of the client.
     "free tier is not available in your country",

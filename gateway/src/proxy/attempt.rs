@@ -458,13 +458,19 @@ async fn open(
             // Boxed: large beside what a response in one piece needs.
             Box::pin(opening::read(body, endpoint, min_rate)).await
         }
-        false if is_stream => return Ok((parts, Body::Flowing(body))),
+        false if is_stream && !opening::is_doubtful(&parts, &body) => {
+            return Ok((parts, Body::Flowing(body)));
+        }
         false => opening::read_whole(&parts, body, endpoint).await,
     };
     let now = ctx.services.clock.now();
     Err(match begins {
         Opening::Output => return Ok((parts, body)),
         Opening::Slow => AttemptError::Slow,
+        Opening::Invalid => {
+            let why = "its body is empty or a web page; check `base_url`";
+            AttemptError::Send(SendError::Protocol(why.into()))
+        }
         Opening::Lost => AttemptError::StreamLost(Box::new((parts, body))),
         Opening::Error(event) => {
             let mut error = ProviderError::in_stream(event.clone(), upstream, ours, now);

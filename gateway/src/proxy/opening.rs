@@ -43,6 +43,8 @@ pub(super) enum Opening {
     Slow,
     /// It ended, or the connection failed.
     Lost,
+    /// With a web page, or nothing at all.
+    Invalid,
 }
 
 /// Returns true if the beginning of the response can be read.
@@ -61,7 +63,11 @@ pub(super) async fn read_whole(
 ) -> (Opening, Body) {
     let until = Instant::now() + TIME_MAX;
     let (mut ahead, mut held) = (VecDeque::new(), 0);
+    let is_json = is_always_json(endpoint) && Coding::of(&parts.headers) == Some(Coding::Identity);
     let opening = loop {
+        if is_json && is_markup(&ahead) {
+            break Opening::Invalid;
+        }
         if held >= BYTES_MAX {
             break Opening::Output;
         }
@@ -73,6 +79,7 @@ pub(super) async fn read_whole(
             Err(_) => break Opening::Output,
             // Without a length, one that was cut short ends like a complete one.
             Ok(None) if is_cut_short(parts, &ahead) => break Opening::Lost,
+            Ok(None) if is_json && held == 0 => break Opening::Invalid,
             Ok(None) if is_error(&ahead, endpoint) => break Opening::Error(joined(&ahead)),
             Ok(None) => break Opening::Output,
             Ok(Some(Ok(frame))) => {
@@ -87,6 +94,33 @@ pub(super) async fn read_whole(
         }
     };
     (opening, Body::Opened { ahead, rest: body })
+}
+
+/// Returns true if what should be a stream may be a web page, or is empty.
+pub(super) fn is_doubtful(parts: &Parts, body: &AnswerBody) -> bool {
+    let kind = parts.headers.get(header::CONTENT_TYPE);
+    body.is_end_stream() || kind.is_some_and(|kind| kind.as_bytes().starts_with(b"text/html"))
+}
+
+fn is_always_json(endpoint: Endpoint) -> bool {
+    use Endpoint::{
+        ChatCompletions, Completions, Converse, Embeddings, GenerateContent, Messages, Responses,
+    };
+    matches!(
+        endpoint,
+        ChatCompletions
+            | Completions
+            | Converse
+            | Embeddings
+            | GenerateContent
+            | Messages
+            | Responses
+    )
+}
+
+fn is_markup(read: &VecDeque<Result<Bytes, ()>>) -> bool {
+    let mut bytes = read.iter().flatten().flatten();
+    bytes.find(|byte| !byte.is_ascii_whitespace()) == Some(&b'<')
 }
 
 fn is_cut_short(parts: &Parts, read: &VecDeque<Result<Bytes, ()>>) -> bool {

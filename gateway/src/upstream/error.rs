@@ -57,8 +57,8 @@ pub enum SendError {
     /// The connection ended before the head of a response.
     #[error("the connection was closed before a response: {}", Causes(.0.as_ref()))]
     Closed(#[source] BoxError),
-    /// The provider's response is not HTTP.
-    #[error("the response is not valid HTTP: {}", Causes(.0.as_ref()))]
+    /// The provider's response is not HTTP, or not that of an API.
+    #[error("the response is not valid: {}", Causes(.0.as_ref()))]
     Protocol(#[source] BoxError),
 }
 

@@ -133,6 +133,30 @@ fn an_answer_without_a_length_that_is_cut_short_stays_cut() {
     }
 }
 
+#[test]
+fn a_web_page_or_an_empty_body_is_no_answer() {
+    for (page, stream) in [
+        ("\n<html>", false),
+        ("<html>", true),
+        ("", false),
+        ("", true),
+    ] {
+        let upstream = Upstream::start(move |exchange| match exchange.number {
+            0 => exchange.reply(200, &[("content-type", "text/html")], page.as_bytes()),
+            // Some servers label everything so.
+            _ => {
+                let answer = chat_completion("pong", 10, 5).to_string();
+                exchange.reply(200, &[("content-type", "text/html")], answer.as_bytes());
+            }
+        });
+        let node = Node::start(&Conf::for_upstream(upstream.address));
+        let mut body = crate::harness::api::chat("gpt-4o-mini", 10);
+        body["stream"] = stream.into();
+        let text = node.post("/v1/chat/completions", &body).text();
+        assert!(text.contains("pong"), "{page:?} {stream}: {text}");
+    }
+}
+
 fn gzip(text: &str) -> Vec<u8> {
     let mut writer = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
     writer.write_all(text.as_bytes()).expect("gzip");

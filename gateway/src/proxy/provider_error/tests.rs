@@ -43,6 +43,7 @@ fn errors_are_told_apart() {
         (400, r#"{"error":{"type":"invalid_request_error","message":"Your credit balance is too low to use the API"}}"#, Credential),
         (400, r#"{"error":{"status":"INVALID_ARGUMENT","message":"API key not valid. Please pass a valid one."}}"#, Credential),
         (400, r#"{"error":{"status":"INVALID_ARGUMENT","message":"API key expired. Please renew it."}}"#, Credential),
+        (400, r#"{"error":{"status":"INVALID_ARGUMENT","message":"API Key not found. Pass a valid one."}}"#, Credential),
         (400, r#"{"code":"invalid argument","error":"Incorrect API key provided: xa***01."}"#, Credential),
         (400, r#"{"error":{"status":"FAILED_PRECONDITION","message":"Gemini API free tier is not available in your country. Please enable billing."}}"#, Credential),
         (400, r#"{"error":{"status":"FAILED_PRECONDITION","message":"User location is not supported for the API use."}}"#, Credential),
