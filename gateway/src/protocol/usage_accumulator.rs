@@ -162,6 +162,9 @@ impl UsageAccumulator {
             _ => {
                 let groq = json.field(b"x_groq").and_then(|x| view::field(x, b"usage"));
                 self.usage = openai::usage(usage).or_else(|| openai::usage(groq?));
+                // Some servers fill the field with zeros, because they do not count.
+                let is_chat = matches!(endpoint, Endpoint::ChatCompletions | Endpoint::Completions);
+                self.usage.take_if(|usage| is_chat && usage.is_zero());
                 let cited = endpoint == Endpoint::ChatCompletions && json.cites();
                 self.hosted.searches_seen = json.searches().max(u64::from(cited));
             }

@@ -158,6 +158,53 @@ fn the_fallback_of_a_provider_costs_its_own_price() {
     assert_eq!(node.records_exactly(1)[0].cost_nano_usd, 100_000_000);
 }
 
+#[test]
+fn a_prompt_that_is_reported_as_zero_is_estimated() {
+    let upstream = Upstream::start(|exchange| {
+        let answer = match exchange.seen.path.ends_with("/messages") {
+            true => json!({"type": "message", "content": [], "stop_reason": "end_turn",
+                "usage": {"input_tokens": 0, "output_tokens": 0}}),
+            false => crate::harness::upstream::chat_completion("hi", 0, 0),
+        };
+        exchange.json(200, &answer);
+    });
+    let mut conf = Conf::for_upstream(upstream.address);
+    conf.models += &crate::harness::conf::model("m", "anthropic", "{input: 1, output: 1}", 2_000);
+    let node = Node::start(&conf);
+    for (path, model) in [
+        ("/v1/chat/completions", "gpt-4o-mini"),
+        ("/v1/messages", "m"),
+    ] {
+        let body = crate::harness::api::chat(model, 10);
+        assert_eq!(node.post(path, &body).status(), 200);
+    }
+    for record in node.records_exactly(2) {
+        assert!(record.cost_nano_usd > 0, "{record:?}");
+        assert_eq!(record.basis, "partial_estimate");
+    }
+}
+
+#[test]
+fn priority_costs_more_at_fireworks_although_it_is_not_reported() {
+    let upstream = answers_as("any");
+    let price = "{input: 1, output: 0, tiers: {priority: {input: 3}}}";
+    for (model, cost) in [
+        ("accounts/fireworks/models/m", 30_000_000),
+        ("m", 10_000_000),
+    ] {
+        let mut conf = Conf::for_upstream(upstream.address);
+        let line = format!(
+            "  - {{name: fast, upstream_name: {model}, provider: openai, price: {price}}}\n"
+        );
+        conf.models += &line;
+        let node = Node::start(&conf);
+        let mut body = crate::harness::api::chat("fast", 10);
+        body["service_tier"] = "priority".into();
+        assert_eq!(node.post("/v1/chat/completions", &body).status(), 200);
+        assert_eq!(node.records_exactly(1)[0].cost_nano_usd, cost, "{model}");
+    }
+}
+
 /// A provider whose answers name `model`, with 10,000 tokens of input and 2,000 of output.
 fn answers_as(model: &'static str) -> Upstream {
     Upstream::start(move |exchange| {

@@ -293,7 +293,15 @@ impl Meter {
 
     /// The provider's own usage for the whole response, hosted tools included.
     pub fn reported(&self) -> Option<Usage> {
-        self.tally.total().filter(|_| self.tally.usage_is_final)
+        let usage = self.tally.total().filter(|_| self.tally.usage_is_final);
+        usage.filter(|usage| !self.lacks_prompt(usage))
+    }
+
+    /// Returns true if a message reports no prompt: servers that translate it from another protocol
+    /// begin with a zero, and some never correct it. Only a refusal is really free.
+    fn lacks_prompt(&self, usage: &Usage) -> bool {
+        let is_billed = self.finish_reason() != Some("refusal");
+        self.endpoint == Endpoint::Messages && is_billed && usage.prompt() == 0
     }
 
     /// The model calls that make up [`Meter::reported`], each billed by itself,
@@ -337,6 +345,9 @@ impl Meter {
             input: prompt_estimate.0,
             ..Usage::default()
         });
+        if self.lacks_prompt(&usage) {
+            usage.input = prompt_estimate.0;
+        }
         let estimate = match has_text(self.endpoint) {
             false => 0,
             true => self.relayed_output_bytes().div_ceil(BYTES_PER_TOKEN),

@@ -24,7 +24,7 @@ mod trace;
 
 use abandoned::AbandonedAttempt;
 pub(super) use request_cost::RequestCost;
-use request_cost::routed_call;
+use request_cost::{billed_terms, routed_call};
 pub(super) use trace::export_refused;
 
 use super::attempt_trail::AttemptTrail;
@@ -420,7 +420,7 @@ impl RequestAccount {
                     (by, _) => (by, usage),
                 });
                 let calls = calls.chain(routed_call(served, meter, usage));
-                RequestCost::new(served, calls, meter.terms(), named)
+                RequestCost::new(served, calls, billed_terms(served, meter, asked), named)
             }
             // Terms that the response has not stated are assumed to be as
             // requested.

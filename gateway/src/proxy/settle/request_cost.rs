@@ -78,6 +78,24 @@ impl RequestCost {
     }
 }
 
+/// Returns the terms that a response reports. Fireworks reports no tier: it serves a request with
+/// priority, or not at all.
+pub(super) fn billed_terms<'a>(
+    served: &AttemptTarget,
+    meter: &'a Meter,
+    asked: &'a PriceTerms,
+) -> &'a PriceTerms {
+    let is_fireworks = served
+        .model()
+        .upstream_name
+        .starts_with("accounts/fireworks/");
+    let has_priority = asked.tier.as_deref() == Some("priority");
+    match is_fireworks && has_priority && meter.terms().is_standard() {
+        true => asked,
+        false => meter.terms(),
+    }
+}
+
 /// Returns the call of the model that a router has chosen, which is billed beside the router's fee.
 pub(super) fn routed_call<'a>(
     served: &AttemptTarget,

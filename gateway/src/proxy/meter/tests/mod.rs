@@ -470,7 +470,7 @@ fn odd_usage_is_read_with_care() {
     let mistral = r#"{"prompt_tokens":10,"completion_tokens":0,"num_cached_tokens":7}"#;
     assert_eq!(chat(mistral), Some(usage(3, 7, 0, 0, 0)));
     let zeros = r#"{"prompt_tokens":0,"completion_tokens":0,"total_tokens":0}"#;
-    assert_eq!(chat(zeros), Some(Usage::default()));
+    assert_eq!(chat(zeros), None, "the server does not count");
     let huge = r#"{"prompt_tokens":99999999999999999999,"completion_tokens":-3}"#;
     assert_eq!(chat(huge), Some(usage(u64::MAX, 0, 0, 0, 0)));
     let float = r#"{"prompt_tokens":12.0,"completion_tokens":1e2}"#;
