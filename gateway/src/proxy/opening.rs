@@ -43,7 +43,7 @@ pub(super) enum Opening {
     Slow,
     /// It ended, or the connection failed.
     Lost,
-    /// With a web page, or nothing at all.
+    /// With a web page, which may be empty.
     Invalid,
 }
 
@@ -79,7 +79,7 @@ pub(super) async fn read_whole(
             Err(_) => break Opening::Output,
             // Without a length, one that was cut short ends like a complete one.
             Ok(None) if is_cut_short(parts, &ahead) => break Opening::Lost,
-            Ok(None) if is_json && held == 0 => break Opening::Invalid,
+            Ok(None) if is_json && held == 0 && is_html(parts) => break Opening::Invalid,
             Ok(None) if is_error(&ahead, endpoint) => break Opening::Error(joined(&ahead)),
             Ok(None) => break Opening::Output,
             Ok(Some(Ok(frame))) => {
@@ -96,10 +96,10 @@ pub(super) async fn read_whole(
     (opening, Body::Opened { ahead, rest: body })
 }
 
-/// Returns true if what should be a stream may be a web page, or is empty.
-pub(super) fn is_doubtful(parts: &Parts, body: &AnswerBody) -> bool {
+/// Returns true if a response is labelled as a web page. Some servers label their JSON so.
+pub(super) fn is_html(parts: &Parts) -> bool {
     let kind = parts.headers.get(header::CONTENT_TYPE);
-    body.is_end_stream() || kind.is_some_and(|kind| kind.as_bytes().starts_with(b"text/html"))
+    kind.is_some_and(|kind| kind.as_bytes().starts_with(b"text/html"))
 }
 
 fn is_always_json(endpoint: Endpoint) -> bool {

@@ -134,7 +134,7 @@ fn an_answer_without_a_length_that_is_cut_short_stays_cut() {
 }
 
 #[test]
-fn a_web_page_or_an_empty_body_is_no_answer() {
+fn a_web_page_is_no_answer() {
     for (page, stream) in [
         ("\n<html>", false),
         ("<html>", true),
