@@ -132,6 +132,13 @@ def test_a_server_killed_during_a_call(tyr):
         records = [one for one in tyr.records() if one["endpoint"] == "mcp"]
         return [one for one in records if one["provider"] == "remote"]
 
+    def try_echo(session, loop):
+        call = session.call_tool("remote__echo", {"message": "back"})
+        try:
+            return asyncio.run_coroutine_threadsafe(call, loop).result()
+        except MCPError:
+            return None
+
     def received():
         return (tyr.folder / "remote.log").read_text().count("MCP POST request")
 
@@ -152,12 +159,10 @@ def test_a_server_killed_during_a_call(tyr):
                 await asyncio.wait_for(call, 20)
             assert failed.value.error.data == {"reason": "closed", "server": "remote"}
             tyr.remote.start()
-            while True:
-                try:
-                    echo = await session.call_tool("remote__echo", {"message": "back"})
-                    break
-                except MCPError:
-                    await asyncio.sleep(0.1)
+            loop = asyncio.get_running_loop()
+            echo = await asyncio.to_thread(
+                eventually, "the server is back", lambda: try_echo(session, loop), 60
+            )
             assert "back" in echo.content[0].text
 
     asyncio.run(asyncio.wait_for(exchange(), 90))
