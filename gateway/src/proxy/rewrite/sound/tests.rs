@@ -1,0 +1,89 @@
+use proptest::prelude::*;
+
+use super::*;
+
+fn filled(head: &[u8], len: usize) -> Vec<u8> {
+    let mut file = head.to_vec();
+    file.resize(len, 0);
+    file
+}
+
+#[test]
+fn heads_tell_the_length() {
+    let mut wav = b"RIFF\0\0\0\0WAVEfmt \x10\0\0\0\x01\0\x01\0".to_vec();
+    wav.extend(16_000_u32.to_le_bytes());
+    wav.extend(32_000_u32.to_le_bytes());
+    let mut flac = b"fLaC\0\0\0\x22".to_vec();
+    flac.resize(18, 0);
+    flac.extend(((44_100_u64 << 44) | 441_000).to_be_bytes());
+    let mut mp4 = b"\0\0\0\x0cftypM4A \0\0\0\x24moov\0\0\0\x1cmvhd".to_vec();
+    mp4.extend([0; 12]);
+    mp4.extend(1_000_u32.to_be_bytes());
+    mp4.extend(30_500_u32.to_be_bytes());
+    // 128 kbit/s, 44.1 kHz, after an empty tag.
+    let mp3 = b"ID3\x04\0\0\0\0\0\0\xff\xfb\x90\x64";
+    let variable = [
+        &filled(b"\xff\xfb\x90\xc0", 21)[..],
+        b"Xing\0\0\0\x01\0\0\x08\xf8",
+    ]
+    .concat();
+    let mut opus = filled(&[&filled(b"OggS", 28)[..], b"OpusHead"].concat(), 40_000);
+    opus.extend([&b"OggS\0\x04"[..], &(48_000_u64 * 30).to_le_bytes()].concat());
+    for (file, expected) in [
+        // 2,296 frames.
+        (filled(&variable, 160_000), 60),
+        (opus, 31),
+        (filled(&wav, 320_044), 11),
+        (filled(&flac, 400_000), 11),
+        (filled(&mp4, 200_000), 31),
+        (filled(mp3, 160_000), 10),
+        (filled(b"OggS", 40_000), 10),
+        (filled(&flac, 300), 3),
+        (Vec::new(), 1),
+    ] {
+        assert_eq!(seconds(&file), expected, "{:?}", &file[..file.len().min(4)]);
+    }
+}
+
+/// Twenty seconds of silence each, written by FFmpeg. All but `finished` went to a pipe, as from a
+/// recorder, so their heads have no length.
+const RECORDINGS: [(&str, &[u8]); 7] = [
+    ("live.webm", include_bytes!("recordings/live.webm")),
+    ("finished.webm", include_bytes!("recordings/finished.webm")),
+    ("fragments.mp4", include_bytes!("recordings/fragments.mp4")),
+    ("video.mp4", include_bytes!("recordings/video.mp4")),
+    ("finished.mp4", include_bytes!("recordings/finished.mp4")),
+    ("live.flac", include_bytes!("recordings/live.flac")),
+    ("live.ogg", include_bytes!("recordings/live.ogg")),
+];
+
+#[test]
+fn recordings_have_their_length() {
+    for (name, file) in RECORDINGS {
+        let found = seconds(file);
+        assert!((20..=21).contains(&found), "{name}: {found}");
+    }
+}
+
+proptest! {
+    #[test]
+    fn a_damaged_recording_has_a_length(
+        which in 0..RECORDINGS.len(),
+        end in any::<prop::sample::Index>(),
+        changes in prop::collection::vec(any::<(prop::sample::Index, u8)>(), 0..20),
+    ) {
+        let mut file = RECORDINGS[which].1.to_vec();
+        file.truncate(end.index(file.len()) + 1);
+        for (at, byte) in changes {
+            let at = at.index(file.len().min(1_000));
+            file[at] = byte;
+        }
+        prop_assert!((1..=file.len() as u64 / 100 + 1).contains(&seconds(&file)));
+    }
+
+    #[test]
+    fn any_file_has_a_length(kind in 0..5_usize, rest in prop::collection::vec(any::<u8>(), 0..80)) {
+        let heads: [&[u8]; 5] = [b"RIFF0000WAVEfmt ", b"fLaC", b"0000ftypmvhd", b"ID3", b"\xff\xfb"];
+        prop_assert!(seconds(&[heads[kind], &rest].concat()) >= 1);
+    }
+}

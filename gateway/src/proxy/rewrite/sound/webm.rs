@@ -1,0 +1,59 @@
+//! The length of a WebM or Matroska file (RFC 9559). Browsers write no duration, so it is the time
+//! from the first block to the last.
+
+use super::{ELEMENTS_MAX, number, whole_seconds};
+
+const SEGMENT: u64 = 0x1853_8067;
+const INFO: u64 = 0x1549_a966;
+const TIMESTAMP_SCALE: u64 = 0x2a_d7b1;
+const CLUSTER: u64 = 0x1f43_b675;
+const TIMESTAMP: u64 = 0xe7;
+const BLOCK_GROUP: u64 = 0xa0;
+const BLOCK: u64 = 0xa1;
+const SIMPLE_BLOCK: u64 = 0xa3;
+
+pub(super) fn seconds(file: &[u8]) -> Option<u64> {
+    if !file.starts_with(b"\x1a\x45\xdf\xa3") {
+        return None;
+    }
+    let (mut nanos_per_tick, mut cluster) = (1_000_000, 0_u64);
+    let (mut first, mut last) = (u64::MAX, 0);
+    let mut rest = file;
+    for (id, content) in std::iter::from_fn(|| next_element(&mut rest)).take(ELEMENTS_MAX) {
+        match id {
+            TIMESTAMP_SCALE => nanos_per_tick = number(content, 0, content.len().min(8))?,
+            TIMESTAMP => cluster = number(content, 0, content.len().min(8))?,
+            BLOCK | SIMPLE_BLOCK => {
+                // The number of the track comes first.
+                let offset = content.get(field_len(content)?..)?.first_chunk()?;
+                let time = cluster.saturating_add_signed(i16::from_be_bytes(*offset).into());
+                (first, last) = (first.min(time), last.max(time));
+            }
+            _ => {}
+        }
+    }
+    let nanos = last.checked_sub(first)?.saturating_mul(nanos_per_tick);
+    whole_seconds(nanos, 1_000_000_000)
+}
+
+/// Takes the id and content of the next element. Those that contain blocks are entered instead: in a
+/// live recording their size is unknown.
+fn next_element<'a>(rest: &mut &'a [u8]) -> Option<(u64, &'a [u8])> {
+    let id_len = field_len(rest)?;
+    let size_len = field_len(rest.get(id_len..)?)?;
+    let id = number(rest, 0, id_len)?;
+    let size = match id {
+        SEGMENT | INFO | CLUSTER | BLOCK_GROUP => 0,
+        _ => number(rest, id_len, size_len)? & ((1 << (7 * size_len)) - 1),
+    };
+    let body = rest.get(id_len + size_len..)?;
+    let (content, after) = body.split_at_checked(usize::try_from(size).ok()?)?;
+    *rest = after;
+    Some((id, content))
+}
+
+/// The length of a variable-size integer, which its leading zeros state.
+fn field_len(bytes: &[u8]) -> Option<usize> {
+    let first = bytes.first().filter(|first| **first != 0)?;
+    Some(first.leading_zeros() as usize + 1)
+}
