@@ -27,6 +27,7 @@ pub(crate) struct UsageAccumulator {
     pub(crate) usage: Option<Usage>,
     /// `usage` covers the whole response.
     pub(crate) usage_is_final: bool,
+    pub(crate) missing: MissingCounts,
     pub(crate) terminal: bool,
     pub(crate) error: bool,
     /// The text of the response is complete, in every choice seen so far.
@@ -45,6 +46,13 @@ pub(crate) struct UsageAccumulator {
     pub(crate) hosted: Hosted,
     pub(crate) message: AnthropicUsage,
     pub(super) choices: Choices,
+}
+
+/// The counts that a provider has left out of its usage, where they stand as zero.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct MissingCounts {
+    pub(crate) prompt: bool,
+    pub(crate) answer: bool,
 }
 
 /// Tools that the provider ran, billed in addition to the model's tokens.
@@ -161,7 +169,9 @@ impl UsageAccumulator {
             Endpoint::Messages => self.message_usage(usage),
             _ => {
                 let groq = json.field(b"x_groq").and_then(|x| view::field(x, b"usage"));
-                self.usage = openai::usage(usage).or_else(|| openai::usage(groq?));
+                self.usage = self
+                    .openai_usage(usage)
+                    .or_else(|| self.openai_usage(groq?));
                 // Some servers fill the field with zeros, because they do not count.
                 let is_chat = matches!(endpoint, Endpoint::ChatCompletions | Endpoint::Completions);
                 self.usage.take_if(|usage| is_chat && usage.is_zero());

@@ -185,6 +185,60 @@ fn a_prompt_that_is_reported_as_zero_is_estimated() {
 }
 
 #[test]
+fn a_count_that_the_usage_lacks_is_not_free() {
+    let rows = [
+        (json!({"completion_tokens": 5}), None, Some(5)),
+        (
+            json!({"prompt_tokens": null, "completion_tokens": 5}),
+            None,
+            Some(5),
+        ),
+        (json!({"prompt_tokens": 7}), Some(7), None),
+        (
+            json!({"completion_tokens": 5, "total_tokens": 12}),
+            Some(7),
+            Some(5),
+        ),
+        (
+            json!({"prompt_tokens": 7, "total_tokens": 12}),
+            Some(7),
+            Some(5),
+        ),
+    ];
+    for (usage, input, output) in rows {
+        let reported = usage.clone();
+        let upstream = Upstream::start(move |exchange| {
+            let mut answer = crate::harness::upstream::chat_completion("hello", 0, 0);
+            answer["usage"] = reported.clone();
+            if exchange.seen.json()["stream"] != true {
+                return exchange.json(200, &answer);
+            }
+            exchange.stream();
+            exchange.event(&crate::harness::upstream::chat_chunk("hello"));
+            exchange.event(&json!({"choices": [], "usage": reported}).to_string());
+            exchange.event("[DONE]");
+            exchange.end();
+        });
+        let node = Node::start(&Conf::for_upstream(upstream.address));
+        for stream in [false, true] {
+            let mut body = crate::harness::api::chat("gpt-4o-mini", 10);
+            body["stream"] = stream.into();
+            assert_eq!(node.post("/v1/chat/completions", &body).status(), 200);
+        }
+        for record in node.records_exactly(2) {
+            for (found, known) in [(record.input, input), (record.output, output)] {
+                assert!(
+                    known.map_or(found > 0, |it| found == it),
+                    "{usage} {record:?}"
+                );
+            }
+            let is_exact = input.and(output).is_some();
+            assert_eq!(record.basis == "reported", is_exact, "{usage} {record:?}");
+        }
+    }
+}
+
+#[test]
 fn priority_costs_more_at_fireworks_although_it_is_not_reported() {
     let upstream = answers_as("any");
     let price = "{input: 1, output: 0, tiers: {priority: {input: 3}}}";

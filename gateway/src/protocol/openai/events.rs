@@ -2,7 +2,7 @@
 
 use policy::{Dialect, Usage};
 
-use super::{image_tool, usage as read_usage};
+use super::{image_tool, missing_counts, usage as read_usage};
 use crate::protocol::json_view as view;
 use crate::protocol::usage_accumulator::UsageAccumulator;
 
@@ -32,9 +32,12 @@ impl UsageAccumulator {
                         usage_of_choice = self.choice(choice).or(usage_of_choice);
                     }
                 }
-                b"usage" if view::is_set(value) => usage = read_usage(value),
+                b"usage" if view::is_set(value) => usage = self.openai_usage(value),
                 // Groq's place for it in a stream.
-                b"x_groq" => usage = view::field(value, b"usage").and_then(read_usage).or(usage),
+                b"x_groq" => {
+                    let value = view::field(value, b"usage");
+                    usage = value.and_then(|it| self.openai_usage(it)).or(usage);
+                }
                 b"service_tier" => self.read_tier(value, Dialect::OpenAi),
                 b"model" => self.serve_model(value),
                 b"error" if view::is_set(value) => self.fail(),
@@ -66,6 +69,15 @@ impl UsageAccumulator {
         no_choices
     }
 
+    /// Reads a usage object, and notes which counts it lacks.
+    pub(crate) fn openai_usage(&mut self, value: &[u8]) -> Option<Usage> {
+        let usage = read_usage(value)?;
+        if usage.prompt() == 0 || usage.answer() == 0 {
+            self.missing = missing_counts(value);
+        }
+        Some(usage)
+    }
+
     /// Reads a choice; some servers put usage into the last one (Moonshot).
     fn choice(&mut self, choice: &[u8]) -> Option<Usage> {
         let mut index = 0;
@@ -77,7 +89,7 @@ impl UsageAccumulator {
                     self.output_bytes += chat_delta(value);
                     self.cite(value);
                 }
-                b"usage" => usage = read_usage(value),
+                b"usage" => usage = self.openai_usage(value),
                 b"text" => self.output_bytes += view::text_len(value),
                 b"index" => index = view::count(value).unwrap_or(0),
                 // Some servers have an empty one in every chunk.
@@ -186,7 +198,7 @@ impl UsageAccumulator {
         for (name, value) in view::fields(body) {
             match name {
                 b"usage" => {
-                    self.usage = read_usage(value).or(self.usage);
+                    self.usage = self.openai_usage(value).or(self.usage);
                     self.usage_is_final = self.usage.is_some();
                 }
                 b"service_tier" => self.read_tier(value, Dialect::OpenAi),

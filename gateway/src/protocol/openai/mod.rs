@@ -26,7 +26,7 @@ pub(crate) use media::{RERANK, media_usage, rerank_prefix};
 pub(crate) use patterns::remove_foreign_patterns;
 pub(crate) use strict::{prompt_for_other_schemas, relax_schemas};
 pub(crate) use text::{prompt, response};
-pub(crate) use usage::{embeddings, image_tool, openai as usage};
+pub(crate) use usage::{embeddings, image_tool, missing_counts, openai as usage};
 
 /// The code of the error that ends an interrupted stream.
 const LOST: &str = "upstream_stream_lost";

@@ -7,6 +7,7 @@
 use policy::Usage;
 
 use crate::protocol::json_view::{self as view, number, take};
+use crate::protocol::usage_accumulator::MissingCounts;
 
 /// What OpenAI-style usage objects may say, under either set of names.
 #[derive(Default)]
@@ -73,6 +74,16 @@ impl OpenAiUsage {
         read
     }
 
+    /// Tokens of the prompt, also if they follow only from the total.
+    fn prompt(&self) -> Option<u64> {
+        self.input.or_else(|| self.total?.checked_sub(self.output?))
+    }
+
+    /// The same for the answer.
+    fn answer(&self) -> Option<u64> {
+        self.output.or_else(|| self.total?.checked_sub(self.input?))
+    }
+
     fn prompt_details(&mut self, details: &[u8]) {
         for (name, value) in view::fields(details) {
             match name {
@@ -116,8 +127,7 @@ pub(crate) fn openai(usage: &[u8]) -> Option<Usage> {
     if read.input.is_none() && read.output.is_none() {
         return None;
     }
-    let prompt = read.input.unwrap_or(0);
-    let output = read.output.unwrap_or(0);
+    let (prompt, output) = (read.prompt().unwrap_or(0), read.answer().unwrap_or(0));
     // Some providers leave reasoning out of the completion tokens, but include
     // it in the total.
     let beside = match (read.input, read.output, read.total) {
@@ -159,6 +169,15 @@ pub(crate) fn openai(usage: &[u8]) -> Option<Usage> {
         web_search: searches,
         ..Usage::default()
     })
+}
+
+/// Returns the counts that a usage object of chat, completions or responses lacks.
+pub(crate) fn missing_counts(usage: &[u8]) -> MissingCounts {
+    let read = OpenAiUsage::read(usage);
+    MissingCounts {
+        prompt: read.prompt().is_none(),
+        answer: read.answer().is_none(),
+    }
 }
 
 /// Usage of embeddings: input only; some providers report just a total.

@@ -294,14 +294,21 @@ impl Meter {
     /// The provider's own usage for the whole response, hosted tools included.
     pub fn reported(&self) -> Option<Usage> {
         let usage = self.tally.total().filter(|_| self.tally.usage_is_final);
-        usage.filter(|usage| !self.lacks_prompt(usage))
+        usage.filter(|usage| !self.lacks_prompt(usage) && !self.lacks_answer(usage))
     }
 
-    /// Returns true if a message reports no prompt: servers that translate it from another protocol
-    /// begin with a zero, and some never correct it. Only a refusal is really free.
+    /// Returns true if the provider has not counted the prompt. In a message, zero means the same:
+    /// servers that translate it from another protocol begin with a zero, and some never correct it.
+    /// Only a refusal is really free.
     fn lacks_prompt(&self, usage: &Usage) -> bool {
-        let is_billed = self.finish_reason() != Some("refusal");
-        self.endpoint == Endpoint::Messages && is_billed && usage.prompt() == 0
+        let is_billed_message =
+            self.endpoint == Endpoint::Messages && self.finish_reason() != Some("refusal");
+        usage.prompt() == 0 && (self.tally.missing.prompt || is_billed_message)
+    }
+
+    /// Returns true if the provider has not counted an answer that it has sent.
+    fn lacks_answer(&self, usage: &Usage) -> bool {
+        self.tally.missing.answer && usage.answer() == 0 && self.output_seen()
     }
 
     /// The model calls that make up [`Meter::reported`], each billed by itself,
