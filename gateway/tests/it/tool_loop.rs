@@ -241,6 +241,8 @@ fn a_round_that_fails_ends_the_response_with_an_error() {
         assert_eq!(streamed.status(), 200, "{path}");
         let text = streamed.text();
         assert!(text.contains("failed with status 400"), "{path} {text}");
+        let cause = whole.json()["error"]["message"].take();
+        assert!(text.contains(cause.as_str().unwrap()), "{path} {text}");
         assert!(!text.contains("[DONE]"), "{path} {text}");
     }
 }

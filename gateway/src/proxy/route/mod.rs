@@ -189,7 +189,8 @@ fn target(method: &Method, path: &str) -> RequestTarget {
     if let Some(found) = object::target(method, path) {
         return found;
     }
-    if path == "/mcp" {
+    // Many MCP servers have the slash, so people write it.
+    if path == "/mcp" || path == "/mcp/" {
         return match *method {
             Method::POST | Method::GET => RequestTarget::Mcp,
             _ => RequestTarget::WrongMethod { allow: "GET, POST" },

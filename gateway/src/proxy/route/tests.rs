@@ -50,6 +50,7 @@ fn paths() {
     ] {
         check(post(), path, false, RequestTarget::Upstream(endpoint), OpenAi);
     }
+    check(post(), "/mcp/", false, RequestTarget::Mcp, OpenAi);
     check(get(), "/v1/models", false, RequestTarget::Models, OpenAi);
     check(get(), "/v1/models", true, RequestTarget::Models, Anthropic);
     check(get(), "/anthropic/v1/models", false, RequestTarget::Models, Anthropic);

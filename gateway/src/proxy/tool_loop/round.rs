@@ -1,6 +1,7 @@
 //! One round: a request through the whole pipeline, and its response.
 
 use bytes::{Bytes, BytesMut};
+use http::StatusCode;
 use http::header::{self, HeaderValue};
 use pingora::http::ResponseHeader;
 use pingora_core::protocols::http::subrequest::server::SubrequestHandle;
@@ -9,6 +10,7 @@ use pingora_core::protocols::http::{HttpTask, ServerSession};
 use super::conversation::Conversation;
 use super::reply::Reply;
 use crate::protocol::conversation::{Response, StreamEvent, StreamReader};
+use crate::protocol::provider_error::ProviderErrorBody;
 use crate::protocol::{Endpoint, translation};
 use crate::proxy::answer::{pass_head, write_body};
 use crate::proxy::context::RequestContext;
@@ -90,6 +92,8 @@ enum Body {
     Passed,
     /// Left out, because the client's response has ended with an error.
     Ended,
+    /// The error of a round after the client's stream has begun.
+    Error(StatusCode, BytesMut),
     Document(BytesMut),
     Events(EventReader),
 }
@@ -114,7 +118,10 @@ async fn receive(
             (HttpTask::Body(Some(bytes), _), Body::Passed) => {
                 write_body(session, bytes, false).await?;
             }
-            (HttpTask::Body(Some(bytes), _), Body::Document(document)) => {
+            (
+                HttpTask::Body(Some(bytes), _),
+                Body::Document(document) | Body::Error(_, document),
+            ) => {
                 if document.len() + bytes.len() > RESPONSE_MAX {
                     return reply
                         .fail(session, "the response is too large")
@@ -140,6 +147,10 @@ async fn receive(
             .await
             .map(|()| None),
         Body::Ended => Ok(None),
+        Body::Error(status, error) => {
+            let why = describe_error(status, &error);
+            reply.fail(session, &why).await.map(|()| None)
+        }
         Body::Passed => {
             write_body(session, Bytes::new(), true).await?;
             Ok(None)
@@ -154,6 +165,14 @@ async fn receive(
             }
         }
         Body::Events(reader) => end_stream(session, reader, reply).await,
+    }
+}
+
+fn describe_error(status: StatusCode, body: &[u8]) -> String {
+    let failure = format!("a request with results of tools failed with status {status}");
+    match ProviderErrorBody::read(body).message {
+        cause if cause.is_empty() => failure,
+        cause => format!("{failure}: {cause}"),
     }
 }
 
@@ -195,13 +214,7 @@ async fn open(
         return reply.fail(session, why).await.map(|()| Body::Ended);
     }
     if reply.has_begun() {
-        // The log of the round has the reason.
-        let why = format!(
-            "a request with results of tools failed with status {}",
-            head.status
-        );
-        reply.fail(session, &why).await?;
-        return Ok(Body::Ended);
+        return Ok(Body::Error(head.status, BytesMut::new()));
     }
     if reply.has_run_tools() {
         let inserted = head.insert_header(SHOULD_RETRY, "false");
