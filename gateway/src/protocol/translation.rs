@@ -207,18 +207,40 @@ impl ResponseTranslation {
 
     /// Translates a complete response into a stream, for a provider that does not stream.
     pub(crate) fn document_as_stream(&self, body: &[u8]) -> Option<String> {
-        let response = self.read(body)?;
+        Some(self.write_stream(self.read(body)?))
+    }
+
+    /// Translates a stream that was read to its end, into a stream or a complete response.
+    pub(crate) fn whole_stream<'a>(
+        &self,
+        events: impl Iterator<Item = Event<'a>>,
+        as_stream: bool,
+    ) -> Option<String> {
+        let (mut reader, mut read) = (stream_reader(self.from), Vec::new());
+        events.for_each(|event| reader.read(&event, &mut read));
+        reader.end(&mut read);
+        let response = self.edit(read)?;
+        Some(match as_stream {
+            true => self.write_stream(response),
+            false => write_response(self.to, response, &self.caller),
+        })
+    }
+
+    fn read(&self, body: &[u8]) -> Option<Response> {
+        self.edit(read_response(self.from, body)?.into_events())
+    }
+
+    fn edit(&self, events: Vec<StreamEvent>) -> Option<Response> {
+        Response::from_events(ResponseEditor::new(self).edit(events))
+    }
+
+    fn write_stream(&self, response: Response) -> String {
         let mut writer = stream_writer(self.to, self.caller.clone());
         let mut out = String::new();
         for event in response.into_events() {
             writer.write(event, &mut out);
         }
-        Some(out)
-    }
-
-    fn read(&self, body: &[u8]) -> Option<Response> {
-        let events = read_response(self.from, body)?.into_events();
-        Response::from_events(ResponseEditor::new(self).edit(events))
+        out
     }
 }
 
@@ -229,6 +251,7 @@ pub(crate) struct StreamTranslator {
     editor: ResponseEditor,
     /// The client has the end of the response or an error.
     has_ended: bool,
+    has_failed: bool,
 }
 
 impl StreamTranslator {
@@ -238,6 +261,7 @@ impl StreamTranslator {
             writer: stream_writer(translation.to, translation.caller.clone()),
             editor: ResponseEditor::new(translation),
             has_ended: false,
+            has_failed: false,
         }
     }
 
@@ -269,12 +293,18 @@ impl StreamTranslator {
         self.has_ended
     }
 
+    /// Returns true if the client has an error.
+    pub(crate) fn has_failed(&self) -> bool {
+        self.has_failed
+    }
+
     fn write(&mut self, events: Vec<StreamEvent>, out: &mut String) {
         for event in self.editor.edit(events) {
             if self.has_ended {
                 return;
             }
-            self.has_ended = matches!(event, StreamEvent::Finish { .. } | StreamEvent::Error(_));
+            self.has_failed = matches!(event, StreamEvent::Error(_));
+            self.has_ended = self.has_failed || matches!(event, StreamEvent::Finish { .. });
             self.writer.write(event, out);
         }
     }

@@ -11,16 +11,16 @@
 
 mod translated;
 mod wait;
+mod write;
 
 use std::collections::VecDeque;
-use std::pin::{Pin, pin};
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use cluster::EndReason;
 use http::{Version, header};
-use pingora::http::ResponseHeader;
 use pingora_core::protocols::http::ServerSession;
 use policy::BillingUnit;
 use tokio::sync::watch;
@@ -43,10 +43,6 @@ use translated::EventTranslator;
 pub(super) use wait::cut_off;
 use wait::{EARLY_END, RelayEvent, UpstreamLost};
 
-/// How long a write may take after the deadline, so that an error event still
-/// reaches the client.
-const FINAL_WRITE_TIMEOUT: Duration = Duration::from_secs(1);
-
 /// If a client disconnects between the finish reason and the usage, the rest of
 /// the stream is read for this long and this far, to learn the usage.
 const USAGE_WAIT: Duration = Duration::from_secs(2);
@@ -60,13 +56,6 @@ const HIDDEN_USAGE_WAIT: Duration = Duration::from_millis(500);
 /// line follows: it would end an event, and once a stream has had an `id`,
 /// some clients take that for an event without data.
 pub(super) const KEEP_ALIVE: Bytes = Bytes::from_static(b": keep-alive\n");
-
-/// The same after a CR. If the LF of that line end is still to come, it joins
-/// the comment's, where it would be a blank line after an LF.
-const KEEP_ALIVE_AFTER_CR: Bytes = Bytes::from_static(b": keep-alive\r");
-
-/// Google's SDKs take a comment for data. They skip blank lines.
-const BLANK_LINE: Bytes = Bytes::from_static(b"\n");
 
 /// A response that is being relayed.
 struct ResponseRelay<'a> {
@@ -293,6 +282,7 @@ impl ResponseRelay<'_> {
                         self.forward(batch).await?;
                         self.account.top_up();
                     }
+                    self.expect_translated_end();
                 }
                 RelayEvent::Quiet if splitter.is_between_events() || self.translator.is_some() => {
                     self.write_comment().await?;
@@ -315,7 +305,7 @@ impl ResponseRelay<'_> {
                             }
                             self.write(last).await?;
                         }
-                        return self.finish(self.whole_end()).await;
+                        return self.finish_whole().await;
                     }
                     break EARLY_END;
                 }
@@ -330,7 +320,7 @@ impl ResponseRelay<'_> {
                 .as_ref()
                 .is_none_or(EventTranslator::has_ended)
             {
-                return self.finish(self.whole_end()).await;
+                return self.finish_whole().await;
             }
         }
         self.end_lost_stream(lost, splitter.is_between_events())
@@ -454,7 +444,7 @@ impl ResponseRelay<'_> {
                     if judged && sound(&tap) && !self.is_whole() {
                         return Err(self.cut(EARLY_END));
                     }
-                    return self.finish(self.whole_end()).await;
+                    return self.finish_whole().await;
                 }
             }
         }
@@ -521,70 +511,16 @@ impl ResponseRelay<'_> {
     }
 
     /// The end of a response that was relayed completely; it may be an error.
-    fn whole_end(&self) -> EndReason {
+    fn whole_end(&mut self) -> EndReason {
         let failed = self.account.meter.as_ref().is_some_and(Meter::saw_error);
-        match self.account.status {
-            200..=299 if !failed => EndReason::Success,
-            _ => EndReason::UpstreamError,
+        if failed || !(200..=299).contains(&self.account.status) {
+            return EndReason::UpstreamError;
         }
-    }
-
-    async fn write_head(&mut self, head: Option<ResponseHeader>) -> Result<(), RequestError> {
-        if self.account.is_client_gone {
-            return self.on_disconnect();
+        if self.translator.as_ref().is_some_and(|it| it.has_failed()) {
+            // A bad answer of the model, such as a malformed call, says nothing about the provider.
+            self.account.active = None;
+            return EndReason::UpstreamError;
         }
-        match answer::write_head(self.session, head).await {
-            Err(RequestError::ClientGone) => self.on_disconnect(),
-            written => written,
-        }
-    }
-
-    async fn write_comment(&mut self) -> Result<(), RequestError> {
-        self.commented = true;
-        let comment = match self.after_cr {
-            _ if self.account.request.profile.endpoint == Endpoint::GenerateContent => BLANK_LINE,
-            true => KEEP_ALIVE_AFTER_CR,
-            false => KEEP_ALIVE,
-        };
-        self.write(comment).await
-    }
-
-    async fn write(&mut self, bytes: Bytes) -> Result<(), RequestError> {
-        let Some(last) = bytes.last().filter(|_| !self.account.is_client_gone) else {
-            return Ok(());
-        };
-        self.after_cr = *last == b'\r';
-        // After the deadline there is still a moment to send an error event.
-        let deadline = self.deadline;
-        let limit = || (deadline - clock::monotonic()).max(FINAL_WRITE_TIMEOUT);
-        let sent = {
-            let writing = pin!(self.session.write_response_body(bytes, false));
-            clock::lazy_timeout(limit, writing).await
-        };
-        self.last_sent = clock::monotonic();
-        match sent {
-            Ok(sent) => sent.or_else(|_| self.on_disconnect()),
-            Err(_) => {
-                self.account.end = EndReason::Timeout;
-                Err(RequestError::Abort)
-            }
-        }
-    }
-
-    async fn finish(&mut self, end: EndReason) -> Result<(), RequestError> {
-        if self.account.is_client_gone {
-            let is_success = end == EndReason::Success;
-            self.account.settle(if is_success {
-                EndReason::ClientGone
-            } else {
-                end
-            });
-            return Err(RequestError::ClientGone);
-        }
-        self.account.end = end;
-        // Once the last event is relayed the request has succeeded, even if the
-        // client disconnects before the end of the framing.
-        self.account.settle(end);
-        answer::write_body(self.session, Bytes::new(), true).await
+        EndReason::Success
     }
 }

@@ -1,17 +1,23 @@
 //! Relays the response of a provider that has another protocol than the client.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use http::header::{self, HeaderMap, HeaderValue};
 use http::response::Parts;
 
 use super::{RelayEvent, ResponseRelay, UpstreamLost};
+use crate::clock;
 use crate::protocol::translation::{ResponseTranslation, StreamTranslator};
 use crate::proxy::encoding::{Coding, ResponseDecoder};
-use crate::proxy::meter::Events;
+use crate::proxy::meter::{Events, Meter};
 use crate::proxy::request_error::RequestError;
 
 /// Largest response, and largest event of a stream, that is translated.
 const DOCUMENT_MAX: usize = 64 * 1024 * 1024;
+
+/// How long a provider may take to end its body after the last event. Its connection is reused if it does.
+const END_WAIT: Duration = Duration::from_secs(1);
 
 /// Translates the events of a stream.
 #[derive(Debug)]
@@ -80,6 +86,11 @@ impl EventTranslator {
     pub(super) fn has_ended(&self) -> bool {
         self.stream.has_ended()
     }
+
+    /// Returns true if the client has an error.
+    pub(super) fn has_failed(&self) -> bool {
+        self.stream.has_failed()
+    }
 }
 
 /// Replaces the headers that describe the provider's body.
@@ -114,16 +125,28 @@ impl ResponseRelay<'_> {
             describe(&mut parts.headers, None);
             return Ok(None);
         }
-        let document = self.translated_document(translation, coding).await?;
+        let document = self
+            .translated_document(translation, events, coding)
+            .await?;
         describe(&mut parts.headers, (!stream).then_some(document.len()));
         Ok(Some(document))
+    }
+
+    /// Stops waiting for a provider that keeps its body open after the last event. Its own SDK stops
+    /// reading there, but that of the client may wait for the end.
+    pub(super) fn expect_translated_end(&mut self) {
+        let has_ended = self.translator.as_ref().is_some_and(|it| it.has_ended());
+        if has_ended && self.account.meter.as_ref().is_some_and(Meter::saw_terminal) {
+            self.deadline = self.deadline.min(clock::monotonic() + END_WAIT);
+            self.arm();
+        }
     }
 
     /// Sends a translated response.
     pub(super) async fn send_whole(mut self, document: Bytes) -> Result<(), RequestError> {
         self.first_byte();
         self.write(document).await?;
-        self.finish(self.whole_end()).await
+        self.finish_whole().await
     }
 
     /// Reads a whole response and translates it. Nothing was sent yet, so that a failure leads to
@@ -131,6 +154,7 @@ impl ResponseRelay<'_> {
     async fn translated_document(
         &mut self,
         translation: &ResponseTranslation,
+        events: bool,
         coding: Option<Coding>,
     ) -> Result<Bytes, RequestError> {
         let Some(coding) = coding else {
@@ -159,6 +183,10 @@ impl ResponseRelay<'_> {
         }
         self.end_meter();
         let text = match self.account.request.stream {
+            stream if events => {
+                let events: Vec<_> = Events::new(&document, true).collect();
+                translation.whole_stream(events.iter().map(|it| it.as_text()), stream)
+            }
             true => translation.document_as_stream(&document),
             false => translation.document(&document),
         };
