@@ -119,7 +119,8 @@ impl Core {
             TaskScope::Cluster => leaders.cluster.as_ref(),
             TaskScope::Region => leaders.by_region.get(&leader_task.scope),
         };
-        leader == Some(&self.config.name)
+        // A node that drains stays the leader for a moment, but has released its terms for good.
+        leader == Some(&self.config.name) && !self.draining
     }
 
     fn renew_term(&mut self, at: usize, now: Now) {
@@ -136,6 +137,8 @@ impl Core {
         let leader_task = &mut self.leader_tasks.list[at];
         leader_task.store_away = None;
         leader_task.running = None;
+        // A node that leads again has no term to renew, so it asks at once.
+        leader_task.next_ask = Duration::ZERO;
         if let Some((term, _)) = leader_task.held.take() {
             let (scope, task) = (leader_task.scope.clone(), leader_task.task.name.clone());
             self.request_store(StoreRequest::ReleaseTerm { scope, task, term });

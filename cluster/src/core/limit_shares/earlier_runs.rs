@@ -2,7 +2,7 @@
 
 use policy::Timestamp;
 
-use super::LostFolder;
+use super::{AssignedNode, LostFolder};
 use crate::core::{Core, Now};
 use crate::origin::{NodeKey, Origin};
 
@@ -10,6 +10,17 @@ impl Core {
     /// Returns true if this node knows all that its earlier runs announced, or if there were none.
     pub(in crate::core) fn knows_earlier_runs(&self) -> bool {
         self.limit_shares.heard_all.is_some() || !self.counter_sync.has_earlier_runs()
+    }
+
+    /// Returns true if this node cannot learn that before the next assignment: the present one lists a
+    /// live node under the key of a data folder that it has lost.
+    pub(super) fn awaits_new_keys(&self) -> bool {
+        let mut assigned = self.limit_shares.assignment.iter().flat_map(|it| &it.nodes);
+        let has_new_key = |node: &AssignedNode| {
+            let mut peers = self.live_peers().map(|peer| &peer.identity);
+            peers.any(|peer| peer.name == node.name && !node.keys.contains(&peer.node))
+        };
+        !self.knows_earlier_runs() && assigned.any(has_new_key)
     }
 
     /// Keeps this node from using its share of windows that began before its start, until it knows

@@ -137,7 +137,8 @@ impl Core {
         self.divide();
         self.extend_shares(now);
         self.learn_earlier_usage(now.wall);
-        self.limit_shares.has_served |= self.ready.is_caught_up() && self.limit_shares.has_one();
+        self.limit_shares.has_served |=
+            self.ready.is_caught_up() && self.limit_shares.has_one() && !self.awaits_new_keys();
         self.note_earlier_confirmations();
         self.settle_assignment(now.wall);
         self.assign_shares(now);
@@ -177,8 +178,9 @@ impl Core {
     /// Returns true if this node has yet to get its share of strict limits.
     pub(super) fn awaits_share(&self, now: Duration) -> bool {
         let shares = &self.limit_shares;
+        let is_due = || (shares.has_none() || self.awaits_new_keys()) && self.store_sync.is_ok();
         !shares.has_served
-            && (shares.is_evaluating() || shares.has_none() && self.store_sync.is_ok())
+            && (shares.is_evaluating() || is_due())
             && self.ready.runs_for(now) < AWAITED
     }
 

@@ -149,6 +149,28 @@ fn free_rights(world: &World, node: &SimNode, limit: u64) -> u64 {
     unused.saturating_sub(counter.given_rights(wall))
 }
 
+/// Pods without volumes are replaced all at once.
+#[test]
+fn simulation_of_a_restart_without_data_folders_refuses_nothing() {
+    let limit = LimitSpec {
+        enforcement: Enforcement::Strict,
+        ..LimitSpec::requests(LimitOwner::Team, "1h", 30_000.0)
+    };
+    let mut scenario = scenario_with(limit, 3, 3, LASTS);
+    let (at, keeps_key) = (Duration::from_secs, false);
+    let leaves = (0..3).map(|node| (at(10), Operation::Leave { node }));
+    let starts = (0..3).map(|node| (at(20), Operation::Start { node, keeps_key }));
+    scenario.operations = leaves.chain(starts).collect();
+    let mut world = World::new(scenario);
+    world.run_until(at(20));
+    let before = (world.observations.admitted, world.observations.refused);
+    world.run_until(at(26));
+    assert_eq!(world.violation, None);
+    let admitted = world.observations.admitted - before.0;
+    let refused = world.observations.refused - before.1;
+    assert!(admitted > 200 && refused == 0, "{admitted}, {refused}");
+}
+
 /// There is no assignment of shares until the last node is upgraded.
 #[test]
 fn simulation_of_an_upgrade_leaves_each_node_its_share() {
