@@ -219,7 +219,7 @@ impl Reason {
             Self::NotStored => "counted, but the usage records are not stored yet",
             Self::NodeGone => {
                 "counted by a node that is not running. Its usage records are in its data_dir, and \
-                 are stored when it starts"
+                 are stored if it starts with that folder"
             }
             Self::RecordsRemoved => "usage records older than retention.usage were removed",
             Self::RecordsUnread => {

@@ -101,6 +101,8 @@ fn rights_of(rights: &LimitRightsResponse) -> String {
     let lasts = match rights.runway_s {
         None => "not in use".to_owned(),
         Some(seconds) if seconds < 1.0 => "used up".to_owned(),
+        // No window is longer, and the rate of an idle limit tends to zero.
+        Some(seconds) if seconds > 366.0 * 86_400.0 => "hardly in use".to_owned(),
         Some(seconds) => format!("lasts {}", duration(seconds)),
     };
     let reach = if rights.reachable {
