@@ -82,6 +82,7 @@ models:                               # `price: catalogue`, `price: free`, or US
     provider: openai
     price: catalogue                  # what the price list says
     # upstream_name: gpt-6-luna       # what the provider is asked for; default: name
+    # base_model: gpt-6-luna          # the model behind a deployment or profile; default: upstream_name
   - name: claude-haiku-5-5
     provider: anthropic
     price:                            # absent parts cost as much as input or output

@@ -67,6 +67,8 @@ pub struct Model {
     pub provider: ProviderId,
     /// The name on the wire.
     pub upstream_name: Arc<str>,
+    /// The model behind that name, if it is a deployment or a profile. Otherwise the same name.
+    pub base_model: Arc<str>,
     /// What it costs.
     pub price: Price,
     /// The longest prompt, in tokens.
@@ -95,6 +97,7 @@ impl Model {
         let name = name.into();
         Self {
             upstream_name: Arc::clone(&name),
+            base_model: Arc::clone(&name),
             name,
             provider,
             price,

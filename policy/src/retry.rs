@@ -15,7 +15,7 @@ pub enum Fault {
     Connect,
     /// The connection ended before a response.
     Closed,
-    /// The response is not valid HTTP.
+    /// The response is not valid HTTP, or not one of an API.
     InvalidResponse,
     /// The request was sent and not answered in time.
     Timeout,

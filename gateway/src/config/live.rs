@@ -155,7 +155,7 @@ impl LiveConfig {
             let day = model.retires.as_deref()?;
             let provider = &*self.policy.provider(model.provider).name;
             let is_used = !model.is_implicit || had_requests(provider, &model.name);
-            let listed = self.listed(model.provider, &model.upstream_name);
+            let listed = self.listed(model.provider, &model.base_model);
             is_used.then(|| Retirement {
                 provider,
                 model: &model.name,

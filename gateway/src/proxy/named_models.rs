@@ -61,7 +61,7 @@ pub(super) fn keep_allowed(
 /// Returns true for Azure's model router if its price is only its fee, which has no rate for output.
 /// The model that the router chooses is billed too.
 pub(super) fn is_router(model: &Model) -> bool {
-    matches!(&*model.upstream_name, "model-router" | "model_router")
+    matches!(&*model.base_model, "model-router" | "model_router")
         && model.price.standard.rates.output.0 == 0
 }
 

@@ -104,7 +104,7 @@ impl OutgoingRequest<'_> {
         upstream: &Upstream,
     ) -> Result<ProviderRequest, TranslationError> {
         let endpoint = provider_endpoint(self.endpoint, upstream);
-        let name = &*model.upstream_name;
+        let (name, base) = (&*model.upstream_name, &*model.base_model);
         let path = endpoint.upstream_path(name, self.facts.stream);
         if endpoint == Endpoint::Realtime {
             return Ok(ProviderRequest::for_session(name, self.query));
@@ -119,36 +119,28 @@ impl OutgoingRequest<'_> {
                 endpoint,
                 path,
                 query: query.or_else(|| self.query.map(str::to_owned)),
-                body: self.body_for(ctx, upstream, name)?,
+                body: self.body_for(ctx, upstream, model)?,
                 hides_usage: self.facts.hides_usage(ask_usage),
                 translation: None,
             });
         }
         let (mut request, mut notes) = self.parsed()?.clone();
         check_capabilities(&request, model)?;
-        let mut caller = Caller {
-            model: self.facts.model.clone().into_owned(),
-            request_id: ctx.origin.record_id.clone(),
-            created: ctx.started_at.millis() / 1_000,
-            include_usage: self.facts.include_usage,
-            wants_json: !matches!(request.format, OutputFormat::Text),
-            has_legacy_functions: request.has_legacy_functions,
-            custom_tools: request.custom_tools(),
-            ..Caller::default()
-        };
+        let mut caller = self.caller(ctx, &request);
         caller.tool_names = replace_tool_names(&mut request, translation::tool_name_rule(endpoint));
-        let stop = translation::take_stop_sequences(endpoint, &mut request, name);
+        let stop = translation::take_stop_sequences(endpoint, &mut request, base);
         if let Some(clamp) = self.plan.clamp {
             let asked = request.max_output_tokens.unwrap_or(clamp);
             request.max_output_tokens = Some(asked.min(clamp));
         }
         let target = Target {
             model: name,
-            provider: rules_name(upstream, name),
+            base_model: base,
+            provider: rules_name(upstream, base),
             max_output_tokens: model.max_output_tokens,
         };
         let past_calls = call_ids::all(&request);
-        translation::adapt_request(endpoint, &mut request, name, &mut notes);
+        translation::adapt_request(endpoint, &mut request, base, &mut notes);
         let body = translation::write_request(endpoint, &request, target, &mut notes)?;
         let translation = ResponseTranslation {
             from: endpoint,
@@ -166,6 +158,20 @@ impl OutgoingRequest<'_> {
             hides_usage: false,
             translation: Some(Arc::new(translation)),
         })
+    }
+
+    /// What the response repeats of the request.
+    fn caller(&self, ctx: &RequestContext, request: &Request) -> Caller {
+        Caller {
+            model: self.facts.model.clone().into_owned(),
+            request_id: ctx.origin.record_id.clone(),
+            created: ctx.started_at.millis() / 1_000,
+            include_usage: self.facts.include_usage,
+            wants_json: !matches!(request.format, OutputFormat::Text),
+            has_legacy_functions: request.has_legacy_functions,
+            custom_tools: request.custom_tools(),
+            ..Caller::default()
+        }
     }
 
     /// Refuses a request that the model is known not to serve, also if it needs no translation.
@@ -193,10 +199,11 @@ impl OutgoingRequest<'_> {
         &self,
         ctx: &RequestContext,
         upstream: &Upstream,
-        model: &str,
+        model: &Model,
     ) -> Result<Bytes, TranslationError> {
+        let (name, base) = (&*model.upstream_name, &*model.base_model);
         if self.endpoint.dialect() == Dialect::Gemini && self.endpoint.is_input_only() {
-            let renamed = gemini::with_model(self.body, model)?;
+            let renamed = gemini::with_model(self.body, name)?;
             return Ok(renamed.map_or_else(|| self.body.clone(), Bytes::from));
         }
         let ask_usage = upstream.config.usage_in_stream;
@@ -204,14 +211,14 @@ impl OutgoingRequest<'_> {
         if let (Endpoint::GenerateContent, Some(most)) = (self.endpoint, clamp) {
             return Ok(gemini::with_output_bound(self.body, most)?.into());
         }
-        let body = rewrite::upstream_body(self.body, self.facts, model, ask_usage, clamp);
+        let body = rewrite::upstream_body(self.body, self.facts, name, ask_usage, clamp);
         let body =
             translation::without_foreign_reasoning(self.endpoint, &body).map_or(body, Bytes::from);
         if self.endpoint != Endpoint::ChatCompletions {
             return Ok(body);
         }
-        let provider = rules_name(upstream, model);
-        let body = chat::with_accepted_history(provider, model, &body).map_or(body, Bytes::from);
+        let provider = rules_name(upstream, base);
+        let body = chat::with_accepted_history(provider, base, &body).map_or(body, Bytes::from);
         // A prompt or a limit adds a bound before the provider is known.
         let is_added = ctx.prompt.is_some() || clamp.is_some() && knows_only_max_tokens(provider);
         Ok(match is_added {

@@ -1,8 +1,11 @@
 //! Clients reach models of providers with another protocol.
 
+use std::time::Duration;
+
 use serde_json::{Value, json};
 
 use crate::harness::records::Record;
+use crate::harness::upstream::{Exchange, chat_chunk, chat_end};
 use crate::harness::{Answer, Ask, Conf, Mock, Node, Upstream, conf};
 
 const CHAT: &str = "/v1/chat/completions";
@@ -265,16 +268,97 @@ fn tyr_applies_stop_sequences_that_the_responses_api_lacks() {
 fn a_stream_without_an_answer_or_its_end_gives_an_error() {
     let cut = r#"{"choices":[{"index":0,"delta":{"content":"a"},"finish_reason":""}]}"#;
     for (path, event) in [(CHAT, cut), (MESSAGES, "[DONE]")] {
-        let provider = Upstream::start(move |exchange| {
+        let (node, _provider) = chat_provider(move |exchange| {
             exchange.stream();
             exchange.event(event);
             exchange.end();
         });
-        let mut conf = Conf::for_upstream(provider.address);
-        let options = "responses_api: false";
-        conf.providers = conf::provider("openai", "openai", provider.address, "a-secret", options)
-            + &conf::provider("anthropic", "anthropic", provider.address, "b-secret", "");
-        let answer = Node::start(&conf).ask(&request(path, GPT, "hi", true));
+        let answer = node.ask(&request(path, GPT, "hi", true));
         assert!(last(&answer)["error"].is_object(), "{}", answer.text());
+    }
+}
+
+/// A node whose provider of chat completions runs `script`.
+fn chat_provider(script: impl Fn(&mut Exchange) + Send + Sync + 'static) -> (Node, Upstream) {
+    let provider = Upstream::start(script);
+    let mut conf = Conf::for_upstream(provider.address);
+    let options = "responses_api: false";
+    conf.providers = conf::provider("openai", "openai", provider.address, "a-secret", options)
+        + &conf::provider("anthropic", "anthropic", provider.address, "b-secret", "");
+    (Node::start(&conf), provider)
+}
+
+fn send_answer(exchange: &mut Exchange) {
+    exchange.stream();
+    exchange.event(&chat_chunk("Danube"));
+    for event in chat_end(7, 5) {
+        exchange.event(&event);
+    }
+    exchange.event("[DONE]");
+}
+
+#[test]
+fn a_stream_that_was_not_requested_becomes_a_response() {
+    let (node, _provider) = chat_provider(|exchange| {
+        send_answer(exchange);
+        exchange.end();
+    });
+    let answer = node.ask(&request(MESSAGES, GPT, "hi", false));
+    assert_eq!(answer.status(), 200, "{}", answer.text());
+    assert_eq!(answer.json()["content"][0]["text"], "Danube");
+    assert_eq!(buckets(&node.records_exactly(1)[0]), [7, 0, 0, 0, 5, 0]);
+}
+
+#[test]
+fn a_stream_ends_although_the_provider_keeps_its_body_open() {
+    let (node, _provider) = chat_provider(|exchange| {
+        send_answer(exchange);
+        exchange.left_within(Duration::from_secs(600));
+    });
+    let answer = node.ask(&request(MESSAGES, GPT, "hi", true));
+    assert_eq!(last(&answer)["type"], "message_stop");
+    assert_eq!(node.records_exactly(1)[0].end_reason, "success");
+}
+
+#[test]
+fn a_finish_reason_that_becomes_an_error_is_recorded_as_one() {
+    let (node, _provider) = chat_provider(|exchange| {
+        exchange.stream();
+        exchange.event(&chat_chunk("Danube"));
+        exchange.event(r#"{"choices":[{"delta":{},"finish_reason":"malformed_function_call"}]}"#);
+        exchange.event("[DONE]");
+        exchange.end();
+    });
+    let answer = node.ask(&request(MESSAGES, GPT, "hi", true));
+    assert_eq!(last(&answer)["type"], "error");
+    assert_eq!(node.records_exactly(1)[0].end_reason, "upstream_error");
+}
+
+#[test]
+fn a_deployment_is_translated_for_the_model_behind_it() {
+    let provider = Upstream::chat();
+    let mut conf = Conf::for_upstream(provider.address);
+    let options = "responses_api: false";
+    conf.providers = conf::provider("openai", "openai", provider.address, "a-secret", options)
+        + &conf::provider("anthropic", "anthropic", provider.address, "b-secret", "");
+    let rows = [
+        ("price: free", true),
+        ("price: catalogue, catalogue_name: gpt-6-luna", true),
+        ("price: catalogue, catalogue_name: azure/gpt-6-luna", false),
+        ("price: catalogue, base_model: gpt-6-luna", false),
+        ("price: free, base_model: gpt-5", false),
+    ];
+    for (index, (fields, _)) in rows.iter().enumerate() {
+        conf.models += &format!("  - {{name: prod-{index}, provider: openai, {fields}}}\n");
+    }
+    let node = Node::start(&conf);
+    for (index, (fields, has_temperature)) in rows.into_iter().enumerate() {
+        let model = format!("prod-{index}");
+        let body = json!({"model": model, "max_tokens": 100, "temperature": 0,
+            "messages": [{"role": "user", "content": "hello"}]});
+        assert_eq!(node.post(MESSAGES, &body).status(), 200, "{fields}");
+        let sent = provider.seen()[index].json();
+        assert_eq!(sent["model"], model);
+        assert_eq!(sent["temperature"].is_number(), has_temperature, "{fields}");
     }
 }

@@ -371,8 +371,13 @@ pub struct ModelEntry {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = MODEL_NAME))]
     pub upstream_name: Option<String>,
+    /// Model: the model behind a deployment or an inference profile. It decides how
+    /// requests are translated; default: `upstream_name`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(regex(pattern = MODEL_NAME))]
+    pub base_model: Option<String>,
     /// Model: its name in the price list; default: found by provider
-    /// and `upstream_name`.
+    /// and `base_model`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = MODEL_NAME))]
     pub catalogue_name: Option<String>,

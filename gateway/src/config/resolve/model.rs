@@ -12,6 +12,7 @@ use super::served::{ListInUse, check_listed};
 use super::{Checks, price, unknown};
 use crate::config::file::{ConfigFile, ModelEntry, Price, Provider};
 use crate::config::problem::FieldPath;
+use crate::protocol::bedrock;
 
 /// A model without its counters.
 pub(super) struct ModelPlan {
@@ -60,6 +61,7 @@ pub(super) fn models(
         let upstream_name = entry.upstream_name.as_ref().unwrap_or(&entry.name);
         let policy = policy::Model {
             upstream_name: upstream_name.as_str().into(),
+            base_model: base_model(entry).into(),
             max_output_tokens: entry.max_output_tokens,
             ..policy::Model::new(id, entry.name.as_str(), price)
         };
@@ -76,6 +78,22 @@ pub(super) fn models(
     models
 }
 
+/// Returns the name that says which model an entry is. In general `catalogue_name` does not: a new model
+/// may borrow the price of an older one.
+fn base_model(entry: &ModelEntry) -> &str {
+    let upstream_name = entry.upstream_name.as_ref().unwrap_or(&entry.name);
+    let listed = entry.catalogue_name.as_deref();
+    let listed = listed.and_then(|name| match name.split_once('/') {
+        Some(("azure" | "azure_ai", model)) => Some(model),
+        _ => bedrock::hides_model(upstream_name).then_some(name),
+    });
+    entry
+        .base_model
+        .as_deref()
+        .or(listed)
+        .unwrap_or(upstream_name)
+}
+
 /// Warns of a model that the price list lacks, or that its vendor retires soon.
 fn look_up(
     checks: &mut Checks<'_>,
@@ -88,8 +106,7 @@ fn look_up(
     if !is_priced_by_list && !vendor.is_direct {
         return;
     }
-    let upstream_name = entry.upstream_name.as_ref().unwrap_or(&entry.name);
-    let mut wanted = vendor.query(&provider.name, dialect(provider), upstream_name);
+    let mut wanted = vendor.query(&provider.name, dialect(provider), base_model(entry));
     wanted.catalogue_name = entry.catalogue_name.as_deref();
     let listed = in_use.list.find(&wanted);
     if let (Some(listed), Some(until)) = (listed, &in_use.warn_until)
@@ -170,6 +187,7 @@ pub(super) fn aliases(
 fn refuse_model_fields(checks: &mut Checks<'_>, at: &FieldPath, entry: &ModelEntry) {
     let fields = [
         ("upstream_name", entry.upstream_name.is_some()),
+        ("base_model", entry.base_model.is_some()),
         ("catalogue_name", entry.catalogue_name.is_some()),
         ("price", entry.price.is_some()),
         ("max_output_tokens", entry.max_output_tokens.is_some()),

@@ -127,7 +127,7 @@ pub(super) fn from_list(
     provider: &policy::Provider,
     (vendor, list): (&Vendor, &PriceList),
 ) {
-    let mut wanted = vendor.query(&provider.name, provider.dialect, &model.upstream_name);
+    let mut wanted = vendor.query(&provider.name, provider.dialect, &model.base_model);
     match origin {
         PriceOrigin::List(name) => wanted.catalogue_name = name.as_deref(),
         // Another server may have another model of this name.

@@ -113,3 +113,20 @@ fn what_is_wrong_with_a_catalogue_is_said() {
         assert_eq!(lines(&problems), expected);
     }
 }
+
+#[test]
+fn catalogue_name_says_which_model_a_deployment_or_a_profile_is() {
+    let profile = "arn:aws:bedrock:us-east-1:1:application-inference-profile/a1";
+    let named = "arn:aws:bedrock:us-east-1:1:inference-profile/us.meta.llama4";
+    for (upstream, listed, expected) in [
+        ("prod", "azure/gpt-5", "gpt-5"),
+        ("gpt-7", "openai/gpt-5", "gpt-7"),
+        (profile, "us.meta.llama3", "us.meta.llama3"),
+        (named, "us.meta.llama3", named),
+    ] {
+        let fields = format!("catalogue_name: {listed}, upstream_name: '{upstream}'");
+        let text = TEXT.replace("catalogue_name: openai/m", &fields);
+        let live = resolved(&text, &Arc::default()).live;
+        assert_eq!(&*live.policy.model(ModelId(0)).base_model, expected);
+    }
+}

@@ -344,7 +344,7 @@ impl<'a> Writer<'a, '_> {
     }
 
     /// Adds a cache point after the last block. Claude refuses one after documents other than PDFs,
-    /// so it goes before those.
+    /// so it goes before those. Bedrock finds nothing to cache in a message of only documents.
     fn write_cache_point(&mut self, point: Block<'a>, is_result: bool) {
         let Some(turn) = self.turns.last_mut() else {
             return;
@@ -353,8 +353,9 @@ impl<'a> Writer<'a, '_> {
             true => &mut turn.results,
             false => &mut turn.others,
         };
+        let has_other = blocks.iter().any(|it| !matches!(it, Block::Document(_)));
         let may_precede = |block: &Block<'_>| match block {
-            Block::Document(file) => file.format == "pdf",
+            Block::Document(file) => has_other && file.format == "pdf",
             _ => true,
         };
         match blocks.iter().rposition(may_precede) {

@@ -23,6 +23,7 @@ use super::text::text_of;
 
 pub(crate) use cache::place_cache_points;
 pub(crate) use event_stream::{EventStreamDecoder, InvalidFrame, StreamOperation};
+pub(crate) use model::hides_model;
 pub(crate) use read_response::{Reader, read_response};
 pub(crate) use settings::stops_at;
 pub(crate) use write_request::write_request;

@@ -83,6 +83,12 @@ const REASONING: [(&str, ReasoningField, &[Effort]); 10] = [
     ("zai.glm-", ReasoningField::Effort, SWITCH),
 ];
 
+/// Returns true for an ARN that does not name its model, such as that of an application inference
+/// profile or of provisioned throughput.
+pub(crate) fn hides_model(id: &str) -> bool {
+    id.starts_with("arn:") && !Model::new(id).is_named()
+}
+
 /// A model by its id at Bedrock.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Model<'a> {

@@ -11,12 +11,14 @@ use serde_json::value::RawValue;
 use crate::protocol::json_view as view;
 
 /// Keywords that structured outputs refuse.
-const REFUSED: [&str; 7] = [
+const REFUSED: [&str; 9] = [
     "exclusiveMaximum",
     "exclusiveMinimum",
     "maxItems",
+    "maxLength",
     "maximum",
     "minItems",
+    "minLength",
     "minimum",
     "multipleOf",
 ];

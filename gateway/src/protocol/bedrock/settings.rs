@@ -22,7 +22,11 @@ pub(super) fn write_settings<'a>(
     notes: &mut Notes,
 ) -> Result<Settings<'a>, TranslationError> {
     let mut settings = Settings::default();
-    if !request.stop.iter().all(|it| stops_at(target.model, it)) {
+    if !request
+        .stop
+        .iter()
+        .all(|it| stops_at(target.base_model, it))
+    {
         return Err(StopFilter::refusal());
     }
     settings.inference.stop_sequences = &request.stop;

@@ -16,7 +16,7 @@ pub(crate) fn write_request(
     target: Target<'_>,
     notes: &mut Notes,
 ) -> Result<String, TranslationError> {
-    let model = Model::new(target.model);
+    let model = Model::new(target.base_model);
     let tools = write_tools(request, &model, notes)?;
     let has_tools = tools.config.is_some();
     let prompt = write_messages(request, &model, has_tools, notes)?;

@@ -209,6 +209,8 @@ impl OutputFormat {
 pub(crate) struct Target<'a> {
     /// The model's name at the provider.
     pub(crate) model: &'a str,
+    /// The model behind that name, which says what it accepts.
+    pub(crate) base_model: &'a str,
     /// The name of the provider or its vendor, which says what it does differently.
     pub(crate) provider: &'a str,
     /// Maximum output of the model, if it is known.

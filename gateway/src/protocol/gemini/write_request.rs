@@ -97,7 +97,7 @@ pub(crate) fn write_request(
     target: Target<'_>,
     notes: &mut Notes,
 ) -> Result<String, TranslationError> {
-    let model = Capabilities::of(target.model);
+    let model = Capabilities::of(target.base_model);
     let (instruction, contents) = write_contents(&request.messages, model)?;
     let functions: Result<Vec<Function<'_>>, _> = request
         .tools
@@ -183,7 +183,7 @@ fn generation_config<'a>(
     target: Target<'_>,
     notes: &mut Notes,
 ) -> Result<GenerationConfig<'a>, TranslationError> {
-    let model = Capabilities::of(target.model);
+    let model = Capabilities::of(target.base_model);
     if request.stop.len() > STOP_MAX {
         let reason = format!("at most {STOP_MAX} are possible");
         return Err(TranslationError::unsupported("stop_sequences", reason));

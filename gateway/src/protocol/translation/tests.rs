@@ -42,6 +42,7 @@ fn target(provider: Endpoint) -> Target<'static> {
     };
     Target {
         model,
+        base_model: model,
         provider,
         max_output_tokens: Some(8_000),
     }

@@ -5,6 +5,7 @@ use policy::{NanoUsd, Price, PriceTermsRef, Usage};
 
 use super::AttemptTarget;
 use crate::prices::is_same_model;
+use crate::protocol::openai::chat;
 use crate::protocol::{PriceTerms, gemini};
 use crate::proxy::meter::{Meter, ServedBy};
 use crate::proxy::named_models::is_router;
@@ -48,7 +49,7 @@ impl RequestCost {
         }
         let model = served.model();
         for (by, mut usage) in calls {
-            usage.web_search = gemini::billed_searches(&model.upstream_name, usage.web_search);
+            usage.web_search = gemini::billed_searches(&model.base_model, usage.web_search);
             let other = match by {
                 ServedBy::Requested => None,
                 ServedBy::Named(name) if is_same_model(&model.upstream_name, name) => None,
@@ -78,19 +79,14 @@ impl RequestCost {
     }
 }
 
-/// Returns the terms that a response reports. Fireworks reports no tier: it serves a request with
-/// priority, or not at all.
+/// Returns the terms that a response reports, or those of the request if its provider reports none.
 pub(super) fn billed_terms<'a>(
     served: &AttemptTarget,
     meter: &'a Meter,
     asked: &'a PriceTerms,
 ) -> &'a PriceTerms {
-    let is_fireworks = served
-        .model()
-        .upstream_name
-        .starts_with("accounts/fireworks/");
-    let has_priority = asked.tier.as_deref() == Some("priority");
-    match is_fireworks && has_priority && meter.terms().is_standard() {
+    let is_implied = |tier| chat::implies_tier(&served.model().upstream_name, tier);
+    match asked.tier.as_deref().is_some_and(is_implied) && meter.terms().is_standard() {
         true => asked,
         false => meter.terms(),
     }

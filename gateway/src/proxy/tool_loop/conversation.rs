@@ -18,6 +18,7 @@ use crate::protocol::{Endpoint, JsonObject, anthropic, openai};
 /// The model of the parts that are written here; they do not contain it.
 const NO_TARGET: Target<'static> = Target {
     model: "",
+    base_model: "",
     provider: "",
     max_output_tokens: None,
 };

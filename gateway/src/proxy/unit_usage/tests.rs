@@ -20,6 +20,7 @@ fn model(change: impl Fn(&mut Rates)) -> Model {
         name: "m".into(),
         provider: ProviderId(0),
         upstream_name: "m".into(),
+        base_model: "m".into(),
         price: Price::from(rates),
         max_input_tokens: None,
         max_output_tokens: None,

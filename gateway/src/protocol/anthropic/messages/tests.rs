@@ -26,6 +26,7 @@ fn write_text(request: &Request, model: &str) -> Result<(String, String), Transl
     let mut notes = Notes::default();
     let target = Target {
         model,
+        base_model: model,
         provider: "p",
         max_output_tokens: None,
     };

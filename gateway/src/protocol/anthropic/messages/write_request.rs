@@ -116,7 +116,7 @@ pub(crate) fn write_request(
     target: Target<'_>,
     notes: &mut Notes,
 ) -> Result<String, TranslationError> {
-    let model = Model::new(target.model);
+    let model = Model::new(target.base_model);
     let leading = request.messages.iter();
     let leading = leading.take_while(|message| message.role == Role::System);
     let (leading, messages) = request.messages.split_at(leading.count());

@@ -27,6 +27,7 @@ const PROFILE: &str =
 fn write(request: &Request, model: &str) -> (Value, Option<String>) {
     let target = Target {
         model,
+        base_model: model,
         provider: "aws",
         max_output_tokens: None,
     };
@@ -38,6 +39,7 @@ fn write(request: &Request, model: &str) -> (Value, Option<String>) {
 fn refusal(request: &Request, model: &str) -> String {
     let target = Target {
         model,
+        base_model: model,
         provider: "aws",
         max_output_tokens: None,
     };
@@ -138,6 +140,7 @@ fn a_whole_request() {
     request.stream = true;
     let target = Target {
         model: HAIKU,
+        base_model: HAIKU,
         provider: "aws",
         max_output_tokens: Some(64_000),
     };

@@ -16,6 +16,7 @@ const PLACEHOLDER: &str = "skip_thought_signature_validator";
 fn try_write(request: &Request, model: &str) -> Result<(String, Option<String>), TranslationError> {
     let target = Target {
         model,
+        base_model: model,
         provider: "google",
         max_output_tokens: Some(65_536),
     };

@@ -142,6 +142,12 @@ pub(crate) fn with_known_bound(provider: &str, body: Bytes) -> Bytes {
     }
 }
 
+/// Returns true if a response has the requested service tier without naming it. Fireworks serves a
+/// request with priority, or not at all.
+pub(crate) fn implies_tier(model: &str, tier: &str) -> bool {
+    tier == "priority" && model.starts_with("accounts/fireworks/")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

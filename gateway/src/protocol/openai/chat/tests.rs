@@ -209,6 +209,7 @@ fn requests_are_read_back() {
     });
     let target = Target {
         model: "deployment",
+        base_model: "deployment",
         provider: "azure",
         max_output_tokens: None,
     };

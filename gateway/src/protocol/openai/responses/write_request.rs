@@ -121,7 +121,7 @@ pub(crate) fn write_request(
     if !request.stop.is_empty() {
         return Err(StopFilter::refusal());
     }
-    let model = ReasoningModel::of(target.model);
+    let model = ReasoningModel::of(target.base_model);
     let (reasoning, include) = write_reasoning(request, model, notes);
     let (temperature, top_p) = write_sampling(request, model, reasoning.as_ref(), notes);
     let (instructions, rest) = split_instructions(&request.messages);

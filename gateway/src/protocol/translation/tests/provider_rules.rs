@@ -18,6 +18,7 @@ fn sent(from: Endpoint, mut body: Value, to: Endpoint, model: &str) -> Value {
     adapt_request(to, &mut request, model, &mut notes);
     let target = Target {
         model,
+        base_model: model,
         provider: match model.starts_with("gemini") {
             true => "google",
             false => "gpu",
@@ -236,6 +237,7 @@ fn both_apis_of_openai_get_an_effort_that_the_model_knows() {
         let request = read_request(ChatCompletions, body.to_string().as_bytes(), &mut notes);
         let target = Target {
             model,
+            base_model: model,
             provider: "openai",
             max_output_tokens: None,
         };

@@ -35,6 +35,7 @@ fn a_tool_loop_of_another_protocol_is_written() {
     let mut notes = Notes::default();
     let target = Target {
         model: "claude-opus-5-5",
+        base_model: "claude-opus-5-5",
         provider: "p",
         max_output_tokens: Some(128_000),
     };

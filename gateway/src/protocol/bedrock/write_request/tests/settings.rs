@@ -112,6 +112,7 @@ fn budgets_fit_into_the_maximum() {
         };
         let target = Target {
             model: HAIKU,
+            base_model: HAIKU,
             provider: "aws",
             max_output_tokens: most,
         };

@@ -55,7 +55,7 @@ pub(super) fn reasoning(
         // Its models cannot all be kept from reasoning.
         Provider::Gemini => wanted.map(|it| it.clamp(Effort::Minimal, Effort::High)),
         Provider::Mistral | Provider::Groq | Provider::Other
-            if target.model.contains("gpt-oss") =>
+            if target.base_model.contains("gpt-oss") =>
         {
             wanted.map(|it| it.clamp(Effort::Low, Effort::High))
         }
@@ -77,9 +77,10 @@ fn of_openai(
     wanted: Option<Effort>,
     notes: &mut Notes,
 ) -> Reasoning {
-    let model = ReasoningModel::of(target.model);
+    let model = ReasoningModel::of(target.base_model);
     let reasons = matches!(model, ReasoningModel::Between(..));
-    let calls = !request.tools.is_empty() && gpt_version(target.model) >= Some(REASONS_OR_CALLS);
+    let calls =
+        !request.tools.is_empty() && gpt_version(target.base_model) >= Some(REASONS_OR_CALLS);
     let sent = match wanted {
         _ if calls && reasons => Some(Effort::None),
         // Only GPT-5 itself knows `minimal`.

@@ -103,7 +103,7 @@ pub(crate) fn write_request(
     let reasoning = effort::reasoning(request, target, provider, notes);
     let (tools, tool_choice) = tools::write(request, provider)?;
     let (response_format, instruction) =
-        format(request, provider.takes_schemas(target.model), notes);
+        format(request, provider.takes_schemas(target.base_model), notes);
     let length = match (request.max_output_tokens, target.max_output_tokens) {
         (Some(wanted), Some(most)) => Some(wanted.min(most)),
         (wanted, _) => wanted,

@@ -12,6 +12,7 @@ fn write(request: &Request, model: &str) -> Result<(Value, String), TranslationE
     let (provider, model) = model.split_once('/').unwrap();
     let target = Target {
         model,
+        base_model: model,
         provider,
         max_output_tokens: Some(1_000),
     };

@@ -13,6 +13,7 @@ fn write_for(model: &str, request: &Request) -> Result<(Value, String), Translat
     let mut notes = Notes::default();
     let target = Target {
         model,
+        base_model: model,
         provider: "openai",
         max_output_tokens: Some(1_000),
     };
@@ -200,6 +201,7 @@ fn tools_and_options_are_written() {
     let mut notes = Notes::default();
     let target = Target {
         model: "m",
+        base_model: "m",
         provider: "p",
         max_output_tokens: None,
     };
