@@ -3,15 +3,16 @@
 use serde_json::{Value, json};
 
 use crate::harness::conf::{KEY, model};
-use crate::harness::{Ask, Conf, Node, Upstream, eventually};
+use crate::harness::upstream::chat_completion;
+use crate::harness::{Ask, Conf, Node, Upstream, api, eventually};
 
 const PICTURES: &str = "/v1/images/generations";
 
 /// A provider at which a batch is complete at its first poll. `results`: `None` if they are deleted.
-fn provider(results: Option<Value>) -> Upstream {
+fn provider(endpoint: &'static str, results: Option<Value>) -> Upstream {
     Upstream::start(move |exchange| {
         let (path, is_new) = (exchange.seen.path.clone(), exchange.seen.method == "POST");
-        let mut batch = json!({"id": "batch_1", "endpoint": PICTURES, "status": "in_progress"});
+        let mut batch = json!({"id": "batch_1", "endpoint": endpoint, "status": "in_progress"});
         match &results {
             _ if path.contains("/batches") => {
                 if !is_new {
@@ -30,12 +31,16 @@ fn provider(results: Option<Value>) -> Upstream {
 
 /// Runs a batch with one picture for $0.04. Returns its cost in nano-dollars.
 fn cost(results: Option<Value>) -> u64 {
-    let upstream = provider(results);
+    let body = json!({"model": "painter", "prompt": "a cat"});
+    cost_at(PICTURES, &body, results)
+}
+
+fn cost_at(endpoint: &'static str, body: &Value, results: Option<Value>) -> u64 {
+    let upstream = provider(endpoint, results);
     let mut conf = Conf::for_upstream(upstream.address);
     conf.models += &model("painter", "openai", "{image: 0.04}", 1);
     let node = Node::start(&conf);
-    let line = json!({"custom_id": "a", "method": "POST", "url": PICTURES,
-        "body": {"model": "painter", "prompt": "a cat"}});
+    let line = json!({"custom_id": "a", "method": "POST", "url": endpoint, "body": body});
     let form = format!(
         "--b\r\ncontent-disposition: form-data; name=\"purpose\"\r\n\r\nbatch\r\n\
          --b\r\ncontent-disposition: form-data; name=\"file\"; filename=\"a.jsonl\"\r\n\r\n{line}\r\n--b--\r\n"
@@ -46,7 +51,7 @@ fn cost(results: Option<Value>) -> u64 {
     let file = node.ask(&upload.header("content-type", "multipart/form-data; boundary=b"));
     assert_eq!(file.status(), 200, "{}", file.text());
     let batch =
-        json!({"input_file_id": "file-in", "endpoint": PICTURES, "completion_window": "24h"});
+        json!({"input_file_id": "file-in", "endpoint": endpoint, "completion_window": "24h"});
     let batch = node.post("/v1/batches", &batch);
     assert_eq!(batch.status(), 200, "{}", batch.text());
     assert_eq!(
@@ -72,4 +77,16 @@ fn a_picture_without_usage_costs_its_estimate_and_an_error_nothing() {
 fn a_batch_whose_results_are_deleted_is_settled_with_its_estimate() {
     let deleted = cost(None);
     assert_eq!(deleted, 40_000_000);
+}
+
+#[test]
+fn an_answer_with_incomplete_usage_is_not_free() {
+    let zeros = json!({"prompt_tokens": 0, "completion_tokens": 0});
+    for usage in [Value::Null, zeros, json!({"prompt_tokens": 700})] {
+        let mut answer = chat_completion("hello", 0, 0);
+        answer["usage"] = usage.clone();
+        let request = api::chat("gpt-4o-mini", 10);
+        let cost = cost_at("/v1/chat/completions", &request, Some(answer));
+        assert!(cost > 0, "{usage}");
+    }
 }

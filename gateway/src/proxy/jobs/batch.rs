@@ -237,8 +237,10 @@ impl<'a> BatchBill<'a> {
                 ..meter.terms().clone()
             };
             self.add(meter.served_model(), meter.calls(), &terms);
-        } else if has_pictures(state) && !meter.saw_error() {
-            // Models with a price per picture report no usage.
+        } else if (has_pictures(state) || meter.output_seen() || meter.usage_seen())
+            && !meter.saw_error()
+        {
+            // Models with a price per picture report no usage, and some servers only a part of it.
             self.add_average();
         }
     }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use cluster::{Basis, EndReason, StoredObject};
-use policy::{NanoUsd, Usage};
+use policy::{NanoUsd, Tokens, Usage};
 
 use super::settle::{JobResult, settle};
 use super::{Job, JobDetails};
@@ -42,6 +42,7 @@ fn result(services: &Services, job: &Job, meter: &Meter) -> Option<JobResult> {
             let calls: Vec<_> = meter.calls().collect();
             return Some(billed(services, job, &calls, meter.terms(), end));
         }
+        (None, _) if meter.usage_seen() => meter.partial(Tokens(details.estimate().prompt())),
         (None, EndReason::UpstreamError) => Usage::default(),
         // It ran for a while, and the provider does not say how far it got.
         (None, _) => Usage {
