@@ -87,3 +87,13 @@ proptest! {
         prop_assert!(seconds(&[heads[kind], &rest].concat()) >= 1);
     }
 }
+
+#[test]
+fn webm_recordings_that_were_joined_or_cut_have_their_length() {
+    let live = RECORDINGS[0].1;
+    assert!((59..=61).contains(&seconds(&live.repeat(3))));
+    let clusters: Vec<usize> = memchr::memmem::find_iter(live, b"\x1f\x43\xb6\x75").collect();
+    let cut = [&live[..clusters[1]], &live[clusters[clusters.len() - 2]..]].concat();
+    let expected = 20 * cut.len() as u64 / live.len() as u64;
+    assert!(seconds(&cut).abs_diff(expected) <= 2, "{}", seconds(&cut));
+}

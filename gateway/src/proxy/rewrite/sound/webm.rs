@@ -1,5 +1,5 @@
-//! The length of a WebM or Matroska file (RFC 9559). Browsers write no duration, so it is the time
-//! from the first block to the last.
+//! The length of a WebM or Matroska file (RFC 9559). Browsers write no duration, so it is the sum
+//! of the steps between blocks. Timestamps jump where recordings were cut or joined.
 
 use super::{ELEMENTS_MAX, number, whole_seconds};
 
@@ -12,28 +12,36 @@ const BLOCK_GROUP: u64 = 0xa0;
 const BLOCK: u64 = 0xa1;
 const SIMPLE_BLOCK: u64 = 0xa3;
 
+/// A longer step between two blocks of a track is a jump, in nanoseconds.
+const STEP_MAX: u64 = 5_000_000_000;
+
+/// Tracks that are measured apart.
+const TRACKS: usize = 8;
+
 pub(super) fn seconds(file: &[u8]) -> Option<u64> {
     if !file.starts_with(b"\x1a\x45\xdf\xa3") {
         return None;
     }
     let (mut nanos_per_tick, mut cluster) = (1_000_000, 0_u64);
-    let (mut first, mut last) = (u64::MAX, 0);
+    let (mut latest, mut nanos) = ([u64::MAX; TRACKS], [0; TRACKS]);
     let mut rest = file;
     for (id, content) in std::iter::from_fn(|| next_element(&mut rest)).take(ELEMENTS_MAX) {
         match id {
             TIMESTAMP_SCALE => nanos_per_tick = number(content, 0, content.len().min(8))?,
             TIMESTAMP => cluster = number(content, 0, content.len().min(8))?,
             BLOCK | SIMPLE_BLOCK => {
-                // The number of the track comes first.
-                let offset = content.get(field_len(content)?..)?.first_chunk()?;
-                let time = cluster.saturating_add_signed(i16::from_be_bytes(*offset).into());
-                (first, last) = (first.min(time), last.max(time));
+                let (track, rest) = content.split_at_checked(field_len(content)?)?;
+                let track = usize::from(*track.last()?) % TRACKS;
+                let offset = i16::from_be_bytes(*rest.first_chunk()?);
+                let time = cluster.saturating_add_signed(offset.into());
+                let step = time.saturating_sub(std::mem::replace(&mut latest[track], time));
+                let step = step.saturating_mul(nanos_per_tick);
+                nanos[track] += if step <= STEP_MAX { step } else { 0 };
             }
             _ => {}
         }
     }
-    let nanos = last.checked_sub(first)?.saturating_mul(nanos_per_tick);
-    whole_seconds(nanos, 1_000_000_000)
+    whole_seconds(nanos.into_iter().max()?, 1_000_000_000)
 }
 
 /// Takes the id and content of the next element. Those that contain blocks are entered instead: in a
