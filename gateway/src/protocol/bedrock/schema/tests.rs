@@ -5,6 +5,13 @@ fn raw(text: &str) -> Box<RawValue> {
 }
 
 #[test]
+fn lengths_of_strings_become_a_description() {
+    let given = raw(r#"{"type":"string","minLength":1,"maxLength":9}"#);
+    let expected = r#"{"type":"string","description":"minLength: 1, maxLength: 9"}"#;
+    assert_eq!(for_output(&given), expected);
+}
+
+#[test]
 fn structured_outputs_get_closed_objects_without_limits() {
     let given = r##"{
         "type": "object",

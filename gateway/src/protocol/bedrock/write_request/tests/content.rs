@@ -306,6 +306,20 @@ fn cache_points_follow_what_is_cached() {
 }
 
 #[test]
+fn a_message_of_only_documents_gets_no_cache_point() {
+    let pdf = media(MediaKind::Document, "application/pdf", Some("a.pdf"));
+    let pdf = cached(pdf, CacheLifetime::Short);
+    for (parts, points) in [(vec![pdf.clone()], 0), (vec![text("Read"), pdf], 1)] {
+        let request = Request {
+            messages: vec![message(Role::User, parts)],
+            ..Request::default()
+        };
+        let (written, _) = write(&request, HAIKU);
+        assert_eq!(written.to_string().matches("cachePoint").count(), points);
+    }
+}
+
+#[test]
 fn reasoning_returns_to_models_that_can_read_it() {
     let signed = reasoning("hm", SignatureOrigin::Converse);
     let encrypted = reasoning("", SignatureOrigin::RedactedConverse);
