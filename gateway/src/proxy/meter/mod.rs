@@ -297,18 +297,27 @@ impl Meter {
         usage.filter(|usage| !self.lacks_prompt(usage) && !self.lacks_answer(usage))
     }
 
-    /// Returns true if the provider has not counted the prompt. In a message, zero means the same:
-    /// servers that translate it from another protocol begin with a zero, and some never correct it.
-    /// Only a refusal is really free.
+    /// Returns true if the provider has not counted the prompt.
     fn lacks_prompt(&self, usage: &Usage) -> bool {
-        let is_billed_message =
-            self.endpoint == Endpoint::Messages && self.finish_reason() != Some("refusal");
-        usage.prompt() == 0 && (self.tally.missing.prompt || is_billed_message)
+        usage.prompt() == 0 && (self.tally.missing.prompt || self.is_zero_missing())
     }
 
     /// Returns true if the provider has not counted an answer that it has sent.
     fn lacks_answer(&self, usage: &Usage) -> bool {
-        self.tally.missing.answer && usage.answer() == 0 && self.output_seen()
+        let is_missing = || self.tally.missing.answer || self.is_zero_missing();
+        usage.answer() == 0 && self.tally.output_bytes > 0 && is_missing()
+    }
+
+    /// Returns true if a count of zero means that there is none. Google leaves out zeros, and servers
+    /// that translate into these protocols write them for what they do not know. Only a refusal is
+    /// really free.
+    fn is_zero_missing(&self) -> bool {
+        use Endpoint::{Converse, GenerateContent, Messages};
+        matches!(self.endpoint, Messages | GenerateContent | Converse)
+            && !matches!(
+                self.finish_reason(),
+                Some("refusal" | "guardrail_intervened")
+            )
     }
 
     /// The model calls that make up [`Meter::reported`], each billed by itself,

@@ -8,6 +8,7 @@ use super::*;
 
 mod course;
 mod large;
+mod missing;
 
 const PROMPT: Tokens = Tokens(1_000);
 
