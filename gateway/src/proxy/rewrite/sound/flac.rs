@@ -1,53 +1,49 @@
-//! The length of a FLAC file (RFC 9639).
+//! The length of a FLAC file (RFC 9639). Its head has none if the encoder could not seek, and that of
+//! the whole recording if a piece was copied. So the frames are counted.
 
-use super::{number, whole_seconds};
+use super::{ELEMENTS_MAX, number, whole_seconds};
 
-/// How far from the end the last frame is searched.
-const FRAME_MAX: usize = 256 * 1024;
+/// What frames begin with: in streams with one block size, and with several.
+const SYNC_CODES: [&[u8]; 2] = [b"\xff\xf8", b"\xff\xf9"];
 
-/// The first block has the sample rate (20 bits) and the number of samples (36 bits). An encoder that
-/// cannot seek leaves that number zero.
 pub(super) fn seconds(file: &[u8]) -> Option<u64> {
     if !file.starts_with(b"fLaC") {
         return None;
     }
-    let packed = number(file, 18, 8)?;
-    let samples = match packed & ((1 << 36) - 1) {
-        0 => {
-            let end = &file[file.len().saturating_sub(FRAME_MAX)..];
-            // This code begins the frames of a stream with one block size.
-            let mut frames = memchr::memmem::rfind_iter(end, b"\xff\xf8");
-            let last = frames.find_map(|at| frame_number(&end[at..]))?;
-            (last + 1) * number(file, 10, 2)?
-        }
-        samples => samples,
-    };
-    whole_seconds(samples, packed >> 44)
+    // The first block has the largest block size, the sample rate (20 bits) and the samples (36 bits).
+    let (largest, packed) = (number(file, 10, 2)?, number(file, 18, 8)?);
+    let (rate, stated) = (packed >> 44, packed & ((1 << 36) - 1));
+    let starts = SYNC_CODES.map(|code| memchr::memmem::find_iter(file, code));
+    let frames = starts.into_iter().flatten().take(ELEMENTS_MAX);
+    // Sound looks like the head of a frame about once in 20 MB, which adds at most one block.
+    let sizes = frames.filter_map(|at| block_size(&file[at..]).filter(|size| *size <= largest));
+    whole_seconds(sizes.sum(), rate).or_else(|| whole_seconds(stated, rate))
 }
 
-/// Reads the head of a frame. `None` if its checksum shows that it is none.
-fn frame_number(frame: &[u8]) -> Option<u64> {
-    let (sizes, first) = (*frame.get(2)?, *frame.get(4)?);
-    // The number is written like a character in UTF-8.
-    let (len, bits) = match first.leading_ones() {
-        0 => (1, first),
-        ones @ 2..=6 => (ones as usize, first & (0x7f >> ones)),
+/// Returns the samples in a frame. `None` if the checksum of its head shows that it is none.
+fn block_size(frame: &[u8]) -> Option<u64> {
+    let codes = *frame.get(2)?;
+    // The number of the frame is written like a character in UTF-8.
+    let at = match frame.get(4)?.leading_ones() {
+        0 => 5,
+        ones @ 2..=7 => 4 + ones as usize,
         _ => return None,
     };
-    let rest = frame.get(5..4 + len)?.iter();
-    let count = rest.fold(u64::from(bits), |it, byte| it << 6 | u64::from(byte & 0x3f));
     // An uncommon block size or sample rate follows it.
-    let block_size = match sizes >> 4 {
-        6 => 1,
-        7 => 2,
-        _ => 0,
+    let (size, size_len) = match codes >> 4 {
+        0 => return None,
+        1 => (192, 0),
+        code @ 2..=5 => (144 << code, 0),
+        6 => (number(frame, at, 1)? + 1, 1),
+        7 => (number(frame, at, 2)? + 1, 2),
+        code => (1 << code, 0),
     };
-    let rate = match sizes & 15 {
+    let rate_len = match codes & 15 {
         12 => 1,
         13 | 14 => 2,
         _ => 0,
     };
-    (crc8(frame.get(..=4 + len + block_size + rate)?) == 0).then_some(count)
+    (crc8(frame.get(..=at + size_len + rate_len)?) == 0).then_some(size)
 }
 
 fn crc8(bytes: &[u8]) -> u8 {

@@ -5,6 +5,7 @@
 
 mod flac;
 mod mp4;
+mod ogg;
 mod webm;
 
 /// Most elements of a container that are read: hours of sound in the smallest frames.
@@ -27,7 +28,7 @@ pub(super) fn seconds(file: &[u8]) -> u64 {
         .or_else(|| flac::seconds(file))
         .or_else(|| mp4::seconds(file))
         .or_else(|| webm::seconds(file))
-        .or_else(|| ogg(file))
+        .or_else(|| ogg::seconds(file))
         .or_else(|| mp3(file));
     // A head may say anything, but no format has less than 100 bytes per second.
     let longest = file.len() as u64 / 100;
@@ -38,8 +39,7 @@ pub(super) fn seconds(file: &[u8]) -> u64 {
 /// Converts ticks to seconds, rounded up. `None` for zero, which recorders write while they do not
 /// know the length.
 fn whole_seconds(ticks: u64, per_second: u64) -> Option<u64> {
-    let whole = ticks.checked_div(per_second).filter(|_| ticks > 0)?;
-    Some(whole.saturating_add(1))
+    (ticks > 0 && per_second > 0).then(|| ticks.div_ceil(per_second))
 }
 
 /// A big-endian number of up to eight bytes.
@@ -52,28 +52,21 @@ fn number(file: &[u8], at: usize, len: usize) -> Option<u64> {
     )
 }
 
-/// RIFF: the chunk `fmt ` has the bytes per second.
+/// The same with the least significant byte first.
+fn little_endian(file: &[u8], at: usize, len: usize) -> Option<u64> {
+    Some(number(file, at, len)?.swap_bytes() >> (64 - 8 * len))
+}
+
+/// The chunk `fmt ` has the bytes per second. The size of `data` is wrong in live recordings.
 fn wav(file: &[u8]) -> Option<u64> {
-    if !file.starts_with(b"RIFF") || file.get(8..12)? != b"WAVE" {
+    if !matches!(file.get(..4)?, b"RIFF" | b"RF64") || file.get(8..12)? != b"WAVE" {
         return None;
     }
     let head = &file[..file.len().min(4096)];
     let format = memchr::memmem::find(head, b"fmt ")?;
-    let rate = number(file, format + 16, 4)?.swap_bytes() >> 32;
-    (file.len() as u64).checked_div(rate).map(|whole| whole + 1)
-}
-
-/// The last page of an Ogg file has the number of samples. Opus counts them at 48 kHz.
-fn ogg(file: &[u8]) -> Option<u64> {
-    let rate = match file.strip_prefix(b"OggS")?.get(24..)? {
-        head if head.starts_with(b"OpusHead") => 48_000,
-        head if head.starts_with(b"\x01vorbis") => number(head, 12, 4)?.swap_bytes() >> 32,
-        _ => return None,
-    };
-    let last = memchr::memmem::rfind(file, b"OggS\0")?;
-    let samples = number(file, last + 6, 8)?.swap_bytes();
-    // All bits are set on a page that ends no packet.
-    whole_seconds(Some(samples).filter(|it| *it != u64::MAX)?, rate)
+    let sound = memchr::memmem::find(head, b"data").map_or(0, |at| at + 8);
+    let bytes = file.len().saturating_sub(sound) as u64;
+    whole_seconds(bytes, little_endian(file, format + 16, 4)?)
 }
 
 /// The first frame has the bit rate, or with a variable one the number of frames.

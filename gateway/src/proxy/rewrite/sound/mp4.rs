@@ -19,13 +19,18 @@ pub(super) fn seconds(file: &[u8]) -> Option<u64> {
     if file.get(4..8)? != b"ftyp" {
         return None;
     }
-    let (mut stated, mut fragments, mut rest) = (None, Fragments::default(), file);
+    let (mut movie, mut longest_track) = (None, None);
+    let (mut fragments, mut rest) = (Fragments::default(), file);
     for (kind, content) in std::iter::from_fn(|| next_box(&mut rest)).take(ELEMENTS_MAX) {
         match kind {
-            b"mvhd" => stated = movie_seconds(content),
-            _ => fragments.read(kind, content).unwrap_or_default(),
+            b"mvhd" => movie = stated_seconds(content),
+            b"mdhd" => longest_track = longest_track.max(stated_seconds(content)),
+            _ => {}
         }
+        fragments.read(kind, content).unwrap_or_default();
     }
+    // The movie of a piece that was cut from a recording includes the time before that piece.
+    let stated = movie.into_iter().chain(longest_track).min();
     let rate = fragments.ticks_per_second.unwrap_or(0);
     stated.max(whole_seconds(fragments.ticks, rate))
 }
@@ -53,7 +58,8 @@ fn after_times(content: &[u8]) -> (usize, usize) {
     (width, 4 + 2 * width)
 }
 
-fn movie_seconds(content: &[u8]) -> Option<u64> {
+/// Reads the header of the movie or of the media in a track.
+fn stated_seconds(content: &[u8]) -> Option<u64> {
     let (width, at) = after_times(content);
     // All bits are set if the duration is unknown.
     let ticks = number(content, at + 4, width).filter(|it| it.count_ones() as usize != 8 * width);

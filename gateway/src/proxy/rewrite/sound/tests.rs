@@ -27,14 +27,18 @@ fn heads_tell_the_length() {
         b"Xing\0\0\0\x01\0\0\x08\xf8",
     ]
     .concat();
-    let mut opus = filled(&[&filled(b"OggS", 28)[..], b"OpusHead"].concat(), 40_000);
-    opus.extend([&b"OggS\0\x04"[..], &(48_000_u64 * 30).to_le_bytes()].concat());
+    let track = [b"\0\0\0\x1cmdhd", &[0; 12][..], b"\0\0\0\x0a\0\0\0\x64"];
+    let piece = [&mp4[..], &track.concat()].concat();
+    let with_data = [&wav[..], b"\x02\0\x10\0data"].concat();
+    let large = [b"RF64", &with_data[4..]].concat();
     for (file, expected) in [
         // 2,296 frames.
         (filled(&variable, 160_000), 60),
-        (opus, 31),
+        (filled(&piece, 200_000), 10),
+        (filled(&with_data, 320_044), 10),
+        (filled(&large, 320_044), 10),
         (filled(&wav, 320_044), 11),
-        (filled(&flac, 400_000), 11),
+        (filled(&flac, 400_000), 10),
         (filled(&mp4, 200_000), 31),
         (filled(mp3, 160_000), 10),
         (filled(b"OggS", 40_000), 10),
@@ -88,12 +92,31 @@ proptest! {
     }
 }
 
+fn recording(name: &str) -> &'static [u8] {
+    RECORDINGS.iter().find(|it| it.0 == name).unwrap().1
+}
+
 #[test]
-fn webm_recordings_that_were_joined_or_cut_have_their_length() {
-    let live = RECORDINGS[0].1;
-    assert!((59..=61).contains(&seconds(&live.repeat(3))));
-    let clusters: Vec<usize> = memchr::memmem::find_iter(live, b"\x1f\x43\xb6\x75").collect();
-    let cut = [&live[..clusters[1]], &live[clusters[clusters.len() - 2]..]].concat();
-    let expected = 20 * cut.len() as u64 / live.len() as u64;
-    assert!(seconds(&cut).abs_diff(expected) <= 2, "{}", seconds(&cut));
+fn joined_recordings_have_the_length_of_all_parts() {
+    for name in ["live.webm", "live.ogg", "live.flac", "fragments.mp4"] {
+        let found = seconds(&recording(name).repeat(3));
+        assert!((59..=61).contains(&found), "{name}: {found}");
+    }
+}
+
+#[test]
+fn a_piece_of_a_recording_has_its_own_length() {
+    // What begins a cluster, a page or a frame, and how many of them belong to the head.
+    for (name, mark, in_head) in [
+        ("live.webm", &b"\x1f\x43\xb6\x75"[..], 0),
+        ("live.ogg", b"OggS", 2),
+        ("live.flac", b"\xff\xf8", 0),
+    ] {
+        let file = recording(name);
+        let marks: Vec<usize> = memchr::memmem::find_iter(file, mark).collect();
+        let (head, last_quarter) = (&file[..marks[in_head]], &file[marks[marks.len() * 3 / 4]..]);
+        let expected = 20 * last_quarter.len() / (file.len() - head.len());
+        let found = seconds(&[head, last_quarter].concat());
+        assert!(found.abs_diff(expected as u64) <= 2, "{name}: {found}");
+    }
 }
