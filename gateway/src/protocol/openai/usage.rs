@@ -180,10 +180,14 @@ pub(crate) fn missing_counts(usage: &[u8]) -> MissingCounts {
     }
 }
 
-/// Usage of embeddings: input only; some providers report just a total.
+/// Usage of embeddings: input only; some providers report just a total. No input has
+/// zero tokens, so that number means that the server does not count.
 pub(crate) fn embeddings(usage: &[u8]) -> Option<Usage> {
     let read = OpenAiUsage::read(usage);
-    let mut input = read.input.or(read.total)?;
+    let mut input = [read.input, read.total]
+        .into_iter()
+        .flatten()
+        .find(|count| *count > 0)?;
     Some(Usage {
         cache_read: take(&mut input, read.cached.unwrap_or(0)),
         audio_input: take(&mut input, read.audio_input),

@@ -482,6 +482,10 @@ fn odd_usage_is_read_with_care() {
         Some(usage(7, 0, 0, 0, 0))
     );
     assert_eq!(chat(total_only), None);
+    let embedded = |counts| reported(Endpoint::Embeddings, counts);
+    assert_eq!(embedded(zeros), None);
+    let zero_prompt = r#"{"prompt_tokens":0,"total_tokens":7}"#;
+    assert_eq!(embedded(zero_prompt), Some(usage(7, 0, 0, 0, 0)));
 }
 
 proptest! {
