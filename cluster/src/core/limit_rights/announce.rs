@@ -116,8 +116,9 @@ impl Core {
         let id = counter.id();
         let (me, keys) = (self.config.me, self.counter_sync.own_keys());
         let rights = self.counter_sync.rights(slot);
-        let received = rights.received_by(&keys, term.index);
-        let by_earlier_keys = received.saturating_sub(rights.received_by(&[me.node], term.index));
+        let received = rights.transfers.received_by(&keys, term.index);
+        let by_earlier_keys =
+            received.saturating_sub(rights.transfers.received_by(&[me.node], term.index));
         let request = counter.largest_request().max(rights.largest_request());
         let known = counter.last_limit().map(|(limit, _)| limit);
         let limit = known.or_else(|| rights.reported_limit(term.index));

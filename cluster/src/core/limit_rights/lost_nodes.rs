@@ -102,8 +102,9 @@ impl Core {
         let rights = self.counter_sync.rights(slot);
         let forfeited = folders.iter().filter_map(|folder| {
             let (keys, share) = (&folder.keys, limit.div_ceil(folder.nodes.max(1)));
-            let had = share.saturating_add(rights.held_by(keys, id, now.wall));
-            let known = sum_of(usage, keys).saturating_add(rights.given_by(keys, id, now.wall));
+            let had = share.saturating_add(rights.transfers.held_by(keys, id, now.wall));
+            let known =
+                sum_of(usage, keys).saturating_add(rights.transfers.given_by(keys, id, now.wall));
             Some((*keys.first()?, had.saturating_sub(known)))
         });
         forfeited.collect()
@@ -127,7 +128,9 @@ impl Core {
         let me = self.config.me.node;
         for (lost, needed) in needed {
             let rights = self.counter_sync.rights(slot);
-            let more = rights.to_take_back(term.index, me, *lost, *needed);
+            let more = rights
+                .transfers
+                .to_take_back(term.index, me, *lost, *needed);
             if more > 0 {
                 let add = |before: Amounts| Amounts {
                     used: before.used.saturating_add(more),

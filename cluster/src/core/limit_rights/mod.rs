@@ -13,6 +13,7 @@ mod lost_nodes;
 mod returns;
 pub(super) mod state;
 pub(super) mod term;
+mod transfers;
 mod unreachable;
 
 #[cfg(test)]
@@ -238,7 +239,7 @@ impl Core {
         let forfeited = self.forfeited(slot, id, limit, now);
         let used_by = usage.keys().chain(lost.keys()).chain(forfeited.keys());
         let mut used_by: Vec<NodeKey> = used_by.copied().collect();
-        used_by.extend(self.counter_sync.rights(slot).nodes());
+        used_by.extend(self.counter_sync.rights(slot).transfers.nodes());
         let nodes = self.rights_nodes(peers, used_by);
         let shares = self.assigned_shares();
         let processes: Vec<_> = self.live_peers().map(|it| it.identity.origin()).collect();
@@ -249,8 +250,8 @@ impl Core {
         for (node, known) in nodes {
             let keys = &known.keys;
             let (used, forfeited) = (sum_of(&usage, keys), sum_of(&forfeited, keys));
-            let gone = forfeited.saturating_add(rights.given_by(keys, id, now.wall));
-            let passed_on = rights.passed_on_by(keys, id, now.wall);
+            let gone = forfeited.saturating_add(rights.transfers.given_by(keys, id, now.wall));
+            let passed_on = rights.transfers.passed_on_by(keys, id, now.wall);
             let (free, excess) = if node == me {
                 rights.set_forfeited(forfeited);
                 let unused = counter.unused_rights(limit, now.wall);
@@ -267,8 +268,9 @@ impl Core {
                         lost.share
                     }
                 };
-                let received = passed_on.saturating_add(rights.received_by(keys, term.index));
-                let held = rights.held_by(keys, id, now.wall);
+                let received =
+                    passed_on.saturating_add(rights.transfers.received_by(keys, term.index));
+                let held = rights.transfers.held_by(keys, id, now.wall);
                 let excess = taken.saturating_sub(share.saturating_add(held));
                 (share.saturating_add(received).saturating_sub(taken), excess)
             };
@@ -351,8 +353,8 @@ impl Core {
         let me = self.config.me.node;
         let rights = self.counter_sync.rights(slot);
         let (given, renewed) = (
-            rights.given_in(term.index, me),
-            rights.given_in(next.index, me),
+            rights.transfers.given_in(term.index, me),
+            rights.transfers.given_in(next.index, me),
         );
         let sum = renewed
             .iter()

@@ -33,10 +33,12 @@ impl Core {
         };
         let keys = self.counter_sync.own_keys();
         let rights = self.counter_sync.rights(slot);
-        let receipts = rights.expired_receipts(self.config.me.node, id, now.wall);
+        let receipts = rights
+            .transfers
+            .expired_receipts(self.config.me.node, id, now.wall);
         // This cannot grow: a node admits no request beyond its current rights.
         let beyond = counter.usage_beyond_rights(limit, now.wall);
-        let mut needed = beyond.saturating_add(rights.passed_on_by(&keys, id, now.wall));
+        let mut needed = beyond.saturating_add(rights.transfers.passed_on_by(&keys, id, now.wall));
         for (giver, amount) in receipts {
             let spare = amount.saturating_sub(needed);
             needed = needed.saturating_sub(amount);

@@ -1,7 +1,6 @@
 //! What is known of the rights to one strict limit.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::ops::RangeBounds;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use policy::{CounterId, ReceivedRights, Timestamp};
@@ -9,6 +8,7 @@ use policy::{CounterId, ReceivedRights, Timestamp};
 use super::balance::Holder;
 use super::cell_name::RightsCellKind;
 use super::term::Term;
+use super::transfers::Transfers;
 use crate::cell::Amounts;
 use crate::enforcement::Rate;
 use crate::origin::{NodeKey, Origin};
@@ -22,19 +22,10 @@ const IDLE: Duration = Duration::from_secs(60);
 /// Least time between two calculations of who needs rights.
 const BALANCE_EVERY: Duration = Duration::from_millis(30);
 
-/// How long after the end of a term a request may still be admitted with a time within it.
-const LATE_REQUESTS: Duration = Duration::from_secs(1);
-
-/// Term, giver and receiver.
-type TransferKey = (i64, NodeKey, NodeKey);
-
 /// The rights that nodes have given each other, and what they need to divide the rest.
 #[derive(Debug, Default)]
 pub(crate) struct CounterRights {
-    /// What each giver has given.
-    given: BTreeMap<TransferKey, u64>,
-    /// What givers have again, likewise: receivers returned it, or were removed.
-    recovered: BTreeMap<TransferKey, u64>,
+    pub(super) transfers: Transfers,
     /// The amount of the limit, by term and node.
     limits: BTreeMap<(i64, NodeKey), u64>,
     /// The largest request that any node has seen; only of long windows.
@@ -104,25 +95,17 @@ impl CounterRights {
         after: Amounts,
     ) {
         let node = origin.node;
+        let add = |sum: &mut u64| *sum = sum.saturating_sub(before.used).saturating_add(after.used);
+        let transfers = &mut self.transfers;
         match kind {
             RightsCellKind::Given(to) => {
-                add(&mut self.given, (term, node, to), before.used, after.used);
+                transfers.change(term, (node, to), |it| add(&mut it.given))
             }
             RightsCellKind::TakenBack(to) => {
-                add(
-                    &mut self.recovered,
-                    (term, node, to),
-                    before.used,
-                    after.used,
-                );
+                transfers.change(term, (node, to), |it| add(&mut it.recovered));
             }
             RightsCellKind::Returned(from) => {
-                add(
-                    &mut self.recovered,
-                    (term, from, node),
-                    before.used,
-                    after.used,
-                );
+                transfers.change(term, (from, node), |it| add(&mut it.recovered));
             }
             RightsCellKind::Limit => {
                 self.largest_request = self.largest_request.max(after.used);
@@ -212,107 +195,12 @@ impl CounterRights {
         self.reported.replace((term, amounts)) != Some((term, amounts))
     }
 
-    /// What these nodes have given to others and cannot use now.
-    pub(crate) fn given_by(&self, nodes: &[NodeKey], id: &CounterId, now: Timestamp) -> u64 {
-        self.away(id, now, |_, from, _| nodes.contains(&from))
-    }
-
-    /// What these nodes have received and may have used.
-    pub(super) fn held_by(&self, nodes: &[NodeKey], id: &CounterId, now: Timestamp) -> u64 {
-        self.away(id, now, |_, _, to| nodes.contains(&to))
-    }
-
-    /// What these nodes have both received and given in a term that has ended, and that was not
-    /// renewed. They need not block it, because those who gave it to them still do. Otherwise rights
-    /// that went back and forth would be blocked on every node until they return.
-    pub(super) fn passed_on_by(&self, nodes: &[NodeKey], id: &CounterId, now: Timestamp) -> u64 {
-        if !id.slides() {
-            return 0;
-        }
-        let given = self.expired(id, now, |from, _| nodes.contains(&from));
-        given.min(self.expired(id, now, |_, to| nodes.contains(&to)))
-    }
-
-    /// Returns what `me` has received in a term that has ended and was not renewed, by giver.
-    pub(super) fn expired_receipts(
-        &self,
-        me: NodeKey,
-        id: &CounterId,
-        now: Timestamp,
-    ) -> Vec<(NodeKey, u64)> {
-        let receipts = self.given.keys().filter(|(_, _, to)| *to == me);
-        let givers: BTreeSet<NodeKey> = receipts.map(|(_, from, _)| *from).collect();
-        let expired = |giver| self.expired(id, now, |from, to| (from, to) == (giver, me));
-        let receipts = givers.into_iter().map(|giver| (giver, expired(giver)));
-        receipts.filter(|(_, amount)| *amount > 0).collect()
-    }
-
-    /// Sums up the rights that their receivers can no longer use and their givers still block.
-    fn expired(
-        &self,
-        id: &CounterId,
-        now: Timestamp,
-        is_counted: impl Fn(NodeKey, NodeKey) -> bool,
-    ) -> u64 {
-        let all = self.away(id, now, |_, from, to| is_counted(from, to));
-        let usable = self.away(id, now, |term, from, to| {
-            now < term.until.plus(LATE_REQUESTS) && is_counted(from, to)
-        });
-        all.saturating_sub(usable)
-    }
-
-    /// Returns what nodes have given each other and not recovered.
-    fn transfers(
-        &self,
-        range: impl RangeBounds<TransferKey>,
-    ) -> impl Iterator<Item = (&TransferKey, u64)> {
-        self.given.range(range).map(|(key, given)| {
-            let recovered = self.recovered.get(key).copied().unwrap_or_default();
-            (key, given.saturating_sub(recovered))
-        })
-    }
-
-    /// Returns what `me` can take back from `lost`, a node that was removed and that can use only
-    /// `needed` of all that it has received in a term. The first givers cover that.
-    pub(super) fn to_take_back(&self, term: i64, me: NodeKey, lost: NodeKey, needed: u64) -> u64 {
-        let mut needed = needed;
-        let all = (term, NodeKey(0), NodeKey(0))..=(term, NodeKey(u128::MAX), NodeKey(u128::MAX));
-        for ((_, from, to), amount) in self.transfers(all) {
-            if *to != lost {
-                continue;
-            }
-            if *from == me {
-                return amount.saturating_sub(needed);
-            }
-            needed = needed.saturating_sub(amount);
-        }
-        0
-    }
-
-    /// Sums up the rights that have not returned, by giver and receiver.
-    fn away(
-        &self,
-        id: &CounterId,
-        now: Timestamp,
-        is_counted: impl Fn(Term, NodeKey, NodeKey) -> bool,
-    ) -> u64 {
-        let mut largest: BTreeMap<(NodeKey, NodeKey), u64> = BTreeMap::new();
-        for ((term, from, to), amount) in self.transfers(..) {
-            let away = Term::new(id, *term).filter(|term| term.is_blocked(now));
-            if away.is_some_and(|term| is_counted(term, *from, *to)) {
-                // Rights for two terms are the same ones.
-                let before = largest.entry((*from, *to)).or_default();
-                *before = (*before).max(amount);
-            }
-        }
-        largest.values().copied().fold(0, u64::saturating_add)
-    }
-
     /// What this node cannot use now: what it has given, what others have used beyond their rights,
     /// and what its earlier runs may have used. `me` are all keys that it has had.
     pub(crate) fn blocked(&self, me: &[NodeKey], id: &CounterId, now: Timestamp) -> u64 {
-        self.given_by(me, id, now)
-            .saturating_sub(self.passed_on_by(me, id, now))
+        self.transfers
+            .given_by(me, id, now)
+            .saturating_sub(self.transfers.passed_on_by(me, id, now))
             .saturating_add(self.excess)
             .saturating_add(self.written_off(now))
     }
@@ -419,27 +307,6 @@ impl CounterRights {
         self.excess = excess;
     }
 
-    /// Returns all nodes that have given or received rights.
-    pub(super) fn nodes(&self) -> impl Iterator<Item = NodeKey> {
-        self.given.keys().flat_map(|(_, from, to)| [*from, *to])
-    }
-
-    /// What these nodes have received in a term.
-    pub(super) fn received_by(&self, nodes: &[NodeKey], term: i64) -> u64 {
-        let given = self.transfers((term, NodeKey(0), NodeKey(0))..);
-        given
-            .take_while(|((other, ..), _)| *other == term)
-            .filter(|((_, _, to), _)| nodes.contains(to))
-            .fold(0, |sum, (_, amount)| sum.saturating_add(amount))
-    }
-
-    /// What `node` has given in a term, by receiver.
-    pub(super) fn given_in(&self, term: i64, node: NodeKey) -> Vec<(NodeKey, u64)> {
-        self.transfers((term, node, NodeKey(0))..=(term, node, NodeKey(u128::MAX)))
-            .map(|((_, _, to), amount)| (*to, amount))
-            .collect()
-    }
-
     /// Returns the rights that this node may use now and later, if they changed. `me` are all keys
     /// that it has had.
     pub(super) fn changed_receipts(
@@ -448,13 +315,12 @@ impl CounterRights {
         id: &CounterId,
         now: Timestamp,
     ) -> Option<Vec<ReceivedRights>> {
-        let mut terms: Vec<i64> = self.given.keys().map(|(term, ..)| *term).collect();
-        terms.dedup();
+        let terms = self.transfers.terms_of_receipts(me);
         let terms = terms.into_iter().filter_map(|index| Term::new(id, index));
         let received: Vec<ReceivedRights> = terms
             .filter(|term| now < term.until)
             .map(|term| ReceivedRights {
-                amount: self.received_by(me, term.index),
+                amount: self.transfers.received_by(me, term.index),
                 from: term.from,
                 until: term.until,
             })
@@ -479,15 +345,6 @@ impl CounterRights {
             true => rate.at_time(now),
             false => 0.0,
         }
-    }
-}
-
-/// Applies a change of one of several amounts that add up.
-fn add(amounts: &mut BTreeMap<TransferKey, u64>, key: TransferKey, before: u64, after: u64) {
-    let amount = amounts.entry(key).or_default();
-    *amount = amount.saturating_sub(before).saturating_add(after);
-    if *amount == 0 {
-        amounts.remove(&key);
     }
 }
 
