@@ -196,24 +196,10 @@ impl TokenCounts {
 
 impl From<&Usage> for TokenCounts {
     fn from(usage: &Usage) -> Self {
-        let sum = |parts: &[u64]| parts.iter().copied().fold(0, u64::saturating_add);
-        let cached = sum(&[usage.cache_read, usage.image_cache_read]);
         Self {
-            input: sum(&[
-                usage.input,
-                cached,
-                usage.cache_write,
-                usage.cache_write_1h,
-                usage.audio_input,
-                usage.image_input,
-            ]),
-            cached,
-            output: sum(&[
-                usage.output,
-                usage.reasoning,
-                usage.audio_output,
-                usage.image_output,
-            ]),
+            input: usage.prompt(),
+            cached: usage.cache_read.saturating_add(usage.image_cache_read),
+            output: usage.answer(),
         }
     }
 }

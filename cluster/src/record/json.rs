@@ -65,13 +65,15 @@ pub(crate) fn append(record: &UsageRecord, to: &mut Vec<u8>) {
 }
 
 /// Usage buckets that are omitted if they are zero.
-fn rare_buckets(usage: &Usage) -> [(&'static [u8], u64); 10] {
+fn rare_buckets(usage: &Usage) -> [(&'static [u8], u64); 12] {
     [
         (b",\"audio_input\":", usage.audio_input),
         (b",\"image_input\":", usage.image_input),
         (b",\"image_cache_read\":", usage.image_cache_read),
         (b",\"audio_output\":", usage.audio_output),
         (b",\"image_output\":", usage.image_output),
+        (b",\"video_input\":", usage.video_input),
+        (b",\"video_output\":", usage.video_output),
         (b",\"web_search\":", usage.web_search),
         (b",\"images\":", usage.images),
         (b",\"audio_seconds\":", usage.audio_seconds),
@@ -159,6 +161,7 @@ mod tests {
             record.first_byte_ms = Some(large).filter(|_| !absent);
             record.cost = NanoUsd(large);
             record.usage.audio_input = large % 3;
+            (record.usage.video_input, record.usage.video_output) = (large % 5, large % 7);
             record.usage.web_search = large % 2;
             record.usage.images = large % 5;
             record.usage.rerank = large % 7;

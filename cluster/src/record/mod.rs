@@ -128,13 +128,12 @@ impl UsageRecord {
         (!self.tags.is_empty()).then(text)
     }
 
-    /// Returns the tokens of audio and images: those of the prompt, and those of the response. They
-    /// have no columns of their own.
+    /// Returns the tokens of audio, images and video: those of the prompt, and those of the response.
+    /// They have no columns of their own.
     pub(crate) fn more_tokens(&self) -> [Option<u64>; 2] {
         let usage = &self.usage;
-        let input = usage.audio_input.saturating_add(usage.image_input);
-        let input = input.saturating_add(usage.image_cache_read);
-        let output = usage.audio_output.saturating_add(usage.image_output);
+        let input = usage.media_input().saturating_add(usage.image_cache_read);
+        let output = usage.media_output();
         [input, output].map(|tokens| Some(tokens).filter(|tokens| *tokens > 0))
     }
 

@@ -69,6 +69,10 @@ pub(super) mod usage {
         #[serde(default, skip_serializing_if = "is_zero")]
         image_output: u64,
         #[serde(default, skip_serializing_if = "is_zero")]
+        video_input: u64,
+        #[serde(default, skip_serializing_if = "is_zero")]
+        video_output: u64,
+        #[serde(default, skip_serializing_if = "is_zero")]
         web_search: u64,
         #[serde(default, skip_serializing_if = "is_zero")]
         images: u64,

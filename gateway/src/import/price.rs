@@ -11,7 +11,7 @@ use super::source::{SourceNode, Value};
 use super::yaml::{Block, YamlValue, plain};
 
 /// The fields of `price`, in output order.
-const FIELDS: [&str; 11] = [
+const FIELDS: [&str; 13] = [
     "input",
     "cache_read",
     "cache_write",
@@ -22,6 +22,8 @@ const FIELDS: [&str; 11] = [
     "audio_output",
     "image_input",
     "image_output",
+    "video_input",
+    "video_output",
     "web_search",
 ];
 
@@ -46,6 +48,8 @@ const KINDS: &[(&str, &str)] = &[
     ("output_cost_per_audio_token", "audio_output"),
     ("input_cost_per_image_token", "image_input"),
     ("output_cost_per_image_token", "image_output"),
+    ("input_cost_per_video_token", "video_input"),
+    ("output_cost_per_video_token", "video_output"),
 ];
 
 /// Suffixes of the names, with the service tier of each.

@@ -32,7 +32,7 @@ type Bucket = fn(&mut PartialRates) -> &mut Option<PerMillion>;
 
 /// Kinds of tokens by the start of a price's name. Longer names come before their
 /// prefixes.
-const KINDS: [(&str, Bucket); 13] = [
+const KINDS: [(&str, Bucket); 15] = [
     ("input_cost_per_token_cache_hit", |rates| {
         &mut rates.cache_read
     }),
@@ -48,6 +48,10 @@ const KINDS: [(&str, Bucket); 13] = [
     }),
     ("output_cost_per_image_token", |rates| {
         &mut rates.image_output
+    }),
+    ("input_cost_per_video_token", |rates| &mut rates.video_input),
+    ("output_cost_per_video_token", |rates| {
+        &mut rates.video_output
     }),
     ("cache_read_input_token_cost", |rates| &mut rates.cache_read),
     ("cache_read_input_image_token_cost", |rates| {

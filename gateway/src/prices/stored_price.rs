@@ -6,11 +6,14 @@
 use policy::{PerMillion, Price, PriceMultiplier, RateTable, Rates};
 use serde::{Deserialize, Serialize};
 
-/// The rates of tokens and web searches, in the order of `policy::Buckets`.
+/// The rates of tokens other than video, and of web searches, in the order of `policy::Buckets`.
 type RateRow = [u64; 12];
 
 /// The rates of pictures, seconds, characters and rerank searches.
 type UnitRow = [u64; 4];
+
+/// The rates of video input and output.
+type VideoRow = [u64; 2];
 
 /// The parts of a price that do not follow from the first six rates.
 #[derive(Deserialize, Serialize)]
@@ -35,6 +38,9 @@ struct StoredRateTable {
     /// The same for all lengths of a prompt.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     units: Option<UnitRow>,
+    /// For `rates` and then for each of `above`. Empty if video costs as much as text.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    video: Vec<VideoRow>,
 }
 
 /// Splits a price into the first six rates and the rest, if there is any.
@@ -90,37 +96,63 @@ fn from_first([input, read, write, write_1h, output, reasoning]: [u64; 6]) -> Pr
     let rates = [
         input, read, write, write_1h, output, reasoning, input, input, read, output, output, 0,
     ];
-    rates_of(rates, None).into()
+    rates_of(rates, None, None).into()
 }
 
 fn rows(rates: &Rates) -> (RateRow, Option<UnitRow>) {
-    let [row @ .., images, seconds, characters, rerank] = rates.map(|rate| rate.0).to_array();
+    let [
+        tokens @ ..,
+        _,
+        _,
+        searches,
+        images,
+        seconds,
+        characters,
+        rerank,
+    ] = rates.map(|rate| rate.0).to_array();
+    let mut row = [searches; 12];
+    row[..tokens.len()].copy_from_slice(&tokens);
     let units = [images, seconds, characters, rerank];
     (row, Some(units).filter(|units| *units != [0; 4]))
 }
 
-fn rates_of(row: RateRow, units: Option<UnitRow>) -> Rates {
+fn rates_of(row: RateRow, units: Option<UnitRow>, video: Option<VideoRow>) -> Rates {
     let [images, audio_seconds, characters, rerank] = units.unwrap_or_default().map(PerMillion);
-    let mut all = [PerMillion(0); 16];
-    all[..row.len()].copy_from_slice(&row.map(PerMillion));
+    let [tokens @ .., web_search] = row.map(PerMillion);
+    let mut all = Rates::default().to_array();
+    all[..tokens.len()].copy_from_slice(&tokens);
+    let rates = Rates::from_array(all);
+    let [video_input, video_output] =
+        video.map_or([rates.input, rates.output], |row| row.map(PerMillion));
     Rates {
+        video_input,
+        video_output,
+        web_search,
         images,
         audio_seconds,
         characters,
         rerank,
-        ..Rates::from_array(all)
+        ..rates
     }
 }
 
 fn table(table: &RateTable) -> StoredRateTable {
     let above = table.above.iter();
     let (rates, units) = rows(&table.rates);
+    let all = || std::iter::once(&table.rates).chain(above.clone().map(|(_, rates)| rates));
+    let is_like_text = all().all(|it| (it.video_input, it.video_output) == (it.input, it.output));
     StoredRateTable {
         rates,
+        units,
+        video: match is_like_text {
+            true => Vec::new(),
+            false => all()
+                .map(|it| [it.video_input.0, it.video_output.0])
+                .collect(),
+        },
         above: above
             .map(|(tokens, rates)| (*tokens, rows(rates).0))
             .collect(),
-        units,
     }
 }
 
@@ -133,12 +165,46 @@ fn factors(factors: &[(Box<str>, PriceMultiplier)]) -> Vec<(Box<str>, u64)> {
 
 impl From<StoredRateTable> for RateTable {
     fn from(kept: StoredRateTable) -> Self {
+        let mut video = kept.video.into_iter();
+        let mut rates = |row| rates_of(row, kept.units, video.next());
         let above = kept.above.into_iter();
         Self {
-            rates: rates_of(kept.rates, kept.units),
-            above: above
-                .map(|(tokens, row)| (tokens, rates_of(row, kept.units)))
-                .collect(),
+            rates: rates(kept.rates),
+            above: above.map(|(tokens, row)| (tokens, rates(row))).collect(),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Rates that all differ, with the same ones for units.
+    fn distinct(start: u64) -> Rates {
+        let mut all = Rates::default().to_array();
+        for (rate, number) in all.iter_mut().zip(start..).take(14) {
+            *rate = PerMillion(number);
+        }
+        Rates::from_array(all)
+    }
+
+    #[test]
+    fn every_rate_is_stored() {
+        let mut stated = Price::from(distinct(1));
+        stated.standard.above.push((1_000, distinct(100)));
+        let (first, more) = parts(&stated);
+        let text = serde_json::to_string(&more).unwrap();
+        assert_eq!(price(first, serde_json::from_str(&text).unwrap()), stated);
+    }
+
+    #[test]
+    fn video_without_a_stored_rate_costs_as_much_as_text() {
+        let more = serde_json::from_str(r#"{"rates":[1,2,3,4,5,6,7,8,9,10,11,12]}"#).unwrap();
+        let rates = price([1, 2, 3, 4, 5, 6], more)
+            .standard
+            .rates
+            .map(|rate| rate.0);
+        assert_eq!((rates.video_input, rates.video_output), (1, 5));
+        assert_eq!((rates.image_output, rates.web_search), (11, 12));
     }
 }

@@ -67,6 +67,8 @@ fn entries_are_taken_whole_or_not_at_all() {
             image_cache_read: PerMillion(300_000_000),
             audio_output: PerMillion(15_000_000_000),
             image_output: PerMillion(15_000_000_000),
+            video_input: PerMillion(3_000_000_000),
+            video_output: PerMillion(15_000_000_000),
             web_search: PerMillion(10_000_000_000_000),
             ..Rates::default()
         }),

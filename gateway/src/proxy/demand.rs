@@ -152,9 +152,11 @@ impl RequestProfile {
         let rates = price.quote(self.terms.as_terms(), prompt.0).rates;
         let mut input = rates.input.max(rates.cache_write).max(rates.cache_write_1h);
         if self.has_media {
-            input = input.max(rates.audio_input).max(rates.image_input);
+            let media = [rates.audio_input, rates.image_input, rates.video_input];
+            input = media.into_iter().fold(input, Ord::max);
         }
-        let output = rates.output.max(rates.reasoning);
+        // A model that makes videos does so without being asked for that modality.
+        let output = rates.output.max(rates.reasoning).max(rates.video_output);
         let output = match self.answer {
             OutputModality::Text => output,
             OutputModality::Audio => output.max(rates.audio_output),

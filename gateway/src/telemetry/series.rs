@@ -28,7 +28,7 @@ const COMMON_ENDS: [&str; 7] = [
 /// 1xx to 5xx, and `other` for any other number.
 const CLASSES: [&str; 6] = ["other", "1xx", "2xx", "3xx", "4xx", "5xx"];
 /// The token kinds in the order of [`kinds`].
-pub(super) const TOKEN_KINDS: [&str; 11] = [
+pub(super) const TOKEN_KINDS: [&str; 13] = [
     "input",
     "cache_read",
     "cache_write",
@@ -40,6 +40,8 @@ pub(super) const TOKEN_KINDS: [&str; 11] = [
     "image_cache_read",
     "audio_output",
     "image_output",
+    "video_input",
+    "video_output",
 ];
 
 /// How one request ended.

@@ -66,6 +66,8 @@ impl PartialRates {
             image_cache_read: self.image_cache_read.unwrap_or(cache_read),
             audio_output: self.audio_output.unwrap_or(output),
             image_output: self.image_output.unwrap_or(output),
+            video_input: self.video_input.unwrap_or(input),
+            video_output: self.video_output.unwrap_or(output),
             web_search: self.web_search.unwrap_or_default(),
             images: self.images.unwrap_or_default(),
             audio_seconds: self.audio_seconds.unwrap_or_default(),

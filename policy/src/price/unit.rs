@@ -69,7 +69,9 @@ impl Price {
             }
     }
 
-    fn is_free(&self) -> bool {
+    /// Returns true if nothing has a price in the standard service tier.
+    #[must_use]
+    pub fn is_free(&self) -> bool {
         self.standard.rates == Rates::default() && self.pictures.is_empty()
     }
 

@@ -28,6 +28,10 @@ pub struct Buckets<T> {
     pub audio_output: T,
     /// Image tokens of the answer.
     pub image_output: T,
+    /// Video tokens of the prompt.
+    pub video_input: T,
+    /// Video tokens of the answer.
+    pub video_output: T,
     /// Searches by the provider's own web search; no tokens.
     pub web_search: T,
     /// Pictures; no tokens, like all that follow.
@@ -41,7 +45,7 @@ pub struct Buckets<T> {
 }
 
 /// How many values [`Buckets`] has.
-pub(super) const BUCKETS: usize = 16;
+pub(super) const BUCKETS: usize = 18;
 
 /// Tokens of one request, calls of hosted tools, and what is billed by other units.
 pub type Usage = Buckets<u64>;
@@ -63,6 +67,8 @@ impl<T: Copy> Buckets<T> {
             image_cache_read: value,
             audio_output: value,
             image_output: value,
+            video_input: value,
+            video_output: value,
             web_search: value,
             images: value,
             audio_seconds: value,
@@ -86,6 +92,8 @@ impl<T: Copy> Buckets<T> {
             image_cache_read: join(self.image_cache_read, other.image_cache_read),
             audio_output: join(self.audio_output, other.audio_output),
             image_output: join(self.image_output, other.image_output),
+            video_input: join(self.video_input, other.video_input),
+            video_output: join(self.video_output, other.video_output),
             web_search: join(self.web_search, other.web_search),
             images: join(self.images, other.images),
             audio_seconds: join(self.audio_seconds, other.audio_seconds),
@@ -115,6 +123,8 @@ impl<T: Copy> Buckets<T> {
             image_cache_read,
             audio_output,
             image_output,
+            video_input,
+            video_output,
             web_search,
             images,
             audio_seconds,
@@ -133,6 +143,8 @@ impl<T: Copy> Buckets<T> {
             image_cache_read,
             audio_output,
             image_output,
+            video_input,
+            video_output,
             web_search,
             images,
             audio_seconds,
@@ -156,6 +168,8 @@ impl<T: Copy> Buckets<T> {
             self.image_cache_read,
             self.audio_output,
             self.image_output,
+            self.video_input,
+            self.video_output,
             self.web_search,
             self.images,
             self.audio_seconds,
@@ -182,8 +196,15 @@ impl Usage {
         self.input
             .saturating_add(self.cache_write)
             .saturating_add(self.cache_write_1h)
-            .saturating_add(self.audio_input)
+            .saturating_add(self.media_input())
+    }
+
+    /// Audio, image and video tokens of the prompt that were not read from a cache.
+    #[must_use]
+    pub fn media_input(&self) -> u64 {
+        self.audio_input
             .saturating_add(self.image_input)
+            .saturating_add(self.video_input)
     }
 
     /// All tokens of the answer.
@@ -191,8 +212,15 @@ impl Usage {
     pub fn answer(&self) -> u64 {
         self.output
             .saturating_add(self.reasoning)
-            .saturating_add(self.audio_output)
+            .saturating_add(self.media_output())
+    }
+
+    /// Audio, image and video tokens of the answer.
+    #[must_use]
+    pub fn media_output(&self) -> u64 {
+        self.audio_output
             .saturating_add(self.image_output)
+            .saturating_add(self.video_output)
     }
 
     /// What a `tokens` limit counts: everything except cache reads.

@@ -102,14 +102,13 @@ fn totals_of(record: &UsageRecord) -> UsageTotals {
         EndReason::UpstreamError | EndReason::Timeout | EndReason::Panic
     );
     let is_of_client = (400..500).contains(&record.status) && record.status != 429;
-    let images = usage.image_input + usage.image_cache_read;
     UsageTotals {
         requests: is_request.into(),
         failed: (is_request && is_error && !is_of_client).into(),
-        input_tokens: usage.input + usage.audio_input + images,
+        input_tokens: usage.input + usage.media_input() + usage.image_cache_read,
         cache_read_tokens: usage.cache_read,
         cache_write_tokens: usage.cache_write + usage.cache_write_1h,
-        output_tokens: usage.output + usage.reasoning + usage.audio_output + usage.image_output,
+        output_tokens: usage.output + usage.reasoning + usage.media_output(),
         cost_nano_usd: record.cost.0,
         duration_ms: record.duration_ms,
         answered: record.first_byte_ms.is_some().into(),

@@ -46,6 +46,12 @@ pub struct PriceTable {
     /// Image output; default: `output`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub image_output: Option<Money>,
+    /// Video input; default: `input`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub video_input: Option<Money>,
+    /// Video output; default: `output`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub video_output: Option<Money>,
     /// US dollars per 1,000 searches of the provider's web search; default: 0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub web_search: Option<Money>,
@@ -109,6 +115,10 @@ macro_rules! partial_price {
             #[serde(default, skip_serializing_if = "Option::is_none")]
             image_output: Option<Money>,
             #[serde(default, skip_serializing_if = "Option::is_none")]
+            video_input: Option<Money>,
+            #[serde(default, skip_serializing_if = "Option::is_none")]
+            video_output: Option<Money>,
+            #[serde(default, skip_serializing_if = "Option::is_none")]
             web_search: Option<Money>,
         }
 
@@ -127,6 +137,8 @@ macro_rules! partial_price {
                     ("audio_output", self.audio_output.as_ref()),
                     ("image_input", self.image_input.as_ref()),
                     ("image_output", self.image_output.as_ref()),
+                    ("video_input", self.video_input.as_ref()),
+                    ("video_output", self.video_output.as_ref()),
                     ("web_search", self.web_search.as_ref()),
                 ])
             }
@@ -174,6 +186,8 @@ impl PriceTable {
             ("audio_output", self.audio_output.as_ref()),
             ("image_input", self.image_input.as_ref()),
             ("image_output", self.image_output.as_ref()),
+            ("video_input", self.video_input.as_ref()),
+            ("video_output", self.video_output.as_ref()),
             ("web_search", self.web_search.as_ref()),
             ("image", self.image.as_ref()),
             ("audio_minute", self.audio_minute.as_ref()),

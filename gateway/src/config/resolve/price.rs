@@ -105,6 +105,8 @@ fn rates<'a>(
             "audio_output" => &mut rates.audio_output,
             "image_input" => &mut rates.image_input,
             "image_output" => &mut rates.image_output,
+            "video_input" => &mut rates.video_input,
+            "video_output" => &mut rates.video_output,
             "image" => &mut rates.images,
             "audio_minute" => &mut rates.audio_seconds,
             "characters" => &mut rates.characters,

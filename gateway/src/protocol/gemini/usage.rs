@@ -13,6 +13,7 @@ use crate::protocol::json_view::{self as view, number, take};
 struct Modalities {
     audio: u64,
     image: u64,
+    video: u64,
 }
 
 impl Modalities {
@@ -23,6 +24,7 @@ impl Modalities {
             match modality {
                 Some(b"AUDIO") => self.audio = self.audio.saturating_add(tokens),
                 Some(b"IMAGE") => self.image = self.image.saturating_add(tokens),
+                Some(b"VIDEO") => self.video = self.video.saturating_add(tokens),
                 _ => {}
             }
         }
@@ -62,6 +64,7 @@ pub(crate) fn usage(metadata: &[u8]) -> Option<Usage> {
     let image_cache_read = take(&mut cache_read, from_cache.image);
     let audio_input = take(&mut input, read.audio.saturating_sub(from_cache.audio));
     let image_input = take(&mut input, read.image.saturating_sub(from_cache.image));
+    let video_input = take(&mut input, read.video.saturating_sub(from_cache.video));
     let mut output = output.unwrap_or(0);
     Some(Usage {
         input,
@@ -69,8 +72,10 @@ pub(crate) fn usage(metadata: &[u8]) -> Option<Usage> {
         image_cache_read,
         audio_input,
         image_input,
+        video_input,
         audio_output: take(&mut output, written.audio),
         image_output: take(&mut output, written.image),
+        video_output: take(&mut output, written.video),
         output,
         reasoning,
         ..Usage::default()
@@ -105,10 +110,7 @@ struct Detail {
 
 impl From<Usage> for Metadata {
     fn from(usage: Usage) -> Self {
-        let media = usage
-            .audio_input
-            .saturating_add(usage.image_input)
-            .saturating_add(usage.image_cache_read);
+        let media = usage.media_input().saturating_add(usage.image_cache_read);
         let image_input = usage.image_input.saturating_add(usage.image_cache_read);
         Metadata {
             prompt_token_count: usage.prompt(),
@@ -120,19 +122,26 @@ impl From<Usage> for Metadata {
                 usage.prompt().saturating_sub(media),
                 usage.audio_input,
                 image_input,
+                usage.video_input,
             ),
-            cache_tokens_details: details(usage.cache_read, 0, usage.image_cache_read),
+            cache_tokens_details: details(usage.cache_read, 0, usage.image_cache_read, 0),
             candidates_tokens_details: details(
                 usage.output,
                 usage.audio_output,
                 usage.image_output,
+                usage.video_output,
             ),
         }
     }
 }
 
-fn details(text: u64, audio: u64, image: u64) -> Vec<Detail> {
-    let all = [("TEXT", text), ("AUDIO", audio), ("IMAGE", image)];
+fn details(text: u64, audio: u64, image: u64, video: u64) -> Vec<Detail> {
+    let all = [
+        ("TEXT", text),
+        ("AUDIO", audio),
+        ("IMAGE", image),
+        ("VIDEO", video),
+    ];
     let known = all.into_iter().filter(|(_, tokens)| *tokens > 0);
     let details = known.map(|(modality, token_count)| Detail {
         modality,

@@ -21,6 +21,7 @@ struct OpenAiUsage {
     cached_audio: u64,
     image_input: u64,
     cached_images: u64,
+    video_input: u64,
     output: Option<u64>,
     reasoning: u64,
     audio_output: u64,
@@ -104,6 +105,7 @@ impl OpenAiUsage {
                 }
                 b"audio_tokens" => self.audio_input = number(value),
                 b"image_tokens" => self.image_input = number(value),
+                b"video_tokens" => self.video_input = number(value),
                 _ => {}
             }
         }
@@ -152,6 +154,7 @@ pub(crate) fn openai(usage: &[u8]) -> Option<Usage> {
     let audio_input = take(&mut input, audio_input);
     let image_input = read.image_input.saturating_sub(read.cached_images);
     let image_input = take(&mut input, image_input);
+    let video_input = take(&mut input, read.video_input);
     let mut output = output.saturating_add(beside);
     let reasoning = take(&mut output, read.reasoning.max(beside));
     Some(Usage {
@@ -162,6 +165,7 @@ pub(crate) fn openai(usage: &[u8]) -> Option<Usage> {
         audio_input,
         image_input,
         image_cache_read,
+        video_input,
         reasoning,
         audio_output: take(&mut output, read.audio_output),
         image_output: take(&mut output, read.image_output),
@@ -192,6 +196,7 @@ pub(crate) fn embeddings(usage: &[u8]) -> Option<Usage> {
         cache_read: take(&mut input, read.cached.unwrap_or(0)),
         audio_input: take(&mut input, read.audio_input),
         image_input: take(&mut input, read.image_input),
+        video_input: take(&mut input, read.video_input),
         input,
         ..Usage::default()
     })

@@ -100,7 +100,7 @@ fn stop_details(reason: Option<&str>) -> Value {
 fn usage_object(usage: &Usage) -> Value {
     let sum = |counts: &[u64]| counts.iter().copied().fold(0, u64::saturating_add);
     json!({
-        "input_tokens": sum(&[usage.input, usage.audio_input, usage.image_input]),
+        "input_tokens": sum(&[usage.input, usage.media_input()]),
         "cache_creation_input_tokens": sum(&[usage.cache_write, usage.cache_write_1h]),
         "cache_read_input_tokens": sum(&[usage.cache_read, usage.image_cache_read]),
         "cache_creation": {

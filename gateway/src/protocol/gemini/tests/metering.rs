@@ -43,6 +43,16 @@ fn buckets_are_disjoint() {
                 ..Usage::default()
             },
         ),
+        (
+            r#"{"promptTokenCount":1000,"promptTokenDetails":[{"modality":"VIDEO","tokenCount":900}],
+                "candidatesTokenCount":50,"candidatesTokensDetails":[{"modality":"VIDEO","tokenCount":50}]}"#,
+            Usage {
+                input: 100,
+                video_input: 900,
+                video_output: 50,
+                ..Usage::default()
+            },
+        ),
     ] {
         assert_eq!(read(metadata), Some(expected));
         let written = serde_json::to_string(&Metadata::from(expected)).unwrap();
