@@ -5,6 +5,7 @@
 
 mod flac;
 mod mp4;
+mod mpeg;
 mod ogg;
 mod webm;
 
@@ -14,14 +15,6 @@ const ELEMENTS_MAX: usize = 1 << 20;
 /// The rate of a file that does not state its length: speech in Opus or AAC.
 const BYTES_PER_SECOND: u64 = 4_000;
 
-/// Bit rates of MPEG layer III in kbit/s, by version: 1, then 2 and 2.5.
-const MP3_RATES: [[u64; 15]; 2] = [
-    [
-        0, 32, 40, 48, 56, 64, 80, 96, 112, 128, 160, 192, 224, 256, 320,
-    ],
-    [0, 8, 16, 24, 32, 40, 48, 56, 64, 80, 96, 112, 128, 144, 160],
-];
-
 /// The length of a file in seconds, at least 1.
 pub(super) fn seconds(file: &[u8]) -> u64 {
     let known = wav(file)
@@ -29,7 +22,7 @@ pub(super) fn seconds(file: &[u8]) -> u64 {
         .or_else(|| mp4::seconds(file))
         .or_else(|| webm::seconds(file))
         .or_else(|| ogg::seconds(file))
-        .or_else(|| mp3(file));
+        .or_else(|| mpeg::seconds(file));
     // A head may say anything, but no format has less than 100 bytes per second.
     let longest = file.len() as u64 / 100;
     let guess = (file.len() as u64).div_ceil(BYTES_PER_SECOND);
@@ -67,39 +60,6 @@ fn wav(file: &[u8]) -> Option<u64> {
     let sound = memchr::memmem::find(head, b"data").map_or(0, |at| at + 8);
     let bytes = file.len().saturating_sub(sound) as u64;
     whole_seconds(bytes, little_endian(file, format + 16, 4)?)
-}
-
-/// The first frame has the bit rate, or with a variable one the number of frames.
-fn mp3(file: &[u8]) -> Option<u64> {
-    let start = match file.strip_prefix(b"ID3") {
-        // The length has seven bits a byte.
-        Some(tag) => {
-            let len = tag.get(3..7)?.iter();
-            10 + len.fold(0, |len, byte| len << 7 | usize::from(byte & 0x7f))
-        }
-        None => 0,
-    };
-    let frame = number(file, start, 4)?;
-    // Eleven bits mark a frame; layer III is 01.
-    if frame >> 21 != 0x7ff || frame >> 17 & 3 != 1 {
-        return None;
-    }
-    let version = usize::from(frame >> 19 & 3 != 3);
-    if let Some(frames) = xing_frames(&file[start..]) {
-        let base = *[44_100, 48_000, 32_000].get(usize::try_from(frame >> 10 & 3).ok()?)?;
-        // A frame of version 2 has half the samples at half the rate, and 2.5 halves the rate again.
-        let slower = if frame >> 19 & 3 == 0 { 2 } else { 1 };
-        return Some(frames * 1_152 * slower / base + 1);
-    }
-    let rate = *MP3_RATES[version].get(usize::try_from(frame >> 12 & 15).ok()?)?;
-    let bytes = (file.len() - start) as u64;
-    bytes.checked_div(rate * 125).map(|whole| whole + 1)
-}
-
-fn xing_frames(frame: &[u8]) -> Option<u64> {
-    let at = memchr::memmem::find(frame.get(..44)?, b"Xing")?;
-    let has_count = number(frame, at + 4, 4)? & 1 == 1;
-    number(frame, at + 8, 4).filter(|frames| has_count && *frames > 0)
 }
 
 #[cfg(test)]

@@ -20,27 +20,21 @@ fn heads_tell_the_length() {
     mp4.extend([0; 12]);
     mp4.extend(1_000_u32.to_be_bytes());
     mp4.extend(30_500_u32.to_be_bytes());
-    // 128 kbit/s, 44.1 kHz, after an empty tag.
-    let mp3 = b"ID3\x04\0\0\0\0\0\0\xff\xfb\x90\x64";
-    let variable = [
-        &filled(b"\xff\xfb\x90\xc0", 21)[..],
-        b"Xing\0\0\0\x01\0\0\x08\xf8",
-    ]
-    .concat();
+    // Frames with 128 kbit/s at 48 kHz after an empty tag, of which only the first ones are intact.
+    let frames = filled(b"\xff\xfb\x94\x64", 384).repeat(5);
+    let mp3 = [b"ID3\x04\0\0\0\0\0\0", &frames[..]].concat();
     let track = [b"\0\0\0\x1cmdhd", &[0; 12][..], b"\0\0\0\x0a\0\0\0\x64"];
     let piece = [&mp4[..], &track.concat()].concat();
     let with_data = [&wav[..], b"\x02\0\x10\0data"].concat();
     let large = [b"RF64", &with_data[4..]].concat();
     for (file, expected) in [
-        // 2,296 frames.
-        (filled(&variable, 160_000), 60),
         (filled(&piece, 200_000), 10),
         (filled(&with_data, 320_044), 10),
         (filled(&large, 320_044), 10),
         (filled(&wav, 320_044), 11),
         (filled(&flac, 400_000), 10),
         (filled(&mp4, 200_000), 31),
-        (filled(mp3, 160_000), 10),
+        (filled(&mp3, 160_000), 10),
         (filled(b"OggS", 40_000), 10),
         (filled(&flac, 300), 3),
         (Vec::new(), 1),
@@ -49,9 +43,12 @@ fn heads_tell_the_length() {
     }
 }
 
-/// Twenty seconds of silence each, written by FFmpeg. All but `finished` went to a pipe, as from a
-/// recorder, so their heads have no length.
-const RECORDINGS: [(&str, &[u8]); 7] = [
+/// Twenty seconds each, written by FFmpeg. All but `finished` went to a pipe, as from a recorder,
+/// so their heads have no length. `live.mp3` has a variable bit rate.
+const RECORDINGS: [(&str, &[u8]); 10] = [
+    ("live.mp3", include_bytes!("recordings/live.mp3")),
+    ("live.mp2", include_bytes!("recordings/live.mp2")),
+    ("live.aac", include_bytes!("recordings/live.aac")),
     ("live.webm", include_bytes!("recordings/live.webm")),
     ("finished.webm", include_bytes!("recordings/finished.webm")),
     ("fragments.mp4", include_bytes!("recordings/fragments.mp4")),
@@ -98,7 +95,14 @@ fn recording(name: &str) -> &'static [u8] {
 
 #[test]
 fn joined_recordings_have_the_length_of_all_parts() {
-    for name in ["live.webm", "live.ogg", "live.flac", "fragments.mp4"] {
+    for name in [
+        "live.webm",
+        "live.ogg",
+        "live.flac",
+        "fragments.mp4",
+        "live.mp3",
+        "live.aac",
+    ] {
         let found = seconds(&recording(name).repeat(3));
         assert!((59..=61).contains(&found), "{name}: {found}");
     }
@@ -119,4 +123,11 @@ fn a_piece_of_a_recording_has_its_own_length() {
         let found = seconds(&[head, last_quarter].concat());
         assert!(found.abs_diff(expected as u64) <= 2, "{name}: {found}");
     }
+}
+
+#[test]
+fn frames_are_found_in_a_file_that_was_cut_anywhere() {
+    let file = recording("live.aac");
+    let found = seconds(&file[file.len() / 2 + 3..]);
+    assert!((10..=11).contains(&found), "{found}");
 }
