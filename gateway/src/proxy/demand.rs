@@ -5,8 +5,8 @@
 //! Nothing is reserved here.
 
 use policy::{
-    BillingUnit, Candidate, Demand, Dialect, Model, ModelId, OutputLengthPredictor, Price, Rates,
-    Snapshot, Tokens, Usage,
+    BillingUnit, Candidate, Demand, Dialect, Model, ModelId, NanoUsd, OutputLengthPredictor, Price,
+    Rates, Snapshot, Tokens, Usage,
 };
 
 use super::rewrite::{OutputModality, RequestFacts};
@@ -39,7 +39,7 @@ pub(crate) struct RequestProfile {
     pub answer: OutputModality,
     /// What the price depends on besides tokens.
     pub terms: PriceTerms,
-    /// The pictures, seconds, characters and searches asked for.
+    /// The pictures, seconds, characters and searches asked for. Sound at an address has no seconds.
     pub units: Usage,
 }
 
@@ -104,9 +104,19 @@ impl RequestProfile {
 
     /// What the request may need of one model.
     pub(crate) fn demand(&self, model: &Model, dialect: Dialect, predicted: Option<u64>) -> Demand {
-        if self.endpoint.unit() != BillingUnit::Token {
-            return self.unit_demand(model);
+        let mut demand = match self.endpoint.unit() {
+            BillingUnit::Token => self.token_demand(model, dialect, predicted),
+            _ => self.unit_demand(model),
+        };
+        // A spent budget admits a reservation of zero, and an estimate of zero may be wrong.
+        if !self.endpoint.counts_tokens() && !model.price.is_free() {
+            demand.cost = demand.cost.max(NanoUsd(1));
+            demand.strict_cost = demand.strict_cost.max(NanoUsd(1));
         }
+        demand
+    }
+
+    fn token_demand(&self, model: &Model, dialect: Dialect, predicted: Option<u64>) -> Demand {
         let answers = self.answers.max(1);
         let mut demand = Demand {
             choices: answers,
@@ -212,7 +222,7 @@ pub(crate) fn candidates(
 
 #[cfg(test)]
 mod tests {
-    use policy::{NanoUsd, PerMillion, ProviderId};
+    use policy::{PerMillion, ProviderId};
 
     use super::*;
 

@@ -23,6 +23,8 @@ const PICTURE_TOKENS_MAX: u64 = 4_160;
 const PIXELS_DEFAULT: u64 = 1536 * 1024;
 /// Bytes of compressed speech in a second.
 const SPEECH_BYTES: u64 = 4_000;
+/// The length of sound at an address, as long as there is no transcript.
+const SECONDS_UNKNOWN: u64 = 60;
 
 impl RequestProfile {
     /// The same for a request whose body is not known. `bytes` is the length of its text, or of
@@ -42,7 +44,7 @@ impl RequestProfile {
 
     /// What the request needs of its limits.
     pub(super) fn unit_demand(&self, model: &Model) -> Demand {
-        let (usage, _) = self.billed_usage(model, None);
+        let (usage, _) = self.billed_usage(model, None, 0);
         let cost = model.price.cost(&usage, self.terms.as_terms());
         let tokens = usage.counted_tokens();
         Demand {
@@ -56,13 +58,34 @@ impl RequestProfile {
         }
     }
 
-    /// What is billed for a response with this report, and how it is known.
-    pub(super) fn billed_usage(&self, model: &Model, reported: Option<Usage>) -> (Usage, Basis) {
+    /// The units of the request. The length of sound at an address follows from its transcript.
+    fn requested_units(&self, response_bytes: u64) -> Usage {
+        let mut units = self.units;
+        if self.endpoint.unit() == BillingUnit::AudioSecond && units.audio_seconds == 0 {
+            units.audio_seconds = match response_bytes {
+                0 => SECONDS_UNKNOWN,
+                bytes => bytes.div_ceil(CHARACTERS_PER_SECOND),
+            };
+        }
+        units
+    }
+
+    /// What is billed for a response with this report, and how it is known. `response_bytes` is
+    /// the length of a complete response, else zero.
+    pub(super) fn billed_usage(
+        &self,
+        model: &Model,
+        reported: Option<Usage>,
+        response_bytes: u64,
+    ) -> (Usage, Basis) {
         let unit = self.endpoint.unit();
         let (by_unit, by_token) = (model.price.has_unit(unit), model.price.has_tokens_for(unit));
         let reported = reported.unwrap_or_default();
         let told = reported.units();
-        let units = if told.is_zero() { self.units } else { told };
+        let units = match told.is_zero() {
+            true => self.requested_units(response_bytes),
+            false => told,
+        };
         let has_tokens = reported.total() > 0;
         if has_tokens && by_token {
             let tokens = Usage {

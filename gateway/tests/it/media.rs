@@ -253,6 +253,30 @@ fn limits_and_prices_apply() {
     );
 }
 
+#[test]
+fn sound_at_an_address_spends_a_budget() {
+    let upstream = Upstream::start(|exchange| {
+        exchange.json(200, &json!({"text": "The tide rises. ".repeat(3_150)}))
+    });
+    let mut conf = conf(upstream.address);
+    conf.keys = key("demo", KEY, "budgets: [{limit_usd: 0.1, every: 1d}]")
+        .replace(", {name: anthropic}", "");
+    let node = Node::start(&conf);
+    let body = form(&[
+        ("model", None, b"whisper-1"),
+        ("url", None, b"https://a.test/talk.mp3"),
+    ]);
+    let ask = upload("/v1/audio/transcriptions", body);
+    assert_eq!(node.ask(&ask).status(), 200);
+    let record = node.records_exactly(1).pop().expect("a record");
+    // An hour of speech, and a second for the JSON around it.
+    assert_eq!(
+        (record.cost_nano_usd, &*record.basis),
+        (3_601 * 100_000, "partial_estimate")
+    );
+    assert_eq!(node.ask(&ask).status(), 429);
+}
+
 /// Only the model's value changes, however the form arrives.
 #[test]
 fn a_large_upload_reaches_the_provider_as_it_is() {

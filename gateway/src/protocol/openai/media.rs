@@ -49,6 +49,10 @@ fn usage(endpoint: Endpoint, value: &[u8]) -> Option<Usage> {
             if let Some(value) = view::field(value, b"seconds") {
                 return seconds(value);
             }
+            // Mistral bills these seconds, and none of the tokens beside them.
+            if let Some(usage) = view::field(value, b"prompt_audio_seconds").and_then(seconds) {
+                return Some(usage);
+            }
             let mut usage = read_tokens(value)?;
             // Without a breakdown, all of the prompt is sound.
             if usage.audio_input == 0 && view::field(value, b"input_token_details").is_none() {
@@ -149,6 +153,8 @@ mod tests {
                 Some(Usage { audio_seconds: 9, ..none })),
             (Transcriptions, r#"{"task":"transcribe","duration":8.470000267028809,"text":"hi"}"#,
                 Some(Usage { audio_seconds: 9, ..none })),
+            (Transcriptions, r#"{"text":"hi","usage":{"prompt_audio_seconds":203,"prompt_tokens":4,"total_tokens":3264,"completion_tokens":635}}"#,
+                Some(Usage { audio_seconds: 203, ..none })),
             (Transcriptions, r#"{"text":"hi"}"#, None),
             (Speech, r#"{"usage":{"input_tokens":5,"output_tokens":60,"total_tokens":65}}"#,
                 Some(Usage { input: 5, audio_output: 60, ..none })),

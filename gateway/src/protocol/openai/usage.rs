@@ -95,13 +95,19 @@ impl OpenAiUsage {
                     self.cached_audio = cached(b"audio_tokens");
                     self.cached_images = cached(b"image_tokens");
                 }
-                // The second name is Alibaba's.
-                b"cache_write_tokens" | b"cache_creation_input_tokens" => {
+                // The second name is Alibaba's, the third LiteLLM's.
+                b"cache_write_tokens"
+                | b"cache_creation_input_tokens"
+                | b"cache_creation_tokens" => {
                     self.cache_written = self.cache_written.max(number(value));
                 }
                 b"cache_write_tokens_details" => {
                     self.cache_written_long =
                         view::field(value, b"ttl_12h_tokens").map_or(0, number);
+                }
+                b"cache_creation_token_details" => {
+                    self.cache_written_long =
+                        view::field(value, b"ephemeral_1h_input_tokens").map_or(0, number);
                 }
                 b"audio_tokens" => self.audio_input = number(value),
                 b"image_tokens" => self.image_input = number(value),

@@ -56,6 +56,8 @@ pub struct Meter {
     hidden_cr: bool,
     /// True after the first bytes of the stream.
     began: bool,
+    /// Bytes of a response that is no stream.
+    body_bytes: u64,
     /// The response so far, if it is exported.
     copy: Option<Vec<u8>>,
     /// The model that has written a transcript for the requested one.
@@ -88,6 +90,7 @@ impl Meter {
             large: None,
             hidden_cr: false,
             began: false,
+            body_bytes: 0,
             copy: None,
             transcriber: None,
         }
@@ -238,7 +241,10 @@ impl Meter {
         match &mut self.source {
             MeterInput::Json(_) => return self.on_json(chunk),
             MeterInput::Events(splitter) => splitter.push(Bytes::copy_from_slice(chunk)),
-            MeterInput::Unread => self.tally.has_media = true,
+            MeterInput::Unread => {
+                self.tally.has_media = true;
+                self.body_bytes += chunk.len() as u64;
+            }
         }
         while let MeterInput::Events(splitter) = &mut self.source
             && let Some(batch) = splitter.next_batch()
@@ -259,6 +265,7 @@ impl Meter {
             return;
         };
         json.push(chunk);
+        self.body_bytes += chunk.len() as u64;
         let tally = &mut self.tally;
         tally.output_bytes = match has_text(self.endpoint) {
             false => 0,
@@ -395,6 +402,11 @@ impl Meter {
     /// empty deltas do not count.
     pub fn output_seen(&self) -> bool {
         self.tally.output_bytes > 0 || self.tally.has_media
+    }
+
+    /// The length of the body, or of the text of a stream.
+    pub fn response_bytes(&self) -> u64 {
+        self.body_bytes.max(self.tally.output_bytes)
     }
 
     /// The position of a Responses stream: the `sequence_number` of the next

@@ -66,8 +66,6 @@ pub(super) fn read(
             let searches = (documents.len() as u64).div_ceil(DOCUMENTS_PER_SEARCH);
             facts.units.rerank = searches.max(1);
         }
-        // The sound is at an address, so its length is not known.
-        Endpoint::Transcriptions | Endpoint::Translations => facts.units.audio_seconds = 60,
         _ => {}
     }
     Ok(())

@@ -23,7 +23,9 @@ impl RequestAccount {
         match &self.served {
             Some(served) if is_spent && (has_output || reported.is_some() || !has_failed) => {
                 let profile = &self.request.profile;
-                let (usage, basis) = profile.billed_usage(served.model(), reported);
+                let complete = meter.filter(|_| end == EndReason::Success);
+                let bytes = complete.map_or(0, Meter::response_bytes);
+                let (usage, basis) = profile.billed_usage(served.model(), reported, bytes);
                 // What a cancelled request costs is known only if the provider has said it.
                 let is_known = end == EndReason::Success || reported.is_some();
                 (
@@ -42,7 +44,7 @@ impl RequestAccount {
     /// What a provider may bill for an attempt that timed out.
     pub(super) fn abandoned_usage(&self, served: &AttemptTarget) -> Usage {
         match self.is_media() {
-            true => self.request.profile.billed_usage(served.model(), None).0,
+            true => self.request.profile.billed_usage(served.model(), None, 0).0,
             false => Usage {
                 input: self.prompt_estimate.0,
                 ..Usage::default()

@@ -78,7 +78,7 @@ fn tokens_count_if_they_are_reported_and_priced() {
             Basis::PartialEstimate,
         ),
     ] {
-        let found = profile(Endpoint::Transcriptions, asked).billed_usage(model, reported);
+        let found = profile(Endpoint::Transcriptions, asked).billed_usage(model, reported, 1_400);
         assert_eq!(found, (expected, basis), "{:?} {reported:?}", model.price);
     }
 }
@@ -114,5 +114,38 @@ fn pictures_need_tokens_by_quality_and_size() {
         (None, 6_240),
     ] {
         assert_eq!(picture_tokens(kind), tokens, "{kind:?}");
+    }
+}
+
+#[test]
+fn sound_at_an_address_is_as_long_as_its_transcript() {
+    let by_second = model(|rates| rates.audio_seconds = PerMillion(1_000_000));
+    let request = profile(Endpoint::Transcriptions, Usage::default());
+    let seconds = |bytes| {
+        request
+            .billed_usage(&by_second, None, bytes)
+            .0
+            .audio_seconds
+    };
+    assert_eq!([0, 5, 50_400].map(seconds), [60, 1, 3_600]);
+    assert_eq!(request.unit_demand(&by_second).strict_cost, NanoUsd(60));
+}
+
+#[test]
+fn only_free_requests_reserve_nothing_of_a_budget() {
+    let priced = model(|rates| (rates.input, rates.characters) = (PerMillion(9), PerMillion(9)));
+    for (endpoint, model, least) in [
+        (Endpoint::Speech, &priced, 1),
+        (Endpoint::Embeddings, &priced, 1),
+        (Endpoint::CountTokens, &priced, 0),
+        (Endpoint::Speech, &model(|_| ()), 0),
+    ] {
+        let empty = RequestProfile::for_text(endpoint, 0);
+        let demand = empty.demand(model, policy::Dialect::OpenAi, None);
+        assert_eq!(
+            (demand.cost.0, demand.strict_cost.0),
+            (least, least),
+            "{endpoint:?}"
+        );
     }
 }

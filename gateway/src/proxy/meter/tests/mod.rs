@@ -468,6 +468,12 @@ fn odd_usage_is_read_with_care() {
     let alibaba = r#"{"prompt_tokens":10,"completion_tokens":0,
         "prompt_tokens_details":{"cache_creation_input_tokens":7}}"#;
     assert_eq!(chat(alibaba), Some(usage(3, 0, 7, 0, 0)));
+    let litellm = r#"{"prompt_tokens":10,"completion_tokens":0,"prompt_tokens_details":{"cache_creation_tokens":7,
+        "cache_creation_token_details":{"ephemeral_1h_input_tokens":2}}}"#;
+    assert_eq!(
+        chat(litellm).map(|it| (it.input, it.cache_write, it.cache_write_1h)),
+        Some((3, 5, 2))
+    );
     let mistral = r#"{"prompt_tokens":10,"completion_tokens":0,"num_cached_tokens":7}"#;
     assert_eq!(chat(mistral), Some(usage(3, 7, 0, 0, 0)));
     let zeros = r#"{"prompt_tokens":0,"completion_tokens":0,"total_tokens":0}"#;
