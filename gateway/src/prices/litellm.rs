@@ -68,8 +68,12 @@ const KINDS: [(&str, Bucket); 15] = [
     }),
 ];
 
+/// Stands for the region in the multiplier for all locations of Vertex AI but `global`.
+pub(crate) const REGIONAL_ENDPOINT: &str = "regional_endpoint";
+
 /// Fields with price multipliers for the region of the inference.
-const REGIONS: [(&str, &str); 2] = [
+const REGIONS: [(&str, &str); 3] = [
+    ("regional_endpoint_uplift_multiplier", REGIONAL_ENDPOINT),
     ("regional_processing_uplift_multiplier_us", "us"),
     ("regional_processing_uplift_multiplier_eu", "eu"),
 ];
@@ -172,6 +176,31 @@ fn facts(entry: &Entry<'_>) -> ModelFacts {
 /// another kind of token.
 fn price(entry: &Entry<'_>) -> Option<PartialPrice> {
     let mut price = PartialPrice::default();
+    read_rates(entry, None, &mut price)?;
+    let ranges = entry.get("tiered_pricing").map_or("null", |raw| raw.get());
+    for range in serde_json::from_str::<Option<Vec<Entry<'_>>>>(ranges)
+        .ok()?
+        .unwrap_or_default()
+    {
+        let [from, _] = serde_json::from_str::<[f64; 2]>(range.get("range")?.get()).ok()?;
+        read_rates(
+            &range,
+            Some(from as u64).filter(|from| *from > 0),
+            &mut price,
+        )?;
+    }
+    if let Some(search) = entry.get("search_context_cost_per_query") {
+        let by_size: BTreeMap<Cow<'_, str>, &RawValue> = serde_json::from_str(search.get()).ok()?;
+        let medium = by_size.get("search_context_size_medium");
+        price.standard.rates.web_search = medium.and_then(|raw| per_token(unquoted(raw)));
+    }
+    read_factors(entry, &mut price);
+    Some(price)
+}
+
+/// Reads the rates of tokens. They apply to prompts longer than `from`, unless their names have a
+/// length.
+fn read_rates(entry: &Entry<'_>, from: Option<u64>, price: &mut PartialPrice) -> Option<()> {
     for (name, raw) in entry {
         let Some((bucket, rest)) = kind(name) else {
             continue;
@@ -185,19 +214,13 @@ fn price(entry: &Entry<'_>) -> Option<PartialPrice> {
             None => &mut price.standard,
             Some(tier) => table_of(&mut price.tiers, tier),
         };
-        let rates = match above {
+        let rates = match above.or(from) {
             None => &mut table.rates,
             Some(tokens) => rates_above(table, tokens),
         };
         *bucket(rates) = Some(amount);
     }
-    if let Some(search) = entry.get("search_context_cost_per_query") {
-        let by_size: BTreeMap<Cow<'_, str>, &RawValue> = serde_json::from_str(search.get()).ok()?;
-        let medium = by_size.get("search_context_size_medium");
-        price.standard.rates.web_search = medium.and_then(|raw| per_token(unquoted(raw)));
-    }
-    read_factors(entry, &mut price);
-    Some(price)
+    Some(())
 }
 
 /// Reads the price per picture, second, character or search of a model that is sold by them.

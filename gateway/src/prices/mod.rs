@@ -25,6 +25,7 @@ mod stored_price;
 #[cfg(test)]
 pub(crate) mod tests;
 
+pub(crate) use litellm::REGIONAL_ENDPOINT;
 use std::sync::Arc;
 
 pub use builtin::{builtin, sample_model};

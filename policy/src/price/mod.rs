@@ -218,6 +218,23 @@ impl Price {
         quote
     }
 
+    /// The price with the multiplier of this region in every rate, if it lists one.
+    #[must_use]
+    pub fn in_region(&self, region: &str) -> Self {
+        let mut price = self.clone();
+        let Some(factor) = find(&self.regions, region) else {
+            return price;
+        };
+        let tiers = price.tiers.iter_mut().map(|(_, table)| table);
+        for table in tiers.chain([&mut price.standard]) {
+            let above = table.above.iter_mut().map(|(_, rates)| rates);
+            for rates in above.chain([&mut table.rates]) {
+                *rates = rates.times(*factor);
+            }
+        }
+        price
+    }
+
     /// The cost of one request on these terms.
     #[must_use]
     pub fn cost(&self, usage: &Usage, terms: PriceTermsRef<'_>) -> NanoUsd {

@@ -138,7 +138,10 @@ pub(super) fn from_list(
         return;
     };
     if matches!(origin, PriceOrigin::List(_)) {
-        model.price = listed.price.clone();
+        model.price = match vendor.is_regional {
+            true => listed.price.in_region(crate::prices::REGIONAL_ENDPOINT),
+            false => listed.price.clone(),
+        };
         model.max_output_tokens = model.max_output_tokens.or(listed.max_output_tokens);
     }
     model.max_input_tokens = listed.facts.max_input_tokens;

@@ -47,6 +47,8 @@ pub(super) struct Vendor {
     pub(super) is_direct: bool,
     /// True if the address is a reference that was not read.
     pub(super) is_unread: bool,
+    /// True if the address has a location of Google Cloud other than `global`.
+    pub(super) is_regional: bool,
 }
 
 impl Vendor {
@@ -65,7 +67,11 @@ impl Vendor {
         let uri = text.as_ref().and_then(|text| text.parse::<Uri>().ok());
         let host = uri.as_ref().and_then(Uri::host);
         let at_address = host.and_then(known_providers::at);
+        let location = text
+            .as_ref()
+            .and_then(|text| text.split_once("/locations/"));
         Self {
+            is_regional: location.is_some_and(|(_, rest)| !rest.starts_with("global")),
             name: at_address.or(known).map(|known| known.vendor()),
             is_direct: at_address.is_some(),
             is_unread: text.is_none(),

@@ -79,6 +79,24 @@ fn current_models_have_every_price_that_they_are_billed_by() {
     check("gpt-6-luna", plain, long, 60_000_000);
 }
 
+/// Qwen's prices are listed by ranges of the prompt's length: $1.20, $2.40 and $3 a million.
+#[test]
+fn ranges_of_lengths_have_their_prices() {
+    let listed = LIST.entry("dashscope/qwen3-max").expect("it is listed");
+    let rate = |prompt| {
+        listed
+            .price
+            .quote(PriceTermsRef::default(), prompt)
+            .rates
+            .input
+            .0
+    };
+    assert_eq!(
+        [32_000, 32_001, 200_000].map(rate),
+        [1_200_000_000, 2_400_000_000, 3_000_000_000]
+    );
+}
+
 #[test]
 fn a_tier_changes_the_price_of_reasoning_and_of_the_long_cache_too() {
     let tier = |name| PriceTermsRef {
