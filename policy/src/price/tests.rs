@@ -49,26 +49,28 @@ const DISTINCT: Usage = Usage {
     image_cache_read: 100_000_000,
     audio_output: 1_000_000_000,
     image_output: 10_000_000_000,
-    web_search: 100_000_000_000,
-    images: 1_000_000_000_000,
-    audio_seconds: 10_000_000_000_000,
-    characters: 100_000_000_000_000,
-    rerank: 1_000_000_000_000_000,
+    video_input: 100_000_000_000,
+    video_output: 1_000_000_000_000,
+    web_search: 10_000_000_000_000,
+    images: 100_000_000_000_000,
+    audio_seconds: 1_000_000_000_000_000,
+    characters: 10_000_000_000_000_000,
+    rerank: 100_000_000_000_000_000,
 };
 
 #[test]
 fn every_bucket_has_its_own_rate_and_other_units_are_no_tokens() {
-    assert_eq!(DISTINCT.counted_tokens(), Tokens(11_011_111_101));
-    assert_eq!(DISTINCT.prompt(), 111_001_111);
-    assert_eq!(DISTINCT.total(), 11_111_111_111);
+    assert_eq!(DISTINCT.counted_tokens(), Tokens(1_111_011_111_101));
+    assert_eq!(DISTINCT.prompt(), 100_111_001_111);
+    assert_eq!(DISTINCT.total(), 1_111_111_111_111);
     assert!(!DISTINCT.is_zero() && Usage::default().is_zero());
     assert_eq!(
         Price::FREE.cost(&DISTINCT, PriceTermsRef::default()),
         NanoUsd::ZERO
     );
     // Each bucket alone at a price that only it has.
-    for index in 0..16 {
-        let mut rates = [PerMillion(0); 16];
+    for index in 0..usage::BUCKETS {
+        let mut rates = [PerMillion(0); usage::BUCKETS];
         rates[index] = PerMillion(1_000_000);
         assert_eq!(
             Rates::from_array(rates).cost(&DISTINCT),
@@ -143,4 +145,23 @@ fn the_terms_and_the_length_of_the_prompt_decide() {
         unlisted.is_exact,
         "nothing times two is known to be nothing"
     );
+}
+
+#[test]
+fn a_price_in_a_region_has_its_multiplier_in_every_table() {
+    for (tier, prompt) in [
+        (None, 0),
+        (None, 201),
+        (Some("flex"), 0),
+        (Some("flex"), 101),
+    ] {
+        let terms = |region| PriceTermsRef {
+            tier,
+            region,
+            ..PriceTermsRef::default()
+        };
+        let expected = price().quote(terms(Some("us")), prompt);
+        assert_eq!(price().in_region("us").quote(terms(None), prompt), expected);
+    }
+    assert_eq!(price().in_region("eu"), price());
 }
