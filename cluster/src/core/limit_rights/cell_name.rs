@@ -21,6 +21,9 @@ pub(crate) enum RightsCellKind {
     /// `held` is the amount of the limit, for nodes that have not seen a request for it. Of long
     /// windows, `used` is the largest request.
     Limit,
+    /// `used` is the amount of the limit when the origin returned without the data folder of this
+    /// key.
+    LimitAtLoss(NodeKey),
     /// `held` is what the origin blocks for its earlier runs, beyond what their cells show.
     Withheld,
     /// `held` is the largest amount that the origin refused lately for lack of rights.
@@ -72,6 +75,10 @@ impl RightsCell {
                 let (node, counter) = split_node(counter)?;
                 (RightsCellKind::Returned(node), counter)
             }
+            "limit_at_loss" => {
+                let (node, counter) = split_node(counter)?;
+                (RightsCellKind::LimitAtLoss(node), counter)
+            }
             _ => return None,
         };
         Some(Self {
@@ -96,6 +103,9 @@ impl fmt::Display for RightsCell {
             }
             RightsCellKind::Returned(node) => write!(f, "{PREFIX}returned/{node}/{counter}"),
             RightsCellKind::Limit => write!(f, "{PREFIX}limit/{counter}"),
+            RightsCellKind::LimitAtLoss(node) => {
+                write!(f, "{PREFIX}limit_at_loss/{node}/{counter}")
+            }
             RightsCellKind::Withheld => write!(f, "{PREFIX}withheld/{counter}"),
             RightsCellKind::Refused => write!(f, "{PREFIX}refused/{counter}"),
             RightsCellKind::Announced => write!(f, "{PREFIX}announced/{counter}"),
@@ -115,6 +125,7 @@ mod tests {
             RightsCellKind::TakenBack(NodeKey(0x2a)),
             RightsCellKind::Returned(NodeKey(0x2a)),
             RightsCellKind::Limit,
+            RightsCellKind::LimitAtLoss(NodeKey(0x2a)),
             RightsCellKind::Refused,
             RightsCellKind::Announced,
         ] {

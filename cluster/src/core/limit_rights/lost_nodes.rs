@@ -5,17 +5,18 @@
 //! lease is over, if they are at least half of the nodes: one of them knows the announcement.
 //!
 //! Announcements of short windows may be on the node's disk only. So a node that was killed and has
-//! lost its data folder forfeits all rights that it had to the current window.
+//! lost its data folder forfeits all rights that it had to the current window. It records the limit
+//! with which it returns, so that it forfeits no more if the limit is raised afterwards.
 
 use std::collections::BTreeMap;
 
-use policy::{Counter, CounterId, Timestamp, unannounced_usage};
+use policy::{Counter, Timestamp, unannounced_usage};
 
 use super::cell_name::RightsCellKind;
 use super::sum_of;
 use super::term::{Term, latest_time};
 use crate::cell::{Amounts, Slot};
-use crate::core::limit_shares::AssignedNode;
+use crate::core::limit_shares::{AssignedNode, LostFolder};
 use crate::core::{Core, Now};
 use crate::origin::NodeKey;
 
@@ -87,27 +88,62 @@ impl Core {
     pub(super) fn forfeited(
         &mut self,
         slot: Slot,
-        id: &CounterId,
-        limit: u64,
+        counter: &Counter,
+        (limit, term): (u64, Term),
         now: Now,
     ) -> BTreeMap<NodeKey, u64> {
+        let id = counter.id();
         let mut folders = self.lost_folders(now);
         folders.retain(|folder| !id.is_long() && id.window_began(now.wall) < folder.until());
         if folders.is_empty() {
             return BTreeMap::new();
         }
+        self.record_limit_at_loss(slot, counter, term, &folders, now);
         let at = latest_time(id, now.wall);
         let counts = |epoch| id.expires_at(epoch).is_none_or(|end| end > at);
         let usage = &self.counter_sync.usage_by_node(slot, counts, |_| true);
         let rights = self.counter_sync.rights(slot);
         let forfeited = folders.iter().filter_map(|folder| {
-            let (keys, share) = (&folder.keys, limit.div_ceil(folder.nodes.max(1)));
+            let keys = &folder.keys;
+            let limit = rights.limit_at_loss(keys).unwrap_or(limit);
+            let share = limit.div_ceil(folder.nodes.max(1));
             let had = share.saturating_add(rights.transfers.held_by(keys, id, now.wall));
             let known =
                 sum_of(usage, keys).saturating_add(rights.transfers.given_by(keys, id, now.wall));
             Some((*keys.first()?, had.saturating_sub(known)))
         });
         forfeited.collect()
+    }
+
+    /// Publishes the limit that the first request finds after this node has lost its folder. Other
+    /// nodes may have had no request since the limit last changed.
+    fn record_limit_at_loss(
+        &mut self,
+        slot: Slot,
+        counter: &Counter,
+        term: Term,
+        folders: &[LostFolder],
+        now: Now,
+    ) {
+        let Some((limit, _)) = counter.last_limit() else {
+            return;
+        };
+        let own_keys = self.counter_sync.own_keys();
+        for LostFolder { keys, .. } in folders {
+            let rights = self.counter_sync.rights(slot);
+            let lost = keys.first().filter(|key| own_keys.contains(key));
+            if let Some(key) = lost.filter(|_| rights.limit_at_loss(keys).is_none()) {
+                let used = limit.max(rights.largest_limit_of(keys));
+                let amounts = |_| Amounts { used, held: 0 };
+                self.publish_rights(
+                    counter,
+                    RightsCellKind::LimitAtLoss(*key),
+                    term,
+                    amounts,
+                    now,
+                );
+            }
+        }
     }
 
     /// Takes back what this node has given to lost nodes and they cannot use. `needed` is what each

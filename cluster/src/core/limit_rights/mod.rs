@@ -229,14 +229,13 @@ impl Core {
         peers: &PeerReachability,
         now: Now,
     ) -> Vec<Holder> {
-        let me = self.config.me.node;
-        let id = counter.id();
+        let (me, id) = (self.config.me.node, counter.id());
         let counts = |epoch| self.counts_elsewhere(id, epoch, now.wall);
         let assignment = self.limit_shares.assignment.as_ref();
         let is_replaced = |key| assignment.is_some_and(|assignment| assignment.is_replaced(key));
         let usage = self.counter_sync.usage_by_node(slot, counts, is_replaced);
         let lost = self.lost_nodes(slot, counter, limit, now.wall);
-        let forfeited = self.forfeited(slot, id, limit, now);
+        let forfeited = self.forfeited(slot, counter, (limit, term), now);
         let used_by = usage.keys().chain(lost.keys()).chain(forfeited.keys());
         let mut used_by: Vec<NodeKey> = used_by.copied().collect();
         used_by.extend(self.counter_sync.rights(slot).transfers.nodes());

@@ -28,6 +28,9 @@ pub(crate) struct CounterRights {
     pub(super) transfers: Transfers,
     /// The amount of the limit, by term and node.
     limits: BTreeMap<(i64, NodeKey), u64>,
+    /// The amount of the limit when a data folder was lost, by its key, the term and the process
+    /// that replaced it.
+    limits_at_loss: BTreeMap<(NodeKey, i64, Origin), u64>,
     /// The largest request that any node has seen; only of long windows.
     largest_request: u64,
     /// What nodes refused lately, by term and node.
@@ -111,6 +114,9 @@ impl CounterRights {
                 self.largest_request = self.largest_request.max(after.used);
                 set(&mut self.limits, (term, node), after.held);
             }
+            RightsCellKind::LimitAtLoss(key) => {
+                set(&mut self.limits_at_loss, (key, term, origin), after.used);
+            }
             RightsCellKind::Withheld => set(&mut self.withheld, (term, origin), after.held),
             RightsCellKind::Refused => set(&mut self.refused, (term, node), after.held),
             RightsCellKind::Announced if after == Amounts::default() => {
@@ -166,6 +172,24 @@ impl CounterRights {
     /// The amount of the limit in a term, as other nodes have it.
     pub(super) fn reported_limit(&self, term: i64) -> Option<u64> {
         of_term(&self.limits, term).map(|(_, amount)| amount).max()
+    }
+
+    /// The largest amount of the limit under which a node may have used the data folders with these
+    /// keys. `None` if that is not known of the newest one, which is the first.
+    pub(super) fn limit_at_loss(&self, keys: &[NodeKey]) -> Option<u64> {
+        let mut known = self.limits_at_loss.keys();
+        let is_known = known.any(|(key, ..)| keys.first() == Some(key));
+        is_known.then(|| self.largest_limit_of(keys))
+    }
+
+    /// The largest amount of the limit that is known for these keys.
+    pub(super) fn largest_limit_of(&self, keys: &[NodeKey]) -> u64 {
+        let at_loss = self.limits_at_loss.iter().map(|((key, ..), it)| (key, *it));
+        let reported = self.limits.iter().map(|((_, key), it)| (key, *it));
+        let of_keys = at_loss
+            .chain(reported)
+            .filter(|(key, _)| keys.contains(key));
+        of_keys.map(|(_, amount)| amount).max().unwrap_or(0)
     }
 
     pub(super) fn largest_request(&self) -> u64 {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use policy::{Enforcement, Unit, WindowKind};
 
-use super::super::load::{LimitOwner, LimitSpec, Load, TOKEN_COST};
+use super::super::load::{Gateway, LimitOwner, LimitSpec, Load, TOKEN_COST};
 use super::super::node::SimNode;
 use super::super::scenario::{InjectedBug, Operation, Scenario};
 use super::super::world::World;
@@ -169,6 +169,48 @@ fn simulation_of_a_restart_without_data_folders_refuses_nothing() {
     let admitted = world.observations.admitted - before.0;
     let refused = world.observations.refused - before.1;
     assert!(admitted > 200 && refused == 0, "{admitted}, {refused}");
+}
+
+/// All rights are forfeited. The operator's remedy is to raise the limit.
+#[test]
+fn simulation_of_a_limit_that_is_raised_after_all_data_folders_are_lost() {
+    for window in [WindowKind::Fixed, WindowKind::Sliding] {
+        let limit = LimitSpec {
+            of: LimitOwner::Team,
+            unit: Unit::Requests,
+            every: "1h",
+            window,
+            amount: 9_000,
+            enforcement: Enforcement::Strict,
+        };
+        let at = Duration::from_secs;
+        let mut scenario = scenario_with(limit, 3, 3, at(120));
+        let (with_host, keeps_key) = (false, false);
+        let crashes = (0..3).map(|node| (at(10), Operation::Crash { node, with_host }));
+        let starts = (0..3).map(|node| (at(11), Operation::Start { node, keeps_key }));
+        // What was recorded has to outlast a restart.
+        let (node, keeps_key) = (0, true);
+        let restart = [
+            (at(62), Operation::Leave { node }),
+            (at(72), Operation::Start { node, keeps_key }),
+        ];
+        scenario.operations = crashes.chain(starts).chain(restart).collect();
+        let mut world = World::new(scenario);
+        world.run_until(at(50));
+        let before = world.observations.admitted;
+        world.run_until(at(60));
+        assert_eq!(world.observations.admitted, before, "{window:?}");
+
+        world.scenario.load.limits[0].amount = 12_000;
+        world.ledger.accounts[0].limit = 12_000;
+        for process in world.nodes.iter_mut().flat_map(|node| &mut node.process) {
+            process.gateway = Gateway::new(&world.scenario.load, &process.table);
+        }
+        world.run_until(at(120));
+        assert_eq!(world.violation, None);
+        let more = world.observations.admitted - before;
+        assert!((2_700..=3_000).contains(&more), "{window:?}: {more}");
+    }
 }
 
 /// There is no assignment of shares until the last node is upgraded.
