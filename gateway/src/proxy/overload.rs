@@ -14,13 +14,18 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use pingora_core::protocols::http::ServerSession;
 use tokio::sync::oneshot;
 
 use super::context::{RequestContext, SHED_RETRY};
 use super::error_reply::{ErrorReason, ErrorReply};
+use super::request_error::RequestError;
 use crate::clock;
 use crate::config::live::RequestBounds;
 use queue::{AdmissionQueue, Verdict};
+
+/// Linux's `TCP_CLOSE` and `TCP_CLOSE_WAIT`: the client has reset or closed the connection.
+const TCP_CLOSED_STATES: [u8; 2] = [7, 8];
 
 thread_local! {
     /// Each thread that serves requests has a runtime of its own, and tasks never move.
@@ -64,18 +69,37 @@ pub fn delays_accept(open: usize) -> bool {
 }
 
 /// Waits until the thread has time for the request, or refuses it. Needs nothing of its body.
-pub(super) async fn admit(ctx: &RequestContext) -> Result<(), ErrorReply> {
+///
+/// A busy thread drops the request of a client that has left. Otherwise it would parse those in the
+/// kernel's backlog for so long that the clients behind them leave too.
+pub(super) async fn admit(
+    session: &ServerSession,
+    ctx: &RequestContext,
+) -> Result<(), RequestError> {
     let (services, bounds) = (&ctx.services, &ctx.live.bounds);
     let running = services.metrics.in_flight_now();
     if let Some(message) = services.overload.reason(running, bounds) {
-        return Err(refusal(message));
+        return Err(refusal(message).into());
     }
-    let Some(verdict) = QUEUE.with(|queue| queue.enter(bounds.max_thread_delay)) else {
+    if QUEUE.with(|queue| queue.lock().try_admit()) {
         return Ok(());
-    };
-    match verdict.await {
+    }
+    check_open(session)?;
+    let verdict = QUEUE.with(|queue| queue.enter(bounds.max_thread_delay));
+    let verdict = verdict.await;
+    check_open(session)?;
+    match verdict {
         Ok(Verdict::Admit) => Ok(()),
-        Ok(Verdict::Refuse) | Err(_) => Err(refusal("this node is overloaded; retry later")),
+        Ok(Verdict::Refuse) | Err(_) => Err(refusal("this node is overloaded; retry later").into()),
+    }
+}
+
+/// Fails if the client has closed its connection. The kernel knows that before the body is read.
+fn check_open(session: &ServerSession) -> Result<(), RequestError> {
+    let socket = session.digest().and_then(|it| it.socket_digest.as_ref());
+    match socket.and_then(|socket| socket.tcp_info()) {
+        Some(info) if TCP_CLOSED_STATES.contains(&info.tcpi_state) => Err(RequestError::ClientGone),
+        _ => Ok(()),
     }
 }
 
@@ -102,18 +126,15 @@ fn refusal(message: &'static str) -> ErrorReply {
 struct ThreadQueue(Arc<Mutex<AdmissionQueue<oneshot::Sender<Verdict>>>>);
 
 impl ThreadQueue {
-    /// Returns `None` if a new request may start at once, or else its verdict to wait for.
-    fn enter(&self, max_delay: Duration) -> Option<oneshot::Receiver<Verdict>> {
+    /// Adds a request, and returns its verdict to wait for.
+    fn enter(&self, max_delay: Duration) -> oneshot::Receiver<Verdict> {
         let mut queue = self.lock();
-        if queue.try_admit() {
-            return None;
-        }
         if queue.is_empty() {
             tokio::spawn(self.clone().run_cycles());
         }
         let (waiter, verdict) = oneshot::channel();
         queue.push(waiter, clock::monotonic(), max_delay);
-        Some(verdict)
+        verdict
     }
 
     /// Ends cycles until no request waits.

@@ -76,7 +76,7 @@ async fn run(session: &mut ServerSession, ctx: &mut RequestContext) -> Result<()
         _ => None,
     };
     if ctx.endpoint.is_some() {
-        overload::admit(ctx).await?;
+        overload::admit(session, ctx).await?;
     }
     validate_http2_head(session)?;
     let caller = match &target {

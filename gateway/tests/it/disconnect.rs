@@ -9,7 +9,7 @@ use crate::harness::conf::{KEY, OPENAI_SECRET, model, provider};
 use crate::harness::events::Events;
 use crate::harness::node::number;
 use crate::harness::upstream::{chat_chunk, chat_completion, chat_end};
-use crate::harness::{Ask, Conf, Connection, Mock, Node, Upstream};
+use crate::harness::{Ask, Conf, Connection, Mock, Node, Upstream, eventually};
 
 /// Tokens the mock would send, one frame each, slowly enough to leave between them.
 const TOKENS: usize = 8;
@@ -228,6 +228,27 @@ fn a_request_whose_client_left_before_it_was_read_is_not_sent() {
     let records = node.records_exactly(2);
     let left = records.iter().find(|it| it.end_reason == "client_gone");
     assert_eq!(left.map(|it| (it.attempts, it.cost_nano_usd)), Some((0, 0)));
+    assert_eq!(upstream.count(), 1);
+}
+
+#[test]
+fn a_busy_thread_does_not_parse_the_requests_of_clients_that_have_left() {
+    let upstream = Upstream::chat();
+    let node = Node::start(&Conf::for_upstream(upstream.address).server("threads: 1"));
+    let ask = chat().bearer(KEY);
+    node.process.signal("STOP");
+    for _ in 0..100 {
+        let mut connection = Connection::open(node.data);
+        connection.ask(&ask);
+        connection.leave();
+    }
+    node.process.signal("CONT");
+    assert_eq!(node.ask(&ask).status(), 200);
+    let records = eventually("the record of the last request", || {
+        Some(node.records()).filter(|all| all.iter().any(|it| it.end_reason == "success"))
+    });
+    // Only a request that was parsed has a record.
+    assert!(records.len() < 50, "{}", records.len());
     assert_eq!(upstream.count(), 1);
 }
 

@@ -216,7 +216,8 @@ async fn every_waiting_request_gets_its_verdict() {
     let queue = ThreadQueue::default();
     // The second burst finds no task that ends cycles.
     for _ in 0..2 {
-        let entered = (0..100).filter_map(|_| queue.enter(Duration::MAX));
+        let entered = (0..100).filter(|_| !queue.lock().try_admit());
+        let entered = entered.map(|_| queue.enter(Duration::MAX));
         let verdicts: Vec<_> = entered.collect();
         assert!(verdicts.len() >= 100 - REQUESTS_PER_CYCLE);
         // Every other client has left.
