@@ -14,7 +14,7 @@ impl From<EntityWriteError> for ApiError {
             EntityWriteError::Exists { source } => {
                 let by = match source {
                     EntitySource::File { place } => format!("defined at {place}"),
-                    EntitySource::Api => "made by the API".to_owned(),
+                    EntitySource::Api => "made by the API; change or delete that one".to_owned(),
                 };
                 conflict("exists", format!("the name is taken by an entity {by}"))
             }

@@ -35,7 +35,7 @@ fn write(text: &mut String, shown: &ClusterResponse) -> std::fmt::Result {
     if let Some(leader) = &shown.leaders.cluster {
         write!(text, "leader   {leader}")?;
         for (region, leader) in &shown.leaders.regions {
-            write!(text, ", of {region} {leader}")?;
+            write!(text, "; in region {region}: {leader}")?;
         }
         writeln!(text)?;
     }
@@ -228,7 +228,7 @@ cluster 'tyr', seen by 'n1'
 NODE    STATE     REGION  VERSION  ROLE         RTT    LAG  UNACKED  CLOCK  FILE             APPLIED
 n1      up        eu      0.1.0    self,leader  1.2ms  -    3        -4ms   01234567 newest  12
 node-2  degraded  eu      0.1.0    -            1.2ms  -    3        -4ms   01234567         12
-leader   n1, of eu n1
+leader   n1; in region eu: n1
 leads    seal of cluster, term 4
 lag      80.0ms between nodes, 1.5s to the store
 degraded streams_blocked: node-2: no link
