@@ -6,7 +6,7 @@
 //! the spelling of numbers and words is not. Input that does not begin with one
 //! JSON object reports nothing; what follows the object is ignored.
 
-use super::gemini::SearchCounter;
+use super::gemini::{self, SearchCounter};
 
 /// Top-level fields whose values are kept, and the longest value of each.
 const KEPT: [(&[u8], usize); 16] = [
@@ -57,6 +57,7 @@ pub(crate) struct JsonScanner {
     /// Those of `searches` that only read a page.
     page_reads: u64,
     gemini_searches: SearchCounter,
+    has_billed_results: bool,
     cites: bool,
     /// The last `finish_reason` or `finishReason` below the response's output.
     finish_reason: Name,
@@ -173,6 +174,7 @@ impl JsonScanner {
             searches: 0,
             page_reads: 0,
             gemini_searches: SearchCounter::default(),
+            has_billed_results: false,
             cites: false,
             finish_reason: Name::EMPTY,
             error: false,
@@ -203,6 +205,11 @@ impl JsonScanner {
     /// Web searches in the output of a response.
     pub(crate) fn searches(&self) -> u64 {
         self.searches.saturating_sub(self.page_reads) + self.gemini_searches.count()
+    }
+
+    /// Returns true if Gemini has run a tool whose results are billed as input.
+    pub(crate) fn has_billed_results(&self) -> bool {
+        self.has_billed_results
     }
 
     /// Returns true if the response cites pages that a search found.
@@ -308,6 +315,7 @@ impl JsonScanner {
                 self.name.extend(content);
                 if ended {
                     self.role = Role::of(self.name.as_bytes());
+                    self.has_billed_results |= gemini::has_billed_results(self.name.as_bytes());
                     if self.depth == GROUNDING_CHUNK_DEPTH && self.name.as_bytes() == b"maps" {
                         self.gemini_searches.cite_maps();
                     }

@@ -56,7 +56,7 @@ pub(crate) struct MissingCounts {
 }
 
 /// Tools that the provider ran, billed in addition to the model's tokens.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Hosted {
     /// Web searches seen in the answer.
     pub(crate) searches_seen: u64,
@@ -65,6 +65,10 @@ pub(crate) struct Hosted {
     pub(super) searches_billed: Option<u64>,
     /// What the image tool's own model used.
     pub(crate) images: Usage,
+    /// Gemini's usage without the results of its tools, if there are any.
+    pub(super) without_results: Option<Box<Usage>>,
+    /// Gemini has run another tool than a search.
+    pub(super) has_billed_results: bool,
 }
 
 /// The position of a Responses stream.
@@ -148,6 +152,7 @@ impl UsageAccumulator {
             Endpoint::GenerateContent | Endpoint::EmbedContent | Endpoint::BatchEmbedContents => {
                 self.gemini_usage(json.field(b"usageMetadata").unwrap_or_default());
                 self.hosted.searches_seen = json.searches();
+                self.hosted.has_billed_results = json.has_billed_results();
             }
             Endpoint::Converse => self.converse_document(|name| json.field(name)),
             _ if endpoint.counts_tokens() => {}
@@ -200,8 +205,15 @@ impl UsageAccumulator {
 
     /// All that was used, hosted tools included.
     pub(crate) fn total(&self) -> Option<Usage> {
-        self.usage
-            .map(|usage| self.with_searches(usage).plus(&self.hosted.images))
+        let hosted = &self.hosted;
+        // Google bills a search, but not what it finds.
+        let has_only_searched = hosted.searches_seen > 0 && !hosted.has_billed_results;
+        let billed = hosted
+            .without_results
+            .as_deref()
+            .filter(|_| has_only_searched);
+        let usage = billed.copied().or(self.usage)?;
+        Some(self.with_searches(usage).plus(&hosted.images))
     }
 
     /// Usage of the model itself, with the searches that it ran.

@@ -56,7 +56,8 @@ fn regional_endpoints_of_vertex_ai_cost_more() {
     for (location, input) in [("global", 1_500_000_000), ("europe-west4", 1_650_000_000)] {
         let url = format!("https://aiplatform.googleapis.com/v1/projects/p/locations/{location}");
         let text = format!(
-            "server: {{listen: 127.0.0.1:1}}
+            "version: 1
+server: {{listen: 127.0.0.1:1}}
 providers: [{{name: v, kind: gemini, base_url: {url}/publishers/google, keys: [{{name: k, value: sk-k}}]}}]
 models: [{{name: gemini-3.5-flash, provider: v, price: catalogue}}]"
         );

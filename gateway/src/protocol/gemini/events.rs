@@ -5,7 +5,7 @@
 
 use policy::Dialect;
 
-use super::SearchCounter;
+use super::{SearchCounter, has_billed_results};
 use crate::protocol::json_view as view;
 use crate::protocol::usage_accumulator::UsageAccumulator;
 
@@ -38,7 +38,11 @@ impl UsageAccumulator {
 
     /// Reads `usageMetadata`. Each one replaces those before it.
     pub(crate) fn gemini_usage(&mut self, metadata: &[u8]) {
-        self.usage = super::usage(metadata).or(self.usage);
+        if let Some(usage) = super::usage(metadata) {
+            self.usage = Some(usage);
+            self.hosted.without_results =
+                super::usage::without_tool_results(metadata).map(Box::new);
+        }
         if let Some(tier) = view::field(metadata, b"serviceTier") {
             // The words are the same.
             self.read_tier(tier, Dialect::OpenAi);
@@ -58,6 +62,7 @@ impl UsageAccumulator {
                 b"content" => {
                     let parts = view::field(value, b"parts").unwrap_or_default();
                     self.output_bytes += view::items(parts).map(part_text).sum::<u64>();
+                    self.hosted.has_billed_results |= any_has_billed_results(parts);
                 }
                 b"index" => index = view::number(value),
                 b"finishReason" if view::is_set(value) => {
@@ -67,13 +72,20 @@ impl UsageAccumulator {
                 b"groundingMetadata" => {
                     let count = searches(value);
                     self.hosted.searches_seen = self.hosted.searches_seen.max(count);
+                    let chunks = view::field(value, b"groundingChunks").unwrap_or_default();
+                    self.hosted.has_billed_results |= any_has_billed_results(chunks);
                 }
-                _ => {}
+                _ => self.hosted.has_billed_results |= has_billed_results(name),
             }
         }
         self.choices.see(index, is_finished);
         self.finish = self.choices.have_finished();
     }
+}
+
+fn any_has_billed_results(list: &[u8]) -> bool {
+    let mut fields = view::items(list).flat_map(view::fields);
+    fields.any(|(name, _)| has_billed_results(name))
 }
 
 /// The searches in `groundingMetadata`.

@@ -37,7 +37,7 @@ pub(crate) use binary::is_marked;
 pub(crate) use method::{endpoint_of_method, path, with_model, with_output_bound};
 pub(crate) use read_request::read_request;
 pub(crate) use read_response::{Reader, read_response};
-pub(crate) use searches::SearchCounter;
+pub(crate) use searches::{SearchCounter, has_billed_results};
 pub(crate) use text::{prompt, response};
 pub(crate) use usage::usage;
 pub(crate) use write_request::write_request;

@@ -41,3 +41,12 @@ impl SearchCounter {
         self.queries.max(u64::from(self.cites_maps))
     }
 }
+
+/// Returns true if a field of this name shows a tool whose results are billed as input. Those of
+/// Google Search and Maps are not.
+pub(crate) fn has_billed_results(field: &[u8]) -> bool {
+    matches!(
+        field,
+        b"urlContextMetadata" | b"codeExecutionResult" | b"retrievedContext"
+    )
+}

@@ -33,6 +33,16 @@ impl Modalities {
 
 /// Reads `usageMetadata`. `None` if it has no known number.
 pub(crate) fn usage(metadata: &[u8]) -> Option<Usage> {
+    from_fields(view::fields(metadata))
+}
+
+/// The same without what hosted tools returned. `None` if that is nothing.
+pub(super) fn without_tool_results(metadata: &[u8]) -> Option<Usage> {
+    view::field(metadata, b"toolUsePromptTokenCount")?;
+    from_fields(view::fields(metadata).filter(|(name, _)| !name.starts_with(b"toolUse")))
+}
+
+fn from_fields<'a>(fields: impl Iterator<Item = (&'a [u8], &'a [u8])>) -> Option<Usage> {
     let (mut prompt, mut output) = (None, None);
     let (mut cached, mut tools, mut reasoning) = (0, 0, 0);
     let (mut read, mut from_cache, mut written) = (
@@ -40,7 +50,7 @@ pub(crate) fn usage(metadata: &[u8]) -> Option<Usage> {
         Modalities::default(),
         Modalities::default(),
     );
-    for (name, value) in view::fields(metadata) {
+    for (name, value) in fields {
         match name {
             b"promptTokenCount" => prompt = view::count(value),
             b"candidatesTokenCount" => output = view::count(value),

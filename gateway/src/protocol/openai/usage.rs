@@ -17,6 +17,8 @@ struct OpenAiUsage {
     cache_written: u64,
     cache_written_long: u64,
     cache_hits: u64,
+    /// Reads and writes of the cache under Anthropic's names, as Databricks and Snowflake have them.
+    top_level_cache: (u64, u64),
     audio_input: u64,
     cached_audio: u64,
     image_input: u64,
@@ -47,6 +49,8 @@ impl OpenAiUsage {
                 b"prompt_cache_hit_tokens" | b"cached_tokens" | b"num_cached_tokens" => {
                     read.cache_hits = number(value)
                 }
+                b"cache_read_input_tokens" => read.top_level_cache.0 = number(value),
+                b"cache_creation_input_tokens" => read.top_level_cache.1 = number(value),
                 b"prompt_tokens_details" | b"input_tokens_details" | b"input_token_details" => {
                     read.prompt_details(value);
                 }
@@ -72,7 +76,25 @@ impl OpenAiUsage {
                 _ => {}
             }
         }
+        read.apply_top_level_cache();
         read
+    }
+
+    /// Some servers include these counts in those of the prompt. Others do not, like Anthropic.
+    fn apply_top_level_cache(&mut self) {
+        let (reads, writes) = self.top_level_cache;
+        let both = reads.saturating_add(writes);
+        if reads > 0 {
+            self.cached = self.cached.max(Some(reads));
+        }
+        self.cache_written = self.cache_written.max(writes);
+        if let Some(input) = &mut self.input {
+            let with_cache = input.saturating_add(both);
+            let all = with_cache.saturating_add(self.output.unwrap_or(0));
+            if both > *input || self.total == Some(all) {
+                *input = with_cache;
+            }
+        }
     }
 
     /// Tokens of the prompt, also if they follow only from the total.

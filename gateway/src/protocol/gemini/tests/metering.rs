@@ -189,3 +189,30 @@ fn searches_are_the_distinct_queries_and_one_for_maps() {
         }
     }
 }
+
+#[test]
+fn results_of_searches_are_free_and_those_of_other_tools_are_input() {
+    let search = r#""groundingMetadata":{"webSearchQueries":["tides"]}"#;
+    let files = r#""groundingMetadata":{"webSearchQueries":["tides"],"groundingChunks":[{"retrievedContext":{}}]}"#;
+    for (candidate, input) in [
+        (search.to_owned(), 100),
+        (r#""index":0"#.to_owned(), 18_100),
+        (files.to_owned(), 18_100),
+        (format!(r#"{search},"urlContextMetadata":{{}}"#), 18_100),
+        (
+            format!(r#""content":{{"parts":[{{"codeExecutionResult":{{}}}}]}},{search}"#),
+            18_100,
+        ),
+    ] {
+        let body = format!(
+            r#"{{"usageMetadata":{{"promptTokenCount":100,"toolUsePromptTokenCount":18000}},"candidates":[{{{candidate}}}]}}"#
+        );
+        let (mut event, mut whole) = (UsageAccumulator::default(), UsageAccumulator::default());
+        event.gemini(body.as_bytes());
+        let mut json = crate::protocol::JsonScanner::new();
+        json.push(body.as_bytes());
+        whole.document(&json, crate::protocol::Endpoint::GenerateContent);
+        let found = [event, whole].map(|tally| tally.total().unwrap().input);
+        assert_eq!(found, [input; 2], "{candidate}");
+    }
+}

@@ -468,6 +468,14 @@ fn odd_usage_is_read_with_care() {
     let alibaba = r#"{"prompt_tokens":10,"completion_tokens":0,
         "prompt_tokens_details":{"cache_creation_input_tokens":7}}"#;
     assert_eq!(chat(alibaba), Some(usage(3, 0, 7, 0, 0)));
+    for (prompt, total) in [(100, 105), (10, 105), (10, 15)] {
+        let anthropic_names = format!(
+            r#"{{"prompt_tokens":{prompt},"completion_tokens":5,"total_tokens":{total},
+            "cache_read_input_tokens":60,"cache_creation_input_tokens":30}}"#
+        );
+        let found = reported(Endpoint::ChatCompletions, &anthropic_names);
+        assert_eq!(found, Some(usage(10, 60, 30, 5, 0)), "{anthropic_names}");
+    }
     let litellm = r#"{"prompt_tokens":10,"completion_tokens":0,"prompt_tokens_details":{"cache_creation_tokens":7,
         "cache_creation_token_details":{"ephemeral_1h_input_tokens":2}}}"#;
     assert_eq!(
