@@ -119,11 +119,7 @@ impl Assignment {
         let mut next = self.clone();
         let count = self.nodes.len() as u64;
         for node in &mut next.nodes {
-            node.fewest = match node.fewest {
-                0 => count,
-                _ if settled => count,
-                fewest => fewest.min(count),
-            };
+            node.fewest = node.fewest_among(count, settled);
         }
         let is_bounded = self.knows_announcements(live, settled);
         next.nodes
@@ -184,11 +180,12 @@ impl Assignment {
     }
 
     /// Returns the folders that were lost lately, including those of `live` nodes that have another
-    /// key than in this assignment.
+    /// key than in this assignment. `settled`: all nodes have confirmed it.
     pub(crate) fn lost_folders_with<'a>(
         &self,
         live: impl IntoIterator<Item = (&'a str, NodeKey)>,
         may_be_killed: impl Fn(NodeKey) -> bool,
+        settled: bool,
         now: Timestamp,
     ) -> Vec<LostFolder> {
         let mut folders = self.lost_folders.clone();
@@ -198,7 +195,7 @@ impl Assignment {
                 let old = folder.keys.first();
                 old.is_some_and(|old| *old != key && may_be_killed(*old))
             };
-            let Some(mut lost) = self.folder_of(name, now).filter(is_lost) else {
+            let Some(mut lost) = self.folder_of(name, settled, now).filter(is_lost) else {
                 continue;
             };
             // A node has one share, however many folders it loses.
@@ -213,7 +210,7 @@ impl Assignment {
     }
 
     /// Returns what is lost if the node with this name returns now with another key.
-    fn folder_of(&self, name: &str, now: Timestamp) -> Option<LostFolder> {
+    fn folder_of(&self, name: &str, settled: bool, now: Timestamp) -> Option<LostFolder> {
         let Some(place) = self.place_of(name) else {
             let mut reserved = self.reserved.iter();
             let reserved = reserved.rfind(|reserved| reserved.name == name)?;
@@ -226,10 +223,7 @@ impl Assignment {
         let (node, count) = (&self.nodes[place], self.nodes.len() as u64);
         Some(LostFolder {
             keys: node.keys.clone(),
-            nodes: match node.fewest {
-                0 => count,
-                fewest => fewest.min(count),
-            },
+            nodes: node.fewest_among(count, settled),
             until_ms: now.0,
         })
     }
@@ -327,6 +321,14 @@ impl LostFolder {
 // === impl AssignedNode ===
 
 impl AssignedNode {
+    /// The smallest number of nodes by which it may still divide limits, in an assignment of `count`.
+    fn fewest_among(&self, count: u64, settled: bool) -> u64 {
+        match settled || self.fewest == 0 {
+            true => count,
+            false => self.fewest.min(count),
+        }
+    }
+
     fn is_same(&self, other: &Self) -> bool {
         (&self.name, &self.keys) == (&other.name, &other.keys)
     }

@@ -96,6 +96,6 @@ impl Core {
         let started = Timestamp(now.wall.0.saturating_sub(running));
         let me = (self.config.name.as_str(), self.config.me.node);
         let may_be_killed = |key| self.counter_sync.may_be_killed(key);
-        assignment.lost_folders_with([me], may_be_killed, started)
+        assignment.lost_folders_with([me], may_be_killed, self.limit_shares.in_force, started)
     }
 }

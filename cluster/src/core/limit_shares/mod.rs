@@ -453,7 +453,7 @@ impl Core {
         };
         let live = live.iter().map(|(name, key)| (name.as_str(), *key));
         let may_be_killed = |key| self.counter_sync.may_be_killed(key);
-        next.lost_folders = known.lost_folders_with(live, may_be_killed, now.wall);
+        next.lost_folders = known.lost_folders_with(live, may_be_killed, in_force, now.wall);
         let names: Vec<&str> = next.nodes.iter().map(|node| node.name.as_str()).collect();
         tracing::info!(nodes = names.join(", "), "strict limits are divided anew");
         self.store_assignment(&next, term, now);

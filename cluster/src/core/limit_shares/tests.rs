@@ -96,7 +96,7 @@ fn a_killed_node_that_returns_with_another_key_has_lost_its_folder() {
         };
         let mut next = from.next(&live, presence, true, 1, now).expect("a change");
         let live = live.iter().map(|(name, key)| (name.as_str(), *key));
-        next.lost_folders = from.lost_folders_with(live, |_| was_killed, now);
+        next.lost_folders = from.lost_folders_with(live, |_| was_killed, true, now);
         next
     };
     let lost = |keys: &[u128], until: Timestamp| {
@@ -119,6 +119,15 @@ fn a_killed_node_that_returns_with_another_key_has_lost_its_folder() {
     assert_eq!(next(&removed, &with_key(3), true, later).lost_folders, []);
     let back = next(&removed, &with_key(4), true, later);
     assert_eq!(back.lost_folders, lost(&[3], NOW), "since its removal");
+    let alone = next(&Assignment::default(), &with_key(3)[2..], true, NOW);
+    let grown = next(&alone, &with_key(3), true, NOW);
+    let among =
+        |settled| grown.lost_folders_with([("c", NodeKey(4))], |_| true, settled, NOW)[0].nodes;
+    assert_eq!(
+        [false, true].map(among),
+        [1, 3],
+        "its share has shrunk once all agree"
+    );
     let days_later = Timestamp(NOW.0 + 2 * 24 * 3_600_000);
     let forgotten = next(&killed, &with_key(5), false, days_later);
     assert_eq!(forgotten.lost_folders, []);
