@@ -49,6 +49,32 @@ const DROPPED: [&str; 23] = [
     "x-request-id",
 ];
 
+/// Prefixes of the headers in which proxies in front of the gateway pass on the address, identity or
+/// token of a client.
+const OF_PROXIES: [&str; 21] = [
+    "cf-access-",
+    "cf-connecting-",
+    "cf-pseudo-",
+    "cloudfront-viewer-",
+    "tailscale-user-",
+    "teleport-",
+    "x-amzn-ava-",
+    "x-amzn-mtls-",
+    "x-amzn-oidc-",
+    "x-auth-request-",
+    "x-authentik-",
+    "x-azure-clientip",
+    "x-azure-socketip",
+    "x-envoy-",
+    "x-forwarded-",
+    "x-goog-authenticated-",
+    "x-goog-iap-",
+    "x-ms-client-principal",
+    "x-ms-token-",
+    "x-original-forwarded-",
+    "x-pomerium-",
+];
+
 /// The response headers that reach the client unchanged. Those that describe
 /// the account of our credential (its limits, plan, credits and organization)
 /// are not among them.
@@ -137,8 +163,8 @@ fn is_end_to_end(name: &str) -> bool {
         || is_key_header(name)
         || name.starts_with("x-tyr-")
         || name.starts_with("x-mcp-") && name.ends_with("-authorization")
-        || name.starts_with("x-forwarded-")
-        || name.starts_with("x-envoy-"))
+        || name.ends_with("-client-ip")
+        || OF_PROXIES.iter().any(|prefix| name.starts_with(prefix)))
 }
 
 /// The headers that `connection` declares as hop-by-hop.

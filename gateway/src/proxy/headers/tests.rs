@@ -111,3 +111,26 @@ fn request_ids() {
     assert_eq!(id("with space"), None);
     assert_eq!(id(""), None);
 }
+
+#[test]
+fn what_proxies_say_about_a_client_is_not_forwarded() {
+    for name in [
+        "cf-access-jwt-assertion",
+        "cf-connecting-ip",
+        "fastly-client-ip",
+        "true-client-ip",
+        "x-amzn-oidc-accesstoken",
+        "x-auth-request-access-token",
+        "x-goog-iap-jwt-assertion",
+        "x-ms-token-aad-access-token",
+    ] {
+        assert!(!is_end_to_end(name), "{name}");
+    }
+    for name in [
+        "cf-aig-cache-ttl",
+        "x-amzn-bedrock-trace",
+        "x-goog-api-client",
+    ] {
+        assert!(is_end_to_end(name), "{name}");
+    }
+}
