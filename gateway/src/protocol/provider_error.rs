@@ -141,14 +141,17 @@ impl ProviderErrorBody {
 
     /// Returns true if the conversation is longer than the model's context window.
     pub(crate) fn is_about_context(&self) -> bool {
-        self.names(&["context_length_exceeded"])
-            || self.mentions(&[
-                TOO_LONG,
-                "maximum context length",
-                "context window",
-                "input is too long",
-                "exceeds the maximum number of tokens",
-            ])
+        self.names(&[
+            "context_length_exceeded",
+            "exceed_context_size_error",
+            "model_max_prompt_tokens_exceeded",
+        ]) || self.mentions(&[
+            TOO_LONG,
+            "maximum context length",
+            "context window",
+            "input is too long",
+            "exceeds the maximum number of tokens",
+        ])
     }
 
     /// Returns true if the signature or the encrypted content of earlier reasoning is not valid.

@@ -92,6 +92,7 @@ pub(crate) fn take_stop_sequences(
 ) -> StopFilter {
     let most = match endpoint {
         Endpoint::Responses => 0,
+        Endpoint::ChatCompletions if !openai::takes_stop_sequences(model) => 0,
         Endpoint::ChatCompletions => 4,
         Endpoint::GenerateContent => 5,
         _ => usize::MAX,

@@ -63,6 +63,15 @@ impl ReasoningModel {
     }
 }
 
+/// Returns false for reasoning models, which refuse chat completions with stop sequences.
+pub(crate) fn takes_stop_sequences(model: &str) -> bool {
+    let name = base_name(model);
+    match name.strip_prefix("grok-") {
+        Some(version) => version.starts_with('2') || version.ends_with("non-reasoning"),
+        None => !matches!(ReasoningModel::of(model), ReasoningModel::Between(..)),
+    }
+}
+
 /// Removes the vendor and the mark of a fine-tuned model.
 fn base_name(model: &str) -> &str {
     let name = model.rsplit('/').next().unwrap_or_default();

@@ -221,3 +221,15 @@ fn alibabas_limit_per_minute_is_no_spent_quota() {
         assert_eq!(error(429, &[], &body).is_quota_spent(), is_spent);
     }
 }
+
+#[test]
+fn a_full_context_is_recognized_by_each_code() {
+    for code in [
+        "exceed_context_size_error",
+        "model_max_prompt_tokens_exceeded",
+    ] {
+        let body = format!(r#"{{"error":{{"code":"{code}","message":"too much"}}}}"#);
+        let reply = error(400, &[], &body).into_reply("p");
+        assert_eq!(reply.reason, ErrorReason::ContextTooLong, "{code}");
+    }
+}

@@ -77,6 +77,9 @@ fn a_stop_sequence_that_the_provider_would_refuse_ends_the_answer_too() {
     for (to, model, sent) in [
         (Responses, "gpt-6-luna", 0),
         (ChatCompletions, "llama", 4),
+        (ChatCompletions, "x-ai/grok-4.6", 0),
+        (ChatCompletions, "grok-4-fast-non-reasoning", 4),
+        (ChatCompletions, "gpt-5.6-luna", 0),
         (GenerateContent, "gemini-3.8-flash", 5),
         (Messages, "claude-haiku-4-5", 5),
         (
