@@ -6,10 +6,11 @@
 //! the spelling of numbers and words is not. Input that does not begin with one
 //! JSON object reports nothing; what follows the object is ignored.
 
+use super::anthropic::Refusals;
 use super::gemini::{self, SearchCounter};
 
 /// Top-level fields whose values are kept, and the longest value of each.
-const KEPT: [(&[u8], usize); 16] = [
+const KEPT: [(&[u8], usize); 17] = [
     (b"id", 258),
     (b"usage", 64 * 1024),
     (b"model", 256),
@@ -26,6 +27,7 @@ const KEPT: [(&[u8], usize); 16] = [
     (b"additionalModelResponseFields", 4 * 1024),
     (b"duration", 64),
     (b"meta", 4 * 1024),
+    (b"stop_details", 16 * 1024),
 ];
 /// The place of `id` in `KEPT`. It is kept only on request, because few responses can be read again.
 const ID: usize = 0;
@@ -33,6 +35,8 @@ const ID: usize = 0;
 const MAX_DEPTH: usize = 1024;
 /// The nesting of Gemini's `candidates[].groundingMetadata.groundingChunks[]`.
 const GROUNDING_CHUNK_DEPTH: usize = 6;
+/// The nesting of Anthropic's `content[]`.
+const BLOCK_DEPTH: usize = 3;
 /// Longer names match none of the known ones.
 const MAX_NAME: usize = 32;
 
@@ -58,6 +62,9 @@ pub(crate) struct JsonScanner {
     page_reads: u64,
     gemini_searches: SearchCounter,
     has_billed_results: bool,
+    /// Within the `trigger` of one of Anthropic's fallbacks.
+    in_trigger: bool,
+    fallbacks: Refusals,
     cites: bool,
     /// The last `finish_reason` or `finishReason` below the response's output.
     finish_reason: Name,
@@ -113,6 +120,8 @@ enum Role {
     FinishReason,
     /// A search of Gemini.
     Query,
+    /// Why Anthropic has fallen back to another model.
+    Category,
     /// It describes the output.
     Description,
     Text,
@@ -175,6 +184,8 @@ impl JsonScanner {
             page_reads: 0,
             gemini_searches: SearchCounter::default(),
             has_billed_results: false,
+            in_trigger: false,
+            fallbacks: Refusals::default(),
             cites: false,
             finish_reason: Name::EMPTY,
             error: false,
@@ -210,6 +221,13 @@ impl JsonScanner {
     /// Returns true if Gemini has run a tool whose results are billed as input.
     pub(crate) fn has_billed_results(&self) -> bool {
         self.has_billed_results
+    }
+
+    /// The refusals in a complete message of Anthropic.
+    pub(crate) fn refusals(&self) -> Refusals {
+        let mut refusals = self.fallbacks;
+        refusals.read(self.field(b"stop_details"));
+        refusals
     }
 
     /// Returns true if the response cites pages that a search found.
@@ -314,11 +332,7 @@ impl JsonScanner {
             if self.depth == 1 || self.field == Field::Output {
                 self.name.extend(content);
                 if ended {
-                    self.role = Role::of(self.name.as_bytes());
-                    self.has_billed_results |= gemini::has_billed_results(self.name.as_bytes());
-                    if self.depth == GROUNDING_CHUNK_DEPTH && self.name.as_bytes() == b"maps" {
-                        self.gemini_searches.cite_maps();
-                    }
+                    self.end_of_name();
                 }
             }
         } else if self.field == Field::Output {
@@ -327,6 +341,13 @@ impl JsonScanner {
                     self.kind.extend(content);
                     if ended {
                         self.end_of_type();
+                    }
+                }
+                Role::Category => {
+                    self.kind.extend(content);
+                    if ended {
+                        self.fallbacks.add(Some(self.kind.as_bytes()));
+                        self.kind.len = 0;
                     }
                 }
                 Role::FinishReason => self.finish_reason.extend(content),
@@ -343,6 +364,23 @@ impl JsonScanner {
             (false, false) => Next::InString { escaped },
         };
         at
+    }
+
+    /// Evaluates a complete name at the top level or below the response's output.
+    fn end_of_name(&mut self) {
+        let name = self.name.as_bytes();
+        self.role = Role::of(name);
+        self.has_billed_results |= gemini::has_billed_results(name);
+        match (self.depth, name) {
+            (GROUNDING_CHUNK_DEPTH, b"maps") => self.gemini_searches.cite_maps(),
+            (..=BLOCK_DEPTH, _) => self.in_trigger = name == b"trigger",
+            (_, b"category") if self.in_trigger => {
+                // A null is no string, and so adds nothing later.
+                self.fallbacks.add(None);
+                self.role = Role::Category;
+            }
+            _ => {}
+        }
     }
 
     /// Evaluates a complete `type` below the response's output.

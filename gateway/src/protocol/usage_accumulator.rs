@@ -7,7 +7,7 @@
 
 use policy::{BillingUnit, Dialect, Usage};
 
-use super::anthropic::AnthropicUsage;
+use super::anthropic::{AnthropicUsage, Refusals};
 use super::json_scanner::JsonScanner;
 use super::{Endpoint, PriceTerms, json_view as view, openai};
 
@@ -45,6 +45,7 @@ pub(crate) struct UsageAccumulator {
     pub(crate) terms: PriceTerms,
     pub(crate) hosted: Hosted,
     pub(crate) message: AnthropicUsage,
+    pub(crate) refusals: Refusals,
     pub(super) choices: Choices,
 }
 
@@ -171,7 +172,10 @@ impl UsageAccumulator {
                 let field = |name: &[u8]| json.field(name).unwrap_or_default();
                 self.usage = openai::media_usage(endpoint, field);
             }
-            Endpoint::Messages => self.message_usage(usage),
+            Endpoint::Messages => {
+                self.message_usage(usage);
+                self.refusals = json.refusals();
+            }
             _ => {
                 let groq = json.field(b"x_groq").and_then(|x| view::field(x, b"usage"));
                 self.usage = self

@@ -24,7 +24,11 @@ impl UsageAccumulator {
         }
         match kind {
             b"content_block_delta" => self.output_bytes += block_text(delta.unwrap_or(b"")),
-            b"content_block_start" => self.output_bytes += block_text(block.unwrap_or(b"")),
+            b"content_block_start" => {
+                let block = block.unwrap_or(b"");
+                self.output_bytes += block_text(block);
+                self.refusals.read(view::field(block, b"trigger"));
+            }
             b"message_start" => {
                 for (name, value) in view::fields(message.unwrap_or(b"")) {
                     match name {
@@ -40,6 +44,8 @@ impl UsageAccumulator {
                 if let Some(reason) = stopped.filter(|reason| view::is_set(reason)) {
                     self.finish = true;
                     self.stop_for(reason);
+                    let details = delta.and_then(|delta| view::field(delta, b"stop_details"));
+                    self.refusals.read(details);
                     self.usage_is_final = usage.is_some() && self.usage.is_some();
                 }
             }

@@ -4,6 +4,7 @@ pub(crate) mod batch;
 mod events;
 pub(crate) mod messages;
 pub(super) mod model;
+mod refusals;
 mod text;
 mod usage;
 
@@ -13,6 +14,7 @@ use serde_json::{Value, json};
 
 use super::{ErrorBody, ErrorReason, JsonObject, LimitLevel, LimitUnit, json_view};
 
+pub(crate) use refusals::Refusals;
 pub(crate) use text::{prompt, response};
 pub(crate) use usage::AnthropicUsage;
 

@@ -328,7 +328,7 @@ impl Meter {
     }
 
     /// The model calls that make up [`Meter::reported`], each billed by itself,
-    /// and who served them.
+    /// and who served them. Refusals that are free are left out.
     pub fn calls(&self) -> impl Iterator<Item = (ServedBy<'_>, Usage)> {
         let tally = &self.tally;
         let calls = tally.message.calls().iter().map(|call| match &call.model {
@@ -346,7 +346,13 @@ impl Meter {
         );
         let images = (ServedBy::ImageTool, tally.hosted.images);
         let beside = [rest, images].into_iter();
-        calls.chain(beside.filter(|(_, usage)| !usage.is_zero()))
+        let all = calls.chain(beside.filter(|(_, usage)| !usage.is_zero()));
+        all.skip_while(|(_, usage)| tally.refusals.are_free() && usage.answer() == 0)
+    }
+
+    /// Returns true if the response consists of several model calls, billed or not.
+    pub fn has_several_calls(&self) -> bool {
+        self.tally.message.calls().len() > 1 || self.calls().count() > 1
     }
 
     /// What decides the price besides usage, as the provider reports it.

@@ -503,8 +503,8 @@ impl RequestAccount {
         };
         let model = served.model();
         // Further calls and searches have prompts that the client did not send.
-        let calls = self.meter.as_ref().map_or(1, |meter| meter.calls().count());
-        if calls > 1 || usage.web_search > 0 || self.is_media() {
+        let has_several_calls = self.meter.as_ref().is_some_and(Meter::has_several_calls);
+        if has_several_calls || usage.web_search > 0 || self.is_media() {
             return;
         }
         model

@@ -9,6 +9,7 @@ use super::*;
 mod course;
 mod large;
 mod missing;
+mod refusals;
 
 const PROMPT: Tokens = Tokens(1_000);
 
