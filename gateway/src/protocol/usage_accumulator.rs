@@ -209,15 +209,16 @@ impl UsageAccumulator {
 
     /// All that was used, hosted tools included.
     pub(crate) fn total(&self) -> Option<Usage> {
+        let usage = self.with_searches(self.billed()?);
+        Some(usage.plus(&self.hosted.images))
+    }
+
+    /// The part of `usage` that is billed. Google bills a search, but not what it finds.
+    pub(crate) fn billed(&self) -> Option<Usage> {
         let hosted = &self.hosted;
-        // Google bills a search, but not what it finds.
         let has_only_searched = hosted.searches_seen > 0 && !hosted.has_billed_results;
-        let billed = hosted
-            .without_results
-            .as_deref()
-            .filter(|_| has_only_searched);
-        let usage = billed.copied().or(self.usage)?;
-        Some(self.with_searches(usage).plus(&hosted.images))
+        let without_results = hosted.without_results.as_deref().copied();
+        without_results.filter(|_| has_only_searched).or(self.usage)
     }
 
     /// Usage of the model itself, with the searches that it ran.

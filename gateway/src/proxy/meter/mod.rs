@@ -336,7 +336,7 @@ impl Meter {
             None => (ServedBy::Requested, call.usage),
         });
         let rest = match tally.message.calls().is_empty() {
-            true => tally.usage.unwrap_or_default(),
+            true => tally.billed().unwrap_or_default(),
             false => tally.message.rest(),
         };
         let by = self.transcriber.as_deref();

@@ -9,7 +9,7 @@ use super::*;
 mod course;
 mod large;
 mod missing;
-mod refusals;
+mod unbilled;
 
 const PROMPT: Tokens = Tokens(1_000);
 

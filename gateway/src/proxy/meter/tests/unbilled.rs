@@ -1,4 +1,4 @@
-//! Which refusals of Anthropic are billed.
+//! Tokens that providers report and do not bill.
 
 use bytes::Bytes;
 use serde_json::{Value, json};
@@ -59,4 +59,18 @@ fn so_is_the_attempt_before_a_fallback() {
             json!({"type": "fallback", "trigger": {"type": "refusal", "category": category}});
         assert_eq!(billed(&block, &Value::Null, &usage), expected, "{category}");
     }
+}
+
+#[test]
+fn the_results_of_a_search_are_in_no_billed_call() {
+    let mut meter = Meter::for_json(Endpoint::GenerateContent);
+    meter.on_chunk(
+        br#"{"candidates":[{"groundingMetadata":{"webSearchQueries":["tides"]}}],
+        "usageMetadata":{"promptTokenCount":100,"toolUsePromptTokenCount":18000}}"#,
+    );
+    let calls: Vec<_> = meter
+        .calls()
+        .map(|(_, it)| (it.input, it.web_search))
+        .collect();
+    assert_eq!(calls, [(100, 1)]);
 }
