@@ -16,7 +16,7 @@ use crate::protocol::conversation::{
     Caller, Content, MediaKind, Notes, OutputFormat, Request, Target, TranslationError, call_ids,
     replace_tool_names,
 };
-use crate::protocol::openai::chat::{self, knows_only_max_tokens, with_known_bound};
+use crate::protocol::openai::chat::{self, needs_max_tokens, with_known_bound};
 use crate::protocol::openai::realtime;
 use crate::protocol::translation::{self, ResponseTranslation};
 use crate::protocol::{Endpoint, gemini};
@@ -220,8 +220,8 @@ impl OutgoingRequest<'_> {
         let provider = rules_name(upstream, base);
         let body = chat::with_accepted_history(provider, base, &body).map_or(body, Bytes::from);
         // A prompt or a limit adds a bound before the provider is known.
-        let is_added = ctx.prompt.is_some() || clamp.is_some() && knows_only_max_tokens(provider);
-        Ok(match is_added {
+        let renames = ctx.prompt.is_some() || needs_max_tokens(provider, base, clamp.is_some());
+        Ok(match renames {
             true => with_known_bound(provider, body),
             false => body,
         })

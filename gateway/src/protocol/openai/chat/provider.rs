@@ -6,6 +6,7 @@ use bytes::Bytes;
 
 use crate::protocol::JsonObject;
 use crate::protocol::conversation::identifier::fingerprint;
+use crate::protocol::openai::model::ReasoningModel;
 
 /// A provider with rules of its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -110,12 +111,14 @@ pub(crate) fn rules_name<'a>(name: &'a str, vendor: Option<&'a str>, model: &str
     }
 }
 
-/// Returns true if a provider is known to ignore or refuse `max_completion_tokens`.
-pub(crate) fn knows_only_max_tokens(provider: &str) -> bool {
-    matches!(
-        Provider::named(provider),
-        Provider::DeepSeek | Provider::Mistral
-    )
+/// Returns true if the output bound has to be in `max_tokens`. Servers of open models may ignore
+/// `max_completion_tokens`, which matters if a limit has lowered it (`is_clamped`).
+pub(crate) fn needs_max_tokens(provider: &str, model: &str, is_clamped: bool) -> bool {
+    match Provider::named(provider) {
+        Provider::DeepSeek | Provider::Mistral => true,
+        Provider::Other => is_clamped && ReasoningModel::of(model) == ReasoningModel::Unknown,
+        _ => false,
+    }
 }
 
 /// Returns true for Mistral's own API, whose streams always end with the usage. A server of the
@@ -126,7 +129,8 @@ pub(crate) fn refuses_stream_options(host: &str) -> bool {
 
 /// Returns the body of a chat for a provider. All but OpenAI know the output bound by its older name.
 pub(crate) fn with_known_bound(provider: &str, body: Bytes) -> Bytes {
-    if Provider::named(provider) == Provider::OpenAi {
+    let has_newer = memchr::memmem::find(&body, b"max_completion_tokens").is_some();
+    if !has_newer || Provider::named(provider) == Provider::OpenAi {
         return body;
     }
     let text = std::str::from_utf8(&body).unwrap_or_default();
@@ -159,6 +163,20 @@ mod tests {
         let older = with_known_bound("mistral", body);
         assert_eq!(older, br#"{"n":1,"max_tokens":5}"#[..]);
         assert_eq!(with_known_bound("mistral", older.clone()), older);
+    }
+
+    #[test]
+    fn a_bound_is_renamed_where_it_could_be_ignored() {
+        for (provider, model, expected) in [
+            ("deepseek", "deepseek-v4-flash", [true, true]),
+            ("gpu", "llama", [false, true]),
+            ("relay", "gpt-5.6-luna", [false, false]),
+            ("azure", "my-deployment", [false, false]),
+        ] {
+            let found =
+                [false, true].map(|is_clamped| needs_max_tokens(provider, model, is_clamped));
+            assert_eq!(found, expected, "{provider}");
+        }
     }
 
     #[test]
