@@ -300,13 +300,15 @@ async fn refused(
     {
         return Err(StreamableHttpError::SessionExpired);
     }
-    // An older server does not know the first message. It may refuse it without its id.
-    let is_older =
-        |request: &Request| request.is_discovery && !has_session && status.is_client_error();
+    // An older server does not know the first message. It may refuse it without its id, or fail.
+    let has_failed = status == StatusCode::INTERNAL_SERVER_ERROR;
+    let is_older = |request: &Request| {
+        request.is_discovery && !has_session && (status.is_client_error() || has_failed)
+    };
     let unknown = || ErrorData::new(ErrorCode::METHOD_NOT_FOUND, "not found", None);
     match (request, error) {
         (Some(request), error) if is_older(&request) => {
-            let error = error.unwrap_or_else(unknown);
+            let error = error.filter(|_| !has_failed).unwrap_or_else(unknown);
             let message = ServerJsonRpcMessage::error(error, Some(request.id));
             Ok(StreamableHttpPostResponse::Json(message, None))
         }

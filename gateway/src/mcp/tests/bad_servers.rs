@@ -168,7 +168,7 @@ async fn a_bad_list_is_bounded() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_server_that_does_not_connect_is_unavailable() {
-    let cases: [(&str, Fault); 5] = [
+    let cases: [(&str, Fault); 6] = [
         ("did not answer within", |_, _| {
             let hanging = Body::from_stream(stream::pending::<Result<Bytes, Infallible>>());
             Some(events(hanging))
@@ -187,6 +187,11 @@ async fn a_server_that_does_not_connect_is_unavailable() {
                 "serverInfo": {"name": "old", "version": "1"}});
             refuse_discovery(method)
                 .or_else(|| (method == "initialize").then(|| result(message, &version)))
+        }),
+        // Servers of the Java SDK fail on the first message, so the error is that of the second.
+        ("refused the credentials", |method, _| match method {
+            "server/discover" => Some(StatusCode::INTERNAL_SERVER_ERROR.into_response()),
+            _ => Some(StatusCode::UNAUTHORIZED.into_response()),
         }),
     ];
     for (reason, fault) in cases {
