@@ -258,7 +258,7 @@ impl<'a> Writer<'a, '_> {
             };
             match block {
                 Block::Text(_) => inside.push(block),
-                _ if self.model.takes_media_in_results() => inside.push(block),
+                _ if self.model.takes_media_in_results() && !result.is_error => inside.push(block),
                 _ => beside.push(block),
             }
         }

@@ -186,22 +186,25 @@ fn write_part<'a>(
         Content::Media(media) => write_media(media, notes)?,
         Content::ToolCall(call) => write_call(call),
         Content::ToolResult(result) => {
-            let mut content = Vec::new();
+            let mut content: Vec<Block<'_>> = Vec::new();
             for inner in &result.content {
                 let block = write_part(inner, Role::User, notes)?;
                 // Only the result as a whole ends a part of the prompt.
                 content.extend(block.map(|block| Block::from(block.kind)));
             }
-            if result.is_error && content.is_empty() {
-                // The API refuses an error without content.
-                content.push(BlockKind::text("The tool failed.").into());
+            // The API refuses an error without content, and one with anything but text.
+            let has_media = content
+                .iter()
+                .any(|it| !matches!(it.kind, BlockKind::Text { .. }));
+            if result.is_error && (content.is_empty() || has_media) {
+                content.insert(0, BlockKind::text("The tool failed.").into());
             }
             let caches = result.content.iter().rev().find_map(|inner| inner.cache);
             cache = cache.or(caches);
             BlockKind::ToolResult {
                 tool_use_id: identifier(&result.call_id),
                 content,
-                is_error: result.is_error,
+                is_error: result.is_error && !has_media,
             }
         }
     };

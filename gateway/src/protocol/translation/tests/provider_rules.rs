@@ -229,6 +229,32 @@ fn claude_gets_the_true_type_of_a_picture_and_a_text_for_an_error() {
 }
 
 #[test]
+fn claude_gets_no_picture_within_an_error() {
+    let png = json!({"type": "base64", "media_type": "image/png", "data": "iVBORw0KGgo="});
+    let mut failed = two_rounds("a", "b");
+    let result = &mut failed["messages"][2]["content"][0];
+    result["is_error"] = true.into();
+    result["content"] = json!([{"type": "image", "source": png}]);
+    let body = sent(Messages, failed.clone(), Messages, CLAUDE);
+    let result = &body["messages"][2]["content"][0];
+    assert_eq!(result.get("is_error"), None);
+    assert_eq!(result["content"][0]["text"], "The tool failed.");
+    assert_eq!(result["content"][1]["type"], "image");
+    let body = sent(
+        Messages,
+        failed,
+        Converse,
+        "anthropic.claude-haiku-4-5-20251001-v1:0",
+    );
+    let blocks = body["messages"][2]["content"].as_array().unwrap();
+    assert_eq!(blocks[0]["toolResult"]["content"][0].get("image"), None);
+    assert!(
+        blocks.iter().any(|block| block.get("image").is_some()),
+        "{body}"
+    );
+}
+
+#[test]
 fn both_apis_of_openai_get_an_effort_that_the_model_knows() {
     for (model, asked, known) in [("gpt-5.1", "max", "high"), ("o3", "none", "low")] {
         let body =
