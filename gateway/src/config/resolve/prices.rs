@@ -138,13 +138,29 @@ pub(super) fn from_list(
         return;
     };
     if matches!(origin, PriceOrigin::List(_)) {
+        let regional = price_in_aws_region(vendor, &wanted, list);
+        let price = regional.unwrap_or(&listed.price);
         model.price = match vendor.is_regional {
-            true => listed.price.in_region(crate::prices::REGIONAL_ENDPOINT),
-            false => listed.price.clone(),
+            true => price.in_region(crate::prices::REGIONAL_ENDPOINT),
+            false => price.clone(),
         };
         model.max_output_tokens = model.max_output_tokens.or(listed.max_output_tokens);
     }
     model.max_input_tokens = listed.facts.max_input_tokens;
     model.capabilities = listed.facts.capabilities;
     model.retires = listed.retires.as_deref().map(Into::into);
+}
+
+/// The list has an entry of its own for a model of Bedrock in a region with other prices.
+fn price_in_aws_region<'a>(
+    vendor: &Vendor,
+    wanted: &crate::prices::PriceQuery<'_>,
+    list: &'a PriceList,
+) -> Option<&'a policy::Price> {
+    let region = vendor
+        .aws_region
+        .as_ref()
+        .filter(|_| wanted.catalogue_name.is_none())?;
+    let listed = list.entry(&format!("bedrock/{region}/{}", wanted.upstream_name))?;
+    Some(&listed.price)
 }

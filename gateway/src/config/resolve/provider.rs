@@ -26,6 +26,7 @@ use crate::encryption::SecretContext;
 use crate::known_providers;
 use crate::prices::PriceQuery;
 use crate::protocol::openai::chat;
+use crate::upstream::cloud::region_in;
 use crate::upstream::{
     EndpointConfig, HealthCheckConfig, Http2, ResponseTimeout, ResponsesApi, Timeouts,
     UpstreamConfig,
@@ -39,7 +40,7 @@ pub(super) struct ProviderPlan {
 }
 
 /// Whose models a provider has.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Vendor {
     /// The vendor's name in price lists, if it is known from the address or the name of the provider.
     pub(super) name: Option<&'static str>,
@@ -49,6 +50,8 @@ pub(super) struct Vendor {
     pub(super) is_unread: bool,
     /// True if the address has a location of Google Cloud other than `global`.
     pub(super) is_regional: bool,
+    /// The region of AWS in the address, or else in `auth`.
+    pub(super) aws_region: Option<String>,
 }
 
 impl Vendor {
@@ -70,7 +73,18 @@ impl Vendor {
         let location = text
             .as_ref()
             .and_then(|text| text.split_once("/locations/"));
+        let stated_region = || {
+            let region = provider.auth.as_ref()?.region.as_ref()?;
+            match checks.references.read(&region.0).ok()? {
+                ResolvedText::Text(region) => Some(region),
+                _ => None,
+            }
+        };
         Self {
+            aws_region: host
+                .and_then(region_in)
+                .map(str::to_owned)
+                .or_else(stated_region),
             is_regional: location.is_some_and(|(_, rest)| !rest.starts_with("global")),
             name: at_address.or(known).map(|known| known.vendor()),
             is_direct: at_address.is_some(),

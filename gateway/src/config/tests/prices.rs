@@ -71,6 +71,24 @@ models: [{{name: gemini-3.5-flash, provider: v, price: catalogue}}]"
 }
 
 #[test]
+fn models_of_bedrock_have_the_price_of_their_region() {
+    for (region, input) in [("us-east-1", 620_000_000), ("ap-northeast-1", 740_000_000)] {
+        let text = format!(
+            "version: 1
+server: {{listen: 127.0.0.1:1}}
+providers: [{{name: bedrock, auth: {{type: aws, region: {region}}}}}]
+models: [{{name: deepseek.v3.2, provider: bedrock, price: catalogue}}]"
+        );
+        let live = resolved(&text, &Arc::default()).live;
+        assert_eq!(
+            live.policy.models()[0].price.standard.rates.input.0,
+            input,
+            "{region}"
+        );
+    }
+}
+
+#[test]
 fn regions_make_providers_near_or_far() {
     let nearness = |text: &str| {
         let live = resolved(text, &Arc::default()).live;
