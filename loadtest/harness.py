@@ -27,11 +27,18 @@ class Missing(Exception):
     """A program that is needed is not there."""
 
 
+_taken_ports: set[int] = set()
+
+
 def free_port() -> int:
-    with socket.socket() as s:
-        s.bind(("127.0.0.1", 0))
-        port: int = s.getsockname()[1]
-        return port
+    """An unused port. The kernel may offer the same one twice until it is bound."""
+    while True:
+        with socket.socket() as probe:
+            probe.bind(("127.0.0.1", 0))
+            port: int = probe.getsockname()[1]
+        if port not in _taken_ports:
+            _taken_ports.add(port)
+            return port
 
 
 def binary(name: str, profile: str) -> str:

@@ -33,10 +33,18 @@ def binary(variable, name):
     return path
 
 
-def free_port():
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return probe.getsockname()[1]
+_taken_ports: set[int] = set()
+
+
+def free_port() -> int:
+    """An unused port. The kernel may offer the same one twice until it is bound."""
+    while True:
+        with socket.socket() as probe:
+            probe.bind(("127.0.0.1", 0))
+            port: int = probe.getsockname()[1]
+        if port not in _taken_ports:
+            _taken_ports.add(port)
+            return port
 
 
 def eventually(what, condition, seconds=15):
