@@ -81,10 +81,10 @@ impl RequestProfile {
         let unit = self.endpoint.unit();
         let (by_unit, by_token) = (model.price.has_unit(unit), model.price.has_tokens_for(unit));
         let reported = reported.unwrap_or_default();
-        let told = reported.units();
-        let units = match told.is_zero() {
+        let reported_units = reported.units();
+        let units = match reported_units.is_zero() {
             true => self.requested_units(response_bytes),
-            false => told,
+            false => reported_units,
         };
         let has_tokens = reported.total() > 0;
         if has_tokens && by_token {
@@ -96,7 +96,7 @@ impl RequestProfile {
         }
         if by_unit {
             // The length of sound is an estimate unless the provider reports it.
-            let is_exact = unit != BillingUnit::AudioSecond || !told.is_zero();
+            let is_exact = unit != BillingUnit::AudioSecond || !reported_units.is_zero();
             let basis = match is_exact {
                 true => Basis::Reported,
                 false => Basis::PartialEstimate,
