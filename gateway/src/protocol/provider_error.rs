@@ -35,8 +35,9 @@ const OF_ACCOUNT: [&str; 18] = [
 ];
 
 /// Messages of providers that report a credential error with status 400.
-const OF_ACCOUNT_IN_400: [&str; 10] = [
+const OF_ACCOUNT_IN_400: [&str; 11] = [
     "reached your specified",
+    "out of extra usage",
     "your credit balance is too low",
     "this organization has been disabled",
     "api key not valid",
@@ -154,13 +155,18 @@ impl ProviderErrorBody {
         ])
     }
 
-    /// Returns true if the signature or the encrypted content of earlier reasoning is not valid.
+    /// Returns true if earlier reasoning is not valid here: its signature, its encrypted content, or
+    /// the ids of the items that go with it.
     pub(crate) fn is_about_reasoning(&self) -> bool {
         self.names(&["invalid_encrypted_content"])
             || self.mentions(&["encrypted"]) && self.mentions(&["decrypt", "be verified"])
             || self.mentions(&[
                 "`signature` in `thinking`",
                 "`data` in `redacted_thinking`",
+                "each thinking block must contain thinking",
+                "final block in an assistant message cannot be `thinking`",
+                "blocks in the latest assistant message cannot be modified",
+                "expected an id that begins with",
                 "thought signature",
             ])
     }
@@ -179,7 +185,8 @@ impl ProviderErrorBody {
 
     /// Returns true if the quota of the account is spent.
     pub(crate) fn is_quota_spent(&self) -> bool {
-        self.names(&["insufficient_quota", "billing_hard_limit_reached"])
+        // The number is Z.ai's code for an empty balance.
+        self.names(&["insufficient_quota", "billing_hard_limit_reached", "1113"])
             // Alibaba has the same code for its limit of tokens per minute.
             && !self.mentions(&["#token-limit"])
     }

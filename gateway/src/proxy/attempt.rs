@@ -458,7 +458,7 @@ async fn open(
             // Boxed: large beside what a response in one piece needs.
             Box::pin(opening::read(body, endpoint, min_rate)).await
         }
-        false if is_stream && !opening::is_html(&parts) => {
+        false if is_stream && !opening::is_html(&parts) && !body.is_end_stream() => {
             return Ok((parts, Body::Flowing(body)));
         }
         false => opening::read_whole(&parts, body, endpoint).await,
@@ -468,7 +468,7 @@ async fn open(
         Opening::Output => return Ok((parts, body)),
         Opening::Slow => AttemptError::Slow,
         Opening::Invalid => {
-            let why = "it is a web page; check `base_url`";
+            let why = "it is empty or a web page; check `base_url`";
             AttemptError::Send(SendError::Protocol(why.into()))
         }
         Opening::Lost => AttemptError::StreamLost(Box::new((parts, body))),

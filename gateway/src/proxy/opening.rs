@@ -43,7 +43,7 @@ pub(super) enum Opening {
     Slow,
     /// It ended, or the connection failed.
     Lost,
-    /// With a web page, which may be empty.
+    /// With a web page, or it is empty.
     Invalid,
 }
 
@@ -79,7 +79,7 @@ pub(super) async fn read_whole(
             Err(_) => break Opening::Output,
             // Without a length, one that was cut short ends like a complete one.
             Ok(None) if is_cut_short(parts, &ahead) => break Opening::Lost,
-            Ok(None) if is_json && held == 0 && is_html(parts) => break Opening::Invalid,
+            Ok(None) if is_json && held == 0 => break Opening::Invalid,
             Ok(None) if is_error(&ahead, endpoint) => break Opening::Error(joined(&ahead)),
             Ok(None) => break Opening::Output,
             Ok(Some(Ok(frame))) => {

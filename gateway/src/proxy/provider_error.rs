@@ -300,6 +300,8 @@ fn category(status: StatusCode, error: &ProviderErrorBody, ours: bool) -> ErrorC
         429 => ErrorCategory::Limit,
         // 498 is Groq's status for a service tier without capacity.
         498 | 500.. => ErrorCategory::Provider,
+        // A model of Bedrock has failed. With a code, it is OpenAI about an MCP server of the client.
+        424 if error.codes.is_empty() => ErrorCategory::Provider,
         // Errors about the client's own credential are for the client.
         _ if !ours => ErrorCategory::Request,
         401 | 407 => ErrorCategory::Credential,

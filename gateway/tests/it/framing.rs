@@ -134,15 +134,17 @@ fn an_answer_without_a_length_that_is_cut_short_stays_cut() {
 }
 
 #[test]
-fn a_web_page_is_no_answer() {
-    for (page, stream) in [
-        ("\n<html>", false),
-        ("<html>", true),
-        ("", false),
-        ("", true),
+fn a_web_page_or_an_empty_body_is_no_answer() {
+    for (kind, page, stream) in [
+        ("text/html", "\n<html>", false),
+        ("text/html", "<html>", true),
+        ("text/html", "", false),
+        ("text/html", "", true),
+        ("application/json", "", false),
+        ("application/json", "", true),
     ] {
         let upstream = Upstream::start(move |exchange| match exchange.number {
-            0 => exchange.reply(200, &[("content-type", "text/html")], page.as_bytes()),
+            0 => exchange.reply(200, &[("content-type", kind)], page.as_bytes()),
             // Some servers label everything so.
             _ => {
                 let answer = chat_completion("pong", 10, 5).to_string();
@@ -153,7 +155,7 @@ fn a_web_page_is_no_answer() {
         let mut body = crate::harness::api::chat("gpt-4o-mini", 10);
         body["stream"] = stream.into();
         let text = node.post("/v1/chat/completions", &body).text();
-        assert!(text.contains("pong"), "{page:?} {stream}: {text}");
+        assert!(text.contains("pong"), "{kind} {page:?} {stream}: {text}");
     }
 }
 

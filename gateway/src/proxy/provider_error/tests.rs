@@ -66,6 +66,9 @@ fn errors_are_told_apart() {
         (403, r#"{"error":{"type":"permission_error","message":"This is not allowed"}}"#, Request),
         (403, "<html>blocked</html>", Credential),
         (404, r#"{"error":{"code":"model_not_found","message":"no such model"}}"#, Request),
+        (424, r#"{"message":"Model produced invalid sequence as part of ToolUse."}"#, Provider),
+        (424, r#"{"error":{"type":"external_connector_error","message":"No tool list"}}"#, Request),
+        (400, r#"{"error":{"type":"invalid_request_error","message":"You're out of extra usage."}}"#, Credential),
         (498, r#"{"error":{"code":"capacity_exceeded"}}"#, Provider),
         (403, r#"{"error":{"code":403,"message":"Your input was flagged. No credits were charged."}}"#, Request),
         (400, r#"{"error":{"code":"Arrearage","message":"Access denied"}}"#, Credential),
@@ -76,6 +79,26 @@ fn errors_are_told_apart() {
         (529, r#"{"type":"error","error":{"type":"overloaded_error"}}"#, Provider),
     ] {
         assert_eq!(error(status, &[], body).category, expected, "{status} {body}");
+    }
+}
+
+#[test]
+fn an_empty_balance_is_not_worth_a_wait() {
+    let coded = |code| error(429, &[], &format!(r#"{{"error":{{"code":"{code}"}}}}"#));
+    assert!(!coded("1113").is_retryable());
+    assert!(coded("1302").is_retryable());
+}
+
+#[test]
+fn refused_history_is_recognized() {
+    for message in [
+        "messages.1.content.0.thinking: each thinking block must contain thinking",
+        "messages.1: The final block in an assistant message cannot be `thinking`.",
+        "`thinking` or `redacted_thinking` blocks in the latest assistant message cannot be modified.",
+        "Invalid 'input[1].id': '7c1e'. Expected an ID that begins with 'msg'.",
+    ] {
+        let body = format!(r#"{{"error":{{"message":"{message}"}}}}"#);
+        assert!(error(400, &[], &body).is_about_reasoning(), "{message}");
     }
 }
 

@@ -23,6 +23,15 @@ fn items_lose_the_ids_that_require_their_reasoning() {
 }
 
 #[test]
+fn ids_of_other_servers_are_removed() {
+    let input = json!([{"type": "reasoning", "id": "7c1e"}, {"type": "message", "id": "93bd"}]);
+    let sent = without(Endpoint::Responses, &json!({"input": input}));
+    assert_eq!(sent, json!({"input": [{"type": "message"}]}));
+    let own = br#"{"input":[{"type":"reasoning","id":"rs_1"},{"type":"message","id":"msg_1"}]}"#;
+    assert_eq!(without_signed_reasoning(Endpoint::Responses, own), None);
+}
+
+#[test]
 fn a_turn_goes_on_without_a_budget_for_thinking() {
     let say = |role, content| json!({"role": role, "content": content});
     let (thought, call) = (json!({"type": "thinking"}), json!({"type": "tool_use"}));
