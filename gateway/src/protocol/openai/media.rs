@@ -39,7 +39,14 @@ pub(crate) fn media_usage<'a>(
 
 fn usage(endpoint: Endpoint, value: &[u8]) -> Option<Usage> {
     match endpoint.unit() {
-        BillingUnit::Image => Some(image_tool(value)).filter(|usage| !usage.is_zero()),
+        BillingUnit::Image => {
+            let usage = Usage {
+                // Seedream decides itself how many it makes.
+                images: view::field(value, b"generated_images").map_or(0, view::number),
+                ..image_tool(value)
+            };
+            Some(usage).filter(|usage| !usage.is_zero())
+        }
         BillingUnit::Character => {
             let mut usage = read_tokens(value)?;
             usage.audio_output += std::mem::take(&mut usage.output);
@@ -145,6 +152,8 @@ mod tests {
             (ImageGenerations, r#"{"created":1,"data":[{"b64_json":"aGk="}],"usage":{"total_tokens":100,"input_tokens":50,"output_tokens":50,"input_tokens_details":{"text_tokens":10,"image_tokens":40}}}"#,
                 Some(Usage { input: 10, image_input: 40, image_output: 50, ..none })),
             (ImageGenerations, r#"{"created":1,"data":[{"url":"u"}]}"#, None),
+            (ImageGenerations, r#"{"data":[],"usage":{"generated_images":6,"output_tokens":90}}"#,
+                Some(Usage { images: 6, image_output: 90, ..none })),
             (Transcriptions, r#"{"text":"hi","usage":{"type":"tokens","input_tokens":14,"input_token_details":{"text_tokens":4,"audio_tokens":10},"output_tokens":45,"total_tokens":59}}"#,
                 Some(Usage { input: 4, audio_input: 10, output: 45, ..none })),
             (Transcriptions, r#"{"text":"hi","usage":{"type":"tokens","input_tokens":14,"output_tokens":5,"total_tokens":19}}"#,
