@@ -1,5 +1,7 @@
 //! Reads responses of Converse, complete or as a stream.
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use policy::Usage;
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -10,6 +12,9 @@ use crate::protocol::conversation::{
     SignatureOrigin, StopReason, StreamError, StreamEvent, StreamReader, ToolCall,
 };
 use crate::protocol::json_view as view;
+
+/// Most bytes of encrypted reasoning in a block of a stream. Longer reasoning is left out.
+const REDACTED_MAX: usize = 4 * 1024 * 1024;
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -256,6 +261,8 @@ enum Open {
 pub(crate) struct Reader {
     /// The current block: its index and what it is.
     open: Option<(u64, Open)>,
+    /// The encrypted reasoning of the current block. Each of its pieces is encoded by itself.
+    redacted: Vec<u8>,
     has_calls: bool,
     /// From `messageStop`.
     stop: Option<(StopReason, u64)>,
@@ -340,10 +347,14 @@ impl Reader {
             self.continue_with(index, Open::Reasoning, events);
             events.push(StreamEvent::Append(text));
         }
-        let signed = piece.signature.map(signature);
-        if let Some(signature) = signed.or(piece.redacted_content.map(redacted)) {
+        if let Some(signed) = piece.signature.map(signature) {
             self.continue_with(index, Open::Reasoning, events);
-            events.push(StreamEvent::Sign(signature));
+            events.push(StreamEvent::Sign(signed));
+        } else if let Some(Ok(bytes)) = piece.redacted_content.map(|it| STANDARD.decode(it)) {
+            self.continue_with(index, Open::Reasoning, events);
+            if self.redacted.len() <= REDACTED_MAX {
+                self.redacted.extend(bytes);
+            }
         }
     }
 
@@ -362,6 +373,10 @@ impl Reader {
 
     /// Ends the current block. A tool without arguments has no deltas.
     fn close(&mut self, events: &mut Vec<StreamEvent>) {
+        let bytes = std::mem::take(&mut self.redacted);
+        if (1..=REDACTED_MAX).contains(&bytes.len()) {
+            events.push(StreamEvent::Sign(redacted(STANDARD.encode(bytes))));
+        }
         if let Some((_, Open::ToolCall(false))) = self.open.take() {
             events.push(StreamEvent::Append("{}".to_owned()));
         }

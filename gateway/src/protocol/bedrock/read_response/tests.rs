@@ -384,3 +384,21 @@ fn only_complete_streams_finish() {
     let events = read(&[delta, stop]);
     assert_eq!(events[2], finish(Usage::default()));
 }
+
+#[test]
+fn pieces_of_encrypted_reasoning_are_joined() {
+    let piece = |data| {
+        let delta = format!(r#"{{"reasoningContent":{{"redactedContent":"{data}"}}}}"#);
+        format!(r#"{{"contentBlockIndex":0,"delta":{delta}}}"#)
+    };
+    let events = read(&[
+        ("contentBlockDelta", &piece("YQ==")),
+        ("contentBlockDelta", &piece("YmM=")),
+        ("contentBlockStop", r#"{"contentBlockIndex":0}"#),
+    ]);
+    let expected = [
+        StreamEvent::Begin(reasoning("", None)),
+        StreamEvent::Sign(redacted("YWJj".to_owned())),
+    ];
+    assert_eq!(events.concat(), expected);
+}
