@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use policy::Usage;
 
 use super::{Content, Event, Part, Signature, ToolCall, ToolNames};
+use crate::protocol::JsonObject;
 
 /// A complete response.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -123,17 +124,23 @@ impl Caller {
     /// Returns the call as the client knows the tool: the arguments of a custom tool, which have the
     /// form `{"input": "…"}`, are replaced by their text.
     pub(crate) fn tool_call(&self, mut call: ToolCall) -> ToolCall {
-        #[derive(serde::Deserialize)]
-        struct Input {
-            input: String,
-        }
         if !call.is_custom && self.custom_tools.contains(&call.name) {
-            if let Ok(wrapped) = serde_json::from_str::<Input>(&call.arguments) {
-                call.arguments = wrapped.input;
+            if let Some(text) = wrapped_text(&call.arguments) {
+                call.arguments = text;
             }
             call.is_custom = true;
         }
         call
+    }
+}
+
+/// Returns the text in `input`, or in the only field: some models choose a name of their own.
+fn wrapped_text(arguments: &str) -> Option<String> {
+    let object = JsonObject::parse(arguments).ok()?;
+    let names: Vec<&str> = object.iter().map(|(name, _)| name).collect();
+    match names[..] {
+        [only] => object.text(only),
+        _ => object.text("input"),
     }
 }
 

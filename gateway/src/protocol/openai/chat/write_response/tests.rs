@@ -192,7 +192,16 @@ fn custom_tools_get_their_text() {
         arguments: "+x".to_owned(),
         is_custom: true,
     });
-    for content in [native, call("patch", "{\"input\":\"+x\"}")] {
+    let wrapped = [
+        r#"{"input":"+x"}"#,
+        r#"{"diff":"+x"}"#,
+        r#"{"a":"b","input":"+x"}"#,
+    ];
+    for content in wrapped
+        .map(|it| call("patch", it))
+        .into_iter()
+        .chain([native])
+    {
         let begin = json!({"index": 0, "id": "id_patch", "type": "custom",
             "custom": {"name": "patch", "input": ""}});
         let more = json!({"index": 0, "custom": {"input": "+x"}});
