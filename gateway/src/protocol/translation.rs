@@ -11,7 +11,7 @@ use super::conversation::merge::{HiddenTools, ResponseMerger};
 use super::conversation::{
     Caller, Content, Event, NameRule, Notes, Request, Response, Signature, SignatureOrigin,
     StopFilter, StreamError, StreamEvent, StreamReader, StreamWriter, Target, TranslationError,
-    call_ids,
+    call_ids, normalize_turns,
 };
 use super::openai::{self, chat, responses};
 use super::{Endpoint, anthropic::messages, bedrock, gemini};
@@ -69,16 +69,21 @@ pub(crate) fn adapt_request(
     }
     match endpoint {
         Endpoint::ChatCompletions => {
-            openai::remove_foreign_patterns(request, notes);
+            openai::adapt_schemas(request, model, notes);
             openai::relax_schemas(request, notes);
             gemini::sign_foreign_calls(request, model);
         }
         Endpoint::Responses => {
             openai::prompt_for_other_schemas(request, notes);
-            openai::remove_foreign_patterns(request, notes);
+            openai::adapt_schemas(request, model, notes);
             openai::relax_schemas(request, notes);
         }
-        Endpoint::Converse => bedrock::place_cache_points(request, model, notes),
+        Endpoint::Messages => normalize_turns(request),
+        Endpoint::Converse => {
+            normalize_turns(request);
+            bedrock::remove_lookaround(request, model, notes);
+            bedrock::place_cache_points(request, model, notes);
+        }
         Endpoint::GenerateContent => gemini::fold_instructions(request, model),
         _ => {}
     }

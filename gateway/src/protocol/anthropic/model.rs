@@ -8,6 +8,12 @@ pub(in crate::protocol) struct Model {
     is_haiku: bool,
     /// Fable and Mythos models have never been without thinking.
     is_fable: bool,
+    /// Bedrock serves it without the means to hold it to a JSON schema.
+    lacks_schemas_at_bedrock: bool,
+    /// It has a name of Bedrock.
+    is_at_bedrock: bool,
+    /// A model of another vendor that refuses a call without the thinking before it.
+    needs_thinking_back: bool,
     /// Claude models without a version have the rules of the newest one, and other vendors' models
     /// behind this protocol those of Claude 4.5, which most of them imitate.
     version: (u8, u8),
@@ -36,6 +42,11 @@ impl Model {
             is_claude: own.is_some(),
             is_haiku: name.contains("haiku"),
             is_fable: name.contains("fable") || name.contains("mythos"),
+            lacks_schemas_at_bedrock: version >= (4, 7) && !name.contains("mythos"),
+            is_at_bedrock: name.contains("anthropic.claude"),
+            needs_thinking_back: ["deepseek", "kimi", "mimo"]
+                .iter()
+                .any(|it| name.contains(it)),
             version,
         }
     }
@@ -82,7 +93,20 @@ impl Model {
 
     /// It can be held to a JSON schema.
     pub(super) fn takes_schemas(self) -> bool {
-        self.is_claude && self.version >= (4, 1)
+        match self.is_at_bedrock {
+            true => self.takes_schemas_at_bedrock(),
+            false => self.is_claude && self.version >= (4, 1),
+        }
+    }
+
+    /// The same at Bedrock.
+    pub(in crate::protocol) fn takes_schemas_at_bedrock(self) -> bool {
+        self.version >= (4, 5) && !self.lacks_schemas_at_bedrock
+    }
+
+    /// It wants its earlier thinking back, also without a signature.
+    pub(super) fn needs_thinking_back(self) -> bool {
+        self.needs_thinking_back
     }
 
     /// The longest output to ask for if the configuration does not know the model's maximum. Every

@@ -20,7 +20,8 @@ const WITHOUT_SCHEMA: [&str; 8] = [
 ];
 
 /// Models that refuse stop sequences.
-const WITHOUT_STOP: [&str; 14] = [
+const WITHOUT_STOP: [&str; 15] = [
+    "amazon.ergo",
     "deepseek.v",
     "google.",
     "minimax.",
@@ -183,10 +184,15 @@ impl<'a> Model<'a> {
 
     /// Returns true if the model can be made to write JSON that matches a schema.
     pub(super) fn takes_schema(&self) -> bool {
-        match self.claude_version() {
-            Some(version) => version >= (4, 5),
+        match self.claude {
+            Some(claude) => claude.takes_schemas_at_bedrock(),
             None => !self.is_any(&WITHOUT_SCHEMA),
         }
+    }
+
+    /// Returns true if the patterns in the schemas of tools may look ahead and behind.
+    pub(super) fn takes_lookaround(&self) -> bool {
+        !self.is_any(&["moonshotai.kimi-k3", "xai.grok"])
     }
 
     /// Returns true if the model can be made to call a tool.

@@ -81,7 +81,8 @@ fn write_format<'a>(
             });
             return Ok(());
         }
-        OutputFormat::JsonSchema { strict, .. } if *strict == Some(true) => {
+        // Claude keeps to a schema in the prompt, and OpenAI's SDKs make every schema strict.
+        OutputFormat::JsonSchema { strict, .. } if *strict == Some(true) && !model.is_claude() => {
             let reason = "it cannot be made to match a schema";
             return Err(TranslationError::unsupported("response_format", reason));
         }

@@ -11,6 +11,7 @@ mod cache;
 pub(crate) mod call_ids;
 mod error;
 mod fields;
+mod history;
 pub(crate) mod identifier;
 pub(crate) mod merge;
 mod request;
@@ -23,6 +24,7 @@ mod tool_names;
 pub(crate) use cache::place_breakpoints;
 pub(crate) use error::{Notes, TranslationError};
 pub(crate) use fields::{Fields, Items};
+pub(crate) use history::normalize_turns;
 pub(crate) use request::{
     AllowedTools, Effort, OutputFormat, Reasoning, Request, Target, Tool, ToolChoice, ToolKind,
 };

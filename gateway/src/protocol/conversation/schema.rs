@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use serde_json::value::RawValue;
 
+use super::{Request, ToolKind};
 use crate::protocol::{JsonObject, json_text, json_view as view};
 
 /// The schema of a function without arguments.
@@ -72,17 +73,54 @@ pub(crate) fn flat_object(schema: Option<&RawValue>) -> Cow<'_, RawValue> {
 
 /// The same with `items` in each array, which OpenAI requires.
 pub(crate) fn portable(schema: &RawValue) -> Box<RawValue> {
-    let add_items = |schema: &mut JsonObject<'_>| {
-        if schema
-            .value("type")
-            .is_some_and(|it| it.contains("\"array\""))
-        {
-            schema.set_default("items", Some("{}"));
-        }
-    };
     let flat = flat_object(Some(schema));
     let edited = JsonObject::edited(flat.get(), |root| edit_all(root, add_items));
     edited.map_or(flat, raw).into_owned()
+}
+
+/// Gives the schema of an array `items` that allow anything, unless it has some.
+pub(crate) fn add_items(schema: &mut JsonObject<'_>) {
+    let kind = schema.value("type");
+    if kind.is_some_and(|it| it.contains("\"array\"")) {
+        schema.set_default("items", Some("{}"));
+    }
+}
+
+/// Calls [`edit`] for the schema of each function. Returns true if any has changed.
+pub(crate) fn edit_tools(
+    request: &mut Request,
+    text: &str,
+    change: fn(&mut JsonObject<'_>),
+) -> bool {
+    let mut is_changed = false;
+    for tool in &mut request.tools {
+        if let ToolKind::Function {
+            parameters: Some(schema),
+            ..
+        } = &mut tool.kind
+        {
+            is_changed |= edit(schema, text, change);
+        }
+    }
+    is_changed
+}
+
+/// Calls [`edit_all`] if a schema contains `text`, so that most need not be parsed. Returns true if it
+/// has changed.
+pub(crate) fn edit(
+    schema: &mut Box<RawValue>,
+    text: &str,
+    change: fn(&mut JsonObject<'_>),
+) -> bool {
+    if !schema.get().contains(text) {
+        return false;
+    }
+    let changed = JsonObject::edited(schema.get(), |root| edit_all(root, change));
+    let Some(Ok(changed)) = changed.map(RawValue::from_string) else {
+        return false;
+    };
+    *schema = changed;
+    true
 }
 
 /// Applies `change` to a schema and to all schemas within it.

@@ -44,6 +44,8 @@ impl ReasoningModel {
             _ if name.contains("-codex") => Effort::Low,
             (5, 0) => Effort::Minimal,
             (5, _) => Effort::None,
+            (6, 0) if name.contains("-sol") => Effort::None,
+            _ if name.contains("-luna") || name.contains("-terra") => Effort::None,
             _ => Effort::Low,
         };
         ReasoningModel::Between(lowest, highest)
@@ -111,6 +113,9 @@ mod tests {
             ("gpt-5.5-pro", Medium, XHigh),
             ("gpt-5.6-sol", Off, Max),
             ("gpt-6-astra", Low, Max),
+            ("gpt-6-luna", Off, Max),
+            ("gpt-6-sol", Off, Max),
+            ("gpt-6.1-sol", Low, Max),
             ("gpt-6.3-astra", Low, Max),
         ] {
             let found = ReasoningModel::of(model);

@@ -3,6 +3,7 @@
 //! `UPDATE_EXPECT=1` writes the expected files anew.
 
 mod merge;
+mod model_rules;
 mod provider_rules;
 mod responses;
 mod signed_reasoning;

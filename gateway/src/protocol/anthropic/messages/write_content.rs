@@ -11,10 +11,11 @@ use base64::engine::general_purpose::STANDARD;
 use serde::Serialize;
 use serde_json::value::RawValue;
 
+use crate::protocol::anthropic::model::Model;
 use crate::protocol::conversation::identifier::is_plain_char;
 use crate::protocol::conversation::{
-    CacheLifetime, Content, Media, MediaKind, MediaSource, Message, Notes, Part, Role,
-    SignatureOrigin, ToolCall, TranslationError, reminder,
+    CacheLifetime, Content, Media, MediaKind, MediaSource, Message, Notes, Part, ReasoningText,
+    Role, SignatureOrigin, ToolCall, TranslationError, reminder,
 };
 
 /// A message as the API has it.
@@ -126,6 +127,7 @@ impl Turn<'_> {
 /// Writes all messages but the leading system messages.
 pub(super) fn write_turns<'a>(
     messages: &'a [Message],
+    model: Model,
     notes: &mut Notes,
 ) -> Result<Vec<Turn<'a>>, TranslationError> {
     let mut turns: Vec<Turn<'a>> = Vec::new();
@@ -136,7 +138,10 @@ pub(super) fn write_turns<'a>(
         };
         let mut content = Vec::new();
         for part in &message.parts {
-            content.extend(write_part(part, message.role, notes)?);
+            content.extend(match &part.content {
+                Content::Reasoning(reasoning) => write_reasoning(reasoning, model).map(Into::into),
+                _ => write_part(part, message.role, notes)?,
+            });
         }
         match turns.last_mut() {
             _ if content.is_empty() => {}
@@ -147,7 +152,28 @@ pub(super) fn write_turns<'a>(
     Ok(pair_results(turns))
 }
 
-/// Writes a part; `None` if it says nothing.
+/// Writes reasoning; `None` if the model cannot continue from it.
+fn write_reasoning(reasoning: &ReasoningText, model: Model) -> Option<BlockKind<'_>> {
+    let thinking = &*reasoning.text;
+    let Some(signature) = &reasoning.signature else {
+        let is_needed = model.needs_thinking_back() && !thinking.is_empty();
+        return is_needed.then_some(BlockKind::Thinking {
+            thinking,
+            signature: "",
+        });
+    };
+    let data = &*signature.data;
+    match signature.origin {
+        SignatureOrigin::Thinking => Some(BlockKind::Thinking {
+            thinking,
+            signature: data,
+        }),
+        SignatureOrigin::RedactedThinking => Some(BlockKind::RedactedThinking { data }),
+        _ => None,
+    }
+}
+
+/// Writes any other part; `None` if it says nothing.
 fn write_part<'a>(
     part: &'a Part,
     role: Role,
@@ -163,21 +189,7 @@ fn write_part<'a>(
             BlockKind::text(reminder(text))
         }
         Content::Text(text) | Content::Refusal(text) => BlockKind::text(text),
-        Content::Reasoning(reasoning) => {
-            let Some(signature) = &reasoning.signature else {
-                return Ok(None);
-            };
-            let data = &*signature.data;
-            let kind = match signature.origin {
-                SignatureOrigin::Thinking => BlockKind::Thinking {
-                    thinking: &reasoning.text,
-                    signature: data,
-                },
-                SignatureOrigin::RedactedThinking => BlockKind::RedactedThinking { data },
-                _ => return Ok(None),
-            };
-            return Ok(Some(kind.into()));
-        }
+        Content::Reasoning(_) => return Ok(None),
         // Messages of the model hold no media.
         Content::Media(_) if role == Role::Assistant => {
             notes.ignore("messages[].content");

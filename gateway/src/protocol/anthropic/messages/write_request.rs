@@ -121,7 +121,7 @@ pub(crate) fn write_request(
     let leading = leading.take_while(|message| message.role == Role::System);
     let (leading, messages) = request.messages.split_at(leading.count());
     let mut system = write_system(leading)?;
-    let mut messages = write_turns(messages, notes)?;
+    let mut messages = write_turns(messages, model, notes)?;
     set_ends(&mut messages, model);
     let (tools, tool_choice) = write_tools(request, model, &messages, &mut system, notes)?;
     let format = write_format(&request.format, model, &mut system, notes);

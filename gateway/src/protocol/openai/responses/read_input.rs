@@ -75,9 +75,13 @@ impl Input {
                 self.push(Role::Assistant, [call]);
             }
             Some("function_call_output" | "custom_tool_call_output") => {
-                let call_id = item.require("call_id")?;
+                let call_id = item.take("call_id")?;
                 let content = self.read_content(&mut item, "output", notes)?;
-                self.push_result(call_id, content, false);
+                match call_id {
+                    Some(call_id) => self.push_result(call_id, content, false),
+                    // Codex's automations and delegated threads send their prompts like this.
+                    None => self.push(Role::User, content),
+                }
             }
             Some("additional_tools") => {
                 item.take::<IgnoredAny>("role")?;

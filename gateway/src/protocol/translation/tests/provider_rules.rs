@@ -5,11 +5,11 @@ use serde_json::{Value, json};
 use super::*;
 use Endpoint::{ChatCompletions, Converse, GenerateContent, Messages, Responses};
 
-const CLAUDE: &str = "claude-haiku-4-5";
-const CLAUDE_AT_AWS: &str = "us.anthropic.claude-haiku-4-5-20251001-v1:0";
+pub(super) const CLAUDE: &str = "claude-haiku-4-5";
+pub(super) const CLAUDE_AT_AWS: &str = "us.anthropic.claude-haiku-4-5-20251001-v1:0";
 
 /// The request that a provider of open models, or one with another protocol, receives.
-fn sent(from: Endpoint, mut body: Value, to: Endpoint, model: &str) -> Value {
+pub(super) fn sent(from: Endpoint, mut body: Value, to: Endpoint, model: &str) -> Value {
     if from == Messages {
         body["max_tokens"] = json!(8_000);
     }
@@ -19,16 +19,17 @@ fn sent(from: Endpoint, mut body: Value, to: Endpoint, model: &str) -> Value {
     let target = Target {
         model,
         base_model: model,
-        provider: match model.starts_with("gemini") {
-            true => "google",
-            false => "gpu",
+        provider: match model {
+            "kimi-k3" => "moonshot",
+            _ if model.starts_with("gemini") => "google",
+            _ => "gpu",
         },
         max_output_tokens: Some(64_000),
     };
     serde_json::from_str(&write_request(to, &request, target, &mut notes).unwrap()).unwrap()
 }
 
-fn say(role: &str, content: impl Into<Value>) -> Value {
+pub(super) fn say(role: &str, content: impl Into<Value>) -> Value {
     json!({"role": role, "content": content.into()})
 }
 

@@ -38,6 +38,13 @@ pub(super) fn reasoning(
 ) -> Reasoning {
     let budget = request.reasoning.budget_tokens.map(Effort::from_budget);
     let wanted = request.reasoning.effort.or(budget);
+    // Moonshot has fixed values, which depend on whether the model reasons.
+    let is_fixed = provider == Provider::DeepSeek && target.base_model.starts_with("kimi-");
+    let unset = Reasoning {
+        refuses_sampling: is_fixed,
+        refuses_penalties: is_fixed,
+        ..Reasoning::default()
+    };
     let sent = match provider {
         Provider::OpenAi => return of_openai(request, target, wanted, notes),
         Provider::OpenRouter => wanted,
@@ -48,7 +55,7 @@ pub(super) fn reasoning(
             }
             return Reasoning {
                 thinking: Some(Thinking { kind: "disabled" }),
-                ..Reasoning::default()
+                ..unset
             };
         }
         Provider::DeepSeek => wanted,
@@ -67,7 +74,7 @@ pub(super) fn reasoning(
     }
     Reasoning {
         effort: sent.map(Effort::as_str),
-        ..Reasoning::default()
+        ..unset
     }
 }
 

@@ -1,6 +1,7 @@
 //! Writes the messages of a request.
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 
 use serde::Serialize;
 use serde_json::value::RawValue;
@@ -81,6 +82,7 @@ pub(super) fn write(
     let mut conversation = Conversation {
         provider,
         drafts: Vec::with_capacity(request.messages.len() + 1),
+        answered: BTreeSet::new(),
     };
     if let Some(text) = instruction {
         conversation.push("system", vec![Part::text(text)]);
@@ -131,6 +133,8 @@ fn arranged(mut drafts: Vec<Draft<'_>>, provider: Provider) -> Vec<Draft<'_>> {
 struct Conversation<'a> {
     provider: Provider,
     drafts: Vec<Draft<'a>>,
+    /// The ids of the calls that have a result.
+    answered: BTreeSet<&'a str>,
 }
 
 impl<'a> Conversation<'a> {
@@ -169,12 +173,16 @@ impl<'a> Conversation<'a> {
                 let text = text
                     .into_iter()
                     .map(|it| it.cached(part.cache, self.provider));
-                self.drafts.push(Draft {
-                    role: "tool",
-                    parts: text.collect(),
-                    call_id: Some(self.provider.call_id(&result.call_id)),
-                    ..Draft::default()
-                });
+                // Codex's tools may report several times, but a call has one result here.
+                match self.answered.insert(&result.call_id) {
+                    true => self.drafts.push(Draft {
+                        role: "tool",
+                        parts: text.collect(),
+                        call_id: Some(self.provider.call_id(&result.call_id)),
+                        ..Draft::default()
+                    }),
+                    false => rest.extend(text),
+                }
                 rest.extend(media);
             }
         }
@@ -215,6 +223,7 @@ impl<'a> Conversation<'a> {
                     signature = thought.signature.as_ref();
                 }
                 model::Content::ToolCall(call) => {
+                    self.answered.remove(&*call.id);
                     let before = before.filter(|_| self.provider == Provider::Gemini);
                     draft.calls.push(Call {
                         id: self.provider.call_id(&call.id),

@@ -1,0 +1,121 @@
+//! Tests of rules that only some models of a protocol have.
+
+use serde_json::json;
+
+use super::provider_rules::{CLAUDE, CLAUDE_AT_AWS, say, sent};
+use super::*;
+use Endpoint::{ChatCompletions, Converse, Messages, Responses};
+
+#[test]
+fn arrays_get_items_and_kimi_gets_references_without_siblings() {
+    let id = json!({"$ref": "#/$defs/id", "type": "string", "description": "which"});
+    let properties = json!({"id": id, "all": {"type": "array"}, "$ref": {"type": "string"}});
+    let tools = json!([{"name": "ls", "input_schema": {"properties": properties}}]);
+    let body = json!({"messages": [say("user", "a")], "tools": tools});
+    let mut expected = properties;
+    expected["all"]["items"] = json!({});
+    let found = sent(Messages, body.clone(), Responses, "gpt-5.5");
+    assert_eq!(found["tools"][0]["parameters"]["properties"], expected);
+    expected["id"] = json!({"$ref": "#/$defs/id", "description": "which"});
+    let found = sent(Messages, body, ChatCompletions, "kimi-k3");
+    let function = &found["tools"][0]["function"];
+    assert_eq!(function["parameters"]["properties"], expected);
+}
+
+#[test]
+fn moonshot_keeps_its_own_temperature() {
+    let body = json!({"messages": [say("user", "a")], "temperature": 0.5});
+    // The second is on a server of open models.
+    for (model, expected) in [("kimi-k3", None), ("kimi-k2.6", Some(0.5))] {
+        let found = sent(Messages, body.clone(), ChatCompletions, model);
+        assert_eq!(found["temperature"].as_f64(), expected, "{model}");
+    }
+}
+
+#[test]
+fn newer_claude_models_at_bedrock_get_a_schema_in_the_prompt() {
+    let schema = json!({"type": "object", "properties": {"a": {"type": "string"}}});
+    let schema = json!({"name": "a", "strict": true, "schema": schema});
+    let format = json!({"type": "json_schema", "json_schema": schema});
+    let body = json!({"messages": [say("user", "a")], "response_format": format});
+    for (to, model, is_enforced) in [
+        (Converse, "us.anthropic.claude-opus-4-6-v1", true),
+        (Converse, "us.anthropic.claude-opus-4-7", false),
+        (Converse, "anthropic.claude-mythos-5-1", true),
+        (Messages, "anthropic.claude-sonnet-5", false),
+        (Messages, "claude-sonnet-5", true),
+    ] {
+        let found = sent(ChatCompletions, body.clone(), to, model).to_string();
+        assert_eq!(found.contains("json_schema"), is_enforced, "{found}");
+        assert_eq!(found.contains("Answer with "), !is_enforced, "{found}");
+    }
+}
+
+#[test]
+fn unsigned_thinking_returns_to_models_that_require_it() {
+    let answer = json!({"role": "assistant", "content": "x", "reasoning_content": "plan"});
+    let body = json!({"messages": [say("user", "a"), answer, say("user", "b")]});
+    let thinking = json!({"type": "thinking", "thinking": "plan", "signature": ""});
+    for (model, is_sent) in [("deepseek-v4-pro", true), (CLAUDE, false)] {
+        let found = sent(ChatCompletions, body.clone(), Messages, model);
+        assert_eq!(found["messages"][1]["content"][0] == thinking, is_sent);
+    }
+}
+
+#[test]
+fn claude_gets_no_turn_that_ends_with_thinking() {
+    for (to, model, origin) in [
+        (Messages, CLAUDE, "thinking"),
+        (Converse, CLAUDE_AT_AWS, "converse"),
+    ] {
+        let thought = |text| {
+            let signature = format!("tyr.{origin}.c2ln");
+            say(
+                "assistant",
+                json!([{"type": "thinking", "thinking": text, "signature": signature}]),
+            )
+        };
+        let (ask, answer) = (say("user", "a"), say("assistant", "b"));
+        let messages = json!([ask, thought("cut"), ask, thought("kept"), answer, ask]);
+        let found = sent(Messages, json!({"messages": messages}), to, model);
+        assert_eq!(found["messages"].as_array().unwrap().len(), 3, "{found}");
+        let found = found.to_string();
+        assert!(found.contains("kept") && !found.contains("cut"), "{found}");
+    }
+}
+
+#[test]
+fn a_result_without_the_id_of_a_call_is_text_of_the_user() {
+    let item = json!({"type": "function_call_output", "name": "wake_up", "output": "Go on."});
+    let found = sent(Responses, json!({"input": [item]}), ChatCompletions, "m");
+    assert_eq!(found["messages"], json!([say("user", "Go on.")]));
+}
+
+#[test]
+fn patterns_that_look_ahead_reach_only_models_that_compile_them() {
+    let properties = json!({"a": {"pattern": "^(?!__)"}, "b": {"pattern": "^(?:x|y)"}});
+    let tools = json!([{"name": "ls", "input_schema": {"properties": properties}}]);
+    let body = json!({"messages": [say("user", "a")], "tools": tools});
+    for (model, is_sent) in [("global.xai.grok-4.7", false), (CLAUDE_AT_AWS, true)] {
+        let found = sent(Messages, body.clone(), Converse, model).to_string();
+        assert_eq!(found.contains("(?!__)"), is_sent, "{found}");
+        assert!(found.contains("(?:x|y)"), "{found}");
+    }
+}
+
+#[test]
+fn calls_end_their_turn_and_have_one_result() {
+    let call = json!({"type": "function_call", "call_id": "c", "name": "ls", "arguments": "{}"});
+    let output = |text| json!({"type": "function_call_output", "call_id": "c", "output": text});
+    let (ask, remark) = (say("user", "a"), say("assistant", "b"));
+    let input = json!([ask, call, remark, output("first"), output("second")]);
+    let body = json!({"input": input, "tools": [{"type": "function", "name": "ls"}]});
+    for (to, model) in [(Messages, CLAUDE), (Converse, CLAUDE_AT_AWS)] {
+        let found = sent(Responses, body.clone(), to, model);
+        assert_eq!(found["messages"][1]["content"][0]["text"], "b", "{found}");
+    }
+    let found = sent(Responses, body, ChatCompletions, "m");
+    let result = json!({"role": "tool", "tool_call_id": "c", "content": "first"});
+    let replies = &found["messages"].as_array().unwrap()[2..];
+    assert_eq!(replies, [result, say("user", "second")]);
+}
