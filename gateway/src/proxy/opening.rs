@@ -8,8 +8,8 @@ use std::num::NonZeroU32;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::header;
 use http::response::Parts;
+use http::{StatusCode, header};
 use http_body::Body as _;
 use http_body_util::BodyExt;
 use serde::de::IgnoredAny;
@@ -79,7 +79,9 @@ pub(super) async fn read_whole(
             Err(_) => break Opening::Output,
             // Without a length, one that was cut short ends like a complete one.
             Ok(None) if is_cut_short(parts, &ahead) => break Opening::Lost,
-            Ok(None) if is_json && held == 0 => break Opening::Invalid,
+            Ok(None) if is_json && held == 0 && parts.status == StatusCode::OK => {
+                break Opening::Invalid;
+            }
             Ok(None) if is_error(&ahead, endpoint) => break Opening::Error(joined(&ahead)),
             Ok(None) => break Opening::Output,
             Ok(Some(Ok(frame))) => {
