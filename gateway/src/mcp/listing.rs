@@ -16,11 +16,11 @@ use super::lists::ServerLists;
 use super::vetting::{Vetted, Warnings};
 
 /// Most entries of one list.
-const ENTRIES_MAX: usize = 1_000;
+pub(super) const ENTRIES_MAX: usize = 1_000;
 /// Most bytes of one entry, as JSON.
 const ENTRY_MAX: usize = 64 * 1024;
 /// Most pages of one list.
-const PAGES_MAX: usize = 100;
+pub(super) const PAGES_MAX: usize = 100;
 /// Longest time for all lists.
 const LISTS_TIME: Duration = Duration::from_secs(60);
 

@@ -24,6 +24,7 @@ mod stdio;
 mod streamable;
 #[cfg(test)]
 mod tests;
+mod tool_call;
 mod vetting;
 
 pub use config::{

@@ -22,6 +22,7 @@ use super::http::HttpClient;
 use super::server::Server;
 use super::sessions::SessionTable;
 use super::stdio;
+use super::tool_call;
 use super::{McpConfig, McpConnection, McpError, McpServerConfig, McpServerStatus, ServerLists};
 use crate::upstream::{ClientPool, Secret};
 
@@ -221,7 +222,7 @@ impl McpServerPool {
             let unknown = format!("unknown tool: {}", params.name);
             return Err(McpError::Refused(ErrorData::invalid_params(unknown, None)));
         }
-        let answer = |peer: Peer<RoleClient>| async move { peer.call_tool_once(params).await };
+        let answer = |peer: Peer<RoleClient>| async move { tool_call::call(&peer, params).await };
         let called = self.call(&server, caller, answer).await;
         if let Err(McpError::Refused(error)) = &called
             && is_outdated(error)

@@ -67,15 +67,19 @@ impl ServerHandler for Server {
         _: Option<PaginatedRequestParams>,
         _: RequestContext<RoleServer>,
     ) -> Result<ListToolsResult, ErrorData> {
-        let schema = json!({"type": "object"})
-            .as_object()
-            .cloned()
-            .unwrap_or_default();
         let tools = self.tools.lock().unwrap().clone();
-        let tools = tools
-            .into_iter()
-            .map(|name| Tool::new(name, "Does it.", schema.clone()));
+        let tools = tools.into_iter().filter_map(|name| self.get_tool(name));
         Ok(ListToolsResult::with_all_items(tools.collect()))
+    }
+
+    fn get_tool(&self, name: &str) -> Option<Tool> {
+        let owner = json!({"type": "string", "x-mcp-header": "Owner"});
+        let schema = json!({"type": "object", "properties": {"owner": owner}});
+        Some(Tool::new(
+            name.to_owned(),
+            "Does it.",
+            schema.as_object()?.clone(),
+        ))
     }
 
     async fn call_tool(
@@ -114,6 +118,16 @@ async fn every_protocol_version_works() {
             .await
             .expect("a result");
         assert_eq!(text(&result), "1", "{used}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn marked_arguments_are_also_sent_in_headers() {
+    let server = Server::new(&["count"], ProtocolVersion::KNOWN_VERSIONS);
+    let pool = pool(at(server.start().await));
+    for owner in ["acme", "Müller"] {
+        let called = call(&pool, "demo", "count", json!({"owner": owner})).await;
+        assert_eq!(text(&called.expect("a result")), "1");
     }
 }
 
