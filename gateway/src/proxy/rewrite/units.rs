@@ -27,6 +27,9 @@ struct Fields<'a> {
     prompt: Option<&'a RawValue>,
     #[serde(borrow, default)]
     size: Option<&'a RawValue>,
+    /// xAI's name for the size: `1k` or `2k`.
+    #[serde(borrow, default)]
+    resolution: Option<&'a RawValue>,
     #[serde(borrow, default)]
     quality: Option<&'a RawValue>,
     #[serde(borrow, default)]
@@ -49,7 +52,7 @@ pub(super) fn read(
     match endpoint {
         Endpoint::ImageGenerations | Endpoint::ImageEdits | Endpoint::ImageVariations => {
             facts.units.images = n;
-            let (quality, size) = (word(asked.quality), word(asked.size));
+            let (quality, size) = (word(asked.quality), word(asked.size.or(asked.resolution)));
             facts
                 .terms
                 .read_picture(quality.as_deref(), size.as_deref());
@@ -248,6 +251,13 @@ mod tests {
         }
         let twice = br#"{"model":"m","input":"a","input":"long"}"#;
         assert!(read_facts(twice, Endpoint::Speech, 64).is_err());
+    }
+
+    #[test]
+    fn a_resolution_is_the_size_of_a_picture() {
+        let body = br#"{"model":"m","quality":"low","resolution":"2K"}"#;
+        let facts = read_facts(body, Endpoint::ImageGenerations, 64).expect("valid");
+        assert_eq!(facts.terms.picture.as_deref(), Some("low/2k"));
     }
 
     #[test]
