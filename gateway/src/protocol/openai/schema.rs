@@ -47,13 +47,14 @@ fn remove_pattern(schema: &mut JsonObject<'_>) {
     });
 }
 
-/// Returns true for Unicode properties, code points in braces, control letters and named groups.
+/// Returns true for Unicode properties, code points in braces, control letters and named groups,
+/// and for `\0`, which DeepSeek refuses.
 fn is_foreign(pattern: &str) -> bool {
     let mut rest = pattern.as_bytes();
     loop {
         rest = match rest {
             [] => return false,
-            [b'\\', b'p' | b'P' | b'c' | b'k', ..] | [b'\\', b'u', b'{', ..] => return true,
+            [b'\\', b'p' | b'P' | b'c' | b'k' | b'0', ..] | [b'\\', b'u', b'{', ..] => return true,
             [b'(', b'?', b'<', first, ..] if !matches!(first, b'=' | b'!') => return true,
             [b'\\', _, rest @ ..] | [_, rest @ ..] => rest,
         };
@@ -66,7 +67,13 @@ mod tests {
 
     #[test]
     fn only_the_syntax_that_python_lacks_is_foreign() {
-        for pattern in [r"^[^\p{Cc}]+$", r"\P{L}", r"\u{1F98A}", r"(?<year>\d+)"] {
+        for pattern in [
+            r"^[^\p{Cc}]+$",
+            r"\P{L}",
+            r"[^\0]",
+            r"\u{1F98A}",
+            r"(?<year>\d+)",
+        ] {
             assert!(is_foreign(pattern), "{pattern}");
         }
         for pattern in [r"^(?!__)\w+$", r"\\p{2}", r"(?<=a)\u00e9", r"\(?<b", "\\"] {

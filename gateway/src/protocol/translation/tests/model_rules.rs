@@ -119,3 +119,10 @@ fn calls_end_their_turn_and_have_one_result() {
     let replies = &found["messages"].as_array().unwrap()[2..];
     assert_eq!(replies, [result, say("user", "second")]);
 }
+
+#[test]
+fn mistral_is_asked_to_continue_its_answer() {
+    let body = json!({"messages": [say("user", "a"), say("assistant", "b")]});
+    let found = sent(Messages, body, ChatCompletions, "mistral-large-4");
+    assert_eq!(found["messages"][2], say("user", "Continue."));
+}

@@ -21,6 +21,7 @@ pub(super) fn sent(from: Endpoint, mut body: Value, to: Endpoint, model: &str) -
         base_model: model,
         provider: match model {
             "kimi-k3" => "moonshot",
+            "mistral-large-4" => "mistral",
             _ if model.starts_with("gemini") => "google",
             _ => "gpu",
         },

@@ -127,6 +127,10 @@ fn arranged(mut drafts: Vec<Draft<'_>>, provider: Provider) -> Vec<Draft<'_>> {
             _ => arranged.push(draft),
         }
     }
+    let is_answer = |last: &Draft<'_>| last.role == "assistant" && last.calls.is_empty();
+    if provider == Provider::Mistral && arranged.last().is_some_and(is_answer) {
+        arranged.push(Draft::new("user", vec![Part::text("Continue.")]));
+    }
     arranged
 }
 
