@@ -10,6 +10,7 @@ mod balance;
 pub(super) mod cell_name;
 pub(super) mod log_sync;
 mod lost_nodes;
+mod renewal;
 mod returns;
 pub(super) mod state;
 pub(super) mod term;
@@ -66,7 +67,10 @@ impl Core {
         let keeps_rights = !is_long || self.keeps_share(now.mono);
         let rights = self.counter_sync.rights(slot);
         if keeps_rights && rights.may_give(self.config.sync_interval, now.mono) {
-            let transfers = balance::transfers(counter.text(), self.config.me.node, &holders);
+            let slides = counter.id().slides();
+            let steady = slides.then(|| rights.with_steady_rates(&holders, now.mono));
+            let weighted = steady.as_ref().unwrap_or(&holders);
+            let transfers = balance::transfers(counter.text(), self.config.me.node, weighted);
             if !transfers.is_empty() {
                 rights.note_giving(now.mono);
             }
@@ -333,43 +337,6 @@ impl Core {
             }
         }
         nodes
-    }
-
-    /// Gives rights for the next term to nodes that use them in this one. They are the same rights,
-    /// so this node has no less afterwards. What it has received itself counts only if it was renewed.
-    fn renew_rights(
-        &mut self,
-        slot: Slot,
-        counter: &Counter,
-        limit: u64,
-        term: Term,
-        holders: &[Holder],
-        now: Now,
-    ) {
-        let Some(next) = Term::new(counter.id(), term.index + 1) else {
-            return;
-        };
-        let me = self.config.me.node;
-        let rights = self.counter_sync.rights(slot);
-        let (given, renewed) = (
-            rights.transfers.given_in(term.index, me),
-            rights.transfers.given_in(next.index, me),
-        );
-        let sum = renewed
-            .iter()
-            .fold(0_u64, |sum, (_, amount)| sum.saturating_add(*amount));
-        let own = counter.rights(limit, next.from).unwrap_or_default();
-        let mut left = own.saturating_sub(sum);
-        for (to, amount) in given {
-            let uses = |holder: &Holder| holder.node == to && holder.rate > 0.0;
-            let before = renewed.iter().find(|(node, _)| *node == to);
-            let more = amount.saturating_sub(before.map_or(0, |(_, amount)| *amount));
-            let more = more.min(left);
-            if more > 0 && holders.iter().any(uses) {
-                left -= more;
-                self.announce_rights(counter, to, next, more, now);
-            }
-        }
     }
 
     /// Announces rights that this node no longer uses.

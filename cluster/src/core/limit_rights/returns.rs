@@ -33,9 +33,12 @@ impl Core {
         };
         let keys = self.counter_sync.own_keys();
         let rights = self.counter_sync.rights(slot);
-        let receipts = rights
+        let mut receipts = rights
             .transfers
             .expired_receipts(self.config.me.node, id, now.wall);
+        // It keeps those of unreachable givers first, who could not hand them out again.
+        let is_reachable = |giver| rights.holders().any(|it| it.node == giver && it.reachable);
+        receipts.sort_by_key(|(giver, _)| is_reachable(*giver));
         // This cannot grow: a node admits no request beyond its current rights.
         let beyond = counter.usage_beyond_rights(limit, now.wall);
         let mut needed = beyond.saturating_add(rights.transfers.passed_on_by(&keys, id, now.wall));

@@ -10,7 +10,7 @@ use super::cell_name::RightsCellKind;
 use super::term::Term;
 use super::transfers::Transfers;
 use crate::cell::Amounts;
-use crate::enforcement::Rate;
+use crate::enforcement::{Average, Rate};
 use crate::origin::{NodeKey, Origin};
 
 /// How long an amount that was refused is reported. By then the caller has tried again.
@@ -18,6 +18,9 @@ const REFUSED_FOR: Duration = Duration::from_secs(5);
 
 /// A node that has used nothing of a limit for this long has no need of it.
 const IDLE: Duration = Duration::from_secs(60);
+
+/// A node whose rights last no longer than this is about to run out.
+const RUNS_OUT: Duration = Duration::from_secs(1);
 
 /// Least time between two calculations of who needs rights.
 const BALANCE_EVERY: Duration = Duration::from_millis(30);
@@ -52,7 +55,7 @@ pub(crate) struct CounterRights {
     /// The term and the amounts that this process has reported last.
     reported: Option<(i64, [u64; 3])>,
     /// Usage at the last evaluation, and its growth, by node.
-    usage: BTreeMap<NodeKey, (u64, Rate)>,
+    usage: BTreeMap<NodeKey, (u64, Rate, Average)>,
     /// The rights that the counter has received.
     received: Vec<ReceivedRights>,
     /// What other nodes have used beyond their rights. It is blocked on this node until a node
@@ -359,16 +362,37 @@ impl CounterRights {
 
     /// Records the usage of a node, and returns how fast it grows.
     pub(super) fn note_usage(&mut self, node: NodeKey, used: u64, now: Duration) -> f64 {
-        let (before, rate) = self.usage.entry(node).or_default();
+        let (before, rate, average) = self.usage.entry(node).or_default();
         let grown = used.saturating_sub(std::mem::replace(before, used));
         if grown > 0 {
             rate.add(grown, now);
+            average.add(grown, now);
         }
         let grew_at = rate.grew_at().unwrap_or_default();
         match now.saturating_sub(grew_at) < IDLE {
             true => rate.at_time(now),
             false => 0.0,
         }
+    }
+
+    /// Returns the holders with the rates by which a sliding window is divided: the average of a
+    /// longer time, unless a node is about to run out. Otherwise rights would follow each request,
+    /// and those that have passed through a node may be blocked for a window if it fails.
+    pub(super) fn with_steady_rates(&self, holders: &[Holder], now: Duration) -> Vec<Holder> {
+        let steady = |holder: &Holder| {
+            let usage = self.usage.get(&holder.node).filter(|_| holder.rate > 0.0);
+            let average = usage.map_or(0.0, |(.., average)| average.at_time(now));
+            let runs_out = (holder.free as f64) < holder.rate * RUNS_OUT.as_secs_f64();
+            Holder {
+                rate: if runs_out {
+                    average.max(holder.rate)
+                } else {
+                    average
+                },
+                ..*holder
+            }
+        };
+        holders.iter().map(steady).collect()
     }
 }
 

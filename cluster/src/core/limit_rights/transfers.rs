@@ -15,7 +15,7 @@ use crate::origin::NodeKey;
 const LATE_REQUESTS: Duration = Duration::from_secs(1);
 
 /// Giver and receiver.
-type Pair = (NodeKey, NodeKey);
+pub(super) type Pair = (NodeKey, NodeKey);
 
 /// What one node has given to another, by term.
 type ByTerm = BTreeMap<i64, Transfer>;
@@ -91,12 +91,26 @@ impl Transfers {
         terms.copied().collect()
     }
 
-    /// What `node` has given in a term, by receiver.
-    pub(super) fn given_in(&self, term: i64, node: NodeKey) -> Vec<(NodeKey, u64)> {
-        self.outgoing(&[node])
-            .map(|(to, terms)| (to, in_term(terms, term)))
-            .filter(|(_, amount)| *amount > 0)
-            .collect()
+    /// What `node` has given in a term.
+    pub(super) fn given_in(&self, term: i64, node: NodeKey) -> u64 {
+        sum(self.outgoing(&[node]), |terms| in_term(terms, term))
+    }
+
+    /// The most that one node has given to another in a term.
+    pub(super) fn largest_in(&self, term: i64) -> u64 {
+        let amounts = self.by_giver.values().map(|terms| in_term(terms, term));
+        amounts.max().unwrap_or(0)
+    }
+
+    /// All that was given in a term and is not renewed for the next one.
+    pub(super) fn unrenewed(&self, term: i64) -> Vec<(Pair, u64)> {
+        let amounts = self.by_giver.iter().map(|(pair, terms)| {
+            (
+                *pair,
+                in_term(terms, term).saturating_sub(in_term(terms, term + 1)),
+            )
+        });
+        amounts.filter(|(_, amount)| *amount > 0).collect()
     }
 
     /// Returns what `me` has received in a term that has ended and was not renewed, by giver.

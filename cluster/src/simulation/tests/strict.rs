@@ -141,6 +141,35 @@ fn simulation_of_a_strict_limit_keeps_rights_free_during_a_pause() {
     }
 }
 
+/// The killed node keeps a third of the limit, which is half used. The run has the end of the term,
+/// and the window after it.
+#[test]
+fn simulation_of_a_sliding_limit_refuses_little_after_a_crash() {
+    let limit = LimitSpec {
+        enforcement: Enforcement::Strict,
+        ..LimitSpec::requests(LimitOwner::Team, "1m", 180.0)
+    };
+    let (killed, lasts) = (LASTS * 5, LASTS * 9);
+    let (mut admitted, mut refused) = (0, 0);
+    for seed in 0..4 {
+        let mut scenario = scenario_with(limit.clone(), 3, 3, lasts);
+        (scenario.seed, scenario.load.rate) = (seed, 1.5);
+        let (node, with_host) = (1, false);
+        scenario.operations = vec![(killed, Operation::Crash { node, with_host })];
+        let mut world = World::new(scenario);
+        world.run_until(killed);
+        let before = world.observations.admitted;
+        // A third of the requests goes to the killed node.
+        world.scenario.load.rate *= 1.5;
+        world.run_until(lasts);
+        assert_eq!(world.violation, None);
+        admitted += world.observations.admitted - before;
+        refused += world.observations.refused;
+    }
+    println!("{refused} refused, {admitted} admitted");
+    assert!(refused * 30 < admitted, "{refused}, {admitted}");
+}
+
 /// What a node may still use of the first limit.
 fn free_rights(world: &World, node: &SimNode, limit: u64) -> u64 {
     let wall = node.time(world.now()).wall;
