@@ -336,12 +336,14 @@ impl HeadValidator {
         }
     }
 
-    /// Some libraries offer `h2c` with their first request; the offer is ignored, as
+    /// Some libraries offer `h2c`, and Apache HttpClient TLS; the offer is ignored, as
     /// HTTP allows. Any other upgrade would change the framing and is refused, except
     /// where a WebSocket can be opened.
     fn upgrade(&self, value: &[u8]) -> Result<(), HeadError> {
         let value = value.trim_ascii();
         let is_allowed = value.eq_ignore_ascii_case(b"h2c")
+            || value.eq_ignore_ascii_case(b"TLS/1.2")
+            || value.eq_ignore_ascii_case(b"TLS/1.3")
             || self.websocket && value.eq_ignore_ascii_case(b"websocket");
         match is_allowed {
             true => Ok(()),
