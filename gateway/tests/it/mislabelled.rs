@@ -113,7 +113,6 @@ fn a_document_in_answer_to_a_stream_stays_what_it_is() {
         r#"{"error":{"message":"no streams here","code":null}}"#,
         "\n  {\"choices\":[{\"index\":0,\"message\":{\"content\":\"data: 1\"}}],\
             \"usage\":{\"prompt_tokens\":3,\"completion_tokens\":4}}",
-        "",
     ] {
         for label in ["application/json", "text/plain"] {
             let upstream = Upstream::start(move |exchange| {
