@@ -34,7 +34,8 @@ fmt-check:
 
 lint: setup ## clippy with warnings as errors, ruff, mypy and shellcheck
 	@echo "==> clippy"
-	cargo clippy --workspace --all-targets --locked -- -D warnings
+	@# The linters of scripts are downloaded meanwhile.
+	scripts/setup-python & cargo clippy --workspace --all-targets --locked -- -D warnings; wait $$!
 	@echo "==> scripts"
 	@scripts/lint-scripts
 
