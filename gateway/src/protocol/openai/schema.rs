@@ -14,8 +14,8 @@ pub(crate) fn adapt_schemas(request: &mut Request, model: &str, notes: &mut Note
     schema::edit_tools(request, "\"array\"", schema::add_items);
 }
 
-/// Removes the patterns that OpenAI refuses. JSON Schema has the regular expressions of JavaScript,
-/// but OpenAI checks for those of Python.
+/// Removes the patterns that OpenAI or DeepSeek refuse. JSON Schema has the regular expressions of
+/// JavaScript, but OpenAI checks for those of Python.
 pub(crate) fn remove_foreign_patterns(request: &mut Request, notes: &mut Notes) {
     if let OutputFormat::JsonSchema { schema, .. } = &mut request.format
         && schema::edit(schema, "\"pattern", remove_pattern)
@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_syntax_that_python_lacks_is_foreign() {
+    fn only_the_syntax_that_providers_refuse_is_foreign() {
         for pattern in [
             r"^[^\p{Cc}]+$",
             r"\P{L}",
