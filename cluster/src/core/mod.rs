@@ -361,10 +361,11 @@ impl Core {
     }
 
     fn leave(&mut self, now: Now) {
+        // The latest counts come first, so that a node that knows of the end has them.
+        self.publish_all(now);
         // Without a drain before, another process of this node takes over, rights included.
         self.end_use_of_rights(now);
         self.drain();
-        // The latest counts are sent to all nodes, even if they are not due.
         self.publish_all(now);
         self.flush_last(now.mono);
         self.request_store(StoreRequest::FinalHeartbeat);

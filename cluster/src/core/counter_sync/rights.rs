@@ -10,7 +10,7 @@ use super::tracked_counter::TrackedCounter;
 use crate::cell::{Amounts, CellKey, GRACE_MS, Slot};
 use crate::core::limit_rights::cell_name::{RightsCell, RightsCellKind};
 use crate::core::limit_rights::state::{CounterRights, Unreported};
-use crate::core::limit_rights::term::latest_time;
+use crate::core::limit_rights::term::{Term, latest_time};
 use crate::message::WireCell;
 use crate::origin::{NodeKey, Origin};
 
@@ -19,6 +19,10 @@ const CONFIRMED: &str = "rights/confirmed";
 
 /// The name of the cells by which processes say that they have ended, and not been killed.
 const ENDED: &str = "rights/ended";
+
+/// `used` of such a cell if the process has published all of its usage before. Earlier versions
+/// publish it afterwards, and have 1.
+const AFTER_USAGE: u64 = 2;
 
 /// How long one such cell lasts at least, in milliseconds. Its epoch is that time.
 const CONFIRMED_MS: u64 = 30 * 24 * 3_600 * 1_000;
@@ -43,9 +47,10 @@ impl CounterSync {
         self.publish_fact(CONFIRMED, generation, now)
     }
 
-    /// Publishes that this process uses no more than it has announced last.
+    /// Publishes that this process uses no more than it has announced last. Its usage must be
+    /// published already.
     pub(in crate::core) fn note_end(&mut self, now: Timestamp) -> CellKey {
-        self.publish_fact(ENDED, 1, now)
+        self.publish_fact(ENDED, AFTER_USAGE, now)
     }
 
     fn has_ended(&self, process: Origin) -> bool {
@@ -53,6 +58,17 @@ impl CounterSync {
         let cells = self.store.origin(process);
         slot.zip(cells)
             .is_some_and(|(slot, cells)| cells.of(slot).next().is_some())
+    }
+
+    /// Returns true if a process has ended and none of its cells is missing. The store cannot show
+    /// that, because it does not keep their order.
+    fn is_fully_known(&self, process: Origin) -> bool {
+        let (Some(slot), Some(cells)) = (self.counters.find(ENDED), self.store.origin(process))
+        else {
+            return false;
+        };
+        let mut ends = cells.of(slot);
+        ends.any(|(_, end)| end.used >= AFTER_USAGE && (1..=cells.seen()).contains(&end.ver))
     }
 
     /// Returns true unless the last process with this key is known to have shut down.
@@ -226,7 +242,7 @@ impl CounterSync {
         let announced = rights.into_iter().flat_map(CounterRights::announced);
         let mut used_by: BTreeMap<Origin, u64> = announced
             .filter(|(run, _)| is_earlier(run))
-            .map(|(run, announced)| (run, self.most_used(run, announced)))
+            .map(|(run, announced)| (run, self.most_used(run, slot, announced, counts)))
             .collect();
         if let Some(unannounced) = unannounced {
             for run in self.killed_runs(|until| counts(id.epoch(until))) {
@@ -248,6 +264,36 @@ impl CounterSync {
             (run, unreported)
         };
         used_by.into_iter().map(unreported).collect()
+    }
+
+    /// Makes the most that killed runs of this node have used a part of their announcements that the
+    /// store keeps. Returns the cells. Otherwise only disks and running nodes know it.
+    pub(in crate::core) fn record_killed_runs(
+        &mut self,
+        slot: Slot,
+        counter: &Arc<str>,
+        term: Term,
+        now: Timestamp,
+    ) -> Vec<(Origin, CellKey)> {
+        let name = RightsCell {
+            kind: RightsCellKind::Announced,
+            counter: Arc::clone(counter),
+        };
+        let mut runs = self.rights(slot).most_of_unreported(now);
+        runs.retain(|(run, _)| *run != self.me && !self.has_ended(*run));
+        let record = |(run, most)| {
+            let cell = WireCell {
+                counter: name.to_string().into(),
+                epoch: term.index,
+                ver: 0,
+                used: most,
+                held: 0,
+                expires_at: term.returns_at,
+            };
+            self.merge(run, &cell, now).ok()?;
+            Some((run, self.key_of(&cell)?))
+        };
+        runs.into_iter().filter_map(record).collect()
     }
 
     /// Returns the earlier runs that were killed, if `counts` is true for the start of the next one.
@@ -333,7 +379,7 @@ impl CounterSync {
             let mut used = self.usage_by(origin, slot, &counts);
             if used > 0 {
                 if is_replaced(origin.node) {
-                    used = used.max(self.announced_by(origin, slot));
+                    used = used.max(self.announced_by(origin, slot, &counts));
                 }
                 let sum = usage.entry(origin.node).or_default();
                 *sum = sum.saturating_add(used);
@@ -353,7 +399,7 @@ impl CounterSync {
         }
         let may_count = || used > 0 || has_reserved || self.ran_in(origin, slot, &counts);
         match self.is_gone(origin) && may_count() {
-            true => used.max(self.announced_by(origin, slot)),
+            true => used.max(self.announced_by(origin, slot, &counts)),
             false => used,
         }
     }
@@ -386,16 +432,30 @@ impl CounterSync {
         id.zip(ended).is_some_and(|(id, at)| counts(id.epoch(at)))
     }
 
-    /// Returns the most that a process can have used that was killed.
-    fn announced_by(&self, process: Origin, slot: Slot) -> u64 {
+    /// Returns the most that a process can have used that is gone.
+    fn announced_by(&self, process: Origin, slot: Slot, counts: impl Fn(i64) -> bool) -> u64 {
         let rights = self.counters.at(slot).and_then(TrackedCounter::rights);
         let announced = rights.and_then(|rights| rights.announced().remove(&process));
-        self.most_used(process, announced.unwrap_or_default())
+        self.most_used(process, slot, announced.unwrap_or_default(), counts)
     }
 
     /// Returns the most that a process can have used after it has announced so much. A killed one may
     /// have announced its last usage to the store only.
-    fn most_used(&self, process: Origin, announced: Amounts) -> u64 {
+    fn most_used(
+        &self,
+        process: Origin,
+        slot: Slot,
+        announced: Amounts,
+        counts: impl Fn(i64) -> bool,
+    ) -> u64 {
+        // Unlike an announcement, cells leave a sliding window.
+        if self.is_fully_known(process) {
+            let cells = self.store.origin(process).into_iter();
+            let states = cells.flat_map(|cells| cells.of(slot));
+            let states = states.filter(|(epoch, state)| counts(*epoch) || state.held > 0);
+            let amounts = states.map(|(_, state)| counted(state.amounts(), true));
+            return amounts.fold(0, u64::saturating_add);
+        }
         match self.has_ended(process) {
             true => announced.held,
             false => announced.held.max(announced.used),

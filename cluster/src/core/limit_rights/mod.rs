@@ -101,6 +101,13 @@ impl Core {
             }
             let used = counter.own_total(now.wall);
             self.publish_announcement(&counter, term, used, now);
+            // The node forfeits nothing if it now loses its data folder.
+            let killed = self
+                .counter_sync
+                .record_killed_runs(slot, counter.text(), term, now.wall);
+            for (run, key) in killed {
+                self.store_sync.mark_dirty(run, &[key], now.mono);
+            }
         }
         // Its next run has to reckon with no more than that.
         let key = self.counter_sync.note_end(now.wall);

@@ -250,6 +250,13 @@ impl CounterRights {
         counts.map(|(run, unreported)| (*run, unreported.amount))
     }
 
+    /// Returns the runs that may have used something unnoticed, and the most that each has used.
+    pub(crate) fn most_of_unreported(&self, now: Timestamp) -> Vec<(Origin, u64)> {
+        let runs = self.unreported.iter();
+        let open = runs.filter(|(_, it)| now < it.until && it.amount > 0);
+        open.map(|(run, it)| (*run, it.most)).collect()
+    }
+
     /// The rights that a process blocks for the earlier runs of its node.
     pub(super) fn withheld_by(&self, process: Origin, term: i64) -> u64 {
         let withheld = self.withheld.get(&(term, process));

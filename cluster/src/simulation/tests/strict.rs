@@ -170,6 +170,74 @@ fn simulation_of_a_sliding_limit_refuses_little_after_a_crash() {
     assert!(refused * 30 < admitted, "{refused}, {admitted}");
 }
 
+/// Three quarters of the limit are used, before and after the restarts.
+#[test]
+fn simulation_of_a_sliding_limit_refuses_little_after_a_rolling_restart() {
+    let limit = LimitSpec {
+        enforcement: Enforcement::Strict,
+        ..LimitSpec::requests(LimitOwner::Team, "1m", 480.0)
+    };
+    for keeps_key in [true, false] {
+        let mut scenario = scenario_with(limit.clone(), 3, 3, LASTS * 4);
+        scenario.load.rate = 6.0;
+        let at = |node: usize, seconds: u64| Duration::from_secs(node as u64 * 13 + seconds);
+        for node in 0..3 {
+            let start = Operation::Start { node, keeps_key };
+            let restart = [
+                (at(node, 70), Operation::Leave { node }),
+                (at(node, 76), start),
+            ];
+            scenario.operations.extend(restart);
+        }
+        let mut world = World::new(scenario);
+        world.run_until(at(2, 82));
+        let before = (world.observations.admitted, world.observations.refused);
+        world.run_until(at(2, 172));
+        assert_eq!(world.violation, None);
+        let admitted = world.observations.admitted - before.0;
+        let refused = world.observations.refused - before.1;
+        println!("{keeps_key}: {refused} refused, {admitted} admitted");
+        assert!(
+            refused * 30 < admitted,
+            "{keeps_key}: {refused}, {admitted}"
+        );
+    }
+}
+
+/// Only the store can know what was in flight at the crash.
+#[test]
+fn simulation_of_a_crash_before_a_restart_without_data_folders() {
+    for window in [WindowKind::Fixed, WindowKind::Sliding] {
+        let limit = LimitSpec {
+            of: LimitOwner::Team,
+            unit: Unit::Requests,
+            every: "1h",
+            window,
+            amount: 9_000,
+            enforcement: Enforcement::Strict,
+        };
+        let at = Duration::from_secs;
+        let mut scenario = scenario_with(limit, 3, 3, at(130));
+        let (node, with_host) = (1, false);
+        let start = |node, keeps_key| Operation::Start { node, keeps_key };
+        scenario.operations = vec![
+            (at(10), Operation::Crash { node, with_host }),
+            (at(11), start(node, true)),
+        ];
+        let leaves = (0..3).map(|node| (at(30), Operation::Leave { node }));
+        let starts = (0..3).map(|node| (at(40), start(node, false)));
+        scenario.operations.extend(leaves.chain(starts));
+        let mut world = World::new(scenario);
+        world.run_until(at(130));
+        assert_eq!(world.violation, None, "{window:?}");
+        let admitted = world.observations.admitted;
+        assert!(
+            (8_500..=9_000).contains(&admitted),
+            "{window:?}: {admitted}"
+        );
+    }
+}
+
 /// What a node may still use of the first limit.
 fn free_rights(world: &World, node: &SimNode, limit: u64) -> u64 {
     let wall = node.time(world.now()).wall;
