@@ -186,11 +186,11 @@ pub struct TermView {
     pub term: u64,
 }
 
-/// On how many live members something is in force.
+/// On how many nodes something is in force.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct AppliedOn {
     pub on: usize,
-    /// Live members, this node among them.
+    /// The nodes that should apply it, this one among them.
     pub of: usize,
 }
 

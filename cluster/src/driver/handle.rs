@@ -21,7 +21,7 @@ use crate::message::{ConfigurationMark, NOTICE_BYTES, Notice, Outcome};
 use crate::reachability::MemberState;
 use crate::transport::keys::{ClusterKeys, KeyError};
 use crate::transport::tls::TlsCredentials;
-use crate::view::{AppliedOn, ClusterView};
+use crate::view::{AppliedOn, ClusterView, DegradedReason, MemberView};
 
 /// Most queued requests. The driver takes them within milliseconds, so a full queue means that it
 /// hangs or has not started. Only revocations are kept then.
@@ -277,7 +277,8 @@ impl ClusterHandle {
         seen
     }
 
-    /// Waits for a view in which `of_view` reports that all members have applied a change.
+    /// Waits for a view in which `of_view` reports that all live members have applied a change.
+    /// Nodes behind a partition are not waited for, but count: they may serve without the change.
     fn wait(
         &self,
         at_most: Duration,
@@ -285,10 +286,12 @@ impl ClusterHandle {
     ) -> AppliedOn {
         let mut last = AppliedOn::default();
         self.shared.view_publisher.wait(at_most, |view| {
-            if let Some(now) = of_view(view) {
-                last = now;
-            }
-            last.of > 0 && last.on >= last.of
+            let Some(AppliedOn { on, of: live }) = of_view(view) else {
+                return false;
+            };
+            let of = live + partitioned(view);
+            last = AppliedOn { on, of };
+            live > 0 && on >= live
         });
         last
     }
@@ -304,11 +307,24 @@ impl fmt::Debug for ClusterHandle {
 
 /// Returns how many live members have applied the entities up to `revision`.
 fn applied_on(view: &ClusterView, revision: u64) -> Option<AppliedOn> {
-    let live = |state| !matches!(state, MemberState::Down | MemberState::Left);
-    let members = view.members.iter().filter(|member| live(member.state));
-    let applied = members.map(|member| member.applied_revision >= Some(revision));
+    let applied = live_members(view).map(|member| member.applied_revision >= Some(revision));
     let (on, of) = applied.fold((0, 0), |(on, of), has| (on + usize::from(has), of + 1));
     Some(AppliedOn { on, of })
+}
+
+/// Returns how many nodes are missing in a partition and no longer count as live members.
+fn partitioned(view: &ClusterView) -> usize {
+    let reasons = view.degraded.iter();
+    let partition = reasons.filter(|reason| matches!(reason, DegradedReason::Partition { .. }));
+    let missing = partition.flat_map(DegradedReason::nodes);
+    missing
+        .filter(|name| live_members(view).all(|member| member.node != **name))
+        .count()
+}
+
+fn live_members(view: &ClusterView) -> impl Iterator<Item = &MemberView> {
+    let members = view.members.iter();
+    members.filter(|member| !matches!(member.state, MemberState::Down | MemberState::Left))
 }
 
 // === impl ViewPublisher ===

@@ -31,7 +31,7 @@ pub(in crate::admin) enum PropagatedChange {
     Revoked(Vec<String>),
 }
 
-/// How many of the live nodes apply a change, as `2/3`.
+/// How many of the nodes apply a change, as `2/3`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, JsonSchema)]
 #[schemars(with = "String", inline)]
 pub(in crate::admin) struct AppliedCount(AppliedOn);

@@ -116,6 +116,20 @@ fn totals_agree_soon_after_a_partition() {
     );
 }
 
+#[test]
+fn a_change_counts_the_node_that_it_cannot_reach() {
+    let fleet = Fleet::start(3, Plan::limited(""));
+    fleet.network.cut(&[2]);
+    let node = &fleet.nodes[0];
+    eventually("a member is down", || {
+        let cluster = node.admin("GET", "/api/cluster").json();
+        let mut members = cluster["members"].as_array()?.iter();
+        members.any(|it| it["state"] == "down").then_some(())
+    });
+    let answer = node.admin("POST", "/api/virtual-keys/demo/revoke");
+    assert_eq!(answer.json()["applied_on"], "2/3", "{}", answer.text());
+}
+
 /// Each side goes on with all that was left of the limit, and says by how much that may be passed; the provider is the judge of what both took.
 #[test]
 fn each_side_goes_on_with_what_was_left() {
