@@ -187,7 +187,7 @@ impl Rejection {
         f: &mut fmt::Formatter<'_>,
     ) -> fmt::Result {
         let noun = self.noun();
-        write!(f, "this node has used its part of the strict {noun}, and ")?;
+        write!(f, "this node has no rights left to the strict {noun}, and ")?;
         match &self.unreachable {
             Some(rights) => {
                 let (nodes, amount) = (&rights.nodes, self.amount(rights.amount));

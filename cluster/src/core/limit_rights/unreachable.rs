@@ -32,7 +32,7 @@ impl Core {
             return counter.set_unreachable_rights(None);
         }
         let named = unreachable.iter().take(MOST_NAMED);
-        let named: Vec<&str> = named
+        let named: Vec<String> = named
             .filter_map(|holder| self.name_of(holder.node))
             .collect();
         let more = unreachable.len() - named.len();
@@ -92,10 +92,18 @@ impl Core {
         counter.set_blocked_rights(most.min(limit.saturating_sub(known)));
     }
 
-    fn name_of(&self, node: NodeKey) -> Option<&str> {
+    /// A node that has lost its data folder runs under its name again, with another key.
+    fn name_of(&self, key: NodeKey) -> Option<String> {
         let assignment = self.limit_shares.assignment.as_ref()?;
-        let (_, node) = assignment.by_key(node)?;
-        Some(&node.name)
+        let (_, node) = assignment.by_key(key)?;
+        let peers = self.live_peers().map(|peer| &peer.identity);
+        let mut running = peers.chain([self.membership.me()]);
+        Some(
+            match running.any(|it| it.name == node.name && it.node != key) {
+                true => format!("the previous {}", node.name),
+                false => node.name.clone(),
+            },
+        )
     }
 
     /// Returns when the others remove a node, if it stays away.
