@@ -17,11 +17,12 @@ use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
 use http_body::{Body as _, Frame};
 use http_body_util::{BodyExt, Full};
 use pingora_core::protocols::http::ServerSession;
-use policy::{BillingUnit, Choice, ModelId, ProviderId, RetryAction};
+use policy::{BillingUnit, Choice, ModelId, RetryAction};
 
 use super::admit::UpstreamPlan;
 use super::attempt_error::AttemptError;
 use super::availability::record_attempt;
+use super::choice_queue::{ChoiceQueue, Priority};
 use super::context::RequestContext;
 use super::final_error::final_response;
 use super::headers::{self, UpstreamHeaderOptions};
@@ -141,59 +142,56 @@ pub(super) async fn send_with_failover(
     let live = ctx.live.clone();
     let start = clock::monotonic();
     let mut last = None;
-    let mut closed: Vec<ProviderId> = Vec::new();
     // The choice that the reservation is for.
     let mut reserved = Some(outgoing.plan.first);
-    let mut left: Vec<usize> = (outgoing.plan.first..outgoing.plan.choices.len()).collect();
-    for is_last_resort in [false, true] {
-        for index in std::mem::take(&mut left) {
-            let choice = &outgoing.plan.choices[index];
-            let provider = live.policy.model(choice.model).provider;
-            if closed.contains(&provider) {
+    let choices = &outgoing.plan.choices;
+    let provider_of = |index: usize| live.policy.model(choices[index].model).provider;
+    let mut queue = ChoiceQueue::new(outgoing.plan.first..choices.len());
+    while let Some((index, priority)) = queue.pop() {
+        let (choice, provider) = (&choices[index], provider_of(index));
+        let upstream = live.upstreams[usize::from(provider.0)].clone();
+        let is_last_resort = priority != Priority::Planned;
+        if !is_last_resort {
+            let targets = TargetSelector::new(&live, outgoing, choice, &upstream, false);
+            if let Some(priority) = targets.lowered_priority() {
+                queue.defer(index, priority);
                 continue;
             }
-            let upstream = live.upstreams[usize::from(provider.0)].clone();
-            let targets = TargetSelector::new(&live, outgoing, choice, &upstream, is_last_resort);
-            if !is_last_resort && !targets.is_available() {
-                left.push(index);
+        }
+        // The reservation moves along; a choice whose limits are used up is
+        // skipped.
+        if reserved != Some(index) {
+            reserved = move_reservation(ctx, index).then_some(index);
+            if reserved.is_none() {
                 continue;
             }
-            // The reservation moves along; a choice whose limits are used up is
-            // skipped.
-            if reserved != Some(index) {
-                reserved = move_reservation(ctx, index).then_some(index);
-                if reserved.is_none() {
-                    continue;
-                }
+        }
+        let deadline = start + upstream.config.timeouts.total.select(outgoing.facts.stream);
+        let target = ChoiceTarget {
+            choice,
+            upstream: &upstream,
+            deadline,
+            is_last_resort,
+            has_alternative: !queue.is_empty(),
+        };
+        let failure = match try_choice(session, ctx, outgoing, target).await? {
+            Ok(answer) => return Ok(answer),
+            Err(AttemptError::Avoided) if !is_last_resort => {
+                queue.defer(index, Priority::LastResort);
+                continue;
             }
-            let deadline = start + upstream.config.timeouts.total.select(outgoing.facts.stream);
-            let target = ChoiceTarget {
-                choice,
-                upstream: &upstream,
-                deadline,
-                is_last_resort,
-                has_alternative: !left.is_empty() || index + 1 < outgoing.plan.choices.len(),
-            };
-            let failure = match try_choice(session, ctx, outgoing, target).await? {
-                Ok(answer) => return Ok(answer),
-                Err(AttemptError::Avoided) => {
-                    left.push(index);
-                    continue;
-                }
-                Err(failure) => failure,
-            };
-            if failure.closes_provider() {
-                closed.push(provider);
-            }
-            let ends = failure.action(&upstream.config.retries.policy) == RetryAction::Stop;
-            // The answer of a provider says more than a choice that was not tried.
-            if last.is_none() || !matches!(failure, AttemptError::Paused(_)) {
-                last = Some((failure, upstream, deadline));
-            }
-            if ends {
-                left.clear();
-                break;
-            }
+            Err(failure) => failure,
+        };
+        if failure.closes_provider() {
+            queue.remove(|other| provider_of(other) == provider);
+        }
+        let ends = failure.action(&upstream.config.retries.policy) == RetryAction::Stop;
+        // The answer of a provider says more than a choice that was not tried.
+        if last.is_none() || !matches!(failure, AttemptError::Paused(_)) {
+            last = Some((failure, upstream, deadline));
+        }
+        if ends {
+            break;
         }
     }
     match last {

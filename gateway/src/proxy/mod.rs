@@ -23,6 +23,7 @@ mod auth;
 mod availability;
 mod batches;
 mod body;
+mod choice_queue;
 mod clamp;
 mod context;
 mod cors;

@@ -11,6 +11,7 @@ use super::attempt::OutgoingRequest;
 use super::attempt_error::AttemptError;
 use super::auth::TYR_KEY_HEADER;
 use super::availability::UsableCredentials;
+use super::choice_queue::Priority;
 use crate::clock;
 use crate::config::live::LiveConfig;
 use crate::upstream::Upstream;
@@ -89,9 +90,9 @@ impl<'a> TargetSelector<'a> {
         }
     }
 
-    /// Whether an endpoint with a usable credential is likely to respond. A provider that
-    /// recovers gets only a part of the requests.
-    pub(super) fn is_available(&self) -> bool {
+    /// Returns `None` if an endpoint with a usable credential is likely to respond, so that the
+    /// choice keeps its place. A provider that recovers keeps it for only a part of the requests.
+    pub(super) fn lowered_priority(&self) -> Option<Priority> {
         let now = clock::monotonic();
         let endpoints = self.upstream.endpoints.iter().enumerate();
         let available = endpoints.filter(|(place, endpoint)| {
@@ -99,9 +100,10 @@ impl<'a> TargetSelector<'a> {
         });
         let kept = available.map(|(_, endpoint)| endpoint.state.health.kept_part());
         match kept.max() {
-            None | Some(0) => false,
-            Some(policy::FULL_LOAD) => true,
-            Some(part) => rand::rng().random_range(0..policy::FULL_LOAD) < part,
+            None | Some(0) => Some(Priority::LastResort),
+            Some(policy::FULL_LOAD) => None,
+            Some(part) if rand::rng().random_range(0..policy::FULL_LOAD) < part => None,
+            Some(_) => Some(Priority::Recovering),
         }
     }
 

@@ -211,6 +211,31 @@ fn a_slow_stream_is_given_up_before_its_output_is_seen() {
 }
 
 #[test]
+fn a_last_resort_is_used_however_slow_it_is() {
+    let slow = Upstream::start(|exchange| {
+        if exchange.number == 0 {
+            return exchange.fail(401, &[]);
+        }
+        exchange.stream();
+        while exchange.event(&chat_chunk("a")) {
+            exchange.left_within(Duration::from_millis(300));
+        }
+    });
+    let failing = Upstream::start(|exchange| exchange.fail(503, &[]));
+    let mut conf = conf(&[&slow, &failing]);
+    conf.providers = conf
+        .providers
+        .replace("first_byte: 300ms", "min_tokens_per_second: 20");
+    let node = Node::start(&conf);
+    assert_eq!(node.post(CHAT, &chat("p0/m", 5)).status(), 502);
+    let body = json!({"model": "any", "stream": true, "messages": []});
+    let mut connection = Connection::open(node.data);
+    connection.ask(&Ask::post(CHAT, &body).bearer(KEY));
+    assert_eq!(connection.head().unwrap().status, 200);
+    assert_eq!((slow.count(), failing.count()), (2, 1));
+}
+
+#[test]
 fn a_short_pause_of_the_only_provider_is_waited_for() {
     let upstream = Upstream::start(|exchange| match exchange.number {
         0 => exchange.fail(503, &[("retry-after", "1")]),
