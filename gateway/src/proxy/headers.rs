@@ -23,7 +23,7 @@ pub(super) const UPSTREAM_REQUEST_ID: HeaderName = HeaderName::from_static("x-up
 
 /// Hop-by-hop headers (RFC 9110, section 7.6.1), headers that the gateway sets
 /// itself, and those that select an account at the provider.
-const DROPPED: [&str; 23] = [
+const DROPPED: [&str; 24] = [
     "accept-encoding",
     "anthropic-workspace-id",
     "connection",
@@ -37,6 +37,8 @@ const DROPPED: [&str; 23] = [
     "keep-alive",
     "openai-organization",
     "openai-project",
+    // Anthropic answers a request of a web page with 401, as if our credential were wrong.
+    "origin",
     "proxy-authorization",
     "proxy-connection",
     "te",

@@ -44,6 +44,7 @@ fn what_names_a_hop_or_a_credential_stays_here() {
         ("x-forwarded-for", "1.2.3.4"),
         ("x-envoy-external-address", "1.2.3.4"),
         ("expect", "100-continue"),
+        ("origin", "https://app.example"),
         ("anthropic-beta", "a,b"),
         ("anthropic-beta", "c"),
         ("anthropic-version", "2099-01-01"),
