@@ -11,6 +11,7 @@ use sse_stream::{Sse, SseStream};
 use thiserror::Error;
 
 use super::flow::{Flood, FlowLimit};
+use super::unicode::RepairedLines;
 use crate::upstream::{AnswerBody, AnswerError};
 
 /// The events of a response.
@@ -35,7 +36,7 @@ pub(super) fn events(body: AnswerBody, max_event: usize) -> EventStream {
         flow: FlowLimit::new(max_event.saturating_mul(4)),
         has_failed: false,
     };
-    SseStream::from_bytes_stream(bytes).boxed()
+    SseStream::from_bytes_stream(RepairedLines::new(bytes, max_event)).boxed()
 }
 
 /// Returns true if the events ended because one was too large.

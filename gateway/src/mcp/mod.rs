@@ -25,6 +25,7 @@ mod streamable;
 #[cfg(test)]
 mod tests;
 mod tool_call;
+mod unicode;
 mod vetting;
 
 pub use config::{

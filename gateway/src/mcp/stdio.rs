@@ -5,6 +5,7 @@ use std::process::Stdio;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use bytes::Bytes;
 use rmcp::RoleClient;
 use rmcp::transport::async_rw::AsyncRwTransport;
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process_group, waitid};
@@ -12,10 +13,12 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep};
+use tokio_util::io::{ReaderStream, StreamReader};
 
 use super::config::StdioCommand;
 use super::flow::{FlowLimit, LimitedReader};
 use super::program_guard;
+use super::unicode::RepairedLines;
 use crate::upstream::Secret;
 
 /// Variables of this process that programs get.
@@ -35,8 +38,9 @@ const LOG_BURST: usize = 64 * 1024;
 static RUNNING: AtomicUsize = AtomicUsize::new(0);
 
 /// Messages over the standard input and output of a process.
-pub(super) type StdioTransport =
-    AsyncRwTransport<RoleClient, LimitedReader<ChildStdout>, ChildStdin>;
+pub(super) type StdioTransport = AsyncRwTransport<RoleClient, Output, ChildStdin>;
+
+type Output = StreamReader<RepairedLines<ReaderStream<LimitedReader<ChildStdout>>>, Bytes>;
 
 /// A running process with all that it started. They end when this is dropped.
 #[derive(Debug)]
@@ -86,6 +90,7 @@ pub(super) fn start(
         runtime: Handle::current(),
     };
     let output = LimitedReader::new(output, max_message.saturating_mul(4));
+    let output = StreamReader::new(RepairedLines::new(ReaderStream::new(output), max_message));
     let transport = AsyncRwTransport::new(output, input).with_max_line_length(max_message);
     Ok((transport, program))
 }

@@ -23,6 +23,7 @@ use tokio::time::Instant;
 use super::error::too_large;
 use super::events::{EventStream, events, is_too_large};
 use super::http::{HttpClient, HttpError};
+use crate::protocol::to_unicode;
 use crate::upstream::AnswerBody;
 
 const SESSION_ID: HeaderName = HeaderName::from_static("mcp-session-id");
@@ -343,10 +344,10 @@ fn answering(events: EventStream, id: RequestId) -> EventStream {
     events.boxed()
 }
 
-/// Reads a body; `None` if it is longer than `max` or incomplete.
-async fn body_of(response: Response<AnswerBody>, max: usize) -> Option<Bytes> {
+/// Reads a body as Unicode; `None` if it is longer than `max` or incomplete.
+async fn body_of(response: Response<AnswerBody>, max: usize) -> Option<Vec<u8>> {
     let body = Limited::new(response.into_body(), max).collect().await;
-    body.ok().map(|body| body.to_bytes())
+    Some(to_unicode(&body.ok()?.to_bytes()).into_owned())
 }
 
 fn is_content_type(response: &Response<AnswerBody>, wanted: &str) -> bool {

@@ -34,6 +34,7 @@ pub(crate) use json_scanner::JsonScanner;
 pub(crate) use openai::rerank_prefix;
 pub use price_terms::PriceTerms;
 pub(crate) use prompt::{FieldTypeError, PromptMessage, PromptParameters, PromptRole, add_prompt};
+pub(crate) use surrogates::to_unicode;
 pub(crate) use text::{prompt_text, response_text};
 pub(crate) use usage_accumulator::UsageAccumulator;
 

@@ -25,6 +25,14 @@ pub(crate) fn replace_unpaired(json: &[u8]) -> Cow<'_, [u8]> {
     replaced
 }
 
+/// Also replaces bytes that are not UTF-8, so that a strict parser accepts the strings.
+pub(crate) fn to_unicode(json: &[u8]) -> Cow<'_, [u8]> {
+    match String::from_utf8_lossy(json) {
+        Cow::Borrowed(_) => replace_unpaired(json),
+        Cow::Owned(text) => replace_unpaired(text.as_bytes()).into_owned().into(),
+    }
+}
+
 fn code_unit(json: &[u8], at: usize) -> Option<u16> {
     let digits = json.get(at..at + ESCAPE)?.strip_prefix(br"\u")?;
     u16::from_str_radix(std::str::from_utf8(digits).ok()?, 16).ok()

@@ -48,7 +48,7 @@ pub use health::{ActiveRequest, HealthReport, TargetHealth};
 pub use health_check::{HealthCheckConfig, HealthChecks};
 pub use notice::{CooldownSharing, apply_notice};
 pub use pool::{ClientPool, OwnConnections};
-pub(crate) use renewal::Renewal;
+pub(crate) use renewal::{Renewal, token_seconds};
 pub use secret::Secret;
 pub use send_progress::SendProgress;
 

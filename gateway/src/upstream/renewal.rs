@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use rand::RngExt;
+use serde_json::Value;
 
 /// A credential is renewed this long before it expires, or after three quarters of a shorter life.
 const LEAD: Duration = Duration::from_secs(600);
@@ -14,6 +15,12 @@ const BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_se
 const SHORTEST: Duration = Duration::from_secs(5);
 /// A failure that goes on is reported again after this time.
 const WARN_EVERY: Duration = Duration::from_secs(300);
+
+/// Reads a time in the answer with a token. Entra ID writes some as text.
+pub(crate) fn token_seconds(value: &Value) -> Option<f64> {
+    let seconds = value.as_f64().or_else(|| value.as_str()?.parse().ok());
+    seconds.filter(|seconds| *seconds >= 0.0)
+}
 
 /// When a credential is fetched, and how it went.
 #[derive(Debug)]

@@ -21,7 +21,7 @@ use thiserror::Error;
 use super::config::{OauthClient, OauthIssuer};
 use super::http::{bearer, timeouts};
 use crate::clock;
-use crate::upstream::{ClientPool, Renewal, Secret, SendError, UpstreamError};
+use crate::upstream::{ClientPool, Renewal, Secret, SendError, UpstreamError, token_seconds};
 use metadata::TokenEndpoint;
 
 /// Timeout of one request to an authorization server.
@@ -85,7 +85,8 @@ struct IssuedToken {
 struct TokenAnswer {
     access_token: String,
     token_type: Option<String>,
-    expires_in: Option<f64>,
+    #[serde(default)]
+    expires_in: serde_json::Value,
     refresh_token: Option<String>,
 }
 
@@ -197,7 +198,7 @@ impl OauthCredential {
         let mut state = self.state();
         match fetched {
             Ok((header, answer)) => {
-                let lifetime = answer.expires_in.filter(|seconds| *seconds >= 0.0);
+                let lifetime = token_seconds(&answer.expires_in);
                 let lifetime = lifetime.map(|seconds| {
                     Duration::try_from_secs_f64(seconds).map_or(LONGEST, |it| it.min(LONGEST))
                 });

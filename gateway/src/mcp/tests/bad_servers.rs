@@ -128,6 +128,27 @@ async fn a_bad_call_ends_with_an_error() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn half_an_emoji_does_not_cost_the_result() {
+    fn cut(method: &str, message: &Value) -> Option<String> {
+        let result = json!({"content": [{"type": "text", "text": "cut HALF"}]});
+        let answer = json!({"jsonrpc": "2.0", "id": message["id"], "result": result});
+        (method == "tools/call").then(|| answer.to_string().replace("HALF", r"\ud83e"))
+    }
+    let faults: [Fault; 2] = [
+        |method, message| Some(events(format!("data: {}\n\n", cut(method, message)?))),
+        |method, message| {
+            let json = [(header::CONTENT_TYPE, "application/json")];
+            Some((json, cut(method, message)?).into_response())
+        },
+    ];
+    for fault in faults {
+        let pool = pool(at(faulty(fault).await));
+        let result = call(&pool, "demo", "x", json!({})).await;
+        assert_eq!(text(&result.expect("a result")), "cut \u{fffd}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_bad_list_is_bounded() {
     let pages: Fault = |method, message| {
         let next = message["params"]["cursor"]

@@ -39,7 +39,8 @@ async fn guarded() -> (SocketAddr, Arc<AtomicUsize>) {
             return (StatusCode::UNAUTHORIZED, Json(error)).into_response();
         }
         let number = count.fetch_add(1, Ordering::SeqCst) + 1;
-        let token = json!({"access_token": format!("token-{number}"), "token_type": "Bearer", "expires_in": 3600});
+        let lifetime = if is_other { json!("3600") } else { json!(3600) };
+        let token = json!({"access_token": format!("token-{number}"), "token_type": "Bearer", "expires_in": lifetime});
         Json(token).into_response()
     };
     let newest = Arc::clone(&issued);

@@ -87,3 +87,9 @@ async fn a_program_that_does_not_start_is_reported() {
     let error = status.last_error.unwrap_or_default();
     assert!(error.contains("cannot start /none"), "{error}");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn half_an_emoji_does_not_cost_the_list() {
+    let script = SCRIPT.replace(r#""name":"x""#, r#""name":"x","description":"\ud83e""#);
+    wait_for_tools(&pool(program(&script)), &["x"]).await;
+}

@@ -86,7 +86,9 @@ impl ToolRunner for KeyTools {
 
 /// Returns the result, or the reason why there is none, which the model learns.
 async fn run(server: &GatewayServer, call: &ToolCall) -> Result<CallToolResult, String> {
-    let arguments = serde_json::from_str::<JsonObject>(&call.arguments);
+    let arguments = serde_json::from_slice::<JsonObject>(&crate::protocol::to_unicode(
+        call.arguments.as_bytes(),
+    ));
     let arguments = arguments.map_err(|error| format!("invalid arguments: {error}"))?;
     let params = CallToolRequestParams::new(call.name.clone()).with_arguments(arguments);
     let server = server.as_new_request();

@@ -37,7 +37,7 @@ use super::context::RequestContext;
 use super::relay::cut_off;
 use super::request_error::{RequestError, client_disconnected};
 use crate::clock;
-use crate::protocol::Endpoint;
+use crate::protocol::{Endpoint, to_unicode};
 use crate::telemetry::FinishedRequest;
 
 /// The request that stays open for notifications.
@@ -63,6 +63,10 @@ pub(super) async fn serve(
         return changes::stream(session, ctx, &caller).await;
     }
     let body = body::read(session, ctx).await?;
+    let body = match to_unicode(&body) {
+        Cow::Borrowed(_) => body,
+        Cow::Owned(repaired) => repaired.into(),
+    };
     let message = serde_json::from_slice::<Message<'_>>(&body);
     // What is not valid is answered like any other message.
     let method = message.map_or_else(|_| String::new(), |it| it.method.into_owned());

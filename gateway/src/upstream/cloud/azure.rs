@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use super::{CloudError, Issued, bearer};
 use crate::clock::SystemClock;
-use crate::upstream::Secret;
+use crate::upstream::{Secret, token_seconds};
 
 /// The kind of proof that is a token of another issuer.
 const JWT_ASSERTION: &str = "urn:ietf:params:oauth:client-assertion-type:jwt-bearer";
@@ -74,7 +74,7 @@ pub enum EntraProof {
 #[derive(Deserialize)]
 struct TokenResponse {
     access_token: String,
-    expires_in: i64,
+    expires_in: Value,
 }
 
 /// The answer of the machine. The time is in seconds since 1970, as a number or a text.
@@ -135,9 +135,12 @@ impl EntraApplication {
         let token: TokenResponse = serde_json::from_slice(&response)
             .map_err(|_| CloudError::Response("Entra ID sent no valid token"))?;
         let seconds = i64::try_from(asked_at.millis() / 1_000).unwrap_or(i64::MAX);
+        let lifetime = token_seconds(&token.expires_in).ok_or(CloudError::Response(
+            "Entra ID sent a token without `expires_in`",
+        ))?;
         bearer(
             token.access_token,
-            Some(seconds.saturating_add(token.expires_in)),
+            Some(seconds.saturating_add(lifetime as i64)),
         )
     }
 
@@ -176,14 +179,10 @@ impl ManagedIdentity {
         let response = accepted("the managed identity", response)?;
         let token: ManagedTokenResponse = serde_json::from_slice(&response)
             .map_err(|_| CloudError::Response("the managed identity sent no valid token"))?;
-        let expires_at = match &token.expires_on {
-            Value::String(text) => text.parse().ok(),
-            other => other.as_i64(),
-        };
-        let expires_at = expires_at.ok_or(CloudError::Response(
+        let expires_at = token_seconds(&token.expires_on).ok_or(CloudError::Response(
             "the managed identity sent a token without `expires_on`",
         ))?;
-        bearer(token.access_token, Some(expires_at))
+        bearer(token.access_token, Some(expires_at as i64))
     }
 }
 
