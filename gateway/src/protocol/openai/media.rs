@@ -81,15 +81,21 @@ fn seconds(value: &[u8]) -> Option<Usage> {
     })
 }
 
-/// Cohere's `meta.billed_units`.
+/// Cohere's `meta.billed_units`. Servers with that format that bill tokens may have `meta.tokens`
+/// instead.
 fn billed_units(meta: &[u8]) -> Option<Usage> {
-    let billed = view::field(meta, b"billed_units")?;
-    let count = |name: &[u8]| view::field(billed, name).map_or(0, view::number);
-    let usage = Usage {
-        rerank: count(b"search_units"),
-        input: count(b"input_tokens"),
+    let count = |object: &[u8], name: &[u8]| {
+        let value = view::field(meta, object).and_then(|object| view::field(object, name));
+        value.map_or(0, view::number)
+    };
+    let mut usage = Usage {
+        rerank: count(b"billed_units", b"search_units"),
+        input: count(b"billed_units", b"input_tokens"),
         ..Usage::default()
     };
+    if usage.is_zero() {
+        usage.input = count(b"tokens", b"input_tokens");
+    }
     Some(usage).filter(|usage| !usage.is_zero())
 }
 
@@ -169,6 +175,10 @@ mod tests {
                 Some(Usage { input: 5, audio_output: 60, ..none })),
             (Rerank, r#"{"id":"1","results":[],"meta":{"api_version":{"version":"2"},"billed_units":{"search_units":3}}}"#,
                 Some(Usage { rerank: 3, ..none })),
+            (Rerank, r#"{"meta":{"billed_units":{"search_units":1},"tokens":{"input_tokens":700}}}"#,
+                Some(Usage { rerank: 1, ..none })),
+            (Rerank, r#"{"meta":{"billed_units":null,"tokens":{"input_tokens":700}}}"#,
+                Some(Usage { input: 700, ..none })),
             (Rerank, r#"{"model":"jina-reranker-v3","results":[],"usage":{"total_tokens":815}}"#,
                 Some(Usage { input: 815, ..none })),
         ];

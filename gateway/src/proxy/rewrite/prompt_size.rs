@@ -70,8 +70,15 @@ const MERGED_SPACES: u64 = 16;
 /// Names of fields that carry media rather than prompt text.
 const MEDIA_NAMES: [&[u8]; 5] = [b"url", b"image_url", b"data", b"file_data", b"result"];
 
-/// The top-level fields that contain messages.
-const ROOT_NAMES: [&[u8]; 4] = [b"messages", b"input", b"system", b"contents"];
+/// The top-level fields that contain messages, or what Gemini embeds.
+const ROOT_NAMES: [&[u8]; 6] = [
+    b"messages",
+    b"input",
+    b"system",
+    b"contents",
+    b"content",
+    b"requests",
+];
 
 /// The fields of a message that lead to its media. What is below other fields
 /// (arguments of tools, their schemas) is text to the model.

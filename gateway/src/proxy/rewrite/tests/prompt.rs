@@ -75,6 +75,17 @@ fn a_callers_padding_leaves_other_callers_estimates_alone() {
 }
 
 #[test]
+fn a_picture_to_embed_is_no_text() {
+    let content = json!({"parts": [{"inlineData": {"data": png()}}]});
+    for body in [
+        json!({"model": "m", "content": content}),
+        json!({"model": "m", "requests": [{"content": content}]}),
+    ] {
+        assert!(counted_value(&body) < 6_500);
+    }
+}
+
+#[test]
 fn inlined_media_counts_by_its_kind() {
     let url = |mime: &str, data: &str| format!("data:{mime};base64,{data}");
     let (png, pdf) = (png(), file("JVBERi0xLjcK0000"));
