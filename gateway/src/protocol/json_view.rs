@@ -72,6 +72,12 @@ pub(crate) fn is_set(value: &[u8]) -> bool {
     !value.is_empty() && value != b"null"
 }
 
+/// Returns true if the bytes are one whole object, and nothing else but white space.
+pub(crate) fn is_object(bytes: &[u8]) -> bool {
+    let value = bytes.trim_ascii();
+    value.starts_with(b"{") && container_len(value) == Some(value.len())
+}
+
 /// See [`fields`].
 #[derive(Debug)]
 pub(crate) struct Fields<'a>(&'a [u8]);

@@ -1,5 +1,6 @@
 //! Chooses the modules that translate between two protocols.
 
+mod checked_reader;
 mod code_fence;
 mod foreign_reasoning;
 mod response_editor;
@@ -11,7 +12,7 @@ use super::conversation::merge::{HiddenTools, ResponseMerger};
 use super::conversation::{
     Caller, Content, Event, NameRule, Notes, Request, Response, Signature, SignatureOrigin,
     StopFilter, StreamError, StreamEvent, StreamReader, StreamWriter, Target, TranslationError,
-    call_ids, normalize_turns,
+    call_ids, normalize_turns, schema,
 };
 use super::openai::{self, chat, responses};
 use super::{Endpoint, anthropic::messages, bedrock, gemini};
@@ -62,6 +63,10 @@ pub(crate) fn adapt_request(
                 .take_if(|it| it.origin == SignatureOrigin::Unsigned);
         }
     }
+    // Providers refuse two tools of one name.
+    let mut names = BTreeSet::new();
+    request.tools.retain(|tool| names.insert(tool.name.clone()));
+    schema::repair_tools(request);
     let takes_any_id = matches!(endpoint, Endpoint::ChatCompletions | Endpoint::Converse);
     match takes_any_id && model.to_ascii_lowercase().contains("kimi") {
         true => call_ids::number(request),
@@ -87,6 +92,11 @@ pub(crate) fn adapt_request(
         Endpoint::GenerateContent => gemini::fold_instructions(request, model),
         _ => {}
     }
+}
+
+/// Returns false if the provider's `endpoint` can answer a request only in one piece.
+pub(crate) fn can_stream(endpoint: Endpoint, request: &Request, model: &str) -> bool {
+    endpoint != Endpoint::Converse || request.tools.is_empty() || bedrock::streams_tools(model)
 }
 
 /// Takes the stop sequences out of a request that the provider's `endpoint` would refuse.
@@ -159,13 +169,13 @@ pub(crate) fn write_response(endpoint: Endpoint, response: Response, caller: &Ca
 
 /// Reads the stream of `endpoint`.
 pub(crate) fn stream_reader(endpoint: Endpoint) -> Box<dyn StreamReader> {
-    match endpoint {
+    Box::new(checked_reader::CheckedReader(match endpoint {
         Endpoint::Responses => Box::<responses::Reader>::default(),
         Endpoint::Messages => Box::<messages::Reader>::default(),
         Endpoint::GenerateContent => Box::<gemini::Reader>::default(),
         Endpoint::Converse => Box::<bedrock::Reader>::default(),
         _ => Box::<chat::Reader>::default(),
-    }
+    }))
 }
 
 /// Writes a stream of `endpoint`.

@@ -105,7 +105,6 @@ impl OutgoingRequest<'_> {
     ) -> Result<ProviderRequest, TranslationError> {
         let endpoint = provider_endpoint(self.endpoint, upstream);
         let (name, base) = (&*model.upstream_name, &*model.base_model);
-        let path = endpoint.upstream_path(name, self.facts.stream);
         if endpoint == Endpoint::Realtime {
             return Ok(ProviderRequest::for_session(name, self.query));
         }
@@ -117,7 +116,7 @@ impl OutgoingRequest<'_> {
             let ask_usage = upstream.config.usage_in_stream;
             return Ok(ProviderRequest {
                 endpoint,
-                path,
+                path: endpoint.upstream_path(name, self.facts.stream),
                 query: query.or_else(|| self.query.map(str::to_owned)),
                 body: self.body_for(ctx, upstream, model)?,
                 hides_usage: self.facts.hides_usage(ask_usage),
@@ -139,6 +138,7 @@ impl OutgoingRequest<'_> {
             provider: rules_name(upstream, base),
             max_output_tokens: model.max_output_tokens,
         };
+        let stream = request.stream && translation::can_stream(endpoint, &request, base);
         let past_calls = call_ids::all(&request);
         translation::adapt_request(endpoint, &mut request, base, &mut notes);
         let body = translation::write_request(endpoint, &request, target, &mut notes)?;
@@ -152,7 +152,7 @@ impl OutgoingRequest<'_> {
         };
         Ok(ProviderRequest {
             endpoint,
-            path,
+            path: endpoint.upstream_path(name, stream),
             query,
             body: body.into(),
             hides_usage: false,

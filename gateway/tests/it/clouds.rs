@@ -124,6 +124,36 @@ fn whole_and_streamed_requests_are_signed() {
 }
 
 #[test]
+fn llama_at_bedrock_answers_a_stream_with_tools_in_one_piece() {
+    let upstream = Upstream::start(|exchange| {
+        let call = json!({"toolUse": {"toolUseId": "a", "name": "tide", "input": {}}});
+        let answer = json!({"output": {"message": {"role": "assistant", "content": [call]}},
+            "stopReason": "tool_use", "usage": {"inputTokens": 7, "outputTokens": 5}});
+        match exchange.seen.path.ends_with("/converse") {
+            true => exchange.json(200, &answer),
+            false => exchange.fail(400, &[]),
+        }
+    });
+    let mut conf = one_model(conf::provider(
+        "openai",
+        "bedrock",
+        upstream.address,
+        "a-secret",
+        "",
+    ));
+    conf.models = conf::model("us.meta.llama4-scout", "openai", "free", 4096);
+    let node = Node::start(&conf);
+    let mut body = chat("us.meta.llama4-scout", true, "ping");
+    body["tools"] = json!([{"type": "function", "function": {"name": "tide"}}]);
+    let text = node.post(CHAT, &body).text();
+    assert!(
+        text.contains("tide") && text.ends_with("data: [DONE]\n\n"),
+        "{text}"
+    );
+    assert_eq!(node.records_exactly(1)[0].end_reason, "success");
+}
+
+#[test]
 fn a_changed_file_changes_the_credential() {
     let upstream = bedrock(None);
     let folder = tempfile::tempdir().unwrap();

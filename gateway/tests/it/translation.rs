@@ -310,6 +310,41 @@ fn a_stream_that_was_not_requested_becomes_a_response() {
 }
 
 #[test]
+fn no_event_of_a_stream_is_lost_unnoticed() {
+    let chunk = r#"{"choices":[{"delta":{"content":"Rhine "}}]}"#;
+    let bytes = |text: String| {
+        let replaced = text.bytes().map(|it| if it == b'?' { 0xff } else { it });
+        replaced.collect::<Vec<u8>>()
+    };
+    for (first, expected) in [
+        (format!("data: {chunk}\n"), Some("Rhine Danube")),
+        (
+            format!("data: {}\n\n", chunk.replace(' ', "?")),
+            Some("Rhine\u{fffd}Danube"),
+        ),
+        ("data: ping\n\n".to_owned(), Some("Danube")),
+        (format!("data: {chunk}{chunk}\n\n"), None),
+        (format!("data: {}\n\n", &chunk[..30]), None),
+    ] {
+        let sent = bytes(first.clone());
+        let (node, _provider) = chat_provider(move |exchange| {
+            exchange.stream();
+            exchange.chunk(&sent);
+            exchange.event(&chat_chunk("Danube"));
+            for event in chat_end(7, 5) {
+                exchange.event(&event);
+            }
+            exchange.event("[DONE]");
+            exchange.end();
+        });
+        let end = last(&node.ask(&request(RESPONSES, GPT, "hi", true)));
+        let is_complete = end["type"] == "response.completed";
+        let text = end["response"]["output"][0]["content"][0]["text"].as_str();
+        assert_eq!(text.filter(|_| is_complete), expected, "{first}: {end}");
+    }
+}
+
+#[test]
 fn a_stream_ends_although_the_provider_keeps_its_body_open() {
     let (node, _provider) = chat_provider(|exchange| {
         send_answer(exchange);

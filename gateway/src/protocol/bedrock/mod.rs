@@ -24,7 +24,7 @@ use super::text::text_of;
 
 pub(crate) use cache::place_cache_points;
 pub(crate) use event_stream::{EventStreamDecoder, InvalidFrame, StreamOperation};
-pub(crate) use model::hides_model;
+pub(crate) use model::{hides_model, streams_tools};
 pub(crate) use patterns::remove_lookaround;
 pub(crate) use read_response::{Reader, read_response};
 pub(crate) use settings::stops_at;

@@ -90,6 +90,11 @@ pub(crate) fn hides_model(id: &str) -> bool {
     id.starts_with("arn:") && !Model::new(id).is_named()
 }
 
+/// Returns false if `converse-stream` refuses requests with tools for a model.
+pub(crate) fn streams_tools(id: &str) -> bool {
+    !Model::new(id).is_any(&["meta.", "mistral.mistral-large-24", "mistral.mistral-small"])
+}
+
 /// A model by its id at Bedrock.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Model<'a> {

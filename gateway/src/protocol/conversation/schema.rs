@@ -86,6 +86,31 @@ pub(crate) fn add_items(schema: &mut JsonObject<'_>) {
     }
 }
 
+/// Repairs what tools of MCP servers often have and providers refuse: the tuples of draft 7, which
+/// Zod writes, and the `null` that Go writes for an empty list.
+pub(crate) fn repair_tools(request: &mut Request) {
+    for text in [r#""items":["#, r#""items": ["#] {
+        edit_tools(request, text, |schema| {
+            if let Some(items) = schema.value("items").filter(|it| it.starts_with('[')) {
+                schema.set("prefixItems", items.to_owned());
+                let rest = schema.take("additionalItems");
+                let rest = rest.filter(|it| it.starts_with('{'));
+                schema.set("items", rest.unwrap_or("{}".into()));
+            }
+        });
+    }
+    for text in [r#""required":null"#, r#""required": null"#] {
+        edit_tools(request, text, |schema| {
+            if !schema
+                .value("required")
+                .is_some_and(|it| it.starts_with('['))
+            {
+                schema.retain(|name| name != "required");
+            }
+        });
+    }
+}
+
 /// Calls [`edit`] for the schema of each function. Returns true if any has changed.
 pub(crate) fn edit_tools(
     request: &mut Request,

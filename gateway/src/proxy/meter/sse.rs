@@ -10,6 +10,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
+use crate::protocol::json_view;
 use crate::proxy::event_stream::BYTE_ORDER_MARK;
 
 /// Bytes that can be forwarded at once.
@@ -196,8 +197,12 @@ pub(in crate::proxy) struct Event<'a> {
 }
 
 impl Event<'_> {
-    /// Returns the event for the reader of a protocol. A field that is not UTF-8 is empty.
-    pub(in crate::proxy) fn as_text(&self) -> crate::protocol::conversation::Event<'_> {
+    /// Returns the event for the reader of a protocol. Data that is not UTF-8 becomes U+FFFD.
+    pub(in crate::proxy) fn as_text(&mut self) -> crate::protocol::conversation::Event<'_> {
+        if std::str::from_utf8(&self.data).is_err() {
+            let text = String::from_utf8_lossy(&self.data).into_owned();
+            self.data = Cow::Owned(text.into_bytes());
+        }
         crate::protocol::conversation::Event {
             name: std::str::from_utf8(self.name).unwrap_or_default(),
             data: std::str::from_utf8(&self.data).unwrap_or_default(),
@@ -206,7 +211,8 @@ impl Event<'_> {
 }
 
 /// The events of a batch; what is not ended by a blank line counts as one.
-/// Blocks without any data (comments, blank lines) are passed over.
+/// Blocks without any data (comments, blank lines) are passed over. Some servers
+/// omit the blank line, so a whole JSON object is not joined with further data.
 #[derive(Debug)]
 pub(in crate::proxy) struct Events<'a> {
     batch: &'a [u8],
@@ -241,6 +247,8 @@ impl<'a> Iterator for Events<'a> {
         let mut start = self.at;
         let mut name: &[u8] = b"";
         let mut data: Option<Cow<'a, [u8]>> = None;
+        // The offset and the name after the first line of data.
+        let mut after_first = (self.at, name);
         while self.at < self.batch.len() {
             let (line, next) = self.line();
             self.at = next;
@@ -251,7 +259,11 @@ impl<'a> Iterator for Events<'a> {
                 (start, name) = (next, b"");
             } else if let Some(value) = field(line, b"data") {
                 match &mut data {
-                    None => data = Some(Cow::Borrowed(value)),
+                    None => (data, after_first) = (Some(Cow::Borrowed(value)), (next, name)),
+                    Some(Cow::Borrowed(first)) if json_view::is_object(first) => {
+                        (self.at, name) = after_first;
+                        break;
+                    }
                     Some(joined) => {
                         let joined = joined.to_mut();
                         joined.push(b'\n');

@@ -61,7 +61,7 @@ impl EventTranslator {
             &joined[..]
         };
         let at_start = !std::mem::replace(&mut self.has_begun, true);
-        for event in Events::new(batch, at_start) {
+        for mut event in Events::new(batch, at_start) {
             self.stream.push(&event.as_text(), &mut out);
         }
         out.into()
@@ -184,8 +184,8 @@ impl ResponseRelay<'_> {
         self.end_meter();
         let text = match self.account.request.stream {
             stream if events => {
-                let events: Vec<_> = Events::new(&document, true).collect();
-                translation.whole_stream(events.iter().map(|it| it.as_text()), stream)
+                let mut events: Vec<_> = Events::new(&document, true).collect();
+                translation.whole_stream(events.iter_mut().map(|it| it.as_text()), stream)
             }
             true => translation.document_as_stream(&document),
             false => translation.document(&document),

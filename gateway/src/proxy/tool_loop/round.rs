@@ -269,7 +269,7 @@ impl EventReader {
     fn read(&mut self, batches: impl IntoIterator<Item = Bytes>, reply: &mut Reply) {
         for batch in batches {
             let at_start = !std::mem::replace(&mut self.has_begun, true);
-            for event in Events::new(&batch, at_start) {
+            for mut event in Events::new(&batch, at_start) {
                 let event = event.as_text();
                 self.reader.read(&event, &mut self.events);
                 reply.read_event(&event);

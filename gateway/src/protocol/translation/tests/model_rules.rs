@@ -126,3 +126,45 @@ fn mistral_is_asked_to_continue_its_answer() {
     let found = sent(Messages, body, ChatCompletions, "mistral-large-4");
     assert_eq!(found["messages"][2], say("user", "Continue."));
 }
+
+#[test]
+fn tools_are_repaired() {
+    let number = json!({"type": "number"});
+    let at = json!({"type": "array", "items": [number, number], "additionalItems": false});
+    let schema = json!({"type": "object", "properties": {"at": at}, "required": null});
+    let tool = json!({"type": "function", "function": {"name": "pin", "parameters": schema}});
+    let body = json!({"messages": [say("user", "a")], "tools": [tool, tool]});
+    let at = json!({"type": "array", "prefixItems": [number, number], "items": {}});
+    let schema = json!({"type": "object", "properties": {"at": at}});
+    let found = sent(ChatCompletions, body, Messages, CLAUDE);
+    assert_eq!(found["tools"].as_array().unwrap().len(), 1);
+    assert_eq!(found["tools"][0]["input_schema"], schema);
+}
+
+#[test]
+fn gemini_gets_signatures_behind_a_relay() {
+    let call = json!({"type": "tool_use", "id": "a", "name": "ls", "input": {}});
+    let result = json!({"type": "tool_result", "tool_use_id": "a", "content": "x"});
+    let messages = [
+        say("user", "a"),
+        say("assistant", json!([call])),
+        say("user", json!([result])),
+    ];
+    for (model, is_signed) in [
+        ("google/gemini-3.1-pro", true),
+        ("google/gemma-4", false),
+        ("qwen3", false),
+    ] {
+        let found = sent(
+            Messages,
+            json!({"messages": messages}),
+            ChatCompletions,
+            model,
+        );
+        assert_eq!(
+            found.to_string().contains("thought_signature"),
+            is_signed,
+            "{found}"
+        );
+    }
+}

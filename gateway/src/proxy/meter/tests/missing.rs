@@ -28,3 +28,14 @@ fn an_answer_without_a_count_is_estimated_in_every_protocol() {
     let blocked = converse.replace("end_turn", "guardrail_intervened");
     assert!(read(Endpoint::Converse, &blocked).reported().is_some());
 }
+
+#[test]
+fn events_without_a_blank_line_between_them_are_read_one_by_one() {
+    let text = "event: a\ndata: {}\nevent: b\ndata: {\"c\":\ndata: {}}\n\ndata: {}\nevent: d\n\n";
+    let events = crate::proxy::meter::Events::new(text.as_bytes(), true);
+    let read = events.map(|mut event| {
+        let event = event.as_text();
+        format!("{} {}", event.name, event.data)
+    });
+    assert_eq!(read.collect::<Vec<_>>(), ["a {}", "b {\"c\":\n{}}", "d {}"]);
+}

@@ -8,6 +8,7 @@ use serde_json::value::RawValue;
 
 use super::parts::{self, Content, Part};
 use crate::protocol::conversation::{self as model, Request, Role, ToolResult, TranslationError};
+use crate::protocol::gemini;
 use crate::protocol::openai::chat::provider::Provider;
 use crate::protocol::openai::chat::reasoning::ExtraContent;
 use crate::protocol::openai::chat::reasoning::NO_REASONING;
@@ -74,13 +75,15 @@ struct Draft<'a> {
 }
 
 /// Returns the field `messages`, which begins with `instruction`.
-pub(super) fn write(
-    request: &Request,
-    provider: Provider,
+pub(super) fn write<'a>(
+    request: &'a Request,
+    (provider, model): (Provider, &str),
     instruction: Option<String>,
-) -> Result<Vec<Message<'_>>, TranslationError> {
+) -> Result<Vec<Message<'a>>, TranslationError> {
+    let is_relay = provider == Provider::Other && gemini::checks_signatures(model);
     let mut conversation = Conversation {
         provider,
+        takes_signatures: provider == Provider::Gemini || is_relay,
         drafts: Vec::with_capacity(request.messages.len() + 1),
         answered: BTreeSet::new(),
     };
@@ -136,6 +139,8 @@ fn arranged(mut drafts: Vec<Draft<'_>>, provider: Provider) -> Vec<Draft<'_>> {
 
 struct Conversation<'a> {
     provider: Provider,
+    /// The model is one of Google, which wants the signatures of its calls back.
+    takes_signatures: bool,
     drafts: Vec<Draft<'a>>,
     /// The ids of the calls that have a result.
     answered: BTreeSet<&'a str>,
@@ -228,7 +233,7 @@ impl<'a> Conversation<'a> {
                 }
                 model::Content::ToolCall(call) => {
                     self.answered.remove(&*call.id);
-                    let before = before.filter(|_| self.provider == Provider::Gemini);
+                    let before = before.filter(|_| self.takes_signatures);
                     draft.calls.push(Call {
                         id: self.provider.call_id(&call.id),
                         tool: tool(call, self.provider),

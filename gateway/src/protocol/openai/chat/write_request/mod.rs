@@ -110,7 +110,7 @@ pub(crate) fn write_request(
     };
     let mut body = Body {
         model: target.model,
-        messages: messages::write(request, provider, instruction)?,
+        messages: messages::write(request, (provider, target.base_model), instruction)?,
         parallel_tool_calls: request.parallel_tool_calls.filter(|_| !tools.is_empty()),
         tools,
         tool_choice,
