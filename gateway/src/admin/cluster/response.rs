@@ -382,7 +382,9 @@ fn of_limit(limit: &LimitView) -> ClusterLimitResponse {
 fn of_reason(reason: &DegradedReason) -> DegradedResponse {
     let message = match reason {
         DegradedReason::Peers => "no other node is reachable: check cluster.peers".to_owned(),
-        DegradedReason::Store => "the store is unreachable".to_owned(),
+        DegradedReason::Store => {
+            "the store is unreachable or fails; the log has the cause".to_owned()
+        }
         DegradedReason::StreamsBlocked { .. } => {
             "it responds to gossip, but not on its gRPC port: check the firewall".to_owned()
         }
