@@ -105,7 +105,7 @@ impl Connection {
         let max_message = MESSAGE_MAX.max(config.max_result.saturating_add(ENVELOPE));
         let unavailable =
             |error: &dyn std::error::Error| McpError::Unavailable(error.to_string().into());
-        match (&config.connection, http) {
+        match (&config.connection, http.map(HttpClient::without_cookies)) {
             (McpConnection::Stdio(command), _) => {
                 let started = stdio::start(&config.name, command, max_message);
                 let (transport, program) = started.map_err(|error: io::Error| {

@@ -12,6 +12,7 @@ use http_body_util::Full;
 use thiserror::Error;
 
 use super::config::{McpConnection, McpSignIn};
+use super::cookies::CookieJar;
 use super::oauth::{OauthCredential, OauthError};
 use crate::upstream::{
     AnswerBody, ClientPool, Endpoint, ResponseTimeout, Secret, SendError, Timeouts, UpstreamError,
@@ -27,6 +28,7 @@ pub(super) struct HttpClient {
     url: Uri,
     headers: Arc<HeaderMap>,
     authorization: Authorization,
+    cookies: Arc<CookieJar>,
 }
 
 /// What a request is authorized with.
@@ -106,6 +108,7 @@ impl HttpClient {
             url: url.clone(),
             headers: Arc::new(headers.collect()),
             authorization,
+            cookies: Arc::default(),
         }))
     }
 
@@ -115,6 +118,14 @@ impl HttpClient {
             authorization: Authorization::Caller(bearer(token)?),
             ..self.clone()
         })
+    }
+
+    /// The same client for a new connection, which has no cookies yet.
+    pub(super) fn without_cookies(self) -> Self {
+        HttpClient {
+            cookies: Arc::default(),
+            ..self
+        }
     }
 
     /// The URL of the server's endpoint.
@@ -145,6 +156,7 @@ impl HttpClient {
             *request.method_mut() = method.clone();
             *request.uri_mut() = url.clone();
             let all = request.headers_mut();
+            all.extend(self.cookies.header().map(|it| (header::COOKIE, it)));
             // The configuration comes last, so that it wins.
             for (name, value) in headers
                 .iter()
@@ -164,6 +176,7 @@ impl HttpClient {
             }
             let sent = all.get(header::AUTHORIZATION).cloned();
             let response = self.endpoint.send(request).await?;
+            self.cookies.store(response.headers());
             match (response.status(), self.credential(), sent) {
                 // A refused request was not executed.
                 (StatusCode::UNAUTHORIZED, Some(credential), Some(sent)) if !is_retry => {

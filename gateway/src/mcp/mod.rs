@@ -6,6 +6,7 @@
 
 mod config;
 mod connection;
+mod cookies;
 mod error;
 mod events;
 mod flow;

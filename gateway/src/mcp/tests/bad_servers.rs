@@ -148,6 +148,40 @@ async fn half_an_emoji_does_not_cost_the_result() {
     }
 }
 
+/// Like a load balancer with sticky sessions. A call returns the cookie that it came with.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn each_connection_returns_its_own_cookie() {
+    let sessions = Arc::new(std::sync::atomic::AtomicUsize::new(0));
+    let answer = move |headers: http::HeaderMap, Json(message): Json<Value>| async move {
+        let method = message["method"].as_str().unwrap_or_default();
+        let cookie = headers.get(header::COOKIE).map(|it| it.to_str().unwrap());
+        match (method, cookie, right_answer(method)) {
+            ("initialize", None, Some(right)) => {
+                let number = sessions.fetch_add(1, std::sync::atomic::Ordering::SeqCst);
+                let set = [(header::SET_COOKIE, format!("lb={number}; Path=/"))];
+                (set, result(&message, &right)).into_response()
+            }
+            ("tools/call", Some(text), _) => result(
+                &message,
+                &json!({"content": [{"type": "text", "text": text}]}),
+            ),
+            ("tools/list" | "ping", Some(_), Some(right)) => result(&message, &right),
+            _ => no_answer(&message).into_response(),
+        }
+    };
+    let pool = pool(at(serve(Router::new().route("/mcp", post(answer))).await));
+    wait_for_tools(&pool, &["x"]).await;
+    let mut cookies = Vec::new();
+    for key in ["one", "two", "one"] {
+        let result = call(&pool, key, "x", json!({})).await.expect("a result");
+        cookies.push(text(&result).to_owned());
+    }
+    assert!(
+        cookies[0] != cookies[1] && cookies[0] == cookies[2],
+        "{cookies:?}"
+    );
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_bad_list_is_bounded() {
     let pages: Fault = |method, message| {
