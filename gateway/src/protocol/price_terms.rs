@@ -39,6 +39,11 @@ impl PriceTerms {
         self.tier.is_none() && self.speed.is_none() && self.region.is_none()
     }
 
+    /// Returns true if providers have a separate capacity for such requests.
+    pub(crate) fn has_own_capacity(&self) -> bool {
+        self.speed.is_some() || self.tier.as_deref() == Some("flex")
+    }
+
     /// Reads `service_tier`.
     pub(crate) fn read_tier(&mut self, word: &str, dialect: Dialect) {
         self.tier = match word {

@@ -183,6 +183,11 @@ impl ProviderErrorBody {
         self.names(&["rate_limit_exceeded"]) && self.mentions(&["request too large"])
     }
 
+    /// Returns true if the account has credit only for smaller requests.
+    pub(crate) fn admits_smaller_requests(&self) -> bool {
+        self.mentions(&["fewer max_tokens", "required for long context"])
+    }
+
     /// Returns true if the quota of the account is spent.
     pub(crate) fn is_quota_spent(&self) -> bool {
         // The number is Z.ai's code for an empty balance.

@@ -38,7 +38,7 @@ use crate::clock;
 use crate::config::live::LiveConfig;
 use crate::otlp::TRACEPARENT;
 use crate::protocol::translation::{self, ResponseTranslation};
-use crate::protocol::{self, Endpoint};
+use crate::protocol::{self, Endpoint, PriceTerms};
 use crate::upstream::{ActiveRequest, AnswerBody, SendError, SendProgress, Upstream};
 
 /// The parts of a request that all its attempts share.
@@ -418,15 +418,19 @@ async fn send_once(
         account.end_attempt(outcome);
         account.is_client_gone = is_gone;
     }
-    if ours && let Some(served) = ctx.account.as_ref().and_then(|it| it.served.as_ref()) {
+    if ours && let Some(sent) = ctx.account.as_ref().and_then(target_and_terms) {
         let at = (endpoint, &active);
-        record_attempt(upstream, at, target.credential, served, failure, now);
+        record_attempt(upstream, at, target.credential, sent, failure, now);
     }
     if let Some(failure) = failure {
         on_failure(ctx, upstream, failure);
     }
     active.latency = now.elapsed();
     Ok(tried.map(|(parts, body)| (parts, body, active)))
+}
+
+fn target_and_terms(account: &RequestAccount) -> Option<(&AttemptTarget, &PriceTerms)> {
+    Some((account.served.as_ref()?, &account.request.profile.terms))
 }
 
 /// Returns true for a response without an error, or the upgrade that a session asked for.

@@ -7,9 +7,10 @@ use http::StatusCode;
 use policy::{FULL_LOAD, Model, Provider};
 
 use super::attempt_error::AttemptError;
-use super::provider_error::ErrorCategory;
+use super::provider_error::{ErrorCategory, ProviderError};
 use super::settle::AttemptTarget;
 use crate::clock;
+use crate::protocol::PriceTerms;
 use crate::upstream::{
     ActiveRequest, Availability, CooldownCause, CooldownReason, Endpoint, SendError, Upstream,
 };
@@ -75,7 +76,7 @@ pub(super) fn record_attempt(
     upstream: &Upstream,
     (endpoint, active): (&Endpoint, &ActiveRequest),
     place: usize,
-    served: &AttemptTarget,
+    (served, terms): (&AttemptTarget, &PriceTerms),
     failure: Option<&AttemptError>,
     began: Instant,
 ) {
@@ -113,22 +114,12 @@ pub(super) fn record_attempt(
         ErrorCategory::Provider => active.failed(),
         _ => {}
     }
-    // Limits are per model, and a credential may lack access to one.
-    let (reason, is_of_model) = match error.category {
-        ErrorCategory::Limit if error.is_quota_spent() => {
-            (CooldownReason::CredentialRefused, false)
-        }
-        ErrorCategory::Limit => (CooldownReason::RateLimited, true),
-        ErrorCategory::Credential => {
-            upstream.note_refused_credential();
-            let is_of_model = error.status == StatusCode::FORBIDDEN;
-            (CooldownReason::CredentialRefused, is_of_model)
-        }
-        ErrorCategory::Provider if error.retry_after.is_some() => {
-            (CooldownReason::Overloaded, false)
-        }
-        _ => return,
+    let Some((reason, is_of_model)) = cooldown_reason(error, terms) else {
+        return;
     };
+    if error.category == ErrorCategory::Credential {
+        upstream.note_refused_credential();
+    }
     let cause = CooldownCause {
         credential: (reason != CooldownReason::Overloaded).then_some(id),
         model: is_of_model.then(|| model.upstream_name.clone()),
@@ -138,6 +129,26 @@ pub(super) fn record_attempt(
     if cooldowns.begin(cause, error.retry_after, began, now) {
         warn(served, endpoint, credential, reason);
     }
+}
+
+/// Returns why an error begins a cooldown, and true if that is only for the model of the request.
+fn cooldown_reason(error: &ProviderError, terms: &PriceTerms) -> Option<(CooldownReason, bool)> {
+    // Limits are per model, and a credential may lack access to one.
+    Some(match error.category {
+        _ if error.spares_others(terms) => return None,
+        ErrorCategory::Limit if error.is_quota_spent() => {
+            (CooldownReason::CredentialRefused, false)
+        }
+        ErrorCategory::Limit => (CooldownReason::RateLimited, true),
+        ErrorCategory::Credential => {
+            let is_of_model = error.status == StatusCode::FORBIDDEN;
+            (CooldownReason::CredentialRefused, is_of_model)
+        }
+        ErrorCategory::Provider if error.retry_after.is_some() => {
+            (CooldownReason::Overloaded, false)
+        }
+        _ => return None,
+    })
 }
 
 fn warn(

@@ -17,6 +17,7 @@ use serde_json::Value;
 use super::attempt::Body;
 use super::encoding::Coding;
 use super::error_reply::{self, ErrorReason, ErrorReply};
+use crate::protocol::PriceTerms;
 use crate::protocol::provider_error::{ProviderErrorBody, TOO_LONG, seconds, short};
 use crate::upstream::{AnswerBody, Secret, Upstream};
 
@@ -161,6 +162,15 @@ impl ProviderError {
     /// it.
     pub(super) fn is_quota_spent(&self) -> bool {
         self.said.is_quota_spent()
+    }
+
+    /// Returns true if the error of a request with these terms says nothing about other requests.
+    pub(super) fn spares_others(&self, terms: &PriceTerms) -> bool {
+        let is_of_capacity = match self.category {
+            ErrorCategory::Limit => !self.is_quota_spent(),
+            category => category == ErrorCategory::Provider,
+        };
+        is_of_capacity && terms.has_own_capacity() || self.said.admits_smaller_requests()
     }
 
     /// Returns true if a retry with the same credential may succeed.

@@ -108,6 +108,41 @@ fn a_pause_that_the_provider_asked_for_is_kept() {
 }
 
 #[test]
+fn a_refusal_of_one_kind_of_request_does_not_stop_the_others() {
+    for (field, value, status, message) in [
+        ("speed", json!("fast"), 429, "rate limit"),
+        ("service_tier", json!("flex"), 429, "resource unavailable"),
+        ("service_tier", json!("flex"), 503, "no capacity"),
+        (
+            "max_tokens",
+            json!(64_000),
+            402,
+            "needs more credits, or fewer max_tokens",
+        ),
+    ] {
+        let refusing = Upstream::start(move |exchange| {
+            let body = json!({"error": {"message": message}}).to_string();
+            match exchange.number {
+                0 => exchange.reply(status, &[("retry-after", "60")], body.as_bytes()),
+                _ => exchange.json(200, &chat_completion("pong", 1, 1)),
+            }
+        });
+        let other = Upstream::chat();
+        let node = Node::start(&conf(&[&refusing, &other]));
+        let mut special = chat("any", 5);
+        special[field] = value;
+        for body in [special, chat("any", 5)] {
+            assert_eq!(node.post(CHAT, &body).status(), 200);
+        }
+        assert_eq!(
+            (refusing.count(), other.count()),
+            (2, 1),
+            "{field} {status}"
+        );
+    }
+}
+
+#[test]
 fn the_only_choice_is_tried_although_it_has_failed() {
     let upstream = Upstream::start(|exchange| match exchange.number {
         0 => exchange.fail(401, &[]),
