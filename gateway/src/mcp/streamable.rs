@@ -156,7 +156,7 @@ impl StreamableHttpClient for StreamableClient {
             }
             Some(request) if is(JSON) => {
                 let message = match body_of(response, limits.max_json_response_size).await {
-                    Some(body) => serde_json::from_slice(&body).map_err(|_| HttpError::Answer),
+                    Some(body) => answer_to(request.id, &body),
                     None => Ok(ServerJsonRpcMessage::error(too_large(), Some(request.id))),
                 };
                 let message = message.map_err(StreamableHttpError::Client)?;
@@ -279,6 +279,15 @@ fn refusal(response: &Response<AnswerBody>) -> Option<Failure> {
         }
         _ => None,
     }
+}
+
+/// Reads the answer to a request. Some servers leave the id out of their errors.
+fn answer_to(id: RequestId, body: &[u8]) -> Result<ServerJsonRpcMessage, HttpError> {
+    let mut message = serde_json::from_slice(body).map_err(|_| HttpError::Answer)?;
+    if let ServerJsonRpcMessage::Error(error) = &mut message {
+        error.id.get_or_insert(id);
+    }
+    Ok(message)
 }
 
 /// Turns a response with an error status into what `rmcp` expects. Its text is not passed on,

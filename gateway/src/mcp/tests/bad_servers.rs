@@ -73,7 +73,7 @@ fn quick(address: SocketAddr) -> McpServerConfig {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_bad_call_ends_with_an_error() {
-    let cases: [(&str, &str, Fault); 8] = [
+    let cases: [(&str, &str, Fault); 9] = [
         ("hangs", "timeout", |method, _| {
             let hanging = || Body::from_stream(stream::pending::<Result<Bytes, Infallible>>());
             (method == "tools/call").then(|| events(hanging()))
@@ -102,6 +102,11 @@ async fn a_bad_call_ends_with_an_error() {
         ("an error of the protocol", "refused", |method, message| {
             let error = json!({"code": -32000, "message": "no disk"});
             let body = json!({"jsonrpc": "2.0", "id": message["id"], "error": error});
+            (method == "tools/call").then(|| Json(body).into_response())
+        }),
+        ("an error without an id", "refused", |method, _| {
+            let body =
+                json!({"jsonrpc": "2.0", "id": null, "error": {"code": -1, "message": "no"}});
             (method == "tools/call").then(|| Json(body).into_response())
         }),
         ("a page", "unavailable", |method, _| {
