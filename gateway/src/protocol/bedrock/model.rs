@@ -227,7 +227,7 @@ impl<'a> Model<'a> {
 
     /// Returns true if the result of a tool may have a `status`.
     pub(super) fn takes_result_status(&self) -> bool {
-        !self.is_any(&["writer."])
+        self.is_claude() || self.is_nova() || !self.is_named()
     }
 
     /// Returns true if results of tools may contain images. The models that refuse stop sequences

@@ -47,6 +47,11 @@ pub(crate) fn checks_signatures(model: &str) -> bool {
     Capabilities::of(model).is_third_generation()
 }
 
+/// Returns true if a model refuses a conversation that ends with its own answer.
+pub(crate) fn needs_user_last(model: &str) -> bool {
+    !Capabilities::of(model).can_continue()
+}
+
 /// What Gemini takes in place of a signature for the call of another model.
 pub(crate) fn placeholder_signature() -> Signature {
     Signature {

@@ -93,7 +93,7 @@ impl Provider {
     }
 }
 
-fn has_word(name: &str, word: &str) -> bool {
+pub(super) fn has_word(name: &str, word: &str) -> bool {
     let mut words = name.split(|it: char| !it.is_alphanumeric());
     words.any(|it| it.eq_ignore_ascii_case(word))
 }

@@ -1,6 +1,6 @@
 //! Tests of rules that only some models of a protocol have.
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::provider_rules::{CLAUDE, CLAUDE_AT_AWS, say, sent};
 use super::*;
@@ -121,10 +121,33 @@ fn calls_end_their_turn_and_have_one_result() {
 }
 
 #[test]
-fn mistral_is_asked_to_continue_its_answer() {
+fn mistral_and_gemini_are_asked_to_continue_their_answers() {
     let body = json!({"messages": [say("user", "a"), say("assistant", "b")]});
-    let found = sent(Messages, body, ChatCompletions, "mistral-large-4");
-    assert_eq!(found["messages"][2], say("user", "Continue."));
+    for (model, last) in [
+        ("mistral-large-4", say("user", "Continue.")),
+        ("google/gemini-3.8-flash", say("user", "Continue.")),
+        ("qwen3", Value::Null),
+    ] {
+        let found = sent(Messages, body.clone(), ChatCompletions, model);
+        assert_eq!(found["messages"][2], last, "{model}");
+    }
+}
+
+#[test]
+fn glm_reasons_as_little_as_it_can_if_reasoning_is_off() {
+    let body = json!({"messages": [say("user", "a")], "thinking": {"type": "disabled"}});
+    for (model, effort, switch) in [
+        ("accounts/fireworks/models/glm-5p2", Some("none"), None),
+        ("accounts/fireworks/routers/glm-latest", Some("low"), None),
+        ("glm-4.7-flash", None, Some("disabled")),
+        ("glm-5.3", Some("low"), None),
+        ("glm-4-32b", None, None),
+        ("zai-org/GLM-5.2", None, None),
+    ] {
+        let found = sent(Messages, body.clone(), ChatCompletions, model);
+        assert_eq!(found["reasoning_effort"].as_str(), effort, "{model}");
+        assert_eq!(found["thinking"]["type"].as_str(), switch, "{model}");
+    }
 }
 
 #[test]

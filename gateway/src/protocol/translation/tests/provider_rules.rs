@@ -22,6 +22,7 @@ pub(super) fn sent(from: Endpoint, mut body: Value, to: Endpoint, model: &str) -
         provider: match model {
             "kimi-k3" => "moonshot",
             "mistral-large-4" => "mistral",
+            _ if model.starts_with("glm-") => "zai",
             _ if model.starts_with("gemini") => "google",
             _ => "gpu",
         },

@@ -3,7 +3,7 @@
 use serde::Serialize;
 
 use crate::protocol::conversation::{AllowedTools, Effort, Notes, Request, Target, ToolChoice};
-use crate::protocol::openai::chat::provider::Provider;
+use crate::protocol::openai::chat::provider::{Provider, has_word};
 use crate::protocol::openai::model::{ReasoningModel, gpt_version};
 
 /// The first of OpenAI's models that takes tools in this protocol only if it does not reason.
@@ -22,7 +22,7 @@ pub(super) struct Reasoning {
     pub(super) refuses_penalties: bool,
 }
 
-/// The switch of DeepSeek and Moonshot.
+/// The switch of DeepSeek, Moonshot and Z.ai.
 #[derive(Debug, Serialize)]
 pub(super) struct Thinking {
     #[serde(rename = "type")]
@@ -45,6 +45,9 @@ pub(super) fn reasoning(
         refuses_penalties: is_fixed,
         ..Reasoning::default()
     };
+    if let Some(least) = least_of_glm(target).filter(|_| wanted == Some(Effort::None)) {
+        return least;
+    }
     let sent = match provider {
         Provider::OpenAi => return of_openai(request, target, wanted, notes),
         Provider::OpenRouter => wanted,
@@ -76,6 +79,28 @@ pub(super) fn reasoning(
         effort: sent.map(Effort::as_str),
         ..unset
     }
+}
+
+/// Returns what makes GLM reason least at Z.ai and Fireworks. By default it reasons so long that a
+/// short answer never begins. `None` for other models and providers.
+fn least_of_glm(target: Target<'_>) -> Option<Reasoning> {
+    let (path, rest) = target.base_model.split_once("glm-")?;
+    let is_fireworks = path.starts_with("accounts/fireworks/");
+    if !is_fireworks && !has_word(target.provider, "zai") {
+        return None;
+    }
+    // Fireworks writes `5p2`. A name without a version is an alias of the newest model.
+    let mut numbers = rest.split(['.', 'p', '-', 'v']).map(str::parse::<u32>);
+    let mut number = || numbers.next()?.ok();
+    let version = number().map_or((u32::MAX, 0), |major| (major, number().unwrap_or(0)));
+    let mut least = Reasoning::default();
+    match version {
+        _ if version < (4, 5) => return None,
+        _ if version >= (5, 3) => least.effort = Some(Effort::Low.as_str()),
+        _ if is_fireworks => least.effort = Some(Effort::None.as_str()),
+        _ => least.thinking = Some(Thinking { kind: "disabled" }),
+    }
+    Some(least)
 }
 
 fn of_openai(

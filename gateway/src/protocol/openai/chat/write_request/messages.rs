@@ -97,7 +97,12 @@ pub(super) fn write<'a>(
             Role::Assistant => conversation.answer(message)?,
         }
     }
-    let drafts = arranged(conversation.drafts, provider);
+    let mut drafts = arranged(conversation.drafts, provider);
+    let needs_user_last = provider == Provider::Mistral || gemini::needs_user_last(model);
+    let is_answer = |last: &Draft<'_>| last.role == "assistant" && last.calls.is_empty();
+    if needs_user_last && drafts.last().is_some_and(is_answer) {
+        drafts.push(Draft::new("user", vec![Part::text("Continue.")]));
+    }
     // DeepSeek ignores the reasoning of conversations without calls.
     let with_reasoning =
         provider == Provider::DeepSeek && drafts.iter().any(|draft| !draft.calls.is_empty());
@@ -129,10 +134,6 @@ fn arranged(mut drafts: Vec<Draft<'_>>, provider: Provider) -> Vec<Draft<'_>> {
             }
             _ => arranged.push(draft),
         }
-    }
-    let is_answer = |last: &Draft<'_>| last.role == "assistant" && last.calls.is_empty();
-    if provider == Provider::Mistral && arranged.last().is_some_and(is_answer) {
-        arranged.push(Draft::new("user", vec![Part::text("Continue.")]));
     }
     arranged
 }
