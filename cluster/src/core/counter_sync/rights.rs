@@ -454,11 +454,57 @@ impl CounterSync {
             let states = cells.flat_map(|cells| cells.of(slot));
             let states = states.filter(|(epoch, state)| counts(*epoch) || state.held > 0);
             let amounts = states.map(|(_, state)| counted(state.amounts(), true));
-            return amounts.fold(0, u64::saturating_add);
+            // What it settles after a handover is in the cells beside its reservation.
+            return amounts.fold(0, u64::saturating_add).min(announced.held);
         }
         match self.has_ended(process) {
             true => announced.held,
             false => announced.held.max(announced.used),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use policy::CounterTable;
+
+    use super::*;
+
+    const NOW: Timestamp = Timestamp(1_800_000_000_000);
+    const COUNTER: &str = "team/a/requests/1h/fixed";
+
+    #[test]
+    fn what_is_settled_after_a_handover_counts_once() {
+        let run = |boot| Origin {
+            node: NodeKey(1),
+            boot,
+        };
+        let table = Arc::new(CounterTable::tracking());
+        let mut sync = CounterSync::new(run(2), table, Duration::ZERO);
+        let id: CounterId = COUNTER.parse().unwrap();
+        let announced = format!("rights/announced/{COUNTER}");
+        // The last one comes from the store: all streams have ended, with 25 of 30.
+        for (name, ver, used, held) in [
+            (COUNTER, 1, 10, 30),
+            (&announced, 2, 0, 40),
+            (ENDED, 3, AFTER_USAGE, 0),
+            (COUNTER, 0, 35, 0),
+        ] {
+            let cell = WireCell {
+                counter: name.into(),
+                epoch: id.epoch(NOW),
+                ver,
+                used,
+                held,
+                expires_at: NOW.plus(Duration::from_secs(60)),
+            };
+            sync.merge(run(1), &cell, NOW).unwrap();
+        }
+        sync.store.advance(run(1), 3);
+        assert!(sync.is_fully_known(run(1)));
+        let unreported = sync.unreported(sync.find(COUNTER).unwrap(), &id, None, NOW);
+        assert_eq!(unreported[&run(1)].amount, 5);
     }
 }
