@@ -22,6 +22,7 @@ mod tests;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use policy::{Counter, Enforcement};
 
@@ -29,6 +30,7 @@ use self::balance::Holder;
 use self::cell_name::{RightsCell, RightsCellKind};
 use self::term::Term;
 use crate::cell::{Amounts, Slot};
+use crate::core::limit_shares::RETURNS_WITHIN;
 use crate::core::limits::state::PeerReachability;
 use crate::core::{Core, Now};
 use crate::message::CAP_RIGHTS;
@@ -36,6 +38,9 @@ use crate::origin::NodeKey;
 
 /// Most counters whose rights a node gives away when it stops.
 const MOST_HANDED_OVER: usize = 100_000;
+
+/// The others have the share of a node this long after it has shut down, at the latest.
+const REMOVED_WITHIN: Duration = RETURNS_WITHIN.saturating_add(Duration::from_secs(10));
 
 /// A node with a share of strict limits, or with usage.
 #[derive(Debug)]
@@ -94,10 +99,15 @@ impl Core {
                 continue;
             };
             let holders = self.holders(slot, &counter, limit, term, &peers, now);
-            let heir = balance::hand_over(counter.text(), self.config.me.node, holders);
+            let heir = balance::hand_over(counter.text(), self.config.me.node, holders.clone());
             let keeps_rights = !counter.id().is_long() || self.keeps_share(now.mono);
             if let Some((to, amount)) = heir.filter(|_| self.draining && keeps_rights) {
                 self.give(&counter, limit, to, term, amount, now);
+            }
+            // Otherwise they would return to this node before the others have its share.
+            let ends_soon = counter.id().slides() && term.until < now.wall.plus(REMOVED_WITHIN);
+            if self.draining && keeps_rights && ends_soon {
+                self.renew_rights(slot, &counter, limit, term, &holders, now);
             }
             let used = counter.own_total(now.wall);
             self.publish_announcement(&counter, term, used, now);

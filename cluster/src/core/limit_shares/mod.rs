@@ -35,7 +35,7 @@ const MARGIN: Duration = Duration::from_secs(30);
 const WITHOUT_STORE: u32 = 6;
 
 /// How long the share of a node that has shut down waits for its return.
-const RETURNS_WITHIN: Duration = Duration::from_secs(60);
+pub(super) const RETURNS_WITHIN: Duration = Duration::from_secs(60);
 
 /// Longest wait of a new node for its share before it serves.
 const AWAITED: Duration = Duration::from_secs(10);
@@ -507,19 +507,23 @@ impl Core {
         if live.contains_key(&node.name) {
             return Presence::Live;
         }
-        let rows = node
-            .keys
-            .iter()
-            .filter_map(|key| self.heartbeats.age(*key, now));
-        let Some((age, departed)) = rows.min() else {
+        let newest_row = |node: &AssignedNode| {
+            let keys = node.keys.iter();
+            keys.filter_map(|key| self.heartbeats.age(*key, now)).min()
+        };
+        let Some((age, departed)) = newest_row(node) else {
             return Presence::Unreachable;
         };
         // Without any node that could return the rights, there is nothing to wait for.
         let assignment = self.limit_shares.assignment.iter();
-        let mut others = assignment.flat_map(|assignment| &assignment.nodes);
-        let any_live = others.any(|other| live.contains_key(&other.name));
+        let others = assignment.flat_map(|assignment| &assignment.nodes);
+        let (running, away): (Vec<_>, Vec<_>) = others.partition(|it| live.contains_key(&it.name));
         if departed {
-            return match any_live && age < RETURNS_WITHIN {
+            // Nodes that have shut down are removed together. One that is still awaited could not
+            // confirm the change, and until then no node would have the share of this one.
+            let mut rows = away.into_iter().filter_map(newest_row);
+            let is_awaited = rows.any(|(age, departed)| departed && age < RETURNS_WITHIN);
+            return match !running.is_empty() && is_awaited {
                 true => Presence::Unreachable,
                 false => Presence::Departed,
             };

@@ -204,6 +204,42 @@ fn simulation_of_a_sliding_limit_refuses_little_after_a_rolling_restart() {
     }
 }
 
+/// Nodes leave shortly before the end of a term, and stay away. What they have used in the last
+/// window is missing until they are removed, which matters if two leave.
+#[test]
+fn simulation_of_a_sliding_limit_refuses_little_after_a_scale_down() {
+    let limit = LimitSpec {
+        enforcement: Enforcement::Strict,
+        ..LimitSpec::requests(LimitOwner::Team, "1m", 240.0)
+    };
+    for (left, count, most_percent) in [(120, 1, 1), (95, 2, 22)] {
+        let left = Duration::from_secs(left);
+        let lasts = left + LASTS * 4;
+        let mut scenario = scenario_with(limit.clone(), 3, 3, lasts);
+        scenario.load.rate = 3.0;
+        let at = |nth: usize| left + Duration::from_secs(45 * nth as u64);
+        let leaves = (0..count).map(|nth| (at(nth), Operation::Leave { node: 2 - nth }));
+        scenario.operations = leaves.collect();
+        let mut world = World::new(scenario);
+        world.run_until(left);
+        let before = (world.observations.admitted, world.observations.refused);
+        for nth in 0..count {
+            world.run_until(at(nth));
+            // Requests to nodes that have left are lost.
+            world.scenario.load.rate = 9.0 / (2 - nth) as f64;
+        }
+        world.run_until(lasts);
+        assert_eq!(world.violation, None);
+        let admitted = world.observations.admitted - before.0;
+        let refused = world.observations.refused - before.1;
+        println!("{count} after {left:?}: {refused} refused, {admitted} admitted");
+        assert!(
+            refused * 100 < admitted * most_percent,
+            "{count}: {refused}"
+        );
+    }
+}
+
 /// Only the store can know what was in flight at the crash.
 #[test]
 fn simulation_of_a_crash_before_a_restart_without_data_folders() {
