@@ -266,8 +266,8 @@ impl CounterSync {
         used_by.into_iter().map(unreported).collect()
     }
 
-    /// Makes the most that killed runs of this node have used a part of their announcements that the
-    /// store keeps. Returns the cells. Otherwise only disks and running nodes know it.
+    /// Copies the announcements of this node's killed runs into `used`, which the store keeps.
+    /// Otherwise only disks and running nodes know them. Returns the cells to write.
     pub(in crate::core) fn record_killed_runs(
         &mut self,
         slot: Slot,

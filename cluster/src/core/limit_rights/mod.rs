@@ -39,7 +39,7 @@ use crate::origin::NodeKey;
 /// Most counters whose rights a node gives away when it stops.
 const MOST_HANDED_OVER: usize = 100_000;
 
-/// The others have the share of a node this long after it has shut down, at the latest.
+/// Time from the shutdown of a node until the others have its share, unless another one follows.
 const REMOVED_WITHIN: Duration = RETURNS_WITHIN.saturating_add(Duration::from_secs(10));
 
 /// A node with a share of strict limits, or with usage.
@@ -111,7 +111,7 @@ impl Core {
             }
             let used = counter.own_total(now.wall);
             self.publish_announcement(&counter, term, used, now);
-            // The node forfeits nothing if it now loses its data folder.
+            // After a shutdown, a lost data folder forfeits no rights, so the store must have this.
             let killed = self
                 .counter_sync
                 .record_killed_runs(slot, counter.text(), term, now.wall);

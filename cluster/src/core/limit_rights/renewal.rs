@@ -42,7 +42,7 @@ impl Core {
         let reachable = holders.iter().filter(|holder| holder.reachable);
         let reachable: BTreeMap<NodeKey, &Holder> = reachable.map(|it| (it.node, it)).collect();
         let mut nodes = unrenewed.iter().flat_map(|((from, to), _)| [from, to]);
-        // Before the end of the term, this node leaves, and the others will renew no circles.
+        // Only a node that leaves renews earlier. The others will not renew circles through it.
         let renews_circles = term.is_ending(now.wall)
             && nodes.all(|node| reachable.contains_key(node))
             && rights.transfers.largest_in(term.index) <= limit.saturating_mul(MOST_RENEWED);
