@@ -240,18 +240,23 @@ fn simulation_of_a_sliding_limit_refuses_little_after_a_scale_down() {
     }
 }
 
+/// A strict limit of 9,000 requests per hour.
+fn hourly_limit(window: WindowKind) -> LimitSpec {
+    LimitSpec {
+        of: LimitOwner::Team,
+        unit: Unit::Requests,
+        every: "1h",
+        window,
+        amount: 9_000,
+        enforcement: Enforcement::Strict,
+    }
+}
+
 /// Only the store can know what was in flight at the crash.
 #[test]
 fn simulation_of_a_crash_before_a_restart_without_data_folders() {
     for window in [WindowKind::Fixed, WindowKind::Sliding] {
-        let limit = LimitSpec {
-            of: LimitOwner::Team,
-            unit: Unit::Requests,
-            every: "1h",
-            window,
-            amount: 9_000,
-            enforcement: Enforcement::Strict,
-        };
+        let limit = hourly_limit(window);
         let at = Duration::from_secs;
         let mut scenario = scenario_with(limit, 3, 3, at(130));
         let (node, with_host) = (1, false);
@@ -308,14 +313,7 @@ fn simulation_of_a_restart_without_data_folders_refuses_nothing() {
 #[test]
 fn simulation_of_a_limit_that_is_raised_after_all_data_folders_are_lost() {
     for window in [WindowKind::Fixed, WindowKind::Sliding] {
-        let limit = LimitSpec {
-            of: LimitOwner::Team,
-            unit: Unit::Requests,
-            every: "1h",
-            window,
-            amount: 9_000,
-            enforcement: Enforcement::Strict,
-        };
+        let limit = hourly_limit(window);
         let at = Duration::from_secs;
         let mut scenario = scenario_with(limit, 3, 3, at(120));
         let (with_host, keeps_key) = (false, false);
