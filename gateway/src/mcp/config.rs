@@ -40,8 +40,10 @@ pub struct McpServerConfig {
 pub enum McpConnection {
     /// Over HTTP.
     Http {
-        /// The URL of its endpoint.
+        /// The URL of its endpoint, without the query.
         url: Uri,
+        /// The query of that URL. Some servers expect their key in it.
+        query: Option<Secret>,
         /// True for the transport that the protocol had before streamable HTTP.
         is_sse: bool,
         /// Headers of each request.

@@ -79,6 +79,7 @@ impl HttpClient {
     ) -> Result<Option<Self>, UpstreamError> {
         let McpConnection::Http {
             url,
+            query,
             headers,
             sign_in,
             allow_private_addresses,
@@ -103,9 +104,12 @@ impl HttpClient {
             value.set_sensitive(true);
             Some((name.clone(), value))
         });
+        // The configuration has checked that both together are a URL.
+        let with_query = |query: &Secret| format!("{url}?{}", query.expose()).parse().ok();
+        let whole = query.as_ref().and_then(with_query);
         Ok(Some(HttpClient {
             endpoint,
-            url: url.clone(),
+            url: whole.unwrap_or_else(|| url.clone()),
             headers: Arc::new(headers.collect()),
             authorization,
             cookies: Arc::default(),
@@ -128,7 +132,7 @@ impl HttpClient {
         }
     }
 
-    /// The URL of the server's endpoint.
+    /// The URL of the server's endpoint. Its query may have a secret.
     pub(super) fn url(&self) -> &Uri {
         &self.url
     }
@@ -193,7 +197,7 @@ impl HttpClient {
 impl fmt::Debug for HttpClient {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("HttpClient")
-            .field("url", &self.url)
+            .field("host", &self.url.host())
             .finish_non_exhaustive()
     }
 }

@@ -388,9 +388,14 @@ async fn sweep(servers: Arc<ArcSwap<Servers>>, sessions: Arc<SessionTable>) {
 /// Returns true if both connections lead to the same server.
 fn is_same_address(one: &McpConnection, other: &McpConnection) -> bool {
     match (one, other) {
-        (McpConnection::Http { url: one, .. }, McpConnection::Http { url: other, .. }) => {
-            one == other
-        }
+        (
+            McpConnection::Http { url, query, .. },
+            McpConnection::Http {
+                url: other_url,
+                query: other_query,
+                ..
+            },
+        ) => url == other_url && query == other_query,
         (McpConnection::Stdio(one), McpConnection::Stdio(other)) => {
             one.program == other.program && one.args == other.args
         }

@@ -41,6 +41,7 @@ fn at(address: SocketAddr) -> McpServerConfig {
         name: "files".into(),
         connection: McpConnection::Http {
             url: url.parse::<Uri>().expect("a URL"),
+            query: None,
             is_sse: false,
             headers: Vec::new(),
             sign_in: McpSignIn::None,

@@ -390,3 +390,32 @@ fn a_connection_that_the_server_refuses_is_replaced() {
     let before = refuse();
     assert!(refuse() > before);
 }
+
+#[test]
+fn the_query_of_a_url_reaches_only_the_server() {
+    let server = files();
+    let mut conf = conf(&server, "", "mcp: {groups: [reading]}");
+    conf.more = conf.more.replace("/mcp\n", "/mcp?key=in-query\n");
+    let node = Node::start(&conf);
+    eventually("the tool is called", || {
+        let answer = node.ask(&call("files__read_file")).json();
+        answer.get("result").map(drop)
+    });
+    assert!(
+        server
+            .seen()
+            .iter()
+            .all(|it| it.path == "/mcp?key=in-query")
+    );
+    assert!(!node.process.log().contains("in-query"));
+}
+
+#[test]
+fn null_arguments_are_no_arguments() {
+    let server = files();
+    let node = node(&server, "", "mcp: {groups: [reading]}");
+    let params = json!({"name": "files__read_file", "arguments": null});
+    let answer = result(&node, &request("2025-11-25", "tools/call", params));
+    let text = answer["content"][0]["text"].as_str().unwrap();
+    assert!(text.starts_with("read_file"), "{answer}");
+}

@@ -11,7 +11,7 @@ use super::Checks;
 use super::mcp_access::patterns;
 use super::names::EntityNames;
 use super::provider::certificates;
-use super::url::parse_url;
+use super::url::{parse_url, parse_url_with_query};
 use crate::config::file::{self, AddressText, ConfigFile, McpAuthType, McpTransport};
 use crate::config::problem::FieldPath;
 use crate::config::reference::References;
@@ -103,9 +103,10 @@ fn over_http(
     }
     let headers = headers(checks, at, server);
     let sign_in = sign_in(checks, at, server);
-    let (url, allow_private_addresses) = url(checks, &at.key("url"), server)?;
+    let (url, query, allow_private_addresses) = url(checks, &at.key("url"), server)?;
     Some(McpConnection::Http {
         url,
+        query,
         is_sse: server.transport == McpTransport::Sse,
         headers,
         sign_in,
@@ -114,23 +115,27 @@ fn over_http(
     })
 }
 
-/// The URL, and whether it may have a private address.
-fn url(checks: &mut Checks<'_>, at: &FieldPath, server: &file::McpServer) -> Option<(Uri, bool)> {
+/// The URL, its query, and whether it may have a private address.
+fn url(
+    checks: &mut Checks<'_>,
+    at: &FieldPath,
+    server: &file::McpServer,
+) -> Option<(Uri, Option<Secret>, bool)> {
     let stand_in = Uri::from_static("https://unread.invalid");
     let Some(text) = checks.read(at, &server.url.0) else {
-        return Some((stand_in, false));
+        return Some((stand_in, None, false));
     };
     // Whoever writes the file may name this machine. A name that resolves to it is not enough.
     let names_loopback = |uri: Uri| uri.host().is_some_and(is_loopback_host);
     let allow_private = server
         .allow_private_addresses
         .unwrap_or_else(|| !checks.is_of_api(at) && text.parse().is_ok_and(names_loopback));
-    match parse_url(&text, allow_private) {
-        Ok(uri) => {
+    match parse_url_with_query(&text, allow_private) {
+        Ok((uri, query)) => {
             if uri.scheme_str() == Some("http") && !allow_private {
                 checks.warning(at, "requests and credentials are sent unencrypted");
             }
-            Some((uri, allow_private))
+            Some((uri, query, allow_private))
         }
         Err(message) => {
             checks.problem(at, message);

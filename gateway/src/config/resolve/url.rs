@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use http::Uri;
 
-use crate::upstream::{EgressRule, is_loopback_host};
+use crate::upstream::{EgressRule, Secret, is_loopback_host};
 
 /// Parses a base URL. Errors never contain the text, which may include a password.
 pub(super) fn parse_url(text: &str, allow_private: bool) -> Result<Uri, &'static str> {
@@ -41,4 +41,19 @@ pub(super) fn parse_url(text: &str, allow_private: bool) -> Result<Uri, &'static
         ),
         (true, true) => Err("is a cloud metadata address, which is always blocked"),
     }
+}
+
+/// Parses a URL that may have a query. The query is returned apart, so that no log shows it.
+pub(super) fn parse_url_with_query(
+    text: &str,
+    allow_private: bool,
+) -> Result<(Uri, Option<Secret>), &'static str> {
+    let Some((base, query)) = text.split_once('?') else {
+        return Ok((parse_url(text, allow_private)?, None));
+    };
+    let uri = parse_url(base, allow_private)?;
+    if query.contains('#') || text.parse::<Uri>().is_err() {
+        return Err("has a query with characters that must be percent-encoded");
+    }
+    Ok((uri, Some(Secret::new(query.to_owned()))))
 }

@@ -26,6 +26,7 @@ use pingora_core::protocols::http::ServerSession;
 use rmcp::transport::streamable_http_server::session::never::NeverSessionManager;
 use rmcp::transport::streamable_http_server::{StreamableHttpServerConfig, StreamableHttpService};
 use serde::Deserialize;
+use serde_json::Value;
 
 use self::gateway_server::GatewayServer;
 pub(super) use self::key_tools::KeyTools;
@@ -37,7 +38,7 @@ use super::context::RequestContext;
 use super::relay::cut_off;
 use super::request_error::{RequestError, client_disconnected};
 use crate::clock;
-use crate::protocol::{Endpoint, to_unicode};
+use crate::protocol::{Endpoint, json_view, to_unicode};
 use crate::telemetry::FinishedRequest;
 
 /// The request that stays open for notifications.
@@ -73,6 +74,10 @@ pub(super) async fn serve(
     if method == LISTEN {
         ctx.stop_counting();
     }
+    let body = match method == CALL {
+        true => without_null_arguments(&body).unwrap_or(body),
+        false => body,
+    };
     let request = request(session, body);
     let call = CallContext::new(ctx, caller.clone());
     let server = GatewayServer::new(call, request.headers().clone());
@@ -95,6 +100,18 @@ pub(super) async fn serve(
         log(ctx, &caller, &method, status);
     }
     Ok(())
+}
+
+/// Clients in Go and Python write `"arguments": null` for a tool without any, which `rmcp` refuses.
+fn without_null_arguments(body: &[u8]) -> Option<Bytes> {
+    let arguments = json_view::field(json_view::field(body, b"params")?, b"arguments")?;
+    if arguments != b"null" {
+        return None;
+    }
+    let mut message: Value = serde_json::from_slice(body).ok()?;
+    let params = message.get_mut("params")?.as_object_mut()?;
+    params.remove("arguments");
+    Some(message.to_string().into())
 }
 
 /// The client's request as `rmcp` reads it.
