@@ -42,8 +42,9 @@ pub(crate) fn text_len(value: &[u8]) -> u64 {
 }
 
 /// A number of tokens. Fractions are cut off, negative numbers are 0, and what
-/// is larger than `u64` saturates.
+/// is larger than `u64` saturates. Some servers write it as a string.
 pub(crate) fn count(value: &[u8]) -> Option<u64> {
+    let value = text(value).unwrap_or(value);
     let first = value.first()?;
     if !first.is_ascii_digit() && *first != b'-' {
         return None;

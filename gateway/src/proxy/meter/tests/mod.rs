@@ -410,7 +410,7 @@ fn what_is_not_one_json_object_reports_nothing() {
         "{\"usage\":{\"prompt_tokens\":1},\"a\" 1}",
         "{\"usage\":null}",
         "{\"usage\":{}}",
-        "{\"usage\":{\"prompt_tokens\":\"1\"}}",
+        "{\"usage\":{\"prompt_tokens\":\"one\"}}",
         "{\"usage\":17}",
         "{\"a\":{\"usage\":{\"prompt_tokens\":1}}}",
     ];
@@ -463,6 +463,8 @@ fn odd_usage_is_read_with_care() {
     assert_eq!(chat(beside), Some(usage(10, 0, 0, 5, 100)));
     let silent = r#"{"prompt_tokens":10,"completion_tokens":5,"total_tokens":20}"#;
     assert_eq!(chat(silent), Some(usage(10, 0, 0, 5, 5)));
+    let quoted = r#"{"prompt_tokens":"10","completion_tokens":"5"}"#;
+    assert_eq!(chat(quoted), Some(usage(10, 0, 0, 5, 0)));
     let more_cached_than_sent = r#"{"prompt_tokens":10,"completion_tokens":0,
         "prompt_tokens_details":{"cached_tokens":99,"cache_write_tokens":99}}"#;
     assert_eq!(chat(more_cached_than_sent), Some(usage(0, 10, 0, 0, 0)));
