@@ -167,6 +167,7 @@ impl ProviderErrorBody {
                 "final block in an assistant message cannot be `thinking`",
                 "blocks in the latest assistant message cannot be modified",
                 "expected an id that begins with",
+                ".content': array too long. expected an array with maximum length 0",
                 "thought signature",
             ])
     }
@@ -178,9 +179,23 @@ impl ProviderErrorBody {
             || self.mentions(&["permission to access the file"])
     }
 
+    /// Returns true if an error with this status says that the model is unknown or retired.
+    pub(crate) fn is_about_unknown_model(&self, status: StatusCode) -> bool {
+        status == StatusCode::GONE
+            || self.names(&[
+                "model_not_found",
+                "model_decommissioned",
+                "deploymentnotfound",
+            ])
+            // The second is OpenRouter's.
+            || status == StatusCode::NOT_FOUND && self.mentions(&["model", "no endpoints found"])
+    }
+
     /// Returns true if the request is larger than the account's limit of tokens per minute.
     pub(crate) fn exceeds_rate_limit(&self) -> bool {
         self.names(&["rate_limit_exceeded"]) && self.mentions(&["request too large"])
+            // Bedrock has the status 400 for it.
+            || self.mentions(&["exceeds the service quota"])
     }
 
     /// Returns true if the account has credit only for smaller requests.

@@ -120,12 +120,14 @@ impl ProviderError {
         self.category == ErrorCategory::Request && self.said.is_about_reasoning()
     }
 
-    /// Returns true if another account may accept the request: it has the objects or can read the
-    /// reasoning of the conversation, or its limit of tokens per minute is larger than the request.
+    /// Returns true if another account may accept the request: it has the model or the objects, it
+    /// can read the reasoning of the conversation, or its limit of tokens per minute is larger than
+    /// the request.
     pub(super) fn needs_other_account(&self) -> bool {
         let said = &self.said;
         self.category == ErrorCategory::Request
-            && (said.is_about_unknown_object()
+            && (said.is_about_unknown_model(self.status)
+                || said.is_about_unknown_object()
                 || said.is_about_reasoning()
                 || said.exceeds_rate_limit())
     }

@@ -337,6 +337,11 @@ fn reasoning_that_another_account_signed_is_left_out_of_a_second_attempt() {
     let upstream = Upstream::start(|exchange| {
         let error = match exchange.seen.json().to_string() {
             sent if sent.contains("gAAAA") => json!({"code": "invalid_encrypted_content"}),
+            sent if sent.contains("reasoning_text") => {
+                let message = "Invalid 'input[0].content': array too long. Expected an array with \
+                               maximum length 0, but got an array with length 1 instead.";
+                json!({"message": message})
+            }
             sent if sent.contains("c2ln") => {
                 json!({"message": "messages.1.content.0: Invalid `signature` in `thinking` block"})
             }
@@ -353,8 +358,12 @@ fn reasoning_that_another_account_signed_is_left_out_of_a_second_attempt() {
     let thought = json!({"type": "thinking", "thinking": "plan", "signature": "c2ln"});
     let messages = json!([asked, {"role": "assistant", "content": [thought]}, asked]);
     let message = json!({"model": "claude-haiku-4-5", "max_tokens": 5, "messages": messages});
+    let mut in_text = responses("reasoning");
+    let content = json!([{"type": "reasoning_text", "text": "plan"}]);
+    in_text["input"][0] = json!({"type": "reasoning", "summary": [], "content": content});
     for (path, body, status, attempts) in [
         ("/v1/responses", responses("reasoning"), 200, 2),
+        ("/v1/responses", in_text, 200, 2),
         (MESSAGES, message, 200, 2),
         // It is the conversation itself.
         ("/v1/responses", responses("compaction"), 400, 1),
@@ -373,6 +382,10 @@ fn a_request_that_only_another_account_accepts_goes_to_the_next_key() {
         (404, json!({"message": "Container with id 'c' not found."})),
         (404, json!({"message": "Item with id 'msg_1' not found."})),
         (400, json!({"code": "invalid_encrypted_content"})),
+        (404, json!({"code": "model_not_found"})),
+        (404, json!({"message": "model: claude-2"})),
+        (410, json!({"message": "It has reached its end of life."})),
+        (400, json!({"message": "This exceeds the service quota."})),
         (413, too_large.clone()),
         (429, too_large),
     ] {

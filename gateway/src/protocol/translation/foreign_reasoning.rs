@@ -40,8 +40,14 @@ pub(crate) fn without_signed_reasoning(endpoint: Endpoint, body: &[u8]) -> Optio
 
 fn without_items(body: &[u8]) -> Option<String> {
     let is_signed = |item: &[u8]| view::field(item, b"encrypted_content").is_some_and(view::is_set);
-    let is_refused =
-        |item: &[u8]| has_type(item, &["reasoning"]) && (is_signed(item) || has_foreign_id(item));
+    // Servers of open models return their reasoning as text, which OpenAI does not take.
+    let has_text = |item: &[u8]| {
+        view::field(item, b"content").is_some_and(|it| view::items(it).next().is_some())
+    };
+    let is_refused = |item: &[u8]| {
+        has_type(item, &["reasoning"])
+            && (is_signed(item) || has_foreign_id(item) || has_text(item))
+    };
     let mut items = view::items(view::field(body, b"input")?);
     items.find(|item| is_refused(item) || has_foreign_id(item))?;
     with_items(body, "input", |item| {
