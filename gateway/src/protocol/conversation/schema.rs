@@ -87,7 +87,7 @@ pub(crate) fn add_items(schema: &mut JsonObject<'_>) {
 }
 
 /// Repairs what tools of MCP servers often have and providers refuse: the tuples of draft 7, which
-/// Zod writes, and the `null` that Go writes for an empty list.
+/// Zod writes, and the `null` that Go writes for an empty list or map.
 pub(crate) fn repair_tools(request: &mut Request) {
     for text in [r#""items":["#, r#""items": ["#] {
         edit_tools(request, text, |schema| {
@@ -99,13 +99,20 @@ pub(crate) fn repair_tools(request: &mut Request) {
             }
         });
     }
-    for text in [r#""required":null"#, r#""required": null"#] {
+    for text in [
+        r#""required":null"#,
+        r#""required": null"#,
+        r#""properties":null"#,
+        r#""properties": null"#,
+    ] {
         edit_tools(request, text, |schema| {
-            if !schema
-                .value("required")
-                .is_some_and(|it| it.starts_with('['))
-            {
-                schema.retain(|name| name != "required");
+            for (keyword, opening) in [("required", '['), ("properties", '{')] {
+                if !schema
+                    .value(keyword)
+                    .is_some_and(|it| it.starts_with(opening))
+                {
+                    schema.retain(|name| name != keyword);
+                }
             }
         });
     }

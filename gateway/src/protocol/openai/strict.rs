@@ -1,12 +1,50 @@
-//! The schemas that OpenAI enforces: objects, and without optional properties if they are strict.
+//! The schemas that OpenAI enforces: objects, and only a subset of JSON Schema if they are strict.
 
 use serde_json::Value;
 use serde_json::value::RawValue;
 
 use crate::protocol::conversation::{
-    Content, Message, Notes, OutputFormat, Request, Role, ToolKind,
+    Content, Message, Notes, OutputFormat, Request, Role, ToolKind, schema,
 };
-use crate::protocol::json_view as view;
+use crate::protocol::{JsonObject, json_view as view};
+
+/// The values of `format` that a strict schema may have.
+const FORMATS: [&str; 9] = [
+    "date-time",
+    "time",
+    "date",
+    "duration",
+    "email",
+    "hostname",
+    "ipv4",
+    "ipv6",
+    "uuid",
+];
+
+/// The keywords of a strict schema that have no schema in them, and any value.
+const PLAIN_KEYWORDS: [&str; 21] = [
+    "type",
+    "enum",
+    "const",
+    "required",
+    "pattern",
+    "format",
+    "multipleOf",
+    "minimum",
+    "maximum",
+    "exclusiveMinimum",
+    "exclusiveMaximum",
+    "minLength",
+    "maxLength",
+    "minItems",
+    "maxItems",
+    "title",
+    "description",
+    "default",
+    "examples",
+    "$schema",
+    "$id",
+];
 
 /// Asks in a system message for output whose schema is not that of an object, such as a list.
 pub(crate) fn prompt_for_other_schemas(request: &mut Request, notes: &mut Notes) {
@@ -35,10 +73,10 @@ pub(super) fn is_of_object(schema: &RawValue) -> bool {
     view::field(schema.get().as_bytes(), b"type") == Some(b"\"object\"")
 }
 
-/// Makes only those schemas strict that OpenAI accepts as such.
+/// Adapts strict schemas to OpenAI's subset. Those that do not fit are no longer strict.
 pub(crate) fn relax_schemas(request: &mut Request, notes: &mut Notes) {
     if let OutputFormat::JsonSchema { schema, strict, .. } = &mut request.format {
-        relax(schema, strict, "response_format.strict", notes);
+        relax(schema, strict, "response_format", notes);
         // The default of the Responses API is strict.
         strict.get_or_insert(false);
     }
@@ -48,33 +86,80 @@ pub(crate) fn relax_schemas(request: &mut Request, notes: &mut Notes) {
             strict,
         } = &mut tool.kind
         {
-            relax(schema, strict, "tools[].strict", notes);
+            relax(schema, strict, "tools[]", notes);
         }
     }
 }
 
-fn relax(schema: &RawValue, strict: &mut Option<bool>, field: &str, notes: &mut Notes) {
-    let parsed = || serde_json::from_str(schema.get());
-    if *strict == Some(true) && parsed().is_ok_and(|schema| has_optional(&schema)) {
+fn relax(schema: &mut Box<RawValue>, strict: &mut Option<bool>, field: &str, notes: &mut Notes) {
+    if *strict != Some(true) {
+        return;
+    }
+    let mut adapted = schema.clone();
+    let loses_format = schema::edit(&mut adapted, "\"format\"", remove_unknown_format);
+    schema::edit(&mut adapted, "\"allOf\"", rename_single_all_of);
+    schema::edit(&mut adapted, "\"$ref\"", isolate_reference);
+    if !serde_json::from_str(adapted.get()).is_ok_and(|it| is_enforceable(&it)) {
         *strict = Some(false);
-        notes.ignore(field);
+        return notes.ignore(&format!("{field}.strict"));
+    }
+    *schema = adapted;
+    if loses_format {
+        notes.ignore(&format!("{field}.format"));
     }
 }
 
-/// Returns true if an object at any depth requires fewer properties than it has.
-fn has_optional(schema: &Value) -> bool {
-    let fields = match schema {
-        Value::Array(schemas) => return schemas.iter().any(has_optional),
-        Value::Object(fields) => fields,
-        _ => return false,
+fn remove_unknown_format(schema: &mut JsonObject<'_>) {
+    let format = schema.text("format");
+    if format.is_some_and(|it| !FORMATS.contains(&it.as_str())) {
+        schema.take("format");
+    }
+}
+
+/// With one branch, `anyOf` means the same.
+fn rename_single_all_of(schema: &mut JsonObject<'_>) {
+    let branches = schema.items("allOf");
+    if branches.len() == 1 && schema.value("anyOf").is_none() {
+        schema.take("allOf");
+        schema.set_items("anyOf", &branches);
+    }
+}
+
+/// `$ref` must stand alone, but Pydantic writes the description of a field beside it.
+fn isolate_reference(schema: &mut JsonObject<'_>) {
+    if schema.iter().count() > 1
+        && schema.value("anyOf").is_none()
+        && let Some(reference) = schema.take("$ref")
+    {
+        schema.set("anyOf", format!(r#"[{{"$ref":{reference}}}]"#));
+    }
+}
+
+/// Returns true if a schema is in the subset that OpenAI documents for structured outputs.
+fn is_enforceable(schema: &Value) -> bool {
+    let Value::Object(keywords) = schema else {
+        return false;
     };
+    if keywords.contains_key("$ref") {
+        return keywords.len() == 1;
+    }
+    let kind = &schema["type"];
+    let is_object = kind == "object"
+        || kind
+            .as_array()
+            .is_some_and(|it| it.contains(&"object".into()));
     let required = schema["required"].as_array().map_or(0, Vec::len);
-    fields
-        .iter()
-        .any(|(name, value)| match (name.as_str(), value) {
-            ("properties", Value::Object(properties)) => {
-                required < properties.len() || properties.values().any(has_optional)
-            }
-            _ => has_optional(value),
-        })
+    let is_supported = |(name, value): (&String, &Value)| match (name.as_str(), value) {
+        ("properties", Value::Object(all)) if required < all.len() => false,
+        ("properties" | "$defs" | "definitions", Value::Object(all)) => {
+            all.values().all(is_enforceable)
+        }
+        ("anyOf", Value::Array(all)) => all.iter().all(is_enforceable),
+        ("items", items) => is_enforceable(items),
+        ("additionalProperties", allowed) => allowed == false,
+        (name, _) => PLAIN_KEYWORDS.contains(&name),
+    };
+    (!kind.is_null() || keywords.contains_key("anyOf"))
+        && (!is_object || keywords.contains_key("additionalProperties"))
+        && keywords.iter().all(is_supported)
 }

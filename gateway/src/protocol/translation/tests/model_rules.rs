@@ -156,12 +156,15 @@ fn tools_are_repaired() {
     let at = json!({"type": "array", "items": [number, number], "additionalItems": false});
     let schema = json!({"type": "object", "properties": {"at": at}, "required": null});
     let tool = json!({"type": "function", "function": {"name": "pin", "parameters": schema}});
-    let body = json!({"messages": [say("user", "a")], "tools": [tool, tool]});
+    let bare = json!({"name": "ls", "parameters": {"type": "object", "properties": null}});
+    let bare = json!({"type": "function", "function": bare});
+    let body = json!({"messages": [say("user", "a")], "tools": [tool, tool, bare]});
     let at = json!({"type": "array", "prefixItems": [number, number], "items": {}});
     let schema = json!({"type": "object", "properties": {"at": at}});
     let found = sent(ChatCompletions, body, Messages, CLAUDE);
-    assert_eq!(found["tools"].as_array().unwrap().len(), 1);
+    assert_eq!(found["tools"].as_array().unwrap().len(), 2);
     assert_eq!(found["tools"][0]["input_schema"], schema);
+    assert_eq!(found["tools"][1]["input_schema"]["properties"], json!({}));
 }
 
 #[test]
@@ -189,5 +192,53 @@ fn gemini_gets_signatures_behind_a_relay() {
             is_signed,
             "{found}"
         );
+    }
+}
+
+#[test]
+fn schemas_are_strict_at_openai_only_within_its_subset() {
+    let (text, reference) = (json!({"type": "string"}), json!({"$ref": "#/$defs/t"}));
+    let object = |property: &Value| {
+        json!({"type": "object", "properties": {"format": property}, "required": ["format"],
+            "additionalProperties": false, "$defs": {"t": text}})
+    };
+    let date = json!({"type": ["string", "null"], "format": "date"});
+    for (given, enforced) in [
+        (date.clone(), Some(date)),
+        (reference.clone(), Some(reference.clone())),
+        (
+            json!({"type": "string", "format": "uri"}),
+            Some(text.clone()),
+        ),
+        (
+            json!({"$ref": "#/$defs/t", "description": "d"}),
+            Some(json!({"anyOf": [reference], "description": "d"})),
+        ),
+        (json!({"allOf": [text]}), Some(json!({"anyOf": [text]}))),
+        (json!({"allOf": [text, text]}), None),
+        (
+            json!({"oneOf": [text, {"type": "string", "format": "uri"}]}),
+            None,
+        ),
+        (json!({"type": "object", "properties": {}}), None),
+        (
+            json!({"type": "object", "additionalProperties": text}),
+            None,
+        ),
+        (json!({"type": "array", "items": {}}), None),
+    ] {
+        let tool = json!({"name": "a", "strict": true, "input_schema": object(&given)});
+        let config = json!({"format": {"type": "json_schema", "schema": object(&given)}});
+        let body =
+            json!({"messages": [say("user", "a")], "tools": [tool], "output_config": config});
+        let found = sent(Messages, body, Responses, "gpt-5.5");
+        let expected = object(enforced.as_ref().unwrap_or(&given));
+        for (of, schema) in [
+            (&found["tools"][0], "parameters"),
+            (&found["text"]["format"], "schema"),
+        ] {
+            assert_eq!(of["strict"], enforced.is_some(), "{given}");
+            assert_eq!(of[schema], expected);
+        }
     }
 }

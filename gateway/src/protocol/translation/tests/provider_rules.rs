@@ -150,9 +150,14 @@ fn claude_at_bedrock_gets_up_to_four_cache_points() {
 #[test]
 fn a_schema_with_optional_properties_is_not_strict_at_openai() {
     for (required, is_strict) in [(json!(["a", "b"]), true), (json!(["a"]), false)] {
-        let inner = json!({"properties": {"a": {}, "b": {}}, "required": required});
-        let properties = json!({"list": {"items": inner}});
-        let schema = json!({"type": "object", "properties": properties, "required": ["list"]});
+        let object = |properties: Value, required: Value| {
+            json!({"type": "object", "properties": properties, "required": required,
+                "additionalProperties": false})
+        };
+        let text = json!({"type": "string"});
+        let inner = object(json!({"a": text, "b": text}), required);
+        let list = json!({"type": "array", "items": inner});
+        let schema = object(json!({"list": list}), json!(["list"]));
         let body = json!({"messages": [say("user", "hi")],
             "tools": [{"name": "ls", "input_schema": schema, "strict": true}],
             "output_config": {"format": {"type": "json_schema", "schema": schema}}});
