@@ -47,6 +47,9 @@ pub(crate) enum Frame {
     /// A version vector: for each known origin the version up to which the sender has all cells.
     /// The receiver responds with the missing cells.
     Digest(Vec<(Origin, u64)>),
+    /// The sender has no link to these origins, and has their cells up to these versions. The
+    /// receiver forwards newer ones as they arrive, for a short time.
+    Relay(Vec<(Origin, u64)>),
     /// Everything that the receiver's first digest requested has been sent.
     CaughtUp,
     Cells(CellBatch),

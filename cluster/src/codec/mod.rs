@@ -75,7 +75,11 @@ pub(crate) struct FrameDecoder {
 /// wire.
 pub(crate) fn weight(frame: &wire::Frame) -> usize {
     let items = match &frame.body {
-        Some(Body::Digest(wire::Digest { seen }) | Body::Ack(wire::Ack { seen })) => seen.len(),
+        Some(
+            Body::Digest(wire::Digest { seen })
+            | Body::Relay(wire::Relay { seen })
+            | Body::Ack(wire::Ack { seen }),
+        ) => seen.len(),
         Some(Body::Cells(batch)) => batch.cells.len(),
         Some(Body::Entities(batch)) => batch.entities.len(),
         Some(Body::Revocations(batch)) => 2 * batch.revocations.len(),
@@ -122,6 +126,9 @@ fn body_of(frame: Frame) -> Result<Body, CellBatch> {
         Frame::Cells(batch) => return Err(batch),
         Frame::Hello(hello) => Body::Hello(hello_to(hello)),
         Frame::Digest(seen) => Body::Digest(wire::Digest {
+            seen: seen_to(seen),
+        }),
+        Frame::Relay(seen) => Body::Relay(wire::Relay {
             seen: seen_to(seen),
         }),
         Frame::CaughtUp => Body::CaughtUp(wire::CaughtUp {}),
@@ -225,6 +232,7 @@ impl FrameDecoder {
         let frame = match body {
             Body::Hello(hello) => Frame::Hello(hello_from(hello)?),
             Body::Digest(wire::Digest { seen }) => Frame::Digest(seen_from(seen)?),
+            Body::Relay(wire::Relay { seen }) => Frame::Relay(seen_from(seen)?),
             Body::CaughtUp(wire::CaughtUp {}) => Frame::CaughtUp,
             Body::Cells(batch) => Frame::Cells(self.texts.decode(batch)?),
             Body::Ack(wire::Ack { seen }) => Frame::Ack(seen_from(seen)?),

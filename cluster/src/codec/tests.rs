@@ -170,6 +170,7 @@ fn frame() -> impl Strategy<Value = Frame> {
     prop_oneof![
         hello().prop_map(Frame::Hello),
         seen().prop_map(Frame::Digest),
+        seen().prop_map(Frame::Relay),
         Just(Frame::CaughtUp),
         cells().prop_map(Frame::Cells),
         seen().prop_map(Frame::Ack),

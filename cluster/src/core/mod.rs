@@ -38,6 +38,7 @@ use rand::{RngExt, SeedableRng};
 
 pub(crate) use self::clock::STEP_MS;
 pub(crate) use self::counter_sync::cell_expiry::is_ahead;
+pub(crate) use self::counter_sync::settled::settled_cell;
 pub use self::effect::{ClusterEvent, Diagnosis};
 pub(crate) use self::effect::{Effect, StoreRequest};
 pub use self::input::Command;
@@ -137,6 +138,7 @@ pub(crate) struct Core {
     next_maintenance: Duration,
     next_digest: Duration,
     hurried_digests: u32,
+    next_relay_request: Duration,
     effects: Vec<Effect>,
 }
 
@@ -189,6 +191,7 @@ impl Core {
             next_maintenance: mono,
             next_digest: mono + peer_links::DIGEST_EVERY,
             hurried_digests: 0,
+            next_relay_request: mono,
             effects: Vec::new(),
             rng,
             config,

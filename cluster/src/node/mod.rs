@@ -18,6 +18,7 @@ use self::startup::{InitialCells, OpenedStore};
 
 use crate::audit::AuditKey;
 use crate::config::ClusterConfig;
+use crate::core::settled_cell;
 use crate::data_dir::{DataDir, LockMode};
 use crate::driver::ClusterHandle;
 use crate::driver::Driver;
@@ -27,7 +28,7 @@ use crate::journal::{Journal, JournalLimits, Recorder, StoreRecovery};
 use crate::origin::{NodeKey, Origin};
 use crate::retention::Retention;
 use crate::rights_log::RightsLog;
-use crate::status::NodeStatus;
+use crate::status::{NodeStatus, StatusSnapshot};
 use crate::store::{CellLoadOptions, PostgresConfig, Store};
 use crate::stored_objects::StoredObjects;
 use crate::usage_log::UsageLog;
@@ -74,6 +75,8 @@ pub struct Node {
     journal: Journal,
     driver: Driver,
     cluster: Option<ClusterHandle>,
+    /// The counters of this process, in a cluster.
+    counters: Option<Arc<CounterTable>>,
 }
 
 /// Starts a node. Locks `data_dir` (or joins the process that has it, for a takeover), opens and
@@ -118,12 +121,7 @@ fn start_with(
     let entities = opened.entities(audit, data_dir.path())?;
     let tasks = opened.maintenance(&entities, joining.is_some());
     let (recovery, retention) = (tasks.recovery.clone(), tasks.retention.clone());
-    let OpenedStore {
-        store,
-        counter_log,
-        empty,
-        ..
-    } = opened;
+    let (store, counter_log, empty) = (opened.store, opened.counter_log, opened.empty);
     let (stored, shared) = (Arc::clone(&store), Arc::clone(&status));
     let rights_log = RightsLog::new(data_dir.path(), me);
     let (journal, own) = Journal::start(data_dir, stored, tasks, shared, JournalLimits::default())?;
@@ -134,6 +132,7 @@ fn start_with(
     let tailed_origin = predecessor.map(|boot| Origin { boot, ..me });
     let loading = CellLoadOptions::new(now, joining.is_some(), tailed_origin);
     let mut known = InitialCells::load(own, &*store, counter_log.as_deref(), loading)?;
+    let counters = joining.as_ref().map(|it| Arc::clone(&it.counters));
     let joined = joining.map(|joining| {
         joining.join(ClusterJoinContext {
             me,
@@ -171,6 +170,7 @@ fn start_with(
         journal,
         driver,
         cluster,
+        counters,
     })
 }
 
@@ -183,6 +183,22 @@ fn follow_known_runs(data_dir: &mut DataDir, store: &dyn Store) -> Result<(), St
     };
     let newest = rows.iter().map(|row| row.origin.boot).max();
     newest.map_or(Ok(()), |boot| data_dir.start_after(boot))
+}
+
+/// Returns true if all requests of this process have ended and their usage is in the store.
+fn is_settled(status: &StatusSnapshot, counters: &CounterTable, now: Timestamp) -> bool {
+    let missing = [
+        status.queue_depth,
+        status.waiting_bytes,
+        status.records_held,
+        status.records_lost,
+        status.damaged_lines,
+    ];
+    let mut has_reserved = false;
+    for (_, counter) in counters.counters() {
+        counter.visit_own_cells(now, |cell| has_reserved |= cell.held > 0);
+    }
+    status.store_ok && missing == [0; 5] && !has_reserved
 }
 
 // === impl StoreConfig ===
@@ -281,8 +297,17 @@ impl Node {
     pub fn stop(self) {
         self.driver.stop();
         self.journal.stop();
-        self.store.close();
         let status = self.status.snapshot();
+        if let Some((cluster, counters)) = self.cluster.zip(self.counters) {
+            let (node, boot, now) = (self.node_key, self.boot, cluster.clock().now());
+            if is_settled(&status, &counters, now) {
+                let cell = (Origin { node, boot }, settled_cell(now));
+                if let Err(error) = self.store.flush_cells(&[cell]) {
+                    tracing::warn!(%error, "cannot reach the store");
+                }
+            }
+        }
+        self.store.close();
         if status.records_held > 0 {
             tracing::error!(
                 lost = status.records_held,

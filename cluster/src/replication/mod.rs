@@ -28,6 +28,10 @@ const WINDOW: usize = 8;
 /// not bound them.
 const UNCLAIMED_BATCHES: usize = 1;
 
+/// Most origins that are relayed over one link, and for how long after a request.
+pub(crate) const MOST_RELAYED: usize = 8;
+const RELAYED_FOR: Duration = Duration::from_secs(2);
+
 /// Converts a cell to its form on the wire.
 pub(crate) trait CellEncoder {
     /// Returns `None` if the cell's counter was removed meanwhile.
@@ -59,6 +63,9 @@ pub(crate) struct LinkSync {
     asked: bool,
     /// Origins that the first digest requested and that are not completely sent yet.
     first: BTreeSet<Origin>,
+    /// Origins to which the peer has no link, and until when their cells are forwarded.
+    relayed: Vec<Origin>,
+    relayed_until: Duration,
     told_caught_up: bool,
     lag: WindowMax,
 }
@@ -76,6 +83,8 @@ impl LinkSync {
             to_ack: BTreeSet::new(),
             asked: false,
             first: BTreeSet::new(),
+            relayed: Vec::new(),
+            relayed_until: Duration::ZERO,
             told_caught_up: false,
             lag: WindowMax::default(),
         }
@@ -136,6 +145,19 @@ impl LinkSync {
         }
     }
 
+    /// Handles the peer's request to forward the cells of origins from these versions on.
+    pub(crate) fn relay(&mut self, wanted: &[(Origin, u64)], now: Duration) {
+        self.relayed.clear();
+        self.relayed_until = now + RELAYED_FOR;
+        for (origin, known) in wanted.iter().take(MOST_RELAYED) {
+            if self.asked && ![self.me, self.peer].contains(origin) {
+                self.relayed.push(*origin);
+                let out = self.out.entry(*origin);
+                out.or_insert_with(|| SendProgress::between(*known, *known));
+            }
+        }
+    }
+
     /// Sends all cells of an earlier process of this node again. Its last usage reached the store
     /// only through its usage files, so the cells changed without a new version.
     pub(crate) fn on_predecessor_updated(&mut self, origin: Origin, store: &CellStore) {
@@ -153,7 +175,8 @@ impl LinkSync {
         origin.node == self.me.node && origin != self.me
     }
 
-    /// Returns the batches to send now.
+    /// Returns the batches to send now. This node's own come last, because they may pass on rights
+    /// that it has received in the others.
     pub(crate) fn pump(
         &mut self,
         store: &CellStore,
@@ -161,10 +184,16 @@ impl LinkSync {
         now: Duration,
     ) -> Vec<CellBatch> {
         let mut batches = Vec::new();
+        if now >= self.relayed_until {
+            self.relayed.clear();
+        }
         for (origin, out) in &mut self.out {
             let Some(cells) = store.origin(*origin) else {
                 continue;
             };
+            if self.relayed.contains(origin) {
+                out.extend_to(cells.seen());
+            }
             for _ in 0..UNCLAIMED_BATCHES {
                 let some = out.next_unversioned(cells, BATCH_CELLS);
                 if some.is_empty() {
@@ -195,8 +224,10 @@ impl LinkSync {
             }
         }
         let me = self.me;
-        self.out
-            .retain(|origin, out| *origin == me || out.is_wanted(store.origin(*origin)));
+        batches.sort_by_key(|batch| batch.origin == me);
+        self.out.retain(|origin, out| {
+            *origin == me || self.relayed.contains(origin) || out.is_wanted(store.origin(*origin))
+        });
         // The cells of an origin may have expired meanwhile.
         let out = &self.out;
         self.first.retain(|origin| out.contains_key(origin));

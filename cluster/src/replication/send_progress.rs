@@ -75,6 +75,11 @@ impl SendProgress {
         }
     }
 
+    /// Goes on to a later version.
+    pub(super) fn extend_to(&mut self, goal: u64) {
+        self.goal = self.goal.max(goal);
+    }
+
     /// Schedules all cells to be sent without claiming their versions.
     pub(super) fn send_whole(&mut self) {
         self.unversioned = Unversioned::After(None);

@@ -239,7 +239,7 @@ impl Database {
             .collect()
     }
 
-    fn raise(&mut self, origin: Origin, cell: &WireCell) {
+    pub(super) fn raise(&mut self, origin: Origin, cell: &WireCell) {
         let key = (origin, Arc::clone(&cell.counter), cell.epoch);
         let stored = self.cells.entry(key).or_insert(Stored {
             used: 0,

@@ -337,6 +337,39 @@ fn a_new_process_admits_nothing_of_a_limit_that_is_spent() {
     assert_eq!(few.mock.stats()["requests"], served, "nothing was admitted");
 }
 
+#[test]
+fn a_handover_releases_what_open_requests_did_not_use() {
+    let limits = "rate_limits: [{tokens: 3000, every: 1h, enforcement: strict}, \
+                  {tokens: 3000, every: 1d, enforcement: strict}]";
+    let mut few = Few::start(2, limits);
+    let ask = |max_tokens: u64, mock: &str| {
+        let body = json!({"model": "gpt-4o-mini", "max_tokens": max_tokens,
+            "messages": [{"role": "user", "content": "hi"}]});
+        let ask = Ask::post("/v1/chat/completions", &body).bearer(KEY);
+        ask.header("x-mock", mock)
+    };
+    let data = few.nodes[0].data;
+    std::thread::scope(|scope| {
+        let slow = ask(1000, "tokens=2 ttft=7000");
+        scope.spawn(move || {
+            let served = || (client::ask(data, &slow).status() == 200).then_some(());
+            within(WHOLE, served).expect("the open request is served");
+        });
+        let arrived = within(WHOLE, || (few.mock.requests() == 1).then_some(()));
+        arrived.expect("the provider has the request");
+        let new = few.nodes[0].successor(&["--upgrade"]);
+        let mut old = std::mem::replace(&mut few.nodes[0].process, new);
+        old.signal("QUIT");
+        assert!(old.wait(WHOLE).expect("the old process ends").success());
+    });
+    // It fits only without the reservation, and with the rights of both nodes.
+    let large = ask(2400, "tokens=2");
+    for node in &few.nodes {
+        let served = within(WHOLE, || (node.ask(&large).status() == 200).then_some(()));
+        assert!(served.is_some(), "{}", node.ask(&large).text());
+    }
+}
+
 /// A load balancer sees a node only once it can judge requests.
 #[test]
 fn a_node_that_has_not_caught_up_does_not_open_its_data_port() {

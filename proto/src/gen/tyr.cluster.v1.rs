@@ -3,7 +3,7 @@
 pub struct Frame {
     #[prost(
         oneof = "frame::Body",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20"
     )]
     pub body: ::core::option::Option<frame::Body>,
 }
@@ -49,6 +49,8 @@ pub mod frame {
         StoreAway(super::StoreAway),
         #[prost(message, tag = "19")]
         Notice(super::Notice),
+        #[prost(message, tag = "20")]
+        Relay(super::Relay),
     }
 }
 /// One process of one node.
@@ -93,6 +95,12 @@ pub struct Hello {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Digest {
+    #[prost(message, repeated, tag = "1")]
+    pub seen: ::prost::alloc::vec::Vec<Seen>,
+}
+/// The sender has no link to these origins, and asks for their cells for the next two seconds.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Relay {
     #[prost(message, repeated, tag = "1")]
     pub seen: ::prost::alloc::vec::Vec<Seen>,
 }

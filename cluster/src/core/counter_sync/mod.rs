@@ -3,9 +3,11 @@
 mod attribution;
 pub(super) mod cell_expiry;
 pub(super) mod rights;
+pub(super) mod settled;
 pub(super) mod state;
 pub(super) mod tracked_counter;
 
+use self::settled::SETTLED;
 use crate::cell::{MOST_CELLS, Merged, Slot};
 use crate::core::limits::limit_state::LimitState;
 use crate::core::peer_links::peer::Peer;
@@ -197,6 +199,8 @@ impl Core {
             .is_some_and(|link| link.origin() == origin && link.is_caught_up());
         for cell in &batch.cells {
             match self.counter_sync.merge(origin, cell, now.wall) {
+                // The store has the last usage of that process.
+                Ok(Some(_)) if *cell.counter == *SETTLED => self.store_sync.reload_at(now.mono),
                 Ok(Some((slot, grown))) if first_hand && grown > 0 => {
                     if let Some(tracked) = self.counter_sync.counters.at_mut(slot)
                         && let Some(limited) = tracked.limited()
@@ -223,7 +227,7 @@ impl Core {
 
     /// Returns true if a process reports its cells itself, so that those from other nodes are
     /// ignored.
-    fn reports_directly(&self, origin: Origin, now: Now) -> bool {
+    pub(super) fn reports_directly(&self, origin: Origin, now: Now) -> bool {
         self.link(origin.node)
             .is_some_and(|link| link.origin() == origin && link.silent_for(now.mono) < SPEAKING)
     }
@@ -239,6 +243,7 @@ impl Core {
                 _ => {}
             }
         }
+        self.counter_sync.note_settled(cells);
         let links = self.peers.values_mut();
         for link in links.filter_map(Peer::link_mut) {
             for origin in &grown {

@@ -27,6 +27,12 @@ const AFTER_USAGE: u64 = 2;
 /// How long one such cell lasts at least, in milliseconds. Its epoch is that time.
 const CONFIRMED_MS: u64 = 30 * 24 * 3_600 * 1_000;
 
+/// Returns the epoch and the expiry of a cell that states a fact about a process.
+pub(super) fn fact_epoch(now: Timestamp) -> (i64, Timestamp) {
+    let epoch = now.0 / CONFIRMED_MS;
+    (epoch.cast_signed(), Timestamp((epoch + 2) * CONFIRMED_MS))
+}
+
 /// A process uses no more than its share of an assignment.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::core) struct Confirmation {
@@ -82,11 +88,10 @@ impl CounterSync {
     }
 
     fn publish_fact(&mut self, name: &str, used: u64, now: Timestamp) -> CellKey {
-        let epoch = now.0 / CONFIRMED_MS;
-        let key = (self.slot(&name.into()), epoch.cast_signed());
+        let (epoch, expires_at) = fact_epoch(now);
+        let key = (self.slot(&name.into()), epoch);
         let amounts = Amounts { used, held: 0 };
         let cells = self.store.len();
-        let expires_at = Timestamp((epoch + 2) * CONFIRMED_MS);
         self.store.publish(self.me, key, amounts, expires_at);
         let new = self.store.len() - cells;
         if let Some(tracked) = self.counters.at_mut(key.0) {
@@ -449,6 +454,9 @@ impl CounterSync {
         counts: impl Fn(i64) -> bool,
     ) -> u64 {
         // Unlike an announcement, cells leave a sliding window.
+        if self.settled.contains(&process) {
+            return self.settled_by(process, slot, counts);
+        }
         if self.is_fully_known(process) {
             let cells = self.store.origin(process).into_iter();
             let states = cells.flat_map(|cells| cells.of(slot));
@@ -471,6 +479,7 @@ mod tests {
     use policy::CounterTable;
 
     use super::*;
+    use crate::core::settled_cell;
 
     const NOW: Timestamp = Timestamp(1_800_000_000_000);
     const COUNTER: &str = "team/a/requests/1h/fixed";
@@ -504,7 +513,15 @@ mod tests {
         }
         sync.store.advance(run(1), 3);
         assert!(sync.is_fully_known(run(1)));
-        let unreported = sync.unreported(sync.find(COUNTER).unwrap(), &id, None, NOW);
-        assert_eq!(unreported[&run(1)].amount, 5);
+        let blocked = |sync: &CounterSync| {
+            sync.unreported(sync.find(COUNTER).unwrap(), &id, None, NOW)[&run(1)].amount
+        };
+        assert_eq!(blocked(&sync), 5);
+
+        let settled = settled_cell(NOW);
+        sync.merge(run(1), &settled, NOW).unwrap();
+        assert_eq!(blocked(&sync), 5, "a peer may lack the usage");
+        sync.note_settled(&[(run(1), settled)]);
+        assert_eq!(blocked(&sync), 0);
     }
 }

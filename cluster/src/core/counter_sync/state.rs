@@ -38,6 +38,8 @@ pub(crate) struct CounterSync {
     pub(super) stale: BTreeSet<Slot>,
     /// Processes whose reservations no longer count.
     pub(super) gone: BTreeSet<Origin>,
+    /// Processes that have exited with all of their usage in the store, which this node has loaded.
+    pub(super) settled: BTreeSet<Origin>,
     /// Earlier processes with this node's name and another key, from before its disk was lost.
     pub(super) predecessors: BTreeSet<Origin>,
     /// True if all live members publish their reservations.
@@ -62,6 +64,7 @@ impl CounterSync {
             dirty: BTreeSet::new(),
             stale: BTreeSet::new(),
             gone: BTreeSet::new(),
+            settled: BTreeSet::new(),
             predecessors: BTreeSet::new(),
             holds: true,
             next_sync: now,

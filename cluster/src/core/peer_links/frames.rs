@@ -8,7 +8,7 @@ use crate::core::partition::silence_timeout;
 use crate::core::peer_links::peer::Peer;
 use crate::core::{ClusterEvent, Core, Effect, Now};
 use crate::message::Frame;
-use crate::origin::NodeKey;
+use crate::origin::{NodeKey, Origin};
 
 impl Core {
     pub(in crate::core) fn on_frame(&mut self, id: u64, node: NodeKey, frame: Frame, now: Now) {
@@ -31,6 +31,11 @@ impl Core {
                     link.sync.digest(&has, self.counter_sync.cells());
                 }
             }
+            Frame::Relay(wanted) => {
+                if let Some(link) = self.link_mut(node) {
+                    link.sync.relay(&wanted, now.mono);
+                }
+            }
             Frame::CaughtUp => {
                 if let Some(link) = self.link_mut(node) {
                     link.note_caught_up();
@@ -41,18 +46,7 @@ impl Core {
                 self.ready.note_merged();
             }
             Frame::Cells(batch) => self.on_cells(node, &batch, now),
-            Frame::Ack(acks) => {
-                self.figures.acks_received += 1;
-                let me = self.config.me;
-                let head = self.counter_sync.cells().seen(me);
-                if let Some(link) = self.link_mut(node) {
-                    for (origin, ver) in acks {
-                        // A peer cannot have more cells of this process than exist.
-                        let ver = if origin == me { ver.min(head) } else { ver };
-                        link.sync.acked(origin, ver, now.mono);
-                    }
-                }
-            }
+            Frame::Ack(acks) => self.on_acks(node, acks, now),
             Frame::Ping { number, sent } => self.send(
                 node,
                 Frame::Pong {
@@ -77,6 +71,19 @@ impl Core {
                 self.membership.on_peer_verdict(about, node, gone, now.mono);
             }
             other => self.on_state_frame(node, other, now),
+        }
+    }
+
+    fn on_acks(&mut self, node: NodeKey, acks: Vec<(Origin, u64)>, now: Now) {
+        self.figures.acks_received += 1;
+        let me = self.config.me;
+        let head = self.counter_sync.cells().seen(me);
+        if let Some(link) = self.link_mut(node) {
+            for (origin, ver) in acks {
+                // A peer cannot have more cells of this process than exist.
+                let ver = if origin == me { ver.min(head) } else { ver };
+                link.sync.acked(origin, ver, now.mono);
+            }
         }
     }
 

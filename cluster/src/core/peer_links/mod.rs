@@ -18,6 +18,7 @@ use crate::membership::{DuplicateIdentity, Member, MembershipEffect};
 use crate::message::{Frame, Hello, PROTOCOL_MIN};
 use crate::origin::{NodeKey, Origin};
 use crate::reachability::{ExchangeFailure, ProbeOutcome};
+use crate::replication::MOST_RELAYED;
 
 /// First and longest time between two dials.
 const REDIAL: Duration = Duration::from_millis(100);
@@ -263,6 +264,26 @@ impl Core {
             self.hurried_digests = self.hurried_digests.saturating_sub(1);
             self.next_digest = now.mono + if hurried { HURRY } else { DIGEST_EVERY };
             self.send_digest_to_one();
+        }
+        self.request_relays(now);
+    }
+
+    /// Asks all peers for the cells of members that are alive but have no link to this node.
+    /// Otherwise it would see what a peer passes on to others, but not what it has received from
+    /// those members, and would give it more and more rights.
+    fn request_relays(&mut self, now: Now) {
+        if now.mono < self.next_relay_request {
+            return;
+        }
+        let origins = self.live_peers().map(Member::origin);
+        let unlinked = origins.filter(|origin| {
+            self.partition.is_unreachable(origin.node) && !self.reports_directly(*origin, now)
+        });
+        let wanted = unlinked.map(|origin| (origin, self.counter_sync.cells().seen(origin)));
+        let wanted: Vec<(Origin, u64)> = wanted.take(MOST_RELAYED).collect();
+        if !wanted.is_empty() {
+            self.next_relay_request = now.mono + HURRY;
+            self.send_all(&Frame::Relay(wanted), None);
         }
     }
 

@@ -512,6 +512,7 @@ fn is_quiet(frame: &Frame) -> bool {
         Frame::Cells(_)
             | Frame::Ack(_)
             | Frame::Digest(_)
+            | Frame::Relay(_)
             | Frame::Ping { .. }
             | Frame::Pong { .. }
             | Frame::Suspect { .. }

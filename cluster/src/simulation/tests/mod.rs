@@ -6,6 +6,7 @@ mod lost_nodes;
 mod outage;
 mod parts;
 mod strict;
+mod strict_service;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Mutex;

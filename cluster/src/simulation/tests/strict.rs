@@ -21,7 +21,12 @@ fn world_with(limit: LimitSpec, nodes: usize, busy: usize, lasts: Duration) -> W
     World::new(scenario_with(limit, nodes, busy, lasts))
 }
 
-fn scenario_with(limit: LimitSpec, nodes: usize, busy: usize, lasts: Duration) -> Scenario {
+pub(super) fn scenario_with(
+    limit: LimitSpec,
+    nodes: usize,
+    busy: usize,
+    lasts: Duration,
+) -> Scenario {
     let load = Load {
         rate: RATE,
         keys: 1,

@@ -182,7 +182,10 @@ impl World {
             1 => {}
             // What it had to say and to store has had half a second.
             2..7 => process.leaving += 1,
-            _ => return self.crash(node, false),
+            _ => {
+                self.store_last_usage(node);
+                return self.crash(node, false);
+            }
         }
         self.event_queue
             .after(LEAVING, SimEvent::Leaving { node, process_id });

@@ -6,7 +6,8 @@ use std::time::Duration;
 use super::super::links::ProcessId;
 use super::super::scenario::{DatabaseHealth, InjectedBug};
 use super::{SimEvent, World};
-use crate::core::{Input, StoreReply, StoreRequest};
+use crate::core::{Input, StoreReply, StoreRequest, settled_cell};
+use crate::message::WireCell;
 
 /// Requests to the store that a core may have open at once, however long an outage lasts.
 const MOST_ASKED: usize = 32;
@@ -112,6 +113,29 @@ impl World {
                 reply,
             },
         );
+    }
+
+    /// Stores the usage records of a process that exits, and the statement that they are complete.
+    pub(super) fn store_last_usage(&mut self, node: usize) {
+        let now = self.event_queue.now();
+        let host = &self.nodes[node];
+        let is_reached = !host.without_store && self.health == DatabaseHealth::Well;
+        let Some(process) = host.process.as_ref().filter(|_| is_reached) else {
+            return;
+        };
+        let wall = host.time(now).wall;
+        for cell in process.table.cells(wall) {
+            let cell = WireCell {
+                counter: cell.counter.to_string().into(),
+                epoch: cell.epoch,
+                ver: 0,
+                used: cell.amount,
+                held: 0,
+                expires_at: cell.expires_at,
+            };
+            self.database.raise(process.origin, &cell);
+        }
+        self.database.raise(process.origin, &settled_cell(wall));
     }
 
     /// What a process answers by itself while the database is away.

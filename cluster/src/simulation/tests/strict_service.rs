@@ -1,0 +1,68 @@
+//! Strict limits with room go on serving through faults that take no rights away.
+
+use std::time::Duration;
+
+use policy::{Enforcement, WindowKind};
+
+use super::super::load::{LimitOwner, LimitSpec};
+use super::super::scenario::{Operation, Scenario};
+use super::super::world::World;
+use super::strict::scenario_with;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+fn scenario(every: &'static str, limit: f64, rate: f64, lasts: Duration) -> Scenario {
+    let limit = LimitSpec {
+        enforcement: Enforcement::Strict,
+        ..LimitSpec::requests(LimitOwner::Team, every, limit)
+    };
+    let mut scenario = scenario_with(limit, 3, 3, lasts);
+    scenario.load.rate = rate;
+    scenario
+}
+
+/// Returns the requests that are refused and admitted between two times.
+fn served(scenario: Scenario, from: Duration, until: Duration) -> (u64, u64) {
+    let mut world = World::new(scenario);
+    world.run_until(from);
+    let before = (world.observations.refused, world.observations.admitted);
+    world.run_until(until);
+    assert_eq!(world.violation, None);
+    let after = &world.observations;
+    (after.refused - before.0, after.admitted - before.1)
+}
+
+#[test]
+fn simulation_of_a_strict_limit_refuses_nothing_while_one_link_is_broken() {
+    for (seed, every) in [(0, "1h"), (1, "1h"), (2, "1d"), (3, "1d")] {
+        let mut scenario = scenario(every, 100_000.0, 3.0, SECOND * 90);
+        scenario.seed = seed;
+        scenario.load.limits[0].window = WindowKind::Fixed;
+        let cut = |(from, to)| (SECOND * 10, Operation::CutOneWay { from, to });
+        scenario.operations = [(0, 1), (1, 0)].map(cut).to_vec();
+        let (refused, admitted) = served(scenario, SECOND * 15, SECOND * 80);
+        assert!(
+            refused == 0 && admitted > 100,
+            "{seed}: {refused}, {admitted}"
+        );
+    }
+}
+
+/// Three quarters of the limit are used, before and after the restart.
+#[test]
+fn simulation_of_a_sliding_limit_refuses_little_after_a_restart_of_all_nodes() {
+    let mut scenario = scenario("1m", 480.0, 6.0, SECOND * 180);
+    for node in 0..3 {
+        scenario
+            .operations
+            .push((SECOND * 70, Operation::Leave { node }));
+    }
+    for node in 0..3 {
+        let keeps_key = true;
+        scenario
+            .operations
+            .push((SECOND * 76, Operation::Start { node, keeps_key }));
+    }
+    let (refused, admitted) = served(scenario, SECOND * 82, SECOND * 172);
+    assert!(refused * 50 < admitted, "{refused}, {admitted}");
+}
