@@ -462,5 +462,6 @@ fn place_breakpoints(body: &mut Body<'_>, notes: &mut Notes) {
     let mut marks: Vec<&mut Option<CacheControl>> = prefix.collect();
     let prefix_len = marks.len();
     marks.extend(turns.map(|block| &mut block.cache_control));
-    conversation::place_breakpoints(marks, prefix_len, comes_again, notes);
+    // Anthropic's own API counts a run of parallel calls as one block.
+    conversation::place_breakpoints(marks, (prefix_len, 0), comes_again, notes);
 }

@@ -242,3 +242,23 @@ fn schemas_are_strict_at_openai_only_within_its_subset() {
         }
     }
 }
+
+#[test]
+fn bedrock_gets_a_cache_point_before_many_parallel_calls() {
+    for (count, is_marked) in [(9, false), (10, true)] {
+        let function = json!({"name": "ls", "arguments": "{}"});
+        let ids = || (0..count).map(|number| format!("c{number}"));
+        let calls = ids().map(|id| json!({"id": id, "type": "function", "function": function}));
+        let answer = json!({"role": "assistant", "tool_calls": calls.collect::<Vec<_>>()});
+        let results = ids().map(|id| json!({"role": "tool", "tool_call_id": id, "content": "x"}));
+        let messages: Vec<Value> = [say("user", "a"), answer]
+            .into_iter()
+            .chain(results)
+            .collect();
+        let tools = json!([{"type": "function", "function": {"name": "ls"}}]);
+        let body = json!({"messages": messages, "tools": tools});
+        let found = sent(ChatCompletions, body, Converse, CLAUDE_AT_AWS);
+        let first = found["messages"][0].to_string();
+        assert_eq!(first.contains("cachePoint"), is_marked, "{found}");
+    }
+}
