@@ -366,8 +366,12 @@ impl Core {
     fn leave(&mut self, now: Now) {
         // The latest counts come first, so that a node that knows of the end has them.
         self.publish_all(now);
-        // Without a drain before, another process of this node takes over, rights included.
-        self.end_use_of_rights(now);
+        // Without a drain before, another process of this node takes over, rights included. This one
+        // admits requests for some seconds more, so its announcements stay.
+        if self.draining {
+            self.end_use_of_rights(now);
+        }
+        self.write_rights_log();
         self.drain();
         self.publish_all(now);
         self.flush_last(now.mono);

@@ -1,6 +1,7 @@
 //! One node: its folder, store and threads, started and stopped in the right order.
 
 mod joining;
+pub(crate) mod last_cells;
 mod open_store;
 mod predecessor;
 mod startup;
@@ -18,7 +19,6 @@ use self::startup::{InitialCells, OpenedStore};
 
 use crate::audit::AuditKey;
 use crate::config::ClusterConfig;
-use crate::core::settled_cell;
 use crate::data_dir::{DataDir, LockMode};
 use crate::driver::ClusterHandle;
 use crate::driver::Driver;
@@ -28,7 +28,7 @@ use crate::journal::{Journal, JournalLimits, Recorder, StoreRecovery};
 use crate::origin::{NodeKey, Origin};
 use crate::retention::Retention;
 use crate::rights_log::RightsLog;
-use crate::status::{NodeStatus, StatusSnapshot};
+use crate::status::NodeStatus;
 use crate::store::{CellLoadOptions, PostgresConfig, Store};
 use crate::stored_objects::StoredObjects;
 use crate::usage_log::UsageLog;
@@ -185,22 +185,6 @@ fn follow_known_runs(data_dir: &mut DataDir, store: &dyn Store) -> Result<(), St
     newest.map_or(Ok(()), |boot| data_dir.start_after(boot))
 }
 
-/// Returns true if all requests of this process have ended and their usage is in the store.
-fn is_settled(status: &StatusSnapshot, counters: &CounterTable, now: Timestamp) -> bool {
-    let missing = [
-        status.queue_depth,
-        status.waiting_bytes,
-        status.records_held,
-        status.records_lost,
-        status.damaged_lines,
-    ];
-    let mut has_reserved = false;
-    for (_, counter) in counters.counters() {
-        counter.visit_own_cells(now, |cell| has_reserved |= cell.held > 0);
-    }
-    status.store_ok && missing == [0; 5] && !has_reserved
-}
-
 // === impl StoreConfig ===
 
 impl StoreConfig {
@@ -296,18 +280,20 @@ impl Node {
     /// last [`Recorder`] is dropped.
     pub fn stop(self) {
         self.driver.stop();
-        self.journal.stop();
-        let status = self.status.snapshot();
-        if let Some((cluster, counters)) = self.cluster.zip(self.counters) {
+        // Before the journal releases the folder: a successor then loads the cells for the last time.
+        if let Some((cluster, counters)) = self.cluster.zip(self.counters)
+            && self.status.store_ok()
+        {
             let (node, boot, now) = (self.node_key, self.boot, cluster.clock().now());
-            if is_settled(&status, &counters, now) {
-                let cell = (Origin { node, boot }, settled_cell(now));
-                if let Err(error) = self.store.flush_cells(&[cell]) {
-                    tracing::warn!(%error, "cannot reach the store");
-                }
+            if let Err(error) =
+                last_cells::store(&*self.store, Origin { node, boot }, &counters, now)
+            {
+                tracing::warn!(%error, "cannot reach the store");
             }
         }
+        self.journal.stop();
         self.store.close();
+        let status = self.status.snapshot();
         if status.records_held > 0 {
             tracing::error!(
                 lost = status.records_held,

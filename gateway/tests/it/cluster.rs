@@ -12,6 +12,7 @@ use crate::harness::client::{self, Ask};
 use crate::harness::conf::{ADMIN, KEY};
 use crate::harness::database::Database;
 use crate::harness::fleet::{WHOLE, chat, members, up_in};
+use crate::harness::pressure::Pressure;
 use crate::harness::wait::within;
 use crate::harness::{Conf, Mock, Node, eventually, ports, tyr_binary};
 
@@ -368,6 +369,35 @@ fn a_handover_releases_what_open_requests_did_not_use() {
         let served = within(WHOLE, || (node.ask(&large).status() == 200).then_some(()));
         assert!(served.is_some(), "{}", node.ask(&large).text());
     }
+}
+
+/// Both processes admit requests for some seconds, and the slow ones have no record meanwhile.
+#[test]
+fn a_strict_limit_holds_during_a_handover() {
+    let limit = "rate_limits: [{requests: 64, every: 12h, enforcement: strict}]";
+    let mut few = Few::start(2, limit);
+    let slow = chat(1).header("x-mock", "ttft=9000");
+    let slow = slow.header("connection", "close");
+    let press = |to: &[SocketAddr]| Pressure::start(to, &slow, Duration::from_millis(100));
+    let [first, second] = [0, 1].map(|index| few.nodes[index].data);
+    let before = press(&[first; 10]);
+    eventually("the provider has them", || {
+        (few.mock.requests() >= 10).then_some(())
+    });
+    let new = few.nodes[0].successor(&["--upgrade"]);
+    let mut old = std::mem::replace(&mut few.nodes[0].process, new);
+    old.signal("QUIT");
+    let left = within(WHOLE, || {
+        old.log().contains("left the cluster").then_some(())
+    });
+    left.expect("the old process leaves");
+    let during = press(&[[first; 30], [second; 30]].concat());
+    assert!(old.wait(WHOLE).expect("the old process ends").success());
+    drop((before.stop(), during.stop()));
+    let refuses = |node: &Node| node.ask(&chat(1)).status() == 429;
+    let spent = within(WHOLE, || few.nodes.iter().all(refuses).then_some(()));
+    spent.expect("the limit is spent");
+    assert_eq!(few.mock.requests(), 64);
 }
 
 /// A load balancer sees a node only once it can judge requests.

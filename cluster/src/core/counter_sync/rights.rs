@@ -59,7 +59,12 @@ impl CounterSync {
         self.publish_fact(ENDED, AFTER_USAGE, now)
     }
 
+    /// Returns true if a process uses nothing any more, and was not killed.
     fn has_ended(&self, process: Origin) -> bool {
+        self.settled.contains(&process) || self.has_shut_down(process)
+    }
+
+    fn has_shut_down(&self, process: Origin) -> bool {
         let slot = self.counters.find(ENDED);
         let cells = self.store.origin(process);
         slot.zip(cells)
@@ -79,7 +84,8 @@ impl CounterSync {
 
     /// Returns true unless the last process with this key is known to have shut down.
     pub(in crate::core) fn may_be_killed(&self, node: NodeKey) -> bool {
-        self.last_run(node).is_none_or(|last| !self.has_ended(last))
+        self.last_run(node)
+            .is_none_or(|last| !self.has_shut_down(last))
     }
 
     fn last_run(&self, node: NodeKey) -> Option<Origin> {
@@ -462,7 +468,7 @@ impl CounterSync {
             let states = cells.flat_map(|cells| cells.of(slot));
             let states = states.filter(|(epoch, state)| counts(*epoch) || state.held > 0);
             let amounts = states.map(|(_, state)| counted(state.amounts(), true));
-            // What it settles after a handover is in the cells beside its reservation.
+            // Earlier versions end at a handover too, and then settle beside their reservations.
             return amounts.fold(0, u64::saturating_add).min(announced.held);
         }
         match self.has_ended(process) {

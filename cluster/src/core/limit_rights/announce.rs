@@ -26,6 +26,9 @@ const LEAST_ANNOUNCED: u64 = 64;
 /// When a node begins to use a limit, it announces at least this part of it.
 const FIRST_PART: u64 = 16;
 
+/// The rate counts up to this many times what the process has used itself.
+const MOST_GROWTH: u64 = 4;
+
 impl Core {
     /// Announces ahead of demand what this node is going to use. If it is killed, its next run knows
     /// what may have been used without a record.
@@ -59,7 +62,9 @@ impl Core {
             _ if announced <= idle => limit / FIRST_PART,
             _ => limit / LEAST_ANNOUNCED,
         };
+        // After a start, the usage of earlier runs looks like a burst.
         let ahead = ((rate * ANNOUNCED_AHEAD.as_secs_f64()) as u64)
+            .min(used.saturating_mul(MOST_GROWTH))
             .max(least)
             .max((request.saturating_mul(8)).min(limit / LEAST_ANNOUNCED * 2))
             .max(request.max(refused).saturating_mul(3));

@@ -58,7 +58,7 @@ impl Core {
         }
     }
 
-    pub(super) fn write_rights_log(&mut self) {
+    pub(in crate::core) fn write_rights_log(&mut self) {
         let keys = std::mem::take(&mut self.rights_log.dirty).into_iter();
         let cells = keys.filter_map(|key| self.counter_sync.own_cell(key));
         self.effects.push(Effect::LogRights {

@@ -90,7 +90,7 @@ impl Core {
         self.announce_usage(slot, &counter, limit, term, &holders, now);
     }
 
-    /// Announces that this process uses no more, and gives its rights to others if the node drains.
+    /// Announces that this process uses no more, and gives its rights to others.
     pub(super) fn end_use_of_rights(&mut self, now: Now) {
         let peers = self.peer_reachability(now.mono);
         let (slots, _) = self.counter_sync.some_from(Slot::FIRST, MOST_HANDED_OVER);
@@ -101,12 +101,12 @@ impl Core {
             let holders = self.holders(slot, &counter, limit, term, &peers, now);
             let heir = balance::hand_over(counter.text(), self.config.me.node, holders.clone());
             let keeps_rights = !counter.id().is_long() || self.keeps_share(now.mono);
-            if let Some((to, amount)) = heir.filter(|_| self.draining && keeps_rights) {
+            if let Some((to, amount)) = heir.filter(|_| keeps_rights) {
                 self.give(&counter, limit, to, term, amount, now);
             }
             // Otherwise they would return to this node before the others have its share.
             let ends_soon = counter.id().slides() && term.until < now.wall.plus(REMOVED_WITHIN);
-            if self.draining && keeps_rights && ends_soon {
+            if keeps_rights && ends_soon {
                 self.renew_rights(slot, &counter, limit, term, &holders, now);
             }
             let used = counter.own_total(now.wall);
@@ -123,7 +123,6 @@ impl Core {
         let key = self.counter_sync.note_end(now.wall);
         self.store_sync.mark_dirty(self.config.me, &[key], now.mono);
         self.rights_log.mark_dirty(key);
-        self.write_rights_log();
     }
 
     /// Gives a node what it has used beyond its rights. This node has blocked that amount already.

@@ -202,7 +202,10 @@ impl EventLoop {
         loop {
             let runs = tokio::select! {
                 runs = self.step(&mut sources) => runs?,
-                _ = &mut stopped => false,
+                _ = &mut stopped => {
+                    self.apply_input(Input::Command(Command::Drain));
+                    false
+                }
             };
             if !runs {
                 break;

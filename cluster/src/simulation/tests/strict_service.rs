@@ -66,3 +66,23 @@ fn simulation_of_a_sliding_limit_refuses_little_after_a_restart_of_all_nodes() {
     let (refused, admitted) = served(scenario, SECOND * 82, SECOND * 172);
     assert!(refused * 50 < admitted, "{refused}, {admitted}");
 }
+
+#[test]
+fn simulation_of_a_crash_after_a_restart_blocks_little() {
+    let mut scenario = scenario("1d", 1_000.0, 10.0, SECOND * 200);
+    scenario.load.limits[0].window = WindowKind::Fixed;
+    scenario.bursts = vec![
+        (SECOND * 5..SECOND * 65, 0),
+        (SECOND * 100..SECOND * 200, 1),
+    ];
+    let (node, keeps_key, with_host) = (0, true, false);
+    scenario.operations = vec![
+        (SECOND * 70, Operation::Leave { node }),
+        (SECOND * 76, Operation::Start { node, keeps_key }),
+        (SECOND * 84, Operation::Crash { node, with_host }),
+        (SECOND * 86, Operation::Start { node, keeps_key }),
+    ];
+    let (_, admitted) = served(scenario, Duration::ZERO, SECOND * 200);
+    // An idle process announces 1/32 of the limit.
+    assert!((960..=1_000).contains(&admitted), "{admitted}");
+}

@@ -6,8 +6,8 @@ use std::time::Duration;
 use super::super::links::ProcessId;
 use super::super::scenario::{DatabaseHealth, InjectedBug};
 use super::{SimEvent, World};
-use crate::core::{Input, StoreReply, StoreRequest, settled_cell};
-use crate::message::WireCell;
+use crate::core::{Input, StoreReply, StoreRequest};
+use crate::node::last_cells;
 
 /// Requests to the store that a core may have open at once, however long an outage lasts.
 const MOST_ASKED: usize = 32;
@@ -115,7 +115,7 @@ impl World {
         );
     }
 
-    /// Stores the usage records of a process that exits, and the statement that they are complete.
+    /// Stores what a process writes when it exits.
     pub(super) fn store_last_usage(&mut self, node: usize) {
         let now = self.event_queue.now();
         let host = &self.nodes[node];
@@ -123,19 +123,9 @@ impl World {
         let Some(process) = host.process.as_ref().filter(|_| is_reached) else {
             return;
         };
-        let wall = host.time(now).wall;
-        for cell in process.table.cells(wall) {
-            let cell = WireCell {
-                counter: cell.counter.to_string().into(),
-                epoch: cell.epoch,
-                ver: 0,
-                used: cell.amount,
-                held: 0,
-                expires_at: cell.expires_at,
-            };
+        for cell in last_cells::collect(&process.table, host.time(now).wall) {
             self.database.raise(process.origin, &cell);
         }
-        self.database.raise(process.origin, &settled_cell(wall));
     }
 
     /// What a process answers by itself while the database is away.
