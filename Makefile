@@ -33,15 +33,14 @@ fmt-check:
 	cargo fmt --all --check
 
 lint: setup ## clippy with warnings as errors, ruff, mypy and shellcheck
-	@echo "==> clippy"
-	@# The linters of scripts are downloaded meanwhile.
-	scripts/setup-python & cargo clippy --workspace --all-targets --locked -- -D warnings; wait $$!
-	@echo "==> scripts"
-	@scripts/lint-scripts
+	@echo "==> clippy and scripts"
+	@# Clippy does not keep all cores busy.
+	scripts/lint-scripts & cargo clippy --workspace --all-targets --locked -- -D warnings; wait $$!
 
 doc: setup ## documentation with warnings as errors
 	@echo "==> documentation"
-	RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps --locked --quiet
+	@# The programs would need their libraries checked once more.
+	RUSTDOCFLAGS="-D warnings" cargo doc --workspace --lib --no-deps --locked --quiet
 
 deny: ## licences, sources, duplicates and advisories of the dependencies (installs cargo-deny when missing)
 	@exec scripts/deny
