@@ -19,11 +19,9 @@ use super::scenario::{InjectedBug, Scenario};
 
 /// Seeds that once broke a rule.
 const ONCE_BROKEN: &[u64] = &[
-    10, 33, 59, 73, 137, 164, 197, 218, 247, 312, 439, 461, 613, 630, 917,
+    10, 33, 59, 73, 90, 137, 164, 197, 218, 247, 297, 312, 439, 461, 497, 613, 630, 699, 785, 917,
+    991,
 ];
-
-/// More of them, with 30 and 100 nodes.
-const ONCE_BROKEN_LARGE: &[u64] = &[90, 297, 497, 699, 785, 991];
 
 fn seeds() -> u64 {
     let asked = std::env::var("SIM_SEEDS").ok();
@@ -107,13 +105,6 @@ fn simulation_of_many_seeds() {
 #[test]
 fn simulation_of_seeds_that_once_failed() {
     let failures = run_all(ONCE_BROKEN, Scenario::from_seed);
-    assert!(failures.is_empty(), "{}", lines(&failures));
-}
-
-#[test]
-#[ignore = "takes minutes; scripts/soak runs it"]
-fn simulation_of_large_clusters_that_once_failed() {
-    let failures = run_all(ONCE_BROKEN_LARGE, Scenario::from_seed);
     assert!(failures.is_empty(), "{}", lines(&failures));
 }
 
