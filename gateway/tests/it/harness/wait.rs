@@ -5,6 +5,9 @@ use std::time::{Duration, Instant};
 /// How long a condition may take that holds at once on an idle machine. Others do much besides.
 pub const SOON: Duration = Duration::from_secs(60);
 
+/// The shortest and the longest pause between two polls.
+const PAUSE: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(100));
+
 /// Polls `condition` until it gives a value. Panics with `what` after `SOON`.
 #[track_caller]
 pub fn eventually<T>(what: &str, condition: impl FnMut() -> Option<T>) -> T {
@@ -13,15 +16,19 @@ pub fn eventually<T>(what: &str, condition: impl FnMut() -> Option<T>) -> T {
 
 /// Polls `condition` until it gives a value or `limit` has passed.
 pub fn within<T>(limit: Duration, mut condition: impl FnMut() -> Option<T>) -> Option<T> {
-    let deadline = Instant::now() + limit;
+    let begun = Instant::now();
     loop {
+        let asked = Instant::now();
         if let Some(value) = condition() {
             return Some(value);
         }
-        if Instant::now() >= deadline {
+        let waited = begun.elapsed();
+        if waited >= limit {
             return None;
         }
-        std::thread::sleep(Duration::from_millis(5));
+        // In a long wait, a condition that asks nodes would otherwise keep a core busy.
+        let pause = (asked.elapsed() * 5).min(waited / 10).min(limit - waited);
+        std::thread::sleep(pause.clamp(PAUSE.0, PAUSE.1));
     }
 }
 
