@@ -48,6 +48,7 @@ mod frame;
 #[doc(hidden)]
 #[path = "../../fuzz/private/link.rs"]
 pub mod fuzzing;
+mod handover_log;
 mod heartbeat;
 mod journal;
 mod key_id;

@@ -148,6 +148,15 @@ pub(crate) struct CellBatch {
     pub(crate) cells: Vec<WireCell>,
 }
 
+/// Changed cells of a process that has handed over, for the new one.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct HandoverBatch {
+    pub(crate) origin: Origin,
+    pub(crate) cells: Vec<WireCell>,
+    /// With the batches before, these are all cells up to this version.
+    pub(crate) version: u64,
+}
+
 /// One cell: the total that one origin counted for one counter in one epoch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct WireCell {

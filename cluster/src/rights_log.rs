@@ -89,13 +89,17 @@ impl RightsLog {
             .collect())
     }
 
-    /// Adds cells of this process, and returns when they are on disk. After an error, the next call
+    /// Adds cells, and returns when they are on disk. After an error, the next call
     /// writes them too.
-    pub(crate) fn append(&mut self, cells: &[WireCell], now: Timestamp) -> io::Result<()> {
+    pub(crate) fn append(
+        &mut self,
+        cells: &[(Origin, WireCell)],
+        now: Timestamp,
+    ) -> io::Result<()> {
         let mut lines = Vec::new();
-        for cell in cells {
-            encode(&mut lines, self.me, cell);
-            self.keep(self.me, cell.clone());
+        for (origin, cell) in cells {
+            encode(&mut lines, *origin, cell);
+            self.keep(*origin, cell.clone());
         }
         let Some(mut file) = self.file.take().filter(|_| cells.len() <= self.room) else {
             return self.replace(now);
@@ -109,7 +113,7 @@ impl RightsLog {
 
     fn keep(&mut self, origin: Origin, cell: WireCell) {
         let key = (origin, Arc::clone(&cell.counter), cell.epoch);
-        if self.cells.get(&key).is_none_or(|kept| kept.ver < cell.ver) {
+        if self.cells.get(&key).is_none_or(|kept| kept.ver <= cell.ver) {
             self.cells.insert(key, cell);
         }
     }
@@ -196,6 +200,11 @@ mod tests {
         (log, cells)
     }
 
+    fn append(log: &mut RightsLog, cells: &[WireCell], now: Timestamp) -> io::Result<()> {
+        let cells: Vec<_> = cells.iter().map(|cell| (log.me, cell.clone())).collect();
+        log.append(&cells, now)
+    }
+
     fn files(folder: &Path) -> Vec<PathBuf> {
         let entries = std::fs::read_dir(folder).unwrap();
         entries.map(|entry| entry.unwrap().path()).collect()
@@ -206,11 +215,11 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let (mut first, cells) = start(dir.path(), 1);
         assert_eq!(cells, []);
-        first.append(&[cell("a", 1), cell("b", 2)], NOW).unwrap();
-        first.append(&[cell("a", 4)], NOW).unwrap();
-        first.append(&[cell("a", 3)], NOW).unwrap();
+        append(&mut first, &[cell("a", 1), cell("b", 2)], NOW).unwrap();
+        append(&mut first, &[cell("a", 4)], NOW).unwrap();
+        append(&mut first, &[cell("a", 3)], NOW).unwrap();
         let (mut second, _) = start(dir.path(), 2);
-        second.append(&[cell("a", 1)], NOW).unwrap();
+        append(&mut second, &[cell("a", 1)], NOW).unwrap();
         assert_eq!(files(dir.path()), [dir.path().join("rights-2.log")]);
         let expected = [
             (run(1), cell("a", 4)),
@@ -224,8 +233,8 @@ mod tests {
     fn a_torn_line_leaves_the_state_before_it() {
         let dir = tempfile::tempdir().unwrap();
         let (mut log, _) = start(dir.path(), 1);
-        log.append(&[cell("a", 1)], NOW).unwrap();
-        log.append(&[cell("a", 2)], NOW).unwrap();
+        append(&mut log, &[cell("a", 1)], NOW).unwrap();
+        append(&mut log, &[cell("a", 2)], NOW).unwrap();
         let file = log.file.as_ref().unwrap();
         file.set_len(file.metadata().unwrap().len() - 5).unwrap();
         assert_eq!(start(dir.path(), 2).1, [(run(1), cell("a", 1))]);
@@ -236,7 +245,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let folder = dir.path().join("missing");
         let mut log = RightsLog::new(&folder, run(1));
-        assert!(log.append(&[cell("a", 1)], NOW).is_err());
+        assert!(append(&mut log, &[cell("a", 1)], NOW).is_err());
         std::fs::create_dir(&folder).unwrap();
         log.append(&[], NOW).unwrap();
         assert_eq!(start(&folder, 2).1, [(run(1), cell("a", 1))]);
@@ -246,14 +255,14 @@ mod tests {
     fn a_long_log_is_compacted_to_the_cells_that_have_not_expired() {
         let dir = tempfile::tempdir().unwrap();
         let (mut log, _) = start(dir.path(), 1);
-        log.append(&[cell("expired", 1)], NOW).unwrap();
+        append(&mut log, &[cell("expired", 1)], NOW).unwrap();
         let later = Timestamp(NOW.0 + 1_000 + GRACE_MS);
         let lasting = |ver| WireCell {
             expires_at: Timestamp::NEVER,
             ..cell("a", ver)
         };
         let many: Vec<WireCell> = (2..).take(SHORT + 1).map(lasting).collect();
-        log.append(&many, later).unwrap();
+        append(&mut log, &many, later).unwrap();
         let text = std::fs::read_to_string(&files(dir.path())[0]).unwrap();
         assert_eq!(text.lines().count(), 1, "{text}");
         let newest = many.last().cloned().unwrap();

@@ -230,13 +230,16 @@ impl Rejection {
                 )?;
             }
             NodeRefusal::MissingRights { since } => self.write_unreachable(since, f)?,
-            NodeRefusal::BlockedRights => {
-                write!(
-                    f,
-                    "the rest of the strict {noun} is blocked, because a node may have used it \
-                     before it failed"
-                )?;
-            }
+            NodeRefusal::BlockedRights => write!(
+                f,
+                "the rest of the strict {noun} is blocked, because a node may have used it \
+                 before it failed"
+            )?,
+            NodeRefusal::Handover => write!(
+                f,
+                "the rest of the strict {noun} is reserved while a node hands over to a new \
+                 process; retry in a second"
+            )?,
             NodeRefusal::StrictShare { part, nodes } => {
                 let part = self.amount(part);
                 if let RejectionKind::TooLargeForLimit {

@@ -49,8 +49,9 @@ pub use admit::{
 };
 pub use capability::{Capabilities, Capability};
 pub use counter::{
-    Cell, Charge, Counter, CounterId, CounterIdError, CounterTable, EvenShares, LimitMode,
-    NodeAllowance, OwnCell, ReceivedRights, ReservedShare, StrictDivision, unannounced_usage,
+    Cell, Charge, Counter, CounterId, CounterIdError, CounterTable, EvenShares, Handover,
+    LimitMode, NodeAllowance, OwnCell, ReceivedRights, ReservedShare, StrictDivision,
+    unannounced_usage,
 };
 pub use decision::{AdmissionDecision, Admitted, Rejection, RejectionKind};
 pub use demand::{ActualUsage, Demand};

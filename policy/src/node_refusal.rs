@@ -22,6 +22,8 @@ pub enum NodeRefusal {
     /// The limit is strict, and no node may use its rest, because a node that was
     /// killed may have used it without a record.
     BlockedRights,
+    /// The limit is strict, and the old process of a node that hands over may still use its rest.
+    Handover,
     /// The limit is strict and counts requests in flight, and this node has used
     /// its part of it.
     StrictShare {

@@ -44,10 +44,10 @@ pub(crate) enum Effect {
         addr: SocketAddr,
     },
     Store(StoreRequest),
-    /// Append cells of this process to the rights log and sync it; answered by
+    /// Append cells of this node to the rights log and sync it; answered by
     /// `Input::RightsLogged` with the same version.
     LogRights {
-        cells: Vec<WireCell>,
+        cells: Vec<(Origin, WireCell)>,
         version: u64,
     },
     /// Offer entities from a peer to the entity log (`EntityLog::offer`).

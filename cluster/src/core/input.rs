@@ -8,7 +8,7 @@ use policy::Timestamp;
 
 use crate::entity::{Change, Entity};
 use crate::heartbeat::HeartbeatRow;
-use crate::message::{ConfigurationMark, Frame, Hello, Notice, Outcome, WireCell};
+use crate::message::{ConfigurationMark, Frame, HandoverBatch, Hello, Notice, Outcome, WireCell};
 use crate::origin::{NodeKey, Origin};
 
 use crate::reachability::{ExchangeFailure, ProbeOutcome};
@@ -66,6 +66,12 @@ pub(crate) enum Input {
         version: u64,
         ok: bool,
     },
+    /// What earlier processes of this node have published after their handover, since the last such
+    /// input. `is_last`: they have exited.
+    HandoverLog {
+        batches: Vec<HandoverBatch>,
+        is_last: bool,
+    },
     /// The entity log has delivered everything up to this revision, including entities that this
     /// node cannot apply.
     EntitiesRead {
@@ -105,11 +111,9 @@ pub enum Command {
     Configuration(ConfigurationMark),
     /// Tell the other nodes of this region.
     Notify(Notice),
-    /// Read the stored cells again: another process of this node still adds to them.
-    ReloadCells,
     /// Announce to the others that this node is about to leave.
     Drain,
-    /// Leave the cluster.
+    /// Leave the cluster. Without `Drain` before, another process of this node takes over.
     Leave,
     /// Check the connections to all members; answered by `Effect::Diagnosed`.
     Diagnose {

@@ -10,6 +10,7 @@ mod counter_sync;
 mod diagnose;
 mod effect;
 mod entity_sync;
+mod handover;
 mod heartbeats;
 mod input;
 mod leader_task;
@@ -32,7 +33,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use policy::CounterTable;
+use policy::{CounterTable, Handover};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
@@ -47,6 +48,7 @@ pub(crate) use self::input::{Input, Now, StoreReply};
 use self::clock::{ClockSync, LEAP_MS};
 use self::counter_sync::state::CounterSync;
 use self::entity_sync::state::EntitySync;
+use self::handover::HandoverState;
 use self::heartbeats::state::HeartbeatTable;
 use self::leader_task::state::LeaderTasks;
 use self::limit_rights::log_sync::LogSync;
@@ -119,6 +121,7 @@ pub(crate) struct Core {
     /// Cells about rights were published since the last tick.
     rights_published: bool,
     rights_log: LogSync,
+    handover: HandoverState,
     peers: BTreeMap<NodeKey, Peer>,
     partition: PartitionState,
     heartbeats: HeartbeatTable,
@@ -172,6 +175,7 @@ impl Core {
             evaluate_all_limits: false,
             rights_published: false,
             rights_log: LogSync::default(),
+            handover: HandoverState::default(),
             peers: BTreeMap::new(),
             partition: PartitionState::default(),
             heartbeats: HeartbeatTable::new(mono),
@@ -220,6 +224,7 @@ impl Core {
             Input::RightsLogged { version, ok } => {
                 self.rights_log.on_written(version, ok, now.mono);
             }
+            Input::HandoverLog { batches, is_last } => self.on_handover_log(&batches, is_last, now),
             Input::EntitiesRead { revision } => self.entities_read(revision),
             Input::Command(command) => self.run_command(command, now),
         }
@@ -243,7 +248,6 @@ impl Core {
             Command::Applied { revision } => self.on_applied(revision),
             Command::Configuration(mark) => self.set_configuration(mark),
             Command::Notify(notice) => self.send_region(&Frame::Notice(notice)),
-            Command::ReloadCells => self.store_sync.reload_at(now.mono),
             Command::Drain => self.drain(),
             Command::Leave => self.leave(now),
             Command::Diagnose { id } => self.diagnose(id, now),
@@ -296,6 +300,7 @@ impl Core {
         self.request_missing_entities(now);
         self.run_leader_tasks(now);
         self.maintain_shares(now);
+        self.update_handover();
         self.verify_outcomes(now);
         self.poll_store(now);
         self.forget_peers();
@@ -366,12 +371,12 @@ impl Core {
     fn leave(&mut self, now: Now) {
         // The latest counts come first, so that a node that knows of the end has them.
         self.publish_all(now);
-        // Without a drain before, another process of this node takes over, rights included. This one
-        // admits requests for some seconds more, so its announcements stay.
-        if self.draining {
-            self.end_use_of_rights(now);
+        // Without a drain before, another process of this node takes over, rights included.
+        match self.draining {
+            true => self.end_use_of_rights(now),
+            false => self.counter_sync.table().set_handover(Handover::Old),
         }
-        self.write_rights_log();
+        self.complete_rights_log(now);
         self.drain();
         self.publish_all(now);
         self.flush_last(now.mono);

@@ -39,8 +39,10 @@ fn run_on_a_thread(mesh: Mesh) -> (oneshot::Sender<()>, JoinHandle<bool>) {
 fn a_panic_of_the_loop_ends_the_process_and_leaving_does_not() {
     let mut dirs = Vec::new();
     let (mesh_that_leaves, handle) = mesh(&mut dirs);
-    let (_leave, thread) = run_on_a_thread(mesh_that_leaves);
+    let (stop, thread) = run_on_a_thread(mesh_that_leaves);
     handle.leave();
+    assert!(!handle.wait_view(PATIENCE, |_| false), "the views end");
+    drop(stop);
     assert!(thread.join().unwrap());
     assert_eq!(*ENDED.lock().unwrap(), Vec::<String>::new());
 

@@ -4,6 +4,7 @@
 //! once, from the store or, while that is unreachable, from the local copy. The driver never waits
 //! for the store.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,7 +19,6 @@ use crate::driver::{StoreWorker, StoreWorkerConfig};
 use crate::entity_log::EntityLog;
 use crate::error::StartError;
 use crate::origin::Origin;
-use crate::rights_log::RightsLog;
 use crate::status::NodeStatus;
 use crate::store::{EntityChangeNotifier, Store};
 
@@ -39,7 +39,9 @@ pub(super) struct ClusterJoinContext {
     pub(super) clock: Arc<dyn Clock>,
     pub(super) store: Arc<dyn Store>,
     pub(super) entities: EntityLog,
-    pub(super) rights_log: RightsLog,
+    pub(super) data_dir: PathBuf,
+    /// The process that used `data_dir` at the start.
+    pub(super) predecessor: Option<Origin>,
     pub(super) status: Arc<NodeStatus>,
     /// The local copy of the cells, if the store is unreachable.
     pub(super) local_cells: LocalCells,
@@ -58,7 +60,8 @@ impl ClusterJoin {
             clock,
             store,
             entities,
-            rights_log,
+            data_dir,
+            predecessor,
             status,
             local_cells,
             empty,
@@ -69,13 +72,12 @@ impl ClusterJoin {
             _ => Duration::ZERO,
         };
         let clock = Arc::new(ClusterClock::new(clock));
-        let replaces_process = status.taking_over();
         let (replies, answers) = mpsc::channel(ANSWERS);
         let keys = keys_of(&self.config)?;
         let store_worker = StoreWorkerConfig {
             store: Arc::clone(&store),
             entities: entities.clone(),
-            status,
+            status: Arc::clone(&status),
             clock: Arc::clone(&clock) as Arc<dyn Clock>,
             me,
             name: self.config.node_id.clone(),
@@ -91,10 +93,11 @@ impl ClusterJoin {
             counters: self.counters,
             clock,
             entities: entities.clone(),
-            rights_log,
+            data_dir,
+            status,
             store_worker: StoreWorker::start(store_worker, replies)?,
             replies: answers,
-            replaces_process,
+            predecessor,
             starts_empty,
             ahead_of_store,
         })?;

@@ -27,7 +27,6 @@ use crate::error::StartError;
 use crate::journal::{Journal, JournalLimits, Recorder, StoreRecovery};
 use crate::origin::{NodeKey, Origin};
 use crate::retention::Retention;
-use crate::rights_log::RightsLog;
 use crate::status::NodeStatus;
 use crate::store::{CellLoadOptions, PostgresConfig, Store};
 use crate::stored_objects::StoredObjects;
@@ -123,7 +122,7 @@ fn start_with(
     let (recovery, retention) = (tasks.recovery.clone(), tasks.retention.clone());
     let (store, counter_log, empty) = (opened.store, opened.counter_log, opened.empty);
     let (stored, shared) = (Arc::clone(&store), Arc::clone(&status));
-    let rights_log = RightsLog::new(data_dir.path(), me);
+    let folder = data_dir.path().to_owned();
     let (journal, own) = Journal::start(data_dir, stored, tasks, shared, JournalLimits::default())?;
     // In a cluster the cluster time decides which windows have ended. It is not known yet.
     let now = joining
@@ -139,7 +138,8 @@ fn start_with(
             clock: Arc::clone(&clock),
             store: Arc::clone(&store),
             entities: entities.clone(),
-            rights_log,
+            data_dir: folder,
+            predecessor: tailed_origin,
             status: Arc::clone(&status),
             empty,
             local_cells: known.take_local_cells(),

@@ -158,6 +158,15 @@ impl LinkSync {
         }
     }
 
+    /// Sends the cells between two versions of an earlier process of this node, which has no links.
+    pub(crate) fn forward(&mut self, origin: Origin, known: u64, head: u64) {
+        if self.asked {
+            let out = self.out.entry(origin);
+            out.or_insert_with(|| SendProgress::between(known, known))
+                .extend_to(head);
+        }
+    }
+
     /// Sends all cells of an earlier process of this node again. Its last usage reached the store
     /// only through its usage files, so the cells changed without a new version.
     pub(crate) fn on_predecessor_updated(&mut self, origin: Origin, store: &CellStore) {

@@ -105,9 +105,14 @@ impl ErrorReply {
                     | NodeRefusal::MissingRights { since: Some(_) },
                 ),
             ) => (ErrorReason::NodeQuotaUsed, Some(true)),
-            (_, Some(NodeRefusal::GuardBand | NodeRefusal::MissingRights { since: None })) => {
-                (ErrorReason::RateLimited, Some(true))
-            }
+            (
+                _,
+                Some(
+                    NodeRefusal::GuardBand
+                    | NodeRefusal::Handover
+                    | NodeRefusal::MissingRights { since: None },
+                ),
+            ) => (ErrorReason::RateLimited, Some(true)),
             (RejectionKind::TooLargeForLimit { .. }, _) if budget => {
                 (ErrorReason::BudgetSpent, Some(false))
             }

@@ -35,7 +35,7 @@ const CLUSTER: &[&[&str]] = &[
     &["audit", "data_dir"],
     &["archive"],
     &["store"],
-    &["counter_log", "entity_log", "rights_log"],
+    &["counter_log", "entity_log", "handover_log", "rights_log"],
     &["retention"],
     &["journal", "stored_objects", "usage_log"],
     &["driver"],

@@ -44,6 +44,7 @@ mod first_start;
 mod fleet;
 mod framing;
 mod gemini;
+mod handover;
 mod import;
 mod keys_state;
 mod large_events;

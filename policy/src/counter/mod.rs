@@ -20,8 +20,8 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 pub use cluster::{
-    EvenShares, LimitMode, NodeAllowance, OwnCell, ReceivedRights, ReservedShare, StrictDivision,
-    unannounced_usage,
+    EvenShares, Handover, LimitMode, NodeAllowance, OwnCell, ReceivedRights, ReservedShare,
+    StrictDivision, unannounced_usage,
 };
 pub use id::{CounterId, CounterIdError};
 pub use table::CounterTable;

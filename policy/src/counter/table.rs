@@ -9,7 +9,7 @@ use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
 use crate::counter::change_tracker::ChangeTracker;
-use crate::counter::{Cell, Counter, CounterId, StrictDivision};
+use crate::counter::{Cell, Counter, CounterId, Handover, StrictDivision};
 use crate::time::Timestamp;
 
 /// Counters by identity.
@@ -110,6 +110,13 @@ impl CounterTable {
     pub fn set_announce_first_until(&self, until: Timestamp) {
         if let Some(tracker) = &self.tracker {
             tracker.division.set_announce_first_until(until);
+        }
+    }
+
+    /// Sets the part of this process in a handover.
+    pub fn set_handover(&self, handover: Handover) {
+        if let Some(tracker) = &self.tracker {
+            tracker.division.set_handover(handover);
         }
     }
 

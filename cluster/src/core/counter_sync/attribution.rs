@@ -13,7 +13,9 @@ use crate::core::counter_sync::state::{CounterSync, counted};
 use crate::core::{Core, Now};
 use crate::heartbeat::HeartbeatRow;
 use crate::membership::Member;
+use crate::message::WireCell;
 use crate::origin::{NodeKey, Origin};
+use crate::replication::CellEncoder;
 
 impl CounterSync {
     /// Returns true if the process was an earlier run of this node.
@@ -59,6 +61,25 @@ impl CounterSync {
             }
         }
         self.block_given_rights(&slots, now);
+    }
+
+    /// Returns the earlier run of this node that started last.
+    pub(in crate::core) fn last_earlier_run(&self) -> Option<Origin> {
+        let runs = self.store.origins().map(|(run, _)| run);
+        let earlier = runs.filter(|run| *run != self.me && self.is_past(*run));
+        earlier.max_by_key(|run| run.boot)
+    }
+
+    /// Returns the cells of all runs of this node that belong in its rights log.
+    pub(in crate::core) fn cells_to_log(&self) -> impl Iterator<Item = (Origin, WireCell)> {
+        let runs = self.store.origins().filter(|(run, _)| self.is_past(*run));
+        runs.flat_map(move |(run, cells)| {
+            cells.iter().filter_map(move |(key, state)| {
+                let about = self.counters.at(key.0)?.about.as_ref();
+                about.filter(|about| about.kind.is_logged())?;
+                Some((run, self.counters.encode(key, state)?))
+            })
+        })
     }
 
     /// Returns the usage of these nodes, in the epochs for which `counts` is true.

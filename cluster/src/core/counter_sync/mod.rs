@@ -2,6 +2,7 @@
 
 mod attribution;
 pub(super) mod cell_expiry;
+mod handover;
 pub(super) mod rights;
 pub(super) mod settled;
 pub(super) mod state;
@@ -222,7 +223,29 @@ impl Core {
         if let Some(seen) = received.seen {
             self.counter_sync.store.advance(origin, seen);
         }
-        self.mark_adopted_cells(origin, batch, now);
+        self.mark_adopted_cells(origin, &batch.cells, now);
+    }
+
+    /// Merges cells with which those of an earlier process are complete up to a version.
+    pub(super) fn merge_cells_up_to(
+        &mut self,
+        origin: Origin,
+        cells: &[WireCell],
+        version: u64,
+        now: Now,
+    ) {
+        let mut is_complete = true;
+        for cell in cells {
+            if let Err(refused @ (Merged::Refused | Merged::Ahead)) =
+                self.counter_sync.merge(origin, cell, now.wall)
+            {
+                is_complete = false;
+                self.cell_refused(refused);
+            }
+        }
+        if is_complete {
+            self.counter_sync.store.advance(origin, version);
+        }
     }
 
     /// Returns true if a process reports its cells itself, so that those from other nodes are

@@ -28,7 +28,7 @@ const AFTER_USAGE: u64 = 2;
 const CONFIRMED_MS: u64 = 30 * 24 * 3_600 * 1_000;
 
 /// Returns the epoch and the expiry of a cell that states a fact about a process.
-pub(super) fn fact_epoch(now: Timestamp) -> (i64, Timestamp) {
+pub(in crate::core) fn fact_epoch(now: Timestamp) -> (i64, Timestamp) {
     let epoch = now.0 / CONFIRMED_MS;
     (epoch.cast_signed(), Timestamp((epoch + 2) * CONFIRMED_MS))
 }
@@ -64,7 +64,7 @@ impl CounterSync {
         self.settled.contains(&process) || self.has_shut_down(process)
     }
 
-    fn has_shut_down(&self, process: Origin) -> bool {
+    pub(in crate::core) fn has_shut_down(&self, process: Origin) -> bool {
         let slot = self.counters.find(ENDED);
         let cells = self.store.origin(process);
         slot.zip(cells)
@@ -95,8 +95,18 @@ impl CounterSync {
 
     fn publish_fact(&mut self, name: &str, used: u64, now: Timestamp) -> CellKey {
         let (epoch, expires_at) = fact_epoch(now);
+        self.publish_cell(name, epoch, Amounts { used, held: 0 }, expires_at)
+    }
+
+    /// Publishes a cell that belongs to no counter.
+    pub(super) fn publish_cell(
+        &mut self,
+        name: &str,
+        epoch: i64,
+        amounts: Amounts,
+        expires_at: Timestamp,
+    ) -> CellKey {
         let key = (self.slot(&name.into()), epoch);
-        let amounts = Amounts { used, held: 0 };
         let cells = self.store.len();
         self.store.publish(self.me, key, amounts, expires_at);
         let new = self.store.len() - cells;

@@ -72,7 +72,8 @@ impl Core {
         let ahead = if is_long { ahead } else { ahead.min(free) };
         let total = used.saturating_add(ahead);
         let is_needed = used > 0 || refused > 0 || is_long;
-        let is_due = total > announced && used.saturating_add(ahead / 4 * 3) >= announced;
+        let runs_out = used.saturating_add((ahead / 4 * 3).max(refused)) >= announced;
+        let is_due = total > announced && runs_out;
         if is_needed && is_due && !rights.is_announcing() {
             // Whoever has the announcement relies on it, also if this node never learns that.
             if is_long && total < counter.announced_usage(limit, now.wall) {
@@ -124,6 +125,7 @@ impl Core {
         let received = rights.transfers.received_by(&keys, term.index);
         let by_earlier_keys =
             received.saturating_sub(rights.transfers.received_by(&[me.node], term.index));
+        let excess = rights.excess_at_exit(&keys);
         let request = counter.largest_request().max(rights.largest_request());
         let known = counter.last_limit().map(|(limit, _)| limit);
         let limit = known.or_else(|| rights.reported_limit(term.index));
@@ -133,18 +135,26 @@ impl Core {
         let mut unreported = self
             .counter_sync
             .unreported(slot, id, unannounced, now.wall);
+        let until = id.expires_at(id.epoch(now.wall));
+        let mut block = |most, amount| {
+            let until = until.unwrap_or(Timestamp::NEVER);
+            unreported.insert(
+                me,
+                Unreported {
+                    most,
+                    amount,
+                    until,
+                },
+            );
+        };
         if !self.knows_earlier_runs() {
             // Only one node may know what an earlier run of this one announced last. It may have
-            // used all that it had received. The share of this node is blocked likewise.
-            let received = Unreported {
-                // What was given to an earlier key is blocked however late this node learns of it.
-                most: by_earlier_keys,
-                amount: received,
-                until: id
-                    .expires_at(id.epoch(now.wall))
-                    .unwrap_or(Timestamp::NEVER),
-            };
-            unreported.insert(me, received);
+            // used all that it had received. The share of this node is blocked likewise. What was
+            // given to an earlier key is blocked however late this node learns of it.
+            block(by_earlier_keys, received);
+        } else if excess > 0 && !self.has_heard_all() {
+            // The store may lack the usage of an unreachable node.
+            block(excess, excess);
         }
         let rights = self.counter_sync.rights(slot);
         rights.note_unreported(&unreported);

@@ -26,6 +26,9 @@ pub(crate) enum RightsCellKind {
     LimitAtLoss(NodeKey),
     /// `held` is what the origin blocks for its earlier runs, beyond what their cells show.
     Withheld,
+    /// `held` is what the origin blocked when it left, because others had used more than their
+    /// rights.
+    Excess,
     /// `held` is the largest amount that the origin refused lately for lack of rights.
     Refused,
     /// `held` is the usage that the origin will not exceed before it announces more, and `used` too
@@ -47,7 +50,7 @@ const PREFIX: &str = "rights/";
 
 impl RightsCellKind {
     /// Returns true if later processes of the node have to know the cell.
-    pub(super) fn is_logged(self) -> bool {
+    pub(in crate::core) fn is_logged(self) -> bool {
         !matches!(self, Self::Withheld | Self::Refused)
     }
 }
@@ -61,6 +64,7 @@ impl RightsCell {
         let (kind, counter) = match kind {
             "limit" => (RightsCellKind::Limit, counter),
             "withheld" => (RightsCellKind::Withheld, counter),
+            "excess" => (RightsCellKind::Excess, counter),
             "refused" => (RightsCellKind::Refused, counter),
             "announced" => (RightsCellKind::Announced, counter),
             "given" => {
@@ -107,6 +111,7 @@ impl fmt::Display for RightsCell {
                 write!(f, "{PREFIX}limit_at_loss/{node}/{counter}")
             }
             RightsCellKind::Withheld => write!(f, "{PREFIX}withheld/{counter}"),
+            RightsCellKind::Excess => write!(f, "{PREFIX}excess/{counter}"),
             RightsCellKind::Refused => write!(f, "{PREFIX}refused/{counter}"),
             RightsCellKind::Announced => write!(f, "{PREFIX}announced/{counter}"),
         }
@@ -126,6 +131,7 @@ mod tests {
             RightsCellKind::Returned(NodeKey(0x2a)),
             RightsCellKind::Limit,
             RightsCellKind::LimitAtLoss(NodeKey(0x2a)),
+            RightsCellKind::Excess,
             RightsCellKind::Refused,
             RightsCellKind::Announced,
         ] {

@@ -1,16 +1,26 @@
 //! Writes this node's announcements and transfers to its own disk, one batch at a time.
+//!
+//! Other nodes can have a transfer before the disk. So the log is complete only if the process says
+//! so when it leaves.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::cell::CellKey;
+use super::cell_name::RightsCellKind;
+use super::term::Term;
+use crate::cell::{Amounts, CellKey, Slot};
+use crate::core::counter_sync::rights::fact_epoch;
 use crate::core::peer_links::peer::Peer;
-use crate::core::{Core, Effect};
+use crate::core::{Core, Effect, Now};
 use crate::message::WireCell;
 use crate::origin::Origin;
 
 /// Wait before a write that failed is repeated.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
+
+/// The name of the last cell in a complete log. `used` is the generation of the assignment that was
+/// in force. Only the disk has it.
+const COMPLETE: &str = "rights/complete";
 
 /// What the rights log has, and what it lacks.
 #[derive(Debug, Default)]
@@ -21,6 +31,8 @@ pub(in crate::core) struct LogSync {
     version: u64,
     /// When the last write failed. `None` if it succeeded.
     failed_at: Option<Duration>,
+    /// The last earlier run that left a complete log, and its generation.
+    completed: Option<(Origin, u64)>,
 }
 
 // === impl LogSync ===
@@ -38,6 +50,10 @@ impl LogSync {
         }
     }
 
+    pub(in crate::core) fn completed(&self) -> Option<(Origin, u64)> {
+        self.completed
+    }
+
     fn is_due(&self, now: Duration) -> bool {
         let may_retry = |at| now >= at + RETRY_AFTER;
         !self.is_writing && self.failed_at.map_or(!self.dirty.is_empty(), may_retry)
@@ -49,20 +65,59 @@ impl LogSync {
 impl Core {
     /// Adds what earlier processes of this node left in the rights log.
     pub(crate) fn restore_rights(&mut self, cells: Vec<(Origin, WireCell)>) {
+        let is_end = |(_, cell): &(Origin, WireCell)| *cell.counter == *COMPLETE;
+        let (ends, cells): (Vec<_>, Vec<_>) = cells.into_iter().partition(is_end);
+        self.rights_log.completed = ends.iter().map(|(run, end)| (*run, end.used)).max();
         self.store_sync.keep(cells);
     }
 
     pub(in crate::core) fn poll_rights_log(&mut self, now: Duration) {
         if self.rights_log.is_due(now) {
-            self.write_rights_log();
+            self.write_rights_log(Vec::new());
         }
     }
 
-    pub(in crate::core) fn write_rights_log(&mut self) {
+    /// Writes all that the next run needs to use this node's share without hearing all nodes, if
+    /// this one knows it.
+    pub(in crate::core) fn complete_rights_log(&mut self, now: Now) {
+        let Some(generation) = self.generation_in_use() else {
+            return self.write_rights_log(Vec::new());
+        };
+        for slot in self.counter_sync.some_from(Slot::FIRST, usize::MAX).0 {
+            self.publish_excess(slot, now);
+        }
+        let (epoch, expires_at) = fact_epoch(now.wall);
+        let end = WireCell {
+            counter: COMPLETE.into(),
+            epoch,
+            ver: 0,
+            used: generation,
+            held: 0,
+            expires_at,
+        };
+        // Own cells too, because a write that has begun may not end.
+        let cells = self.counter_sync.cells_to_log();
+        let cells = cells.chain([(self.config.me, end)]).collect();
+        self.write_rights_log(cells);
+    }
+
+    fn publish_excess(&mut self, slot: Slot, now: Now) {
+        if let Some(tracked) = self.counter_sync.counter(slot)
+            && let Some((counter, rights)) = tracked.counter().cloned().zip(tracked.rights())
+            && let Some(term) = Term::at(counter.id(), now.wall)
+            && let held @ 1.. = rights.excess()
+        {
+            let amounts = Amounts { used: 0, held };
+            self.publish_rights(&counter, RightsCellKind::Excess, term, |_| amounts, now);
+        }
+    }
+
+    /// Writes the changed cells, and `more` after them.
+    fn write_rights_log(&mut self, more: Vec<(Origin, WireCell)>) {
         let keys = std::mem::take(&mut self.rights_log.dirty).into_iter();
-        let cells = keys.filter_map(|key| self.counter_sync.own_cell(key));
+        let cells = keys.filter_map(|key| Some((self.config.me, self.counter_sync.own_cell(key)?)));
         self.effects.push(Effect::LogRights {
-            cells: cells.collect(),
+            cells: cells.chain(more).collect(),
             version: self.counter_sync.published_version(),
         });
         self.rights_log.is_writing = true;

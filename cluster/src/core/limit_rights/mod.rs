@@ -119,7 +119,25 @@ impl Core {
                 self.store_sync.mark_dirty(run, &[key], now.mono);
             }
         }
-        // Its next run has to reckon with no more than that.
+        self.publish_end(now);
+    }
+
+    /// Announces that this process uses no more. Its successor has the rights, so none move.
+    pub(super) fn announce_end(&mut self, now: Now) {
+        for slot in self.counter_sync.some_from(Slot::FIRST, MOST_HANDED_OVER).0 {
+            let tracked = self.counter_sync.counter(slot);
+            let strict = tracked.filter(|tracked| tracked.rights().is_some());
+            if let Some(counter) = strict.and_then(|tracked| tracked.counter().cloned())
+                && let Some(term) = Term::at(counter.id(), now.wall)
+            {
+                self.publish_announcement(&counter, term, counter.own_total(now.wall), now);
+            }
+        }
+        self.publish_end(now);
+    }
+
+    fn publish_end(&mut self, now: Now) {
+        // Its next run has to reckon with no more than its last announcements.
         let key = self.counter_sync.note_end(now.wall);
         self.store_sync.mark_dirty(self.config.me, &[key], now.mono);
         self.rights_log.mark_dirty(key);

@@ -40,6 +40,8 @@ pub(crate) struct CounterRights {
     refused: BTreeMap<(i64, NodeKey), u64>,
     /// The rights that processes block for their earlier runs, by term.
     withheld: BTreeMap<(i64, Origin), u64>,
+    /// The excess of others that processes blocked when they left, by term.
+    excess_at_exit: BTreeMap<(i64, Origin), u64>,
     /// What processes may use before they announce more, by term.
     announced: BTreeMap<(i64, Origin), Amounts>,
     /// The announcement that not enough other nodes know yet.
@@ -121,6 +123,7 @@ impl CounterRights {
                 set(&mut self.limits_at_loss, (key, term, origin), after.used);
             }
             RightsCellKind::Withheld => set(&mut self.withheld, (term, origin), after.held),
+            RightsCellKind::Excess => set(&mut self.excess_at_exit, (term, origin), after.held),
             RightsCellKind::Refused => set(&mut self.refused, (term, node), after.held),
             RightsCellKind::Announced if after == Amounts::default() => {
                 self.announced.remove(&(term, origin));
@@ -335,6 +338,13 @@ impl CounterRights {
 
     pub(super) fn excess(&self) -> u64 {
         self.excess
+    }
+
+    /// The largest excess that a process with one of these keys blocked when it left.
+    pub(super) fn excess_at_exit(&self, me: &[NodeKey]) -> u64 {
+        let own = self.excess_at_exit.iter();
+        let own = own.filter(|((_, run), _)| me.contains(&run.node));
+        own.map(|(_, amount)| *amount).max().unwrap_or(0)
     }
 
     pub(super) fn set_excess(&mut self, excess: u64) {

@@ -9,7 +9,30 @@ use crate::origin::{NodeKey, Origin};
 impl Core {
     /// Returns true if this node knows all that its earlier runs announced, or if there were none.
     pub(in crate::core) fn knows_earlier_runs(&self) -> bool {
-        self.limit_shares.heard_all.is_some() || !self.counter_sync.has_earlier_runs()
+        self.has_heard_all() || !self.counter_sync.has_earlier_runs() || self.has_complete_log()
+    }
+
+    /// Returns true if all nodes with a share have sent this one what they know.
+    pub(in crate::core) fn has_heard_all(&self) -> bool {
+        self.limit_shares.heard_all.is_some()
+    }
+
+    /// Returns true if the last run left all that it knew on the disk, and the store has confirmed
+    /// that the shares are the same as then.
+    fn has_complete_log(&self) -> bool {
+        let shares = &self.limit_shares;
+        let generation = shares.assignment.as_ref().map(|it| it.generation);
+        let last_run = || self.counter_sync.last_earlier_run().zip(generation);
+        let completed = self.rights_log.completed();
+        completed.is_some() && !shares.valid_until.is_zero() && completed == last_run()
+    }
+
+    /// Returns the generation of the assignment if this node uses its share of it.
+    pub(in crate::core) fn generation_in_use(&self) -> Option<u64> {
+        let shares = &self.limit_shares;
+        let is_used = shares.in_force && shares.is_valid && shares.serves_without_knowing.is_none();
+        let assignment = shares.assignment.as_ref().filter(|_| is_used);
+        assignment.map(|assignment| assignment.generation)
     }
 
     /// Returns true if this node cannot learn that before the next assignment: the present one lists a

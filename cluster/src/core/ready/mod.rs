@@ -107,7 +107,7 @@ impl Core {
             return;
         }
         let alone = self.is_alone() && self.knows_non_members(now);
-        let behind = self.is_behind() || self.awaits_counts();
+        let behind = self.is_behind() || self.awaits_counts() || self.handover.awaits_log();
         if self.ready.may_serve(alone, behind, now.mono) && self.has_entities() {
             self.ready.caught_up = true;
             // The node may become a leader from now on.

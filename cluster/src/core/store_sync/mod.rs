@@ -8,7 +8,7 @@ pub(super) mod state;
 use crate::cell::CellKey;
 use crate::core::{Core, Effect, Now, StoreReply, StoreRequest};
 use crate::enforcement::rendezvous;
-use crate::message::{BATCH_CELLS, CellBatch, WireCell};
+use crate::message::{BATCH_CELLS, WireCell};
 use crate::origin::Origin;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -173,11 +173,11 @@ impl Core {
     }
 
     /// Queues further cells of a dead process for which this node is chosen.
-    pub(super) fn mark_adopted_cells(&mut self, origin: Origin, batch: &CellBatch, now: Now) {
+    pub(super) fn mark_adopted_cells(&mut self, origin: Origin, cells: &[WireCell], now: Now) {
         if !self.store_sync.heir_of.contains(&origin) {
             return;
         }
-        for cell in &batch.cells {
+        for cell in cells {
             if let Some(key) = self.counter_sync.key_of(cell) {
                 self.store_sync.mark_dirty(origin, &[key], now.mono);
             }

@@ -10,20 +10,23 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 
+use super::core_setup::new_core;
 use super::endpoints::Endpoints;
+use super::handover::{HandoverReader, HandoverWriter};
 use super::links::OpenLinks;
 use super::rights_writer::RightsWriter;
 use super::seeds::{OwnAddresses, Seeds};
 use super::sources::{BackgroundResult, DriverEvent, DriverInputs, EventSources};
 use super::{DriverOutputs, Mesh};
-use crate::config::ClusterConfig;
-use crate::core::{ClusterEvent, Command, Core, CoreConfig, Diagnosis, Effect, Input, Now};
+use crate::core::{ClusterEvent, Command, Core, Diagnosis, Effect, Input, Now};
 use crate::driver::DriverRequest;
 use crate::driver::{ClusterClock, StoreWorker};
 use crate::entity_log::EntityLog;
-use crate::message::{CAP_HOLDS, CAP_RIGHTS, Frame, WireCell};
+use crate::handover_log::HandoverLog;
+use crate::message::{Frame, WireCell};
 use crate::origin::{NodeKey, Origin};
 use crate::reachability::{ExchangeFailure, ProbeOutcome};
+use crate::rights_log::RightsLog;
 use crate::transport::grpc::{FRAMES, LinkContext, LinkEvent, ReceiveBudget, dial, probe};
 use crate::transport::network::Network;
 use crate::transport::seal::Sealer;
@@ -51,6 +54,9 @@ pub(super) struct EventLoop {
     outputs: DriverOutputs,
     store_worker: StoreWorker,
     rights_writer: Arc<RightsWriter>,
+    handover_log: HandoverLog,
+    /// `None` during a read, and after the last one.
+    handover_reader: Option<HandoverReader>,
     entities: EntityLog,
     /// The revision of the entity log that was last reported to the core.
     read: u64,
@@ -80,23 +86,16 @@ pub(super) async fn begin(
 ) -> io::Result<(EventLoop, EventSources)> {
     let (parts, sealer) = (mesh.parts, mesh.sealer);
     // Not earlier: a previous process writes its log until it has released the sockets.
-    let (rights_writer, rights) = RightsWriter::open(parts.rights_log).await;
-    let config = parts.config;
-    let traffic = TrafficCounters::default();
+    let (rights_writer, rights) =
+        RightsWriter::open(RightsLog::new(&parts.data_dir, parts.me)).await;
+    let (config, traffic) = (&parts.config, TrafficCounters::default());
     let endpoints = match sockets {
-        Some(sockets) => Endpoints::direct(&config, sockets, parts.me, &sealer, &traffic)?,
-        None => Endpoints::through_brokers(&config, parts.me)?
+        Some(sockets) => Endpoints::direct(config, sockets, parts.me, &sealer, &traffic)?,
+        None => Endpoints::through_brokers(config, parts.me)?
             .ok_or_else(|| io::Error::other("no socket is bound"))?,
     };
     let (advertised, grpc_port) = (endpoints.advertised, endpoints.grpc_port);
-    let now = parts.clock.read();
-    let core = core_config(&config, parts.me, advertised, grpc_port);
-    let mut core = Core::new(core, parts.counters, rand::random(), now);
-    core.restore_rights(rights);
-    core.compare_clock_with_store(parts.ahead_of_store);
-    if parts.starts_empty {
-        core.start_empty();
-    }
+    let core = new_core(&parts, &endpoints, rights);
     let (link_events, received_events) = mpsc::channel(FRAMES);
     let network = endpoints.network.clone();
     let link_context = LinkContext {
@@ -116,13 +115,16 @@ pub(super) async fn begin(
     let sources = EventSources::open(endpoints, &sealer, parts.me, &link_context, inputs);
     tracing::info!(%advertised, grpc_port, node = config.node_id, "joining the cluster");
     let bound = config.gossip_bind;
-    let seeds = Seeds::new(&config, OwnAddresses { advertised, bound });
+    let seeds = Seeds::new(config, OwnAddresses { advertised, bound });
+    let handover_log = HandoverLog::new(&parts.data_dir, parts.me);
     let event_loop = EventLoop {
         core,
         clock: parts.clock,
         outputs: mesh.outputs,
         store_worker: parts.store_worker,
         rights_writer,
+        handover_reader: Some(HandoverReader::new(handover_log.clone(), parts.status)),
+        handover_log,
         entities: parts.entities,
         read: 0,
         seeds,
@@ -144,73 +146,27 @@ pub(super) async fn begin(
     Ok((event_loop, sources))
 }
 
-fn core_config(
-    config: &ClusterConfig,
-    me: Origin,
-    gossip: SocketAddr,
-    grpc_port: u16,
-) -> CoreConfig {
-    CoreConfig {
-        me,
-        name: config.node_id.clone(),
-        cluster: config.name.clone(),
-        region: config.region.clone(),
-        zone: config.zone.clone(),
-        gossip,
-        grpc_port,
-        build: config.build.clone(),
-        proto_max: config.protocol_max,
-        caps: if config.protocol_max >= 2 {
-            CAP_HOLDS | CAP_RIGHTS
-        } else {
-            0
-        },
-        suspicion: config.suspicion,
-        failure_threshold: config.failure_threshold,
-        sync_interval: config.sync_interval,
-        partition: config.partition,
-        forget_after: config.forget_after,
-        tasks: config.tasks.clone(),
-        seeds_expected: configured_nodes(config) > 1,
-        configured_nodes: configured_nodes(config),
-        share_lease: crate::config::SHARE_LEASE,
-    }
-}
-
-/// The number of nodes that the configuration names, including this one, before names are resolved.
-fn configured_nodes(config: &ClusterConfig) -> u64 {
-    let own = [config.gossip_bind, config.gossip_advertise];
-    let is_other = |peer: &&String| {
-        let address = peer.parse::<SocketAddr>();
-        address.map_or(true, |address| !own.contains(&address))
-    };
-    let others = config.peers.iter().filter(is_other).count() as u64;
-    // Discovery finds at least one, or tells that there is none.
-    1 + others + u64::from(config.discovers())
-}
-
 // === impl EventLoop ===
 
 impl EventLoop {
-    /// Runs until a request to leave or `stopped`, then leaves the cluster. Returns an error if the
-    /// node no longer accepts connections.
+    /// Runs until a handover or `stopped`, then leaves the cluster and waits for `stopped`. Returns an
+    /// error if the node no longer accepts connections.
     pub(super) async fn run(
         mut self,
         mut sources: EventSources,
         mut stopped: oneshot::Receiver<()>,
     ) -> io::Result<StoreWorker> {
-        loop {
-            let runs = tokio::select! {
-                runs = self.step(&mut sources) => runs?,
+        let hands_over = loop {
+            tokio::select! {
+                runs = self.step(&mut sources) => if !runs? {
+                    break true;
+                },
                 _ = &mut stopped => {
                     self.apply_input(Input::Command(Command::Drain));
-                    false
+                    break false;
                 }
-            };
-            if !runs {
-                break;
             }
-        }
+        };
         self.apply_input(Input::Command(Command::Leave));
         self.execute_effects(&sources);
         let until = tokio::time::Instant::now() + GOODBYE;
@@ -220,7 +176,20 @@ impl EventLoop {
         {}
         self.publish(&sources);
         tracing::info!("left the cluster");
-        Ok(self.store_worker)
+        if !hands_over {
+            return Ok(self.store_worker);
+        }
+        let (mut writer, store_worker) = self.into_handover_writer();
+        // The new process waits for the sockets, so it finds this.
+        writer.write().await;
+        writer.run(&store_worker, sources.close(), stopped).await;
+        Ok(store_worker)
+    }
+
+    /// Closes the links and the outputs.
+    fn into_handover_writer(self) -> (HandoverWriter, StoreWorker) {
+        let writer = HandoverWriter::new(self.core, self.clock, self.handover_log);
+        (writer, self.store_worker)
     }
 
     /// Waits for one event and handles it. Returns false if this node should leave. Cancel safe.
@@ -295,9 +264,19 @@ impl EventLoop {
             self.core.tick(now);
             self.core.offset()
         });
+        self.read_handover_log();
         let age = self.now().mono.saturating_sub(self.published_at);
         if age >= VIEW_EVERY || self.view_changed && age >= NEWS_EVERY {
             self.publish(sources);
+        }
+    }
+
+    fn read_handover_log(&mut self) {
+        let now = self.now().mono;
+        let is_due = |reader: &mut HandoverReader| self.core.knows_clock() && reader.is_due(now);
+        if let Some(reader) = self.handover_reader.take_if(is_due) {
+            self.background_tasks
+                .spawn_blocking(move || BackgroundResult::HandoverLogRead(reader.read(now).into()));
         }
     }
 
@@ -396,6 +375,11 @@ impl EventLoop {
             BackgroundResult::RightsLogged { version, ok } => {
                 self.apply_input_quietly(Input::RightsLogged { version, ok });
             }
+            BackgroundResult::HandoverLogRead(read) => {
+                let (input, reader) = *read;
+                self.handover_reader = reader;
+                self.apply_input_quietly(input);
+            }
             BackgroundResult::Done => {}
         }
     }
@@ -471,7 +455,7 @@ impl EventLoop {
         }
     }
 
-    fn log_rights(&mut self, cells: Vec<WireCell>, version: u64) {
+    fn log_rights(&mut self, cells: Vec<(Origin, WireCell)>, version: u64) {
         let (writer, now) = (Arc::clone(&self.rights_writer), self.now().wall);
         self.background_tasks.spawn_blocking(move || {
             let ok = writer.append(&cells, now);

@@ -8,8 +8,10 @@
 //! A link that cannot accept a frame is closed and reconnected. If an address is in use, the start
 //! fails, except when this process replaces another one: then it retries until the address is free.
 
+mod core_setup;
 mod endpoints;
 mod event_loop;
+mod handover;
 mod links;
 mod rights_writer;
 mod seeds;
@@ -17,6 +19,7 @@ mod sources;
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -31,7 +34,7 @@ use crate::driver::{ClusterHandle, DriverRequest, ViewPublisher};
 use crate::entity_log::EntityLog;
 use crate::error::ClusterError;
 use crate::origin::Origin;
-use crate::rights_log::RightsLog;
+use crate::status::NodeStatus;
 use crate::transport::keys::ClusterKeys;
 use crate::transport::seal::Sealer;
 use crate::transport::socket::Sockets;
@@ -50,11 +53,12 @@ pub(crate) struct MeshParts {
     /// The node's own clock.
     pub(crate) clock: Arc<ClusterClock>,
     pub(crate) entities: EntityLog,
-    pub(crate) rights_log: RightsLog,
+    pub(crate) data_dir: PathBuf,
     pub(crate) store_worker: StoreWorker,
     pub(crate) replies: mpsc::Receiver<StoreReply>,
-    /// True if a previous process may still use the addresses and exits soon.
-    pub(crate) replaces_process: bool,
+    pub(crate) status: Arc<NodeStatus>,
+    /// The process that this one replaces. It may still use the addresses.
+    pub(crate) predecessor: Option<Origin>,
     /// True if the node has no state and must not serve before another node has sent its own.
     pub(crate) starts_empty: bool,
     /// How far the node's own clock is ahead of that of the store.
@@ -107,7 +111,7 @@ fn bind(parts: &MeshParts) -> Result<Option<Sockets>, ClusterError> {
     let config = &parts.config;
     match Sockets::bind(config.gossip_bind, config.grpc_bind) {
         Ok(sockets) => Ok(Some(sockets)),
-        Err(error) if parts.replaces_process && error.kind() == io::ErrorKind::AddrInUse => {
+        Err(error) if parts.predecessor.is_some() && error.kind() == io::ErrorKind::AddrInUse => {
             Ok(None)
         }
         Err(source) => Err(ClusterError::Bind {
@@ -149,9 +153,9 @@ impl Mesh {
         Ok((mesh, handle))
     }
 
-    /// Takes part in the cluster until a request to leave or `stopped`, then leaves it. Returns the
-    /// store worker, which the caller stops because that blocks. Returns an error if the sockets
-    /// fail.
+    /// Takes part in the cluster until a handover or `stopped`, then leaves it. After `stopped`,
+    /// returns the store worker, which the caller stops because that blocks. Returns an error if the
+    /// sockets fail.
     pub(crate) async fn run(
         mut self,
         mut stopped: oneshot::Receiver<()>,
@@ -164,7 +168,7 @@ impl Mesh {
             },
         };
         let (event_loop, sources) = event_loop::begin(self, sockets).await?;
-        event_loop.run(sources, stopped).await
+        Box::pin(event_loop.run(sources, stopped)).await
     }
 
     /// The function that ends the process if the mesh ends without leaving the cluster.

@@ -35,7 +35,7 @@ impl RightsWriter {
     }
 
     /// Returns true once the cells are on disk. Blocks.
-    pub(super) fn append(&self, cells: &[WireCell], now: Timestamp) -> bool {
+    pub(super) fn append(&self, cells: &[(Origin, WireCell)], now: Timestamp) -> bool {
         let written = self.lock().append(cells, now);
         let was_failing = self.is_failing.swap(written.is_err(), Ordering::Relaxed);
         match (&written, was_failing) {

@@ -9,8 +9,9 @@ use tokio::task::JoinSet;
 use tokio::time::{Interval, MissedTickBehavior, interval};
 
 use super::endpoints::Endpoints;
+use super::handover::HandoverReader;
 use super::seeds::LookupResults;
-use crate::core::{StoreReply, TICK};
+use crate::core::{Input, StoreReply, TICK};
 use crate::driver::DriverRequest;
 use crate::origin::{NodeKey, Origin};
 use crate::reachability::{ExchangeFailure, ProbeOutcome};
@@ -80,6 +81,7 @@ pub(super) enum BackgroundResult {
         version: u64,
         ok: bool,
     },
+    HandoverLogRead(Box<(Input, Option<HandoverReader>)>),
     /// The task has no result for the loop.
     Done,
 }
@@ -120,6 +122,11 @@ impl EventSources {
             accepting,
             _serving: serving,
         }
+    }
+
+    /// Closes the sockets, and returns the replies of the store.
+    pub(super) fn close(self) -> mpsc::Receiver<StoreReply> {
+        self.replies
     }
 
     /// Waits for the next event. Cancel safe.

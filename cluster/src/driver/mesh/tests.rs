@@ -75,10 +75,11 @@ pub(in crate::driver) fn parts(
         counters: Arc::new(CounterTable::tracking()),
         clock,
         entities,
-        rights_log: crate::rights_log::RightsLog::new(dir.path(), me),
+        data_dir: dir.path().to_owned(),
         store_worker: StoreWorker::start(store_worker, replies).unwrap(),
         replies: answers,
-        replaces_process: false,
+        status: Arc::new(NodeStatus::new()),
+        predecessor: None,
         starts_empty: false,
         ahead_of_store: Duration::ZERO,
     };
@@ -358,7 +359,7 @@ fn addresses_that_are_taken_fail_the_start_or_are_waited_for() {
     assert!(matches!(Mesh::open(alone), Err(ClusterError::Bind { .. })));
 
     let (mut follower, _dir) = parts(&store, 1, taken_config.clone());
-    follower.replaces_process = true;
+    follower.predecessor = Some(origin(1, 0));
     let (mesh, handle) = Mesh::open(follower).unwrap();
     assert_eq!(mesh.gossip_address(), None);
     let (stop, thread) = run(mesh);
@@ -366,9 +367,11 @@ fn addresses_that_are_taken_fail_the_start_or_are_waited_for() {
     drop(taken);
     assert!(handle.wait_view(PATIENCE, |view| view.node == "node-a"));
     handle.leave();
-    thread.join().unwrap();
+    crate::testing::until("the addresses are free before the process stops", || {
+        Sockets::bind(taken_config.gossip_bind, taken_config.grpc_bind).is_ok()
+    });
     drop(stop);
-    Sockets::bind(taken_config.gossip_bind, taken_config.grpc_bind).unwrap();
+    thread.join().unwrap();
 }
 
 #[test]

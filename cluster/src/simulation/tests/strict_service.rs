@@ -86,3 +86,26 @@ fn simulation_of_a_crash_after_a_restart_blocks_little() {
     // An idle process announces 1/32 of the limit.
     assert!((960..=1_000).contains(&admitted), "{admitted}");
 }
+
+#[test]
+fn simulation_of_a_strict_limit_refuses_nothing_after_a_restart_while_a_node_is_away() {
+    let (node, keeps_key, with_host) = (1, true, true);
+    let broken_link = [(0, 1), (1, 0)].map(|(from, to)| Operation::CutOneWay { from, to });
+    let crash = [Operation::Crash { node: 0, with_host }];
+    for fault in [&broken_link[..], &crash] {
+        for (every, window) in [("1d", WindowKind::Fixed), ("1h", WindowKind::Sliding)] {
+            let mut scenario = scenario(every, 100_000.0, 3.0, SECOND * 90);
+            scenario.load.limits[0].window = window;
+            scenario.operations = fault.iter().map(|it| (SECOND * 10, it.clone())).collect();
+            scenario.operations.extend([
+                (SECOND * 20, Operation::Leave { node }),
+                (SECOND * 26, Operation::Start { node, keeps_key }),
+            ]);
+            let (refused, admitted) = served(scenario, SECOND * 40, SECOND * 80);
+            assert!(
+                refused == 0 && admitted > 50,
+                "{fault:?}, {every}: {refused}, {admitted}"
+            );
+        }
+    }
+}

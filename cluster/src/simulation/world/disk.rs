@@ -7,6 +7,7 @@ use super::super::scenario::InjectedBug;
 use super::{SimEvent, World};
 use crate::core::Input;
 use crate::message::WireCell;
+use crate::origin::Origin;
 
 /// The shortest and the longest time of a write with its sync.
 const SYNC: (Duration, Duration) = (Duration::from_micros(500), Duration::from_millis(20));
@@ -16,7 +17,7 @@ impl World {
         &mut self,
         node: usize,
         process_id: ProcessId,
-        cells: Vec<WireCell>,
+        cells: Vec<(Origin, WireCell)>,
         version: u64,
     ) {
         let takes = self.nodes[node].disk_rng.time(SYNC.0, SYNC.1);
@@ -29,12 +30,11 @@ impl World {
         self.event_queue.after(takes, synced);
     }
 
-    pub(super) fn synced(&mut self, node: usize, cells: Vec<WireCell>, version: u64) {
+    pub(super) fn synced(&mut self, node: usize, cells: Vec<(Origin, WireCell)>, version: u64) {
         let machine = &mut self.nodes[node];
-        if let Some(process) = &machine.process
+        if machine.process.is_some()
             && self.scenario.injected_bug != Some(InjectedBug::ForgetRights)
         {
-            let cells = cells.into_iter().map(|cell| (process.origin, cell));
             machine.rights_log.extend(cells);
         }
         self.send_input(node, Input::RightsLogged { version, ok: true });

@@ -108,7 +108,7 @@ pub(super) enum SimEvent {
     Synced {
         node: usize,
         process_id: ProcessId,
-        cells: Vec<WireCell>,
+        cells: Vec<(Origin, WireCell)>,
         version: u64,
     },
     /// A request comes to the cluster, and the one after it is drawn.

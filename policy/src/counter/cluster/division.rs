@@ -49,6 +49,20 @@ pub struct ReservedShare {
     pub is_bounded: bool,
 }
 
+/// The part of this process in a handover, during which two processes of one node admit requests.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Handover {
+    /// No node hands over.
+    #[default]
+    None,
+    /// Another node hands over.
+    Elsewhere,
+    /// This process has handed over, and finishes its requests.
+    Old,
+    /// This process has taken over from one that still runs.
+    New,
+}
+
 /// The division that is in force, shared by all counters of a table.
 #[derive(Debug)]
 pub(in crate::counter) struct Division {
@@ -60,6 +74,7 @@ pub(in crate::counter) struct Division {
     known_since: AtomicU64,
     /// In short windows that began before then, this node uses nothing that it has not announced.
     announce_first_until: AtomicU64,
+    handover: ArcSwap<Handover>,
 }
 
 // === impl StrictDivision ===
@@ -109,6 +124,21 @@ impl EvenShares {
     }
 }
 
+// === impl Handover ===
+
+impl Handover {
+    /// What this process may use of its node's share of requests in flight. `earlier`: those of the
+    /// old process, as of its last report. It starts none beyond half of the share, so a late report
+    /// is never too low.
+    pub(super) fn part_of(self, share: u64, earlier: u64) -> u64 {
+        match self {
+            Self::Old => share / 2,
+            Self::New => share.saturating_sub(earlier.max(share / 2)),
+            Self::None | Self::Elsewhere => share.saturating_sub(earlier),
+        }
+    }
+}
+
 // === impl Division ===
 
 impl Default for Division {
@@ -118,6 +148,7 @@ impl Default for Division {
             valid_until: AtomicU64::new(u64::MAX),
             known_since: AtomicU64::new(0),
             announce_first_until: AtomicU64::new(0),
+            handover: ArcSwap::default(),
         }
     }
 }
@@ -140,6 +171,16 @@ impl Division {
     pub(in crate::counter) fn set_announce_first_until(&self, until: Timestamp) {
         // No other memory is published with this word.
         self.announce_first_until.store(until.0, Ordering::Relaxed);
+    }
+
+    pub(in crate::counter) fn set_handover(&self, handover: Handover) {
+        if handover != self.handover() {
+            self.handover.store(handover.into());
+        }
+    }
+
+    pub(super) fn handover(&self) -> Handover {
+        **self.handover.load()
     }
 
     /// Returns true if even the first request of a window needs an announcement.

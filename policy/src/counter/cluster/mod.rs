@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use arc_swap::{ArcSwap, ArcSwapOption};
 
 pub(super) use self::division::Division;
-pub use self::division::{EvenShares, ReservedShare, StrictDivision};
+pub use self::division::{EvenShares, Handover, ReservedShare, StrictDivision};
 pub use self::rights::{ReceivedRights, unannounced_usage};
 use super::change_tracker::TrackerHandle;
 use super::remote::RemoteUsage;

@@ -3,7 +3,7 @@
 
 use std::sync::atomic::Ordering;
 
-use super::{ClusterState, LimitMode};
+use super::{ClusterState, Handover, LimitMode};
 use crate::counter::remote::RemoteUsage;
 use crate::counter::{Bound, Count, Counter, Level};
 use crate::limit::Enforcement;
@@ -145,6 +145,7 @@ impl Counter {
             let nodes = tracker.and_then(|tracker| tracker.division.nodes());
             return Some(match nodes {
                 None => NodeRefusal::UnknownUsage { since },
+                Some(_) if self.is_reserved_for_handover(spare) => NodeRefusal::Handover,
                 Some(nodes) if !self.can_move_rights() => NodeRefusal::StrictShare { part, nodes },
                 Some(_) if since.is_none() && self.blocked_rights() > spare => {
                     NodeRefusal::BlockedRights
@@ -159,6 +160,20 @@ impl Counter {
             return Some(NodeRefusal::Quota { since });
         }
         (self.ceiling(bound, now) < bound.amount).then_some(NodeRefusal::GuardBand)
+    }
+
+    /// Returns true if the old process of a handover holds what this one lacks.
+    fn is_reserved_for_handover(&self, spare: u64) -> bool {
+        match self.handover() {
+            Handover::None => false,
+            Handover::Old | Handover::New if !self.can_move_rights() => true,
+            _ => self.blocked_rights() > spare,
+        }
+    }
+
+    fn handover(&self) -> Handover {
+        let handle = self.tracker_handle.as_ref();
+        handle.map_or(Handover::None, |handle| handle.tracker.division.handover())
     }
 
     /// This node's part of a limit that is divided.
@@ -180,8 +195,12 @@ impl Counter {
     /// What this node may use of its share and of the rights that it received,
     /// after the usage of its earlier runs.
     pub(in crate::counter) fn own_share(&self, share: u64, now: Timestamp) -> u64 {
+        let earlier = self.previous_run_total(now);
+        if !self.can_move_rights() {
+            return self.handover().part_of(share, earlier);
+        }
         let rights = share.saturating_add(self.received_at(now));
-        rights.saturating_sub(self.previous_run_total(now))
+        rights.saturating_sub(earlier)
     }
 
     /// What earlier runs of this node have used in the window.

@@ -22,6 +22,41 @@ fn a_node_can_be_made_to_announce_its_first_request() {
 }
 
 proptest! {
+    /// The new process knows only how many requests the old one had in flight some time ago.
+    #[test]
+    fn both_processes_of_a_handover_keep_to_one_share(
+        share in 1_u64..20,
+        open in 0_u64..20,
+        steps in prop::collection::vec(0_u8..4, 0..200),
+    ) {
+        let id: CounterId = "team/a/concurrent/-/fixed".parse().unwrap();
+        let (limit, now) = (strict(share * 3), Timestamp(100_000));
+        let [old, new] = [(); 2].map(|()| Node::new(&id));
+        old.table.divide(StrictDivision::even(3, 0));
+        new.table.divide(StrictDivision::even(3, 0));
+        let mut open: Vec<_> = (0..open).filter_map(|_| old.counter.reserve(1, limit, now)).collect();
+        old.table.set_handover(crate::Handover::Old);
+        new.table.set_handover(crate::Handover::New);
+        let mut reported = 0;
+        for step in [0].into_iter().chain(steps) {
+            match step {
+                0 => {
+                    let before = std::mem::replace(&mut reported, old.counter.own_total(now));
+                    new.counter.change_previous_run(0, before, reported, now);
+                }
+                1 => open.extend(old.counter.reserve(1, limit, now)),
+                2 => open.pop().into_iter().for_each(|it| old.counter.release(it, now)),
+                _ => drop(new.counter.reserve(1, limit, now)),
+            }
+            prop_assert!(old.counter.own_total(now) + new.counter.own_total(now) <= share);
+        }
+        new.counter.change_previous_run(0, reported, 0, now);
+        prop_assert_eq!(new.counter.own_ceiling(limit, now), share.div_ceil(2));
+        prop_assert_eq!(new.counter.node_refusal(limit, 0, now), Some(crate::NodeRefusal::Handover));
+        new.table.set_handover(crate::Handover::None);
+        prop_assert_eq!(new.counter.own_ceiling(limit, now), share);
+    }
+
     /// Strict limits on any number of nodes: the nodes together never exceed the
     /// limit, and can use all of it.
     #[test]

@@ -1,0 +1,132 @@
+//! A handover: a new process takes the place of one that finishes its requests.
+//!
+//! The old process leaves the cluster, but keeps publishing its cells. They reach the new process
+//! through a file, and the other nodes through the new one. It gives no rights any
+//! more and uses only what it has announced, so the new process has all other rights of the node.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use policy::{Counter, Handover};
+
+use crate::cell::Slot;
+use crate::core::peer_links::peer::Peer;
+use crate::core::{Core, Now};
+use crate::membership::Member;
+use crate::message::HandoverBatch;
+use crate::origin::Origin;
+
+/// What the new process knows of the old one.
+#[derive(Debug, Default)]
+pub(super) struct HandoverState {
+    /// The old process, until it has ended.
+    predecessor: Option<Origin>,
+    /// True until the logs of earlier processes were read for the first time.
+    awaits_log: bool,
+    /// The requests in flight of the old process, as the counters have them.
+    in_flight: BTreeMap<Slot, (Arc<Counter>, u64)>,
+}
+
+// === impl HandoverState ===
+
+impl HandoverState {
+    pub(super) fn awaits_log(&self) -> bool {
+        self.awaits_log
+    }
+}
+
+// === impl Core, in the old process ===
+
+impl Core {
+    /// Returns the cells of this process that have changed after a version.
+    pub(crate) fn cells_for_successor(&mut self, after: u64, now: Now) -> HandoverBatch {
+        // The links are closed by now.
+        self.peers.clear();
+        self.publish_all(now);
+        let origin = self.config.me;
+        let own = self.counter_sync.cells().origin(origin).into_iter();
+        let changed = own.flat_map(|cells| cells.newer(after));
+        let cells = changed.filter_map(|(key, _)| self.counter_sync.own_cell(key));
+        HandoverBatch {
+            origin,
+            cells: cells.collect(),
+            version: self.counter_sync.published_version(),
+        }
+    }
+
+    /// Publishes and stores that the last request has ended.
+    pub(crate) fn end_after_handover(&mut self, now: Now) {
+        self.publish_all(now);
+        self.announce_end(now);
+        self.flush_last(now.mono);
+    }
+}
+
+// === impl Core, in the new process ===
+
+impl Core {
+    /// Keeps this process from serving before the first [`super::Input::HandoverLog`].
+    /// `predecessor`: the process that still runs, if any.
+    pub(crate) fn expect_handover_log(&mut self, predecessor: Option<Origin>) {
+        self.handover.awaits_log = true;
+        self.handover.predecessor = predecessor;
+    }
+
+    /// Returns true once cells can be merged.
+    pub(crate) fn knows_clock(&self) -> bool {
+        self.ready.knows_clock()
+    }
+
+    pub(super) fn on_handover_log(&mut self, batches: &[HandoverBatch], is_last: bool, now: Now) {
+        for batch in batches {
+            self.merge_handover_batch(batch, now);
+        }
+        let has_ended = |process: &mut Origin| is_last || self.counter_sync.has_shut_down(*process);
+        let has_ended = self.handover.predecessor.take_if(has_ended).is_some();
+        let is_first = std::mem::take(&mut self.handover.awaits_log);
+        if is_first || has_ended || !batches.is_empty() {
+            self.count_requests_of_predecessor(now);
+        }
+        let is_running = self.handover.predecessor.is_some();
+        self.counter_sync.publish_handover(is_running, now.wall);
+        self.update_handover();
+    }
+
+    fn merge_handover_batch(&mut self, batch: &HandoverBatch, now: Now) {
+        let origin = batch.origin;
+        let known = self.counter_sync.cells().seen(origin);
+        self.merge_cells_up_to(origin, &batch.cells, batch.version, now);
+        self.mark_adopted_cells(origin, &batch.cells, now);
+        for link in self.peers.values_mut().filter_map(Peer::link_mut) {
+            link.sync.forward(origin, known, batch.version);
+        }
+    }
+
+    /// The reservations of a process that has left count nowhere, and its announcements cover them
+    /// only for limits with a window.
+    fn count_requests_of_predecessor(&mut self, now: Now) {
+        let predecessor = self.handover.predecessor.into_iter();
+        let open = predecessor.flat_map(|process| self.counter_sync.requests_in_flight(process));
+        let open: BTreeMap<_, _> = open.collect();
+        let mut before = std::mem::replace(&mut self.handover.in_flight, open);
+        for (slot, (counter, amount)) in &self.handover.in_flight {
+            let counted = before.remove(slot).map_or(0, |(_, counted)| counted);
+            counter.change_previous_run(0, counted, *amount, now.wall);
+        }
+        for (counter, counted) in before.into_values() {
+            counter.change_previous_run(0, counted, 0, now.wall);
+        }
+    }
+
+    /// Sets on the counters if this node or another one hands over.
+    pub(super) fn update_handover(&self) {
+        let mut peers = self.live_peers().map(Member::origin);
+        let handover = match self.handover.predecessor {
+            _ if self.left => return,
+            Some(_) => Handover::New,
+            None if peers.any(|peer| self.counter_sync.is_taking_over(peer)) => Handover::Elsewhere,
+            None => Handover::None,
+        };
+        self.counter_sync.table().set_handover(handover);
+    }
+}

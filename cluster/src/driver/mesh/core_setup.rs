@@ -1,0 +1,79 @@
+//! Creates the core from the configuration and from what earlier processes have left.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use super::MeshParts;
+use super::endpoints::Endpoints;
+use crate::config::ClusterConfig;
+use crate::core::{Core, CoreConfig};
+use crate::message::{CAP_HOLDS, CAP_RIGHTS, WireCell};
+use crate::origin::Origin;
+
+/// `rights`: the cells of the rights log.
+pub(super) fn new_core(
+    parts: &MeshParts,
+    endpoints: &Endpoints,
+    rights: Vec<(Origin, WireCell)>,
+) -> Core {
+    let config = core_config(
+        &parts.config,
+        parts.me,
+        endpoints.advertised,
+        endpoints.grpc_port,
+    );
+    let counters = Arc::clone(&parts.counters);
+    let mut core = Core::new(config, counters, rand::random(), parts.clock.read());
+    core.restore_rights(rights);
+    core.expect_handover_log(parts.predecessor);
+    core.compare_clock_with_store(parts.ahead_of_store);
+    if parts.starts_empty {
+        core.start_empty();
+    }
+    core
+}
+
+fn core_config(
+    config: &ClusterConfig,
+    me: Origin,
+    gossip: SocketAddr,
+    grpc_port: u16,
+) -> CoreConfig {
+    CoreConfig {
+        me,
+        name: config.node_id.clone(),
+        cluster: config.name.clone(),
+        region: config.region.clone(),
+        zone: config.zone.clone(),
+        gossip,
+        grpc_port,
+        build: config.build.clone(),
+        proto_max: config.protocol_max,
+        caps: if config.protocol_max >= 2 {
+            CAP_HOLDS | CAP_RIGHTS
+        } else {
+            0
+        },
+        suspicion: config.suspicion,
+        failure_threshold: config.failure_threshold,
+        sync_interval: config.sync_interval,
+        partition: config.partition,
+        forget_after: config.forget_after,
+        tasks: config.tasks.clone(),
+        seeds_expected: configured_nodes(config) > 1,
+        configured_nodes: configured_nodes(config),
+        share_lease: crate::config::SHARE_LEASE,
+    }
+}
+
+/// The number of nodes that the configuration names, including this one, before names are resolved.
+fn configured_nodes(config: &ClusterConfig) -> u64 {
+    let own = [config.gossip_bind, config.gossip_advertise];
+    let is_other = |peer: &&String| {
+        let address = peer.parse::<SocketAddr>();
+        address.map_or(true, |address| !own.contains(&address))
+    };
+    let others = config.peers.iter().filter(is_other).count() as u64;
+    // Discovery finds at least one, or tells that there is none.
+    1 + others + u64::from(config.discovers())
+}

@@ -1,0 +1,135 @@
+//! The I/O of a handover: the old process writes its log, and the new one reads it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::{mpsc, oneshot};
+use tokio::task::spawn_blocking;
+use tokio::time::{MissedTickBehavior, interval};
+
+use crate::core::{Core, Effect, Input, StoreReply, StoreRequest};
+use crate::driver::{ClusterClock, StoreWorker};
+use crate::handover_log::HandoverLog;
+use crate::status::NodeStatus;
+
+/// Interval between two writes, and between two reads.
+const EVERY: Duration = Duration::from_millis(100);
+
+/// What remains of the event loop in a process that has handed over.
+pub(super) struct HandoverWriter {
+    core: Core,
+    clock: Arc<ClusterClock>,
+    log: Arc<HandoverLog>,
+    /// The log has the cells up to this version.
+    version: u64,
+    has_failed: bool,
+}
+
+/// Reads the logs of earlier processes until these have exited.
+#[derive(Debug)]
+pub(super) struct HandoverReader {
+    log: HandoverLog,
+    status: Arc<NodeStatus>,
+    next_read: Duration,
+    has_failed: bool,
+}
+
+// === impl HandoverWriter ===
+
+impl HandoverWriter {
+    pub(super) fn new(core: Core, clock: Arc<ClusterClock>, log: HandoverLog) -> Self {
+        Self {
+            core,
+            clock,
+            log: Arc::new(log),
+            version: 0,
+            has_failed: false,
+        }
+    }
+
+    /// Writes changed cells until `stopped`, then the last ones, also to the store.
+    pub(super) async fn run(
+        mut self,
+        store_worker: &StoreWorker,
+        mut replies: mpsc::Receiver<StoreReply>,
+        mut stopped: oneshot::Receiver<()>,
+    ) {
+        let mut ticks = interval(EVERY);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            tokio::select! {
+                _ = ticks.tick() => self.write().await,
+                // The worker stops writing soon after its replies have no receiver.
+                Some(_) = replies.recv() => {}
+                _ = &mut stopped => break,
+            }
+        }
+        self.core.end_after_handover(self.clock.read());
+        for effect in self.core.take_effects() {
+            if let Effect::Store(request @ StoreRequest::FlushCells(_)) = effect {
+                // If the queue is full, the other nodes store these cells.
+                let _ = store_worker.send(request);
+            }
+        }
+        self.write().await;
+    }
+
+    /// Writes the cells that the log lacks.
+    pub(super) async fn write(&mut self) {
+        let batch = self
+            .core
+            .cells_for_successor(self.version, self.clock.read());
+        if batch.cells.is_empty() {
+            return;
+        }
+        let (log, version) = (Arc::clone(&self.log), batch.version);
+        let written = spawn_blocking(move || log.append(&batch)).await;
+        match written.unwrap_or_else(|error| Err(error.into())) {
+            Ok(()) => self.version = version,
+            Err(error) if !std::mem::replace(&mut self.has_failed, true) => {
+                tracing::error!(%error, "cannot write the counters for the new process");
+            }
+            Err(_) => {}
+        }
+    }
+}
+
+// === impl HandoverReader ===
+
+impl HandoverReader {
+    pub(super) fn new(log: HandoverLog, status: Arc<NodeStatus>) -> Self {
+        Self {
+            log,
+            status,
+            next_read: Duration::ZERO,
+            has_failed: false,
+        }
+    }
+
+    pub(super) fn is_due(&self, now: Duration) -> bool {
+        now >= self.next_read
+    }
+
+    /// Returns what is new, and the reader if there may be more. Blocks.
+    pub(super) fn read(mut self, now: Duration) -> (Input, Option<Self>) {
+        self.next_read = now + EVERY;
+        // Before the read, because a process that has exited adds nothing.
+        let is_last = !self.status.taking_over();
+        let batches = match self.log.read() {
+            Ok(batches) => batches,
+            Err(error) => {
+                if !std::mem::replace(&mut self.has_failed, true) {
+                    tracing::error!(%error, "cannot read the counters of the old process");
+                }
+                Vec::new()
+            }
+        };
+        if is_last {
+            self.log.remove_read();
+        }
+        (
+            Input::HandoverLog { batches, is_last },
+            (!is_last).then_some(self),
+        )
+    }
+}
