@@ -39,8 +39,9 @@ lint: setup ## clippy with warnings as errors, ruff, mypy and shellcheck
 
 doc: setup ## documentation with warnings as errors
 	@echo "==> documentation"
-	@# The programs would need their libraries checked once more.
-	RUSTDOCFLAGS="-D warnings" cargo doc --workspace --lib --no-deps --locked --quiet
+	@# The programs would need their libraries checked once more. With --examples, dependencies have the
+	@# features that clippy has checked.
+	RUSTDOCFLAGS="-D warnings" cargo doc --workspace --lib --examples --no-deps --locked --quiet
 
 deny: ## licences, sources, duplicates and advisories of the dependencies (installs cargo-deny when missing)
 	@exec scripts/deny
