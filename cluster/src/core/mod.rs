@@ -282,7 +282,7 @@ impl Core {
         }
         self.sync_cells(now);
         self.evaluate_limits(now);
-        self.poll_rights_log(now.mono);
+        self.poll_rights_log(now);
         if std::mem::take(&mut self.rights_published) {
             self.pump(now);
         }

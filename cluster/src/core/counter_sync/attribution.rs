@@ -63,6 +63,11 @@ impl CounterSync {
         self.block_given_rights(&slots, now);
     }
 
+    /// Returns true if this node has lost a data folder.
+    pub(in crate::core) fn had_other_keys(&self) -> bool {
+        self.predecessors.iter().any(|run| run.node != self.me.node)
+    }
+
     /// Returns the earlier run of this node that started last.
     pub(in crate::core) fn last_earlier_run(&self) -> Option<Origin> {
         let runs = self.store.origins().map(|(run, _)| run);

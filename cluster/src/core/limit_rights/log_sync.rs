@@ -6,6 +6,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use policy::Timestamp;
+
 use super::cell_name::RightsCellKind;
 use super::term::Term;
 use crate::cell::{Amounts, CellKey, Slot};
@@ -18,9 +20,21 @@ use crate::origin::Origin;
 /// Wait before a write that failed is repeated.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// The name of the last cell in a complete log. `used` is the generation of the assignment that was
-/// in force. Only the disk has it.
+/// The name of a cell that only the disk has. `used` is 0 while its process runs. As the last cell of
+/// a complete log, it is the generation of the shares.
 const COMPLETE: &str = "rights/complete";
+
+/// What the earlier runs of this node have left.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(in crate::core) enum FoundLog {
+    #[default]
+    Empty,
+    Incomplete,
+    Complete {
+        run: Origin,
+        generation: u64,
+    },
+}
 
 /// What the rights log has, and what it lacks.
 #[derive(Debug, Default)]
@@ -31,8 +45,9 @@ pub(in crate::core) struct LogSync {
     version: u64,
     /// When the last write failed. `None` if it succeeded.
     failed_at: Option<Duration>,
-    /// The last earlier run that left a complete log, and its generation.
-    completed: Option<(Origin, u64)>,
+    found: FoundLog,
+    /// True once this process has written to the log.
+    has_begun: bool,
 }
 
 // === impl LogSync ===
@@ -50,8 +65,8 @@ impl LogSync {
         }
     }
 
-    pub(in crate::core) fn completed(&self) -> Option<(Origin, u64)> {
-        self.completed
+    pub(in crate::core) fn found(&self) -> FoundLog {
+        self.found
     }
 
     fn is_due(&self, now: Duration) -> bool {
@@ -67,12 +82,19 @@ impl Core {
     pub(crate) fn restore_rights(&mut self, cells: Vec<(Origin, WireCell)>) {
         let is_end = |(_, cell): &(Origin, WireCell)| *cell.counter == *COMPLETE;
         let (ends, cells): (Vec<_>, Vec<_>) = cells.into_iter().partition(is_end);
-        self.rights_log.completed = ends.iter().map(|(run, end)| (*run, end.used)).max();
+        self.rights_log.found = match ends.iter().map(|(run, end)| (*run, end.used)).max() {
+            Some((run, generation @ 1..)) => FoundLog::Complete { run, generation },
+            None if cells.is_empty() => FoundLog::Empty,
+            _ => FoundLog::Incomplete,
+        };
         self.store_sync.keep(cells);
     }
 
-    pub(in crate::core) fn poll_rights_log(&mut self, now: Duration) {
-        if self.rights_log.is_due(now) {
+    pub(in crate::core) fn poll_rights_log(&mut self, now: Now) {
+        if !self.rights_log.has_begun && self.ready.has_merged() {
+            // Before this process gives rights, so that the next one does not find an empty log.
+            self.write_rights_log(vec![(self.config.me, completeness(0, now.wall))]);
+        } else if self.rights_log.is_due(now.mono) {
             self.write_rights_log(Vec::new());
         }
     }
@@ -86,15 +108,7 @@ impl Core {
         for slot in self.counter_sync.some_from(Slot::FIRST, usize::MAX).0 {
             self.publish_excess(slot, now);
         }
-        let (epoch, expires_at) = fact_epoch(now.wall);
-        let end = WireCell {
-            counter: COMPLETE.into(),
-            epoch,
-            ver: 0,
-            used: generation,
-            held: 0,
-            expires_at,
-        };
+        let end = completeness(generation, now.wall);
         // Own cells too, because a write that has begun may not end.
         let cells = self.counter_sync.cells_to_log();
         let cells = cells.chain([(self.config.me, end)]).collect();
@@ -121,6 +135,7 @@ impl Core {
             version: self.counter_sync.published_version(),
         });
         self.rights_log.is_writing = true;
+        self.rights_log.has_begun = true;
     }
 
     /// Returns the newest version of this node's cells that its next run is going to know: from the
@@ -140,5 +155,17 @@ impl Core {
         let links = self.peers.values().filter_map(Peer::link);
         let received = links.map(|link| head.saturating_sub(link.sync.unacked(head)));
         received.max()
+    }
+}
+
+fn completeness(generation: u64, now: Timestamp) -> WireCell {
+    let (epoch, expires_at) = fact_epoch(now);
+    WireCell {
+        counter: COMPLETE.into(),
+        epoch,
+        ver: 0,
+        used: generation,
+        held: 0,
+        expires_at,
     }
 }

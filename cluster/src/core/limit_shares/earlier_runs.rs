@@ -3,8 +3,12 @@
 use policy::Timestamp;
 
 use super::{AssignedNode, LostFolder};
+use crate::core::limit_rights::log_sync::FoundLog;
 use crate::core::{Core, Now};
 use crate::origin::{NodeKey, Origin};
+
+/// The generation while nodes of versions without an assignment run. Those of assignments are larger.
+const UNASSIGNED: u64 = 1;
 
 impl Core {
     /// Returns true if this node knows all that its earlier runs announced, or if there were none.
@@ -17,22 +21,38 @@ impl Core {
         self.limit_shares.heard_all.is_some()
     }
 
-    /// Returns true if the last run left all that it knew on the disk, and the store has confirmed
-    /// that the shares are the same as then.
+    /// Returns true if the disk has all that the earlier runs knew, and the store has confirmed that
+    /// the shares are the same as then.
     fn has_complete_log(&self) -> bool {
-        let shares = &self.limit_shares;
-        let generation = shares.assignment.as_ref().map(|it| it.generation);
-        let last_run = || self.counter_sync.last_earlier_run().zip(generation);
-        let completed = self.rights_log.completed();
-        completed.is_some() && !shares.valid_until.is_zero() && completed == last_run()
+        let Some(generation) = self.generation() else {
+            return false;
+        };
+        let is_complete = match self.rights_log.found() {
+            // Versions without the log neither announce nor give rights.
+            FoundLog::Empty => generation == UNASSIGNED && !self.counter_sync.had_other_keys(),
+            FoundLog::Incomplete => false,
+            FoundLog::Complete {
+                run,
+                generation: then,
+            } => then == generation && Some(run) == self.counter_sync.last_earlier_run(),
+        };
+        is_complete && !self.limit_shares.valid_until.is_zero()
     }
 
-    /// Returns the generation of the assignment if this node uses its share of it.
+    /// Returns the generation of the shares, if this node knows them.
+    fn generation(&self) -> Option<u64> {
+        match &self.limit_shares.assignment {
+            Some(assignment) => Some(assignment.generation),
+            None => self.limit_shares.had_old_nodes.then_some(UNASSIGNED),
+        }
+    }
+
+    /// Returns the generation of the shares if this node uses its own.
     pub(in crate::core) fn generation_in_use(&self) -> Option<u64> {
         let shares = &self.limit_shares;
-        let is_used = shares.in_force && shares.is_valid && shares.serves_without_knowing.is_none();
-        let assignment = shares.assignment.as_ref().filter(|_| is_used);
-        assignment.map(|assignment| assignment.generation)
+        let is_in_force = shares.in_force || shares.assignment.is_none();
+        let is_used = is_in_force && shares.is_valid && shares.serves_without_knowing.is_none();
+        self.generation().filter(|_| is_used)
     }
 
     /// Returns true if this node cannot learn that before the next assignment: the present one lists a

@@ -507,37 +507,48 @@ impl Core {
         if live.contains_key(&node.name) {
             return Presence::Live;
         }
-        let newest_row = |node: &AssignedNode| {
-            let keys = node.keys.iter();
-            keys.filter_map(|key| self.heartbeats.age(*key, now)).min()
-        };
-        let Some((age, departed)) = newest_row(node) else {
+        let Some((_, departed)) = self.newest_heartbeat(node, now) else {
             return Presence::Unreachable;
         };
-        // Without any node that could return the rights, there is nothing to wait for.
+        if !departed {
+            return match self.is_expired(node, now) {
+                true => Presence::Expired,
+                false => Presence::Unreachable,
+            };
+        }
+        // Nodes that are away are removed together. One that is still awaited could not confirm the
+        // change, and until then no node would have the share of this one, not even itself.
+        let is_awaited = |other: &AssignedNode| match self.newest_heartbeat(other, now) {
+            Some((age, true)) => age < RETURNS_WITHIN,
+            Some(_) => !self.is_expired(other, now),
+            None => false,
+        };
         let assignment = self.limit_shares.assignment.iter();
         let others = assignment.flat_map(|assignment| &assignment.nodes);
         let (running, away): (Vec<_>, Vec<_>) = others.partition(|it| live.contains_key(&it.name));
-        if departed {
-            // Nodes that have shut down are removed together. One that is still awaited could not
-            // confirm the change, and until then no node would have the share of this one.
-            let mut rows = away.into_iter().filter_map(newest_row);
-            let is_awaited = rows.any(|(age, departed)| departed && age < RETURNS_WITHIN);
-            return match !running.is_empty() && is_awaited {
-                true => Presence::Unreachable,
-                false => Presence::Departed,
-            };
+        // Without any node that could return the rights, there is nothing to wait for.
+        match !running.is_empty() && away.into_iter().any(is_awaited) {
+            true => Presence::Unreachable,
+            false => Presence::Departed,
         }
+    }
+
+    /// Returns the age of a node's last heartbeat, and true if it has shut down then.
+    fn newest_heartbeat(&self, node: &AssignedNode, now: Duration) -> Option<(Duration, bool)> {
+        let keys = node.keys.iter();
+        keys.filter_map(|key| self.heartbeats.age(*key, now)).min()
+    }
+
+    /// Returns true if the lease of a node has certainly ended.
+    fn is_expired(&self, node: &AssignedNode, now: Duration) -> bool {
         let lease = match self.is_assigned() {
             true => self.config.share_lease,
             // The node may hear others that this one does not know.
             false => self.config.share_lease * WITHOUT_STORE,
         } + self.removal_margin();
         let silent = now.saturating_sub(self.heard_at(&node.keys).unwrap_or_default());
-        match age >= lease && silent >= lease {
-            true => Presence::Expired,
-            false => Presence::Unreachable,
-        }
+        let heartbeat = self.newest_heartbeat(node, now);
+        heartbeat.is_some_and(|(age, _)| age >= lease) && silent >= lease
     }
 
     /// Returns true if every node knows that this one has a share.

@@ -109,3 +109,44 @@ fn simulation_of_a_strict_limit_refuses_nothing_after_a_restart_while_a_node_is_
         }
     }
 }
+
+#[test]
+fn simulation_of_a_slow_restart_keeps_the_share_while_a_node_is_away() {
+    let (node, keeps_key, with_host) = (1, true, true);
+    let mut scenario = scenario("1d", 100_000.0, 3.0, SECOND * 170);
+    scenario.load.limits[0].window = WindowKind::Fixed;
+    scenario.operations = vec![
+        (SECOND * 10, Operation::Crash { node: 0, with_host }),
+        (SECOND * 20, Operation::Leave { node }),
+        (SECOND * 110, Operation::Start { node, keeps_key }),
+    ];
+    let (refused, admitted) = served(scenario, SECOND * 125, SECOND * 165);
+    assert!(refused == 0 && admitted > 50, "{refused}, {admitted}");
+}
+
+#[test]
+fn simulation_of_the_first_upgraded_node_serves_while_another_is_away() {
+    let (node, keeps_key, with_host) = (1, true, true);
+    let mut scenario = scenario("1d", 100_000.0, 3.0, SECOND * 130);
+    scenario.load.limits[0].window = WindowKind::Fixed;
+    scenario.old.fill(true);
+    scenario.operations = vec![
+        (SECOND * 10, Operation::Crash { node: 0, with_host }),
+        (SECOND * 20, Operation::Leave { node }),
+        (SECOND * 26, Operation::Start { node, keeps_key }),
+        (SECOND * 70, Operation::Leave { node }),
+        (SECOND * 76, Operation::Start { node, keeps_key }),
+    ];
+    let mut world = World::new(scenario);
+    world.run_until(SECOND * 25);
+    world.nodes[node].old = false;
+    world.nodes[node].rights_log.clear();
+    for from in [40, 90] {
+        world.run_until(SECOND * from);
+        let before = (world.observations.refused, world.observations.admitted);
+        world.run_until(SECOND * (from + 25));
+        assert_eq!(world.observations.refused, before.0, "from {from} s");
+        assert!(world.observations.admitted > before.1 + 30);
+    }
+    assert_eq!(world.violation, None);
+}
