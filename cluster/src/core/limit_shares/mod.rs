@@ -9,6 +9,7 @@
 
 mod assignment;
 mod earlier_runs;
+mod old_nodes;
 
 #[cfg(test)]
 mod tests;
@@ -451,6 +452,9 @@ impl Core {
         let Some(mut next) = known.next(&live, presence, in_force, generation, now.wall) else {
             return;
         };
+        if self.limit_shares.assignment.is_none() {
+            next.reserved = self.shares_of_absent_old_nodes(&live, now.wall);
+        }
         let live = live.iter().map(|(name, key)| (name.as_str(), *key));
         let may_be_killed = |key| self.counter_sync.may_be_killed(key);
         next.lost_folders = known.lost_folders_with(live, may_be_killed, in_force, now.wall);

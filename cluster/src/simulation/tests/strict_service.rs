@@ -150,3 +150,29 @@ fn simulation_of_the_first_upgraded_node_serves_while_another_is_away() {
     }
     assert_eq!(world.violation, None);
 }
+
+#[test]
+fn simulation_of_an_upgrade_leaves_a_node_that_is_cut_off_its_share() {
+    let mut scenario = scenario("1d", 300.0, 30.0, SECOND * 120);
+    scenario.load.limits[0].window = WindowKind::Fixed;
+    scenario.old.fill(true);
+    let burst = |(at, node)| (SECOND * at..SECOND * (at + 15), node);
+    scenario.bursts = [(55, 2), (70, 0), (85, 1)].map(burst).to_vec();
+    scenario.operations = vec![(SECOND * 10, Operation::CutOff { node: 2 })];
+    for (node, at) in [(0, 20), (1, 35)] {
+        let keeps_key = true;
+        scenario.operations.extend([
+            (SECOND * at, Operation::Leave { node }),
+            (SECOND * (at + 6), Operation::Start { node, keeps_key }),
+        ]);
+    }
+    let mut world = World::new(scenario);
+    world.run_until(SECOND * 25);
+    world.nodes[0].old = false;
+    world.run_until(SECOND * 40);
+    world.nodes[1].old = false;
+    world.run_until(SECOND * 110);
+    assert_eq!(world.violation, None);
+    let admitted = world.observations.admitted;
+    assert!((180..=300).contains(&admitted), "{admitted}");
+}
