@@ -21,22 +21,20 @@ impl Core {
         self.limit_shares.heard_all.is_some()
     }
 
-    /// Returns true if the disk has all that the earlier runs knew, and the store has confirmed that
-    /// the shares are the same as then.
+    /// Returns true if the disk has all that the earlier runs knew, and the shares were the same as
+    /// then when this process got its lease.
     fn has_complete_log(&self) -> bool {
-        let Some(generation) = self.generation() else {
+        let Some(leased) = self.limit_shares.first_leased else {
             return false;
         };
-        let is_complete = match self.rights_log.found() {
+        match self.rights_log.found() {
             // Versions without the log neither announce nor give rights.
-            FoundLog::Empty => generation == UNASSIGNED && !self.counter_sync.had_other_keys(),
+            FoundLog::Empty => leased == UNASSIGNED && !self.counter_sync.had_other_keys(),
             FoundLog::Incomplete => false,
-            FoundLog::Complete {
-                run,
-                generation: then,
-            } => then == generation && Some(run) == self.counter_sync.last_earlier_run(),
-        };
-        is_complete && !self.limit_shares.valid_until.is_zero()
+            FoundLog::Complete { run, generation } => {
+                generation == leased && Some(run) == self.counter_sync.last_earlier_run()
+            }
+        }
     }
 
     /// Returns the generation of the shares, if this node knows them.
@@ -69,6 +67,9 @@ impl Core {
     /// Keeps this node from using its share of windows that began before its start, until it knows
     /// what was used of them and has evaluated every counter since then.
     pub(super) fn learn_earlier_usage(&mut self, now: Timestamp) {
+        if self.limit_shares.first_leased.is_none() && self.limit_shares.is_valid {
+            self.limit_shares.first_leased = self.generation();
+        }
         let knows = self.knows_earlier_runs();
         let shares = &mut self.limit_shares;
         if !self.ready.is_caught_up() {

@@ -75,6 +75,8 @@ pub(super) struct LimitShares {
     storing: Option<Outcome>,
     /// When all other nodes with a share had heard this one at least.
     heard_all: Option<Duration>,
+    /// The generation of the first shares that this process had a lease for.
+    first_leased: Option<u64>,
     /// When this node began to serve without knowing what its earlier runs had used.
     serves_without_knowing: Option<Timestamp>,
     /// The number of the round of evaluations in which it learned that.
