@@ -19,17 +19,19 @@ impl Core {
         live: &BTreeMap<String, NodeKey>,
         now: Timestamp,
     ) -> Vec<Reservation> {
-        let may_serve = |member: &&Member| {
-            member.state == MemberState::Down
-                && !member.announced_drain
-                && member.identity.caps & CAP_RIGHTS == 0
-                && !live.contains_key(&member.identity.name)
-        };
-        let absent = self.membership.members().filter(may_serve);
-        let absent: BTreeMap<&String, NodeKey> = absent
-            .map(|member| (&member.identity.name, member.identity.node))
+        let is_lost =
+            |member: &&Member| member.state == MemberState::Down && !member.announced_drain;
+        let listed = self.membership.members().filter(is_lost);
+        // Gossip may have lost the notices of nodes that were removed long ago.
+        let configured = self.config.configured_nodes;
+        let is_short = (live.len() as u64) < configured;
+        let unlisted = self.membership.lost_before_start().filter(|_| is_short);
+        let absent: BTreeMap<&String, NodeKey> = unlisted
+            .chain(listed.map(|member| &member.identity))
+            .filter(|it| it.caps & CAP_RIGHTS == 0 && !live.contains_key(&it.name))
+            .map(|it| (&it.name, it.node))
             .collect();
-        let nodes = (live.len() + absent.len()) as u64;
+        let nodes = configured.max((live.len() + absent.len()) as u64);
         let reserve = |(name, key): (&String, NodeKey)| Reservation {
             name: name.clone(),
             keys: vec![key],
