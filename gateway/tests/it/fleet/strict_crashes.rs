@@ -96,12 +96,19 @@ fn a_killed_node_without_its_folder_forfeits_its_rights() {
 fn a_node_whose_disk_fails_announces_to_the_others_or_stops() {
     let _check = Check::begin("strict");
     let limit = "rate_limits: [{requests: 9000, every: 12h, enforcement: strict}]";
-    let fleet = Fleet::start(3, Plan::limited(limit));
-    let node = &fleet.nodes[2];
-    let data = node.folder().join("data");
-    let boot = std::fs::read_to_string(data.join("boot")).unwrap();
+    let mut fleet = Fleet::prepare(3, Plan::limited(limit));
+    // A node writes its log as soon as it has met another one.
+    let last = fleet.launch(2);
+    let data = last.folder().join("data");
+    let boot = eventually("the node has started", || {
+        last.readyz()?;
+        std::fs::read_to_string(data.join("boot")).ok()
+    });
     let obstacle = data.join(format!("rights-{}.log.new", boot.trim()));
     std::fs::create_dir(&obstacle).unwrap();
+    fleet.nodes = vec![fleet.launch(0), fleet.launch(1), last];
+    fleet.await_whole();
+    let node = &fleet.nodes[2];
     let is_served = || (node.ask(&chat(2)).status() == 200).then_some(());
     // More than it may use without an announcement.
     for _ in 0..200 {
