@@ -14,7 +14,8 @@
 //! The limits of the new process include what the old one has settled, at most a
 //! second late, but not the reservations of its open requests. The old one does
 //! not see what the new one admits. Limits can therefore be exceeded by what was
-//! in flight, and by what the old process admits while both accept.
+//! in flight, and by what the old process admits while both accept. Strict limits
+//! of a cluster hold, because the old process uses only what it has announced.
 
 use std::os::unix::fs::FileTypeExt;
 use std::path::Path;

@@ -154,6 +154,13 @@ impl LimitAccount {
             .retain(|(node, epoch), _| *node != of || counts(*epoch));
     }
 
+    /// Forgets the windows that begin after `wall`, because all clocks were set back.
+    pub(super) fn forget_future(&mut self, wall: Timestamp) {
+        let current = self.id.epoch(wall);
+        self.counted.retain(|epoch, _| *epoch <= current);
+        self.by_node.retain(|(_, epoch), _| *epoch <= current);
+    }
+
     /// What counts of a strict limit, of each node by the clock that it counts by.
     pub(super) fn total_by(&self, wall: impl Fn(usize) -> Timestamp) -> u64 {
         let counted = self.by_node.iter();

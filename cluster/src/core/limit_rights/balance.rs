@@ -6,6 +6,12 @@
 use crate::enforcement;
 use crate::origin::NodeKey;
 
+/// Below this many requests per second, it is chance which nodes have had the last ones.
+const RARE_REQUESTS: f64 = 0.25;
+
+/// An equal part of the free rights is ample if it suffices for this many requests.
+const AMPLE_REQUESTS: u64 = 8;
+
 /// A node with rights to a limit.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Holder {
@@ -32,6 +38,17 @@ impl Holder {
                 .saturating_add(amount.saturating_sub(self.free));
         }
         self.free = self.free.saturating_sub(amount);
+    }
+}
+
+/// Makes all nodes count as idle if requests are rare and equal parts are ample. `request` is the
+/// largest one.
+pub(super) fn ignore_rare_requests(holders: &mut [Holder], request: u64) {
+    let rate: f64 = holders.iter().map(|holder| holder.rate).sum();
+    let free = holders.iter().map(|holder| holder.free);
+    let part = free.fold(0, u64::saturating_add) / holders.len().max(1) as u64;
+    if rate < RARE_REQUESTS * request as f64 && part / AMPLE_REQUESTS >= request {
+        holders.iter_mut().for_each(|holder| holder.rate = 0.0);
     }
 }
 

@@ -68,14 +68,15 @@ impl Core {
         }
         let holders = self.holders(slot, &counter, limit, term, peers, now);
         self.return_rights(slot, &counter, limit, term, now);
+        self.return_future_rights(slot, &counter, limit, term, now);
         // Others may have taken the rights of a node that was cut off for long.
         let keeps_rights = !is_long || self.keeps_share(now.mono);
         let rights = self.counter_sync.rights(slot);
         if keeps_rights && rights.may_give(self.config.sync_interval, now.mono) {
-            let slides = counter.id().slides();
-            let steady = slides.then(|| rights.with_steady_rates(&holders, now.mono));
-            let weighted = steady.as_ref().unwrap_or(&holders);
-            let transfers = balance::transfers(counter.text(), self.config.me.node, weighted);
+            let mut weighted = rights.with_steady_rates(&holders, now.mono);
+            let request = counter.largest_request().max(rights.largest_request());
+            balance::ignore_rare_requests(&mut weighted, request);
+            let transfers = balance::transfers(counter.text(), self.config.me.node, &weighted);
             if !transfers.is_empty() {
                 rights.note_giving(now.mono);
             }

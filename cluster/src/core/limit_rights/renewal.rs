@@ -37,7 +37,7 @@ impl Core {
         let rights = self.counter_sync.rights(slot);
         // What it has received itself counts only if it was renewed.
         let own = counter.rights(limit, next.from).unwrap_or_default();
-        let left = own.saturating_sub(rights.transfers.given_in(next.index, me));
+        let left = own.saturating_sub(rights.transfers.given_in(next.index, &[me]));
         let unrenewed = rights.transfers.unrenewed(term.index);
         let reachable = holders.iter().filter(|holder| holder.reachable);
         let reachable: BTreeMap<NodeKey, &Holder> = reachable.map(|it| (it.node, it)).collect();

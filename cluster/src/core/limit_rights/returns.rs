@@ -1,8 +1,12 @@
-//! Returns the rights to a sliding window that a node did not need, after their term.
+//! Returns rights that their giver blocks and this node cannot use.
 //!
-//! A giver blocks rights for one window after their term, because it cannot know when the receiver
-//! used them. The receiver knows. It keeps what covers its usage in the window and what it has
-//! passed on, and returns the rest. Otherwise most of a limit would be blocked after each pause.
+//! A giver blocks rights to a sliding window for one window after their term, because it cannot know
+//! when the receiver used them. The receiver knows. It keeps what covers its usage in the window and
+//! what it has passed on, and returns the rest. Otherwise most of a limit would be blocked after each
+//! pause.
+//!
+//! A giver also blocks rights before their term. As a rule these are renewals, which the receiver can
+//! use already. Others remain if nodes restart after their clocks were set back.
 
 use policy::Counter;
 
@@ -10,6 +14,7 @@ use super::cell_name::RightsCellKind;
 use super::term::Term;
 use crate::cell::{Amounts, Slot};
 use crate::core::{Core, Now};
+use crate::origin::NodeKey;
 
 impl Core {
     /// Returns what this node does not need of the rights that it had in the term before `term`.
@@ -45,11 +50,45 @@ impl Core {
         for (giver, amount) in receipts {
             let spare = amount.saturating_sub(needed);
             needed = needed.saturating_sub(amount);
-            let add = |before: Amounts| Amounts {
-                used: before.used.saturating_add(spare),
-                held: 0,
-            };
-            self.publish_rights(counter, RightsCellKind::Returned(giver), ended, add, now);
+            self.return_to(counter, giver, ended, spare, now);
         }
+    }
+
+    /// Returns what this node has received for terms after `term`, except renewals.
+    pub(super) fn return_future_rights(
+        &mut self,
+        slot: Slot,
+        counter: &Counter,
+        limit: u64,
+        term: Term,
+        now: Now,
+    ) {
+        let (me, id) = (self.config.me.node, counter.id());
+        let transfers = &self.counter_sync.rights(slot).transfers;
+        let receipts = transfers.future_receipts(me, id, term, now.wall);
+        if receipts.is_empty() || !self.knows_earlier_runs() {
+            return;
+        }
+        let keys = self.counter_sync.own_keys();
+        let transfers = &self.counter_sync.rights(slot).transfers;
+        let rights = counter.rights(limit, now.wall).unwrap_or_default();
+        let share = rights.saturating_sub(transfers.received_by(&keys, term.index));
+        for (giver, future, amount) in receipts {
+            // What it has passed on has to return first.
+            let transfers = &self.counter_sync.rights(slot).transfers;
+            let spare = share
+                .saturating_add(transfers.received_by(&keys, future.index))
+                .saturating_sub(transfers.given_in(future.index, &keys));
+            self.return_to(counter, giver, future, amount.min(spare), now);
+        }
+        self.apply_rights(slot, counter, now);
+    }
+
+    fn return_to(&mut self, counter: &Counter, giver: NodeKey, term: Term, more: u64, now: Now) {
+        let add = |before: Amounts| Amounts {
+            used: before.used.saturating_add(more),
+            held: 0,
+        };
+        self.publish_rights(counter, RightsCellKind::Returned(giver), term, add, now);
     }
 }

@@ -392,9 +392,9 @@ impl CounterRights {
         }
     }
 
-    /// Returns the holders with the rates by which a sliding window is divided: the average of a
-    /// longer time, unless a node is about to run out. Otherwise rights would follow each request,
-    /// and those that have passed through a node may be blocked for a window if it fails.
+    /// Returns the holders with the rates by which a limit is divided: the average of a longer
+    /// time, unless a node is about to run out. Otherwise rights would follow each request, and a
+    /// node that fails could block most of them.
     pub(super) fn with_steady_rates(&self, holders: &[Holder], now: Duration) -> Vec<Holder> {
         let steady = |holder: &Holder| {
             let usage = self.usage.get(&holder.node).filter(|_| holder.rate > 0.0);

@@ -85,6 +85,11 @@ impl Term {
         now < self.returns_at && self.from.0 <= now.0.saturating_add(ahead)
     }
 
+    /// Returns true if the term has begun on no node, although clocks differ.
+    pub(crate) fn is_future(&self, now: Timestamp) -> bool {
+        now.0.saturating_add(SKEW_MS) < self.from.0
+    }
+
     /// Returns true in the last quarter of a term that is followed by another one with the same
     /// usage. Rights are renewed then.
     pub(crate) fn is_ending(&self, now: Timestamp) -> bool {

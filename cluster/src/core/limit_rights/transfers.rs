@@ -91,9 +91,9 @@ impl Transfers {
         terms.copied().collect()
     }
 
-    /// What `node` has given in a term.
-    pub(super) fn given_in(&self, term: i64, node: NodeKey) -> u64 {
-        sum(self.outgoing(&[node]), |terms| in_term(terms, term))
+    /// What these nodes have given in a term.
+    pub(super) fn given_in(&self, term: i64, nodes: &[NodeKey]) -> u64 {
+        sum(self.outgoing(nodes), |terms| in_term(terms, term))
     }
 
     /// The most that one node has given to another in a term.
@@ -124,6 +124,33 @@ impl Transfers {
             .map(|(from, terms)| (from, expired(terms, id, now)))
             .filter(|(_, amount)| *amount > 0)
             .collect()
+    }
+
+    /// Returns what `me` has received for terms that no node has begun, by giver and term. Renewals
+    /// of the `current` term are left out.
+    pub(super) fn future_receipts(
+        &self,
+        me: NodeKey,
+        id: &CounterId,
+        current: Term,
+        now: Timestamp,
+    ) -> Vec<(NodeKey, Term, u64)> {
+        let next = current.index + 1;
+        let mut receipts = Vec::new();
+        for (from, terms) in self.incoming(&[me]) {
+            for (index, transfer) in terms.range(next..) {
+                let renewed = match id.slides() && *index == next {
+                    true => in_term(terms, current.index),
+                    false => 0,
+                };
+                if let amount @ 1.. = transfer.outstanding().saturating_sub(renewed)
+                    && let Some(term) = Term::new(id, *index).filter(|it| it.is_future(now))
+                {
+                    receipts.push((from, term, amount));
+                }
+            }
+        }
+        receipts
     }
 
     /// Returns what `me` can take back from `lost`, a node that was removed and that can use only

@@ -455,7 +455,7 @@ impl Core {
             return;
         };
         if self.limit_shares.assignment.is_none() {
-            next.reserved = self.shares_of_absent_old_nodes(&live, now.wall);
+            next.reserved = self.shares_of_absent_nodes(&live, now.wall);
         }
         let live = live.iter().map(|(name, key)| (name.as_str(), *key));
         let may_be_killed = |key| self.counter_sync.may_be_killed(key);

@@ -1,4 +1,5 @@
-//! Nodes of versions without an assignment. Each uses an equal share, also while it is cut off.
+//! Nodes without an assignment: those of earlier versions, and upgraded ones beside them. Each uses an
+//! equal share, also while it is cut off.
 
 use std::collections::BTreeMap;
 
@@ -7,14 +8,13 @@ use policy::Timestamp;
 use super::assignment::Reservation;
 use crate::core::Core;
 use crate::membership::Member;
-use crate::message::CAP_RIGHTS;
 use crate::origin::NodeKey;
 use crate::reachability::MemberState;
 
 impl Core {
-    /// Returns what the first assignment reserves for such nodes that have disappeared. They know no
-    /// lease, so they get the time of one to return.
-    pub(super) fn shares_of_absent_old_nodes(
+    /// Returns what the first assignment reserves for nodes that have disappeared. Earlier versions
+    /// know no lease, so all get the time of one to return.
+    pub(super) fn shares_of_absent_nodes(
         &self,
         live: &BTreeMap<String, NodeKey>,
         now: Timestamp,
@@ -28,7 +28,7 @@ impl Core {
         let unlisted = self.membership.lost_before_start().filter(|_| is_short);
         let absent: BTreeMap<&String, NodeKey> = unlisted
             .chain(listed.map(|member| &member.identity))
-            .filter(|it| it.caps & CAP_RIGHTS == 0 && !live.contains_key(&it.name))
+            .filter(|it| !live.contains_key(&it.name))
             .map(|it| (&it.name, it.node))
             .collect();
         let nodes = configured.max((live.len() + absent.len()) as u64);

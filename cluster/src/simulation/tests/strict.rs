@@ -285,7 +285,7 @@ fn simulation_of_a_crash_before_a_restart_without_data_folders() {
 }
 
 /// What a node may still use of the first limit.
-fn free_rights(world: &World, node: &SimNode, limit: u64) -> u64 {
+pub(super) fn free_rights(world: &World, node: &SimNode, limit: u64) -> u64 {
     let wall = node.time(world.now()).wall;
     let counter = &node.process.as_ref().unwrap().gateway.counters[0];
     let unused = counter.unused_rights(limit, wall);

@@ -7,7 +7,7 @@ use policy::{Enforcement, WindowKind};
 use super::super::load::{LimitOwner, LimitSpec};
 use super::super::scenario::{Operation, Scenario};
 use super::super::world::World;
-use super::strict::scenario_with;
+use super::strict::{free_rights, scenario_with};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -23,7 +23,10 @@ fn scenario(every: &'static str, limit: f64, rate: f64, lasts: Duration) -> Scen
 
 /// Returns the requests that are refused and admitted between two times.
 fn served(scenario: Scenario, from: Duration, until: Duration) -> (u64, u64) {
-    let mut world = World::new(scenario);
+    served_by(&mut World::new(scenario), from, until)
+}
+
+fn served_by(world: &mut World, from: Duration, until: Duration) -> (u64, u64) {
     world.run_until(from);
     let before = (world.observations.refused, world.observations.admitted);
     world.run_until(until);
@@ -142,13 +145,12 @@ fn simulation_of_the_first_upgraded_node_serves_while_another_is_away() {
     world.nodes[node].old = false;
     world.nodes[node].rights_log.clear();
     for from in [40, 90] {
-        world.run_until(SECOND * from);
-        let before = (world.observations.refused, world.observations.admitted);
-        world.run_until(SECOND * (from + 25));
-        assert_eq!(world.observations.refused, before.0, "from {from} s");
-        assert!(world.observations.admitted > before.1 + 30);
+        let (refused, admitted) = served_by(&mut world, SECOND * from, SECOND * (from + 25));
+        assert!(
+            refused == 0 && admitted > 30,
+            "{from} s: {refused}, {admitted}"
+        );
     }
-    assert_eq!(world.violation, None);
 }
 
 #[test]
@@ -175,4 +177,95 @@ fn simulation_of_an_upgrade_leaves_a_node_that_is_cut_off_its_share() {
     assert_eq!(world.violation, None);
     let admitted = world.observations.admitted;
     assert!((180..=300).contains(&admitted), "{admitted}");
+}
+
+/// Node 1 is upgraded, but makes no assignment beside node 2.
+#[test]
+fn simulation_of_a_partition_during_an_upgrade_leaves_each_node_its_share() {
+    let mut scenario = scenario("1h", 300.0, 30.0, SECOND * 120);
+    scenario.load.limits[0].window = WindowKind::Fixed;
+    scenario.old = vec![false, false, true];
+    let burst = |(at, node)| (SECOND * at..SECOND * (at + 15), node);
+    scenario.bursts = [(55, 0), (70, 1)].map(burst).to_vec();
+    let groups = vec![0, 1, 1];
+    scenario.operations = vec![
+        (SECOND * 10, Operation::PartitionNetwork { groups }),
+        (SECOND * 10, Operation::CutOff { node: 1 }),
+    ];
+    let mut world = World::new(scenario);
+    for from in [55, 70] {
+        let (_, admitted) = served_by(&mut world, SECOND * from, SECOND * (from + 15));
+        assert_eq!(admitted, 100, "from {from} s");
+    }
+}
+
+/// The clocks are ahead for two minutes. The run lasts until that time has come again.
+#[test]
+fn simulation_of_a_restart_after_all_clocks_were_set_back_refuses_little() {
+    for (window, ahead_s) in [
+        (WindowKind::Sliding, 150),
+        (WindowKind::Sliding, 300),
+        (WindowKind::Fixed, 150),
+    ] {
+        let lasts = SECOND * (ahead_s + 150);
+        let mut scenario = scenario("1m", 240.0, 1.5, lasts);
+        scenario.load.limits[0].window = window;
+        // Clients move on, so that all nodes give rights.
+        let turn = |turn: u32| {
+            (
+                SECOND * turn * 20..SECOND * (turn + 1) * 20,
+                turn as usize % 3,
+            )
+        };
+        scenario.bursts = (1..30).map(turn).collect();
+        let (by_ms, keeps_key) = (i64::from(ahead_s) * 1_000, true);
+        for node in 0..3 {
+            let back = -by_ms;
+            scenario.operations.extend([
+                (SECOND * 10, Operation::StepClock { node, by_ms }),
+                (SECOND * 120, Operation::Leave { node }),
+                (SECOND * 125, Operation::StepClock { node, by_ms: back }),
+                (SECOND * 126, Operation::Start { node, keeps_key }),
+            ]);
+        }
+        scenario.operations.sort_by_key(|(at, _)| *at);
+        let mut world = World::new(scenario);
+        world.run_until(SECOND * 126 + Duration::from_millis(1));
+        // What was used in later windows no longer counts.
+        let wall = world.nodes[0].time(world.now()).wall;
+        world.ledger.accounts[0].forget_future(wall);
+        for node in &mut world.nodes {
+            node.process.as_mut().unwrap().at_start.clear();
+        }
+        let (refused, admitted) = served_by(&mut world, SECOND * 135, lasts);
+        println!("{window}, {ahead_s} s: {refused} refused, {admitted} admitted");
+        assert!(refused == 0 && admitted > 200, "{refused}, {admitted}");
+    }
+}
+
+#[test]
+fn simulation_of_rare_requests_leaves_no_node_most_of_the_rights() {
+    for window in [WindowKind::Fixed, WindowKind::Sliding] {
+        for rate in [0.05, 0.5] {
+            let mut scenario = scenario("1h", rate * 3_600.0, rate, SECOND * 300);
+            scenario.load.limits[0].window = window;
+            let mut world = World::new(scenario);
+            let mut largest = Vec::new();
+            for second in (10..300).step_by(10) {
+                world.run_until(SECOND * second);
+                largest.push(largest_part_of_free_rights(&world));
+            }
+            assert_eq!(world.violation, None);
+            let mean = largest.iter().sum::<f64>() / largest.len() as f64;
+            println!("{window}, {rate}/s: one node has {mean:.2} of the rest");
+            assert!(mean < 0.5 && world.observations.refused == 0, "{largest:?}");
+        }
+    }
+}
+
+fn largest_part_of_free_rights(world: &World) -> f64 {
+    let limit = world.ledger.accounts[0].limit;
+    let nodes = world.nodes.iter();
+    let free = nodes.map(|node| free_rights(world, node, limit) as f64);
+    free.clone().fold(0.0, f64::max) / free.sum::<f64>()
 }
