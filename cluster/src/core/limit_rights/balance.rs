@@ -10,7 +10,7 @@ use crate::origin::NodeKey;
 const RARE_REQUESTS: f64 = 0.25;
 
 /// An equal part of the free rights is ample if it suffices for this many requests.
-const AMPLE_REQUESTS: u64 = 8;
+const AMPLE_REQUESTS: u64 = 2;
 
 /// A node with rights to a limit.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -41,15 +41,12 @@ impl Holder {
     }
 }
 
-/// Makes all nodes count as idle if requests are rare and equal parts are ample. `request` is the
-/// largest one.
-pub(super) fn ignore_rare_requests(holders: &mut [Holder], request: u64) {
-    let rate: f64 = holders.iter().map(|holder| holder.rate).sum();
+/// Returns true if equal parts serve best: `rate`, that of all nodes, is low, and the parts are ample.
+/// `request` is the largest one.
+pub(super) fn is_rarely_used(holders: &[Holder], rate: f64, request: u64) -> bool {
     let free = holders.iter().map(|holder| holder.free);
     let part = free.fold(0, u64::saturating_add) / holders.len().max(1) as u64;
-    if rate < RARE_REQUESTS * request as f64 && part / AMPLE_REQUESTS >= request {
-        holders.iter_mut().for_each(|holder| holder.rate = 0.0);
-    }
+    rate < RARE_REQUESTS * request as f64 && part / AMPLE_REQUESTS >= request
 }
 
 /// Returns what `me` gives to other nodes. `holders` is ordered by node.

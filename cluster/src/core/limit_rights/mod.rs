@@ -73,9 +73,8 @@ impl Core {
         let keeps_rights = !is_long || self.keeps_share(now.mono);
         let rights = self.counter_sync.rights(slot);
         if keeps_rights && rights.may_give(self.config.sync_interval, now.mono) {
-            let mut weighted = rights.with_steady_rates(&holders, now.mono);
             let request = counter.largest_request().max(rights.largest_request());
-            balance::ignore_rare_requests(&mut weighted, request);
+            let weighted = rights.with_steady_rates(&holders, request, now.mono);
             let transfers = balance::transfers(counter.text(), self.config.me.node, &weighted);
             if !transfers.is_empty() {
                 rights.note_giving(now.mono);

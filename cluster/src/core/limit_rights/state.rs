@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use policy::{CounterId, ReceivedRights, Timestamp};
 
-use super::balance::Holder;
+use super::balance::{Holder, is_rarely_used};
 use super::cell_name::RightsCellKind;
 use super::term::Term;
 use super::transfers::Transfers;
@@ -394,20 +394,26 @@ impl CounterRights {
 
     /// Returns the holders with the rates by which a limit is divided: the average of a longer
     /// time, unless a node is about to run out. Otherwise rights would follow each request, and a
-    /// node that fails could block most of them.
-    pub(super) fn with_steady_rates(&self, holders: &[Holder], now: Duration) -> Vec<Holder> {
-        let steady = |holder: &Holder| {
+    /// node that fails could block most of them. `request` is the largest one.
+    pub(super) fn with_steady_rates(
+        &self,
+        holders: &[Holder],
+        request: u64,
+        now: Duration,
+    ) -> Vec<Holder> {
+        let average = |holder: &Holder| {
             let usage = self.usage.get(&holder.node).filter(|_| holder.rate > 0.0);
-            let average = usage.map_or(0.0, |(.., average)| average.at_time(now));
+            usage.map_or(0.0, |(.., average)| average.at_time(now))
+        };
+        let is_rarely_used = is_rarely_used(holders, holders.iter().map(average).sum(), request);
+        let steady = |holder: &Holder| {
             let runs_out = (holder.free as f64) < holder.rate * RUNS_OUT.as_secs_f64();
-            Holder {
-                rate: if runs_out {
-                    average.max(holder.rate)
-                } else {
-                    average
-                },
-                ..*holder
-            }
+            let rate = match (is_rarely_used, runs_out) {
+                (true, _) => 0.0,
+                (false, true) => average(holder).max(holder.rate),
+                (false, false) => average(holder),
+            };
+            Holder { rate, ..*holder }
         };
         holders.iter().map(steady).collect()
     }

@@ -245,21 +245,28 @@ fn simulation_of_a_restart_after_all_clocks_were_set_back_refuses_little() {
 
 #[test]
 fn simulation_of_rare_requests_leaves_no_node_most_of_the_rights() {
-    for window in [WindowKind::Fixed, WindowKind::Sliding] {
-        for rate in [0.05, 0.5] {
-            let mut scenario = scenario("1h", rate * 3_600.0, rate, SECOND * 300);
-            scenario.load.limits[0].window = window;
-            let mut world = World::new(scenario);
-            let mut largest = Vec::new();
-            for second in (10..300).step_by(10) {
-                world.run_until(SECOND * second);
-                largest.push(largest_part_of_free_rights(&world));
-            }
-            assert_eq!(world.violation, None);
-            let mean = largest.iter().sum::<f64>() / largest.len() as f64;
-            println!("{window}, {rate}/s: one node has {mean:.2} of the rest");
-            assert!(mean < 0.5 && world.observations.refused == 0, "{largest:?}");
+    for (every, window, limit, rate, busy) in [
+        ("1h", WindowKind::Fixed, 180.0, 0.05, 1),
+        ("1h", WindowKind::Fixed, 180.0, 0.05, 3),
+        ("1h", WindowKind::Fixed, 1_800.0, 0.5, 3),
+        ("1d", WindowKind::Fixed, 5_000.0, 0.05, 1),
+        ("1m", WindowKind::Sliding, 20.0, 0.05, 1),
+        ("1m", WindowKind::Sliding, 100.0, 0.1, 3),
+    ] {
+        let mut scenario = scenario(every, limit, rate, SECOND * 200);
+        (scenario.load.limits[0].window, scenario.load.busy) = (window, busy);
+        let mut world = World::new(scenario);
+        let mut largest: f64 = 0.0;
+        for second in 10..200 {
+            world.run_until(SECOND * second);
+            largest = largest.max(largest_part_of_free_rights(&world));
         }
+        assert_eq!(world.violation, None);
+        let (refused, admitted) = (world.observations.refused, world.observations.admitted);
+        assert!(
+            largest < 0.6 && refused == 0 && admitted > 3,
+            "{limit} per {every}, {busy} nodes: {largest:.2}, {refused}, {admitted}"
+        );
     }
 }
 

@@ -216,10 +216,12 @@ impl Reason {
         match self {
             Self::Reserved => "reserved for requests in flight",
             Self::Recent => "counted in the last seconds and not stored yet",
-            Self::NotStored => "counted, but the usage records are not stored yet",
+            Self::NotStored => {
+                "counted, but the usage records are not stored yet, or were lost with an older backup"
+            }
             Self::NodeGone => {
                 "counted by a node that is not running. Its usage records are in its data_dir, and \
-                 are stored if it starts with that folder"
+                 are stored if it starts with that folder. Those that a restored backup lacks are lost"
             }
             Self::RecordsRemoved => "usage records older than retention.usage were removed",
             Self::RecordsUnread => {

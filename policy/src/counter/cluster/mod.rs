@@ -429,7 +429,10 @@ impl Counter {
     #[inline(never)]
     fn tell_change(&self, tracker_handle: &TrackerHandle, more: u64) {
         tracker_handle.changed();
-        let cluster = self.cluster.get();
+        // The size of the first request matters for the rights to a strict limit.
+        let is_strict = || matches!(self.last_limit(), Some((_, Enforcement::Strict)));
+        let cluster = self.cluster.get().map(Box::as_ref);
+        let cluster = cluster.or_else(|| is_strict().then(|| self.cluster_state()));
         if cluster.is_some_and(|cluster| cluster.weighs(more)) {
             tracker_handle.tracker.set_urgent();
         }

@@ -21,6 +21,13 @@ fn a_node_can_be_made_to_announce_its_first_request() {
     assert!(is_admitted(120_000), "the next window");
 }
 
+#[test]
+fn the_first_request_can_be_the_largest_one() {
+    let node = Node::new(&"team/a/tokens/1m/fixed".parse().unwrap());
+    let _reserved = node.counter.reserve(7, strict(90), Timestamp(0)).unwrap();
+    assert_eq!(node.counter.largest_request(), 7);
+}
+
 proptest! {
     /// The new process knows only how many requests the old one had in flight some time ago.
     #[test]
