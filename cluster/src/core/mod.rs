@@ -275,6 +275,7 @@ impl Core {
         }
         if self.clock.slew(passed) >= LEAP_MS && self.ready.knows_clock() {
             self.resync_all(now);
+            self.leader_tasks.postpone_sealing(now.mono);
         }
         if now.mono >= self.next_maintenance {
             self.next_maintenance = now.mono + MAINTENANCE_INTERVAL;

@@ -228,7 +228,8 @@ impl Core {
                 .is_some_and(|(running, _)| running == term)
         {
             leader_task.running = None;
-            leader_task.next_run = now.mono + if ok { SEAL_EVERY } else { RENEW };
+            let next_run = now.mono + if ok { SEAL_EVERY } else { RENEW };
+            leader_task.next_run = next_run.max(leader_task.next_run);
         }
     }
 

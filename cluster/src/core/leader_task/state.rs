@@ -16,6 +16,9 @@ pub(crate) const SEAL: &str = "seal";
 
 pub(crate) const SEAL_EVERY: Duration = Duration::from_secs(60);
 
+/// How long no period is sealed after the time has jumped ahead.
+const SEAL_AFTER_LEAP: Duration = Duration::from_secs(24 * 3_600);
+
 /// The task that assigns the shares of strict limits. The core runs it whenever nodes come and go.
 pub(crate) const SHARES: &str = "strict-shares";
 
@@ -78,6 +81,14 @@ impl LeaderTasks {
         self.list
             .iter_mut()
             .find(|leader_task| leader_task.task.name == task && leader_task.scope == scope)
+    }
+
+    /// Leaves time to correct clocks that have jumped ahead, the database's among them. A period that
+    /// was sealed by them would no longer count.
+    pub(in crate::core) fn postpone_sealing(&mut self, now: Duration) {
+        if let Some(leader_task) = self.find(SEAL, CLUSTER) {
+            leader_task.next_run = now + SEAL_AFTER_LEAP;
+        }
     }
 
     /// Returns the terms that are held now: task, scope, number.

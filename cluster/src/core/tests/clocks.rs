@@ -239,3 +239,34 @@ fn a_clock_that_is_corrected_to_that_of_the_store_moves_nothing() {
     clock.slew(tick);
     assert_eq!((clock.offset_ms(), clock.error()), (0, Duration::ZERO));
 }
+
+#[test]
+fn no_period_is_sealed_for_a_day_after_all_clocks_have_jumped_ahead() {
+    let mut bench = Bench::serving();
+    let mut sealed_in = std::collections::BTreeSet::new();
+    for _ in 0..26 * 360 {
+        bench.ms += 10_000;
+        let (hour, mut now) = (bench.ms / 3_600_000, bench.now());
+        now.wall.0 += if hour > 0 { 3 * DAY_MS as u64 } else { 0 };
+        bench.core.tick(now);
+        for effect in bench.core.take_effects() {
+            let reply = match effect {
+                Effect::Store(StoreRequest::TakeTerm { scope, task }) => StoreReply::TakeTerm {
+                    scope,
+                    task,
+                    result: Ok(Some(1)),
+                },
+                Effect::Store(StoreRequest::SealWindows { term }) => {
+                    sealed_in.insert(hour);
+                    let result = Ok(0);
+                    StoreReply::SealWindows { term, result }
+                }
+                Effect::Store(StoreRequest::LoadOutcomes) => StoreReply::LoadOutcomes(Ok(vec![])),
+                _ => continue,
+            };
+            bench.core.handle(Input::Store(reply), now);
+        }
+    }
+    sealed_in.retain(|hour| *hour < 26);
+    assert_eq!(Vec::from_iter(sealed_in), [0, 25]);
+}
