@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
-use super::wait::within;
+use super::wait::{eventually, within};
 
 /// A running child.
 pub struct Process {
@@ -44,6 +44,19 @@ impl Process {
             .status()
             .expect("sh runs");
         assert!(sent.success(), "{} takes SIG{signal}", self.name);
+        // A thread runs on until the one that got the signal is scheduled.
+        if signal == "STOP" {
+            eventually("all threads have stopped", || {
+                self.has_stopped().then_some(())
+            });
+        }
+    }
+
+    fn has_stopped(&self) -> bool {
+        let threads = std::fs::read_dir(format!("/proc/{}/task", self.child.id()));
+        let threads = threads.expect("the process exists").flatten();
+        let states = threads.map(|thread| std::fs::read_to_string(thread.path().join("status")));
+        states.flatten().all(|status| status.contains("State:\tT"))
     }
 
     /// The exit status, when it has ended.
