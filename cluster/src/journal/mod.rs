@@ -178,7 +178,7 @@ impl JournalParts {
         let segment_dir = Arc::new(SegmentDir::new(data_dir.path(), data_dir.boot()));
         let backlog = Arc::new(Backlog::new(Arc::clone(&status), sizes.held, sizes.handed));
         let recovery = Arc::clone(&maintenance.recovery);
-        let counter_log = maintenance.counter_log.clone();
+        let (counter_log, in_cluster) = (maintenance.counter_log.clone(), maintenance.in_cluster);
         let mut uploader = SegmentUploader::new(
             Arc::clone(&segment_dir),
             Arc::clone(&backlog),
@@ -190,8 +190,10 @@ impl JournalParts {
         if !recovery.is_pending() {
             // A store may be reachable and still accept no records, as with a full disk.
             let has_copy = counter_log.as_ref().is_some_and(|log| log.exists());
+            // A cluster reads the counters per origin, so it needs no copy to count each record once.
+            let can_wait = (has_copy || in_cluster) && data_dir.predecessor().is_none();
             match replay(&data_dir, &segment_dir, &backlog, &mut uploader) {
-                Err(StartError::Replay(reason)) if has_copy && data_dir.predecessor().is_none() => {
+                Err(StartError::Replay(reason)) if can_wait => {
                     tracing::warn!(%reason, "starting from the local copy of the counters");
                     recovery.begin();
                 }

@@ -361,7 +361,8 @@ impl SegmentUploader {
         self.store.load(CellLoadOptions {
             now,
             per_origin: self.maintenance.in_cluster,
-            tailed_origin: None,
+            // Its records are added to the copy when they are stored.
+            tailed_origin: Some(self.origin(self.segment_dir.boot())),
         })
     }
 
@@ -371,8 +372,9 @@ impl SegmentUploader {
             return;
         };
         // During a takeover the cells of the store would include usage that `Predecessor`
-        // adds later.
-        if counter_log.is_broken() && self.takeover.is_none() {
+        // adds later. A recovery first stores the records of earlier runs.
+        let waits = self.takeover.is_some() || self.maintenance.recovery.is_pending();
+        if counter_log.is_broken() && !waits {
             if let Ok(loaded) = self.load(now) {
                 counter_log.replace(&loaded.by_origin, &self.backlog.offsets());
             }

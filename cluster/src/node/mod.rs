@@ -124,6 +124,7 @@ fn start_with(
     let (stored, shared) = (Arc::clone(&store), Arc::clone(&status));
     let folder = data_dir.path().to_owned();
     let (journal, own) = Journal::start(data_dir, stored, tasks, shared, JournalLimits::default())?;
+    let empty = empty || (own.is_some() && counter_log.as_ref().is_some_and(|log| !log.exists()));
     // In a cluster the cluster time decides which windows have ended. It is not known yet.
     let now = joining
         .as_ref()

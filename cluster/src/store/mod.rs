@@ -94,7 +94,8 @@ pub(crate) struct CellLoadOptions {
     /// per counter regardless of the number of earlier processes.
     pub(crate) per_origin: bool,
     /// The process whose later records are read from [`LoadedCells::position`] on. Other processes
-    /// may write at the same time, so the position is exact for this one only.
+    /// may write at the same time, so the position is exact for this one only. Per origin, Postgres
+    /// leaves out the totals that this process has reported ahead of its records.
     pub(crate) tailed_origin: Option<Origin>,
 }
 

@@ -164,6 +164,45 @@ fn usage_files_of_earlier_boots_are_booked_under_their_own() {
 }
 
 #[test]
+fn a_member_without_its_copy_starts_while_postgres_is_full_and_writes_an_exact_one() {
+    let (server, dir) = (postgres::shared(), tempfile::tempdir().unwrap());
+    let (database, data) = (server.database(), dir.path().join("data"));
+    let node = start(member(dir.path(), server, &database), clock(1_000)).unwrap();
+    server.admin(&database, FILL_DISK);
+    node.recorder().record(record(1));
+    node.stop();
+    // As after a full disk.
+    std::fs::remove_file(data.join("cells.log")).unwrap();
+
+    let node = start(member(dir.path(), server, &database), clock(2_000)).unwrap();
+    assert!(node.degraded());
+    // The total reaches the store before its records, and before the copy is written.
+    let charge = record(2).charges.remove(0);
+    let total = crate::message::WireCell {
+        counter: charge.counter.clone(),
+        epoch: charge.epoch,
+        ver: 0,
+        used: charge.amount,
+        held: 0,
+        expires_at: charge.expires_at,
+    };
+    let me = Origin {
+        node: node.node_key(),
+        boot: node.boot(),
+    };
+    node.store.flush_cells(&[(me, total)]).unwrap();
+    server.admin(&database, FREE_DISK);
+    until("it has caught up", || !node.degraded());
+    record_and_store(&node, 2..=2);
+    assert_exactly(&*node.store, 1..=2);
+    node.stop();
+
+    let copy = crate::counter_log::CounterLog::new(&data).load().unwrap();
+    let cells = crate::store::sums(&copy.by_origin(Timestamp(0)));
+    assert_eq!((amount(&cells, "requests"), amount(&cells, "usd")), (2, 3));
+}
+
+#[test]
 fn a_copy_that_does_not_tell_origins_apart_is_nothing_to_join_a_cluster_with() {
     let contents = |of| {
         let dir = tempfile::tempdir().unwrap();

@@ -112,15 +112,10 @@ fn a_node_starts_while_postgres_accepts_no_records() {
     let bench = Bench::new();
     let node = bench.start().unwrap();
     record_and_store(&node, 1..=10);
-    let fill_disk = "
-        CREATE FUNCTION disk_full() RETURNS trigger LANGUAGE plpgsql
-            AS 'BEGIN RAISE disk_full; END';
-        CREATE TRIGGER disk_full BEFORE INSERT ON usage_record EXECUTE FUNCTION disk_full()";
-    bench.server.admin(&bench.database, fill_disk);
+    bench.server.admin(&bench.database, FILL_DISK);
     let node = restart_with_waiting_records(&bench, node);
     record_all(&node, 15..=16);
-    let free_disk = "DROP FUNCTION disk_full CASCADE";
-    bench.server.admin(&bench.database, free_disk);
+    bench.server.admin(&bench.database, FREE_DISK);
     until("it has caught up", || !node.degraded());
     node.recorder().flush().unwrap();
     assert_exactly(&*node.store, 1..=16);

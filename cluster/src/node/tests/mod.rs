@@ -16,6 +16,12 @@ use crate::testing::{
     EXPIRY, FlakyStore, amount, assert_exactly, change, entity_write, origin, record, until,
 };
 
+/// Makes Postgres refuse usage records, and nothing else.
+const FILL_DISK: &str = "
+    CREATE FUNCTION disk_full() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RAISE disk_full; END';
+    CREATE TRIGGER disk_full BEFORE INSERT ON usage_record EXECUTE FUNCTION disk_full()";
+const FREE_DISK: &str = "DROP FUNCTION disk_full CASCADE";
+
 fn config(dir: &Path) -> NodeConfig {
     NodeConfig {
         data_dir: dir.join("data"),

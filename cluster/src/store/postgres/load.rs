@@ -39,7 +39,8 @@ const SELECT_POSITION_OF: &str = "
     WHERE boot = $1 AND node IN ($2::text::uuid, $3::text::uuid)";
 
 const SELECT_CELLS: &str = "
-    SELECT counter, epoch, greatest(amount, live), expires_at_ms, cell.boot, node::text, origin.boot
+    SELECT counter, epoch, CASE WHEN cell.boot = $2 THEN amount ELSE greatest(amount, live) END,
+        expires_at_ms, cell.boot, node::text, origin.boot
     FROM counter_cells AS cell LEFT JOIN origin ON number = cell.boot
     WHERE expires_at_ms > $1";
 
@@ -97,12 +98,21 @@ pub(super) async fn load(
         .await?;
     transaction.batch_execute(PATIENCE).await?;
     let position = position(&transaction, loading.tailed_origin).await?;
-    let (select, read): (_, ReadRow) = match loading.per_origin {
-        true => (SELECT_CELLS, |row| Ok((origin(row)?, cell(row)?))),
-        false => (SELECT_SUMS, |row| Ok((ALL_ORIGINS, cell(row)?))),
+    let (now, tailed) = (
+        signed(loading.now.0),
+        loading.tailed_origin.map(origin_id::derive),
+    );
+    let parameters: [&(dyn ToSql + Sync); 2] = [&now, &tailed];
+    let (select, parameters, read): (_, _, ReadRow) = match loading.per_origin {
+        true => (SELECT_CELLS, &parameters[..], |row| {
+            Ok((origin(row)?, cell(row)?))
+        }),
+        false => (SELECT_SUMS, &parameters[..1], |row| {
+            Ok((ALL_ORIGINS, cell(row)?))
+        }),
     };
     let select = transaction.prepare_cached(select).await?;
-    let portal = transaction.bind(&select, &[&signed(loading.now.0)]).await?;
+    let portal = transaction.bind(&select, parameters).await?;
     let mut by_origin = Vec::new();
     loop {
         let rows = transaction.query_portal(&portal, PAGE).await?;
