@@ -73,8 +73,10 @@ impl Clock for NodeClock {
         match self.cluster.get() {
             Some(cluster) => cluster.now(),
             None => {
+                // In the other order, a pause of the thread would move the time ahead.
+                let wall = self.wall.now();
                 let passed = i64::try_from(self.started.elapsed().as_millis());
-                self.steady.at(passed.unwrap_or(i64::MAX), self.wall.now())
+                self.steady.at(passed.unwrap_or(i64::MAX), wall)
             }
         }
     }
@@ -226,5 +228,27 @@ mod tests {
         // In the end both agree, and a clock that is set ahead is believed at once.
         assert_eq!(at(11 * HOUR, WALL + 11 * HOUR), WALL + 11 * HOUR);
         assert_eq!(at(12 * HOUR, WALL + 20 * HOUR), WALL + 20 * HOUR);
+    }
+
+    /// A wall clock that is read only after 20 ms, the first time.
+    #[derive(Debug)]
+    struct PausedReader(Instant);
+
+    impl Clock for PausedReader {
+        fn now(&self) -> Timestamp {
+            while self.0.elapsed().as_millis() < 20 {
+                std::thread::yield_now();
+            }
+            Timestamp(u64::try_from(self.0.elapsed().as_millis()).unwrap())
+        }
+    }
+
+    #[test]
+    fn a_pause_of_the_thread_does_not_move_the_time_ahead() {
+        let wall = Arc::new(PausedReader(Instant::now()));
+        let clock = NodeClock::new(wall.clone());
+        let _ = clock.now();
+        // Both clocks are rounded down to milliseconds.
+        assert!(clock.now().0 <= wall.now().0 + 1);
     }
 }
