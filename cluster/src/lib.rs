@@ -53,6 +53,7 @@ mod heartbeat;
 mod journal;
 mod key_id;
 mod leader_election;
+mod log_throttle;
 mod membership;
 mod message;
 mod node;
@@ -88,7 +89,9 @@ pub use entity_log::{EntityLog, Persisted};
 pub use error::{ClusterError, FlushError, StartError, StoreError, WriteError};
 pub use journal::{COMMIT_INTERVAL, Recorder};
 pub use key_id::KeyId;
-pub use message::{ConfigurationMark, NOTICE_BYTES, Notice, OUTCOME_BYTES, Outcome, PROTOCOL_MAX};
+pub use message::{
+    CAP_RIGHTS, ConfigurationMark, NOTICE_BYTES, Notice, OUTCOME_BYTES, Outcome, PROTOCOL_MAX,
+};
 pub use node::{
     Node, NodeConfig, Predecessor, StandaloneStore, StoreConfig, copy_store, open_store, start,
 };

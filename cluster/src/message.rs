@@ -24,7 +24,7 @@ pub const PROTOCOL_MAX: u8 = 2;
 pub(crate) const CAP_HOLDS: u64 = 1;
 
 /// The node gives and receives rights of strict limits.
-pub(crate) const CAP_RIGHTS: u64 = 2;
+pub const CAP_RIGHTS: u64 = 2;
 
 /// Most cells in one batch.
 pub(crate) const BATCH_CELLS: usize = 2_000;

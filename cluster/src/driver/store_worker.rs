@@ -20,6 +20,7 @@ use crate::core::{StoreReply, StoreRequest};
 use crate::entity_log::EntityLog;
 use crate::error::{StartError, StoreError};
 use crate::heartbeat::{DEPARTED_NAME, HeartbeatRow};
+use crate::log_throttle::LogThrottle;
 use crate::message::WireCell;
 use crate::origin::Origin;
 use crate::status::NodeStatus;
@@ -81,7 +82,12 @@ struct StoreWorkerThread {
     looked: Option<Instant>,
     /// Since when the receiver of the replies is closed.
     alone: Option<Instant>,
+    failures: FailureLog,
 }
+
+/// Logs failed requests. They are repeated every second, for example while the store's disk is full.
+#[derive(Debug, Default)]
+struct FailureLog(LogThrottle);
 
 // === impl StoreWorker ===
 
@@ -100,6 +106,7 @@ impl StoreWorker {
             waiting: VecDeque::new(),
             looked: is_followed.then(Instant::now),
             alone: None,
+            failures: FailureLog::default(),
         };
         let thread = thread::Builder::new()
             .name(THREAD.to_owned())
@@ -148,7 +155,7 @@ impl StoreWorkerThread {
                 Some(since) => leaves_something(&request) && since.elapsed() < LAST_WRITES,
             };
             if is_wanted {
-                let reply = self.parts.handle_request(request);
+                let reply = self.parts.handle_request(request, &mut self.failures);
                 self.send_reply(reply);
             }
         }
@@ -178,7 +185,9 @@ impl StoreWorkerThread {
     /// Sends the cells that the previous process has settled. Runs once more after it has exited.
     fn poll_predecessor(&mut self) {
         let is_there = self.parts.status.taking_over();
-        let reply = self.parts.handle_request(StoreRequest::LoadCells);
+        let reply = self
+            .parts
+            .handle_request(StoreRequest::LoadCells, &mut self.failures);
         let failed = matches!(reply, StoreReply::LoadCells(Err(())));
         self.looked = (is_there || failed).then(Instant::now);
         self.send_reply(reply);
@@ -212,37 +221,37 @@ fn is_urgent(request: &StoreRequest) -> bool {
 // === impl StoreWorkerConfig ===
 
 impl StoreWorkerConfig {
-    fn handle_request(&self, request: StoreRequest) -> StoreReply {
+    fn handle_request(&self, request: StoreRequest, log: &mut FailureLog) -> StoreReply {
         let store = &*self.store;
         match request {
             StoreRequest::RenewHeartbeat => {
-                StoreReply::RenewHeartbeat(log_error(self.beat(&self.name)))
+                StoreReply::RenewHeartbeat(log.note(self.beat(&self.name)))
             }
             StoreRequest::FinalHeartbeat => {
-                StoreReply::RenewHeartbeat(log_error(self.beat(DEPARTED_NAME)))
+                StoreReply::RenewHeartbeat(log.note(self.beat(DEPARTED_NAME)))
             }
-            StoreRequest::ReadHeartbeats => StoreReply::ReadHeartbeats(log_error(self.beats())),
+            StoreRequest::ReadHeartbeats => StoreReply::ReadHeartbeats(log.note(self.beats())),
             StoreRequest::LoadCells => {
                 let cells = store.cells_by_origin(self.clock.now());
-                StoreReply::LoadCells(log_error(cells).map(wire))
+                StoreReply::LoadCells(log.note(cells).map(wire))
             }
             StoreRequest::FlushCells(cells) => {
-                let result = log_error(store.flush_cells(&cells));
+                let result = log.note(store.flush_cells(&cells));
                 StoreReply::FlushCells { cells, result }
             }
             StoreRequest::TakeTerm { scope, task } => {
-                let result = log_error(store.acquire_lease(&scope, &task, self.me, LEASE));
+                let result = log.note(store.acquire_lease(&scope, &task, self.me, LEASE));
                 StoreReply::TakeTerm {
                     scope,
                     task,
                     result,
                 }
             }
-            StoreRequest::ReleaseTerm { scope, task, term } => StoreReply::ReleaseTerm(log_error(
-                store.release_lease(&scope, &task, self.me, term),
-            )),
+            StoreRequest::ReleaseTerm { scope, task, term } => {
+                StoreReply::ReleaseTerm(log.note(store.release_lease(&scope, &task, self.me, term)))
+            }
             StoreRequest::ReadTerm { scope, task } => {
-                let result = log_error(store.current_term(&scope, &task));
+                let result = log.note(store.current_term(&scope, &task));
                 StoreReply::ReadTerm {
                     scope,
                     task,
@@ -250,19 +259,19 @@ impl StoreWorkerConfig {
                 }
             }
             StoreRequest::SaveOutcome(outcome) => StoreReply::SaveOutcome {
-                result: log_error(store.save_outcome(&outcome)),
+                result: log.note(store.save_outcome(&outcome)),
                 term: outcome.term,
                 task: outcome.task,
                 scope: outcome.scope,
             },
-            StoreRequest::LoadOutcomes => StoreReply::LoadOutcomes(log_error(store.outcomes())),
+            StoreRequest::LoadOutcomes => StoreReply::LoadOutcomes(log.note(store.outcomes())),
             StoreRequest::EntitiesSince { after } => StoreReply::EntitiesSince {
                 after,
-                result: log_error(self.entities.since(after)),
+                result: log.note(self.entities.since(after)),
             },
             StoreRequest::SealWindows { term } => StoreReply::SealWindows {
                 term,
-                result: log_error(self.seal(term)),
+                result: log.note(self.seal(term)),
             },
         }
     }
@@ -329,15 +338,23 @@ impl StoreWorkerConfig {
     }
 }
 
-/// Logs the error and removes it from the result.
-fn log_error<T>(result: Result<T, StoreError>) -> Result<T, ()> {
-    result.map_err(|error| match error {
-        // The store itself logs this once.
-        StoreError::Unavailable { .. } => {
-            tracing::debug!(%error, "store request of the cluster failed; it is retried");
-        }
-        error => tracing::warn!(%error, "store request of the cluster failed; it is retried"),
-    })
+// === impl FailureLog ===
+
+impl FailureLog {
+    /// Logs the error and removes it from the result.
+    fn note<T>(&mut self, result: Result<T, StoreError>) -> Result<T, ()> {
+        result.map_err(|error| match error {
+            // The store itself logs this once.
+            StoreError::Unavailable { .. } => {
+                tracing::debug!(%error, "store request of the cluster failed; it is retried");
+            }
+            error => {
+                if let Some(silent) = self.0.allow(Instant::now()) {
+                    tracing::warn!(%error, silent, "store request of the cluster failed; it is retried");
+                }
+            }
+        })
+    }
 }
 
 fn wire(cells: Vec<(Origin, Cell)>) -> Vec<(Origin, WireCell)> {

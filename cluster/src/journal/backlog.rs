@@ -15,10 +15,10 @@ use std::time::Instant;
 
 use policy::Timestamp;
 
-use super::log_throttle::LogThrottle;
 use super::segment::SegmentId;
 use crate::counter_log::SegmentOffset;
 use crate::error::FlushError;
+use crate::log_throttle::LogThrottle;
 use crate::record::UsageRecord;
 use crate::status::NodeStatus;
 

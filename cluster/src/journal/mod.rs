@@ -20,7 +20,6 @@
 mod backlog;
 mod committer;
 mod line;
-mod log_throttle;
 mod recorder;
 mod recovery;
 mod segment;
@@ -194,7 +193,14 @@ impl JournalParts {
             let can_wait = (has_copy || in_cluster) && data_dir.predecessor().is_none();
             match replay(&data_dir, &segment_dir, &backlog, &mut uploader) {
                 Err(StartError::Replay(reason)) if can_wait => {
-                    tracing::warn!(%reason, "starting from the local copy of the counters");
+                    match has_copy {
+                        true => {
+                            tracing::warn!(%reason, "starting from the local copy of the counters")
+                        }
+                        false => {
+                            tracing::warn!(%reason, "starting before all usage records are stored")
+                        }
+                    }
                     recovery.begin();
                 }
                 replayed => replayed?,

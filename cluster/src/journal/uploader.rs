@@ -14,13 +14,14 @@ use policy::Timestamp;
 
 use super::StoreMaintenance;
 use super::backlog::{Backlog, PendingWork, RecordSource, SegmentDisposal};
-use super::log_throttle::LogThrottle;
 use super::segment::{CHUNK_RECORDS, SegmentDir, SegmentId};
 use super::takeover::DataDirTakeover;
 use crate::counter_log::SegmentOffset;
 use crate::error::{FlushError, StartError, StoreError, WriteError};
+use crate::log_throttle::LogThrottle;
 use crate::origin::{NodeKey, Origin};
 use crate::record::UsageRecord;
+use crate::retention::RetentionGuard;
 use crate::status::NodeStatus;
 use crate::store::{CellCursor, CellLoadOptions, LoadedCells, Store};
 
@@ -45,6 +46,7 @@ pub(super) struct SegmentUploader {
     maintenance: StoreMaintenance,
     /// Position of the merge of cells of ended processes; `None` once it is complete.
     merging: Option<CellCursor>,
+    retention_guard: RetentionGuard,
     complaints: LogThrottle,
 }
 
@@ -83,6 +85,7 @@ impl SegmentUploader {
             takeover,
             maintenance,
             merging: Some(CellCursor::default()),
+            retention_guard: RetentionGuard::default(),
             complaints: LogThrottle::default(),
         }
     }
@@ -124,7 +127,7 @@ impl SegmentUploader {
         if let Some(now) = pending_work.prune {
             self.prune(now);
             self.compact_counter_log(now);
-            self.apply_retention();
+            self.apply_retention(now);
         }
         if pending_work.check && outcome.is_ok() {
             self.check();
@@ -343,7 +346,14 @@ impl SegmentUploader {
     }
 
     /// Removes usage records and audit rows that are older than the retention.
-    fn apply_retention(&mut self) {
+    fn apply_retention(&mut self, now: Timestamp) {
+        let store_clock = match self.store.server_clock() {
+            Ok(clock) => clock,
+            Err(error) => return self.log_sync_error(&SyncError::Store(error)),
+        };
+        if let Err(reason) = self.retention_guard.check(Instant::now(), now, store_clock) {
+            return tracing::warn!(%reason, "old rows are not removed from the store: check the clocks");
+        }
         let retention = self
             .maintenance
             .retention

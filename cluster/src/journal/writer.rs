@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 
 use super::backlog::{Backlog, DurableBatch};
 use super::line;
-use super::log_throttle::LogThrottle;
 use super::segment::{SegmentDir, SegmentId, SegmentWriter};
+use crate::log_throttle::LogThrottle;
 use crate::record::UsageRecord;
 use crate::status::NodeStatus;
 use crate::yielding::yielding;
@@ -156,7 +156,7 @@ impl BatchWriter {
         self.not_before = Some(now + RETRY);
         self.status.note_journal(Some(error));
         if let Some(silent) = self.complaints.allow(now) {
-            tracing::error!(%error, silent, "cannot write the usage file; records stay in memory");
+            tracing::error!(%error, silent, "cannot write the usage file; records wait in memory for the store");
         }
     }
 }

@@ -61,6 +61,11 @@ pub(crate) trait ClusterStore {
         tag: &[u8],
     ) -> Result<(), StoreError>;
 
+    /// Reads the clock of the database server. `None`: the store runs in this process.
+    fn server_clock(&self) -> Result<Option<Timestamp>, StoreError> {
+        Ok(None)
+    }
+
     /// Reads the clock of the database server, or the time of its newest usage record if that is later,
     /// because the clock may be behind. `None`: the store runs in this process.
     fn server_time(&self) -> Result<Option<Timestamp>, StoreError> {

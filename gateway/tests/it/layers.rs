@@ -18,6 +18,7 @@ const CLUSTER: &[&[&str]] = &[
         "record",
         "root_certificates",
         "status",
+        "log_throttle",
         "yielding",
     ],
     &[

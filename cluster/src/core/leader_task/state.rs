@@ -88,6 +88,9 @@ impl LeaderTasks {
     pub(in crate::core) fn postpone_sealing(&mut self, now: Duration) {
         if let Some(leader_task) = self.find(SEAL, CLUSTER) {
             leader_task.next_run = now + SEAL_AFTER_LEAP;
+            tracing::warn!(
+                "the time of this node jumped ahead: it closes no budget period for a day"
+            );
         }
     }
 

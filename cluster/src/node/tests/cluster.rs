@@ -433,3 +433,23 @@ fn the_time_of_the_store_is_not_before_its_newest_record() {
     until("the record is stored", || time() == FAR);
     node.stop();
 }
+
+#[test]
+fn a_store_whose_clock_is_far_ahead_keeps_its_records() {
+    let server = postgres::shared();
+    let (database, dir) = (server.database(), tempfile::tempdir().unwrap());
+    for (is_ahead, left) in [(true, 1), (false, 0)] {
+        let node = start(member(dir.path(), server, &database), clock(NOW.0)).unwrap();
+        node.set_retention(Retention {
+            usage: Some(Duration::from_secs(24 * 3_600)),
+            ..Retention::default()
+        });
+        settle(&node, 1, 5);
+        let theirs = node.store.server_clock().unwrap().unwrap();
+        let recorder = node.recorder();
+        recorder.request_prune(if is_ahead { NOW } else { theirs });
+        recorder.flush().unwrap();
+        assert_eq!(node.store.usage_count().unwrap(), left);
+        node.stop();
+    }
+}

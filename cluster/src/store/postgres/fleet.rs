@@ -13,6 +13,8 @@ use crate::message;
 use crate::origin::Origin;
 use crate::store::fleet::{heartbeat_kept_ms, millis};
 
+const CLOCK: &str = "SELECT (extract(epoch FROM clock_timestamp()) * 1000)::bigint";
+
 // Ids of records are in the order of time.
 const NOW: &str = "
     SELECT greatest(
@@ -78,9 +80,17 @@ const KEEP_OUTCOME: &str = "
 const SELECT_OUTCOMES: &str =
     "SELECT scope, task, term, hash, at_ms, body FROM leader_outcome ORDER BY scope, task";
 
+pub(super) async fn clock(client: &mut Client) -> QueryResult<Timestamp> {
+    read_time(client, CLOCK).await
+}
+
 pub(super) async fn now(client: &mut Client) -> QueryResult<Timestamp> {
-    let now = client.prepare_cached(NOW).await?;
-    let row = client.query_one(&now, &[]).await?;
+    read_time(client, NOW).await
+}
+
+async fn read_time(client: &mut Client, statement: &str) -> QueryResult<Timestamp> {
+    let statement = client.prepare_cached(statement).await?;
+    let row = client.query_one(&statement, &[]).await?;
     Ok(Timestamp(unsigned(row.try_get(0)?)))
 }
 

@@ -384,6 +384,11 @@ impl ClusterStore for PostgresStore {
         })
     }
 
+    fn server_clock(&self) -> Result<Option<Timestamp>, StoreError> {
+        self.call("read the time", async |client| fleet::clock(client).await)
+            .map(Some)
+    }
+
     fn server_time(&self) -> Result<Option<Timestamp>, StoreError> {
         self.call("read the time", async |client| fleet::now(client).await)
             .map(Some)

@@ -6,14 +6,14 @@ const EVERY: Duration = Duration::from_secs(60);
 
 /// Decides which of several equal messages is logged.
 #[derive(Debug, Default)]
-pub(super) struct LogThrottle {
+pub(crate) struct LogThrottle {
     next: Option<Instant>,
     silent: u64,
 }
 
 impl LogThrottle {
     /// Returns the number of suppressed messages if this one may be logged.
-    pub(super) fn allow(&mut self, now: Instant) -> Option<u64> {
+    pub(crate) fn allow(&mut self, now: Instant) -> Option<u64> {
         if self.next.is_some_and(|next| now < next) {
             self.silent += 1;
             return None;
