@@ -3,6 +3,7 @@
 mod attribution;
 pub(super) mod cell_expiry;
 mod handover;
+mod killed_runs;
 pub(super) mod rights;
 pub(super) mod settled;
 pub(super) mod state;

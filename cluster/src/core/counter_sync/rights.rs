@@ -60,7 +60,7 @@ impl CounterSync {
     }
 
     /// Returns true if a process uses nothing any more, and was not killed.
-    fn has_ended(&self, process: Origin) -> bool {
+    pub(super) fn has_ended(&self, process: Origin) -> bool {
         self.settled.contains(&process) || self.has_shut_down(process)
     }
 
@@ -315,19 +315,6 @@ impl CounterSync {
             Some((run, self.key_of(&cell)?))
         };
         runs.into_iter().filter_map(record).collect()
-    }
-
-    /// Returns the earlier runs that were killed, if `counts` is true for the start of the next one.
-    /// Runs with another key forfeit all of their rights instead.
-    fn killed_runs(&self, counts: impl Fn(Timestamp) -> bool) -> Vec<Origin> {
-        let runs = self.store.origins().map(|(run, _)| run);
-        let earlier = runs.filter(|run| run.node == self.me.node && *run != self.me);
-        let runs: Vec<Origin> = earlier.chain([self.me]).collect();
-        let recent = runs
-            .windows(2)
-            .filter(|pair| counts(Timestamp(pair[1].boot)));
-        let recent = recent.map(|pair| pair[0]);
-        recent.filter(|run| !self.has_ended(*run)).collect()
     }
 
     /// Returns the part of [`Self::unreported`] that other nodes cannot derive from the cells.

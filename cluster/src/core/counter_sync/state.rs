@@ -42,6 +42,8 @@ pub(crate) struct CounterSync {
     pub(super) settled: BTreeSet<Origin>,
     /// Earlier processes with this node's name and another key, from before its disk was lost.
     pub(super) predecessors: BTreeSet<Origin>,
+    /// Earlier processes of this node that have written to its rights log.
+    pub(super) logged_runs: BTreeSet<Origin>,
     /// True if all live members publish their reservations.
     pub(super) holds: bool,
     pub(super) next_sync: Duration,
@@ -66,6 +68,7 @@ impl CounterSync {
             gone: BTreeSet::new(),
             settled: BTreeSet::new(),
             predecessors: BTreeSet::new(),
+            logged_runs: BTreeSet::new(),
             holds: true,
             next_sync: now,
             last_published: None,

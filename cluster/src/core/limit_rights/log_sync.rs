@@ -80,6 +80,8 @@ impl LogSync {
 impl Core {
     /// Adds what earlier processes of this node left in the rights log.
     pub(crate) fn restore_rights(&mut self, cells: Vec<(Origin, WireCell)>) {
+        self.counter_sync
+            .note_logged_runs(cells.iter().map(|(run, _)| *run));
         let is_end = |(_, cell): &(Origin, WireCell)| *cell.counter == *COMPLETE;
         let (ends, cells): (Vec<_>, Vec<_>) = cells.into_iter().partition(is_end);
         self.rights_log.found = match ends.iter().map(|(run, end)| (*run, end.used)).max() {
