@@ -190,7 +190,9 @@ impl Rejection {
         write!(f, "this node has no rights left to the strict {noun}, and ")?;
         match &self.unreachable {
             Some(rights) => {
-                let (nodes, amount) = (&rights.nodes, self.amount(rights.amount));
+                // The amounts of several nodes are upper bounds, and may overlap.
+                let rest = self.limit.saturating_sub(self.used);
+                let (nodes, amount) = (&rights.nodes, self.amount(rights.amount.min(rest)));
                 write!(f, "cannot reach {nodes} (with up to {amount} of the rest)")?;
             }
             None => f.write_str("other nodes, which hold the rest, are unreachable")?,

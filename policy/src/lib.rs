@@ -50,7 +50,7 @@ pub use admit::{
 pub use capability::{Capabilities, Capability};
 pub use counter::{
     Cell, Charge, Counter, CounterId, CounterIdError, CounterTable, EvenShares, Handover,
-    LimitMode, NodeAllowance, OwnCell, ReceivedRights, ReservedShare, StrictDivision,
+    LimitMode, LimitSource, NodeAllowance, OwnCell, ReceivedRights, ReservedShare, StrictDivision,
     unannounced_usage,
 };
 pub use decision::{AdmissionDecision, Admitted, Rejection, RejectionKind};

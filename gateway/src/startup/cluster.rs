@@ -2,19 +2,22 @@
 
 use std::io::Write;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use ::cluster::view::MemberState;
 use ::cluster::{
-    Change, ClusterConfig, ClusterHandle, ConfigurationMark, Entity, KeyError, PROTOCOL_MAX,
-    PartitionPolicy, Task, TlsFiles,
+    CAP_RIGHTS, Change, ClusterConfig, ClusterHandle, ConfigurationMark, Entity, KeyError,
+    PROTOCOL_MAX, PartitionPolicy, Task, TlsFiles,
 };
 use anyhow::Context;
+use arc_swap::ArcSwap;
+use policy::{CounterId, Limit, LimitSource, Timestamp};
 
 use crate::config::ClusterSettings;
 use crate::config::entities::ClusterNotifier;
 use crate::config::file::{self, SecretText};
+use crate::config::live::LiveConfig;
 
 /// Builds the cluster settings of the node.
 pub(super) fn cluster_config(
@@ -99,6 +102,16 @@ fn of_default_route(unspecified: IpAddr) -> std::io::Result<IpAddr> {
     Ok(socket.local_addr()?.ip())
 }
 
+/// The limits of the running configuration. Weak, because that owns the counters that ask for them.
+#[derive(Debug)]
+pub(super) struct LiveLimits(pub(super) Weak<ArcSwap<LiveConfig>>);
+
+impl LimitSource for LiveLimits {
+    fn limit(&self, id: &CounterId, now: Timestamp) -> Option<Limit> {
+        self.0.upgrade()?.load().policy.limit(id, now)
+    }
+}
+
 /// Notifies the other nodes of changes of the configuration.
 #[derive(Debug)]
 pub(super) struct ClusterHandleNotifier {
@@ -166,7 +179,8 @@ impl ClusterNotifier for ClusterHandleNotifier {
         let view = self.handle.view();
         let gone = |state| matches!(state, MemberState::Down | MemberState::Left);
         let live = view.members.iter().filter(|member| !gone(member.state));
-        let outdated = live.filter(|member| member.protocol < PROTOCOL_MAX);
+        // Version 0.1 speaks the same protocol as this one.
+        let outdated = live.filter(|member| member.capabilities & CAP_RIGHTS == 0);
         outdated.map(|member| member.node.clone()).collect()
     }
 

@@ -62,7 +62,7 @@ use crate::telemetry::metrics::OTHER;
 use crate::telemetry::{self, LogFormat, Metrics};
 use crate::upstream::ClientPool;
 
-use self::cluster::{ClusterHandleNotifier, cluster_config};
+use self::cluster::{ClusterHandleNotifier, LiveLimits, cluster_config};
 use self::data_port::{BoundPorts, DataPort};
 use self::recording::{start_otlp, tool_audit};
 
@@ -449,6 +449,7 @@ fn start_node(
         .entity_service
         .open(Arc::new(entities), loaded, fleet);
     opened.map_err(|problems| anyhow::anyhow!(lines(&problems)))?;
+    counters.set_limit_source(Box::new(LiveLimits(Arc::downgrade(&started.live))));
     Ok(node)
 }
 

@@ -10,6 +10,7 @@ mod cluster;
 mod eviction;
 mod gauge;
 mod id;
+mod limit_source;
 mod period;
 mod remote;
 mod sliding;
@@ -24,6 +25,7 @@ pub use cluster::{
     StrictDivision, unannounced_usage,
 };
 pub use id::{CounterId, CounterIdError};
+pub use limit_source::LimitSource;
 pub use table::CounterTable;
 
 use crate::limit::Enforcement;

@@ -6,10 +6,10 @@
 
 use std::borrow::Borrow;
 use std::hash::{Hash, Hasher};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use crate::counter::change_tracker::ChangeTracker;
-use crate::counter::{Cell, Counter, CounterId, Handover, StrictDivision};
+use crate::counter::{Cell, Counter, CounterId, Handover, LimitSource, StrictDivision};
 use crate::time::Timestamp;
 
 /// Counters by identity.
@@ -18,6 +18,7 @@ pub struct CounterTable {
     counters: papaya::HashMap<ById, ()>,
     /// `None` if changes are not tracked.
     tracker: Option<Arc<ChangeTracker>>,
+    limits: OnceLock<Box<dyn LimitSource>>,
 }
 
 /// A counter that is hashed and compared by its identity, so that the identity
@@ -62,6 +63,7 @@ impl CounterTable {
         Self {
             tracker: Some(Arc::default()),
             counters: papaya::HashMap::default(),
+            limits: OnceLock::new(),
         }
     }
 
@@ -135,6 +137,21 @@ impl CounterTable {
         if let Some(tracker) = &self.tracker {
             tracker.set_unreachable_since(since);
         }
+    }
+
+    /// Sets where limits are looked up. Only the first call has an effect.
+    pub fn set_limit_source(&self, source: Box<dyn LimitSource>) {
+        let _ = self.limits.set(source);
+    }
+
+    /// Returns the amount of a counter's limit in the configuration, and updates its
+    /// [`Counter::last_limit`] if it has one. Otherwise only a request does that.
+    pub fn refresh_limit(&self, counter: &Counter, now: Timestamp) -> Option<u64> {
+        let bound = self.limits.get()?.limit(counter.id(), now)?.bound(now);
+        if counter.last_limit().is_some() {
+            counter.record_bound(bound);
+        }
+        Some(bound.amount)
     }
 
     /// The counter of this identity, made at zero if there is none.

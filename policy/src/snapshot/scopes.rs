@@ -3,6 +3,8 @@
 use std::sync::Arc;
 
 use super::Snapshot;
+use crate::counter::CounterId;
+use crate::limit::Limit;
 use crate::scope::{Scope, ScopeKind};
 use crate::time::Timestamp;
 
@@ -32,6 +34,13 @@ impl Snapshot {
             ScopeKind::McpServer => self.tool_server(entity)?.scope.clone(),
             ScopeKind::User => self.users()?.peek(entity, now),
         }
+    }
+
+    /// The limit that counts in a counter.
+    #[must_use]
+    pub fn limit(&self, id: &CounterId, now: Timestamp) -> Option<Limit> {
+        let scope = self.scope(id.scope, &id.entity, now)?;
+        scope.limits.iter().find(|limit| limit.id == *id).cloned()
     }
 
     /// The limits of all entities except virtual keys and end users.

@@ -20,7 +20,7 @@ mod unreachable;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -192,13 +192,18 @@ impl Core {
         }
         let tracked = self.counter_sync.counter(slot)?;
         let counter = Arc::clone(tracked.counter()?);
-        let strict = counter
-            .last_limit()
-            .filter(|(_, enforcement)| *enforcement == Enforcement::Strict);
-        if strict.is_none() && tracked.rights().is_none() {
+        let last_strict = || {
+            let last = counter.last_limit();
+            last.filter(|(_, enforcement)| *enforcement == Enforcement::Strict)
+        };
+        if last_strict().is_none() && tracked.rights().is_none() {
             return None;
         }
+        // The limit may have changed since the last request on this node.
+        let configured = self.counter_sync.table().refresh_limit(&counter, now.wall);
+        let strict = last_strict();
         let term = Term::at(counter.id(), now.wall)?;
+        self.counter_sync.rights(slot).transfers.suspended = self.nodes_without_rights();
         self.note_unreported(slot, &counter, term, now);
         self.apply_rights(slot, &counter, now);
         let limit = match strict {
@@ -207,10 +212,21 @@ impl Core {
                 limit
             }
             // No request has come to this node yet.
-            None => self.counter_sync.rights(slot).reported_limit(term.index)?,
+            None => {
+                let reported = self.counter_sync.rights(slot).reported_limit(term.index)?;
+                configured.unwrap_or(reported)
+            }
         };
         counter.rights(limit, now.wall)?;
         Some((counter, limit, term))
+    }
+
+    /// Returns the nodes whose last known version does not move rights.
+    fn nodes_without_rights(&self) -> BTreeSet<NodeKey> {
+        let members = self.membership.members().map(|member| &member.identity);
+        let nodes = members.chain([self.membership.me()]);
+        let old = nodes.filter(|node| node.caps & CAP_RIGHTS == 0);
+        old.map(|node| node.node).collect()
     }
 
     /// What this node knows of the rights to a counter, for the message of a failed test.
@@ -341,7 +357,8 @@ impl Core {
         let mut nodes: BTreeMap<NodeKey, RightsNode> = BTreeMap::new();
         let missing = self.partition.missing().map(|node| (node, false));
         let live = self.live_peers().map(|member| {
-            let able = member.identity.caps & CAP_RIGHTS != 0 && !member.announced_drain;
+            let shared = member.identity.caps & self.config.caps;
+            let able = shared & CAP_RIGHTS != 0 && !member.announced_drain;
             let node = member.identity.node;
             (node, able && peers.is_reachable(node))
         });

@@ -33,6 +33,9 @@ pub(super) struct Transfers {
     by_giver: BTreeMap<Pair, ByTerm>,
     /// The keys of `by_giver`, with the receiver first.
     by_receiver: BTreeSet<(NodeKey, NodeKey)>,
+    /// Nodes that run a version without rights, as after a rollback. They use their share whatever
+    /// they gave or received before, so their transfers do not count meanwhile.
+    pub(super) suspended: BTreeSet<NodeKey>,
 }
 
 impl Transfer {
@@ -180,13 +183,19 @@ impl Transfers {
     /// What these nodes have given, with each receiver.
     fn outgoing(&self, nodes: &[NodeKey]) -> impl Iterator<Item = (NodeKey, &ByTerm)> {
         let pairs = distinct(nodes).flat_map(|from| self.by_giver.range(pairs_of(from)));
+        let pairs = pairs.filter(|(pair, _)| self.counts(pair));
         pairs.map(|((_, to), terms)| (*to, terms))
     }
 
     /// What these nodes have received, with each giver.
     fn incoming(&self, nodes: &[NodeKey]) -> impl Iterator<Item = (NodeKey, &ByTerm)> {
         let pairs = distinct(nodes).flat_map(|to| self.by_receiver.range(pairs_of(to)));
+        let pairs = pairs.filter(|pair| self.counts(pair));
         pairs.filter_map(|(to, from)| Some((*from, self.by_giver.get(&(*from, *to))?)))
+    }
+
+    fn counts(&self, (one, other): &Pair) -> bool {
+        !self.suspended.contains(one) && !self.suspended.contains(other)
     }
 }
 

@@ -119,6 +119,10 @@ impl Core {
             return;
         };
         let is_limited = tracked.limited().is_some();
+        // Otherwise the ceiling of a limit that was raised would refuse the next request.
+        if self.limit_evaluator.near.contains(&slot) {
+            self.counter_sync.table().refresh_limit(&counter, now.wall);
+        }
         self.balance_rights(slot, peers, now);
         // Also for counters without requests on this node: their quota depends on what the others
         // left.

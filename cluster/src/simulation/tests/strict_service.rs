@@ -179,6 +179,40 @@ fn simulation_of_an_upgrade_leaves_a_node_that_is_cut_off_its_share() {
     assert!((180..=300).contains(&admitted), "{admitted}");
 }
 
+/// Nodes 0 and 1 give their rights to node 2 when they leave. Node 0 is upgraded again in one run.
+#[test]
+fn simulation_of_a_rollback_leaves_each_node_its_share() {
+    for upgrades_again in [false, true] {
+        let mut scenario = scenario("1h", 300.0, 30.0, SECOND * 130);
+        scenario.load.limits[0].window = WindowKind::Fixed;
+        let burst = |(at, node)| (SECOND * at..SECOND * (at + 10), node);
+        scenario.bursts = [(80, 2), (95, 0), (110, 1)].map(burst).to_vec();
+        scenario.bursts.insert(0, (SECOND * 5..SECOND * 6, 2));
+        let restarts = [(0, 15), (1, 30), (0, 45)].into_iter();
+        for (node, at) in restarts.take(2 + usize::from(upgrades_again)) {
+            let keeps_key = true;
+            scenario.operations.extend([
+                (SECOND * at, Operation::Leave { node }),
+                (SECOND * (at + 6), Operation::Start { node, keeps_key }),
+            ]);
+        }
+        let cut = (SECOND * 70, Operation::CutOff { node: 2 });
+        scenario.operations.push(cut);
+        let mut world = World::new(scenario);
+        for (node, at, old) in [(0, 20, true), (1, 35, true), (0, 50, !upgrades_again)] {
+            world.run_until(SECOND * at);
+            world.nodes[node].old = old;
+        }
+        let (_, on_first) = served_by(&mut world, SECOND * 94, SECOND * 108);
+        world.run_until(SECOND * 125);
+        let all = world.observations.admitted;
+        assert_eq!(world.violation, None);
+        assert!(all <= 300, "{upgrades_again}: {all}");
+        // What node 0 gave to node 2 counts again once both move rights.
+        assert!(upgrades_again || on_first >= 80, "{on_first}");
+    }
+}
+
 /// Node 1 is upgraded, but makes no assignment beside node 2.
 #[test]
 fn simulation_of_a_partition_during_an_upgrade_leaves_each_node_its_share() {

@@ -355,3 +355,27 @@ fn nodes_that_all_start_without_postgres_say_why_they_refuse() {
     fleet.database.server.resume();
     eventually("requests are served again", || is_served(&fleet));
 }
+
+/// Only a request shows the limit to a counter. Node 1 has had one before the changes, node 2 none.
+#[test]
+fn idle_nodes_give_their_rights_to_a_limit_that_has_changed() {
+    let fleet = Fleet::start(3, Plan::limited(""));
+    let body = |requests: u64| {
+        let limit = json!({"requests": requests, "every": "1d", "window": "fixed", "enforcement": "strict"});
+        json!({"name": "idle", "rate_limits": [limit], "providers": [{"name": "openai"}]})
+    };
+    let key = fleet.nodes[0].made_key(&body(30));
+    let ask = chat(2).without("authorization").bearer(&key);
+    let served_by = |node: usize, total: u64| {
+        eventually(&format!("{total} requests are served"), || {
+            fleet.nodes[node].ask(&ask);
+            (fleet.mock.requests() == total).then_some(())
+        });
+    };
+    served_by(1, 1);
+    served_by(0, 30);
+    let raised = fleet.nodes[0].call("PUT", "/api/virtual-keys/idle", &body(60));
+    assert_eq!(raised.status(), 200, "{}", raised.text());
+    served_by(0, 60);
+    assert_eq!(fleet.nodes[0].ask(&ask).status(), 429);
+}

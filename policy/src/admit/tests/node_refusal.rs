@@ -98,19 +98,23 @@ fn a_strict_limit_names_this_nodes_part() {
          and other nodes, which hold the rest, are unreachable since 2026-11-22T20:42:20Z; retry on \
          another node (0 used, 1 reserved), resets at 2026-11-22T21:44:00Z"
     );
-    let named = |table: &CounterTable, world: &World| {
-        divided(table, world);
-        let counter = "virtual_key/demo/requests/1h/sliding";
-        let counter = table.counter(&counter.parse().expect("a counter"));
-        counter.set_unreachable_rights(Some(UnreachableRights {
-            nodes: "eu-2, eu-3".to_owned(),
-            amount: 2,
-            most_since: None,
-            until: Timestamp(SINCE.0 + 3_600_000),
-        }));
+    let named = |amount| {
+        move |table: &CounterTable, world: &World| {
+            divided(table, world);
+            let counter = "virtual_key/demo/requests/1h/sliding";
+            let counter = table.counter(&counter.parse().expect("a counter"));
+            counter.set_unreachable_rights(Some(UnreachableRights {
+                nodes: "eu-2, eu-3".to_owned(),
+                amount,
+                most_since: None,
+                until: Timestamp(SINCE.0 + 3_600_000),
+            }));
+        }
     };
+    let text = second("3 requests/1h strict", named(7)).to_string();
+    assert!(text.contains("up to 3 requests of the rest"), "{text}");
     assert_eq!(
-        second("3 requests/1h strict", named).to_string(),
+        second("3 requests/1h strict", named(2)).to_string(),
         "virtual key 'demo': this node has no rights left to the strict limit of 3 requests per 1h, \
          and cannot reach eu-2, eu-3 (with up to 2 requests of the rest) since \
          2026-11-22T20:42:20Z; that returns by 2026-11-22T21:42:20Z; retry on another node \
