@@ -381,7 +381,9 @@ fn of_limit(limit: &LimitView) -> ClusterLimitResponse {
 /// Describes a reason for the API.
 fn of_reason(reason: &DegradedReason) -> DegradedResponse {
     let message = match reason {
-        DegradedReason::Peers => "no other node is reachable: check cluster.peers".to_owned(),
+        DegradedReason::Peers => {
+            "no other node is reachable: check the network and cluster.peers".to_owned()
+        }
         DegradedReason::Store => {
             "the store is unreachable or fails; the log has the cause".to_owned()
         }

@@ -22,6 +22,7 @@ mod keys;
 mod kind;
 mod limits;
 mod many_keys;
+mod new_fields;
 mod notifier;
 mod prompts;
 mod remote_changes;

@@ -14,6 +14,7 @@ use serde_json::Value;
 use super::body::{EntityDraft, invalid, validate};
 use super::entity_index::{EntityIndex, StoredEntity};
 use super::kind::{EntityKind, RecordKind};
+use super::new_fields::first_new_field;
 use super::{Actor, EntityService, EntityWriteError, PointerProblem, WriteOutcome, shown};
 use crate::config::active_config::{ActiveConfig, ActiveConfigState};
 use crate::config::file::{RoutingRule, RuleScope, VirtualKey};
@@ -169,17 +170,10 @@ impl EntityService {
         stored: Option<&Value>,
     ) -> Result<EntityDraft, EntityWriteError> {
         let draft = validate(kind, body, stored, &state.ring)?;
+        if let Some(pointer) = first_new_field(kind, &draft.body) {
+            self.refuse_for_outdated_nodes(&pointer)?;
+        }
         match kind {
-            EntityKind::Provider if draft.body.get("models").is_some() => {
-                self.refuse_for_outdated_nodes("models")?;
-                Ok(draft)
-            }
-            EntityKind::VirtualKey | EntityKind::Team | EntityKind::Customer
-                if draft.body.get("mcp").is_some() =>
-            {
-                self.refuse_for_outdated_nodes("mcp")?;
-                Ok(draft)
-            }
             EntityKind::LimitOverride => {
                 super::limits::validate_override(live, draft, self.running.parts.clock.now())
             }
@@ -188,7 +182,7 @@ impl EntityService {
     }
 
     /// Refuses a field that nodes of version 0.1 cannot read while there are any.
-    fn refuse_for_outdated_nodes(&self, field: &str) -> Result<(), EntityWriteError> {
+    fn refuse_for_outdated_nodes(&self, pointer: &str) -> Result<(), EntityWriteError> {
         let outdated = self.running.notifier.get().map(|it| it.outdated_nodes());
         let outdated = outdated.unwrap_or_default();
         if outdated.is_empty() {
@@ -198,7 +192,7 @@ impl EntityService {
             "cannot be set while these nodes run version 0.1, which does not know it: {}",
             outdated.join(", ")
         );
-        Err(invalid(&format!("/{field}"), &message))
+        Err(invalid(pointer, &message))
     }
 
     fn put(
