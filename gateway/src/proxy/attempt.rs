@@ -21,7 +21,7 @@ use policy::{BillingUnit, Choice, ModelId, RetryAction};
 
 use super::admit::UpstreamPlan;
 use super::attempt_error::AttemptError;
-use super::availability::record_attempt;
+use super::availability::{record_attempt, record_disconnect};
 use super::choice_queue::{ChoiceQueue, Priority};
 use super::context::RequestContext;
 use super::final_error::final_response;
@@ -381,17 +381,23 @@ async fn send_once(
     }
     let stream = (ctx.account.as_ref()).is_some_and(|account| account.request.stream);
     let first_byte = now + upstream.config.timeouts.first_byte.select(stream);
-    let limit = tokio::time::Instant::from_std(first_byte.min(deadline));
     let send = SendProgress::default();
     let ours = request.headers().values().any(HeaderValue::is_sensitive);
     let endpoint = &upstream.endpoints[target.endpoint];
     let mut active = upstream.begin(endpoint, ours.then_some(target.credential));
     let calling = endpoint.send_to(request, &written.path, written.query.as_deref(), &send);
-    let sending = tokio::time::timeout_at(limit, calling);
+    let sending = tokio::time::timeout_at(first_byte.min(deadline).into(), calling);
     let mut is_gone = false;
     let must_complete =
         || send.started() && (ctx.account.as_ref()).is_some_and(RequestAccount::must_complete);
-    let sent = until_cancel(session, &mut is_gone, must_complete, pin!(sending)).await?;
+    let responses = endpoint.state.cooldowns.responses();
+    let on_disconnect = || {
+        if ours && let Some((served, _)) = ctx.account.as_ref().and_then(target_and_terms) {
+            record_disconnect(served, endpoint, responses, now);
+        }
+        must_complete()
+    };
+    let sent = until_cancel(session, &mut is_gone, on_disconnect, pin!(sending)).await?;
     let tried = match sent {
         Ok(Ok(response)) if is_answer(response.status(), written.endpoint) => {
             if let Some(left) = protocol::rate_limit_left(response.headers()) {
@@ -412,12 +418,7 @@ async fn send_once(
         Err(_) => Err(AttemptError::FirstByteTimeout),
     };
     let failure = tried.as_ref().err();
-    let outcome = failure.map_or("answered", AttemptError::label);
-    ctx.services.metrics.attempt(&upstream.config.name, outcome);
-    if let Some(account) = &mut ctx.account {
-        account.end_attempt(outcome);
-        account.is_client_gone = is_gone;
-    }
+    end_attempt(ctx, upstream, failure, is_gone);
     if ours && let Some(sent) = ctx.account.as_ref().and_then(target_and_terms) {
         let at = (endpoint, &active);
         record_attempt(upstream, at, target.credential, sent, failure, now);
@@ -427,6 +428,20 @@ async fn send_once(
     }
     active.latency = now.elapsed();
     Ok(tried.map(|(parts, body)| (parts, body, active)))
+}
+
+fn end_attempt(
+    ctx: &mut RequestContext,
+    upstream: &Upstream,
+    failure: Option<&AttemptError>,
+    is_client_gone: bool,
+) {
+    let outcome = failure.map_or("answered", AttemptError::label);
+    ctx.services.metrics.attempt(&upstream.config.name, outcome);
+    if let Some(account) = &mut ctx.account {
+        account.end_attempt(outcome);
+        account.is_client_gone = is_client_gone;
+    }
 }
 
 fn target_and_terms(account: &RequestAccount) -> Option<(&AttemptTarget, &PriceTerms)> {

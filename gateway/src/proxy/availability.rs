@@ -1,7 +1,7 @@
 //! Which credentials and providers a request should avoid, and what an attempt
 //! shows about them.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use http::StatusCode;
 use policy::{FULL_LOAD, Model, Provider};
@@ -14,6 +14,9 @@ use crate::protocol::PriceTerms;
 use crate::upstream::{
     ActiveRequest, Availability, CooldownCause, CooldownReason, Endpoint, SendError, Upstream,
 };
+
+/// A client that disconnects earlier says nothing about the provider.
+const LONG_WAIT: Duration = Duration::from_secs(5);
 
 /// The credentials that a request may use at one endpoint.
 #[derive(Debug, Default)]
@@ -100,10 +103,7 @@ pub(super) fn record_attempt(
                 true => active.unreachable(),
                 false => active.failed(),
             }
-            if cooldowns.silent(began, now) {
-                warn(served, endpoint, None, CooldownReason::Unreachable);
-            }
-            return;
+            return record_silence(served, endpoint, began, now);
         }
         Some(AttemptError::StreamLost(_) | AttemptError::Slow) => return active.failed(),
         Some(_) => return,
@@ -128,6 +128,30 @@ pub(super) fn record_attempt(
     let credential = cause.credential.map(|_| &*served.credential);
     if cooldowns.begin(cause, error.retry_after, began, now) {
         warn(served, endpoint, credential, reason);
+    }
+}
+
+/// Records that a client has disconnected before the head of a response. `responses`: those of the
+/// endpoint when the attempt began.
+///
+/// No timeout expires if clients give up first, so this is the only sign of a provider that hangs.
+/// It counts only if no other request got a response meanwhile, so that an impatient client cannot
+/// take a working provider from the others.
+pub(super) fn record_disconnect(
+    served: &AttemptTarget,
+    endpoint: &Endpoint,
+    responses: u32,
+    began: Instant,
+) {
+    let now = clock::monotonic();
+    if now >= began + LONG_WAIT && endpoint.state.cooldowns.responses() == responses {
+        record_silence(served, endpoint, began, now);
+    }
+}
+
+fn record_silence(served: &AttemptTarget, endpoint: &Endpoint, began: Instant, now: Instant) {
+    if endpoint.state.cooldowns.silent(began, now) {
+        warn(served, endpoint, None, CooldownReason::Unreachable);
     }
 }
 

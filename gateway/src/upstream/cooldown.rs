@@ -100,6 +100,7 @@ pub struct Cooldowns {
     list: ArcSwap<Vec<Cooldown>>,
     /// Attempts in a row without a response.
     silent: AtomicU32,
+    responses: AtomicU32,
 }
 
 // === impl CooldownReason ===
@@ -259,13 +260,13 @@ impl Cooldowns {
 
     /// An attempt that began at `began` has received a response.
     pub fn responded(&self, began: Instant) {
-        self.silent.store(0, Ordering::Relaxed);
+        self.count_response();
         self.end(|one| one.cause.reason == CooldownReason::Unreachable && one.since <= began);
     }
 
     /// An attempt that began at `began` has succeeded.
     pub fn succeeded(&self, credential: u64, model: &str, began: Instant) {
-        self.silent.store(0, Ordering::Relaxed);
+        self.count_response();
         self.end(|one| {
             let cause = &one.cause;
             one.since <= began && (cause.credential.is_none() || cause.is_about(credential, model))
@@ -277,6 +278,16 @@ impl Cooldowns {
         let list = self.list.load();
         let current = list.iter().filter(|one| now < one.until);
         current.cloned().collect()
+    }
+
+    /// The number of responses so far. It wraps around.
+    pub fn responses(&self) -> u32 {
+        self.responses.load(Ordering::Relaxed)
+    }
+
+    fn count_response(&self) {
+        self.silent.store(0, Ordering::Relaxed);
+        self.responses.fetch_add(1, Ordering::Relaxed);
     }
 
     fn end(&self, is_over: impl Fn(&Cooldown) -> bool) {

@@ -173,6 +173,46 @@ fn a_provider_that_does_not_respond_is_avoided() {
 }
 
 #[test]
+fn clients_that_give_up_show_that_a_provider_hangs() {
+    // The fourth request gets a response while the first three wait.
+    let hanging = Upstream::start(|exchange| match exchange.number {
+        3 => exchange.json(200, &chat_completion("pong", 1, 1)),
+        _ => drop(exchange.left_within(Duration::from_secs(60))),
+    });
+    let mut conf = conf(&[&hanging, &Upstream::chat()]);
+    conf.providers = conf.providers.replace("300ms", "60s");
+    let node = Node::start(&conf);
+    let begin_three = || {
+        let before = hanging.count();
+        let mut clients = [0; 3].map(|_| Connection::open(node.data));
+        for client in &mut clients {
+            client.ask(&Ask::post(CHAT, &chat("any", 5)).bearer(KEY));
+        }
+        eventually("they have arrived", || {
+            (hanging.count() == before + 3).then_some(())
+        });
+        clients
+    };
+    let give_up = |mut clients: [Connection; 3], timeout: Duration, records: usize| {
+        assert!(!clients[0].closed_within(timeout));
+        clients.into_iter().for_each(Connection::leave);
+        node.records_exactly(records);
+        let log = node.process.log();
+        log.contains("requests avoid this provider")
+    };
+    let (short, long) = (Duration::from_millis(10), Duration::from_millis(5_100));
+    let clients = begin_three();
+    assert_eq!(node.post(CHAT, &chat("any", 5)).status(), 200);
+    assert!(!give_up(clients, long, 4), "another request was answered");
+    assert!(!give_up(begin_three(), short, 7), "they did not wait");
+    give_up(begin_three(), long, 10);
+    eventually("the provider is avoided", || {
+        let log = node.process.log();
+        log.contains("requests avoid this provider").then_some(())
+    });
+}
+
+#[test]
 fn a_pause_does_not_hide_the_error_of_another_choice() {
     let paused = Upstream::start(|exchange| exchange.fail(429, &[("retry-after", "60")]));
     let failing = Upstream::start(|exchange| exchange.fail(503, &[]));
