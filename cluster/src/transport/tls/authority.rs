@@ -70,6 +70,8 @@ fn leaf(
 ) -> Result<CertifiedKey, TlsError> {
     let key = KeyPair::generate_for(&PKCS_ED25519).map_err(made)?;
     let mut params = CertificateParams::default();
+    // A machine without a hardware clock starts in 1970, and learns the time from the other nodes.
+    params.not_before = rcgen::date_time_ymd(1970, 1, 1);
     params.distinguished_name = called("tyr node");
     params.subject_alt_names = vec![SanType::URI(uri.try_into().map_err(made)?)];
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
@@ -91,4 +93,19 @@ fn called(name: &str) -> DistinguishedName {
 
 fn made(error: rcgen::Error) -> TlsError {
     TlsError::Made(error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_certificate_of_a_node_is_valid_since_1970() {
+        let key = KeyPair::generate().unwrap();
+        let issuer = Issuer::new(CertificateParams::default(), key);
+        let provider = rustls::crypto::ring::default_provider();
+        let made = leaf(&node_uri("cluster", "one"), &issuer, &provider).unwrap();
+        let (_, certificate) = x509_parser::parse_x509_certificate(&made.cert[0]).unwrap();
+        assert_eq!(certificate.validity().not_before.timestamp(), 0);
+    }
 }
