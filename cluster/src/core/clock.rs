@@ -11,6 +11,7 @@ use std::time::Duration;
 use policy::Timestamp;
 
 use crate::core::Now;
+use crate::core::counter_sync::cell_expiry::CLOCK_TOLERANCE_MS;
 use crate::core::peer_links::peer::signed;
 
 /// Smallest difference between wall clock and monotonic clock that is a step and not drift.
@@ -32,6 +33,8 @@ pub(crate) struct ClockSync {
     unproven_ms: i64,
     /// How far the wall clock is ahead of the store's, while the target comes from that.
     ahead_of_store_ms: i64,
+    /// The offset to start with if the target is far below it.
+    least_start_ms: i64,
     last: Option<Now>,
     /// True until this node counts usage: before, nothing depends on its time.
     may_step: bool,
@@ -49,6 +52,7 @@ impl ClockSync {
             target_ms: 0,
             unproven_ms: 0,
             ahead_of_store_ms: 0,
+            least_start_ms: i64::MIN,
             last: None,
             may_step: true,
             #[cfg(test)]
@@ -96,6 +100,7 @@ impl ClockSync {
         let step = if step.abs() >= STEP_MS { step } else { 0 };
         self.offset_us = self.offset_us.saturating_sub(step.saturating_mul(1_000));
         self.target_ms = self.target_ms.saturating_sub(step);
+        self.least_start_ms = self.least_start_ms.saturating_sub(step);
         self.unproven_ms = self.unproven_ms.saturating_add(step);
         let wall = signed(now.wall).saturating_sub(step);
         let corrected = Now {
@@ -124,6 +129,10 @@ impl ClockSync {
         (self.target_ms, self.ahead_of_store_ms) = (-ahead_ms, ahead_ms);
     }
 
+    pub(crate) fn set_least_start(&mut self, offset_ms: i64) {
+        self.least_start_ms = offset_ms;
+    }
+
     /// Accepts the steps that were removed, because there is no other clock to compare with.
     pub(crate) fn accept_steps(&mut self) {
         let steps = std::mem::take(&mut self.unproven_ms);
@@ -137,8 +146,13 @@ impl ClockSync {
     /// milliseconds.
     pub(crate) fn slew(&mut self, passed: Duration) -> i64 {
         let before = self.offset_ms();
-        let left = self
-            .target_ms
+        let is_past =
+            self.target_ms.saturating_add_unsigned(CLOCK_TOLERANCE_MS) < self.least_start_ms;
+        let target_ms = match self.may_step && is_past {
+            true => self.least_start_ms,
+            false => self.target_ms,
+        };
+        let left = target_ms
             .saturating_mul(1_000)
             .saturating_sub(self.offset_us);
         let most = i64::try_from(passed.as_micros()).unwrap_or(i64::MAX) / CREEP_PARTS;

@@ -140,6 +140,8 @@ pub(crate) enum StoreReply {
     /// The node's local copy of the cells. Arrives without a request after a start without the
     /// store; the cells of the store are still to be loaded.
     KeptCells(Vec<(Origin, WireCell)>),
+    /// The connection was lost and made again. Arrives without a request.
+    Reconnected,
     /// The cells of the request, unchanged.
     FlushCells {
         cells: Vec<(Origin, WireCell)>,

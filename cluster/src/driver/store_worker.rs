@@ -149,7 +149,12 @@ impl StoreWorkerThread {
         if let Some(local_cells) = self.parts.local_cells.take() {
             self.send_reply(StoreReply::KeptCells(wire(local_cells)));
         }
+        let mut reconnects = 0;
         while let Some(request) = self.next() {
+            let now = self.parts.store.reconnects();
+            if std::mem::replace(&mut reconnects, now) != now {
+                self.send_reply(StoreReply::Reconnected);
+            }
             let is_wanted = match self.alone {
                 None => true,
                 Some(since) => leaves_something(&request) && since.elapsed() < LAST_WRITES,

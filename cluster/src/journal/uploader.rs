@@ -347,8 +347,8 @@ impl SegmentUploader {
 
     /// Removes usage records and audit rows that are older than the retention.
     fn apply_retention(&mut self, now: Timestamp) {
-        let store_clock = match self.store.server_clock() {
-            Ok(clock) => clock,
+        let store_clock = match self.store.server_time() {
+            Ok(time) => time.map(|time| time.clock),
             Err(error) => return self.log_sync_error(&SyncError::Store(error)),
         };
         if let Err(reason) = self.retention_guard.check(Instant::now(), now, store_clock) {

@@ -67,9 +67,9 @@ impl ClusterJoin {
             empty,
         } = grounds;
         let starts_empty = empty || matches!(local_cells, LocalCells::Nothing);
-        let ahead_of_store = match local_cells {
-            LocalCells::NotNeeded => ahead_of_store(&*clock, &*store),
-            _ => Duration::ZERO,
+        let (ahead_of_store, least_offset_ms) = match local_cells {
+            LocalCells::NotNeeded => compare_clocks(&*clock, &*store),
+            _ => (Duration::ZERO, None),
         };
         let clock = Arc::new(ClusterClock::new(clock));
         let (replies, answers) = mpsc::channel(ANSWERS);
@@ -100,6 +100,7 @@ impl ClusterJoin {
             predecessor,
             starts_empty,
             ahead_of_store,
+            least_offset_ms,
         })?;
         let told = handle.clone();
         store.listen(EntityChangeNotifier::new(move || {
@@ -115,9 +116,17 @@ impl ClusterJoin {
     }
 }
 
-/// Returns how far the clock is at least ahead of that of the store, or zero if that is not known.
-fn ahead_of_store(clock: &dyn Clock, store: &dyn Store) -> Duration {
-    let own = clock.now();
-    let theirs = store.server_time().ok().flatten().unwrap_or(own);
-    Duration::from_millis(own.0.saturating_sub(theirs.0))
+/// Returns how far the clock is ahead of both times of the store, and what has to be added to it to
+/// reach the earlier one.
+fn compare_clocks(clock: &dyn Clock, store: &dyn Store) -> (Duration, Option<i64>) {
+    let own = clock.now().0;
+    let Ok(Some(theirs)) = store.server_time() else {
+        return (Duration::ZERO, None);
+    };
+    let latest = theirs.clock.max(theirs.newest_record.unwrap_or_default());
+    let earliest = theirs.newest_record.map(|record| record.min(theirs.clock));
+    (
+        Duration::from_millis(own.saturating_sub(latest.0)),
+        earliest.and_then(|earliest| earliest.0.checked_signed_diff(own)),
+    )
 }

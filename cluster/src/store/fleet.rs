@@ -61,15 +61,15 @@ pub(crate) trait ClusterStore {
         tag: &[u8],
     ) -> Result<(), StoreError>;
 
-    /// Reads the clock of the database server. `None`: the store runs in this process.
-    fn server_clock(&self) -> Result<Option<Timestamp>, StoreError> {
+    /// Reads the times of the database server. `None`: the store runs in this process.
+    fn server_time(&self) -> Result<Option<ServerTime>, StoreError> {
         Ok(None)
     }
 
-    /// Reads the clock of the database server, or the time of its newest usage record if that is later,
-    /// because the clock may be behind. `None`: the store runs in this process.
-    fn server_time(&self) -> Result<Option<Timestamp>, StoreError> {
-        Ok(None)
+    /// Returns how often the connection of [`ClusterStore::listen`] was lost and made again. The
+    /// database may be another one afterwards, although no call has failed.
+    fn reconnects(&self) -> u64 {
+        0
     }
 
     /// Reads the heartbeats of the last days, ordered by node.
@@ -117,6 +117,14 @@ pub(crate) trait ClusterStore {
     fn listen(&self, notifier: EntityChangeNotifier) {
         let _ = notifier;
     }
+}
+
+/// Two witnesses of the present time. Each can be wrong.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ServerTime {
+    pub(crate) clock: Timestamp,
+    /// When the newest usage record began, by the time of its node.
+    pub(crate) newest_record: Option<Timestamp>,
 }
 
 /// A request to seal or remove windows.

@@ -89,7 +89,7 @@ impl LeaderTasks {
         if let Some(leader_task) = self.find(SEAL, CLUSTER) {
             leader_task.next_run = now + SEAL_AFTER_LEAP;
             tracing::warn!(
-                "the time of this node jumped ahead: it closes no budget period for a day"
+                "the common time moved ahead on this node: it closes no budget period for a day"
             );
         }
     }

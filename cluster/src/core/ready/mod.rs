@@ -41,6 +41,21 @@ impl Core {
         }
     }
 
+    /// Keeps this node from starting in windows that have ended, if its own clock or that of the only
+    /// peer is far behind. `offset_ms` leads to a time that the store's clock and its records have reached.
+    pub(crate) fn start_no_earlier_than(&mut self, offset_ms: i64) {
+        if !self.config.seeds_expected {
+            return;
+        }
+        if offset_ms > CLOCK_TOLERANCE_MS.cast_signed() {
+            tracing::warn!(
+                ms = offset_ms,
+                "the wall clock is behind the store's: check the time synchronization of both hosts"
+            );
+        }
+        self.clock.set_least_start(offset_ms);
+    }
+
     /// Returns true if this node has entities to serve with: from an earlier run, or as new as
     /// those of its peers.
     fn has_entities(&self) -> bool {

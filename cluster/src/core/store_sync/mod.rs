@@ -138,6 +138,26 @@ impl Core {
         self.store_sync.heir_of.clear();
     }
 
+    /// Queues this node's part of the cells that came from the store, as all do after a restart of the
+    /// whole cluster. They have no version, so no node adopts them.
+    fn write_loaded_cells_again(&mut self, now: Duration) {
+        let live = self.live_origins();
+        for (origin, cells) in self.counter_sync.cells().origins() {
+            if self.is_chosen_for(origin, &live) {
+                let loaded = cells.iter().filter(|(_, state)| state.ver == 0);
+                let keys: Vec<CellKey> = loaded.map(|(key, _)| key).collect();
+                self.store_sync.mark_dirty(origin, &keys, now);
+            }
+        }
+    }
+
+    /// Returns true if this node is the one that writes the cells of another process.
+    fn is_chosen_for(&self, origin: Origin, live: &BTreeSet<Origin>) -> bool {
+        let me = self.config.me.node;
+        let nodes = live.iter().map(|origin| origin.node).chain([me]);
+        rendezvous::chosen(&origin.to_string(), nodes) == Some(me)
+    }
+
     fn queue_cells_of(&mut self, origin: Origin, now: Duration) {
         if let Some(cells) = self.counter_sync.cells().origin(origin) {
             let keys: Vec<CellKey> = cells.newer(0).map(|(key, _)| key).collect();
@@ -160,8 +180,7 @@ impl Core {
             .collect();
         let mut heir_of = BTreeSet::new();
         for origin in dead {
-            let nodes = live.iter().map(|origin| origin.node).chain([me.node]);
-            if rendezvous::chosen(&origin.to_string(), nodes) != Some(me.node) {
+            if !self.is_chosen_for(origin, &live) {
                 continue;
             }
             if !self.store_sync.heir_of.contains(&origin) {
@@ -232,6 +251,10 @@ impl Core {
             StoreReply::SealWindows { term, result } => {
                 self.windows_sealed(term, result.is_ok(), now);
             }
+            StoreReply::Reconnected => {
+                self.write_cells_again(now.mono);
+                self.write_loaded_cells_again(now.mono);
+            }
             StoreReply::KeptCells(_) | StoreReply::ReleaseTerm(_) => {}
         }
     }
@@ -275,6 +298,7 @@ impl StoreReply {
             Self::LoadOutcomes(result) => result.is_ok(),
             Self::EntitiesSince { result, .. } => result.is_ok(),
             Self::SealWindows { result, .. } => result.is_ok(),
+            Self::Reconnected => true,
             // They come from the local disk.
             Self::KeptCells(_) => false,
         }

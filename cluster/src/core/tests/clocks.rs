@@ -223,6 +223,28 @@ fn the_first_node_goes_by_the_store_if_its_clock_is_far_ahead() {
 }
 
 #[test]
+fn a_node_does_not_start_far_before_the_time_of_the_store() {
+    // The offset of the store, that of the only peer, and the one at the start.
+    for (store, peer, offset) in [
+        (DAY_MS, None, DAY_MS),
+        (DAY_MS, Some(DAY_MS), DAY_MS),
+        (-5, Some(-DAY_MS), -5),
+        (59_000, None, 0),
+        (-DAY_MS, Some(-5), -5),
+    ] {
+        let mut clock = crate::core::clock::ClockSync::new();
+        clock.set_least_start(store);
+        clock.set_target(Vec::from_iter(peer));
+        clock.slew(Duration::from_millis(10));
+        assert_eq!(clock.offset_ms(), offset, "{store}, {peer:?}");
+    }
+    let mut bench = Bench::expecting();
+    bench.core.start_no_earlier_than(DAY_MS);
+    bench.pass(10);
+    assert_eq!(bench.core.offset(), DAY_MS);
+}
+
+#[test]
 fn a_clock_that_is_corrected_to_that_of_the_store_moves_nothing() {
     let mut clock = crate::core::clock::ClockSync::new();
     let tick = Duration::from_millis(10);

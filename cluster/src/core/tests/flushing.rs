@@ -91,3 +91,35 @@ fn a_node_that_leaves_writes_its_written_cells_again() {
     let of_keys = written.filter(|(_, cell)| cell.counter.starts_with("virtual_key/k"));
     assert_eq!(of_keys.count(), 3);
 }
+
+#[test]
+fn own_and_loaded_cells_are_written_again_after_a_reconnect() {
+    let mut bench = Bench::serving();
+    let now = bench.now().wall;
+    let id: CounterId = "team/a/requests/1h/fixed".parse().unwrap();
+    let cell = crate::message::WireCell {
+        counter: id.to_string().into(),
+        epoch: id.epoch(now),
+        ver: 0,
+        used: 3,
+        held: 0,
+        expires_at: Timestamp(WALL + 3_600_000),
+    };
+    let (me, gone) = (origin(1, 10), origin(2, 5));
+    bench.tell(Input::Store(StoreReply::LoadCells(Ok(vec![(gone, cell)]))));
+    bench.core.counter_sync.confirm_generation(2, now);
+    let written = |bench: &mut Bench| {
+        let mut origins = Vec::new();
+        for effect in bench.pass(1_500) {
+            if let Effect::Store(StoreRequest::FlushCells(cells)) = effect {
+                origins.extend(cells.iter().map(|(origin, _)| *origin));
+            }
+        }
+        origins.sort();
+        origins.dedup();
+        origins
+    };
+    assert_eq!(written(&mut bench), []);
+    bench.tell(Input::Store(StoreReply::Reconnected));
+    assert_eq!(written(&mut bench), [me, gone]);
+}

@@ -27,6 +27,9 @@ pub(super) fn new_core(
     core.restore_rights(rights);
     core.expect_handover_log(parts.predecessor);
     core.compare_clock_with_store(parts.ahead_of_store);
+    if let Some(offset_ms) = parts.least_offset_ms {
+        core.start_no_earlier_than(offset_ms);
+    }
     if parts.starts_empty {
         core.start_empty();
     }

@@ -63,6 +63,8 @@ pub(crate) struct MeshParts {
     pub(crate) starts_empty: bool,
     /// How far the node's own clock is ahead of that of the store.
     pub(crate) ahead_of_store: std::time::Duration,
+    /// The time that has passed according to the store, less that of the node's own clock.
+    pub(crate) least_offset_ms: Option<i64>,
 }
 
 /// A driver that is ready to run.

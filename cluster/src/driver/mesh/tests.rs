@@ -82,6 +82,7 @@ pub(in crate::driver) fn parts(
         predecessor: None,
         starts_empty: false,
         ahead_of_store: Duration::ZERO,
+        least_offset_ms: None,
     };
     (parts, dir)
 }

@@ -420,17 +420,18 @@ fn a_member_without_an_earlier_run_starts_while_the_store_is_away_and_is_not_rea
 }
 
 #[test]
-fn the_time_of_the_store_is_not_before_its_newest_record() {
+fn the_store_has_the_times_of_its_clock_and_its_newest_record() {
     const FAR: Timestamp = Timestamp(9_000_000_000_000);
     let server = postgres::shared();
     let (database, dir) = (server.database(), tempfile::tempdir().unwrap());
     let node = start(member(dir.path(), server, &database), clock(NOW.0)).unwrap();
     let time = || node.store.server_time().unwrap().unwrap();
-    assert!((NOW..FAR).contains(&time()));
+    assert!((NOW..FAR).contains(&time().clock));
+    assert_eq!(time().newest_record, None);
     let mut late = record(1);
     late.started_at = FAR;
     node.recorder().record(late);
-    until("the record is stored", || time() == FAR);
+    until("the record is stored", || time().newest_record == Some(FAR));
     node.stop();
 }
 
@@ -445,7 +446,7 @@ fn a_store_whose_clock_is_far_ahead_keeps_its_records() {
             ..Retention::default()
         });
         settle(&node, 1, 5);
-        let theirs = node.store.server_clock().unwrap().unwrap();
+        let theirs = node.store.server_time().unwrap().unwrap().clock;
         let recorder = node.recorder();
         recorder.request_prune(if is_ahead { NOW } else { theirs });
         recorder.flush().unwrap();

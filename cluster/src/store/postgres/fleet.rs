@@ -11,15 +11,12 @@ use super::query::{Client, QueryResult, Transaction, node_of, signed, unsigned};
 use crate::heartbeat::HeartbeatRow;
 use crate::message;
 use crate::origin::Origin;
-use crate::store::fleet::{heartbeat_kept_ms, millis};
-
-const CLOCK: &str = "SELECT (extract(epoch FROM clock_timestamp()) * 1000)::bigint";
+use crate::store::fleet::{ServerTime, heartbeat_kept_ms, millis};
 
 // Ids of records are in the order of time.
 const NOW: &str = "
-    SELECT greatest(
-        (extract(epoch FROM clock_timestamp()) * 1000)::bigint,
-        (SELECT started_at_ms FROM usage_record ORDER BY request_id DESC LIMIT 1))";
+    SELECT (extract(epoch FROM clock_timestamp()) * 1000)::bigint,
+        (SELECT started_at_ms FROM usage_record ORDER BY request_id DESC LIMIT 1)";
 
 const BEAT: &str = "
     INSERT INTO node_heartbeat AS known (node, boot, name, region, tag, beat_at)
@@ -80,18 +77,14 @@ const KEEP_OUTCOME: &str = "
 const SELECT_OUTCOMES: &str =
     "SELECT scope, task, term, hash, at_ms, body FROM leader_outcome ORDER BY scope, task";
 
-pub(super) async fn clock(client: &mut Client) -> QueryResult<Timestamp> {
-    read_time(client, CLOCK).await
-}
-
-pub(super) async fn now(client: &mut Client) -> QueryResult<Timestamp> {
-    read_time(client, NOW).await
-}
-
-async fn read_time(client: &mut Client, statement: &str) -> QueryResult<Timestamp> {
-    let statement = client.prepare_cached(statement).await?;
-    let row = client.query_one(&statement, &[]).await?;
-    Ok(Timestamp(unsigned(row.try_get(0)?)))
+pub(super) async fn now(client: &mut Client) -> QueryResult<ServerTime> {
+    let now = client.prepare_cached(NOW).await?;
+    let row = client.query_one(&now, &[]).await?;
+    let time = |ms| Timestamp(unsigned(ms));
+    Ok(ServerTime {
+        clock: time(row.try_get(0)?),
+        newest_record: row.try_get::<_, Option<i64>>(1)?.map(time),
+    })
 }
 
 pub(super) async fn beat(

@@ -6,6 +6,7 @@
 //! also poll.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
@@ -22,7 +23,12 @@ const LISTEN: &str = "LISTEN tyr_entities";
 const TRY_EVERY: Duration = Duration::from_millis(500);
 
 /// Listens until its runtime ends.
-pub(super) async fn listen(connector: Arc<Connector>, notifier: EntityChangeNotifier) {
+pub(super) async fn listen(
+    connector: Arc<Connector>,
+    notifier: EntityChangeNotifier,
+    reconnects: &AtomicU64,
+) {
+    let mut connections = 0;
     let mut tries = interval_at(Instant::now(), TRY_EVERY);
     tries.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -35,6 +41,8 @@ pub(super) async fn listen(connector: Arc<Connector>, notifier: EntityChangeNoti
             tracing::debug!(error = %DatabaseError::from(error), "cannot listen for changes");
             continue;
         }
+        reconnects.store(connections, Ordering::Relaxed);
+        connections += 1;
         notifier.notify();
         direct.ended().await;
     }

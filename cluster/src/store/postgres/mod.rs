@@ -31,6 +31,7 @@ mod usage;
 mod tests;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 use std::time::Duration;
 
@@ -42,6 +43,7 @@ pub use self::config::{PasswordSource, PostgresConfig, PostgresUrlError, TlsMode
 use self::cells::Old;
 use self::link::PostgresPool;
 use self::query::{Client, QueryResult};
+use super::fleet::ServerTime;
 use super::sqlite::SqliteSnapshot;
 use super::{
     AddedCells, CellCursor, CellLoadOptions, ClusterStore, EntityChangeNotifier, LoadedCells,
@@ -64,6 +66,7 @@ const THREAD: &str = "tyr-postgres";
 #[derive(Debug)]
 pub(crate) struct PostgresStore {
     link: Arc<PostgresPool>,
+    reconnects: Arc<AtomicU64>,
     /// `None` only during the drop.
     runtime: Option<Runtime>,
 }
@@ -92,6 +95,7 @@ impl PostgresStore {
         runtime.spawn(Arc::clone(&link).reconnect_loop());
         let store = Self {
             link,
+            reconnects: Arc::default(),
             runtime: Some(runtime),
         };
         store.block(async |link| link.connect_at_start().await)?;
@@ -384,12 +388,11 @@ impl ClusterStore for PostgresStore {
         })
     }
 
-    fn server_clock(&self) -> Result<Option<Timestamp>, StoreError> {
-        self.call("read the time", async |client| fleet::clock(client).await)
-            .map(Some)
+    fn reconnects(&self) -> u64 {
+        self.reconnects.load(Ordering::Relaxed)
     }
 
-    fn server_time(&self) -> Result<Option<Timestamp>, StoreError> {
+    fn server_time(&self) -> Result<Option<ServerTime>, StoreError> {
         self.call("read the time", async |client| fleet::now(client).await)
             .map(Some)
     }
@@ -454,10 +457,10 @@ impl ClusterStore for PostgresStore {
 
     fn listen(&self, notifier: EntityChangeNotifier) {
         if let Some(runtime) = &self.runtime {
-            let link = Arc::clone(&self.link);
+            let (link, reconnects) = (Arc::clone(&self.link), Arc::clone(&self.reconnects));
             runtime.spawn(async move {
                 if let Some(connector) = link.listener().await {
-                    listener::listen(connector, notifier).await;
+                    listener::listen(connector, notifier, &reconnects).await;
                 }
             });
         }

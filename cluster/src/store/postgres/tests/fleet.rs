@@ -29,6 +29,22 @@ fn counted(store: &PostgresStore) -> Arc<AtomicU64> {
 }
 
 #[test]
+fn a_connection_that_the_server_ends_counts_as_a_reconnect() {
+    let server = postgres::shared();
+    let database = server.database();
+    let store = PostgresStore::open(&config(server, &database)).unwrap();
+    let heard = counted(&store);
+    until("it listens", || heard.load(Ordering::SeqCst) == 1);
+    assert_eq!(store.reconnects(), 0);
+    let sessions = format!("pg_stat_activity WHERE datname = '{database}'");
+    server.admin(
+        "postgres",
+        &format!("SELECT pg_terminate_backend(pid) FROM {sessions}"),
+    );
+    until("it listens again", || store.reconnects() == 1);
+}
+
+#[test]
 fn who_listens_hears_of_each_write_and_of_nothing_else() {
     let server = postgres::shared();
     let config = config(server, &server.database());
