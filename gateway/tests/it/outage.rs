@@ -305,6 +305,11 @@ fn a_kill_in_an_outage_takes_nothing_older_than_a_commit() {
         .chain(&second)
         .map(|one| one.request_id.as_str())
         .collect();
+    // Their number does not show that the last ones have arrived: others are stored too.
+    within(CATCH_UP, || {
+        let stored: BTreeSet<String> = bench.database.request_ids().into_iter().collect();
+        safe.iter().all(|id| stored.contains(*id)).then_some(())
+    });
     let sums = bench.caught_up(safe.len() as u64);
     let stored = bench.database.request_ids();
     let stored: BTreeSet<&str> = stored.iter().map(String::as_str).collect();
