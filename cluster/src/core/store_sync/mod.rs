@@ -138,8 +138,8 @@ impl Core {
         self.store_sync.heir_of.clear();
     }
 
-    /// Queues this node's part of the cells that came from the store, as all do after a restart of the
-    /// whole cluster. They have no version, so no node adopts them.
+    /// Queues this node's part of the cells that came from the store or its local copy, as all do after
+    /// a restart of the whole cluster. They have no version, so no node adopts them.
     fn write_loaded_cells_again(&mut self, now: Duration) {
         let live = self.live_origins();
         for (origin, cells) in self.counter_sync.cells().origins() {
@@ -211,8 +211,13 @@ impl Core {
             }
             return;
         }
-        if self.store_sync.ok && !reply.is_ok() {
+        let is_reconnect = matches!(reply, StoreReply::Reconnected);
+        if is_reconnect || self.store_sync.ok && !reply.is_ok() {
             self.write_cells_again(now.mono);
+        }
+        // Not at the failure: nodes that start during an outage learn these cells later.
+        if is_reconnect || !self.store_sync.ok && reply.is_ok() {
+            self.write_loaded_cells_again(now.mono);
         }
         self.store_sync.ok = reply.is_ok();
         match reply {
@@ -251,11 +256,7 @@ impl Core {
             StoreReply::SealWindows { term, result } => {
                 self.windows_sealed(term, result.is_ok(), now);
             }
-            StoreReply::Reconnected => {
-                self.write_cells_again(now.mono);
-                self.write_loaded_cells_again(now.mono);
-            }
-            StoreReply::KeptCells(_) | StoreReply::ReleaseTerm(_) => {}
+            StoreReply::KeptCells(_) | StoreReply::Reconnected | StoreReply::ReleaseTerm(_) => {}
         }
     }
 

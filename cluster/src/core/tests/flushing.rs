@@ -94,6 +94,15 @@ fn a_node_that_leaves_writes_its_written_cells_again() {
 
 #[test]
 fn own_and_loaded_cells_are_written_again_after_a_reconnect() {
+    assert_written_again_after([StoreReply::Reconnected]);
+}
+
+#[test]
+fn own_and_loaded_cells_are_written_again_after_an_outage() {
+    assert_written_again_after([Err(()), Ok(())].map(StoreReply::RenewHeartbeat));
+}
+
+fn assert_written_again_after(replies: impl IntoIterator<Item = StoreReply>) {
     let mut bench = Bench::serving();
     let now = bench.now().wall;
     let id: CounterId = "team/a/requests/1h/fixed".parse().unwrap();
@@ -120,6 +129,8 @@ fn own_and_loaded_cells_are_written_again_after_a_reconnect() {
         origins
     };
     assert_eq!(written(&mut bench), []);
-    bench.tell(Input::Store(StoreReply::Reconnected));
+    for reply in replies {
+        bench.tell(Input::Store(reply));
+    }
     assert_eq!(written(&mut bench), [me, gone]);
 }
