@@ -342,7 +342,11 @@ fn nodes_find_each_other_over_ipv6_and_wherever_a_name_moves() {
     let nobody = TcpListener::bind(any).unwrap().local_addr().unwrap();
     let mut c = Member::start(&store, 3, over_six("node-c", &[nobody]));
     c.sees("it is alone", |view| view.caught_up);
-    c.handle.seeds_moved(vec![a.address]);
+    c.sees("another member", |view| {
+        // The periodic lookup of `peers` restores the first address.
+        c.handle.seeds_moved(vec![a.address]);
+        view.members.iter().any(|member| member.node == "node-a")
+    });
     c.is_linked_to(&["node-a", "node-b"]);
     for member in [&mut a, &mut b, &mut c] {
         member.stop();
