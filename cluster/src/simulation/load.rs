@@ -1,11 +1,11 @@
 //! The requests that a run serves: how many, of which keys, how large, and the limits they meet.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use policy::{
-    BaseConfig, Counter, CounterId, CounterTable, Enforcement, Limit, LimitCounter, OnTight, Scope,
-    ScopeKind, Snapshot, Team, Unit, VirtualKey, WindowKind,
+    BaseConfig, Counter, CounterId, CounterTable, Enforcement, Limit, LimitCounter, LimitSource,
+    OnTight, Scope, ScopeKind, Snapshot, Team, Timestamp, Unit, VirtualKey, WindowKind,
 };
 
 use super::rng::SimRng;
@@ -329,10 +329,45 @@ pub(super) struct Gateway {
     pub(super) counters: Vec<Arc<Counter>>,
     /// In the same order.
     pub(super) limits: Vec<Limit>,
+    configured: ConfiguredLimits,
+}
+
+/// The limits of a process, for its cluster code.
+#[derive(Clone, Debug)]
+struct ConfiguredLimits {
+    specs: Arc<Mutex<Vec<LimitSpec>>>,
+    table: Weak<CounterTable>,
+}
+
+impl LimitSource for ConfiguredLimits {
+    fn limit(&self, id: &CounterId, _: Timestamp) -> Option<Limit> {
+        let specs = self.specs.lock().expect("a run has one thread");
+        let spec = specs.iter().find(|spec| spec.id() == *id)?;
+        Some(spec.limit(&self.table.upgrade()?))
+    }
 }
 
 impl Gateway {
     pub(super) fn new(load: &Load, table: &Arc<CounterTable>) -> Self {
+        let configured = ConfiguredLimits {
+            specs: Arc::default(),
+            table: Arc::downgrade(table),
+        };
+        table.set_limit_source(Box::new(configured.clone()));
+        Self::build(load, table, configured)
+    }
+
+    /// Applies a changed configuration.
+    pub(super) fn reload(&mut self, load: &Load, table: &Arc<CounterTable>) {
+        *self = Self::build(load, table, self.configured.clone());
+    }
+
+    fn build(load: &Load, table: &Arc<CounterTable>, configured: ConfiguredLimits) -> Self {
+        configured
+            .specs
+            .lock()
+            .expect("a run has one thread")
+            .clone_from(&load.limits);
         let counters: Vec<_> = load
             .limits
             .iter()
@@ -379,6 +414,7 @@ impl Gateway {
             snapshot,
             limits,
             counters,
+            configured,
         }
     }
 }

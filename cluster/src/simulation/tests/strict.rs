@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use policy::{Enforcement, Unit, WindowKind};
 
-use super::super::load::{Gateway, LimitOwner, LimitSpec, Load, TOKEN_COST};
+use super::super::load::{LimitOwner, LimitSpec, Load, TOKEN_COST};
 use super::super::node::SimNode;
 use super::super::scenario::{InjectedBug, Operation, Scenario};
 use super::super::world::World;
@@ -340,7 +340,7 @@ fn simulation_of_a_limit_that_is_raised_after_all_data_folders_are_lost() {
         world.scenario.load.limits[0].amount = 12_000;
         world.ledger.accounts[0].limit = 12_000;
         for process in world.nodes.iter_mut().flat_map(|node| &mut node.process) {
-            process.gateway = Gateway::new(&world.scenario.load, &process.table);
+            process.gateway.reload(&world.scenario.load, &process.table);
         }
         world.run_until(at(120));
         assert_eq!(world.violation, None);
