@@ -295,6 +295,7 @@ impl Core {
         self.update_clock_readiness(now);
         self.watch_predecessors(&[], now);
         self.update_readiness(now);
+        self.maintain_quota_record(now);
         let holds = self.lacking(CAP_HOLDS).is_empty();
         self.counter_sync.set_holds(holds, self.config.me, now.wall);
         self.maintain_links(now);

@@ -9,7 +9,7 @@ use std::hash::{Hash, Hasher};
 use std::sync::{Arc, OnceLock};
 
 use crate::counter::change_tracker::ChangeTracker;
-use crate::counter::{Cell, Counter, CounterId, Handover, LimitSource, StrictDivision};
+use crate::counter::{Bound, Cell, Counter, CounterId, Handover, LimitSource, StrictDivision};
 use crate::time::Timestamp;
 
 /// Counters by identity.
@@ -147,11 +147,22 @@ impl CounterTable {
     /// Returns the amount of a counter's limit in the configuration, and updates its
     /// [`Counter::last_limit`] if it has one. Otherwise only a request does that.
     pub fn refresh_limit(&self, counter: &Counter, now: Timestamp) -> Option<u64> {
-        let bound = self.limits.get()?.limit(counter.id(), now)?.bound(now);
+        let bound = self.configured_bound(counter, now)?;
         if counter.last_limit().is_some() {
             counter.record_bound(bound);
         }
         Some(bound.amount)
+    }
+
+    /// Sets [`Counter::last_limit`] from the configuration, also before the first request.
+    pub fn load_limit(&self, counter: &Counter, now: Timestamp) {
+        if let Some(bound) = self.configured_bound(counter, now) {
+            counter.record_bound(bound);
+        }
+    }
+
+    fn configured_bound(&self, counter: &Counter, now: Timestamp) -> Option<Bound> {
+        Some(self.limits.get()?.limit(counter.id(), now)?.bound(now))
     }
 
     /// The counter of this identity, made at zero if there is none.

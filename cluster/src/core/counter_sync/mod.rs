@@ -4,6 +4,7 @@ mod attribution;
 pub(super) mod cell_expiry;
 mod handover;
 mod killed_runs;
+pub(super) mod quota_usage;
 pub(super) mod rights;
 pub(super) mod settled;
 pub(super) mod state;
@@ -58,6 +59,7 @@ impl Core {
         for slot in dirty {
             let (keys, _) = self.counter_sync.publish(self.config.me, slot, now);
             self.store_sync.mark_dirty(self.config.me, &keys, now.mono);
+            self.record_quota_usage(&keys);
         }
         self.pump(now);
     }
@@ -78,6 +80,7 @@ impl Core {
                 }
                 self.counter_sync.stale.insert(slot);
                 self.store_sync.mark_dirty(self.config.me, &keys, now.mono);
+                self.record_quota_usage(&keys);
             }
         }
     }

@@ -8,6 +8,7 @@ use crate::core::counter_sync::cell_expiry::{ENDED_KEPT_MS, is_ahead, kept_until
 use crate::core::counter_sync::tracked_counter::TrackedCounter;
 use crate::core::limit_rights::cell_name::RightsCell;
 use crate::core::limits::limit_state::LimitState;
+use crate::core::partition::usage::Baseline;
 
 use crate::message::WireCell;
 use crate::origin::Origin;
@@ -158,6 +159,17 @@ impl CounterSync {
             .map(|(epoch, state)| (epoch, amount(state)));
         let (own, others) = (own.collect(), tracked.remote_usage().collect());
         tracked.baseline.note(now, own, others);
+    }
+
+    /// Makes the usage of all other processes the baseline of a counter, once after `since`.
+    pub(crate) fn set_first_baseline(&mut self, slot: Slot, since: Duration, now: Duration) {
+        if let Some(tracked) = self.counters.at_mut(slot)
+            && tracked.baseline.is_due(since)
+        {
+            let others = tracked.remote_usage().collect();
+            tracked.baseline = Baseline::default();
+            tracked.baseline.note(now, Vec::new(), others);
+        }
     }
 
     /// Returns true if cells of other nodes were rejected because there are too many.

@@ -53,7 +53,7 @@ pub(in crate::core) struct LogSync {
 // === impl LogSync ===
 
 impl LogSync {
-    pub(super) fn mark_dirty(&mut self, key: CellKey) {
+    pub(in crate::core) fn mark_dirty(&mut self, key: CellKey) {
         self.dirty.insert(key);
     }
 

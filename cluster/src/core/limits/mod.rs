@@ -111,6 +111,7 @@ impl Core {
     ) {
         let staleness = timing.staleness();
         let counted = self.counter_sync.counts_holds();
+        self.load_limit_of_used_quota(slot, now.wall);
         let Some(tracked) = self.counter_sync.counter_mut(slot) else {
             self.limit_evaluator.near.remove(&slot);
             return;

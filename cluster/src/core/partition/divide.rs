@@ -27,7 +27,7 @@ impl Core {
             self.counter_sync.table().set_quota(part.parts, part.of);
         }
         let is_cut_off = self.ready.has_no_counts() || !self.partition.unreachable.is_empty();
-        let is_cut_off = is_cut_off || self.partition.isolated;
+        let is_cut_off = is_cut_off || self.has_quotas();
         if self.limit_evaluator.set_cut_off(is_cut_off, now.wall) {
             let since = is_cut_off.then_some(now.wall);
             self.counter_sync.table().set_unreachable_since(since);
@@ -35,24 +35,40 @@ impl Core {
     }
 
     /// Returns true if nodes are unreachable and limits are shared.
-    fn has_quotas(&self) -> bool {
-        self.config.partition == PartitionPolicy::Share
-            && (!self.partition.unreachable.is_empty() || self.partition.isolated)
+    pub(super) fn has_quotas(&self) -> bool {
+        let partition = &self.partition;
+        let lacks_nodes = !partition.unreachable.is_empty() || partition.at_start.is_some();
+        self.config.partition == PartitionPolicy::Share && (lacks_nodes || partition.isolated)
+    }
+
+    /// Returns among how many nodes quotas are divided.
+    pub(super) fn quota_nodes(&self) -> u64 {
+        let (partition, expected) = (&self.partition, self.expected_nodes());
+        let (_, known) = partition.visible_and_total(&partition.unreachable, expected);
+        match partition.unreachable.is_empty() || partition.at_start.is_some() {
+            true => known.max(expected),
+            false => known,
+        }
+    }
+
+    fn expected_nodes(&self) -> u64 {
+        let at_start = self.partition.at_start.map_or(1, |quotas| quotas.nodes);
+        self.config.configured_nodes.max(at_start)
     }
 
     /// Returns this node's part: one per known node. The live nodes of a side share the parts of
     /// its dead nodes.
     fn quota_part(&self) -> QuotaFraction {
-        let (partition, configured) = (&self.partition, self.config.configured_nodes);
+        let (partition, nodes) = (&self.partition, self.quota_nodes());
         if partition.unreachable.is_empty() {
-            // This node has heard of no other since it started.
+            // This process has never heard the missing nodes.
             return QuotaFraction {
                 parts: 1,
-                of: configured.max(1),
-                theirs: configured.saturating_sub(1),
+                of: nodes,
+                theirs: nodes.saturating_sub(1),
             };
         }
-        let (side, nodes) = partition.visible_and_total(&partition.unreachable, configured);
+        let (side, _) = partition.visible_and_total(&partition.unreachable, nodes);
         let live = self.live_peers().map(|member| member.identity.node);
         let alive = live
             .filter(|node| {
@@ -92,14 +108,15 @@ impl Core {
         }
         let limit = self.limit(slot)?;
         let used = self.used_before(slot, counter, now);
-        let rest = limit.saturating_sub(used.all);
+        let earlier = self.earlier_quota_usage(slot, now.wall);
+        let rest = limit.saturating_sub(used.all.saturating_sub(earlier));
         let share = self.quota_part();
         let mut part = enforcement::equal_share(rest, share.parts, share.of);
         if self.has_spare_unit(counter, rest, share) {
             part += 1;
         }
         Some(Quota {
-            own: used.own.saturating_add(part).min(limit),
+            own: limit.min(used.own.saturating_add(part.saturating_sub(earlier))),
             part,
             theirs: enforcement::equal_share(rest, share.theirs, share.of),
             rest,
@@ -174,13 +191,16 @@ impl Core {
             .fold(0, |sum, (_, state)| sum.saturating_add(state.held))
     }
 
-    /// Updates the baseline of a counter while all members are reachable.
+    /// Updates the baseline of a counter while all members are reachable. A process that starts with
+    /// quotas has what it knew then instead.
     pub(in crate::core) fn update_baseline(&mut self, slot: Slot, now: Now) {
-        if !self.partition.unreachable.is_empty() || self.has_quotas() {
-            return;
+        if let Some(quotas) = self.partition.at_start {
+            self.counter_sync
+                .set_first_baseline(slot, quotas.since, now.mono);
+        } else if self.partition.unreachable.is_empty() && !self.has_quotas() {
+            self.counter_sync
+                .update_baseline(slot, self.partition.heard, now.mono);
         }
-        self.counter_sync
-            .update_baseline(slot, self.partition.heard, now.mono);
     }
 
     /// Updates what unreachable nodes have used of a counter.

@@ -13,6 +13,7 @@
 
 mod divide;
 pub(super) mod quota;
+mod restart;
 pub(super) mod state;
 pub(super) mod usage;
 

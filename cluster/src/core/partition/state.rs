@@ -1,5 +1,6 @@
 //! Which members are unreachable, and since when.
 
+use super::restart::QuotasAtStart;
 use crate::origin::{NodeKey, Origin};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -26,6 +27,10 @@ pub(crate) struct PartitionState {
     pub(super) heard: Duration,
     /// How long it took to detect the partition.
     pub(super) detection_delay: Duration,
+    /// True once `at_start` was determined.
+    pub(super) has_started: bool,
+    /// `None` once this process has accounted for all nodes.
+    pub(super) at_start: Option<QuotasAtStart>,
 }
 
 // === impl PartitionState ===

@@ -44,7 +44,7 @@ struct Totals {
 /// Usage of a counter, reservations included.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct BaselineUsage {
-    pub(super) own: u64,
+    pub(crate) own: u64,
     /// Of all nodes, this one included.
     pub(super) all: u64,
 }

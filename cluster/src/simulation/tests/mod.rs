@@ -5,6 +5,7 @@ mod hostile;
 mod lost_nodes;
 mod outage;
 mod parts;
+mod quotas;
 mod strict;
 mod strict_service;
 
