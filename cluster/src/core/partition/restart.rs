@@ -2,8 +2,8 @@
 //!
 //! A new process knows neither which nodes were unreachable nor what was left then. So each process
 //! records how many nodes there are and what it uses of its quotas. The next one takes its part of what
-//! is left without that usage, and subtracts the usage. That is never more than the rest of the first
-//! quota. It is less if the node has learned of more usage of other nodes since.
+//! is left without that usage, and subtracts the usage. That is the rest of the first quota if the
+//! process knows the same usage of other nodes, and less if it knows more.
 
 use std::time::Duration;
 
