@@ -86,9 +86,56 @@ fn find(value: &Value, path: &str) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use serde_json::json;
 
     use super::*;
+    use crate::config::schema::entity_schema;
+
+    /// Adds the paths below `path` that version 0.1 lacks, without those below them.
+    fn collect_new(root: &Value, schema: &Value, path: &str, new: &mut BTreeSet<String>) {
+        let list = |key| schema[key].as_array().into_iter().flatten();
+        let target = schema["$ref"]
+            .as_str()
+            .and_then(|it| root.pointer(&it[1..]));
+        let variants = ["anyOf", "oneOf", "allOf"].into_iter().flat_map(list);
+        for part in variants.chain(target).chain(schema.get("items")) {
+            collect_new(root, part, path, new);
+        }
+        let values = list("enum").chain(schema.get("const"));
+        let values = values.filter_map(|value| Some(format!("{path}={}", value.as_str()?)));
+        new.extend(values.filter(|value| !is_in_0_1(value)));
+        for (name, field) in schema["properties"].as_object().into_iter().flatten() {
+            let path = format!("{path}/{name}");
+            match is_in_0_1(&path) {
+                true => collect_new(root, field, &path, new),
+                false => drop(new.insert(path)),
+            }
+        }
+    }
+
+    fn is_in_0_1(path: &str) -> bool {
+        let mut lines = include_str!("fields_0_1.txt").lines();
+        lines.any(|line| line == path)
+    }
+
+    #[test]
+    fn the_paths_are_all_that_the_schema_has_gained() {
+        let mut kinds = 0;
+        for kind in EntityKind::ALL {
+            let section = kind.section().map(|section| section.join("/"));
+            let Some(section) = section.filter(|section| is_in_0_1(section)) else {
+                continue;
+            };
+            let (schema, mut new) = (entity_schema(kind), BTreeSet::new());
+            collect_new(&schema, &schema, &section, &mut new);
+            let listed = paths(kind).iter().map(|path| format!("{section}/{path}"));
+            assert_eq!(listed.collect::<BTreeSet<_>>(), new, "{section}");
+            kinds += 1;
+        }
+        assert!(kinds >= 6, "{kinds}");
+    }
 
     #[test]
     fn new_fields_are_found_at_any_depth() {
