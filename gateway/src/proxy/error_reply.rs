@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::StatusCode;
 use http::header::{self, HeaderName};
-use policy::{NodeRefusal, Rejection, RejectionKind, Timestamp, Unit};
+use policy::{Enforcement, NodeRefusal, Rejection, RejectionKind, Timestamp, Unit};
 
 use super::limit_headers;
 use crate::protocol::{ClientProtocol, ErrorBody};
@@ -19,8 +19,21 @@ pub(super) use crate::protocol::ErrorReason;
 /// sleep for as long as `retry-after` says, without informing the application.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
+/// The wait for requests in flight, whose end is unknown.
+const WAIT_FOR_RESERVATIONS: Duration = Duration::from_secs(1);
+
 const RETRY_AFTER_MS: HeaderName = HeaderName::from_static("retry-after-ms");
 pub(super) const SHOULD_RETRY: HeaderName = HeaderName::from_static("x-should-retry");
+
+/// Returns true if only reservations keep a request out of a strict limit. They are upper bounds, so
+/// there is usually room again long before the window ends.
+fn awaits_reservations(rejection: &Rejection) -> bool {
+    rejection.enforcement == Enforcement::Strict
+        && matches!(rejection.unit, Unit::Usd | Unit::Tokens)
+        && rejection.node_refusal.is_none()
+        && rejection.reserved > 0
+        && rejection.used.saturating_add(rejection.requested) <= rejection.limit
+}
 
 /// Returns true if a retry may succeed, on this node or another one.
 fn is_passing(reason: ErrorReason) -> bool {
@@ -122,14 +135,20 @@ impl ErrorReply {
             (RejectionKind::Budget, _) => (ErrorReason::BudgetSpent, Some(false)),
             (RejectionKind::RateLimit, _) => (ErrorReason::RateLimited, Some(true)),
         };
-        ErrorReply {
+        let mut reply = ErrorReply {
             retry_after: Some(rejection.retry_after),
             should_retry,
             limit: Some(rejection.limit_label()),
             standing: limit_headers::of_rejection(rejection, protocol, now).collect(),
             status: budget_status.filter(|_| reason == ErrorReason::BudgetSpent),
             ..ErrorReply::new(reason, rejection.to_string())
+        };
+        if (budget || rejection.retry_after > WAIT_MAX) && awaits_reservations(rejection) {
+            reply.retry_after = Some(WAIT_FOR_RESERVATIONS);
+            reply.should_retry = Some(true);
+            reply.message = format!("{rejection}; retry when requests in flight have ended");
         }
+        reply
     }
 
     /// The status line's code in `protocol`.

@@ -83,3 +83,51 @@ fn every_refusal_says_whether_to_retry() {
         assert!(reply.headers().contains(&expected), "{reason:?} {wait:?}");
     }
 }
+
+#[test]
+fn a_strict_limit_that_is_only_reserved_asks_for_a_retry_soon() {
+    use Enforcement::{Eventual, Strict};
+    // A request needs 10 of 100, and the rest is reserved.
+    for (enforcement, unit, used, resets_in, expected) in [
+        (Strict, Unit::Usd, 90, 86_400, (1, true)),
+        (Strict, Unit::Usd, 91, 86_400, (86_400, false)),
+        (Eventual, Unit::Usd, 50, 86_400, (86_400, false)),
+        (Strict, Unit::Tokens, 50, 3_600, (1, true)),
+        (Strict, Unit::Tokens, 50, 40, (40, true)),
+        (Strict, Unit::Requests, 50, 3_600, (3_600, false)),
+    ] {
+        let rejection = Rejection {
+            kind: match unit {
+                Unit::Usd => RejectionKind::Budget,
+                _ => RejectionKind::RateLimit,
+            },
+            scope: policy::ScopeKind::Team,
+            entity: "search".into(),
+            unit,
+            period: "1d".parse().ok(),
+            window: policy::WindowKind::Calendar,
+            name: None,
+            enforcement,
+            on_tight: policy::OnTight::Refuse,
+            max_tokens_left: None,
+            node_refusal: None,
+            unreachable: None,
+            limit: 100,
+            remaining: 0,
+            used,
+            reserved: 100 - used,
+            requested: 10,
+            retry_after: Duration::from_secs(resets_in),
+            resets_at: Timestamp(resets_in * 1_000),
+        };
+        let protocol = ClientProtocol::OpenAi;
+        let headers =
+            ErrorReply::from_rejection(&rejection, None, protocol, Timestamp(0)).headers();
+        for header in [
+            (header::RETRY_AFTER, expected.0.to_string()),
+            (SHOULD_RETRY, expected.1.to_string()),
+        ] {
+            assert!(headers.contains(&header), "{rejection:?}: {headers:?}");
+        }
+    }
+}
