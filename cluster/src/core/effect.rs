@@ -55,6 +55,10 @@ pub(crate) enum Effect {
         after: u64,
         entities: Vec<Entity>,
     },
+    /// A peer has applied entities that this node lacks (`EntityLog::note_peer_revision`).
+    PeerAhead {
+        revision: u64,
+    },
     ClusterEvent(ClusterEvent),
     Diagnosed {
         id: u64,

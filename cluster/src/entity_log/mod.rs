@@ -56,6 +56,8 @@ struct EntityLogShared {
     seen: Mutex<EntityReadProgress>,
     /// A copy of the revision in `seen`, for readers that must not block.
     revision: AtomicU64,
+    /// The largest revision that a peer has applied while it was ahead of this node.
+    peer_revision: AtomicU64,
     /// Changes from peers. Locked briefly, as are the fields below.
     peer_changes: Mutex<PeerEntityChanges>,
     revocations: Mutex<Revocations>,
@@ -75,6 +77,8 @@ struct EntityReadProgress {
     needs_resync: bool,
     /// Changes found by that comparison, for the next polls.
     news: Vec<Entity>,
+    /// What the last-good file had at the start, and the store did not.
+    lost_before_start: Vec<Entity>,
 }
 
 impl EntityLog {
@@ -97,6 +101,8 @@ impl EntityLog {
             loaded.extend(page);
         }
         keep_newest(&mut loaded);
+        let lost = last_good.changes_after(seen.revision);
+        seen.lost_before_start = lost.map_err(unreadable(data_dir))?;
         if let Err(error) = last_good.replace(&loaded, seen.revision) {
             tracing::warn!(%error, "cannot write the local copy of the entities");
             seen.gap = true;
@@ -140,6 +146,7 @@ impl EntityLog {
                 key: Mutex::new(key),
                 loaded: Mutex::new(loaded),
                 revision: AtomicU64::new(seen.revision),
+                peer_revision: AtomicU64::new(0),
                 seen: Mutex::new(seen),
                 peer_changes: Mutex::default(),
                 revocations: Mutex::new(revocations),
@@ -234,6 +241,12 @@ impl EntityLog {
     pub fn offer(&self, after: u64, entities: Vec<Entity>) -> bool {
         let last = entities.last().map_or(0, |entity| entity.revision);
         last > self.revision() && lock(&self.shared.peer_changes).put(after, entities)
+    }
+
+    /// Records that a peer has applied a revision that this node lacks. Does not block.
+    pub(crate) fn note_peer_revision(&self, revision: u64) {
+        let known = &self.shared.peer_revision;
+        known.fetch_max(revision, Ordering::Release);
     }
 
     /// Returns changes after a revision for a peer, from the store or, while that is unreachable,

@@ -9,8 +9,12 @@
 //!
 //! That first node may have missed changes, and what it writes back gets a new revision but keeps its
 //! time. So between revisions on both sides of a step, the time of the change decides.
+//!
+//! A node that starts takes the store as it is, so that a backup can undo changes while no node runs.
+//! The exception is a peer that still serves with lost changes, as nodes of version 0.1 do.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering;
 
 use policy::Timestamp;
 
@@ -31,7 +35,15 @@ impl EntityLog {
         seen: &mut EntityReadProgress,
     ) -> Result<(), StoreError> {
         let most = seen.own.last().copied().unwrap_or(0).max(seen.revision);
-        let (revision, raised) = self.shared.store.ensure_revision(most)?;
+        let in_use = self.lost_revision_in_use(seen);
+        let (revision, raised) = self.shared.store.ensure_revision(most.max(in_use))?;
+        if raised && in_use > most {
+            let lost = std::mem::take(&mut seen.lost_before_start);
+            self.note(seen, &lost, None);
+        } else if in_use > 0 {
+            // The peer has its revision from this store, so the restore was meant to undo them.
+            seen.lost_before_start = Vec::new();
+        }
         if raised {
             tracing::error!(
                 seen = most,
@@ -77,6 +89,14 @@ impl EntityLog {
         self.note(seen, &news, Some(revision));
         seen.news.extend(news);
         Ok(())
+    }
+
+    /// Returns the last revision that the store lacked at the start and a peer has applied; 0 if
+    /// there is none.
+    fn lost_revision_in_use(&self, seen: &EntityReadProgress) -> u64 {
+        let lost = seen.lost_before_start.iter().map(|entity| entity.revision);
+        let of_peer = self.shared.peer_revision.load(Ordering::Acquire);
+        lost.max().unwrap_or(0).min(of_peer)
     }
 
     /// Prepares changes from a peer. If they show that the store was restored, removes those that

@@ -155,6 +155,7 @@ impl Core {
         peer.entities.applied = Some(revision);
         if revision > mine && peer.entities.ahead_since.is_none() {
             peer.entities.ahead_since = Some(now.mono);
+            self.effects.push(Effect::PeerAhead { revision });
             self.effects
                 .push(Effect::ClusterEvent(ClusterEvent::EntitiesChanged));
         }

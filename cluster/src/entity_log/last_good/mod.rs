@@ -90,6 +90,16 @@ impl LastGoodFile {
         Ok(contents.pending)
     }
 
+    /// Reads the changes after a revision. Parses entities only if there are any.
+    pub(crate) fn changes_after(&self, revision: u64) -> io::Result<Vec<Entity>> {
+        let _lock = self.lock()?;
+        if self.without_entities()?.seen <= revision {
+            return Ok(Vec::new());
+        }
+        let entities = self.contents()?.entities.into_values();
+        Ok(entities.filter(|it| it.revision > revision).collect())
+    }
+
     /// Appends all lines or none. Returns once they are durable.
     pub(crate) fn append(&self, lines: &[LastGoodLine]) -> io::Result<()> {
         let mut bytes = Vec::new();

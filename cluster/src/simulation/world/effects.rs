@@ -69,6 +69,8 @@ impl World {
                     self.write_to_disk(node, process_id, cells, version);
                 }
                 Effect::Offer { after, entities } => self.offered(node, after, entities),
+                // The simulated database never loses entities.
+                Effect::PeerAhead { .. } => {}
                 Effect::ClusterEvent(incoming) => self.incoming(node, process_id, incoming),
                 Effect::Diagnosed { .. } | Effect::DiagnosisEnded { .. } => {}
             }
