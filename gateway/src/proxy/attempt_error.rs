@@ -75,6 +75,11 @@ impl AttemptError {
         matches!(self, AttemptError::ErrorResponse(error) if error.category == ErrorCategory::Request)
     }
 
+    /// Returns true if the provider has responded with an error of its own.
+    pub(super) fn is_server_error(&self) -> bool {
+        matches!(self, AttemptError::ErrorResponse(error) if error.category == ErrorCategory::Provider)
+    }
+
     /// Returns true if no other model of the provider may be tried: it asked
     /// for a pause or for no retry, or it may still process the request.
     pub(super) fn closes_provider(&self) -> bool {

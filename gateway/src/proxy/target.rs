@@ -60,7 +60,11 @@ pub(super) struct TargetSelector<'a> {
     has_waited: bool,
     tried: Vec<Target>,
     failed_endpoints: Vec<usize>,
+    /// Those of them that were not tried, because they are in a cooldown.
+    avoided_endpoints: Vec<usize>,
     refused_credentials: Vec<usize>,
+    /// They got a server error, which may be due to the credential as well as to the endpoint.
+    failed_credentials: Vec<usize>,
     conversation: OnceCell<Option<u64>>,
 }
 
@@ -85,7 +89,9 @@ impl<'a> TargetSelector<'a> {
             has_waited: false,
             tried: Vec::new(),
             failed_endpoints: Vec::new(),
+            avoided_endpoints: Vec::new(),
             refused_credentials: Vec::new(),
+            failed_credentials: Vec::new(),
             conversation: OnceCell::new(),
         }
     }
@@ -129,7 +135,8 @@ impl<'a> TargetSelector<'a> {
             let needs_leave = is_new_endpoint && !self.is_last_resort;
             if needs_leave && !endpoint.state.cooldowns.admits(now) {
                 self.failed_endpoints.push(place);
-                match self.have_all_failed() {
+                self.avoided_endpoints.push(place);
+                match self.have_all_failed() && self.tried.is_empty() {
                     true => return NextTarget::Avoided,
                     false => continue,
                 }
@@ -139,11 +146,7 @@ impl<'a> TargetSelector<'a> {
             let tried: Vec<usize> = tried
                 .chain(self.refused_credentials.iter().copied())
                 .collect();
-            let health = self.credentials(place).health;
-            let random = rand::rng().random();
-            let (name, pinned) = (&self.model.name, self.pinned);
-            let found = policy::credential(self.provider, name, pinned, &tried, &health, random);
-            let Some(credential) = found else {
+            let Some(credential) = self.pick_credential(place, &tried) else {
                 return NextTarget::None;
             };
             let target = Target {
@@ -159,6 +162,18 @@ impl<'a> TargetSelector<'a> {
         }
     }
 
+    /// Prefers a credential that has failed at no endpoint, then one that is not in `tried`.
+    fn pick_credential(&self, place: usize, tried: &[usize]) -> Option<usize> {
+        let health = self.credentials(place).health;
+        let pick = |tried: &[usize]| {
+            let (name, random) = (&self.model.name, rand::rng().random());
+            policy::credential(self.provider, name, self.pinned, tried, &health, random)
+        };
+        let used = [tried, &self.failed_credentials].concat();
+        let unused = pick(&used).filter(|credential| !used.contains(credential));
+        unused.or_else(|| pick(tried))
+    }
+
     /// The provider's pause is over.
     pub(super) fn note_waited(&mut self) {
         self.has_waited = true;
@@ -171,6 +186,9 @@ impl<'a> TargetSelector<'a> {
         }
         if failure.is_credential_refused() {
             self.refused_credentials.push(target.credential);
+        }
+        if failure.is_server_error() {
+            self.failed_credentials.push(target.credential);
         }
     }
 
@@ -185,7 +203,7 @@ impl<'a> TargetSelector<'a> {
             if !have_all_failed && self.failed_endpoints.contains(&place) {
                 continue;
             }
-            if self.held_elsewhere(endpoint.id) {
+            if self.avoided_endpoints.contains(&place) || self.held_elsewhere(endpoint.id) {
                 continue;
             }
             let credentials = self.credentials(place);

@@ -227,3 +227,37 @@ fn an_endpoint_whose_health_check_fails_gets_no_requests() {
     let mut checks = seen.iter().filter(|seen| seen.path == "/health");
     assert!(checks.all(|seen| seen.header("authorization").is_none()));
 }
+
+#[test]
+fn a_retry_at_another_endpoint_takes_a_key_that_has_not_failed() {
+    let [first, second] = [0, 1].map(|_| {
+        Upstream::start(|exchange| match exchange.seen.header("authorization") {
+            Some("Bearer third") => exchange.json(200, &chat_completion("pong", 1, 1)),
+            _ => exchange.fail(500, &[]),
+        })
+    });
+    let mut conf = conf(&[(&first, ""), (&second, "")], "");
+    let more = "keys: [{name: other, value: second}, {name: reserve, value: third, weight: 0}, ";
+    conf.providers = (conf.providers.replace("keys: [", more)).replace("max: 3", "max: 2");
+    let node = Node::start(&conf);
+    for conversation in 0..10 {
+        assert_eq!(node.post(CHAT, &turn(conversation, 0)).status(), 200);
+    }
+}
+
+#[test]
+fn a_request_is_retried_while_the_other_endpoint_is_in_a_cooldown() {
+    let paused = Upstream::start(|exchange| exchange.fail(503, &[("retry-after", "60")]));
+    let requests = AtomicU16::new(0);
+    let flaky = Upstream::start(
+        move |exchange| match requests.fetch_add(1, Ordering::SeqCst) {
+            1 => exchange.fail(500, &[]),
+            _ => exchange.json(200, &chat_completion("pong", 1, 1)),
+        },
+    );
+    let node = Node::start(&conf(&[(&paused, ""), (&flaky, ", priority: 2")], ""));
+    for conversation in 0..2 {
+        assert_eq!(node.post(CHAT, &turn(conversation, 0)).status(), 200);
+    }
+    assert_eq!((paused.count(), flaky.count()), (1, 3));
+}
