@@ -26,6 +26,11 @@ groups:
       - alert: TyrBudgetSpent
         expr: tyr_budget_used_ratio >= 1
         annotations: {summary: "{{ $labels.limit }} is spent: its requests are refused."}
+      # The ratio stays below 1 if no request fits the rest of a budget.
+      - alert: TyrBudgetRefusesRequests
+        expr: sum(rate(tyr_refusals_total{reason="budget"}[2m])) > 0
+        for: 5m
+        annotations: {summary: "Budgets refuse requests: GET /api/limits shows which are nearly spent."}
       - alert: TyrProviderRefusesCredential
         expr: increase(tyr_upstream_credential_failures_total{outcome="credential_refused"}[10m]) > 0
         annotations: {summary: "A provider refuses a credential: it was revoked, or its account is blocked."}
