@@ -75,9 +75,10 @@ impl AttemptError {
         matches!(self, AttemptError::ErrorResponse(error) if error.category == ErrorCategory::Request)
     }
 
-    /// Returns true if the provider has responded with an error of its own.
-    pub(super) fn is_server_error(&self) -> bool {
-        matches!(self, AttemptError::ErrorResponse(error) if error.category == ErrorCategory::Provider)
+    /// Returns true if another credential might not get this server error or rate limit.
+    pub(super) fn may_be_of_credential(&self) -> bool {
+        use ErrorCategory::{Limit, Provider};
+        matches!(self, AttemptError::ErrorResponse(error) if matches!(error.category, Provider | Limit))
     }
 
     /// Returns true if no other model of the provider may be tried: it asked

@@ -63,7 +63,7 @@ pub(super) struct TargetSelector<'a> {
     /// Those of them that were not tried, because they are in a cooldown.
     avoided_endpoints: Vec<usize>,
     refused_credentials: Vec<usize>,
-    /// They got a server error, which may be due to the credential as well as to the endpoint.
+    /// One for each failure that may be due to the credential as well as to the endpoint.
     failed_credentials: Vec<usize>,
     conversation: OnceCell<Option<u64>>,
 }
@@ -170,7 +170,11 @@ impl<'a> TargetSelector<'a> {
             policy::credential(self.provider, name, self.pinned, tried, &health, random)
         };
         let used = [tried, &self.failed_credentials].concat();
-        let unused = pick(&used).filter(|credential| !used.contains(credential));
+        // One failure may be the endpoint's, which is no reason to use a credential with weight 0.
+        let is_due = |credential: usize| {
+            self.provider.credentials[credential].weight > 0 || self.failed_credentials.len() > 1
+        };
+        let unused = pick(&used).filter(|found| !used.contains(found) && is_due(*found));
         unused.or_else(|| pick(tried))
     }
 
@@ -187,7 +191,7 @@ impl<'a> TargetSelector<'a> {
         if failure.is_credential_refused() {
             self.refused_credentials.push(target.credential);
         }
-        if failure.is_server_error() {
+        if failure.may_be_of_credential() {
             self.failed_credentials.push(target.credential);
         }
     }

@@ -228,20 +228,47 @@ fn an_endpoint_whose_health_check_fails_gets_no_requests() {
     assert!(checks.all(|seen| seen.header("authorization").is_none()));
 }
 
+const RESERVE: &str = "{name: reserve, value: spare, weight: 0}";
+
+/// Two endpoints and three attempts, with `keys` beside the main one.
+fn with_keys([first, second]: &[Upstream; 2], keys: &str) -> Node {
+    let mut conf = conf(&[(first, ""), (second, "")], "");
+    let providers = conf.providers.replace("max: 3", "max: 2");
+    conf.providers = providers.replace("keys: [", &format!("keys: [{keys}, "));
+    Node::start(&conf)
+}
+
 #[test]
 fn a_retry_at_another_endpoint_takes_a_key_that_has_not_failed() {
-    let [first, second] = [0, 1].map(|_| {
-        Upstream::start(|exchange| match exchange.seen.header("authorization") {
-            Some("Bearer third") => exchange.json(200, &chat_completion("pong", 1, 1)),
-            _ => exchange.fail(500, &[]),
-        })
-    });
-    let mut conf = conf(&[(&first, ""), (&second, "")], "");
-    let more = "keys: [{name: other, value: second}, {name: reserve, value: third, weight: 0}, ";
-    conf.providers = (conf.providers.replace("keys: [", more)).replace("max: 3", "max: 2");
-    let node = Node::start(&conf);
-    for conversation in 0..10 {
+    for status in [500, 429] {
+        let servers = [0, 1].map(|_| {
+            Upstream::start(
+                move |exchange| match exchange.seen.header("authorization") {
+                    Some("Bearer spare") => exchange.json(200, &chat_completion("pong", 1, 1)),
+                    _ => exchange.fail(status, &[]),
+                },
+            )
+        });
+        let node = with_keys(
+            &servers,
+            &format!("{{name: other, value: more}}, {RESERVE}"),
+        );
+        for conversation in 0..10 {
+            assert_eq!(node.post(CHAT, &turn(conversation, 0)).status(), 200);
+        }
+    }
+}
+
+#[test]
+fn a_failing_endpoint_is_no_reason_to_use_the_reserve_key() {
+    let servers = [500, 200].map(|status| with_status(&Arc::new(AtomicU16::new(status))));
+    let node = with_keys(&servers, RESERVE);
+    for conversation in 0..20 {
         assert_eq!(node.post(CHAT, &turn(conversation, 0)).status(), 200);
+    }
+    assert!(servers[0].count() > 0);
+    for seen in servers[1].seen() {
+        assert_ne!(seen.header("authorization"), Some("Bearer spare"));
     }
 }
 
