@@ -42,6 +42,20 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is degraded: {{ $labels.reason }}"
           runbook_url: https://github.com/tyr-gateway/tyr/blob/main/docs/runbook.md#degraded
+      - alert: TyrDiskFails
+        expr: max_over_time(tyr_degraded{reason="usage_file"}[5m]) == 1
+        for: 10m
+        labels: {severity: ticket}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} refuses writes again and again"
+          runbook_url: https://github.com/tyr-gateway/tyr/blob/main/docs/runbook.md#faults
+      - alert: TyrOverloaded
+        expr: rate(tyr_refusals_total{reason="overloaded"}[5m]) > 0
+        for: 10m
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.instance }} gets more requests than it can serve, and refuses some"
+          runbook_url: https://github.com/tyr-gateway/tyr/blob/main/docs/runbook.md#faults
       - alert: TyrSlow
         expr: histogram_quantile(0.99, sum by (le) (rate(tyr_overhead_seconds_bucket[5m]))) > 0.005
         for: 10m
@@ -66,6 +80,18 @@ groups:
         annotations:
           summary: "{{ $value | humanizePercentage }} of the attempts at {{ $labels.provider }} fail"
           runbook_url: https://github.com/tyr-gateway/tyr/blob/main/docs/runbook.md#faults
+      - alert: TyrProviderUnreachable
+        expr: tyr_upstream_avoided{reason="unreachable"} == 1
+        for: 1m
+        labels: {severity: ticket}
+        annotations:
+          summary: "Requests avoid {{ $labels.provider }} because it does not respond"
+          runbook_url: https://github.com/tyr-gateway/tyr/blob/main/docs/runbook.md#faults
+      - alert: TyrModelRetires
+        expr: tyr_model_retirement_timestamp_seconds - time() < 14 * 86400
+        labels: {severity: ticket}
+        annotations:
+          summary: "The vendor of {{ $labels.provider }}/{{ $labels.model }} retires it within two weeks"
       - alert: TyrProviderRefusesCredential
         expr: increase(tyr_upstream_credential_failures_total{outcome="credential_refused"}[10m]) > 0
         labels: {severity: ticket}
@@ -75,11 +101,29 @@ groups:
 
   - name: tyr-money
     rules:
+      - alert: TyrBudgetHalfSpent
+        expr: max by (limit) (tyr_budget_used_ratio) > 0.5 <= 0.8
+        labels: {severity: ticket}
+        annotations:
+          summary: "The budget {{ $labels.limit }} is half spent"
       - alert: TyrBudgetNearlySpent
-        expr: max by (limit) (tyr_budget_used_ratio) > 0.8
+        expr: max by (limit) (tyr_budget_used_ratio) > 0.8 < 1
         labels: {severity: ticket}
         annotations:
           summary: "{{ $value | humanizePercentage }} of the budget {{ $labels.limit }} is spent"
+      - alert: TyrBudgetSpent
+        expr: max by (limit) (tyr_budget_used_ratio) >= 1
+        labels: {severity: ticket}
+        annotations:
+          summary: "The budget {{ $labels.limit }} is spent"
+      # The ratio stays below 1 if no request fits the rest of a budget.
+      - alert: TyrBudgetRefusesRequests
+        expr: sum(rate(tyr_refusals_total{reason="budget"}[2m])) > 0
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: "Budgets refuse requests"
+          description: "`GET /api/limits` shows which ones are spent, or nearly."
       - alert: TyrModelsWithoutPrice
         expr: tyr_catalogue_unpriced_models > 0
         for: 10m
