@@ -114,6 +114,7 @@ impl ErrorReply {
                 _,
                 Some(
                     NodeRefusal::Quota { .. }
+                    | NodeRefusal::StrictShare { part: 0, .. }
                     | NodeRefusal::UnknownUsage { .. }
                     | NodeRefusal::MissingRights { since: Some(_) },
                 ),
