@@ -24,7 +24,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use policy::{Counter, Enforcement};
+use policy::{Counter, CounterId, Enforcement, EvenShares};
 
 use self::balance::Holder;
 use self::cell_name::{RightsCell, RightsCellKind};
@@ -284,18 +284,14 @@ impl Core {
         now: Now,
     ) -> Vec<Holder> {
         let (me, id) = (self.config.me.node, counter.id());
-        let counts = |epoch| self.counts_elsewhere(id, epoch, now.wall);
-        let assignment = self.limit_shares.assignment.as_ref();
-        let is_replaced = |key| assignment.is_some_and(|assignment| assignment.is_replaced(key));
-        let usage = self.counter_sync.usage_by_node(slot, counts, is_replaced);
+        let usage = self.usage_by_node(slot, id, now);
         let lost = self.lost_nodes(slot, counter, limit, now.wall);
         let forfeited = self.forfeited(slot, counter, (limit, term), now);
         let used_by = usage.keys().chain(lost.keys()).chain(forfeited.keys());
-        let mut used_by: Vec<NodeKey> = used_by.copied().collect();
-        used_by.extend(self.counter_sync.rights(slot).transfers.nodes());
-        let nodes = self.rights_nodes(peers, used_by);
-        let shares = self.assigned_shares();
-        let processes: Vec<_> = self.live_peers().map(|it| it.identity.origin()).collect();
+        let transferred = self.counter_sync.rights(slot).transfers.nodes();
+        let used_by = used_by.copied().chain(transferred).collect();
+        let (nodes, shares) = (self.rights_nodes(peers, used_by), self.assigned_shares());
+        let pending = self.pending_shares(id, limit, now);
         let mut needed_by_lost = Vec::new();
         let rights = self.counter_sync.rights(slot);
         let unreported = rights.unreported(now.wall);
@@ -325,7 +321,11 @@ impl Core {
                     passed_on.saturating_add(rights.transfers.received_by(keys, term.index));
                 let held = rights.transfers.held_by(keys, id, now.wall);
                 let excess = taken.saturating_sub(share.saturating_add(held));
-                (share.saturating_add(received).saturating_sub(taken), excess)
+                let usable = share.saturating_sub(sum_of(&pending, keys));
+                (
+                    usable.saturating_add(received).saturating_sub(taken),
+                    excess,
+                )
             };
             holders.push(Holder {
                 node,
@@ -336,13 +336,45 @@ impl Core {
                 reachable: known.reachable,
             });
         }
-        rights.note_holders(&mut holders, &processes, term.index);
+        self.note_holders(slot, &mut holders, term);
         self.note_blocked_rights(slot, counter, (limit, term), &forfeited, now);
         self.note_unreachable_rights(counter, term, &holders, now);
         self.take_back_rights(slot, counter, term, &needed_by_lost, now);
         self.apply_rights(slot, counter, now);
         holders.retain(|holder| holder.reachable || holder.excess > 0);
         holders
+    }
+
+    fn usage_by_node(&self, slot: Slot, id: &CounterId, now: Now) -> BTreeMap<NodeKey, u64> {
+        let counts = |epoch| self.counts_elsewhere(id, epoch, now.wall);
+        let assignment = self.limit_shares.assignment.as_ref();
+        let is_replaced = |key| assignment.is_some_and(|assignment| assignment.is_replaced(key));
+        self.counter_sync.usage_by_node(slot, counts, is_replaced)
+    }
+
+    fn note_holders(&mut self, slot: Slot, holders: &mut [Holder], term: Term) {
+        let processes: Vec<_> = self.live_peers().map(|it| it.identity.origin()).collect();
+        let rights = self.counter_sync.rights(slot);
+        rights.note_holders(holders, &processes, term.index);
+    }
+
+    /// Returns the part of its share that each node cannot use before all have confirmed the
+    /// assignment. That takes minutes while one is away, so it needs rights of others meanwhile.
+    fn pending_shares(&self, id: &CounterId, limit: u64, now: Now) -> BTreeMap<NodeKey, u64> {
+        let assignment = self.limit_shares.assignment.as_ref();
+        let Some(assignment) = assignment.filter(|_| !self.limit_shares.is_in_force()) else {
+            return BTreeMap::new();
+        };
+        let of = |it: EvenShares| {
+            it.rank
+                .map_or(0, |rank| it.share_of(id, limit, rank, now.wall))
+        };
+        let pending = assignment.nodes.iter().filter_map(|node| {
+            let before = of(assignment.previous_shares(&node.name)?);
+            let after = of(assignment.shares(&node.name));
+            Some((*node.keys.first()?, after.saturating_sub(before)))
+        });
+        pending.collect()
     }
 
     /// Returns all nodes that have a share of strict limits or have used them. `used_by`: nodes that

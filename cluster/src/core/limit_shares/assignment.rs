@@ -290,6 +290,18 @@ impl Assignment {
         Some(shares)
     }
 
+    /// Returns true if a node has no share yet. `settled`: all nodes have confirmed this assignment.
+    pub(crate) fn is_newcomer(&self, name: &str, settled: bool) -> bool {
+        let previous = self.previous_shares(name).filter(|_| !settled);
+        self.place_of(name).is_none() || previous.is_some_and(|shares| shares.rank.is_none())
+    }
+
+    /// Returns true if a node is listed, and has no reservation from a removal.
+    pub(crate) fn lists_without_reservation(&self, name: &str, key: NodeKey) -> bool {
+        let is_its = |reserved: &Reservation| reserved.name == name || reserved.keys.contains(&key);
+        self.place_of(name).is_some() && !self.reserved.iter().any(is_its)
+    }
+
     fn shares_of(&self, nodes: &[AssignedNode], among: u64, name: &str) -> EvenShares {
         let rank = nodes.iter().position(|node| node.name == name);
         let has_share =

@@ -522,15 +522,18 @@ impl Core {
                 false => Presence::Unreachable,
             };
         }
+        // A new node, which may be the replacement, has no share until the others are removed.
+        let (assignment, in_force) = (&self.limit_shares.assignment, self.limit_shares.in_force);
+        let is_new = |name: &String| assignment.iter().any(|it| it.is_newcomer(name, in_force));
+        let may_wait = !live.keys().any(is_new);
         // Nodes that are away are removed together. One that is still awaited could not confirm the
         // change, and until then no node would have the share of this one, not even itself.
         let is_awaited = |other: &AssignedNode| match self.newest_heartbeat(other, now) {
-            Some((age, true)) => age < RETURNS_WITHIN,
+            Some((age, true)) => may_wait && age < RETURNS_WITHIN,
             Some(_) => !self.is_expired(other, now),
             None => false,
         };
-        let assignment = self.limit_shares.assignment.iter();
-        let others = assignment.flat_map(|assignment| &assignment.nodes);
+        let others = assignment.iter().flat_map(|assignment| &assignment.nodes);
         let (running, away): (Vec<_>, Vec<_>) = others.partition(|it| live.contains_key(&it.name));
         // Without any node that could return the rights, there is nothing to wait for.
         match !running.is_empty() && away.into_iter().any(is_awaited) {
@@ -573,6 +576,7 @@ impl Core {
         };
         // Whoever was removed has a reservation until all know that it is back.
         let is_first = assignment.previous.is_none() && assignment.reserved.is_empty();
-        now < self.limit_shares.valid_until && (is_first || self.is_assigned())
+        let is_new = assignment.lists_without_reservation(&self.config.name, self.config.me.node);
+        now < self.limit_shares.valid_until && (is_first || is_new || self.is_assigned())
     }
 }

@@ -310,3 +310,36 @@ fn largest_part_of_free_rights(world: &World) -> f64 {
     let free = nodes.map(|node| free_rights(world, node, limit) as f64);
     free.clone().fold(0.0, f64::max) / free.sum::<f64>()
 }
+
+/// Node 3 replaces node 0, and gets all requests from then on.
+#[test]
+fn simulation_of_a_replacement_with_another_name_serves_at_once() {
+    let (node, with_host) = (0, true);
+    for end in [
+        Operation::Leave { node },
+        Operation::Crash { node, with_host },
+    ] {
+        for (every, window) in [
+            ("1m", WindowKind::Fixed),
+            ("1m", WindowKind::Sliding),
+            ("1d", WindowKind::Fixed),
+        ] {
+            let limit = LimitSpec {
+                enforcement: Enforcement::Strict,
+                window,
+                ..LimitSpec::requests(LimitOwner::Team, every, 2_000.0)
+            };
+            let mut scenario = scenario_with(limit, 4, 4, SECOND * 130);
+            scenario.load.rate = 4.0;
+            scenario.joins_at[3] = SECOND * 30;
+            scenario.bursts = vec![(SECOND * 5..SECOND * 19, 1), (SECOND * 45..SECOND * 125, 3)];
+            scenario.operations = vec![(SECOND * 20, end.clone())];
+            let mut world = World::new(scenario);
+            let (refused, admitted) = served_by(&mut world, SECOND * 45, SECOND * 125);
+            assert!(
+                refused <= 4 && admitted > 250,
+                "{end:?}, {every}, {window}: {refused}, {admitted}"
+            );
+        }
+    }
+}
