@@ -233,7 +233,7 @@ async fn try_choice(
     let mut last = AttemptError::NoCredential;
     let mut attempt = 0;
     while attempt <= upstream.config.retries.max {
-        let next = match targets.next() {
+        let next = match targets.next(has_alternative) {
             NextTarget::Attempt(next) => next,
             NextTarget::Paused(pause) if attempt == 0 => {
                 if pause > upstream.config.retries.backoff_max {

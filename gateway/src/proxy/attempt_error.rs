@@ -129,10 +129,7 @@ impl AttemptError {
             | AttemptError::FirstByteTimeout
             | AttemptError::Slow
             | AttemptError::StreamLost(_) => true,
-            AttemptError::ErrorResponse(error) => matches!(
-                error.category,
-                ErrorCategory::Provider | ErrorCategory::Address | ErrorCategory::Limit
-            ),
+            AttemptError::ErrorResponse(error) => error.category != ErrorCategory::Request,
             _ => false,
         }
     }
@@ -159,7 +156,9 @@ impl AttemptError {
             RetryAction::Stop | RetryAction::NextChoice => return None,
             _ if next.is_new_endpoint => {
                 let may_repeat = match self {
-                    AttemptError::ErrorResponse(error) => error.should_retry != Some(false),
+                    AttemptError::ErrorResponse(error) => {
+                        error.should_retry != Some(false) || error.is_credential_error()
+                    }
                     _ => true,
                 };
                 return may_repeat.then_some(Duration::ZERO);

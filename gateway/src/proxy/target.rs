@@ -16,6 +16,9 @@ use crate::clock;
 use crate::config::live::LiveConfig;
 use crate::upstream::Upstream;
 
+/// After so many attempts, a request without another choice also uses endpoints in a cooldown.
+const ATTEMPTS_BEFORE_AVOIDED: usize = 2;
+
 /// Where an attempt goes: places among the endpoints and credentials of a provider.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Target {
@@ -60,7 +63,7 @@ pub(super) struct TargetSelector<'a> {
     has_waited: bool,
     tried: Vec<Target>,
     failed_endpoints: Vec<usize>,
-    /// Those of them that were not tried, because they are in a cooldown.
+    /// They were not tried, because they are in a cooldown.
     avoided_endpoints: Vec<usize>,
     refused_credentials: Vec<usize>,
     /// One for each failure that may be due to the credential as well as to the endpoint.
@@ -113,10 +116,18 @@ impl<'a> TargetSelector<'a> {
         }
     }
 
-    pub(super) fn next(&mut self) -> NextTarget {
+    /// `has_alternative`: another upstream choice is left.
+    pub(super) fn next(&mut self, has_alternative: bool) -> NextTarget {
+        let uses_avoided = !has_alternative && self.tried.len() >= ATTEMPTS_BEFORE_AVOIDED;
+        if uses_avoided {
+            self.avoided_endpoints.clear();
+        }
         loop {
             let now = clock::monotonic();
-            let (candidates, resumes_at) = self.candidates(now);
+            let (mut candidates, mut resumes_at) = self.candidates(&self.failed_endpoints, now);
+            if candidates.is_empty() && !self.failed_endpoints.is_empty() {
+                (candidates, resumes_at) = self.candidates(&[], now);
+            }
             let affinity = match candidates.len() {
                 0 | 1 => None,
                 _ => self.conversation(),
@@ -132,11 +143,10 @@ impl<'a> TargetSelector<'a> {
             let is_new_endpoint = self.tried.iter().all(|it| it.endpoint != place);
             // After a cooldown, one request shows if the endpoint responds again. If this one has
             // failed there, its failure says if it may be repeated.
-            let needs_leave = is_new_endpoint && !self.is_last_resort;
+            let needs_leave = is_new_endpoint && !self.is_last_resort && !uses_avoided;
             if needs_leave && !endpoint.state.cooldowns.admits(now) {
-                self.failed_endpoints.push(place);
                 self.avoided_endpoints.push(place);
-                match self.have_all_failed() && self.tried.is_empty() {
+                match self.avoided_endpoints.len() == self.upstream.endpoints.len() {
                     true => return NextTarget::Avoided,
                     false => continue,
                 }
@@ -198,13 +208,16 @@ impl<'a> TargetSelector<'a> {
 
     /// The endpoints that the next attempt may use, and when the first paused credential
     /// can be used again.
-    fn candidates(&self, now: Instant) -> (Vec<EndpointCandidate>, Option<Instant>) {
+    fn candidates(
+        &self,
+        left_out: &[usize],
+        now: Instant,
+    ) -> (Vec<EndpointCandidate>, Option<Instant>) {
         let endpoints = &self.upstream.endpoints;
-        let have_all_failed = self.have_all_failed();
         let mut resumes_at: Option<Instant> = None;
         let mut candidates = Vec::with_capacity(endpoints.len());
         for (place, endpoint) in endpoints.iter().enumerate() {
-            if !have_all_failed && self.failed_endpoints.contains(&place) {
+            if left_out.contains(&place) {
                 continue;
             }
             if self.avoided_endpoints.contains(&place) || self.held_elsewhere(endpoint.id) {
@@ -258,11 +271,6 @@ impl<'a> TargetSelector<'a> {
         if let Some(best) = best.copied().filter(is_near) {
             candidates.retain(|one| is_near(one) || level(one) != level(&best));
         }
-    }
-
-    fn have_all_failed(&self) -> bool {
-        let mut places = 0..self.upstream.endpoints.len();
-        places.all(|place| self.failed_endpoints.contains(&place))
     }
 
     fn credentials(&self, place: usize) -> UsableCredentials {

@@ -288,3 +288,30 @@ fn a_request_is_retried_while_the_other_endpoint_is_in_a_cooldown() {
     }
     assert_eq!((paused.count(), flaky.count()), (1, 3));
 }
+
+#[test]
+fn an_endpoint_in_a_cooldown_is_used_if_the_other_one_keeps_failing() {
+    for status in [401, 500] {
+        let requests = AtomicU16::new(0);
+        let paused =
+            Upstream::start(
+                move |exchange| match requests.fetch_add(1, Ordering::SeqCst) {
+                    0 => exchange.fail(503, &[("retry-after", "60")]),
+                    _ => exchange.json(200, &chat_completion("pong", 1, 1)),
+                },
+            );
+        let answer = Arc::new(AtomicU16::new(200));
+        let servers = [paused, with_status(&answer)];
+        let node = with_keys(
+            &servers,
+            &format!("{{name: other, value: more}}, {RESERVE}"),
+        );
+        let ask = |conversation| node.post(CHAT, &turn(conversation, 0)).status();
+        let mut first = 0..60;
+        assert!(first.any(|it| ask(it) == 200 && servers[0].count() == 1));
+        answer.store(status, Ordering::SeqCst);
+        for conversation in 0..10 {
+            assert_eq!(ask(conversation), 200, "{status}");
+        }
+    }
+}
