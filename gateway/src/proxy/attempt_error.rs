@@ -157,7 +157,7 @@ impl AttemptError {
             _ if next.is_new_endpoint => {
                 let may_repeat = match self {
                     AttemptError::ErrorResponse(error) => {
-                        error.should_retry != Some(false) || error.is_credential_error()
+                        error.should_retry != Some(false) || self.is_credential_refused()
                     }
                     _ => true,
                 };

@@ -69,6 +69,8 @@ fn providers_are_asked_again_as_they_say() {
             "{status} {name}: {value}"
         );
     }
+    let refused = answered(401, "x-should-retry", "false");
+    assert_eq!(refused.retry_delay(&retries, 1, &next(true, true)), AT_ONCE);
     let failure = answered(500, "x", "");
     let retry_delay = failure
         .retry_delay(&retries, 1, &next(false, false))
