@@ -84,10 +84,37 @@ fn every_refusal_says_whether_to_retry() {
     }
 }
 
+/// A request needs 10 of 100, and all that is not used is reserved.
+fn rejection(enforcement: Enforcement, unit: Unit, used: u64, resets_in: u64) -> Rejection {
+    Rejection {
+        kind: match unit {
+            Unit::Usd => RejectionKind::Budget,
+            _ => RejectionKind::RateLimit,
+        },
+        scope: policy::ScopeKind::Team,
+        entity: "search".into(),
+        unit,
+        period: "1d".parse().ok(),
+        window: policy::WindowKind::Calendar,
+        name: None,
+        enforcement,
+        on_tight: policy::OnTight::Refuse,
+        max_tokens_left: None,
+        node_refusal: None,
+        unreachable: None,
+        limit: 100,
+        remaining: 0,
+        used,
+        reserved: 100 - used,
+        requested: 10,
+        retry_after: Duration::from_secs(resets_in),
+        resets_at: Timestamp(resets_in * 1_000),
+    }
+}
+
 #[test]
 fn a_strict_limit_that_is_only_reserved_asks_for_a_retry_soon() {
     use Enforcement::{Eventual, Strict};
-    // A request needs 10 of 100, and the rest is reserved.
     for (enforcement, unit, used, resets_in, expected) in [
         (Strict, Unit::Usd, 90, 86_400, (1, true)),
         (Strict, Unit::Usd, 91, 86_400, (86_400, false)),
@@ -96,30 +123,7 @@ fn a_strict_limit_that_is_only_reserved_asks_for_a_retry_soon() {
         (Strict, Unit::Tokens, 50, 40, (40, true)),
         (Strict, Unit::Requests, 50, 3_600, (3_600, false)),
     ] {
-        let rejection = Rejection {
-            kind: match unit {
-                Unit::Usd => RejectionKind::Budget,
-                _ => RejectionKind::RateLimit,
-            },
-            scope: policy::ScopeKind::Team,
-            entity: "search".into(),
-            unit,
-            period: "1d".parse().ok(),
-            window: policy::WindowKind::Calendar,
-            name: None,
-            enforcement,
-            on_tight: policy::OnTight::Refuse,
-            max_tokens_left: None,
-            node_refusal: None,
-            unreachable: None,
-            limit: 100,
-            remaining: 0,
-            used,
-            reserved: 100 - used,
-            requested: 10,
-            retry_after: Duration::from_secs(resets_in),
-            resets_at: Timestamp(resets_in * 1_000),
-        };
+        let rejection = rejection(enforcement, unit, used, resets_in);
         let protocol = ClientProtocol::OpenAi;
         let headers =
             ErrorReply::from_rejection(&rejection, None, protocol, Timestamp(0)).headers();
@@ -129,5 +133,21 @@ fn a_strict_limit_that_is_only_reserved_asks_for_a_retry_soon() {
         ] {
             assert!(headers.contains(&header), "{rejection:?}: {headers:?}");
         }
+    }
+}
+
+#[test]
+fn a_node_without_a_part_of_a_limit_sends_clients_to_another_one() {
+    for (part, reason) in [
+        (0, ErrorReason::NodeQuotaUsed),
+        (1, ErrorReason::RateLimited),
+    ] {
+        let rejection = Rejection {
+            node_refusal: Some(NodeRefusal::StrictShare { part, nodes: 4 }),
+            ..rejection(Enforcement::Strict, Unit::Concurrent, 0, 1)
+        };
+        let protocol = ClientProtocol::OpenAi;
+        let reply = ErrorReply::from_rejection(&rejection, None, protocol, Timestamp(0));
+        assert_eq!(reply.reason, reason, "{part}");
     }
 }
