@@ -252,6 +252,9 @@ async fn try_choice(
                 break;
             };
             wait(session, delay).await?;
+            if !(ctx.account.as_mut()).is_some_and(RequestAccount::reserve_attempt) {
+                break;
+            }
         }
         attempt += 1;
         match try_target(session, ctx, outgoing, &target, next.target, &mut written).await? {

@@ -55,9 +55,9 @@ impl AttemptTrail {
     }
 
     /// Records what a provider may bill for the current attempt beside the response.
-    pub(super) fn add_cost(&mut self, cost: NanoUsd) {
+    pub(super) fn set_cost(&mut self, cost: NanoUsd) {
         if let Some(last) = &mut self.last {
-            last.cost = last.cost.saturating_add(cost);
+            last.cost = cost;
         }
     }
 

@@ -37,12 +37,32 @@ thread_local! {
 pub struct Overload {
     /// The memory of the process, in bytes.
     memory: AtomicU64,
+    /// The requests that go on although their clients have disconnected.
+    completing: Arc<AtomicU64>,
+}
+
+/// Counts a request among those that go on without a client, until it is dropped.
+#[derive(Debug)]
+pub(super) struct CompletionPermit(Arc<AtomicU64>);
+
+impl Drop for CompletionPermit {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::Relaxed);
+    }
 }
 
 impl Overload {
     /// Records the memory of the process.
     pub fn set_memory(&self, bytes: u64) {
         self.memory.store(bytes, Ordering::Relaxed);
+    }
+
+    /// Lets a request go on without its client, unless such requests take half of `max_requests`.
+    /// Those at a provider that hangs would otherwise leave no room for other providers.
+    pub(super) fn permit_completion(&self, bounds: &RequestBounds) -> Option<CompletionPermit> {
+        let others = self.completing.fetch_add(1, Ordering::Relaxed);
+        let permit = CompletionPermit(Arc::clone(&self.completing));
+        (others < bounds.max_requests / 2).then_some(permit)
     }
 
     /// Returns what the node has too much of for a new request. `running`: the requests in flight,

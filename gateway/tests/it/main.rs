@@ -12,6 +12,7 @@
     unreachable_pub
 )]
 
+mod charged_attempts;
 mod harness;
 
 mod adjust;

@@ -17,7 +17,7 @@ use crate::admit::{Candidate, reserve_limits};
 use crate::applicable_scopes;
 use crate::counter::Charge;
 use crate::decision::Rejection;
-use crate::demand::ActualUsage;
+use crate::demand::{ActualUsage, Demand};
 use crate::limit::Limit;
 use crate::money::{NanoUsd, Tokens};
 use crate::scope::Unit;
@@ -39,16 +39,16 @@ pub struct Reservation {
     charges: Vec<Charge>,
     /// Refusals by shadow limits since the last `take_shadowed`.
     shadowed: Vec<Rejection>,
-    /// The sum of all `add_spent` calls.
-    spent: Spent,
+    /// Usage of attempts that brought no answer.
+    spent: Amounts,
     /// The part of `spent` that belongs to the current choice.
-    spent_here: Spent,
+    spent_here: Amounts,
     admitted_at: Timestamp,
 }
 
-/// Usage of attempts that brought no answer.
-#[derive(Clone, Copy, Debug, Default)]
-struct Spent {
+/// Tokens and their cost.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Amounts {
     tokens: Tokens,
     cost: NanoUsd,
 }
@@ -62,21 +62,39 @@ pub struct TightestLimits {
     pub tokens: Option<Standing>,
 }
 
-// === impl Spent ===
+// === impl Amounts ===
 
-impl Spent {
-    fn add(&mut self, tokens: Tokens, cost: NanoUsd) {
-        self.tokens = self.tokens.saturating_add(tokens);
-        self.cost = self.cost.saturating_add(cost);
+impl Amounts {
+    fn plus(self, tokens: Tokens, cost: NanoUsd) -> Self {
+        Self {
+            tokens: self.tokens.saturating_add(tokens),
+            cost: self.cost.saturating_add(cost),
+        }
+    }
+
+    fn minus(self, tokens: Tokens, cost: NanoUsd) -> Self {
+        Self {
+            tokens: Tokens(self.tokens.0.saturating_sub(tokens.0)),
+            cost: NanoUsd(self.cost.0.saturating_sub(cost.0)),
+        }
     }
 
     /// `actual` and this.
-    fn beside(mut self, actual: &ActualUsage) -> ActualUsage {
-        self.add(actual.tokens, actual.cost);
+    fn beside(self, actual: &ActualUsage) -> ActualUsage {
+        let Self { tokens, cost } = self.plus(actual.tokens, actual.cost);
         ActualUsage {
-            tokens: self.tokens,
-            cost: self.cost,
+            tokens,
+            cost,
             ..*actual
+        }
+    }
+
+    /// The amount of a unit that grows while a request runs.
+    fn of(self, unit: Unit) -> Option<u64> {
+        match unit {
+            Unit::Tokens => Some(self.tokens.0),
+            Unit::Usd => Some(self.cost.0),
+            Unit::Requests | Unit::Concurrent => None,
         }
     }
 }
@@ -90,8 +108,8 @@ impl Reservation {
             choice,
             charges: Vec::new(),
             shadowed: Vec::new(),
-            spent: Spent::default(),
-            spent_here: Spent::default(),
+            spent: Amounts::default(),
+            spent_here: Amounts::default(),
             admitted_at: now,
         }
     }
@@ -142,8 +160,32 @@ impl Reservation {
     /// Adds the usage of an attempt at the current choice that brought no answer.
     /// It stays charged to this choice, even if the request moves to another.
     pub fn add_spent(&mut self, tokens: Tokens, cost: NanoUsd) {
-        self.spent.add(tokens, cost);
-        self.spent_here.add(tokens, cost);
+        self.spent = self.spent.plus(tokens, cost);
+        self.spent_here = self.spent_here.plus(tokens, cost);
+    }
+
+    /// Undoes the last `add_spent`. A choice that was left meanwhile stays charged.
+    pub fn remove_spent(&mut self, tokens: Tokens, cost: NanoUsd) {
+        self.spent = self.spent.minus(tokens, cost);
+        self.spent_here = self.spent_here.minus(tokens, cost);
+    }
+
+    /// Reserves another attempt at the current choice, in addition to what earlier ones have
+    /// spent. If they have spent nothing, the reservation covers it already.
+    ///
+    /// # Errors
+    /// A strict limit has no room, so the attempt must not be made.
+    #[expect(
+        clippy::result_large_err,
+        reason = "a refusal is moved once, to the caller"
+    )]
+    pub fn reserve_attempt(&mut self, demand: &Demand, now: Timestamp) -> Result<(), Rejection> {
+        if self.spent == Amounts::default() {
+            return Ok(());
+        }
+        self.raise_strict(demand.strict_tokens, demand.strict_cost, now)?;
+        self.follow(demand.tokens, demand.cost, now);
+        Ok(())
     }
 
     /// Ends the reservations of the current choice. Its limits are charged with
@@ -167,7 +209,7 @@ impl Reservation {
     }
 
     /// Raises the reserved tokens and money to at least these totals of the
-    /// request so far. Eventual and shadow limits never refuse this. Either all
+    /// current attempt so far. Eventual and shadow limits never refuse this. Either all
     /// strict limits are raised or none.
     ///
     /// # Errors
@@ -183,10 +225,29 @@ impl Reservation {
         cost: NanoUsd,
         now: Timestamp,
     ) -> Result<(), Rejection> {
-        self.common.follow(tokens, cost, now);
-        self.choice.follow(tokens, cost, now);
-        let undo = self.common.raise_strict(tokens, cost, now)?;
-        if let Err(rejection) = self.choice.raise_strict(tokens, cost, now) {
+        self.follow(tokens, cost, now);
+        self.raise_strict(tokens, cost, now)
+    }
+
+    fn follow(&mut self, tokens: Tokens, cost: NanoUsd, now: Timestamp) {
+        self.common.follow(self.spent.plus(tokens, cost), now);
+        self.choice.follow(self.spent_here.plus(tokens, cost), now);
+    }
+
+    #[expect(
+        clippy::result_large_err,
+        reason = "a refusal is moved once, to the caller"
+    )]
+    fn raise_strict(
+        &mut self,
+        tokens: Tokens,
+        cost: NanoUsd,
+        now: Timestamp,
+    ) -> Result<(), Rejection> {
+        let all = self.spent.plus(tokens, cost);
+        let here = self.spent_here.plus(tokens, cost);
+        let undo = self.common.raise_strict(all, now)?;
+        if let Err(rejection) = self.choice.raise_strict(here, now) {
             self.common.restore(undo, now);
             return Err(rejection);
         }

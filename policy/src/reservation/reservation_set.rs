@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
+use super::Amounts;
 use crate::admit::top_up_rejection;
 use crate::counter::{Charge, CounterReservation};
 use crate::decision::Rejection;
 use crate::demand::ActualUsage;
 use crate::limit::{Enforcement, Limit};
-use crate::money::{NanoUsd, Tokens};
 use crate::scope::{Scope, Unit};
 use crate::time::Timestamp;
 
@@ -93,11 +93,11 @@ impl ReservationSet {
 
     /// Raises the reservations on eventual and shadow limits, which never refuse,
     /// to at least these totals.
-    pub(super) fn follow(&mut self, tokens: Tokens, cost: NanoUsd, now: Timestamp) {
+    pub(super) fn follow(&mut self, totals: Amounts, now: Timestamp) {
         for held in &mut self.held {
             let limit = &held.scope.limits[held.index];
             let follows = limit.shadow || limit.enforcement == Enforcement::Eventual;
-            if let Some(total) = total_of(limit.id.unit, tokens, cost).filter(|_| follows) {
+            if let Some(total) = totals.of(limit.id.unit).filter(|_| follows) {
                 limit.counter().top_up(&mut held.reservation, total, now);
             }
         }
@@ -111,15 +111,14 @@ impl ReservationSet {
     )]
     pub(super) fn raise_strict(
         &mut self,
-        tokens: Tokens,
-        cost: NanoUsd,
+        totals: Amounts,
         now: Timestamp,
     ) -> Result<Undo, Rejection> {
         let mut undo = Undo::new();
         for (position, held) in self.held.iter_mut().enumerate() {
             let limit = &held.scope.limits[held.index];
             let strict = !limit.shadow && limit.enforcement == Enforcement::Strict;
-            let Some(total) = total_of(limit.id.unit, tokens, cost).filter(|_| strict) else {
+            let Some(total) = totals.of(limit.id.unit).filter(|_| strict) else {
                 continue;
             };
             let before = limit.counter().current_amount(&held.reservation, now);
@@ -184,14 +183,5 @@ impl ReservationSet {
 impl Drop for ReservationSet {
     fn drop(&mut self) {
         self.give_back(self.taken_at);
-    }
-}
-
-/// What a request has used so far of a unit that grows while it runs.
-fn total_of(unit: Unit, tokens: Tokens, cost: NanoUsd) -> Option<u64> {
-    match unit {
-        Unit::Tokens => Some(tokens.0),
-        Unit::Usd => Some(cost.0),
-        Unit::Requests | Unit::Concurrent => None,
     }
 }

@@ -79,6 +79,35 @@ fn what_an_attempt_without_an_answer_spent_stays_with_its_choice() {
 }
 
 #[test]
+fn another_attempt_needs_room_beside_what_earlier_ones_spent() {
+    let world = World::new(&[
+        ("key", &["750 tokens/1h strict", "200 tokens/1m"]),
+        ("openai", &["9000 tokens/1h strict"]),
+        ("azure", &["9000 tokens/1h strict"]),
+    ]);
+    let reserved = || -> Vec<u64> { world.levels(NOW).iter().map(|level| level.1).collect() };
+    let mut held = admitted(world.ask(&demand()));
+    assert_eq!(held.reserve_attempt(&demand(), NOW), Ok(()));
+    assert_eq!(reserved(), [500, 150, 500, 0]);
+    held.add_spent(Tokens(100), NanoUsd(50));
+    assert_eq!(held.reserve_attempt(&demand(), NOW), Ok(()));
+    assert_eq!(reserved(), [600, 250, 600, 0]);
+    held.add_spent(Tokens(100), NanoUsd(50));
+    assert_eq!(moving(&world, &mut held, 1, true), Ok(()));
+    assert_eq!(held.reserve_attempt(&demand(), NOW), Ok(()));
+    assert_eq!(reserved(), [700, 350, 0, 500]);
+    assert_eq!(held.top_up(Tokens(520), NanoUsd(0), NOW), Ok(()));
+    assert_eq!(reserved(), [720, 720, 0, 520]);
+    held.add_spent(Tokens(100), NanoUsd(50));
+    let refused = held.reserve_attempt(&demand(), NOW).unwrap_err();
+    assert_eq!(refused.limit_label(), "virtual_key/demo/tokens/1h");
+    assert_eq!(reserved(), [720, 720, 0, 520]);
+    held.remove_spent(Tokens(100), NanoUsd(50));
+    let _ = held.release(NOW);
+    assert_eq!(world.levels(NOW), [(200, 0), (200, 0), (200, 0), (0, 0)]);
+}
+
+#[test]
 fn a_choice_that_was_never_reached_is_left_uncounted() {
     let limits: &[&str] = &["5 requests/1m", "900 tokens/1m"];
     let world = World::new(&[("key", limits), ("openai", limits), ("azure", limits)]);

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use cluster::{Basis, EndReason, UsageRecord};
 use http::StatusCode;
-use policy::{NanoUsd, Usage};
+use policy::{NanoUsd, Reservation, Usage};
 
 use super::{AttemptTarget, RequestAccount, millis};
 
@@ -43,7 +43,7 @@ impl RequestAccount {
             .price
             .cost(&usage, self.request.profile.terms.as_terms());
         reservation.add_spent(usage.counted_tokens(), cost);
-        self.trail.add_cost(cost);
+        self.trail.set_cost(cost);
         self.abandoned.push(AbandonedAttempt {
             number: self.attempts,
             target: served.clone(),
@@ -52,6 +52,18 @@ impl RequestAccount {
             ended: self.started.elapsed(),
             end,
         });
+    }
+
+    /// A broken response is relayed if no other attempt follows it. It is then metered like any
+    /// other response, instead of being charged the estimate.
+    pub(super) fn withdraw_if_relayed(&mut self, reservation: &mut Reservation) {
+        let is_relayed = |attempt: &mut AbandonedAttempt| {
+            attempt.number == self.attempts && self.meter.is_some()
+        };
+        if let Some(attempt) = self.abandoned.pop_if(is_relayed) {
+            reservation.remove_spent(attempt.usage.counted_tokens(), attempt.cost);
+            self.trail.set_cost(NanoUsd::ZERO);
+        }
     }
 
     /// Writes a usage record for each abandoned attempt that was followed by another one. Returns
@@ -128,7 +140,7 @@ impl RequestAccount {
         }
     }
 
-    /// The record's usage, cost and basis: the response, and the last attempt if it timed out.
+    /// The record's usage, cost and basis: the response, and the last attempt if it was abandoned.
     pub(super) fn with_abandoned(
         &self,
         answer: Usage,

@@ -11,6 +11,19 @@ use crate::proxy::meter::Meter;
 impl RequestAccount {
     /// Returns true if the response must be read to its end although the client has disconnected.
     pub(in crate::proxy) fn must_complete(&self) -> bool {
+        if !self.should_complete() {
+            return false;
+        }
+        let Some(permit) = self.services.overload.permit_completion(&self.live.bounds) else {
+            tracing::warn!(request_id = %self.origin.request_id,
+                "a request is cancelled: half of server.max_requests already run without a client");
+            return false;
+        };
+        self.completion.get_or_init(|| permit);
+        true
+    }
+
+    fn should_complete(&self) -> bool {
         let Some(served) = &self.served else {
             return false;
         };

@@ -18,6 +18,7 @@ mod abandoned;
 mod disconnect;
 mod media;
 mod request_cost;
+mod reserve;
 mod session;
 mod stored;
 mod trace;
@@ -25,6 +26,7 @@ mod trace;
 use abandoned::AbandonedAttempt;
 pub(super) use request_cost::RequestCost;
 use request_cost::{billed_terms, routed_call};
+use reserve::TOP_UP_EVERY;
 pub(super) use trace::export_refused;
 
 use super::attempt_trail::AttemptTrail;
@@ -33,15 +35,13 @@ use super::context::Services;
 use super::demand::RequestProfile;
 use super::meter::{Meter, ServedBy};
 use super::origin::Origin;
+use super::overload::CompletionPermit;
 use super::rewrite::StoredState;
 use crate::config::live::LiveConfig;
 use crate::prices::is_same_model;
 use crate::protocol::Endpoint;
 use crate::telemetry::FinishedRequest;
 use crate::upstream::ActiveRequest;
-
-/// Output tokens of a stream between two checks of its reservation.
-const TOP_UP_EVERY: u64 = 256;
 
 /// What is known of a request when it is admitted.
 #[derive(Debug)]
@@ -109,7 +109,9 @@ pub(super) struct RequestAccount {
     trail: AttemptTrail,
     /// The client wants to see the attempts.
     pub shows_attempts: bool,
-    /// The estimated tokens of the prompt at the current choice.
+    /// The index of the current choice in `request.candidates`.
+    choice: usize,
+    /// The estimated tokens of the prompt at that choice.
     prompt_estimate: Tokens,
     reach: ReachedProviders,
     /// `reach` as it was before the current attempt.
@@ -118,9 +120,6 @@ pub(super) struct RequestAccount {
     in_attempt: bool,
     /// Attempts that ended after the request had left, and that the provider may bill.
     abandoned: Vec<AbandonedAttempt>,
-    /// The response of the last attempt broke off before the client saw any of it. It is relayed if
-    /// no other attempt follows.
-    broke_off: bool,
     /// Output tokens at which the reservation is checked next.
     top_up_at: u64,
     pub status: u16,
@@ -137,6 +136,8 @@ pub(super) struct RequestAccount {
     pub active: Option<ActiveRequest>,
     /// The client has disconnected, and the request goes on to learn its usage.
     pub is_client_gone: bool,
+    /// Its place among the requests that go on without a client.
+    completion: OnceLock<CompletionPermit>,
     /// Why the client gets an error, and the limit.
     refusal: OnceLock<(&'static str, Option<String>)>,
     /// The end to record unless a later step sets another one.
@@ -169,12 +170,12 @@ impl RequestAccount {
             attempts: 0,
             trail: AttemptTrail::default(),
             shows_attempts: false,
+            choice: chosen,
             prompt_estimate: Tokens::ZERO,
             reach: ReachedProviders::default(),
             reach_before: ReachedProviders::default(),
             in_attempt: false,
             abandoned: Vec::new(),
-            broke_off: false,
             top_up_at: TOP_UP_EVERY,
             status: 0,
             first_byte: None,
@@ -185,53 +186,17 @@ impl RequestAccount {
             is_noted: false,
             active: None,
             is_client_gone: false,
+            completion: OnceLock::new(),
             refusal: OnceLock::new(),
             end: EndReason::Shutdown,
         };
-        account.estimate_prompt(chosen);
+        account.estimate_prompt();
         account
-    }
-
-    fn estimate_prompt(&mut self, choice: usize) {
-        if let Some(candidate) = self.request.candidates.get(choice) {
-            let model = self.live.policy.model(candidate.model);
-            self.prompt_estimate = model.estimate.estimate(self.request.profile.prompt_bytes);
-        }
-    }
-
-    /// Moves the reservation to the limits of another upstream choice. Returns
-    /// false if one of them has no room. The request then reserves nothing of
-    /// any choice's own limits, and may try the next choice.
-    pub(super) fn move_to(&mut self, choice: usize) -> bool {
-        let Some(candidate) = self.request.candidates.get(choice) else {
-            return false;
-        };
-        let Some(reservation) = &mut self.reservation else {
-            return false;
-        };
-        let now = self.services.clock.now();
-        let key = &self.request.caller.key;
-        let reached = std::mem::take(&mut self.reach.here);
-        let moved = reservation.move_to(&self.live.policy, key, candidate, reached, now);
-        let governance = self.services.metrics.governance();
-        for would in reservation.take_shadowed() {
-            governance.shadow_refused(would.scope, would.unit);
-        }
-        if let Err(rejection) = &moved {
-            tracing::debug!(record_id = %self.origin.record_id, limit = %rejection.limit_label(),
-                "an upstream choice is skipped: a limit has no room");
-            return false;
-        }
-        self.estimate_prompt(choice);
-        true
     }
 
     /// Records the start of an attempt. The provider counts as reached unless
     /// it turns out that nothing was sent.
     pub(super) fn begin_attempt(&mut self, served: AttemptTarget) {
-        if std::mem::take(&mut self.broke_off) {
-            self.charge_abandoned(EndReason::UpstreamError);
-        }
         self.attempts += 1;
         self.trail.begin(&served);
         self.reach_before = self.reach;
@@ -260,10 +225,11 @@ impl RequestAccount {
         self.charge_abandoned(EndReason::Timeout);
     }
 
-    /// Records an attempt whose response broke off before the client saw any of it.
+    /// Records an attempt whose response broke off before the client saw any of it. The provider
+    /// may bill the prompt.
     pub(super) fn on_broken_response(&mut self) {
         self.on_failure(true);
-        self.broke_off = true;
+        self.charge_abandoned(EndReason::UpstreamError);
     }
 
     /// Records why the client gets an error, for the access log.
@@ -288,48 +254,6 @@ impl RequestAccount {
         abandoned.any(|attempt| attempt.end == EndReason::Timeout)
     }
 
-    /// Raises the reservation of a stream whose output exceeds the prediction.
-    /// Returns at once until enough output has passed since the last check.
-    pub(super) fn top_up(&mut self) {
-        let Some(meter) = self.meter.as_ref().filter(|_| !self.is_media()) else {
-            return;
-        };
-        let seen = meter.output_tokens();
-        if seen < self.top_up_at {
-            return;
-        }
-        self.top_up_at = seen.saturating_add(TOP_UP_EVERY);
-        let (Some(served), Some(reservation)) = (&self.served, &mut self.reservation) else {
-            return;
-        };
-        let model = served.model();
-        let profile = &self.request.profile;
-        let predicted = self
-            .services
-            .predictor
-            .predict(&self.request.caller.key.name, &model.name);
-        let answers = profile.answers.max(1);
-        let likely = profile
-            .likely_output(model, predicted)
-            .saturating_mul(answers);
-        let most = profile.most_output(model).saturating_mul(answers);
-        // A response that exceeds its prediction is assumed to last until the
-        // next check, but not past its bound.
-        let output = likely.max(self.top_up_at).min(most.max(seen));
-        let mut usage = meter.partial(self.prompt_estimate);
-        usage.output = usage
-            .output
-            .max(output.saturating_sub(usage.answer() - usage.output));
-        let cost = model.price.cost(&usage, profile.terms.as_terms());
-        let now = self.services.clock.now();
-        // A strict reservation that cannot grow stays as it is: it covers the
-        // longest response, and settlement books the actual usage in any case.
-        if let Err(rejection) = reservation.top_up(usage.counted_tokens(), cost, now) {
-            tracing::debug!(record_id = %self.origin.record_id, limit = %rejection.limit_label(),
-                "a strict limit has no room for a longer response");
-        }
-    }
-
     /// The open reservation, for the rate limit headers.
     pub(super) fn reservation(&self) -> Option<&Reservation> {
         self.reservation.as_ref()
@@ -347,6 +271,7 @@ impl RequestAccount {
             return;
         };
         let now = self.services.clock.now();
+        self.withdraw_if_relayed(&mut reservation);
         if !self.reach.here {
             reservation.leave_choice(false, now);
         }
