@@ -147,8 +147,8 @@ async fn decide(
             Ok(admitted) => break admitted,
             Err(rejection) => rejection,
         };
-        if !waiter.wait(&caller.key.name, &rejection).await {
-            return Err(admission.refusal(&rejection));
+        if let Err(error) = waiter.wait(&caller.key.name, &rejection).await {
+            return Err(error.add_to(admission.refusal(&rejection)));
         }
         if !admission.is_current() {
             return Ok(None);

@@ -10,6 +10,7 @@ use policy::{OnTight, Rejection};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use super::error_reply::ErrorReply;
 use crate::telemetry::metrics::Metrics;
 
 /// The requests that wait, by limit.
@@ -39,6 +40,14 @@ pub(super) struct Waiter<'a> {
     metrics: &'a Metrics,
     until: Option<Instant>,
     place: Option<QueuePlace<'a>>,
+}
+
+/// Why a request does not wait for a limit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum WaitError {
+    NoQueue,
+    Full,
+    TimedOut,
 }
 
 /// The place of a request in a queue.
@@ -199,23 +208,40 @@ impl<'a> Waiter<'a> {
         }
     }
 
-    /// Waits until the request may try again. Returns false if the rejection is final: its limit has
-    /// no queue, the queue is full, or the request has waited too long.
-    pub(super) async fn wait(&mut self, key: &Arc<str>, rejection: &Rejection) -> bool {
+    /// Waits until the request may try again. After an error, the rejection is final.
+    pub(super) async fn wait(
+        &mut self,
+        key: &Arc<str>,
+        rejection: &Rejection,
+    ) -> Result<(), WaitError> {
         let OnTight::Queue(queue) = rejection.on_tight else {
-            return false;
+            return Err(WaitError::NoQueue);
         };
         let (limit, before) = (rejection.limit_label(), self.place.take());
-        let Some(mut place) = self.queues.enter(limit, key, queue.max, before) else {
-            return false;
-        };
+        let place = self.queues.enter(limit, key, queue.max, before);
+        let mut place = place.ok_or(WaitError::Full)?;
         let until = *self
             .until
             .get_or_insert_with(|| Instant::now() + queue.timeout);
         let _waits = self.metrics.queued();
-        let has_turn = tokio::time::timeout_at(until, place.turn()).await.is_ok();
-        self.place = has_turn.then_some(place);
-        has_turn
+        let turn = tokio::time::timeout_at(until, place.turn()).await;
+        turn.map_err(|_| WaitError::TimedOut)?;
+        self.place = Some(place);
+        Ok(())
+    }
+}
+
+// === impl WaitError ===
+
+impl WaitError {
+    /// Adds the reason to the refusal of the limit.
+    pub(super) fn add_to(self, mut reply: ErrorReply) -> ErrorReply {
+        reply.message.push_str(match self {
+            Self::NoQueue => "",
+            Self::Full => "; its queue is full",
+            Self::TimedOut => "; the request has timed out in its queue",
+        });
+        reply
     }
 }
 

@@ -150,6 +150,34 @@ fn a_request_waits_no_longer_than_the_queue_allows() {
         refused.header("x-tyr-limit"),
         Some("virtual_key/demo/concurrent")
     );
+    let text = refused.text();
+    assert!(text.contains("has timed out in its queue"), "{text}");
+}
+
+#[test]
+fn requests_without_a_client_leave_room_for_others() {
+    let (upstream, allow) = held();
+    let conf = Conf::for_upstream(upstream.address)
+        .limited("budgets: [{limit_usd: 100, every: 1d, enforcement: strict}]")
+        .server("max_requests: 2");
+    let node = Node::start(&conf);
+    let mut sent = 0;
+    for round in 1..=2 {
+        let clients = [send(&node, KEY), send(&node, KEY)];
+        sent += 2;
+        eventually("both run", || (upstream.count() == sent).then_some(()));
+        clients.into_iter().for_each(Connection::leave);
+        // One is cancelled.
+        node.records_exactly(sent - 1);
+        let mut next = send(&node, KEY);
+        sent += 1;
+        eventually("it runs", || (upstream.count() == sent).then_some(()));
+        (0..3).for_each(|_| allow.send(()).unwrap());
+        assert_eq!(next.answer().status(), 200);
+        let records = node.records_exactly(sent);
+        let cancelled = records.iter().filter(|record| record.output == 0);
+        assert_eq!(cancelled.count(), round, "{records:?}");
+    }
 }
 
 #[test]

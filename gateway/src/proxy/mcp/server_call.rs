@@ -189,12 +189,12 @@ impl ServerCall {
                 Ok(admitted) => break (context, price, admitted),
                 Err(rejection) => rejection,
             };
-            if !waiter.wait(&context.caller.key.name, &rejection).await {
+            if let Err(error) = waiter.wait(&context.caller.key.name, &rejection).await {
                 governance.limit_refused(rejection.scope, rejection.unit);
                 let (status, now) = (context.live.budget_status, services.clock.now());
                 let reply =
                     ErrorReply::from_rejection(&rejection, status, ClientProtocol::OpenAi, now);
-                return Err(context.refuse(&name, &reply));
+                return Err(context.refuse(&name, &error.add_to(reply)));
             }
         };
         for would in &admitted.shadowed {
