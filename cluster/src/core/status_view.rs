@@ -1,6 +1,6 @@
 //! Builds the [`ClusterView`]: the members, problems, limits and counters that this node sees.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Core, Now};
 use crate::core::counter_sync::tracked_counter::TrackedCounter;
@@ -25,7 +25,7 @@ const SKEW_MS: u64 = 100;
 
 /// Amounts by counter and epoch.
 #[cfg(test)]
-type CountedOf = std::collections::BTreeMap<(String, i64), u64>;
+type CountedOf = BTreeMap<(String, i64), u64>;
 
 impl Core {
     /// Returns the cluster as this node sees it.
@@ -96,10 +96,22 @@ impl Core {
     }
 
     fn member_views(&self, now: Now) -> Vec<MemberView> {
+        let live = self.live_peers().map(|member| &member.identity);
+        let live: BTreeMap<&str, NodeKey> = live
+            .chain([self.membership.me()])
+            .map(|identity| (identity.name.as_str(), identity.node))
+            .collect();
+        // A node with a new data folder has a new key. Its old one would look like a failed node.
+        let is_replaced = |member: &Member| {
+            let key = live.get(member.identity.name.as_str());
+            matches!(member.state, MemberState::Down | MemberState::Left)
+                && key.is_some_and(|key| *key != member.identity.node)
+        };
         let mut members = vec![self.view_of_me()];
         members.extend(
             self.membership
                 .members()
+                .filter(|member| !is_replaced(member))
                 .take(VIEW_MEMBERS - 1)
                 .map(|member| self.view_of(member, now)),
         );

@@ -43,6 +43,10 @@ fn a_node_with_an_empty_folder_learns_all_from_the_others() {
     eventually("the node is whole", || {
         (readiness(joined) == (200, Vec::new())).then_some(())
     });
+    eventually("its former key is not listed", || {
+        let status = fleet.nodes[0].admin("GET", "/api/cluster").json();
+        (status["members"].as_array()?.len() == 3).then_some(())
+    });
 }
 
 #[test]
