@@ -301,6 +301,12 @@ impl Node {
                 "usage records lost: the node stopped while disk and store were unavailable"
             );
         }
+        if status.waiting_bytes > 0 {
+            tracing::warn!(
+                waiting_bytes = status.waiting_bytes,
+                "the store lacks usage records; keep server.data_dir for the next start"
+            );
+        }
         tracing::info!(
             stored = status.records_stored,
             waiting_bytes = status.waiting_bytes,
