@@ -198,8 +198,10 @@ impl Rejection {
             None => f.write_str("other nodes, which hold the rest, are unreachable")?,
         }
         write_since(since, f)?;
-        if let Some(rights) = &self.unreachable {
-            write!(f, "; that returns by {}", rights.until)?;
+        match self.unreachable.as_ref().map(|rights| rights.until) {
+            Some(Some(until)) => write!(f, "; that returns by {until}")?,
+            Some(None) => f.write_str("; that returns when the nodes reach each other")?,
+            None => {}
         }
         f.write_str("; retry on another node")
     }

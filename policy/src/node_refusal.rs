@@ -46,8 +46,8 @@ pub struct UnreachableRights {
     pub nodes: String,
     /// How much of the limit they may still use, in its unit.
     pub amount: u64,
-    /// When that returns to the other nodes, if they stay away.
-    pub until: Timestamp,
+    /// When that returns to the other nodes, if they stay away. `None`: no time is known.
+    pub until: Option<Timestamp>,
     /// Since when they hold most of what is left, so that other nodes have little to give.
     pub most_since: Option<Timestamp>,
 }

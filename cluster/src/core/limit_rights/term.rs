@@ -85,6 +85,25 @@ impl Term {
         now < self.returns_at && self.from.0 <= now.0.saturating_add(ahead)
     }
 
+    /// Returns when the others can use what a node holds that stays away. `None` if that needs its
+    /// removal from the assignment, and there is no time for it.
+    pub(crate) fn return_from_absent(
+        &self,
+        id: &CounterId,
+        removed_at: Option<Timestamp>,
+    ) -> Option<Timestamp> {
+        match (is_sliding(id), id.is_long()) {
+            (false, false) => Some(self.until),
+            (false, true) => Some(removed_at.map_or(self.until, |at| at.min(self.until))),
+            (true, true) => removed_at,
+            // The end of a term returns only what the node was given, not its share.
+            (true, false) => {
+                let share_at = removed_at?.0.saturating_add(window_ms(id)?);
+                Some(self.returns_at.max(Timestamp(share_at)))
+            }
+        }
+    }
+
     /// Returns true if the term has begun on no node, although clocks differ.
     pub(crate) fn is_future(&self, now: Timestamp) -> bool {
         now.0.saturating_add(SKEW_MS) < self.from.0
@@ -158,6 +177,23 @@ mod tests {
             ] {
                 assert_eq!(term.is_blocked(Timestamp(at)), is_blocked, "{window} {at}");
             }
+        }
+    }
+
+    #[test]
+    fn the_share_of_a_sliding_window_returns_only_after_a_removal() {
+        let removed_at = Timestamp(NOW.0 + 630_000);
+        for (window, with_removal, without) in [
+            ("1m/fixed", Some(60), Some(60)),
+            ("1d/calendar", Some(630), Some(57_600)),
+            ("1m/sliding", Some(692), None),
+            ("1d/sliding", Some(630), None),
+        ] {
+            let text = format!("team/a/requests/{window}");
+            let (term, id) = (term(&text).unwrap(), text.parse().unwrap());
+            let seconds = |at| Some(term.return_from_absent(&id, at)?.since(NOW).as_secs());
+            let found = (seconds(Some(removed_at)), seconds(None));
+            assert_eq!(found, (with_removal, without), "{window}");
         }
     }
 

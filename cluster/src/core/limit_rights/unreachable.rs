@@ -8,6 +8,7 @@ use policy::{Counter, Timestamp, UnreachableRights};
 use super::balance::Holder;
 use super::term::Term;
 use crate::cell::Slot;
+use crate::core::heartbeats::state::STALE;
 use crate::core::{Core, Now};
 use crate::origin::NodeKey;
 
@@ -43,12 +44,10 @@ impl Core {
             (0, more) => nodes = format!("{more} nodes"),
             (_, more) => nodes.push_str(&format!(" and {more} more")),
         }
-        let returns_at = unreachable
+        let returns_at: Option<Vec<Timestamp>> = unreachable
             .iter()
-            .map(|holder| match counter.id().is_long() {
-                true => self.removed_at(holder.node, now).min(term.returns_at),
-                false => term.returns_at,
-            });
+            .map(|holder| term.return_from_absent(counter.id(), self.removed_at(holder.node, now)))
+            .collect();
         let free = |is_reachable: bool| {
             let holders = holders.iter().filter(|it| it.reachable == is_reachable);
             holders.fold(0, |sum: u64, holder| sum.saturating_add(holder.free))
@@ -65,7 +64,7 @@ impl Core {
             nodes,
             amount: free(false),
             most_since: has_little.then_some(heard),
-            until: returns_at.max().unwrap_or(term.returns_at),
+            until: returns_at.and_then(|times| times.into_iter().max()),
         }));
     }
 
@@ -106,9 +105,12 @@ impl Core {
         )
     }
 
-    /// Returns when the others remove a node, if it stays away.
-    fn removed_at(&self, node: NodeKey, now: Now) -> Timestamp {
+    /// Returns when the others remove a node, if it stays away. `None` while the store is away, or
+    /// still gets the heartbeats of that node.
+    fn removed_at(&self, node: NodeKey, now: Now) -> Option<Timestamp> {
+        let (age, _) = self.heartbeats.age(node, now.mono)?;
         let left = self.time_to_removal(&[node], now.mono);
-        now.wall.plus(Duration::from_secs(left.as_secs() + 1))
+        let at = now.wall.plus(Duration::from_secs(left.as_secs() + 1));
+        (self.store_sync.is_ok() && age >= STALE).then_some(at)
     }
 }

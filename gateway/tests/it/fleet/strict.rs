@@ -137,7 +137,8 @@ fn a_node_that_is_cut_off_names_the_nodes_with_the_rest() {
         .any(|name| text.contains(name));
     assert!(named, "{text}");
     assert!(text.contains(" of the rest) since"), "{text}");
-    assert!(text.contains("that returns by"), "{text}");
+    // They still reach Postgres, so they keep their shares of a sliding window.
+    assert!(text.contains("when the nodes reach each other"), "{text}");
 }
 
 /// The same for money, judged by what the provider served: requests of three prices, all at once.

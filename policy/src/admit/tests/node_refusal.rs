@@ -107,7 +107,7 @@ fn a_strict_limit_names_this_nodes_part() {
                 nodes: "eu-2, eu-3".to_owned(),
                 amount,
                 most_since: None,
-                until: Timestamp(SINCE.0 + 3_600_000),
+                until: Some(Timestamp(SINCE.0 + 3_600_000)),
             }));
         }
     };
@@ -162,6 +162,16 @@ fn a_strict_limit_whose_use_is_unknown_names_what_ends_that() {
 }
 
 #[test]
+fn a_node_whose_share_has_expired_is_not_promised_rights_in_a_second() {
+    let table = Arc::new(CounterTable::tracking());
+    let world = World::with(&table, &[("key", &["3 requests/1h strict"])], |_| {});
+    table.divide(StrictDivision::even(3, 0));
+    table.set_shares_valid_until(NOW);
+    let refusal = rejected(world.ask(&demand())).node_refusal;
+    assert_eq!(refusal, Some(NodeRefusal::UnknownUsage { since: None }));
+}
+
+#[test]
 fn a_dead_node_that_holds_most_of_the_rest_is_unreachable() {
     let table = Arc::new(CounterTable::tracking());
     let world = World::with(&table, &[("key", &["3 requests/1h strict"])], |_| {});
@@ -177,7 +187,7 @@ fn a_dead_node_that_holds_most_of_the_rest_is_unreachable() {
         let rights = UnreachableRights {
             nodes: "eu-3".to_owned(),
             amount: 2,
-            until: NOW,
+            until: Some(NOW),
             most_since,
         };
         table.counter(&id).set_unreachable_rights(Some(rights));

@@ -201,9 +201,7 @@ impl Division {
             StrictDivision::Unknown => return Some(0),
             StrictDivision::Shares(shares) => shares,
         };
-        let valid_until = Timestamp(self.valid_until.load(Ordering::Relaxed));
-        // A period that began earlier is not divided anew.
-        if now >= valid_until && (id.slides() || id.window_began(now) >= valid_until) {
+        if self.has_expired(id, now) {
             return Some(0);
         }
         // Requests in flight end with the process.
@@ -216,6 +214,13 @@ impl Division {
             Some(rank) => shares.share_of(id, limit, rank, now),
         };
         Some(shares.iter().map(of).min().unwrap_or(0))
+    }
+
+    /// Returns true if the lease of this node's share does not cover the window at `now`.
+    pub(super) fn has_expired(&self, id: &CounterId, now: Timestamp) -> bool {
+        let valid_until = Timestamp(self.valid_until.load(Ordering::Relaxed));
+        // A period that began earlier is not divided anew.
+        now >= valid_until && (id.slides() || id.window_began(now) >= valid_until)
     }
 
     /// Among how many nodes limits are divided; `None` while their usage is unknown.

@@ -143,10 +143,12 @@ impl Counter {
         let since = tracker.and_then(|tracker| tracker.unreachable_since());
         if let Some(part) = self.share(bound, now) {
             let nodes = tracker.and_then(|tracker| tracker.division.nodes());
+            let has_expired = tracker.is_some_and(|it| it.division.has_expired(&self.id, now));
             return Some(match nodes {
                 None => NodeRefusal::UnknownUsage { since },
                 Some(_) if self.is_reserved_for_handover(spare) => NodeRefusal::Handover,
                 Some(nodes) if !self.can_move_rights() => NodeRefusal::StrictShare { part, nodes },
+                Some(_) if has_expired => NodeRefusal::UnknownUsage { since },
                 Some(_) if since.is_none() && self.blocked_rights() > spare => {
                     NodeRefusal::BlockedRights
                 }
