@@ -14,7 +14,8 @@ PROMTOOL = ROOT / ".cache/prometheus/usr/bin/promtool"
 def expressions() -> list[str]:
     """Returns all queries of the dashboard."""
     panels = json.loads(DASHBOARD.read_text())["panels"]
-    queries = [target["expr"] for panel in panels for target in panel["targets"]]
+    targets = [target for panel in panels for target in panel.get("targets", [])]
+    queries = [target["expr"] for target in targets]
     return [query.replace("$__rate_interval", "5m") for query in queries]
 
 
