@@ -81,6 +81,11 @@ pub(super) enum Operation {
         node: usize,
         keeps_key: bool,
     },
+    /// A node that is stopped gets a new name, or exchanges its name with another stopped one.
+    Rename {
+        node: usize,
+        exchanges: bool,
+    },
     /// It tells the others, serves what it has, and goes.
     Leave {
         node: usize,

@@ -40,12 +40,25 @@ impl CounterSync {
             let runs: Vec<Origin> = runs.filter(|run| !self.is_past(*run)).collect();
             self.predecessors.insert(origin);
             for run in runs {
-                self.count_as_own(run, now);
+                self.attribute(run, true, now);
             }
         }
     }
 
-    fn count_as_own(&mut self, origin: Origin, now: Timestamp) {
+    /// Stops counting the runs with this key as this node's own.
+    fn remove_predecessor(&mut self, key: NodeKey, now: Timestamp) {
+        let runs = self.store.origins().map(|(run, _)| run);
+        let runs: Vec<Origin> = runs
+            .filter(|run| run.node == key && self.is_past(*run))
+            .collect();
+        self.predecessors.retain(|run| run.node != key);
+        for run in runs {
+            self.attribute(run, false, now);
+        }
+    }
+
+    /// Moves the usage of a run from the other nodes to this one, or back.
+    fn attribute(&mut self, origin: Origin, is_own: bool, now: Timestamp) {
         let counts = self.holds_count(origin);
         let Some(cells) = self.store.origin(origin) else {
             return;
@@ -55,8 +68,8 @@ impl CounterSync {
             slots.insert(slot);
             let amount = counted(state.amounts(), counts);
             if let Some(tracked) = self.counters.at_mut(slot) {
-                tracked.update_remote(false, epoch, amount, 0, now);
-                tracked.update_remote(true, epoch, 0, amount, now);
+                tracked.update_remote(!is_own, epoch, amount, 0, now);
+                tracked.update_remote(is_own, epoch, 0, amount, now);
                 self.stale.insert(slot);
             }
         }
@@ -173,8 +186,14 @@ impl Core {
         let origins: BTreeSet<Origin> = rows
             .map(|row| row.origin)
             .chain(members.map(Member::origin))
+            .filter(|run| !self.is_key_of_other(run.node))
             .collect();
         self.counter_sync
             .add_predecessors(origins.into_iter(), now.wall);
+        for key in self.counter_sync.own_keys() {
+            if self.is_key_of_other(key) {
+                self.counter_sync.remove_predecessor(key, now.wall);
+            }
+        }
     }
 }

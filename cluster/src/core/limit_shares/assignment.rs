@@ -136,7 +136,8 @@ impl Assignment {
                 is_bounded: is_bounded && node.fewest > 1,
             });
         }
-        next.add(live);
+        next.rename_reservations(live);
+        next.add(live, &self.nodes);
         let same = |(left, right): (&AssignedNode, &AssignedNode)| left.is_same(right);
         if next.nodes.len() == self.nodes.len() && next.nodes.iter().zip(&self.nodes).all(same) {
             return None;
@@ -228,7 +229,20 @@ impl Assignment {
         })
     }
 
-    fn add(&mut self, live: &BTreeMap<String, NodeKey>) {
+    /// A node that was removed may come back with its data folder under a new name.
+    fn rename_reservations(&mut self, live: &BTreeMap<String, NodeKey>) {
+        let is_listed = |name: &String| self.nodes.iter().any(|node| node.name == *name);
+        for (name, key) in live.iter().filter(|(name, _)| !is_listed(name)) {
+            for reserved in &mut self.reserved {
+                if reserved.keys.first() == Some(key) && !is_listed(&reserved.name) {
+                    reserved.name.clone_from(name);
+                }
+            }
+        }
+    }
+
+    /// Lists each live node with its key. `before`: the nodes of the preceding assignment.
+    fn add(&mut self, live: &BTreeMap<String, NodeKey>, before: &[AssignedNode]) {
         for (name, key) in live {
             match self.nodes.iter_mut().find(|node| node.name == *name) {
                 Some(node) if node.keys.first() != Some(key) => {
@@ -238,9 +252,12 @@ impl Assignment {
                 }
                 Some(_) => {}
                 None => {
-                    // A node that was removed answers for what it used with its earlier keys.
+                    // A node that was removed or renamed answers for what it used with its earlier keys.
                     let removed = self.reserved.iter().rfind(|it| it.name == *name);
-                    let earlier = removed.into_iter().flat_map(|removed| &removed.keys);
+                    let renamed = before.iter().find(|it| it.keys.first() == Some(key));
+                    let renamed = renamed.filter(|it| !live.contains_key(&it.name));
+                    let earlier = removed.map(|it| &it.keys).or(renamed.map(|it| &it.keys));
+                    let earlier = earlier.into_iter().flatten();
                     let keys = std::iter::once(key).chain(earlier.filter(|known| *known != key));
                     let keys = keys.copied().take(MOST_KEYS).collect();
                     let name = name.clone();
@@ -248,6 +265,14 @@ impl Assignment {
                     self.nodes.push(AssignedNode { name, keys, fewest });
                 }
             }
+        }
+        // What was used and given under a key goes with its data folder.
+        for node in &mut self.nodes {
+            let is_of_other = |key: &NodeKey| {
+                let mut live = live.iter();
+                live.any(|(name, its)| its == key && *name != node.name)
+            };
+            node.keys.retain(|key| !is_of_other(key));
         }
         self.nodes.sort_by(|left, right| left.name.cmp(&right.name));
     }

@@ -112,12 +112,24 @@ impl Core {
         let Some(assigned) = nodes.find(|node| node.name == self.config.name) else {
             return;
         };
-        // A folder may be in use under another name.
-        let is_unused = |key: &&NodeKey| self.live_peers().all(|peer| peer.identity.node != **key);
         let boot = self.config.me.boot;
-        let keys = assigned.keys.iter().filter(is_unused);
+        let keys = assigned
+            .keys
+            .iter()
+            .filter(|key| !self.is_key_of_other(**key));
         let runs: Vec<Origin> = keys.map(|&node| Origin { node, boot }).collect();
         self.counter_sync.add_predecessors(runs.into_iter(), now);
+    }
+
+    /// Returns true if the data folder with this key is in use under another name than this node's.
+    pub(in crate::core) fn is_key_of_other(&self, key: NodeKey) -> bool {
+        let is_other = |name: &String| *name != self.config.name;
+        let mut peers = self.live_peers().map(|peer| &peer.identity);
+        let assignment = self.limit_shares.assignment.as_ref();
+        let assigned = assignment.and_then(|assignment| assignment.by_key(key));
+        key != self.config.me.node
+            && (peers.any(|peer| peer.node == key && is_other(&peer.name))
+                || assigned.is_some_and(|(_, node)| is_other(&node.name)))
     }
 
     /// What a node forfeits depends on the limit, which the others may learn only from a request.

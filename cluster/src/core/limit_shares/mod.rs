@@ -10,6 +10,7 @@
 mod assignment;
 mod earlier_runs;
 mod old_nodes;
+mod presence;
 
 #[cfg(test)]
 mod tests;
@@ -19,7 +20,7 @@ use std::time::Duration;
 
 use policy::{CounterId, EvenShares, StrictDivision, Timestamp};
 
-pub(in crate::core) use self::assignment::{AssignedNode, Assignment, LostFolder, Presence};
+pub(in crate::core) use self::assignment::{AssignedNode, Assignment, LostFolder};
 use crate::cell::GRACE_MS;
 use crate::core::counter_sync::rights::Confirmation;
 use crate::core::leader_task::outcome_tracker::OutcomeStatus;
@@ -28,9 +29,6 @@ use crate::core::peer_links::peer::{Peer, PeerLink};
 use crate::core::{Core, Now, StoreRequest};
 use crate::message::{CAP_RIGHTS, Frame, Outcome};
 use crate::origin::NodeKey;
-
-/// How much longer than a lease the others wait.
-const MARGIN: Duration = Duration::from_secs(30);
 
 /// How long a share is valid while the store is away and all nodes are reachable, in leases.
 const WITHOUT_STORE: u32 = 6;
@@ -492,72 +490,6 @@ impl Core {
             self.send_all(&Frame::Outcome(outcome), None);
             self.read_assignment(self.ticked);
         }
-    }
-
-    /// Returns how long the others still wait for a node that is away before they remove it.
-    pub(super) fn time_to_removal(&self, keys: &[NodeKey], now: Duration) -> Duration {
-        let silent = now.saturating_sub(self.heard_at(keys).unwrap_or_default());
-        (self.config.share_lease + self.removal_margin()).saturating_sub(silent)
-    }
-
-    fn removal_margin(&self) -> Duration {
-        MARGIN.min(self.config.share_lease)
-    }
-
-    fn presence(
-        &self,
-        node: &AssignedNode,
-        live: &BTreeMap<String, NodeKey>,
-        now: Duration,
-    ) -> Presence {
-        if live.contains_key(&node.name) {
-            return Presence::Live;
-        }
-        let Some((_, departed)) = self.newest_heartbeat(node, now) else {
-            return Presence::Unreachable;
-        };
-        if !departed {
-            return match self.is_expired(node, now) {
-                true => Presence::Expired,
-                false => Presence::Unreachable,
-            };
-        }
-        // A new node, which may be the replacement, has no share until the others are removed.
-        let (assignment, in_force) = (&self.limit_shares.assignment, self.limit_shares.in_force);
-        let is_new = |name: &String| assignment.iter().any(|it| it.is_newcomer(name, in_force));
-        let may_wait = !live.keys().any(is_new);
-        // Nodes that are away are removed together. One that is still awaited could not confirm the
-        // change, and until then no node would have the share of this one, not even itself.
-        let is_awaited = |other: &AssignedNode| match self.newest_heartbeat(other, now) {
-            Some((age, true)) => may_wait && age < RETURNS_WITHIN,
-            Some(_) => !self.is_expired(other, now),
-            None => false,
-        };
-        let others = assignment.iter().flat_map(|assignment| &assignment.nodes);
-        let (running, away): (Vec<_>, Vec<_>) = others.partition(|it| live.contains_key(&it.name));
-        // Without any node that could return the rights, there is nothing to wait for.
-        match !running.is_empty() && away.into_iter().any(is_awaited) {
-            true => Presence::Unreachable,
-            false => Presence::Departed,
-        }
-    }
-
-    /// Returns the age of a node's last heartbeat, and true if it has shut down then.
-    fn newest_heartbeat(&self, node: &AssignedNode, now: Duration) -> Option<(Duration, bool)> {
-        let keys = node.keys.iter();
-        keys.filter_map(|key| self.heartbeats.age(*key, now)).min()
-    }
-
-    /// Returns true if the lease of a node has certainly ended.
-    fn is_expired(&self, node: &AssignedNode, now: Duration) -> bool {
-        let lease = match self.is_assigned() {
-            true => self.config.share_lease,
-            // The node may hear others that this one does not know.
-            false => self.config.share_lease * WITHOUT_STORE,
-        } + self.removal_margin();
-        let silent = now.saturating_sub(self.heard_at(&node.keys).unwrap_or_default());
-        let heartbeat = self.newest_heartbeat(node, now);
-        heartbeat.is_some_and(|(age, _)| age >= lease) && silent >= lease
     }
 
     /// Returns true if every node knows that this one has a share.

@@ -6,6 +6,7 @@ mod lost_nodes;
 mod outage;
 mod parts;
 mod quotas;
+mod renames;
 mod strict;
 mod strict_service;
 

@@ -26,7 +26,7 @@ fn served(scenario: Scenario, from: Duration, until: Duration) -> (u64, u64) {
     served_by(&mut World::new(scenario), from, until)
 }
 
-fn served_by(world: &mut World, from: Duration, until: Duration) -> (u64, u64) {
+pub(super) fn served_by(world: &mut World, from: Duration, until: Duration) -> (u64, u64) {
     world.run_until(from);
     let before = (world.observations.refused, world.observations.admitted);
     world.run_until(until);

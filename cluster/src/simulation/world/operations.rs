@@ -19,6 +19,7 @@ impl World {
         match operation {
             Operation::Crash { node, with_host } => self.crash(node, with_host),
             Operation::Start { node, keeps_key } => self.start(node, keeps_key),
+            Operation::Rename { node, exchanges } => self.rename(node, exchanges),
             Operation::Leave { node } => self.leave(node),
             Operation::Pause { node, lasts } => self.pause(node, lasts),
             Operation::StepClock { node, by_ms } => {
@@ -90,6 +91,19 @@ impl World {
             network_conditions.loss = 0.0;
         }
         self.paths.set_network_conditions(network_conditions);
+    }
+
+    fn rename(&mut self, node: usize, exchanges: bool) {
+        let is_stopped = |node: &usize| self.nodes[*node].process.is_none();
+        let mut others = (0..self.nodes.len()).filter(|other| *other != node);
+        match others.find(is_stopped).filter(|_| exchanges) {
+            _ if !is_stopped(&node) => {}
+            Some(other) => {
+                let name = self.nodes[other].name.clone();
+                self.nodes[other].name = std::mem::replace(&mut self.nodes[node].name, name);
+            }
+            None => self.nodes[node].name = format!("node-{:x}", self.rng.next()),
+        }
     }
 
     fn start(&mut self, node: usize, keeps_key: bool) {
