@@ -199,7 +199,7 @@ impl Core {
             .iter()
             .map(|node| {
                 let link = node.keys.first().and_then(|key| self.link(*key));
-                match node.name == self.config.name {
+                match node.name == self.assigned_name() {
                     true => self.durable_version(),
                     false => link.map_or(0, |link| head.saturating_sub(link.sync.unacked(head))),
                 }

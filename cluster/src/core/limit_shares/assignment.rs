@@ -117,11 +117,13 @@ impl Assignment {
         now: Timestamp,
     ) -> Option<Self> {
         let mut next = self.clone();
+        next.rename(live);
+        let current = next.clone();
         let count = self.nodes.len() as u64;
         for node in &mut next.nodes {
             node.fewest = node.fewest_among(count, settled);
         }
-        let is_bounded = self.knows_announcements(live, settled);
+        let is_bounded = current.knows_announcements(live, settled);
         next.nodes
             .retain(|node| presence(node) != Presence::Departed);
         for node in next
@@ -136,16 +138,16 @@ impl Assignment {
                 is_bounded: is_bounded && node.fewest > 1,
             });
         }
-        next.rename_reservations(live);
-        next.add(live, &self.nodes);
-        let same = |(left, right): (&AssignedNode, &AssignedNode)| left.is_same(right);
-        if next.nodes.len() == self.nodes.len() && next.nodes.iter().zip(&self.nodes).all(same) {
+        next.add(live);
+        // A new name can wait for absent nodes, which could not confirm it.
+        let are_all_live = next.nodes.iter().all(|it| live.contains_key(&it.name));
+        if next.has_nodes_of(self) || next.has_nodes_of(&current) && !are_all_live {
             return None;
         }
         // A node that is back has its share again, as soon as it knows.
         let is_back = |reserved: &Reservation| {
             let has_share = |assignment: &Self| assignment.place_of(&reserved.name).is_some();
-            settled && has_share(self) && has_share(&next)
+            settled && has_share(&current) && has_share(&next)
         };
         let over = |reserved: &Reservation| now.0.saturating_sub(reserved.until_ms) > RESERVED_MS;
         let kept = next.reserved.iter();
@@ -157,12 +159,12 @@ impl Assignment {
         let is_first = self.previous.is_none() && self.generation > 0;
         if settled || is_first {
             next.previous = Some(PreviousShares {
-                nodes: self.nodes.clone(),
+                nodes: current.nodes,
                 among: count,
             });
         } else if let Some(previous) = &mut next.previous {
             // Some nodes may know that all have confirmed this one.
-            let remains = |node: &AssignedNode| self.place_of(&node.name).is_some();
+            let remains = |node: &AssignedNode| current.place_of(&node.name).is_some();
             previous.nodes.retain(remains);
             previous.among = previous.among.max(count);
         }
@@ -229,20 +231,41 @@ impl Assignment {
         })
     }
 
-    /// A node that was removed may come back with its data folder under a new name.
-    fn rename_reservations(&mut self, live: &BTreeMap<String, NodeKey>) {
-        let is_listed = |name: &String| self.nodes.iter().any(|node| node.name == *name);
-        for (name, key) in live.iter().filter(|(name, _)| !is_listed(name)) {
-            for reserved in &mut self.reserved {
-                if reserved.keys.first() == Some(key) && !is_listed(&reserved.name) {
-                    reserved.name.clone_from(name);
-                }
+    fn has_nodes_of(&self, other: &Self) -> bool {
+        let is_listed = |node: &AssignedNode| self.nodes.iter().any(|it| it.is_same(node));
+        self.nodes.len() == other.nodes.len() && other.nodes.iter().all(is_listed)
+    }
+
+    /// Gives a node that runs with its data folder under a new name that name. Ranks stay as they are.
+    fn rename(&mut self, live: &BTreeMap<String, NodeKey>) {
+        for (name, key) in live {
+            let former = self.former_name(name, *key);
+            let Some(former) = former.filter(|it| !live.contains_key(*it)).cloned() else {
+                continue;
+            };
+            let previous = self.previous.iter_mut().flat_map(|it| &mut it.nodes);
+            let listed = self.nodes.iter_mut().chain(previous).map(|it| &mut it.name);
+            let reserved = self.reserved.iter_mut().map(|it| &mut it.name);
+            for old in listed.chain(reserved).filter(|it| **it == former) {
+                old.clone_from(name);
             }
         }
     }
 
-    /// Lists each live node with its key. `before`: the nodes of the preceding assignment.
-    fn add(&mut self, live: &BTreeMap<String, NodeKey>, before: &[AssignedNode]) {
+    /// Returns the name that this assignment has for a node that it does not know by its present one.
+    pub(crate) fn former_name(&self, name: &str, key: NodeKey) -> Option<&String> {
+        let previous = self.previous.iter().flat_map(|it| &it.nodes);
+        if self.nodes.iter().chain(previous).any(|it| it.name == name) {
+            return None;
+        }
+        let listed = self.nodes.iter().map(|it| (&it.name, &it.keys));
+        let mut all = listed.chain(self.lost().map(|it| (&it.name, &it.keys)));
+        let (former, _) = all.find(|(_, keys)| keys.first() == Some(&key))?;
+        Some(former).filter(|former| *former != name)
+    }
+
+    /// Lists each live node with its key.
+    fn add(&mut self, live: &BTreeMap<String, NodeKey>) {
         for (name, key) in live {
             match self.nodes.iter_mut().find(|node| node.name == *name) {
                 Some(node) if node.keys.first() != Some(key) => {
@@ -252,12 +275,9 @@ impl Assignment {
                 }
                 Some(_) => {}
                 None => {
-                    // A node that was removed or renamed answers for what it used with its earlier keys.
+                    // A node that was removed answers for what it used with its earlier keys.
                     let removed = self.reserved.iter().rfind(|it| it.name == *name);
-                    let renamed = before.iter().find(|it| it.keys.first() == Some(key));
-                    let renamed = renamed.filter(|it| !live.contains_key(&it.name));
-                    let earlier = removed.map(|it| &it.keys).or(renamed.map(|it| &it.keys));
-                    let earlier = earlier.into_iter().flatten();
+                    let earlier = removed.into_iter().flat_map(|removed| &removed.keys);
                     let keys = std::iter::once(key).chain(earlier.filter(|known| *known != key));
                     let keys = keys.copied().take(MOST_KEYS).collect();
                     let name = name.clone();

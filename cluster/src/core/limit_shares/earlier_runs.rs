@@ -109,7 +109,7 @@ impl Core {
     pub(super) fn adopt_earlier_keys(&mut self, now: Timestamp) {
         let assignment = self.limit_shares.assignment.iter();
         let mut nodes = assignment.flat_map(|assignment| &assignment.nodes);
-        let Some(assigned) = nodes.find(|node| node.name == self.config.name) else {
+        let Some(assigned) = nodes.find(|node| node.name == self.assigned_name()) else {
             return;
         };
         let boot = self.config.me.boot;
@@ -123,7 +123,7 @@ impl Core {
 
     /// Returns true if the data folder with this key is in use under another name than this node's.
     pub(in crate::core) fn is_key_of_other(&self, key: NodeKey) -> bool {
-        let is_other = |name: &String| *name != self.config.name;
+        let is_other = |name: &String| name != self.assigned_name();
         let mut peers = self.live_peers().map(|peer| &peer.identity);
         let assignment = self.limit_shares.assignment.as_ref();
         let assigned = assignment.and_then(|assignment| assignment.by_key(key));
@@ -150,7 +150,7 @@ impl Core {
         let running = self.ready.runs_for(now.mono).as_millis();
         let running = u64::try_from(running).unwrap_or(u64::MAX);
         let started = Timestamp(now.wall.0.saturating_sub(running));
-        let me = (self.config.name.as_str(), self.config.me.node);
+        let me = (self.assigned_name(), self.config.me.node);
         let may_be_killed = |key| self.counter_sync.may_be_killed(key);
         assignment.lost_folders_with([me], may_be_killed, self.limit_shares.in_force, started)
     }

@@ -195,10 +195,20 @@ impl Core {
         end.is_none_or(|end| end.0.saturating_add(grace) > now.0)
     }
 
+    /// Returns this node's name in the assignment. After a rename that is the former one, until the
+    /// next assignment is stored.
+    pub(super) fn assigned_name(&self) -> &str {
+        let (name, key) = (&self.config.name, self.config.me.node);
+        let assignment = self.limit_shares.assignment.as_ref();
+        let former = assignment.and_then(|assignment| assignment.former_name(name, key));
+        let is_unused = |former: &&String| self.live_peers().all(|it| it.identity.name != **former);
+        former.filter(is_unused).unwrap_or(name)
+    }
+
     /// Returns the shares that other nodes are assumed to have.
     pub(super) fn assigned_shares(&self) -> EvenShares {
         match &self.limit_shares.assignment {
-            Some(assignment) => assignment.shares(&self.config.name),
+            Some(assignment) => assignment.shares(self.assigned_name()),
             None => self.shares_of_known_nodes(),
         }
     }
@@ -210,7 +220,7 @@ impl Core {
         let me = self.counter_sync.own_keys();
         let mut shares = Vec::new();
         if let Some(assignment) = &self.limit_shares.assignment {
-            let mut assigned = assignment.shares(&self.config.name);
+            let mut assigned = assignment.shares(self.assigned_name());
             // An earlier run of this node has confirmed an assignment that this one does not know.
             let mut confirmations = self.counter_sync.confirmations();
             if confirmations
@@ -219,7 +229,7 @@ impl Core {
                 assigned.rank = None;
             }
             shares.push(assigned);
-            let previous = assignment.previous_shares(&self.config.name);
+            let previous = assignment.previous_shares(self.assigned_name());
             shares.extend(previous.filter(|_| !self.limit_shares.in_force));
         }
         let is_first = || {
@@ -402,7 +412,7 @@ impl Core {
         };
         if let Some(assignment) = &self.limit_shares.assignment {
             let others = assignment.nodes.iter();
-            let others = others.filter(|node| node.name != self.config.name);
+            let others = others.filter(|node| node.name != self.assigned_name());
             return others
                 .map(|node| node.keys.first().copied())
                 .try_fold(now, heard);
@@ -497,7 +507,7 @@ impl Core {
         let Some(assignment) = &self.limit_shares.assignment else {
             return false;
         };
-        let previous = assignment.previous_shares(&self.config.name);
+        let previous = assignment.previous_shares(self.assigned_name());
         self.limit_shares.in_force || previous.is_some_and(|shares| shares.rank.is_some())
     }
 
@@ -508,7 +518,8 @@ impl Core {
         };
         // Whoever was removed has a reservation until all know that it is back.
         let is_first = assignment.previous.is_none() && assignment.reserved.is_empty();
-        let is_new = assignment.lists_without_reservation(&self.config.name, self.config.me.node);
+        let is_new =
+            assignment.lists_without_reservation(self.assigned_name(), self.config.me.node);
         now < self.limit_shares.valid_until && (is_first || is_new || self.is_assigned())
     }
 }

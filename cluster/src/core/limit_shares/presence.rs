@@ -31,7 +31,7 @@ impl Core {
         if live.contains_key(&node.name) {
             return Presence::Live;
         }
-        // Its data folder runs under another name, so its process has ended and has lost nothing.
+        // Its data folder runs under the name of another listed node, so its process has ended and has lost nothing.
         if live.values().any(|key| node.keys.first() == Some(key)) {
             return Presence::Departed;
         }

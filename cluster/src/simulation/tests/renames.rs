@@ -5,7 +5,7 @@ use std::time::Duration;
 use policy::{Enforcement, WindowKind};
 
 use super::super::load::{LimitOwner, LimitSpec};
-use super::super::scenario::{Operation, Scenario};
+use super::super::scenario::{DatabaseHealth, Operation, Scenario};
 use super::super::world::World;
 use super::check_seeds;
 use super::strict::scenario_with;
@@ -71,6 +71,36 @@ fn simulation_of_a_renamed_node_leaves_the_limit_usable() {
             assert!(
                 refused * 20 < admitted,
                 "{nodes} at {back_at} s, {exchanges}, {every}: {refused}, {admitted}"
+            );
+        }
+    }
+}
+
+#[test]
+fn simulation_of_a_renamed_node_serves_before_the_next_assignment() {
+    let (node, keeps_key, with_host) = (0, true, true);
+    let (crash, leave) = (
+        Operation::Crash { node, with_host },
+        Operation::Leave { node },
+    );
+    for (fault, end) in [
+        (Operation::Database(DatabaseHealth::Down), crash),
+        (Operation::Database(DatabaseHealth::Down), leave.clone()),
+        (Operation::Crash { node: 2, with_host }, leave),
+    ] {
+        for (every, window) in [("1h", WindowKind::Sliding), ("1d", WindowKind::Fixed)] {
+            let mut scenario = turns(every, window);
+            scenario.share_lease = SECOND * 600;
+            scenario.operations = vec![
+                (SECOND * 15, fault.clone()),
+                (SECOND * 20, end.clone()),
+                (SECOND * 26, Operation::Start { node, keeps_key }),
+            ];
+            let mut world = World::new(with_renames(scenario, false));
+            let (refused, admitted) = served_by(&mut world, SECOND * 100, SECOND * 130);
+            assert!(
+                refused * 20 < admitted,
+                "{fault:?}, {end:?}, {every}: {refused}, {admitted}"
             );
         }
     }
