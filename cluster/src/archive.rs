@@ -83,8 +83,10 @@ fn append(folder: &Path, name: &str, text: &[u8]) -> io::Result<()> {
     fs::create_dir_all(folder)?;
     let mut options = OpenOptions::new();
     let mut file = options.append(true).create(true).open(folder.join(name))?;
-    file.write_all(text)?;
-    file.sync_data()
+    let length = file.metadata()?.len();
+    // On a full disk, the repetition would follow a part of a line.
+    let written = file.write_all(text).and_then(|()| file.sync_data());
+    written.inspect_err(|_| drop(file.set_len(length)))
 }
 
 fn line_of(row: &AuditRow) -> Value {
