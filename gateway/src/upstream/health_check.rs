@@ -145,6 +145,13 @@ impl HealthCheck for EndpointCheck {
         checked.or_err(ErrorType::ReadTimedout, "health check")?
     }
 
+    /// The subject of Pingora's log line about a failed check.
+    fn backend_summary(&self, target: &Backend) -> String {
+        let place = target.ext.get::<Place>().map_or(0, |place| place.0);
+        let endpoint = self.endpoints.get(place);
+        endpoint.map_or_else(String::new, |it| format!("endpoint {}", it.config.base_url))
+    }
+
     fn health_threshold(&self, success: bool) -> usize {
         if success { 1 } else { FAILURES }
     }

@@ -206,6 +206,7 @@ fn an_endpoint_whose_health_check_fails_gets_no_requests() {
     eventually("the failed check", || {
         (state(&node, &sick) == "failed").then_some(())
     });
+    node.await_log(&[&format!("{}/v1", sick.address), "becomes unhealthy"]);
     let used = |server: &Upstream| {
         let seen = server.seen();
         seen.iter().filter(|seen| seen.path != "/health").count()
