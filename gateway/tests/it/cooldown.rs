@@ -173,6 +173,35 @@ fn a_provider_that_does_not_respond_is_avoided() {
 }
 
 #[test]
+fn a_provider_that_sends_only_keep_alives_fails() {
+    for (timeout, client_leaves) in [("idle: 1s", true), ("total: 3s", false)] {
+        let stalled = Upstream::start(|exchange| {
+            exchange.stream();
+            while exchange.chunk(b": ping\n\n") {
+                exchange.left_within(Duration::from_millis(200));
+            }
+        });
+        let mut conf = conf(&[&stalled]);
+        conf.providers = conf.providers.replace("first_byte: 300ms", timeout);
+        let node = Node::start(&conf);
+        let body = json!({"model": "m", "stream": true, "messages": []});
+        let mut clients: Vec<_> = (0..20).map(|_| Connection::open(node.data)).collect();
+        for client in &mut clients {
+            client.ask(&Ask::post(CHAT, &body).bearer(KEY));
+        }
+        for client in &mut clients {
+            assert_eq!(client.head().expect("a head").status, 200);
+        }
+        if client_leaves {
+            clients.drain(..).for_each(Connection::leave);
+        }
+        eventually(timeout, || {
+            (health(&node)[0]["state"] == "failed").then_some(())
+        });
+    }
+}
+
+#[test]
 fn clients_that_give_up_show_that_a_provider_hangs() {
     // The fourth request gets a response while the first three wait.
     let hanging = Upstream::start(|exchange| match exchange.number {

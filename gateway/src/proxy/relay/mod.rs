@@ -68,6 +68,7 @@ struct ResponseRelay<'a> {
     /// Translates the events if the client has another protocol.
     translator: Option<EventTranslator>,
     request_id: &'a str,
+    head_at: Instant,
     /// When the provider last sent something.
     last_received: Instant,
     idle: Duration,
@@ -106,7 +107,6 @@ pub(super) async fn relay(
     let (mut parts, body) = (from.parts, from.body);
     account.active = from.active;
     let coding = Coding::of(&parts.headers);
-    let last_received = clock::monotonic();
     let mut relay = ResponseRelay {
         session,
         account,
@@ -114,13 +114,14 @@ pub(super) async fn relay(
         ahead: VecDeque::new(),
         translator: None,
         request_id: &ctx.origin.request_id,
-        last_received,
+        head_at: from.head_at,
+        last_received: from.head_at,
         idle: from.upstream.config.timeouts.idle,
         upstream: from.upstream,
         deadline: from.deadline,
         timer: Box::pin(tokio::time::sleep(Duration::ZERO)),
         keep_alive: Duration::ZERO,
-        last_sent: last_received,
+        last_sent: from.head_at,
         commented: false,
         after_cr: false,
         cut,

@@ -104,6 +104,9 @@ impl ResponseRelay<'_> {
 
     /// Fails with `ClientGone`, unless the response must be read to its end.
     pub(super) fn on_disconnect(&mut self) -> Result<(), RequestError> {
+        if !self.account.is_client_gone {
+            self.account.note_stall(self.head_at.elapsed(), self.idle);
+        }
         if !self.account.is_client_gone && !self.account.must_complete() {
             return Err(RequestError::ClientGone);
         }
@@ -118,14 +121,16 @@ impl ResponseRelay<'_> {
     /// time.
     fn on_timer(&mut self) -> Option<RelayEvent> {
         let now = clock::monotonic();
-        if now >= self.deadline {
-            return Some(RelayEvent::UpstreamLost(OVERTIME));
-        }
-        if now >= self.last_received + self.idle {
+        let is_over = now >= self.deadline;
+        if is_over || now >= self.last_received + self.idle {
             if let Some(active) = self.account.active.take() {
                 active.broke_off();
             }
-            return Some(RelayEvent::UpstreamLost(SILENT));
+            return Some(RelayEvent::UpstreamLost(if is_over {
+                OVERTIME
+            } else {
+                SILENT
+            }));
         }
         let due = !self.keep_alive.is_zero() && now >= self.last_sent + self.keep_alive;
         if due {

@@ -3,6 +3,8 @@
 //! A cancelled request is charged for the output that was relayed. The provider also bills what it
 //! has not sent: hidden reasoning, or a whole response. Only the end of the response reports that.
 
+use std::time::Duration;
+
 use policy::{Capabilities, Capability, Dialect, Enforcement, Standing, Unit};
 
 use super::RequestAccount;
@@ -36,6 +38,18 @@ impl RequestAccount {
             let is_unseen = !self.request.stream || may_reason(model.capabilities);
             is_unseen && self.has_strict_usage_limit()
         })
+    }
+
+    /// Counts a response as a failure of its provider if the client has left after `idle` without any
+    /// output. Keep-alives prevent the idle timeout, so this is the only sign of such a stall.
+    pub(in crate::proxy) fn note_stall(&mut self, since_head: Duration, idle: Duration) {
+        let has_output = |meter: &Meter| meter.output_seen() || meter.saw_terminal();
+        if !self.is_media()
+            && !self.meter.as_ref().is_some_and(has_output)
+            && let Some(active) = self.active.take_if(|it| it.latency + since_head >= idle)
+        {
+            active.broke_off();
+        }
     }
 
     /// Returns true if output has passed from a model that reasons without showing it, as OpenAI's do.
