@@ -139,9 +139,8 @@ impl Assignment {
             });
         }
         next.add(live);
-        // A new name can wait for absent nodes, which could not confirm it.
-        let are_all_live = next.nodes.iter().all(|it| live.contains_key(&it.name));
-        if next.has_nodes_of(self) || next.has_nodes_of(&current) && !are_all_live {
+        let same = |(left, right): (&AssignedNode, &AssignedNode)| left.is_same(right);
+        if next.nodes.len() == self.nodes.len() && next.nodes.iter().zip(&self.nodes).all(same) {
             return None;
         }
         // A node that is back has its share again, as soon as it knows.
@@ -231,9 +230,13 @@ impl Assignment {
         })
     }
 
-    fn has_nodes_of(&self, other: &Self) -> bool {
-        let is_listed = |node: &AssignedNode| self.nodes.iter().any(|it| it.is_same(node));
-        self.nodes.len() == other.nodes.len() && other.nodes.iter().all(is_listed)
+    /// Returns true if `next` differs only by new names.
+    pub(crate) fn is_renamed_in(&self, next: &Self) -> bool {
+        let was_listed = |node: &AssignedNode| match self.place_of(&node.name) {
+            Some(place) => self.nodes[place].keys == node.keys,
+            None => self.nodes.iter().any(|it| it.keys == node.keys),
+        };
+        self.nodes.len() == next.nodes.len() && next.nodes.iter().all(was_listed)
     }
 
     /// Gives a node that runs with its data folder under a new name that name. Ranks stay as they are.

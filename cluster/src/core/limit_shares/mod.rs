@@ -462,6 +462,9 @@ impl Core {
         let Some(mut next) = known.next(&live, presence, in_force, generation, now.wall) else {
             return;
         };
+        if known.is_renamed_in(&next) && !self.may_store_names(&next, now.wall) {
+            return;
+        }
         if self.limit_shares.assignment.is_none() {
             next.reserved = self.shares_of_absent_nodes(&live, now.wall);
         }

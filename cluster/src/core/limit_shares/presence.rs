@@ -3,10 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::assignment::{AssignedNode, Presence};
-use super::{RETURNS_WITHIN, WITHOUT_STORE};
+use policy::Timestamp;
+
+use super::assignment::{AssignedNode, Assignment, Presence};
+use super::{AWAITED, RETURNS_WITHIN, WITHOUT_STORE};
 use crate::core::Core;
-use crate::origin::NodeKey;
+use crate::origin::{NodeKey, Origin};
 
 /// How much longer than a lease the others wait.
 const MARGIN: Duration = Duration::from_secs(30);
@@ -62,6 +64,19 @@ impl Core {
             true => Presence::Unreachable,
             false => Presence::Departed,
         }
+    }
+
+    /// Returns true if all nodes run and none has just started. A node that starts needs the assignment
+    /// of its last run to do without unreachable nodes, and works under its former name meanwhile.
+    pub(super) fn may_store_names(&self, next: &Assignment, now: Timestamp) -> bool {
+        let peers = self.live_peers().map(|peer| peer.identity.origin());
+        let running: Vec<Origin> = peers.chain([self.config.me]).collect();
+        next.nodes.iter().all(|node| {
+            let process = running
+                .iter()
+                .find(|it| node.keys.first() == Some(&it.node));
+            process.is_some_and(|it| now.since(Timestamp(it.boot)) >= AWAITED)
+        })
     }
 
     /// Returns the age of a node's last heartbeat, and true if it has shut down then.

@@ -106,6 +106,23 @@ fn simulation_of_a_renamed_node_serves_before_the_next_assignment() {
     }
 }
 
+/// The leader still takes the node that is cut off for live.
+#[test]
+fn simulation_of_a_rename_just_after_another_node_is_cut_off() {
+    let (node, keeps_key) = (1, true);
+    let mut scenario = turns("1d", WindowKind::Fixed);
+    scenario.share_lease = SECOND * 600;
+    scenario.bursts = vec![(SECOND * 5..SECOND * 15, 1), (SECOND * 45..SECOND * 60, 1)];
+    scenario.operations = vec![
+        (SECOND * 20, Operation::Leave { node }),
+        (SECOND * 25, Operation::CutOff { node: 2 }),
+        (SECOND * 26, Operation::Start { node, keeps_key }),
+    ];
+    let mut world = World::new(with_renames(scenario, false));
+    let (refused, admitted) = served_by(&mut world, SECOND * 45, SECOND * 60);
+    assert!(refused == 0 && admitted > 100, "{refused}, {admitted}");
+}
+
 fn turns(every: &'static str, window: WindowKind) -> Scenario {
     let limit = LimitSpec {
         enforcement: Enforcement::Strict,
