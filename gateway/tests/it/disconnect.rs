@@ -369,3 +369,40 @@ fn on_disconnect_overrides_the_default() {
     let cancel = charged_after_leaving("on_disconnect: cancel", STRICT, "unlisted", true);
     assert_eq!(cancel, None);
 }
+
+#[test]
+fn without_a_client_only_output_delays_the_idle_timeout() {
+    for (part, output) in [
+        (": ping\n\n".to_owned(), None),
+        (format!("data: {}\n\n", chat_chunk("more")), Some(4_000)),
+    ] {
+        let upstream = Upstream::start(move |exchange| {
+            exchange.stream();
+            exchange.event(&chat_chunk("42"));
+            for _ in 0..30 {
+                exchange.chunk(part.as_bytes());
+                exchange.left_within(Duration::from_millis(200));
+            }
+            for event in chat_end(10, 4_000) {
+                exchange.event(&event);
+            }
+            exchange.event("[DONE]");
+            exchange.end();
+        });
+        let mut conf = Conf::for_upstream(upstream.address).limited(STRICT);
+        let fields = "on_disconnect: complete\ntimeouts: {idle: 2s}";
+        conf.providers = provider("openai", "openai", upstream.address, OPENAI_SECRET, fields)
+            + &provider(
+                "anthropic",
+                "anthropic",
+                upstream.address,
+                OPENAI_SECRET,
+                "",
+            );
+        let node = Node::start(&conf);
+        leave_after(&node, &chat(), 1);
+        let record = node.records_exactly(1).remove(0);
+        let reported = (record.basis == "reported").then_some(record.output);
+        assert_eq!(reported, output, "{record:?}");
+    }
+}

@@ -41,7 +41,7 @@ use crate::protocol::{self, Endpoint};
 use crate::upstream::Upstream;
 use translated::EventTranslator;
 pub(super) use wait::cut_off;
-use wait::{EARLY_END, RelayEvent, UpstreamLost};
+use wait::{EARLY_END, Progress, RelayEvent, UpstreamLost};
 
 /// If a client disconnects between the finish reason and the usage, the rest of
 /// the stream is read for this long and this far, to learn the usage.
@@ -68,9 +68,7 @@ struct ResponseRelay<'a> {
     /// Translates the events if the client has another protocol.
     translator: Option<EventTranslator>,
     request_id: &'a str,
-    head_at: Instant,
-    /// When the provider last sent something.
-    last_received: Instant,
+    progress: Progress,
     idle: Duration,
     deadline: Instant,
     timer: Pin<Box<Sleep>>,
@@ -114,8 +112,7 @@ pub(super) async fn relay(
         ahead: VecDeque::new(),
         translator: None,
         request_id: &ctx.origin.request_id,
-        head_at: from.head_at,
-        last_received: from.head_at,
+        progress: Progress::new(from.head_at),
         idle: from.upstream.config.timeouts.idle,
         upstream: from.upstream,
         deadline: from.deadline,

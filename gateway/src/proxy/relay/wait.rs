@@ -1,6 +1,6 @@
 //! Waits for the next event of a relay: data, a disconnect or a timeout.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use cluster::EndReason;
@@ -8,6 +8,7 @@ use tokio::sync::watch;
 
 use super::ResponseRelay;
 use crate::clock;
+use crate::proxy::meter::Meter;
 use crate::proxy::request_error::{RequestError, client_disconnected};
 
 /// How long a response is read after its client has disconnected. Streams have no total timeout.
@@ -22,6 +23,25 @@ pub(super) enum RelayEvent {
     UpstreamLost(UpstreamLost),
     /// Nothing was sent for a while; a keep-alive comment is due.
     Quiet,
+}
+
+/// When the provider last sent something.
+pub(super) struct Progress {
+    last_received: Instant,
+    /// Keep-alives do not count.
+    last_output: Instant,
+    /// The output of a stream until then.
+    output_bytes: u64,
+}
+
+impl Progress {
+    pub(super) fn new(head_at: Instant) -> Self {
+        Self {
+            last_received: head_at,
+            last_output: head_at,
+            output_bytes: 0,
+        }
+    }
 }
 
 /// Why a response broke off.
@@ -63,6 +83,7 @@ pub(in crate::proxy) async fn cut_off(cut: &mut watch::Receiver<bool>) {
 impl ResponseRelay<'_> {
     /// The next thing that happens, or `ClientGone`.
     pub(super) async fn next(&mut self) -> Result<RelayEvent, RequestError> {
+        self.note_output();
         if let Some(step) = self.ahead.pop_front() {
             return Ok(step);
         }
@@ -83,10 +104,13 @@ impl ResponseRelay<'_> {
                     None => return Ok(RelayEvent::End),
                     Some(Err(())) => return Ok(RelayEvent::UpstreamLost(CONNECTION)),
                     Some(Ok(frame)) => {
-                        self.last_received = clock::monotonic();
+                        self.progress.last_received = clock::monotonic();
                         // Trailers belong to the provider's connection and are
                         // dropped.
                         if let Ok(data) = frame.into_data() {
+                            if !self.account.request.stream && !data.trim_ascii().is_empty() {
+                                self.progress.last_output = self.progress.last_received;
+                            }
                             return Ok(RelayEvent::Data(data));
                         }
                     }
@@ -102,10 +126,39 @@ impl ResponseRelay<'_> {
         }
     }
 
+    /// Records if the part of a stream that was received last had output.
+    fn note_output(&mut self) {
+        let meter = self
+            .account
+            .meter
+            .as_ref()
+            .filter(|_| self.account.request.stream);
+        let bytes = meter.map_or(0, Meter::response_bytes);
+        if std::mem::replace(&mut self.progress.output_bytes, bytes) != bytes {
+            self.progress.last_output = self.progress.last_received;
+        }
+    }
+
+    /// When the idle timeout expires. Keep-alives delay it only for a client that waits: without one,
+    /// they would keep the reservations of a stalled response.
+    fn idle_at(&self) -> Instant {
+        match self.account.is_client_gone {
+            true => self.progress.last_output + self.idle,
+            false => self.progress.last_received + self.idle,
+        }
+    }
+
     /// Fails with `ClientGone`, unless the response must be read to its end.
     pub(super) fn on_disconnect(&mut self) -> Result<(), RequestError> {
         if !self.account.is_client_gone {
-            self.account.note_stall(self.head_at.elapsed(), self.idle);
+            self.note_output();
+            let Progress {
+                last_received,
+                last_output,
+                ..
+            } = self.progress;
+            self.account
+                .note_stall(last_received - last_output, self.idle);
         }
         if !self.account.is_client_gone && !self.account.must_complete() {
             return Err(RequestError::ClientGone);
@@ -122,7 +175,7 @@ impl ResponseRelay<'_> {
     fn on_timer(&mut self) -> Option<RelayEvent> {
         let now = clock::monotonic();
         let is_over = now >= self.deadline;
-        if is_over || now >= self.last_received + self.idle {
+        if is_over || now >= self.idle_at() {
             if let Some(active) = self.account.active.take() {
                 active.broke_off();
             }
@@ -142,7 +195,7 @@ impl ResponseRelay<'_> {
 
     /// Sets the timer to the earliest deadline.
     pub(super) fn arm(&mut self) {
-        let mut next = self.deadline.min(self.last_received + self.idle);
+        let mut next = self.deadline.min(self.idle_at());
         if !self.keep_alive.is_zero() {
             next = next.min(self.last_sent + self.keep_alive);
         }

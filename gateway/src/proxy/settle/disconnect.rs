@@ -9,6 +9,7 @@ use policy::{Capabilities, Capability, Dialect, Enforcement, Standing, Unit};
 
 use super::RequestAccount;
 use crate::proxy::meter::Meter;
+use crate::upstream::ActiveRequest;
 
 impl RequestAccount {
     /// Returns true if the response must be read to its end although the client has disconnected.
@@ -40,14 +41,19 @@ impl RequestAccount {
         })
     }
 
-    /// Counts a response as a failure of its provider if the client has left after `idle` without any
+    /// Counts a response as a failure of its provider if the client has left after `idle` without
     /// output. Keep-alives prevent the idle timeout, so this is the only sign of such a stall.
-    pub(in crate::proxy) fn note_stall(&mut self, since_head: Duration, idle: Duration) {
-        let has_output = |meter: &Meter| meter.output_seen() || meter.saw_terminal();
-        if !self.is_media()
-            && !self.meter.as_ref().is_some_and(has_output)
-            && let Some(active) = self.active.take_if(|it| it.latency + since_head >= idle)
-        {
+    pub(in crate::proxy) fn note_stall(&mut self, keep_alives_for: Duration, idle: Duration) {
+        let meter = self.meter.as_ref();
+        if self.is_media() || meter.is_some_and(Meter::saw_terminal) {
+            return;
+        }
+        let has_output = meter.is_some_and(Meter::output_seen);
+        let is_stalled = |active: &mut ActiveRequest| match has_output {
+            true => keep_alives_for >= idle,
+            false => active.latency + keep_alives_for >= idle,
+        };
+        if let Some(active) = self.active.take_if(is_stalled) {
             active.broke_off();
         }
     }
