@@ -40,9 +40,35 @@ pub(super) fn begins_with(bytes: &[u8]) -> Option<bool> {
     Some(end == 0 || FIELDS.contains(&&line[..end]))
 }
 
+/// Returns true if a part of a body has only blank lines, comments and ping events. Anything else may
+/// be output, also if the meter does not know its kind.
+pub(super) fn is_keep_alive(data: &[u8]) -> bool {
+    const PINGS: [&[u8]; 3] = [
+        b"event: ping",
+        br#"data: {"type": "ping""#,
+        br#"data: {"type":"ping""#,
+    ];
+    let is_ping = |line: &[u8]| PINGS.iter().any(|ping| line.starts_with(ping));
+    let mut lines = data.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
+    lines.all(|line| line.is_empty() || line.starts_with(b":") || is_ping(line))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_comments_pings_and_white_space_are_keep_alives() {
+        for (data, expected) in [
+            (": OPENROUTER PROCESSING\r\n\r\n", true),
+            (" \n", true),
+            ("event: ping\ndata: {\"type\": \"ping\"}\n\n", true),
+            (": ping\n\ndata: {\"delta\":{\"audio\":{}}}\n\n", false),
+            ("{\"choices\":[", false),
+        ] {
+            assert_eq!(is_keep_alive(data.as_bytes()), expected, "{data}");
+        }
+    }
 
     #[test]
     fn the_first_line_tells() {

@@ -372,9 +372,10 @@ fn on_disconnect_overrides_the_default() {
 
 #[test]
 fn without_a_client_only_output_delays_the_idle_timeout() {
+    let audio = json!({"choices": [{"index": 0, "delta": {"audio": {"data": "AAAA"}}}]});
     for (part, output) in [
         (": ping\n\n".to_owned(), None),
-        (format!("data: {}\n\n", chat_chunk("more")), Some(4_000)),
+        (format!("data: {audio}\n\n"), Some(4_000)),
     ] {
         let upstream = Upstream::start(move |exchange| {
             exchange.stream();

@@ -8,7 +8,7 @@ use tokio::sync::watch;
 
 use super::ResponseRelay;
 use crate::clock;
-use crate::proxy::meter::Meter;
+use crate::proxy::event_stream;
 use crate::proxy::request_error::{RequestError, client_disconnected};
 
 /// How long a response is read after its client has disconnected. Streams have no total timeout.
@@ -30,8 +30,7 @@ pub(super) struct Progress {
     last_received: Instant,
     /// Keep-alives do not count.
     last_output: Instant,
-    /// The output of a stream until then.
-    output_bytes: u64,
+    has_output: bool,
 }
 
 impl Progress {
@@ -39,7 +38,14 @@ impl Progress {
         Self {
             last_received: head_at,
             last_output: head_at,
-            output_bytes: 0,
+            has_output: false,
+        }
+    }
+
+    fn on_data(&mut self, data: &[u8]) {
+        self.last_received = clock::monotonic();
+        if !event_stream::is_keep_alive(data) {
+            (self.last_output, self.has_output) = (self.last_received, true);
         }
     }
 }
@@ -83,7 +89,6 @@ pub(in crate::proxy) async fn cut_off(cut: &mut watch::Receiver<bool>) {
 impl ResponseRelay<'_> {
     /// The next thing that happens, or `ClientGone`.
     pub(super) async fn next(&mut self) -> Result<RelayEvent, RequestError> {
-        self.note_output();
         if let Some(step) = self.ahead.pop_front() {
             return Ok(step);
         }
@@ -104,13 +109,10 @@ impl ResponseRelay<'_> {
                     None => return Ok(RelayEvent::End),
                     Some(Err(())) => return Ok(RelayEvent::UpstreamLost(CONNECTION)),
                     Some(Ok(frame)) => {
-                        self.progress.last_received = clock::monotonic();
                         // Trailers belong to the provider's connection and are
                         // dropped.
                         if let Ok(data) = frame.into_data() {
-                            if !self.account.request.stream && !data.trim_ascii().is_empty() {
-                                self.progress.last_output = self.progress.last_received;
-                            }
+                            self.progress.on_data(&data);
                             return Ok(RelayEvent::Data(data));
                         }
                     }
@@ -126,19 +128,6 @@ impl ResponseRelay<'_> {
         }
     }
 
-    /// Records if the part of a stream that was received last had output.
-    fn note_output(&mut self) {
-        let meter = self
-            .account
-            .meter
-            .as_ref()
-            .filter(|_| self.account.request.stream);
-        let bytes = meter.map_or(0, Meter::response_bytes);
-        if std::mem::replace(&mut self.progress.output_bytes, bytes) != bytes {
-            self.progress.last_output = self.progress.last_received;
-        }
-    }
-
     /// When the idle timeout expires. Keep-alives delay it only for a client that waits: without one,
     /// they would keep the reservations of a stalled response.
     fn idle_at(&self) -> Instant {
@@ -151,14 +140,9 @@ impl ResponseRelay<'_> {
     /// Fails with `ClientGone`, unless the response must be read to its end.
     pub(super) fn on_disconnect(&mut self) -> Result<(), RequestError> {
         if !self.account.is_client_gone {
-            self.note_output();
-            let Progress {
-                last_received,
-                last_output,
-                ..
-            } = self.progress;
-            self.account
-                .note_stall(last_received - last_output, self.idle);
+            let stall = self.progress.last_received - self.progress.last_output;
+            let has_output = self.progress.has_output;
+            self.account.note_stall(stall, has_output, self.idle);
         }
         if !self.account.is_client_gone && !self.account.must_complete() {
             return Err(RequestError::ClientGone);

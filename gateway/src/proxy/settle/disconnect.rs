@@ -43,12 +43,15 @@ impl RequestAccount {
 
     /// Counts a response as a failure of its provider if the client has left after `idle` without
     /// output. Keep-alives prevent the idle timeout, so this is the only sign of such a stall.
-    pub(in crate::proxy) fn note_stall(&mut self, keep_alives_for: Duration, idle: Duration) {
-        let meter = self.meter.as_ref();
-        if self.is_media() || meter.is_some_and(Meter::saw_terminal) {
+    pub(in crate::proxy) fn note_stall(
+        &mut self,
+        keep_alives_for: Duration,
+        has_output: bool,
+        idle: Duration,
+    ) {
+        if self.meter.as_ref().is_some_and(Meter::saw_terminal) {
             return;
         }
-        let has_output = meter.is_some_and(Meter::output_seen);
         let is_stalled = |active: &mut ActiveRequest| match has_output {
             true => keep_alives_for >= idle,
             false => active.latency + keep_alives_for >= idle,
