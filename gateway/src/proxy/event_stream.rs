@@ -48,9 +48,13 @@ pub(super) fn is_keep_alive(data: &[u8]) -> bool {
         br#"data: {"type": "ping""#,
         br#"data: {"type":"ping""#,
     ];
-    let is_ping = |line: &[u8]| PINGS.iter().any(|ping| line.starts_with(ping));
-    let mut lines = data.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
-    lines.all(|line| line.is_empty() || line.starts_with(b":") || is_ping(line))
+    // Output is recognized by its first bytes, without a search for the end of its line.
+    let mut rest = data.trim_ascii_start();
+    while rest.starts_with(b":") || PINGS.iter().any(|ping| rest.starts_with(ping)) {
+        let end = rest.iter().position(|byte| *byte == b'\n');
+        rest = rest[end.unwrap_or(rest.len())..].trim_ascii_start();
+    }
+    rest.is_empty()
 }
 
 #[cfg(test)]
