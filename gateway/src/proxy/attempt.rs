@@ -427,7 +427,7 @@ async fn send_once(
         record_attempt(upstream, at, target.credential, sent, failure, now);
     }
     if let Some(failure) = failure {
-        on_failure(ctx, upstream, failure);
+        on_failure(ctx, (upstream, endpoint), failure);
     }
     active.latency = now.elapsed();
     Ok(tried.map(|(parts, body)| (parts, body, active)))
@@ -509,7 +509,14 @@ fn whole_response(mut parts: Parts, body: Bytes) -> (Parts, Body) {
 }
 
 /// Updates the request's account after a failed attempt, and reports the failure.
-fn on_failure(ctx: &mut RequestContext, upstream: &Upstream, failure: &AttemptError) {
+fn on_failure(
+    ctx: &mut RequestContext,
+    (upstream, endpoint): (&Upstream, &crate::upstream::Endpoint),
+    failure: &AttemptError,
+) {
+    if let AttemptError::FirstByteTimeout | AttemptError::TotalTimeout = failure {
+        endpoint.drain_connections();
+    }
     if let Some(account) = &mut ctx.account {
         match failure {
             AttemptError::FirstByteTimeout | AttemptError::TotalTimeout | AttemptError::Slow => {

@@ -145,6 +145,7 @@ pub(super) fn record_disconnect(
 ) {
     let now = clock::monotonic();
     if now >= began + LONG_WAIT && endpoint.state.cooldowns.responses() == responses {
+        endpoint.drain_connections();
         record_silence(served, endpoint, began, now);
     }
 }

@@ -11,12 +11,13 @@ use sha2::{Digest, Sha256};
 
 use super::answer_body::{AnswerBody, WireBody};
 use super::base_path::BasePath;
+use super::client::{Client, ClientKey};
 use super::cloud::CloudCredential;
 use super::cooldown::Cooldowns;
 use super::error::SendError;
 use super::health::TargetHealth;
-use super::pool;
 use super::send_progress::{SendProgress, TrackedBody};
+use crate::clock;
 use crate::protocol::{self, bedrock::StreamOperation};
 
 /// An address of a provider, resolved from the configuration.
@@ -52,8 +53,8 @@ pub struct Endpoint {
     pub id: u64,
     /// Its health.
     pub state: Arc<EndpointState>,
-    pub(super) key: pool::ClientKey,
-    client: pool::Client,
+    pub(super) key: ClientKey,
+    client: Arc<Client>,
     base_path: BasePath,
     /// Authorizes each request, if the provider signs in to a cloud.
     cloud: Option<Arc<CloudCredential>>,
@@ -80,8 +81,8 @@ impl Endpoint {
     pub(super) fn new(
         config: EndpointConfig,
         dialect: policy::Dialect,
-        key: pool::ClientKey,
-        client: pool::Client,
+        key: ClientKey,
+        client: Arc<Client>,
         state: Arc<EndpointState>,
     ) -> Self {
         let hash = Sha256::digest(config.base_url.to_string().as_bytes());
@@ -104,7 +105,7 @@ impl Endpoint {
 
     /// The same address with connections of its own, so that requests do not use those of
     /// another runtime.
-    pub(super) fn with_client(&self, client: pool::Client) -> Self {
+    pub(super) fn with_client(&self, client: Arc<Client>) -> Self {
         Endpoint {
             client,
             ..self.clone()
@@ -188,11 +189,20 @@ impl Endpoint {
         let operation = StreamOperation::of_path(request.uri().path());
         let response = match &self.client.plain {
             Some(plain) if plain.serves(&request) => {
-                plain.send(request, progress).await?.map(WireBody::Plain)
+                let response = plain.send(request, progress).await;
+                response.map(|response| response.map(WireBody::Plain))
             }
-            _ => self.send_by_hyper(request, progress).await?,
+            _ => self.send_by_hyper(request, progress).await,
         };
-        Ok(AnswerBody::from_response(operation, response))
+        if let Err(SendError::Closed(_)) = response {
+            self.drain_connections();
+        }
+        Ok(AnswerBody::from_response(operation, response?))
+    }
+
+    /// Makes later requests open new connections, because a request has got no response.
+    pub fn drain_connections(&self) {
+        self.client.drain(clock::monotonic());
     }
 
     fn send_by_hyper(
@@ -206,8 +216,7 @@ impl Endpoint {
         // HTTP/2 may leave as HTTP/1.1.
         *request.version_mut() = Version::HTTP_11;
         let own = self.upgrade_client(&request);
-        let (client, permit) = own.as_ref().unwrap_or(&self.client).hyper.take();
-        let response = client.request(request);
+        let (response, permit) = own.as_ref().unwrap_or(&self.client).request(request);
         async move {
             Ok(response.await?.map(|body| WireBody::Hyper {
                 body,
@@ -218,10 +227,10 @@ impl Endpoint {
 
     /// The client of a request for another protocol, which needs a connection with HTTP/1.1 of its
     /// own; `None` for other requests.
-    fn upgrade_client<B>(&self, request: &Request<B>) -> Option<pool::Client> {
+    fn upgrade_client<B>(&self, request: &Request<B>) -> Option<Arc<Client>> {
         let asks = request.headers().contains_key(header::UPGRADE);
         // These settings have worked for the endpoint's client.
-        asks.then(|| pool::upgrade_client(&self.key).ok()).flatten()
+        asks.then(|| self.client.for_upgrade().ok()).flatten()
     }
 
     /// Returns the URI of `path` (with its leading slash) below the base URL. An

@@ -5,8 +5,8 @@ use std::time::Duration;
 use http::Uri;
 use tonic::transport::{Channel, Endpoint};
 
+use super::client::http2_connector;
 use super::error::UpstreamError;
-use super::pool::http2_connector;
 
 /// Returns a client for an `http` or `https` URL, which may have a private address. It connects with
 /// the first call. `total` is the timeout of a call. Must be called in a runtime.

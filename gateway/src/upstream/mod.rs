@@ -8,6 +8,7 @@
 
 mod answer_body;
 mod base_path;
+mod client;
 pub mod cloud;
 mod connector;
 mod cooldown;

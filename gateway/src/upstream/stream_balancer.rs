@@ -16,7 +16,7 @@ const LANES: usize = 128;
 
 /// Several clients of one origin, each with connections of its own.
 #[derive(Debug)]
-pub(super) struct StreamBalancer<C>(Arc<[Lane<C>]>);
+pub(super) struct StreamBalancer<C>(Box<[Lane<C>]>);
 
 #[derive(Debug)]
 struct Lane<C> {
@@ -27,12 +27,6 @@ struct Lane<C> {
 /// Counts a request on its lane until it is dropped.
 #[derive(Debug)]
 pub(super) struct StreamPermit(Option<Arc<AtomicUsize>>);
-
-impl<C> Clone for StreamBalancer<C> {
-    fn clone(&self) -> Self {
-        StreamBalancer(Arc::clone(&self.0))
-    }
-}
 
 impl<C> StreamBalancer<C> {
     /// HTTP/1.1 has one request per connection and needs one lane.

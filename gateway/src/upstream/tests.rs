@@ -488,6 +488,25 @@ async fn http2_is_spoken_with_prior_knowledge() {
 }
 
 #[tokio::test]
+async fn a_drain_replaces_the_connection_once_and_spares_requests_in_flight() {
+    let gate = Arc::new(tokio::sync::Semaphore::new(100));
+    let (address, connections) = http2_server(100, gate).await;
+    let mut config = config(&format!("http://{address}"));
+    config.http2 = Http2::PriorKnowledge;
+    let upstream = upstream(config);
+    // More than the window, so that it is still arriving.
+    let body = Bytes::from(vec![b'x'; 1 << 20]);
+    let in_flight = upstream.send(post(&upstream, body.clone())).await.unwrap();
+    for _ in 0..3 {
+        upstream.drain_connections();
+        upstream.send(post(&upstream, "{}")).await.unwrap();
+    }
+    assert_eq!(connections.load(Ordering::SeqCst), 2);
+    let received = in_flight.into_body().collect().await.unwrap();
+    assert_eq!(received.to_bytes(), body);
+}
+
+#[tokio::test]
 async fn a_providers_limit_of_streams_holds_nothing_up() {
     let gate = Arc::new(tokio::sync::Semaphore::new(0));
     let (address, connections) = http2_server(64, Arc::clone(&gate)).await;

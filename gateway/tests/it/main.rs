@@ -81,6 +81,7 @@ mod roles;
 mod rules;
 mod scopes;
 mod sso;
+mod stale_connections;
 mod streaming;
 mod tidy;
 mod tight;

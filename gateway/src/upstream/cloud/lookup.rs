@@ -24,8 +24,8 @@ use rustls_pki_types::PrivateKeyDer;
 use rustls_pki_types::pem::PemObject;
 
 use super::aws::CredentialProcess;
+use crate::upstream::client::direct_connector;
 use crate::upstream::error::SendError;
-use crate::upstream::pool::direct_connector;
 
 /// Timeouts of a connection and of a whole call. Metadata services are near.
 const CONNECT_TIME: Duration = Duration::from_secs(2);

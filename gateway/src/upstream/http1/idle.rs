@@ -75,6 +75,12 @@ impl IdleConnections {
         }
     }
 
+    /// Closes all connections.
+    pub(super) fn clear(&self) {
+        // They are closed after the mutex is released.
+        let _closed = std::mem::take(&mut self.lock().connections);
+    }
+
     fn lock(&self) -> MutexGuard<'_, IdleList> {
         // Each change is one statement.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)

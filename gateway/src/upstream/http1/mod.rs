@@ -91,6 +91,10 @@ impl Http1Client {
         }
     }
 
+    pub(super) fn close_idle(&self) {
+        self.idle.clear();
+    }
+
     async fn connect(&self, uri: &http::Uri) -> Result<TcpStream, SendError> {
         let limit = self.connector.timeout;
         let connected = timeout(limit, connect(uri, self.connector.rule, limit)).await;

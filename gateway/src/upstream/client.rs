@@ -1,0 +1,250 @@
+//! The connections to one origin, and their settings.
+
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use arc_swap::ArcSwap;
+use http::uri::{Authority, Scheme};
+use http::{Request, Uri};
+use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
+use hyper_util::client::legacy;
+use hyper_util::rt::{TokioExecutor, TokioTimer};
+use rustls::{ClientConfig, RootCertStore};
+use rustls_pki_types::CertificateDer;
+use rustls_pki_types::pem::PemObject;
+
+use super::Http2;
+use super::connector::{IDLE, MAX_IDLE, TcpConnector, TimeoutConnector};
+use super::egress::EgressRule;
+use super::error::UpstreamError;
+use super::http1::Http1Client;
+use super::send_progress::TrackedBody;
+use super::stream_balancer::{StreamBalancer, StreamPermit};
+
+/// Maximum buffer of one HTTP/1 connection; also limits the head of a response.
+const HTTP1_BUFFER: usize = 64 * 1024;
+/// Maximum number of unread bytes of one HTTP/2 response.
+const HTTP2_STREAM_WINDOW: u32 = 64 * 1024;
+/// The same for one HTTP/2 connection. It covers all streams, so that clients
+/// that do not read cannot block the responses of others.
+const HTTP2_CONNECTION_WINDOW: u32 = 128 * HTTP2_STREAM_WINDOW;
+const HTTP2_SEND_BUFFER: usize = 256 * 1024;
+const HTTP2_MAX_HEAD: u32 = 64 * 1024;
+/// Interval and timeout of pings on a silent HTTP/2 connection.
+const HTTP2_PING_EVERY: Duration = Duration::from_secs(20);
+const HTTP2_PING_ANSWER: Duration = Duration::from_secs(10);
+/// Least time between two drains, so that a provider that fails often does not cause a handshake for
+/// each request.
+const DRAIN_INTERVAL: Duration = Duration::from_secs(5);
+
+type Connector = TimeoutConnector<HttpsConnector<TcpConnector>>;
+type HttpClient = legacy::Client<Connector, TrackedBody>;
+
+/// Everything that makes two connections interchangeable.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) struct ClientKey {
+    pub(super) scheme: Scheme,
+    pub(super) authority: Authority,
+    pub(super) ca_pem: Option<Arc<[u8]>>,
+    pub(super) rule: EgressRule,
+    pub(super) connect_timeout: Duration,
+    pub(super) http2: Http2,
+}
+
+/// The connections to one origin.
+#[derive(Debug)]
+pub(super) struct Client {
+    /// For HTTP/1.1 without TLS.
+    pub(super) plain: Option<Http1Client>,
+    /// For TLS, HTTP/2 and upgrades. Hyper cannot empty its pool, so a drain replaces its clients.
+    hyper: ArcSwap<StreamBalancer<HttpClient>>,
+    key: ClientKey,
+    connector: Connector,
+    drained_at: Mutex<Option<Instant>>,
+}
+
+// === impl ClientKey ===
+
+impl ClientKey {
+    fn may_use_http2(&self) -> bool {
+        match self.http2 {
+            Http2::Auto => self.scheme == Scheme::HTTPS,
+            Http2::PriorKnowledge => true,
+            Http2::Never => false,
+        }
+    }
+}
+
+// === impl Client ===
+
+impl Client {
+    /// Opens no connection.
+    pub(super) fn new(key: &ClientKey) -> Result<Arc<Self>, UpstreamError> {
+        let connector = connector(key)?;
+        let is_plain = !key.may_use_http2() && key.scheme == Scheme::HTTP;
+        Ok(Arc::new(Self {
+            plain: is_plain.then(|| Http1Client::new(key.authority.clone(), tcp_connector(key))),
+            hyper: ArcSwap::from_pointee(hyper_clients(key, &connector)),
+            key: key.clone(),
+            connector,
+            drained_at: Mutex::default(),
+        }))
+    }
+
+    /// Returns a client for one connection whose protocol is going to change.
+    pub(super) fn for_upgrade(&self) -> Result<Arc<Self>, UpstreamError> {
+        Self::new(&ClientKey {
+            http2: Http2::Never,
+            ..self.key.clone()
+        })
+    }
+
+    /// Sends a request with Hyper. The permit belongs to the body of the response.
+    pub(super) fn request(
+        &self,
+        request: Request<TrackedBody>,
+    ) -> (legacy::ResponseFuture, StreamPermit) {
+        let clients = self.hyper.load();
+        let (client, permit) = clients.take();
+        (client.request(request), permit)
+    }
+
+    /// Closes the idle connections; requests in flight continue. A NAT gateway or firewall that loses
+    /// its state breaks all connections unnoticed, and each of them would fail one attempt.
+    pub(super) fn drain(&self, now: Instant) {
+        {
+            let mut last = (self.drained_at.lock()).unwrap_or_else(PoisonError::into_inner);
+            if last.is_some_and(|last| now < last + DRAIN_INTERVAL) {
+                return;
+            }
+            *last = Some(now);
+        }
+        if let Some(plain) = &self.plain {
+            plain.close_idle();
+        }
+        let clients = hyper_clients(&self.key, &self.connector);
+        self.hyper.store(Arc::new(clients));
+    }
+}
+
+fn hyper_clients(key: &ClientKey, connector: &Connector) -> StreamBalancer<HttpClient> {
+    let mut builder = legacy::Client::builder(TokioExecutor::new());
+    builder
+        .timer(TokioTimer::new())
+        .pool_timer(TokioTimer::new())
+        .pool_idle_timeout(IDLE)
+        .pool_max_idle_per_host(MAX_IDLE)
+        .retry_canceled_requests(true)
+        .http1_max_buf_size(HTTP1_BUFFER)
+        .http2_only(key.http2 == Http2::PriorKnowledge)
+        .http2_adaptive_window(false)
+        .http2_initial_stream_window_size(HTTP2_STREAM_WINDOW)
+        .http2_initial_connection_window_size(HTTP2_CONNECTION_WINDOW)
+        .http2_max_send_buf_size(HTTP2_SEND_BUFFER)
+        .http2_max_header_list_size(HTTP2_MAX_HEAD)
+        .http2_keep_alive_interval(HTTP2_PING_EVERY)
+        .http2_keep_alive_timeout(HTTP2_PING_ANSWER)
+        .http2_keep_alive_while_idle(true);
+    let client = || builder.build(connector.clone());
+    match key.may_use_http2() {
+        true => StreamBalancer::several(client),
+        false => StreamBalancer::single(client()),
+    }
+}
+
+/// Returns the scheme and the authority of a base URL.
+pub(super) fn origin(base: &Uri) -> Result<(Scheme, Authority), UpstreamError> {
+    let refuse = |reason| UpstreamError::BaseUrl {
+        url: base.to_string(),
+        reason,
+    };
+    let scheme = match base.scheme() {
+        Some(scheme) if *scheme == Scheme::HTTP || *scheme == Scheme::HTTPS => scheme.clone(),
+        _ => return Err(refuse("must begin with http:// or https://")),
+    };
+    let authority = base.authority().ok_or_else(|| refuse("has no host"))?;
+    if authority.as_str().contains('@') {
+        let url = format!("{scheme}://…@{}", authority.host());
+        let reason = "must not contain a user or password";
+        return Err(UpstreamError::BaseUrl { url, reason });
+    }
+    if authority.host().is_empty() {
+        return Err(refuse("has no host"));
+    }
+    if base.query().is_some() {
+        return Err(refuse("must not contain a query"));
+    }
+    Ok((scheme, authority.clone()))
+}
+
+/// Connects to a server that speaks HTTP/2, which may have a private address.
+pub(super) fn http2_connector(uri: &Uri, timeout: Duration) -> Result<Connector, UpstreamError> {
+    let (scheme, authority) = origin(uri)?;
+    connector(&ClientKey {
+        scheme,
+        authority,
+        ca_pem: None,
+        rule: EgressRule::AllowPrivate,
+        connect_timeout: timeout,
+        http2: Http2::PriorKnowledge,
+    })
+}
+
+/// Connects to the services of clouds that issue credentials, also to metadata services.
+pub(super) fn direct_connector(timeout: Duration) -> Result<Connector, UpstreamError> {
+    connector(&ClientKey {
+        scheme: Scheme::HTTPS,
+        // Requests name their server.
+        authority: Authority::from_static("unread.invalid"),
+        ca_pem: None,
+        rule: EgressRule::Unrestricted,
+        connect_timeout: timeout,
+        http2: Http2::Never,
+    })
+}
+
+fn tcp_connector(key: &ClientKey) -> TcpConnector {
+    TcpConnector {
+        rule: key.rule,
+        timeout: key.connect_timeout,
+    }
+}
+
+fn connector(key: &ClientKey) -> Result<Connector, UpstreamError> {
+    let tcp = tcp_connector(key);
+    let https = HttpsConnectorBuilder::new()
+        .with_tls_config(tls(key.ca_pem.as_deref())?)
+        .https_or_http();
+    let https = match key.http2 {
+        Http2::Auto => https.enable_all_versions().wrap_connector(tcp),
+        Http2::PriorKnowledge => https.enable_http2().wrap_connector(tcp),
+        Http2::Never => https.enable_http1().wrap_connector(tcp),
+    };
+    Ok(TimeoutConnector {
+        inner: https,
+        timeout: key.connect_timeout,
+    })
+}
+
+/// Certificates are always verified. A configured authority is added to the
+/// public ones.
+fn tls(ca_pem: Option<&[u8]>) -> Result<ClientConfig, UpstreamError> {
+    let mut roots = RootCertStore::empty();
+    roots.extend(webpki_roots::TLS_SERVER_ROOTS.iter().cloned());
+    if let Some(pem) = ca_pem {
+        let mut found = 0;
+        for certificate in CertificateDer::pem_slice_iter(pem) {
+            let certificate = certificate.map_err(|error| UpstreamError::Ca(error.to_string()))?;
+            roots.add(certificate)?;
+            found += 1;
+        }
+        if found == 0 {
+            return Err(UpstreamError::Ca("contains no certificate".to_owned()));
+        }
+    }
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    Ok(ClientConfig::builder_with_provider(provider)
+        .with_protocol_versions(&[&rustls::version::TLS13, &rustls::version::TLS12])?
+        .with_root_certificates(roots)
+        .with_no_client_auth())
+}
