@@ -1,5 +1,6 @@
 //! Builds the [`ClusterView`]: the members, problems, limits and counters that this node sees.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Core, Now};
@@ -329,6 +330,10 @@ impl Core {
                 })
             })
             .collect();
+        // A counter from before a reset is tracked until its window ends.
+        views.sort_by_key(|view| Reverse(view.counter.generation));
+        let mut limits = BTreeSet::new();
+        views.retain(|view| limits.insert(view.counter.without_generation()));
         let fill = |view: &LimitView| view.total as f64 / view.limit.max(1) as f64;
         views.sort_by(|left, right| fill(right).total_cmp(&fill(left)));
         views.truncate(VIEW_LIMITS);

@@ -33,7 +33,7 @@ pub struct AuditedLimit {
     pub id: String,
     /// What it counts.
     pub unit: String,
-    /// How often it was reset; each reset begins a new count.
+    /// Identifies the count: 0 before the first reset, and larger after each one.
     pub generation: u32,
     /// The beginning of the period or window.
     pub from: String,

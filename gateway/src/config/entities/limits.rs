@@ -29,7 +29,7 @@ impl EntityService {
             return Err(invalid("", message));
         }
         let stored = live.entries.stored(RecordKind::LimitReset, id);
-        let generation = limit.id.generation.saturating_add(1);
+        let generation = next_generation(limit.id.generation, now);
         let step = PendingChange {
             class: RecordKind::LimitReset,
             name: id,
@@ -43,6 +43,13 @@ impl EntityService {
         };
         self.write(&mut state, &live, step)
     }
+}
+
+/// Returns the time in seconds since 1970, if that is larger than the current generation. A sequence
+/// number would repeat after a restore of the database, while nodes still know its usage.
+fn next_generation(current: u32, now: Timestamp) -> u32 {
+    let seconds = u32::try_from(now.millis() / 1_000).unwrap_or(0);
+    seconds.max(current.saturating_add(1))
 }
 
 /// The limit of this name, which has no generation in it.

@@ -5,8 +5,9 @@ use std::time::Duration;
 use serde_json::json;
 
 use super::Check;
+use crate::harness::api::now_ms;
 use crate::harness::fleet::{Plan, chat, state_of};
-use crate::harness::{Fleet, eventually};
+use crate::harness::{Fleet, Node, eventually};
 
 const LIMIT: &str = "rate_limits: [{requests: 1000, every: 1h}]";
 
@@ -57,6 +58,41 @@ fn a_key_is_switched_off_everywhere_although_the_database_lost_a_write() {
             .all(|node| node.ask(&ask).status() == 403)
             .then_some(())
     });
+}
+
+#[test]
+fn a_reset_that_is_repeated_after_a_restore_counts_from_zero() {
+    const ID: &str = "virtual_key/demo/requests/1d/fixed";
+    let _check = Check::begin("faults");
+    let limit = "rate_limits: [{requests: 30, every: 1d, window: fixed, enforcement: strict}]";
+    let mut fleet = Fleet::start(2, Plan::limited(limit));
+    let reset_and_use = |fleet: &Fleet| {
+        let answer = fleet.nodes[0].call("POST", "/api/limits/reset", &json!({"limit": ID}));
+        assert_eq!(answer.status(), 200, "{}", answer.text());
+        let (second, before) = (now_ms() / 1_000, fleet.mock.requests());
+        eventually("two thirds of the limit are used", || {
+            (fleet.nodes.iter()).for_each(|node| drop(node.ask(&chat(1))));
+            (fleet.mock.requests() >= before + 20).then_some(())
+        });
+        eventually("the second of the reset is over", || {
+            (now_ms() / 1_000 > second).then_some(())
+        });
+    };
+    reset_and_use(&fleet);
+    for node in &mut fleet.nodes {
+        node.process.signal("INT");
+        assert!(node.process.wait(Duration::from_secs(30)).is_some());
+    }
+    let lost = "DELETE FROM entity WHERE kind = 'limit_reset' RETURNING 1";
+    assert_eq!(fleet.database.rows(lost), "1");
+    fleet.nodes.iter_mut().for_each(Node::launch_again);
+    fleet.await_whole();
+    reset_and_use(&fleet);
+
+    reset_and_use(&fleet);
+    let status = fleet.nodes[0].call("GET", "/api/cluster", &json!(null));
+    let status = status.text();
+    assert_eq!(status.matches(ID).count(), 1, "{status}");
 }
 
 #[test]

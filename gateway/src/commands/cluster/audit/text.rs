@@ -78,7 +78,7 @@ fn limit_cells(limit: &AuditedLimit) -> [String; LIMIT_HEADS.len()] {
     };
     let id = match limit.generation {
         0 => limit.id.clone(),
-        resets => format!("{} (reset {resets})", limit.id),
+        generation => format!("{} (reset #{generation})", limit.id),
     };
     [
         id,
@@ -169,11 +169,11 @@ mod tests {
         });
         let audit = serde_json::from_value(audit).expect("the shape of the API");
         let expected = "\
-LIMIT                                 UNIT      SINCE                 REQUESTS  RECORDS  STORED  COUNTED  OF
-team/a/usd/1d/calendar                usd       2026-11-30T00:00:00Z  9         $1.5     $1.6    $1.6     $10
+LIMIT                                  UNIT      SINCE                 REQUESTS  RECORDS  STORED  COUNTED  OF
+team/a/usd/1d/calendar                 usd       2026-11-30T00:00:00Z  9         $1.5     $1.6    $1.6     $10
   unexplained      n2: $0.1 missing
   rights           n1 gave $2 to n2
-team/b/requests/1h/sliding (reset 2)  requests  2026-11-30T11:00:00Z  9         9        9       -        -
+team/b/requests/1h/sliding (reset #2)  requests  2026-11-30T11:00:00Z  9         9        9       -        -
 1 more limits are explained
 3 limits and 9 usage records compared: 1 with an unexplained difference
 ";

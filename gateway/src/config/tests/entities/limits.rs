@@ -7,6 +7,8 @@ use policy::{Limit, Timestamp};
 use super::world::{NOW, World, actor, invalid, json};
 use crate::config::entities::{EntityKind, EntityWriteError};
 
+/// The generation after a reset at `NOW`.
+const FIRST_RESET: u32 = 1_800_000_000;
 const OF_FILE: &str = "virtual_key/filed/requests/1m/sliding";
 const OF_TEAM: &str = "team/search/requests/1m/sliding";
 
@@ -118,7 +120,7 @@ fn a_reset_counts_from_zero_and_only_that_limit() {
         .reset_limit(OF_FILE, &actor())
         .expect("it is there");
     catalogue.reset_limit(OF_FILE, &actor()).expect("twice");
-    assert_eq!(of_key(&world, "filed").id.generation, 2);
+    assert_eq!(of_key(&world, "filed").id.generation, FIRST_RESET + 1);
     assert!(!Arc::ptr_eq(
         file.counter(),
         of_key(&world, "filed").counter()
@@ -128,11 +130,11 @@ fn a_reset_counts_from_zero_and_only_that_limit() {
     catalogue
         .reset_limit(OF_TEAM, &actor())
         .expect("it is there");
-    assert_eq!(of_team(&world).id.generation, 1);
+    assert_eq!(of_team(&world).id.generation, FIRST_RESET);
     catalogue
         .reset_limit("virtual_key/k/requests/1m/sliding", &actor())
         .expect("it is there");
-    assert_eq!(of_key(&world, "k").id.generation, 1);
+    assert_eq!(of_key(&world, "k").id.generation, FIRST_RESET);
     let refused = catalogue.reset_limit("virtual_key/k/concurrent/-/fixed", &actor());
     assert!(invalid(refused.expect_err("no window")).contains("in flight"));
     let refused = catalogue.reset_limit("team/none/requests/1m/sliding", &actor());
@@ -141,8 +143,8 @@ fn a_reset_counts_from_zero_and_only_that_limit() {
         EntityWriteError::NotFound
     );
     let restarted = World::of(super::world::FILE, Arc::clone(&world.shelf));
-    assert_eq!(of_key(&restarted, "filed").id.generation, 2);
-    assert_eq!(of_team(&restarted).id.generation, 1);
+    assert_eq!(of_key(&restarted, "filed").id.generation, FIRST_RESET + 1);
+    assert_eq!(of_team(&restarted).id.generation, FIRST_RESET);
     assert_eq!(
         world
             .shelf
@@ -173,7 +175,7 @@ fn limits_of_users_can_be_reset() {
         .entity_service()
         .reset_limit(id, &actor())
         .expect("it is there");
-    assert_eq!((generation("ann"), generation("bob")), (1, 0));
+    assert_eq!((generation("ann"), generation("bob")), (FIRST_RESET, 0));
     // Another spelling would be stored under a name that nobody looks for.
     for id in [
         "user/%61nn/requests/1m/sliding",
