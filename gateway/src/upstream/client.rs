@@ -20,6 +20,7 @@ use super::error::UpstreamError;
 use super::http1::Http1Client;
 use super::send_progress::TrackedBody;
 use super::stream_balancer::{StreamBalancer, StreamPermit};
+use super::stream_limit::{StreamLimit, StreamLimitConnector};
 
 /// Maximum buffer of one HTTP/1 connection; also limits the head of a response.
 const HTTP1_BUFFER: usize = 64 * 1024;
@@ -38,7 +39,7 @@ const HTTP2_PING_ANSWER: Duration = Duration::from_secs(10);
 const DRAIN_INTERVAL: Duration = Duration::from_secs(5);
 
 type Connector = TimeoutConnector<HttpsConnector<TcpConnector>>;
-type HttpClient = legacy::Client<Connector, TrackedBody>;
+type HttpClient = legacy::Client<StreamLimitConnector<Connector>, TrackedBody>;
 
 /// Everything that makes two connections interchangeable.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -59,7 +60,7 @@ pub(super) struct Client {
     /// For TLS, HTTP/2 and upgrades. Hyper cannot empty its pool, so a drain replaces its clients.
     hyper: ArcSwap<StreamBalancer<HttpClient>>,
     key: ClientKey,
-    connector: Connector,
+    connector: StreamLimitConnector<Connector>,
     drained_at: Mutex<Option<Instant>>,
 }
 
@@ -80,7 +81,10 @@ impl ClientKey {
 impl Client {
     /// Opens no connection.
     pub(super) fn new(key: &ClientKey) -> Result<Arc<Self>, UpstreamError> {
-        let connector = connector(key)?;
+        let connector = StreamLimitConnector {
+            inner: connector(key)?,
+            limit: StreamLimit::default(),
+        };
         let is_plain = !key.may_use_http2() && key.scheme == Scheme::HTTP;
         Ok(Arc::new(Self {
             plain: is_plain.then(|| Http1Client::new(key.authority.clone(), tcp_connector(key))),
@@ -127,7 +131,10 @@ impl Client {
     }
 }
 
-fn hyper_clients(key: &ClientKey, connector: &Connector) -> StreamBalancer<HttpClient> {
+fn hyper_clients(
+    key: &ClientKey,
+    connector: &StreamLimitConnector<Connector>,
+) -> StreamBalancer<HttpClient> {
     let mut builder = legacy::Client::builder(TokioExecutor::new());
     builder
         .timer(TokioTimer::new())
@@ -147,7 +154,7 @@ fn hyper_clients(key: &ClientKey, connector: &Connector) -> StreamBalancer<HttpC
         .http2_keep_alive_while_idle(true);
     let client = || builder.build(connector.clone());
     match key.may_use_http2() {
-        true => StreamBalancer::several(client),
+        true => StreamBalancer::several(connector.limit.clone(), client),
         false => StreamBalancer::single(client()),
     }
 }

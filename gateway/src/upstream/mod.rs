@@ -25,6 +25,7 @@ mod renewal;
 mod secret;
 mod send_progress;
 mod stream_balancer;
+mod stream_limit;
 #[cfg(test)]
 mod tests;
 

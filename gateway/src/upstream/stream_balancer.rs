@@ -8,7 +8,9 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// Requests on one lane before the next one is used.
+use super::stream_limit::StreamLimit;
+
+/// Requests on one lane before the next one is used, unless the origin allows fewer.
 const STREAMS: usize = 64;
 /// Lanes of an origin that may speak HTTP/2: 8,192 requests at once before
 /// lanes are filled beyond `STREAMS`.
@@ -16,7 +18,10 @@ const LANES: usize = 128;
 
 /// Several clients of one origin, each with connections of its own.
 #[derive(Debug)]
-pub(super) struct StreamBalancer<C>(Box<[Lane<C>]>);
+pub(super) struct StreamBalancer<C> {
+    lanes: Box<[Lane<C>]>,
+    limit: StreamLimit,
+}
 
 #[derive(Debug)]
 struct Lane<C> {
@@ -31,27 +36,32 @@ pub(super) struct StreamPermit(Option<Arc<AtomicUsize>>);
 impl<C> StreamBalancer<C> {
     /// HTTP/1.1 has one request per connection and needs one lane.
     pub(super) fn single(client: C) -> Self {
-        StreamBalancer([Lane::new(client)].into())
+        StreamBalancer {
+            lanes: [Lane::new(client)].into(),
+            limit: StreamLimit::default(),
+        }
     }
 
     /// Lanes for an origin that may speak HTTP/2. An unused lane has no
     /// connection.
-    pub(super) fn several(mut client: impl FnMut() -> C) -> Self {
-        StreamBalancer((0..LANES).map(|_| Lane::new(client())).collect())
+    pub(super) fn several(limit: StreamLimit, mut client: impl FnMut() -> C) -> Self {
+        let lanes = (0..LANES).map(|_| Lane::new(client())).collect();
+        StreamBalancer { lanes, limit }
     }
 
     /// Returns the first lane with room, or the least used one.
     pub(super) fn take(&self) -> (&C, StreamPermit) {
-        if let [only] = &*self.0 {
+        if let [only] = &*self.lanes {
             return (&only.client, StreamPermit(None));
         }
-        let room = self.0.iter().find(|lane| lane.enter_below(STREAMS));
+        let streams = self.limit.get().min(STREAMS);
+        let room = self.lanes.iter().find(|lane| lane.enter_below(streams));
         let lane = room.unwrap_or_else(|| {
             let emptiest = self
-                .0
+                .lanes
                 .iter()
                 .min_by_key(|lane| lane.streams.load(Ordering::Relaxed));
-            let lane = emptiest.unwrap_or(&self.0[0]);
+            let lane = emptiest.unwrap_or(&self.lanes[0]);
             lane.streams.fetch_add(1, Ordering::Relaxed);
             lane
         });
@@ -89,7 +99,9 @@ mod tests {
 
     fn numbered() -> StreamBalancer<usize> {
         let mut next = 0;
-        StreamBalancer::several(|| {
+        let limit = StreamLimit::default();
+        limit.set(100);
+        StreamBalancer::several(limit, || {
             next += 1;
             next - 1
         })
@@ -114,7 +126,7 @@ mod tests {
         let seats: Vec<_> = (0..LANES * (STREAMS + 1)).map(|_| lanes.take().1).collect();
         let counts = || {
             lanes
-                .0
+                .lanes
                 .iter()
                 .map(|lane| lane.streams.load(Ordering::Relaxed))
         };

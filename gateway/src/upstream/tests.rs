@@ -508,36 +508,36 @@ async fn a_drain_replaces_the_connection_once_and_spares_requests_in_flight() {
 
 #[tokio::test]
 async fn a_providers_limit_of_streams_holds_nothing_up() {
-    let gate = Arc::new(tokio::sync::Semaphore::new(0));
-    let (address, connections) = http2_server(64, Arc::clone(&gate)).await;
-    let mut config = config(&format!("http://{address}"));
-    config.http2 = Http2::PriorKnowledge;
-    let upstream = upstream(config);
-    // All are at the provider at the same time, though one connection takes 64.
-    let sends: Vec<_> = (0..200)
-        .map(|_| {
-            let upstream = upstream.clone();
-            tokio::spawn(async move {
-                let request = post(&upstream, "{}");
-                upstream
-                    .send(request)
-                    .await
-                    .unwrap()
-                    .into_body()
-                    .collect()
-                    .await
-                    .unwrap()
-            })
-        })
-        .collect();
-    while connections.load(Ordering::SeqCst) < 4 {
-        tokio::task::yield_now().await;
+    const REQUESTS: usize = 100;
+    for (streams, is_known, expected) in [(100, true, 2), (10, true, 10), (10, false, REQUESTS)] {
+        let gate = Arc::new(tokio::sync::Semaphore::new(usize::from(is_known)));
+        let (address, connections) = http2_server(streams, Arc::clone(&gate)).await;
+        let mut config = config(&format!("http://{address}"));
+        config.http2 = Http2::PriorKnowledge;
+        let upstream = upstream(config);
+        let send = || async {
+            let response = upstream.send(post(&upstream, "{}")).await.unwrap();
+            assert_eq!(
+                response.into_body().collect().await.unwrap().to_bytes(),
+                "{}"
+            );
+        };
+        if is_known {
+            send().await;
+        }
+        // No request ends before there are connections for all.
+        let respond = async {
+            while connections.load(Ordering::SeqCst) < expected {
+                tokio::task::yield_now().await;
+            }
+            gate.add_permits(REQUESTS);
+        };
+        let sends = futures_util::future::join_all((0..REQUESTS).map(|_| send()));
+        let all = futures_util::future::join(sends, respond);
+        let done = tokio::time::timeout(Duration::from_secs(60), all).await;
+        assert!(done.is_ok(), "{streams} streams: requests wait");
+        assert_eq!(connections.load(Ordering::SeqCst), expected);
     }
-    gate.add_permits(200);
-    for send in sends {
-        assert_eq!(send.await.unwrap().to_bytes(), "{}");
-    }
-    assert_eq!(connections.load(Ordering::SeqCst), 4);
 }
 
 #[tokio::test]
