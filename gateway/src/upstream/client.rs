@@ -4,8 +4,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
+use bytes::Bytes;
 use http::uri::{Authority, Scheme};
-use http::{Request, Uri};
+use http::{Request, Response, Uri, Version};
+use http_body_util::Full;
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
@@ -14,12 +16,13 @@ use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
 
 use super::Http2;
+use super::answer_body::WireBody;
 use super::connector::{IDLE, MAX_IDLE, TcpConnector, TimeoutConnector};
 use super::egress::EgressRule;
-use super::error::UpstreamError;
+use super::error::{SendError, UpstreamError, is_unprocessed};
 use super::http1::Http1Client;
-use super::send_progress::TrackedBody;
-use super::stream_balancer::{StreamBalancer, StreamPermit};
+use super::send_progress::{SendProgress, TrackedBody};
+use super::stream_balancer::StreamBalancer;
 use super::stream_limit::{StreamLimit, StreamLimitConnector};
 
 /// Maximum buffer of one HTTP/1 connection; also limits the head of a response.
@@ -37,6 +40,8 @@ const HTTP2_PING_ANSWER: Duration = Duration::from_secs(10);
 /// Least time between two drains, so that a provider that fails often does not cause a handshake for
 /// each request.
 const DRAIN_INTERVAL: Duration = Duration::from_secs(5);
+/// How often a request is sent again that a server has refused unprocessed.
+const MAX_RESENDS: u32 = 6;
 
 type Connector = TimeoutConnector<HttpsConnector<TcpConnector>>;
 type HttpClient = legacy::Client<StreamLimitConnector<Connector>, TrackedBody>;
@@ -60,7 +65,7 @@ pub(super) struct Client {
     /// For TLS, HTTP/2 and upgrades. Hyper cannot empty its pool, so a drain replaces its clients.
     hyper: ArcSwap<StreamBalancer<HttpClient>>,
     key: ClientKey,
-    connector: StreamLimitConnector<Connector>,
+    connector: Connector,
     drained_at: Mutex<Option<Instant>>,
 }
 
@@ -81,14 +86,16 @@ impl ClientKey {
 impl Client {
     /// Opens no connection.
     pub(super) fn new(key: &ClientKey) -> Result<Arc<Self>, UpstreamError> {
-        let connector = StreamLimitConnector {
-            inner: connector(key)?,
-            limit: StreamLimit::default(),
+        let connector = connector(key)?;
+        let client = |limit| hyper_client(key, &connector, limit);
+        let lanes = match key.may_use_http2() {
+            true => StreamBalancer::several(client),
+            false => StreamBalancer::single(client),
         };
         let is_plain = !key.may_use_http2() && key.scheme == Scheme::HTTP;
         Ok(Arc::new(Self {
             plain: is_plain.then(|| Http1Client::new(key.authority.clone(), tcp_connector(key))),
-            hyper: ArcSwap::from_pointee(hyper_clients(key, &connector)),
+            hyper: ArcSwap::from_pointee(lanes),
             key: key.clone(),
             connector,
             drained_at: Mutex::default(),
@@ -103,14 +110,29 @@ impl Client {
         })
     }
 
-    /// Sends a request with Hyper. The permit belongs to the body of the response.
-    pub(super) fn request(
+    /// Sends a request with Hyper, and again while the server states that it has not processed it.
+    pub(super) async fn send(
         &self,
-        request: Request<TrackedBody>,
-    ) -> (legacy::ResponseFuture, StreamPermit) {
-        let clients = self.hyper.load();
-        let (client, permit) = clients.take();
-        (client.request(request), permit)
+        mut request: Request<Full<Bytes>>,
+        progress: &SendProgress,
+    ) -> Result<Response<WireBody>, SendError> {
+        // The connection decides the version; a request that was received as
+        // HTTP/2 may leave as HTTP/1.1.
+        *request.version_mut() = Version::HTTP_11;
+        let mut resends = 0;
+        loop {
+            let progress = progress.clone();
+            let tracked = request.clone().map(|body| TrackedBody { body, progress });
+            let (response, _permit) = {
+                let lanes = self.hyper.load();
+                let (client, permit) = lanes.take();
+                (client.request(tracked), permit)
+            };
+            match response.await {
+                Err(error) if resends < MAX_RESENDS && is_unprocessed(&error) => resends += 1,
+                response => return Ok(response?.map(|body| WireBody::Hyper { body, _permit })),
+            }
+        }
     }
 
     /// Closes the idle connections; requests in flight continue. A NAT gateway or firewall that loses
@@ -126,17 +148,15 @@ impl Client {
         if let Some(plain) = &self.plain {
             plain.close_idle();
         }
-        let clients = hyper_clients(&self.key, &self.connector);
-        self.hyper.store(Arc::new(clients));
+        let client = |limit| hyper_client(&self.key, &self.connector, limit);
+        self.hyper
+            .store(Arc::new(self.hyper.load().renewed(client)));
     }
 }
 
-fn hyper_clients(
-    key: &ClientKey,
-    connector: &StreamLimitConnector<Connector>,
-) -> StreamBalancer<HttpClient> {
-    let mut builder = legacy::Client::builder(TokioExecutor::new());
-    builder
+fn hyper_client(key: &ClientKey, connector: &Connector, limit: StreamLimit) -> HttpClient {
+    let inner = connector.clone();
+    legacy::Client::builder(TokioExecutor::new())
         .timer(TokioTimer::new())
         .pool_timer(TokioTimer::new())
         .pool_idle_timeout(IDLE)
@@ -151,12 +171,8 @@ fn hyper_clients(
         .http2_max_header_list_size(HTTP2_MAX_HEAD)
         .http2_keep_alive_interval(HTTP2_PING_EVERY)
         .http2_keep_alive_timeout(HTTP2_PING_ANSWER)
-        .http2_keep_alive_while_idle(true);
-    let client = || builder.build(connector.clone());
-    match key.may_use_http2() {
-        true => StreamBalancer::several(connector.limit.clone(), client),
-        false => StreamBalancer::single(client()),
-    }
+        .http2_keep_alive_while_idle(true)
+        .build(StreamLimitConnector { inner, limit })
 }
 
 /// Returns the scheme and the authority of a base URL.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use http::uri::PathAndQuery;
-use http::{Request, Response, StatusCode, Uri, Version, header};
+use http::{Request, Response, StatusCode, Uri, header};
 use http_body_util::Full;
 use policy::Nearness;
 use sha2::{Digest, Sha256};
@@ -16,7 +16,7 @@ use super::cloud::CloudCredential;
 use super::cooldown::Cooldowns;
 use super::error::SendError;
 use super::health::TargetHealth;
-use super::send_progress::{SendProgress, TrackedBody};
+use super::send_progress::SendProgress;
 use crate::clock;
 use crate::protocol::{self, bedrock::StreamOperation};
 
@@ -192,7 +192,8 @@ impl Endpoint {
                 let response = plain.send(request, progress).await;
                 response.map(|response| response.map(WireBody::Plain))
             }
-            _ => self.send_by_hyper(request, progress).await,
+            // Boxed: it keeps the request.
+            _ => Box::pin(self.send_by_hyper(request, progress)).await,
         };
         if let Err(SendError::Closed(_)) = response {
             self.drain_connections();
@@ -205,24 +206,14 @@ impl Endpoint {
         self.client.drain(clock::monotonic());
     }
 
-    fn send_by_hyper(
+    async fn send_by_hyper(
         &self,
         request: Request<Full<Bytes>>,
         progress: &SendProgress,
-    ) -> impl Future<Output = Result<Response<WireBody>, SendError>> {
-        let progress = progress.clone();
-        let mut request = request.map(|body| TrackedBody { body, progress });
-        // The connection decides the version; a request that was received as
-        // HTTP/2 may leave as HTTP/1.1.
-        *request.version_mut() = Version::HTTP_11;
+    ) -> Result<Response<WireBody>, SendError> {
         let own = self.upgrade_client(&request);
-        let (response, permit) = own.as_ref().unwrap_or(&self.client).request(request);
-        async move {
-            Ok(response.await?.map(|body| WireBody::Hyper {
-                body,
-                _permit: permit,
-            }))
-        }
+        let client = own.as_ref().unwrap_or(&self.client);
+        client.send(request, progress).await
     }
 
     /// The client of a request for another protocol, which needs a connection with HTTP/1.1 of its

@@ -135,6 +135,19 @@ pub(super) enum ConnectError {
     TimedOut { after: Duration },
 }
 
+/// Returns true if an HTTP/2 server guarantees that it has not processed the request: it refused the
+/// stream, or began to close the connection before it (RFC 9113, section 8.7).
+pub(super) fn is_unprocessed(error: &legacy::Error) -> bool {
+    let Some(error) = find::<h2::Error>(error).filter(|error| error.is_remote()) else {
+        return false;
+    };
+    match error.reason() {
+        Some(h2::Reason::REFUSED_STREAM) => error.is_reset(),
+        Some(h2::Reason::NO_ERROR) => error.is_go_away(),
+        _ => false,
+    }
+}
+
 /// The first cause of type `T` in the chain.
 fn find<'a, T: Error + 'static>(error: &'a (dyn Error + 'static)) -> Option<&'a T> {
     causes(error).find_map(|cause| cause.downcast_ref())

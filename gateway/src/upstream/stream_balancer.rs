@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::stream_limit::StreamLimit;
 
-/// Requests on one lane before the next one is used, unless the origin allows fewer.
+/// Requests on one lane before the next one is used, unless its connection allows fewer.
 const STREAMS: usize = 64;
 /// Lanes of an origin that may speak HTTP/2: 8,192 requests at once before
 /// lanes are filled beyond `STREAMS`.
@@ -18,15 +18,13 @@ const LANES: usize = 128;
 
 /// Several clients of one origin, each with connections of its own.
 #[derive(Debug)]
-pub(super) struct StreamBalancer<C> {
-    lanes: Box<[Lane<C>]>,
-    limit: StreamLimit,
-}
+pub(super) struct StreamBalancer<C>(Box<[Lane<C>]>);
 
 #[derive(Debug)]
 struct Lane<C> {
     client: C,
     streams: Arc<AtomicUsize>,
+    limit: StreamLimit,
 }
 
 /// Counts a request on its lane until it is dropped.
@@ -35,33 +33,38 @@ pub(super) struct StreamPermit(Option<Arc<AtomicUsize>>);
 
 impl<C> StreamBalancer<C> {
     /// HTTP/1.1 has one request per connection and needs one lane.
-    pub(super) fn single(client: C) -> Self {
-        StreamBalancer {
-            lanes: [Lane::new(client)].into(),
-            limit: StreamLimit::default(),
-        }
+    pub(super) fn single(client: impl Fn(StreamLimit) -> C) -> Self {
+        StreamBalancer([Lane::new(StreamLimit::default(), client)].into())
     }
 
     /// Lanes for an origin that may speak HTTP/2. An unused lane has no
     /// connection.
-    pub(super) fn several(limit: StreamLimit, mut client: impl FnMut() -> C) -> Self {
-        let lanes = (0..LANES).map(|_| Lane::new(client())).collect();
-        StreamBalancer { lanes, limit }
+    pub(super) fn several(mut client: impl FnMut(StreamLimit) -> C) -> Self {
+        let lane = |_| Lane::new(StreamLimit::default(), &mut client);
+        StreamBalancer((0..LANES).map(lane).collect())
+    }
+
+    /// Returns empty lanes with new clients and the known limits.
+    pub(super) fn renewed(&self, client: impl Fn(StreamLimit) -> C) -> Self {
+        let lane = |lane: &Lane<C>| Lane::new(lane.limit.clone(), &client);
+        StreamBalancer(self.0.iter().map(lane).collect())
     }
 
     /// Returns the first lane with room, or the least used one.
     pub(super) fn take(&self) -> (&C, StreamPermit) {
-        if let [only] = &*self.lanes {
+        if let [only] = &*self.0 {
             return (&only.client, StreamPermit(None));
         }
-        let streams = self.limit.get().min(STREAMS);
-        let room = self.lanes.iter().find(|lane| lane.enter_below(streams));
+        // For lanes that have not connected yet. Any server allows one stream.
+        let expected = self.0[0].limit.get().unwrap_or(1);
+        let limit = |lane: &Lane<C>| lane.limit.get().unwrap_or(expected).min(STREAMS);
+        let room = self.0.iter().find(|lane| lane.enter_below(limit(lane)));
         let lane = room.unwrap_or_else(|| {
             let emptiest = self
-                .lanes
+                .0
                 .iter()
                 .min_by_key(|lane| lane.streams.load(Ordering::Relaxed));
-            let lane = emptiest.unwrap_or(&self.lanes[0]);
+            let lane = emptiest.unwrap_or(&self.0[0]);
             lane.streams.fetch_add(1, Ordering::Relaxed);
             lane
         });
@@ -70,9 +73,10 @@ impl<C> StreamBalancer<C> {
 }
 
 impl<C> Lane<C> {
-    fn new(client: C) -> Self {
+    fn new(limit: StreamLimit, client: impl FnOnce(StreamLimit) -> C) -> Self {
         Lane {
-            client,
+            client: client(limit.clone()),
+            limit,
             streams: Arc::default(),
         }
     }
@@ -99,9 +103,8 @@ mod tests {
 
     fn numbered() -> StreamBalancer<usize> {
         let mut next = 0;
-        let limit = StreamLimit::default();
-        limit.set(100);
-        StreamBalancer::several(limit, || {
+        StreamBalancer::several(|limit| {
+            limit.set(100);
             next += 1;
             next - 1
         })
@@ -121,12 +124,21 @@ mod tests {
     }
 
     #[test]
+    fn each_lane_keeps_to_the_limit_of_its_connection() {
+        let lanes = numbered();
+        lanes.0[0].limit.set(2);
+        let seats: Vec<_> = (0..6).map(|_| lanes.take()).collect();
+        let taken: Vec<usize> = seats.iter().map(|(lane, _)| **lane).collect();
+        assert_eq!(taken, [0, 0, 1, 1, 1, 1]);
+    }
+
+    #[test]
     fn full_lanes_are_filled_evenly() {
         let lanes = numbered();
         let seats: Vec<_> = (0..LANES * (STREAMS + 1)).map(|_| lanes.take().1).collect();
         let counts = || {
             lanes
-                .lanes
+                .0
                 .iter()
                 .map(|lane| lane.streams.load(Ordering::Relaxed))
         };
@@ -137,7 +149,7 @@ mod tests {
 
     #[test]
     fn a_single_lane_counts_nothing() {
-        let lanes = StreamBalancer::single(());
+        let lanes = StreamBalancer::single(drop);
         let (_, permit) = lanes.take();
         assert!(permit.0.is_none());
     }

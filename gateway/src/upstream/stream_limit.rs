@@ -1,7 +1,7 @@
-//! Learns how many concurrent streams an origin allows on one connection.
+//! Learns how many concurrent streams a server allows on a connection.
 //!
-//! Hyper's client does not expose the settings of a server, so they are read from the first frame of
-//! each connection (RFC 9113, sections 3.4 and 6.5).
+//! Hyper's client does not expose the settings of a server, so they are read from the frames that pass
+//! (RFC 9113, sections 4.1 and 6.5).
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -18,10 +18,10 @@ use tower_service::Service;
 
 const SETTINGS: u8 = 4;
 const MAX_CONCURRENT_STREAMS: [u8; 2] = [0, 3];
-/// Most bytes of the first frame that are read: its header and 32 settings.
-const FRAME_MAX: usize = 9 + 32 * 6;
+const FRAME_HEADER_BYTES: usize = 9;
+const SETTING_BYTES: usize = 6;
 
-/// What the newest connection to an origin allows; one stream until that is known.
+/// What a server has announced last.
 #[derive(Clone, Debug, Default)]
 pub(super) struct StreamLimit(Arc<AtomicUsize>);
 
@@ -37,34 +37,77 @@ pub(super) struct StreamLimitConnector<C> {
 pub(super) struct SettingsReader<T> {
     io: TokioIo<T>,
     limit: StreamLimit,
-    /// `None` once the limit is known.
-    first_bytes: Option<Vec<u8>>,
+    parser: SettingsParser,
+}
+
+/// Follows the frames of a server.
+#[derive(Debug, Default)]
+struct SettingsParser {
+    /// The beginning of a frame header or a setting.
+    partial: Vec<u8>,
+    /// What is left of a `SETTINGS` frame.
+    settings_left: usize,
+    /// What is left of another frame.
+    bytes_to_skip: u64,
+    has_begun: bool,
 }
 
 // === impl StreamLimit ===
 
 impl StreamLimit {
-    pub(super) fn get(&self) -> usize {
-        self.0.load(Ordering::Relaxed).max(1)
+    /// `None` before the first connection.
+    pub(super) fn get(&self) -> Option<usize> {
+        Some(self.0.load(Ordering::Relaxed)).filter(|streams| *streams > 0)
     }
 
+    /// A limit of zero counts as one: only a request opens the next connection.
     pub(super) fn set(&self, streams: usize) {
-        self.0.store(streams, Ordering::Relaxed);
+        self.0.store(streams.max(1), Ordering::Relaxed);
     }
 }
 
-/// Returns the limit of a server that begins with `bytes`, or `None` if more bytes are needed.
-fn announced_limit(bytes: &[u8]) -> Option<usize> {
-    let (&[high, middle, low, kind, ..], payload) = bytes.split_first_chunk::<9>()?;
-    // A response in HTTP/1.1.
-    if kind != SETTINGS {
-        return Some(usize::MAX);
+// === impl SettingsParser ===
+
+impl SettingsParser {
+    /// Reads the next bytes of a connection. Returns the last limit in them.
+    fn push(&mut self, mut bytes: &[u8]) -> Option<usize> {
+        let mut limit = None;
+        loop {
+            let skipped = self.bytes_to_skip.min(bytes.len() as u64);
+            self.bytes_to_skip -= skipped;
+            bytes = &bytes[skipped as usize..];
+            let size = match self.settings_left {
+                0 => FRAME_HEADER_BYTES,
+                _ => SETTING_BYTES,
+            };
+            let (part, rest) = bytes.split_at(bytes.len().min(size - self.partial.len()));
+            self.partial.extend_from_slice(part);
+            if self.partial.len() < size {
+                return limit;
+            }
+            limit = self.read_partial().or(limit);
+            self.partial.clear();
+            bytes = rest;
+        }
     }
-    let length = u32::from_be_bytes([0, high, middle, low]) as usize;
-    let (settings, _) = payload.get(..length.min(FRAME_MAX - 9))?.as_chunks::<6>();
-    let limit = (settings.iter()).rfind(|setting| setting.starts_with(&MAX_CONCURRENT_STREAMS));
-    let limit = limit.and_then(|setting| setting.last_chunk());
-    Some(limit.map_or(usize::MAX, |value| u32::from_be_bytes(*value) as usize))
+
+    fn read_partial(&mut self) -> Option<usize> {
+        if self.settings_left > 0 {
+            self.settings_left -= 1;
+            let value = self.partial.strip_prefix(&MAX_CONCURRENT_STREAMS)?;
+            return Some(u32::from_be_bytes(*value.first_chunk()?) as usize);
+        }
+        let &[high, middle, low, kind] = self.partial.first_chunk()?;
+        let length = u32::from_be_bytes([0, high, middle, low]);
+        let is_first = !std::mem::replace(&mut self.has_begun, true);
+        match kind {
+            SETTINGS => self.settings_left = length as usize / SETTING_BYTES,
+            // The server speaks HTTP/1.1.
+            _ if is_first => self.bytes_to_skip = u64::MAX,
+            _ => self.bytes_to_skip = length.into(),
+        }
+        is_first.then_some(usize::MAX)
+    }
 }
 
 // === impl StreamLimitConnector ===
@@ -88,7 +131,7 @@ where
             Ok(TokioIo::new(SettingsReader {
                 io: TokioIo::new(connecting.await?),
                 limit,
-                first_bytes: Some(Vec::new()),
+                parser: SettingsParser::default(),
             }))
         })
     }
@@ -110,12 +153,8 @@ impl<T: hyper::rt::Read + Unpin> AsyncRead for SettingsReader<T> {
     ) -> Poll<io::Result<()>> {
         let before = buffer.filled().len();
         ready!(Pin::new(&mut self.io).poll_read(context, buffer))?;
-        if let Some(first_bytes) = &mut self.first_bytes {
-            first_bytes.extend(buffer.filled()[before..].iter().take(FRAME_MAX));
-            if let Some(streams) = announced_limit(first_bytes) {
-                self.limit.set(streams);
-                self.first_bytes = None;
-            }
+        if let Some(streams) = self.parser.push(&buffer.filled()[before..]) {
+            self.limit.set(streams);
         }
         Poll::Ready(Ok(()))
     }
@@ -156,15 +195,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_limit_is_known_when_the_first_frame_is_complete() {
-        let frame = b"\0\0\x0c\x04\0\0\0\0\0\0\x04\0\x01\0\0\0\x03\0\0\0\x0a";
-        for end in 0..frame.len() {
-            assert_eq!(announced_limit(&frame[..end]), None, "{end}");
-        }
-        assert_eq!(announced_limit(frame), Some(10));
-        let oversized = [&b"\xff\xff\xff\x04"[..], &[0; FRAME_MAX]].concat();
-        for unlimited in [&b"\0\0\0\x04\0\0\0\0\0"[..], b"HTTP/1.1 200", &oversized] {
-            assert_eq!(announced_limit(unlimited), Some(usize::MAX));
+    fn the_last_limit_counts_however_the_bytes_arrive() {
+        let empty = &b"\0\0\0\x04\0\0\0\0\0"[..];
+        let ten = &b"\0\0\x0c\x04\0\0\0\0\0\0\x04\0\x01\0\0\0\x03\0\0\0\x0a"[..];
+        let eight = &b"\0\0\x06\x04\0\0\0\0\0\0\x03\0\0\0\x08"[..];
+        let data_header = &b"\0\0\x0f\0\0\0\0\0\x01"[..];
+        for (frames, expected) in [
+            (vec![empty], usize::MAX),
+            (vec![ten, empty], 10),
+            (vec![ten, data_header, eight], 10),
+            (vec![ten, data_header, eight, eight], 8),
+            (vec![b"HTTP/1.1 200 OK\r\n\r\n", eight], usize::MAX),
+        ] {
+            let bytes = frames.concat();
+            for size in 1..=bytes.len() {
+                let mut parser = SettingsParser::default();
+                let limits = bytes.chunks(size).filter_map(|part| parser.push(part));
+                assert_eq!(limits.last(), Some(expected), "{frames:?} by {size}");
+            }
         }
     }
 }
