@@ -416,9 +416,7 @@ async fn send_once(
             Err(AttemptError::ErrorResponse(Box::new(error)))
         }
         Ok(Err(error)) => Err(AttemptError::Send(error)),
-        Err(_) if !send.started() => Err(AttemptError::Send(SendError::ConnectTimeout)),
-        Err(_) if deadline <= first_byte => Err(AttemptError::TotalTimeout),
-        Err(_) => Err(AttemptError::FirstByteTimeout),
+        Err(_) => Err(on_timeout(endpoint, &send, deadline <= first_byte)),
     };
     let failure = tried.as_ref().err();
     end_attempt(ctx, upstream, failure, is_gone);
@@ -427,10 +425,24 @@ async fn send_once(
         record_attempt(upstream, at, target.credential, sent, failure, now);
     }
     if let Some(failure) = failure {
-        on_failure(ctx, (upstream, endpoint), failure);
+        on_failure(ctx, upstream, failure);
     }
     active.latency = now.elapsed();
     Ok(tried.map(|(parts, body)| (parts, body, active)))
+}
+
+/// Returns the failure of an attempt whose time is over. Its connection may be broken, like the others.
+fn on_timeout(
+    endpoint: &crate::upstream::Endpoint,
+    send: &SendProgress,
+    is_total: bool,
+) -> AttemptError {
+    endpoint.drain_connections();
+    match (send.started(), is_total) {
+        (false, _) => AttemptError::Send(SendError::ConnectTimeout),
+        (true, true) => AttemptError::TotalTimeout,
+        (true, false) => AttemptError::FirstByteTimeout,
+    }
 }
 
 fn end_attempt(
@@ -509,14 +521,7 @@ fn whole_response(mut parts: Parts, body: Bytes) -> (Parts, Body) {
 }
 
 /// Updates the request's account after a failed attempt, and reports the failure.
-fn on_failure(
-    ctx: &mut RequestContext,
-    (upstream, endpoint): (&Upstream, &crate::upstream::Endpoint),
-    failure: &AttemptError,
-) {
-    if let AttemptError::FirstByteTimeout | AttemptError::TotalTimeout = failure {
-        endpoint.drain_connections();
-    }
+fn on_failure(ctx: &mut RequestContext, upstream: &Upstream, failure: &AttemptError) {
     if let Some(account) = &mut ctx.account {
         match failure {
             AttemptError::FirstByteTimeout | AttemptError::TotalTimeout | AttemptError::Slow => {

@@ -121,8 +121,10 @@ impl Client {
         *request.version_mut() = Version::HTTP_11;
         let mut resends = 0;
         loop {
-            let progress = progress.clone();
-            let tracked = request.clone().map(|body| TrackedBody { body, progress });
+            let tracked = request.clone().map(|body| TrackedBody {
+                body,
+                progress: progress.clone(),
+            });
             let (response, _permit) = {
                 let lanes = self.hyper.load();
                 let (client, permit) = lanes.take();

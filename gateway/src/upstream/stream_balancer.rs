@@ -55,8 +55,8 @@ impl<C> StreamBalancer<C> {
         if let [only] = &*self.0 {
             return (&only.client, StreamPermit(None));
         }
-        // For lanes that have not connected yet. Any server allows one stream.
-        let expected = self.0[0].limit.get().unwrap_or(1);
+        // For lanes that have not connected yet.
+        let expected = self.0[0].limit.get().unwrap_or(0).max(1);
         let limit = |lane: &Lane<C>| lane.limit.get().unwrap_or(expected).min(STREAMS);
         let room = self.0.iter().find(|lane| lane.enter_below(limit(lane)));
         let lane = room.unwrap_or_else(|| {
@@ -127,9 +127,10 @@ mod tests {
     fn each_lane_keeps_to_the_limit_of_its_connection() {
         let lanes = numbered();
         lanes.0[0].limit.set(2);
+        lanes.0[1].limit.set(0);
         let seats: Vec<_> = (0..6).map(|_| lanes.take()).collect();
         let taken: Vec<usize> = seats.iter().map(|(lane, _)| **lane).collect();
-        assert_eq!(taken, [0, 0, 1, 1, 1, 1]);
+        assert_eq!(taken, [0, 0, 2, 2, 2, 2]);
     }
 
     #[test]

@@ -21,7 +21,7 @@ const MAX_CONCURRENT_STREAMS: [u8; 2] = [0, 3];
 const FRAME_HEADER_BYTES: usize = 9;
 const SETTING_BYTES: usize = 6;
 
-/// What a server has announced last.
+/// What a server has announced last, plus one; zero if it is unknown.
 #[derive(Clone, Debug, Default)]
 pub(super) struct StreamLimit(Arc<AtomicUsize>);
 
@@ -57,12 +57,11 @@ struct SettingsParser {
 impl StreamLimit {
     /// `None` before the first connection.
     pub(super) fn get(&self) -> Option<usize> {
-        Some(self.0.load(Ordering::Relaxed)).filter(|streams| *streams > 0)
+        self.0.load(Ordering::Relaxed).checked_sub(1)
     }
 
-    /// A limit of zero counts as one: only a request opens the next connection.
     pub(super) fn set(&self, streams: usize) {
-        self.0.store(streams.max(1), Ordering::Relaxed);
+        self.0.store(streams.saturating_add(1), Ordering::Relaxed);
     }
 }
 
