@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use super::StoreReply;
+use super::{AssignmentCopy, StoreReply};
 use crate::entity::{Change, Entity};
 use crate::message::{Frame, Notice, Outcome, WireCell};
 use crate::origin::{NodeKey, Origin};
@@ -50,6 +50,8 @@ pub(crate) enum Effect {
         cells: Vec<(Origin, WireCell)>,
         version: u64,
     },
+    /// Replace the copy of the assignment of shares in the data folder.
+    CopyAssignment(AssignmentCopy),
     /// Offer entities from a peer to the entity log (`EntityLog::offer`).
     Offer {
         after: u64,

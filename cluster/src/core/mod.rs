@@ -44,6 +44,7 @@ pub use self::effect::{ClusterEvent, Diagnosis};
 pub(crate) use self::effect::{Effect, StoreRequest};
 pub use self::input::Command;
 pub(crate) use self::input::{Input, Now, StoreReply};
+pub(crate) use self::limit_shares::AssignmentCopy;
 
 use self::clock::{ClockSync, LEAP_MS};
 use self::counter_sync::state::CounterSync;

@@ -22,6 +22,9 @@ use crate::origin::{NodeKey, Origin};
 /// How long a term lasts unless it is renewed.
 const LEASE: Duration = Duration::from_secs(20);
 
+/// The task that assigns the shares of strict limits.
+pub(super) const SHARES_TASK: &str = "strict-shares";
+
 /// The rows.
 #[derive(Debug, Default)]
 pub(super) struct Database {
@@ -49,11 +52,18 @@ struct Heartbeat {
     at: Duration,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct TermRow {
     term: u64,
     holder: Origin,
     until: Duration,
+}
+
+/// The rows of the assignment of shares.
+#[derive(Debug, Default)]
+pub(super) struct SharesBackup {
+    term: Option<TermRow>,
+    pub(super) outcome: Option<Outcome>,
 }
 
 /// Who asks.
@@ -141,6 +151,22 @@ impl Database {
                 result: Ok(0),
             },
         }
+    }
+
+    pub(super) fn back_up_shares(&self) -> SharesBackup {
+        let key = ("cluster".to_owned(), SHARES_TASK.to_owned());
+        SharesBackup {
+            term: self.terms.get(&key).cloned(),
+            outcome: self.outcomes.get(&key).cloned(),
+        }
+    }
+
+    pub(super) fn restore_shares(&mut self, backup: SharesBackup) {
+        let key = ("cluster".to_owned(), SHARES_TASK.to_owned());
+        self.terms.remove(&key);
+        self.outcomes.remove(&key);
+        (self.terms).extend(backup.term.map(|row| (key.clone(), row)));
+        (self.outcomes).extend(backup.outcome.map(|outcome| (key, outcome)));
     }
 
     fn read_term(&self, scope: String, task: String) -> StoreReply {
@@ -285,7 +311,7 @@ impl Database {
         let key = (outcome.scope.clone(), outcome.task.clone());
         let present = self.terms.get(&key).map_or(0, |row| row.term);
         let stored = self.outcomes.get(&key).map_or(0, |stored| stored.term);
-        if outcome.term < present || outcome.term < stored {
+        if outcome.term < present || outcome.term > present && outcome.term < stored {
             return false;
         }
         self.outcomes.insert(key, outcome);

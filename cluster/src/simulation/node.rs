@@ -55,6 +55,7 @@ pub(super) struct SimNode {
     pub(super) kept: (EntityMap, u64),
     /// What its processes have written to the rights log.
     pub(super) rights_log: Vec<(Origin, WireCell)>,
+    pub(super) assignment_copy: Option<crate::core::AssignmentCopy>,
     pub(super) disk_rng: SimRng,
     pub(super) process: Option<Process>,
 }
@@ -127,6 +128,7 @@ impl SimNode {
             last_offset: 0,
             kept: Default::default(),
             rights_log: Vec::new(),
+            assignment_copy: None,
             disk_rng: SimRng::new(key.0 as u64),
             process: None,
         }
@@ -161,6 +163,7 @@ impl SimNode {
             begin,
         );
         core.restore_rights(self.rights_log.clone());
+        core.restore_assignment(self.assignment_copy.clone());
         self.process.insert(Process {
             process_id: self.last_process_id,
             origin,

@@ -10,7 +10,7 @@
 //! next link.
 
 use crate::core::leader_task::outcome_tracker::{
-    ASK_EVERY, Key, MOST_OUTCOMES, OutcomeStatus, key_of,
+    ASK_EVERY, Key, MOST_OUTCOMES, OutcomeStatus, key_of, term_of,
 };
 use crate::core::{ClusterEvent, Core, Effect, Now, StoreRequest};
 use crate::message::{Frame, OUTCOME_BYTES, Outcome};
@@ -58,6 +58,7 @@ impl Core {
     /// Handles outcomes from the store, which has granted all of their terms.
     pub(in crate::core) fn outcomes_loaded(&mut self, outcomes: Vec<Outcome>) {
         self.leader_tasks.loaded = true;
+        self.compare_assignments(&outcomes);
         for outcome in outcomes.iter().filter(|outcome| is_valid(outcome)) {
             self.figures.outcomes_received += 1;
             let row = self
@@ -135,7 +136,7 @@ impl Core {
             outcomes.rows.insert(key.clone(), row);
         }
         let known = outcomes.newest.get(key);
-        if known.is_some_and(|known| known.term > row)
+        if known.is_some_and(|known| term_of(known) > row)
             && let Some(lie) = outcomes.newest.remove(key)
         {
             self.outcome_refused(&lie, "the store never granted its term");

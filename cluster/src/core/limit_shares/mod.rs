@@ -11,6 +11,7 @@ mod assignment;
 mod earlier_runs;
 mod old_nodes;
 mod presence;
+mod restore;
 
 #[cfg(test)]
 mod tests;
@@ -21,12 +22,13 @@ use std::time::Duration;
 use policy::{CounterId, EvenShares, StrictDivision, Timestamp};
 
 pub(in crate::core) use self::assignment::{AssignedNode, Assignment, LostFolder};
+pub(crate) use self::restore::AssignmentCopy;
 use crate::cell::GRACE_MS;
 use crate::core::counter_sync::rights::Confirmation;
 use crate::core::leader_task::outcome_tracker::OutcomeStatus;
 use crate::core::leader_task::state::{CLUSTER, SHARES};
 use crate::core::peer_links::peer::{Peer, PeerLink};
-use crate::core::{Core, Now, StoreRequest};
+use crate::core::{Core, Effect, Now, StoreRequest};
 use crate::message::{CAP_RIGHTS, Frame, Outcome};
 use crate::origin::NodeKey;
 
@@ -49,8 +51,12 @@ const GENERATIONS_OF_TERM: u32 = 20;
 #[derive(Debug, Default)]
 pub(super) struct LimitShares {
     pub(super) assignment: Option<Assignment>,
-    /// Term and time of the outcome that it comes from.
-    from: Option<(u64, Timestamp)>,
+    /// The time of the outcome that it comes from.
+    from: Option<Timestamp>,
+    /// The time of the outcome that the store had when it was last read or written.
+    stored: Option<Timestamp>,
+    /// The copy of an earlier process, until the store has been read.
+    copy: Option<AssignmentCopy>,
     /// The division that the counters use.
     division: StrictDivision,
     /// When this node learned of the nodes that were lost last. What they used is read again then.
@@ -172,8 +178,13 @@ impl Core {
 
     /// Returns true if a node has confirmed an assignment that this one does not know.
     fn has_missed_assignment(&self) -> bool {
-        let mut confirmations = self.counter_sync.confirmations();
-        confirmations.any(|it| it.generation > self.limit_shares.applied)
+        self.newest_confirmed() > self.limit_shares.applied
+    }
+
+    /// Returns the largest generation that a node has confirmed.
+    fn newest_confirmed(&self) -> u64 {
+        let confirmations = self.counter_sync.confirmations();
+        confirmations.map(|it| it.generation).max().unwrap_or(0)
     }
 
     /// Returns true if this node has yet to get its share of strict limits.
@@ -276,10 +287,12 @@ impl Core {
 
     fn read_assignment(&mut self, now: Duration) {
         let outcome = self.leader_tasks.outcomes.newest(SHARES, CLUSTER);
-        let from = outcome.map(|outcome| (outcome.term, outcome.at));
+        let from = outcome.map(|outcome| outcome.at);
         if from == self.limit_shares.from {
             return;
         }
+        let copy = outcome.map(AssignmentCopy::of);
+        self.effects.extend(copy.map(Effect::CopyAssignment));
         let read = outcome.map(|outcome| serde_json::from_slice(&outcome.body));
         let assignment = match read.transpose() {
             Ok(assignment) => assignment,
@@ -289,6 +302,9 @@ impl Core {
             }
         };
         self.limit_shares.from = from;
+        if assignment == self.limit_shares.assignment {
+            return;
+        }
         let before = std::mem::replace(&mut self.limit_shares.assignment, assignment);
         let lost = |assignment: &Option<Assignment>| {
             let lost = assignment.iter().flat_map(Assignment::lost);
@@ -456,11 +472,12 @@ impl Core {
         if !self.draining {
             live.insert(self.config.name.clone(), self.config.me.node);
         }
-        let generation = (term << GENERATIONS_OF_TERM).max(known.generation + 1);
+        let newest = known.generation.max(self.newest_confirmed());
+        let generation = (term << GENERATIONS_OF_TERM).max(newest.saturating_add(1));
         let in_force = self.limit_shares.in_force;
         let presence = |node: &AssignedNode| self.presence(node, &live, now.mono);
         let Some(mut next) = known.next(&live, presence, in_force, generation, now.wall) else {
-            return;
+            return self.repair_assignment(known, generation, term, now);
         };
         if known.is_renamed_in(&next) && !self.may_store_names(&next, now.wall) {
             return;
@@ -480,7 +497,7 @@ impl Core {
         let Ok(body) = serde_json::to_vec(assignment) else {
             return;
         };
-        let before = self.limit_shares.from.map_or(0, |(_, at)| at.0);
+        let before = self.limit_shares.from.map_or(0, |at| at.0);
         let outcome = Outcome {
             task: SHARES.to_owned(),
             scope: CLUSTER.to_owned(),
@@ -500,6 +517,7 @@ impl Core {
         if let Some(outcome) = outcome
             && self.leader_tasks.outcomes.keep(&outcome) == OutcomeStatus::New
         {
+            self.limit_shares.stored = Some(outcome.at);
             self.send_all(&Frame::Outcome(outcome), None);
             self.read_assignment(self.ticked);
         }

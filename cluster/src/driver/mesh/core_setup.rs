@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use super::MeshParts;
+use super::assignment_file::AssignmentFile;
 use super::endpoints::Endpoints;
 use crate::config::ClusterConfig;
 use crate::core::{Core, CoreConfig};
@@ -25,6 +26,7 @@ pub(super) fn new_core(
     let counters = Arc::clone(&parts.counters);
     let mut core = Core::new(config, counters, rand::random(), parts.clock.read());
     core.restore_rights(rights);
+    core.restore_assignment(AssignmentFile::new(&parts.data_dir).read());
     core.expect_handover_log(parts.predecessor);
     core.compare_clock_with_store(parts.ahead_of_store);
     if let Some(offset_ms) = parts.least_offset_ms {

@@ -10,6 +10,7 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 
+use super::assignment_file::AssignmentFile;
 use super::core_setup::new_core;
 use super::endpoints::Endpoints;
 use super::handover::{HandoverReader, HandoverWriter};
@@ -54,6 +55,7 @@ pub(super) struct EventLoop {
     outputs: DriverOutputs,
     store_worker: StoreWorker,
     rights_writer: Arc<RightsWriter>,
+    assignment_file: Arc<AssignmentFile>,
     handover_log: HandoverLog,
     /// `None` during a read, and after the last one.
     handover_reader: Option<HandoverReader>,
@@ -123,6 +125,7 @@ pub(super) async fn begin(
         outputs: mesh.outputs,
         store_worker: parts.store_worker,
         rights_writer,
+        assignment_file: Arc::new(AssignmentFile::new(&parts.data_dir)),
         handover_reader: Some(HandoverReader::new(handover_log.clone(), parts.status)),
         handover_log,
         entities: parts.entities,
@@ -426,6 +429,10 @@ impl EventLoop {
                     }
                 }
                 Effect::LogRights { cells, version } => self.log_rights(cells, version),
+                Effect::CopyAssignment(copy) => {
+                    let file = Arc::clone(&self.assignment_file);
+                    tokio::task::spawn_blocking(move || file.write(&copy));
+                }
                 Effect::Offer { after, entities } => {
                     if self.entities.offer(after, entities) {
                         self.outputs.event_queue.push(ClusterEvent::EntitiesChanged);

@@ -8,6 +8,7 @@
 //! A link that cannot accept a frame is closed and reconnected. If an address is in use, the start
 //! fails, except when this process replaces another one: then it retries until the address is free.
 
+mod assignment_file;
 mod core_setup;
 mod endpoints;
 mod event_loop;

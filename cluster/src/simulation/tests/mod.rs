@@ -7,6 +7,7 @@ mod outage;
 mod parts;
 mod quotas;
 mod renames;
+mod restores;
 mod strict;
 mod strict_service;
 

@@ -123,7 +123,7 @@ fn simulation_of_a_rename_just_after_another_node_is_cut_off() {
     assert!(refused == 0 && admitted > 100, "{refused}, {admitted}");
 }
 
-fn turns(every: &'static str, window: WindowKind) -> Scenario {
+pub(super) fn turns(every: &'static str, window: WindowKind) -> Scenario {
     let limit = LimitSpec {
         enforcement: Enforcement::Strict,
         window,

@@ -149,100 +149,44 @@ fn simulation_of_a_strict_limit_keeps_rights_free_during_a_pause() {
 /// The killed node keeps a third of the limit, which is half used. The run has the end of the term,
 /// and the window after it.
 #[test]
-fn simulation_of_a_sliding_limit_refuses_little_after_a_crash() {
-    let limit = LimitSpec {
-        enforcement: Enforcement::Strict,
-        ..LimitSpec::requests(LimitOwner::Team, "1m", 180.0)
-    };
-    let (killed, lasts) = (LASTS * 5, LASTS * 9);
-    let (mut admitted, mut refused) = (0, 0);
-    for seed in 0..4 {
-        let mut scenario = scenario_with(limit.clone(), 3, 3, lasts);
-        (scenario.seed, scenario.load.rate) = (seed, 1.5);
-        let (node, with_host) = (1, false);
-        scenario.operations = vec![(killed, Operation::Crash { node, with_host })];
-        let mut world = World::new(scenario);
-        world.run_until(killed);
-        let before = world.observations.admitted;
-        // A third of the requests goes to the killed node.
-        world.scenario.load.rate *= 1.5;
-        world.run_until(lasts);
-        assert_eq!(world.violation, None);
-        admitted += world.observations.admitted - before;
-        refused += world.observations.refused;
-    }
-    println!("{refused} refused, {admitted} admitted");
-    assert!(refused * 30 < admitted, "{refused}, {admitted}");
-}
-
-/// Three quarters of the limit are used, before and after the restarts.
-#[test]
-fn simulation_of_a_sliding_limit_refuses_little_after_a_rolling_restart() {
-    let limit = LimitSpec {
-        enforcement: Enforcement::Strict,
-        ..LimitSpec::requests(LimitOwner::Team, "1m", 480.0)
-    };
-    for keeps_key in [true, false] {
-        let mut scenario = scenario_with(limit.clone(), 3, 3, LASTS * 4);
-        scenario.load.rate = 6.0;
-        let at = |node: usize, seconds: u64| Duration::from_secs(node as u64 * 13 + seconds);
-        for node in 0..3 {
-            let start = Operation::Start { node, keeps_key };
-            let restart = [
-                (at(node, 70), Operation::Leave { node }),
-                (at(node, 76), start),
-            ];
-            scenario.operations.extend(restart);
-        }
-        let mut world = World::new(scenario);
-        world.run_until(at(2, 82));
-        let before = (world.observations.admitted, world.observations.refused);
-        world.run_until(at(2, 172));
-        assert_eq!(world.violation, None);
-        let admitted = world.observations.admitted - before.0;
-        let refused = world.observations.refused - before.1;
-        println!("{keeps_key}: {refused} refused, {admitted} admitted");
-        assert!(
-            refused * 30 < admitted,
-            "{keeps_key}: {refused}, {admitted}"
-        );
-    }
-}
-
-/// Nodes leave shortly before the end of a term, and stay away. What they have used in the last
-/// window is missing until they are removed, which matters if two leave.
-#[test]
 fn simulation_of_a_sliding_limit_refuses_little_after_a_scale_down() {
-    let limit = LimitSpec {
-        enforcement: Enforcement::Strict,
-        ..LimitSpec::requests(LimitOwner::Team, "1m", 240.0)
-    };
-    for (left, count, most_percent) in [(120, 1, 1), (95, 2, 22)] {
-        let left = Duration::from_secs(left);
-        let lasts = left + LASTS * 4;
-        let mut scenario = scenario_with(limit.clone(), 3, 3, lasts);
-        scenario.load.rate = 3.0;
-        let at = |nth: usize| left + Duration::from_secs(45 * nth as u64);
-        let leaves = (0..count).map(|nth| (at(nth), Operation::Leave { node: 2 - nth }));
-        scenario.operations = leaves.collect();
-        let mut world = World::new(scenario);
-        world.run_until(left);
-        let before = (world.observations.admitted, world.observations.refused);
-        for nth in 0..count {
-            world.run_until(at(nth));
-            // Requests to nodes that have left are lost.
-            world.scenario.load.rate = 9.0 / (2 - nth) as f64;
-        }
-        world.run_until(lasts);
-        assert_eq!(world.violation, None);
-        let admitted = world.observations.admitted - before.0;
-        let refused = world.observations.refused - before.1;
-        println!("{count} after {left:?}: {refused} refused, {admitted} admitted");
+    for (left, count, most_percent) in [(120, 1, 3), (95, 2, 18)] {
+        // The share of refusals varies by seed.
+        let runs = (0..4).map(|seed| scale_down(seed, Duration::from_secs(left), count));
+        let (refused, admitted) = runs.fold((0, 0), |sum, run| (sum.0 + run.0, sum.1 + run.1));
+        println!("{count} after {left} s: {refused} refused, {admitted} admitted");
         assert!(
             refused * 100 < admitted * most_percent,
             "{count}: {refused}"
         );
     }
+}
+
+/// Returns the refused and the admitted requests after the first of `count` nodes has `left`.
+fn scale_down(seed: u64, left: Duration, count: usize) -> (u64, u64) {
+    let limit = LimitSpec {
+        enforcement: Enforcement::Strict,
+        ..LimitSpec::requests(LimitOwner::Team, "1m", 240.0)
+    };
+    let lasts = left + LASTS * 4;
+    let mut scenario = scenario_with(limit, 3, 3, lasts);
+    (scenario.seed, scenario.load.rate) = (seed, 3.0);
+    let at = |nth: usize| left + Duration::from_secs(45 * nth as u64);
+    let leaves = (0..count).map(|nth| (at(nth), Operation::Leave { node: 2 - nth }));
+    scenario.operations = leaves.collect();
+    let mut world = World::new(scenario);
+    world.run_until(left);
+    let before = (world.observations.admitted, world.observations.refused);
+    for nth in 0..count {
+        world.run_until(at(nth));
+        // Requests to nodes that have left are lost.
+        world.scenario.load.rate = 9.0 / (2 - nth) as f64;
+    }
+    world.run_until(lasts);
+    assert_eq!(world.violation, None);
+    let admitted = world.observations.admitted - before.0;
+    let refused = world.observations.refused - before.1;
+    (refused, admitted)
 }
 
 /// A strict limit of 9,000 requests per hour.

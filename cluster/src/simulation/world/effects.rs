@@ -68,6 +68,7 @@ impl World {
                 Effect::LogRights { cells, version } => {
                     self.write_to_disk(node, process_id, cells, version);
                 }
+                Effect::CopyAssignment(copy) => self.nodes[node].assignment_copy = Some(copy),
                 Effect::Offer { after, entities } => self.offered(node, after, entities),
                 // The simulated database never loses entities.
                 Effect::PeerAhead { .. } => {}
@@ -230,7 +231,8 @@ impl World {
         let newest = process.terms.entry(key).or_default();
         let older = outcome.term < *newest;
         *newest = outcome.term.max(*newest);
-        if older {
+        // Assignments are ordered by their time.
+        if older && outcome.task != super::super::database::SHARES_TASK {
             let (name, term) = (&self.nodes[node].name, outcome.term);
             let what = format!("I7: {name} was told an outcome of term {term} after a newer one");
             self.violate(what);

@@ -114,6 +114,7 @@ impl World {
             self.nodes[node].key = random_key(&mut self.rng);
             self.nodes[node].kept = Default::default();
             self.nodes[node].rights_log.clear();
+            self.nodes[node].assignment_copy = None;
         }
         let seed = self.rng.next();
         let now = self.event_queue.now();

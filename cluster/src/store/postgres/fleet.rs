@@ -67,12 +67,13 @@ const IS_HELD: &str = "
         AND lease_until > clock_timestamp()
     FOR SHARE";
 
+// `$7`: the term is the current one. It also replaces a larger one from before a restore.
 const KEEP_OUTCOME: &str = "
     INSERT INTO leader_outcome AS kept (scope, task, term, hash, at_ms, body)
     VALUES ($1, $2, $3, $4, $5, $6)
     ON CONFLICT (scope, task) DO UPDATE SET
         term = excluded.term, hash = excluded.hash, at_ms = excluded.at_ms, body = excluded.body
-    WHERE kept.term <= excluded.term";
+    WHERE kept.term <= excluded.term OR $7";
 
 const SELECT_OUTCOMES: &str =
     "SELECT scope, task, term, hash, at_ms, body FROM leader_outcome ORDER BY scope, task";
@@ -214,13 +215,14 @@ pub(super) async fn save_outcome(
         return Ok(false);
     }
     let keep = transaction.prepare_cached(KEEP_OUTCOME).await?;
-    let row: [&(dyn ToSql + Sync); 6] = [
+    let row: [&(dyn ToSql + Sync); 7] = [
         &outcome.scope,
         &outcome.task,
         &signed(outcome.term),
         &outcome.hash.as_slice(),
         &signed(outcome.at.0),
         &&*outcome.body,
+        &(taken == Some(outcome.term)),
     ];
     let kept = transaction.execute(&keep, &row).await?;
     transaction.commit().await?;

@@ -18,6 +18,25 @@ fn put(store: &PostgresStore, name: &str) {
     store.write_entities(&write, &change(name), &key).unwrap();
 }
 
+#[test]
+fn the_current_term_replaces_an_outcome_from_before_a_restore() {
+    let server = postgres::shared();
+    let store = PostgresStore::open(&config(server, &server.database())).unwrap();
+    let outcome = |term| crate::message::Outcome {
+        scope: "eu".to_owned(),
+        task: "t".to_owned(),
+        term,
+        hash: [0; 32],
+        at: Timestamp(1),
+        body: Arc::from(*b""),
+    };
+    assert!(store.save_outcome(&outcome(9)).unwrap());
+    let term = store.acquire_lease("eu", "t", origin(1, 1), Duration::from_secs(600));
+    assert_eq!(term.unwrap(), Some(1));
+    assert!(store.save_outcome(&outcome(1)).unwrap());
+    assert_eq!(store.outcomes().unwrap(), [outcome(1)]);
+}
+
 /// Counts notifications.
 fn counted(store: &PostgresStore) -> Arc<AtomicU64> {
     let count = Arc::new(AtomicU64::new(0));
