@@ -1,14 +1,21 @@
 //! Finds the earlier runs of this node that may have used a strict limit without announcing it.
 
+use std::collections::BTreeSet;
+
 use policy::Timestamp;
 
 use super::state::CounterSync;
-use crate::origin::Origin;
+use crate::origin::{NodeKey, Origin};
 
 impl CounterSync {
     /// Records which processes the rights log has cells of.
     pub(in crate::core) fn note_logged_runs(&mut self, runs: impl Iterator<Item = Origin>) {
         self.logged_runs.extend(runs);
+    }
+
+    /// Returns the keys of the runs in the rights log.
+    pub(in crate::core) fn logged_keys(&self) -> BTreeSet<NodeKey> {
+        self.logged_runs.iter().map(|run| run.node).collect()
     }
 
     /// Returns the earlier runs that were killed, if `counts` is true for the start of the next one.

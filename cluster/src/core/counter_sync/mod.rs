@@ -262,11 +262,13 @@ impl Core {
     /// Merges the cells of the store.
     pub(super) fn on_stored_cells(&mut self, cells: &[(Origin, WireCell)], now: Now) {
         let me = self.config.me;
+        let mut own_keys = self.counter_sync.logged_keys();
+        own_keys.insert(me.node);
         let mut grown = BTreeSet::new();
         for (origin, cell) in cells.iter().filter(|(origin, _)| *origin != me) {
             match self.counter_sync.merge(*origin, cell, now.wall) {
                 Err(refused @ (Merged::Refused | Merged::Ahead)) => self.cell_refused(refused),
-                Ok(Some(_)) if origin.node == me.node => drop(grown.insert(*origin)),
+                Ok(Some(_)) if own_keys.contains(&origin.node) => drop(grown.insert(*origin)),
                 _ => {}
             }
         }

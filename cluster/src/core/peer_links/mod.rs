@@ -145,7 +145,9 @@ impl Core {
         peer.dial = Default::default();
         peer.entities.on_link_up();
         peer.store_away = false;
-        peer.set_link(PeerLink::new(id, me, hello, protocol, now.mono));
+        let mut link = PeerLink::new(id, me, hello, protocol, now.mono);
+        link.sync.set_logged_keys(self.counter_sync.logged_keys());
+        peer.set_link(link);
         self.membership.on_link_up(origin, now.mono);
         self.send_initial_state(node, now);
     }
