@@ -4,7 +4,7 @@
 //! outcome with a larger term than any known is therefore checked with the store first. While the
 //! store is unreachable, such an outcome is accepted and checked later: if the store never granted
 //! its term, it is dropped and the outcome in the store applies. No member can stop a task with a
-//! false term.
+//! false term. The assignment of shares is the exception: see `term_of`.
 //!
 //! The number of outcomes is bounded. An outcome that cannot be checked now is sent again with the
 //! next link.
