@@ -189,9 +189,8 @@ impl Store for PostgresStore {
     }
 
     fn purge_usage(&self, kept: Duration, archive: Option<&Archive>) -> Result<u64, StoreError> {
-        self.call("remove old usage records", async |client| match archive {
-            None => retention::usage(client, kept).await.map(Ok),
-            Some(archive) => retention::archive_usage(client, kept, archive).await,
+        self.call("remove old usage records", async |client| {
+            retention::usage(client, kept, archive).await
         })?
     }
 

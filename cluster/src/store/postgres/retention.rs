@@ -44,39 +44,56 @@ const WRITE_START: &str = "
 
 const DELETE_AUDIT: &str = "DELETE FROM audit_log WHERE seq <= $1";
 
-/// Returns the time before which rows are old, or `None` if another process removes some.
-async fn latest(transaction: &Transaction<'_>, kept: Duration) -> QueryResult<Option<i64>> {
-    let row = transaction.query_one(TRY_FORGET, &[&millis(kept)]).await?;
-    let latest = row.try_get(1)?;
-    Ok(row.try_get::<_, bool>(0)?.then_some(latest))
-}
-
-pub(super) async fn usage(client: &mut Client, kept: Duration) -> QueryResult<u64> {
-    let transaction = client.transaction().await?;
-    let Some(before) = latest(&transaction, kept).await? else {
-        return Ok(0);
-    };
-    let delete = transaction.prepare_cached(DELETE_USAGE).await?;
-    let limit = i64::from(PURGE_BATCH);
-    let removed = transaction.execute(&delete, &[&before, &limit]).await?;
-    if removed == 0 {
-        transaction.execute(DELETE_SUMMARY, &[&before]).await?;
-    }
-    transaction.commit().await?;
-    Ok(removed)
-}
-
-/// Does the same, and writes the records to an archive before. The inner error means that nothing
-/// was removed.
-pub(super) async fn archive_usage(
+/// Calls `remove` with the time before which rows are old. Returns `None` if another process is
+/// removing rows.
+async fn exclusively<T>(
     client: &mut Client,
     kept: Duration,
+    remove: impl AsyncFnOnce(&Transaction<'_>, i64) -> QueryResult<T>,
+) -> QueryResult<Option<T>> {
+    let transaction = client.transaction().await?;
+    let row = transaction.query_one(TRY_FORGET, &[&millis(kept)]).await?;
+    if !row.try_get::<_, bool>(0)? {
+        return Ok(None);
+    }
+    let removed = remove(&transaction, row.try_get(1)?).await?;
+    // Also if nothing was written: a dropped transaction is rolled back later, and the next call,
+    // on another connection, would still find the lock taken.
+    transaction.commit().await?;
+    Ok(Some(removed))
+}
+
+/// The inner error means that nothing was removed.
+pub(super) async fn usage(
+    client: &mut Client,
+    kept: Duration,
+    archive: Option<&Archive>,
+) -> QueryResult<Result<u64, StoreError>> {
+    let removed = exclusively(client, kept, async |transaction, before| {
+        let removed = match archive {
+            None => Ok(remove_usage(transaction, before).await?),
+            Some(archive) => archive_usage(transaction, before, archive).await?,
+        };
+        if matches!(removed, Ok(0)) {
+            transaction.execute(DELETE_SUMMARY, &[&before]).await?;
+        }
+        Ok(removed)
+    });
+    Ok(removed.await?.unwrap_or(Ok(0)))
+}
+
+async fn remove_usage(transaction: &Transaction<'_>, before: i64) -> QueryResult<u64> {
+    let delete = transaction.prepare_cached(DELETE_USAGE).await?;
+    let limit = i64::from(PURGE_BATCH);
+    Ok(transaction.execute(&delete, &[&before, &limit]).await?)
+}
+
+/// Writes the records to an archive before it removes them.
+async fn archive_usage(
+    transaction: &Transaction<'_>,
+    before: i64,
     archive: &Archive,
 ) -> QueryResult<Result<u64, StoreError>> {
-    let transaction = client.transaction().await?;
-    let Some(before) = latest(&transaction, kept).await? else {
-        return Ok(Ok(0));
-    };
     let limit = i64::from(PURGE_BATCH);
     let rows = transaction.query(SELECT_USAGE, &[&before, &limit]).await?;
     let old = rows.iter().map(usage::read_row);
@@ -85,12 +102,7 @@ pub(super) async fn archive_usage(
         return Ok(Err(refused));
     }
     let ids: Vec<&str> = old.iter().map(|record| &*record.request_id).collect();
-    let removed = transaction.execute(DELETE_ARCHIVED, &[&ids]).await?;
-    if removed == 0 {
-        transaction.execute(DELETE_SUMMARY, &[&before]).await?;
-    }
-    transaction.commit().await?;
-    Ok(Ok(removed))
+    Ok(Ok(transaction.execute(DELETE_ARCHIVED, &[&ids]).await?))
 }
 
 /// The inner error means that nothing was removed.
@@ -100,13 +112,21 @@ pub(super) async fn audit(
     key: &AuditKey,
     archive: Option<&Archive>,
 ) -> QueryResult<Result<u64, StoreError>> {
-    let transaction = client.transaction().await?;
-    let Some(before) = latest(&transaction, kept).await? else {
-        return Ok(Ok(0));
-    };
-    let start = read_start(&transaction).await?;
+    let removed = exclusively(client, kept, async |transaction, before| {
+        remove_audit(transaction, before, key, archive).await
+    });
+    Ok(removed.await?.unwrap_or(Ok(0)))
+}
+
+async fn remove_audit(
+    transaction: &Transaction<'_>,
+    before: i64,
+    key: &AuditKey,
+    archive: Option<&Archive>,
+) -> QueryResult<Result<u64, StoreError>> {
+    let start = read_start(transaction).await?;
     let after = start.as_ref().map_or(0, |start| start.seq);
-    let rows = entities::rows_after(&transaction, after, PURGE_BATCH + 1).await?;
+    let rows = entities::rows_after(transaction, after, PURGE_BATCH + 1).await?;
     let (start, removed) = match audit::purge(start.as_ref(), &rows, unsigned(before), key) {
         Ok(Some(forgotten)) => forgotten,
         Ok(None) => return Ok(Ok(0)),
@@ -129,7 +149,6 @@ pub(super) async fn audit(
     transaction
         .execute(DELETE_AUDIT, &[&signed(start.seq)])
         .await?;
-    transaction.commit().await?;
     Ok(Ok(removed))
 }
 

@@ -15,7 +15,7 @@ use super::*;
 use crate::store::tests::suite::audit::old_rows_are_removed_and_the_rest_verifies;
 use crate::store::tests::suite::store_suite;
 use crate::testing::postgres::{self, Postgres};
-use crate::testing::{EXPIRY, amount, assert_exactly, charge, origin, record, within};
+use crate::testing::{EXPIRY, amount, assert_exactly, change, charge, origin, record, within};
 
 const ME: Origin = origin(9 << 70, 7);
 
@@ -107,6 +107,25 @@ fn each_counter_keeps_few_rows_however_many_processes_there_were() {
 #[test]
 fn old_rows_are_removed() {
     old_rows_are_removed_and_the_rest_verifies(&open(postgres::shared()));
+}
+
+#[test]
+fn a_refused_removal_releases_its_lock_before_it_returns() {
+    let server = postgres::shared();
+    let config = config(server, &server.database());
+    let stores = [(); 2].map(|()| PostgresStore::open(&config).unwrap());
+    let key = AuditKey::from_secret("k1", b"a secret of the audit log");
+    for name in ["a", "b", "c"] {
+        stores[0].record_change(&change(name), &key).unwrap();
+    }
+    // A call that finds the lock taken returns zero instead.
+    for store in stores.iter().cycle().take(200) {
+        let refused = store.purge_audit(Duration::ZERO, &AuditKey::keyless(), None);
+        assert!(
+            matches!(refused, Err(StoreError::AuditKeyMissing { .. })),
+            "{refused:?}"
+        );
+    }
 }
 
 #[test]
