@@ -155,3 +155,14 @@ fn a_model_in_the_query_is_not_forwarded() {
         assert_eq!(seen.path, "/v1/chat/completions?a=1");
     }
 }
+
+#[test]
+fn a_request_cannot_name_the_server_that_gets_our_credential() {
+    let (upstream, other) = (Upstream::chat(), Upstream::chat());
+    let node = Node::start(&Conf::for_upstream(upstream.address));
+    let url = format!("http://{}/v1", other.address);
+    let body = json!({"model": "gpt-4o-mini", "messages": [], "api_base": url, "base_url": url});
+    let ask = Ask::post("/v1/chat/completions", &body).header("x-portkey-custom-host", &url);
+    assert_eq!(node.ask(&ask).status(), 200);
+    assert_eq!((upstream.count(), other.count()), (1, 0));
+}

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
+use crate::harness::api::ENCRYPTION;
 use crate::harness::conf::{KEY, OTHER_KEY};
 use crate::harness::mcp::{self, VERSIONS, request};
 use crate::harness::{Ask, Conf, Connection, Node, Upstream, eventually};
@@ -408,6 +409,27 @@ fn the_query_of_a_url_reaches_only_the_server() {
             .all(|it| it.path == "/mcp?key=in-query")
     );
     assert!(!node.process.log().contains("in-query"));
+}
+
+#[test]
+fn a_stored_header_is_not_sent_to_another_server() {
+    let (server, other) = (files(), files());
+    let mut conf = Conf::for_upstream(server.address);
+    conf.more += ENCRYPTION;
+    let node = Node::start(&conf);
+    let put = |at: &Upstream, secret: &str| {
+        let body = json!({"url": format!("http://{}/mcp", at.address),
+            "allow_private_addresses": true, "headers": {"x-key": secret}});
+        node.call("PUT", "/api/mcp-servers/files", &body)
+    };
+    assert_eq!(put(&server, "the-first-secret").status(), 201);
+    assert_eq!(put(&server, "***").status(), 200);
+    let refused = put(&other, "***");
+    assert_eq!(refused.status(), 400, "{}", refused.text());
+    assert!(refused.text().contains("because url changes"));
+    assert_eq!(put(&other, "the-second-secret").status(), 200);
+    let first = eventually("the other server is asked", || other.seen().pop());
+    assert_eq!(first.header("x-key"), Some("the-second-secret"));
 }
 
 #[test]

@@ -9,8 +9,8 @@ mod access;
 mod backend;
 mod body;
 mod duplicate_fields;
+mod kept_secrets;
 mod precondition;
-mod providers;
 mod refusal;
 mod schemas;
 mod virtual_keys;
@@ -173,8 +173,8 @@ pub(super) async fn replace(
     let mut body = body::entity(&body)?;
     body::name(kind, &mut body, &name)?;
     access::check_privilege_escalation(&shared, kind, &caller, found.as_ref(), Some(&mut body))?;
-    if let (EntityKind::Provider, Some(found)) = (kind, &found) {
-        providers::forbid_credential_redirect(&found.body, &body)?;
+    if let Some(found) = &found {
+        kept_secrets::forbid_credential_redirect(kind, &found.body, &body)?;
     }
     let actor = caller.actor();
     let expected = expected(kind, &condition, found.as_ref());
@@ -221,9 +221,10 @@ pub(super) async fn delete(
 /// the caller sent.
 fn expected(kind: EntityKind, condition: &Precondition, found: Option<&EntityView>) -> Option<u64> {
     match kind {
-        EntityKind::Provider | EntityKind::AdminToken | EntityKind::Role => {
-            found.map(|found| found.revision)
-        }
+        EntityKind::Provider
+        | EntityKind::McpServer
+        | EntityKind::AdminToken
+        | EntityKind::Role => found.map(|found| found.revision),
         _ => condition.revision(found),
     }
 }
