@@ -1,8 +1,10 @@
-//! Limits of HTTP/2 connections, which the `h2` crate enforces.
+//! Limits of HTTP/2 connections.
 //!
-//! They bound the memory of a connection and end known floods with GOAWAY: too
-//! many CONTINUATION frames for the head's size, streams that are reset before
-//! they are served, errors that force resets, and small DATA frames.
+//! Those that the `h2` crate enforces bound the memory of a connection and end known floods with
+//! GOAWAY: too many CONTINUATION frames for the head's size, streams that are reset before they are
+//! served, errors that force resets, and small DATA frames. [`FloodDetector`] ends the others.
+
+mod flood;
 
 use std::time::Duration;
 
@@ -10,6 +12,7 @@ use pingora_core::apps::HttpServerOptions;
 use pingora_core::protocols::http::v2::server::H2Options;
 
 use super::EdgeBounds;
+pub(super) use flood::FloodDetector;
 
 /// Unread body bytes of one stream, and of all streams of a connection. The
 /// second limit bounds the memory; the first gives each upload a fair share.

@@ -43,6 +43,7 @@ pub use tls::{TlsError, TlsIdentity};
 pub use trusted::TrustedProxies;
 
 use crate::clock::lazy_timeout;
+use http2::FloodDetector;
 use stream::GuardedStream;
 
 /// Maximum size of a request head in bytes.
@@ -98,7 +99,8 @@ pub const NO_PROXY_HEADER: &str = "no_proxy_header";
 /// Receives every refusal of the edge. Must not block.
 pub trait EdgeObserver: Send + Sync {
     /// A connection or a request was refused; `reason` is a constant of
-    /// `TooManyConnections::label`, `HeadError::label`, [`NO_PROXY_HEADER`] or `"tls_handshake"`.
+    /// `TooManyConnections::label`, `HeadError::label`, [`NO_PROXY_HEADER`], `"tls_handshake"` or
+    /// `"http2_flood"`.
     fn refused(&self, reason: &'static str);
 }
 
@@ -308,6 +310,7 @@ where
                 HeadOutcome::Http1 => {}
                 HeadOutcome::Http2 => {
                     drop(exchange);
+                    stream.detect_floods(FloodDetector::new(Arc::clone(&self.observer)));
                     // The proxy's accept loop serves the connection to its end
                     // and sends GOAWAY on shutdown.
                     ServerApp::process_new(&self.inner, stream, shutdown).await;

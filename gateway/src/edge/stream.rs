@@ -8,7 +8,7 @@ use std::future::Future;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -21,6 +21,8 @@ use pingora_core::protocols::{
 };
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::time::Sleep;
+
+use super::http2::FloodDetector;
 
 /// Fits a typical head. The proxy reads the body itself.
 const ROOM: usize = 4096;
@@ -35,6 +37,8 @@ pub(super) struct GuardedStream {
     ahead: BytesMut,
     /// The deadline of the shutdown, once it has begun.
     goodbye: Option<Pin<Box<Sleep>>>,
+    /// Only for HTTP/2.
+    floods: Option<Box<FloodDetector>>,
 }
 
 impl GuardedStream {
@@ -43,7 +47,20 @@ impl GuardedStream {
             inner,
             ahead: BytesMut::new(),
             goodbye: None,
+            floods: None,
         }
+    }
+
+    /// Shows all further bytes to the detector, whose errors become those of reading.
+    pub(super) fn detect_floods(&mut self, detector: FloodDetector) {
+        self.floods = Some(Box::new(detector));
+    }
+
+    fn count_written(&mut self, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
+        if let (Some(floods), Poll::Ready(Ok(bytes))) = (&mut self.floods, &written) {
+            floods.carried(*bytes);
+        }
+        written
     }
 
     /// The bytes read ahead and not yet read by the proxy.
@@ -75,13 +92,18 @@ impl AsyncRead for GuardedStream {
         context: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        let before = buf.filled().len();
         if self.ahead.is_empty() {
-            return Pin::new(&mut self.inner).poll_read(context, buf);
+            ready!(Pin::new(&mut self.inner).poll_read(context, buf))?;
+        } else {
+            let n = self.ahead.len().min(buf.remaining());
+            buf.put_slice(&self.ahead[..n]);
+            self.skip(n);
         }
-        let n = self.ahead.len().min(buf.remaining());
-        buf.put_slice(&self.ahead[..n]);
-        self.skip(n);
-        Poll::Ready(Ok(()))
+        Poll::Ready(match &mut self.floods {
+            Some(floods) => floods.received(&buf.filled()[before..]),
+            None => Ok(()),
+        })
     }
 }
 
@@ -91,7 +113,8 @@ impl AsyncWrite for GuardedStream {
         context: &mut Context<'_>,
         buf: &[u8],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.inner).poll_write(context, buf)
+        let written = Pin::new(&mut self.inner).poll_write(context, buf);
+        self.count_written(written)
     }
 
     fn poll_write_vectored(
@@ -99,7 +122,8 @@ impl AsyncWrite for GuardedStream {
         context: &mut Context<'_>,
         bufs: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.inner).poll_write_vectored(context, bufs)
+        let written = Pin::new(&mut self.inner).poll_write_vectored(context, bufs);
+        self.count_written(written)
     }
 
     fn is_write_vectored(&self) -> bool {

@@ -138,7 +138,7 @@ impl Edge {
         self.app.inner.served.load(Ordering::SeqCst)
     }
 
-    fn refusals(&self) -> Vec<&'static str> {
+    pub(super) fn refusals(&self) -> Vec<&'static str> {
         self.refusals.0.lock().unwrap().clone()
     }
 }

@@ -1,17 +1,23 @@
 //! Floods and shutdown in raw HTTP/2 frames, against the edge around a proxy.
 
+use std::sync::Arc;
+
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::super::tests::Edge;
 use super::super::{EdgeBounds, PREFACE};
+use super::FloodDetector;
 
 const DATA: u8 = 0;
 const HEADERS: u8 = 1;
+const PRIORITY: u8 = 2;
 const RST_STREAM: u8 = 3;
 const SETTINGS: u8 = 4;
 const PING: u8 = 6;
 const GOAWAY: u8 = 7;
+const WINDOW_UPDATE: u8 = 8;
 const CONTINUATION: u8 = 9;
+const UNKNOWN: u8 = 200;
 const ACK: u8 = 1;
 const END_STREAM: u8 = 1;
 const END_HEADERS: u8 = 4;
@@ -42,8 +48,8 @@ fn goaway(mut answer: &[u8]) -> Option<&[u8]> {
 }
 
 /// Sends frames until the edge ends the connection. Returns the bytes sent and
-/// the error code of the edge.
-async fn flood(edge: &Edge, piece: impl Fn(u32) -> Vec<u8>) -> (usize, u32) {
+/// the error code of the edge's GOAWAY.
+async fn flood(edge: &Edge, piece: impl Fn(u32) -> Vec<u8>) -> (usize, Option<u32>) {
     let (client, task) = edge.connect();
     let (mut read, mut write) = tokio::io::split(client);
     let reader = tokio::spawn(async move {
@@ -67,8 +73,7 @@ async fn flood(edge: &Edge, piece: impl Fn(u32) -> Vec<u8>) -> (usize, u32) {
     task.await.unwrap();
     drop(write);
     let answer = reader.await.unwrap();
-    let payload = goaway(&answer).expect("the end is announced");
-    let code = u32::from_be_bytes(payload[4..8].try_into().unwrap());
+    let code = goaway(&answer).map(|it| u32::from_be_bytes(it[4..8].try_into().unwrap()));
     assert_eq!(edge.open(), 0);
     (sent, code)
 }
@@ -90,7 +95,7 @@ async fn streams_that_are_reset_at_once_end_the_connection() {
             .collect()
     })
     .await;
-    assert_eq!(code, ENHANCE_YOUR_CALM);
+    assert_eq!(code, Some(ENHANCE_YOUR_CALM));
     assert!(sent < 1 << 20, "{sent} bytes");
     assert!(edge.served() < 1000, "{} requests", edge.served());
 }
@@ -108,10 +113,50 @@ async fn a_head_that_never_ends_ends_the_connection() {
             bytes
         })
         .await;
-        assert_ne!(code, 0);
+        assert_ne!(code.expect("the end is announced"), 0);
         assert!(sent < 1 << 20, "{sent} bytes of pieces of {size}");
     }
     assert_eq!(edge.served(), 0);
+}
+
+#[tokio::test]
+async fn frames_that_ask_for_nothing_end_the_connection() {
+    for one in [
+        frame(PING, 0, 0, &[0; 8]),
+        frame(PING, ACK, 0, &[0; 8]),
+        frame(SETTINGS, 0, 0, &[]),
+        frame(PRIORITY, 0, 1, &[0; 5]),
+        frame(WINDOW_UPDATE, 0, 0, &1u32.to_be_bytes()),
+        frame(UNKNOWN, 0, 0, &[]),
+    ] {
+        let edge = Edge::new(EdgeBounds::default());
+        let (sent, _) = flood(&edge, |_| one.repeat(100)).await;
+        assert!(sent < 1 << 20, "{sent} bytes of {one:?}");
+        assert_eq!(edge.refusals(), ["http2_flood"], "{one:?}");
+    }
+}
+
+#[test]
+fn events_and_uploads_pay_for_their_frames_however_the_bytes_arrive() {
+    const SMALL_EVENT: usize = 80;
+    let acknowledgement = [
+        frame(WINDOW_UPDATE, 0, 0, &[0; 4]),
+        frame(WINDOW_UPDATE, 0, 1, &[0; 4]),
+        frame(PING, 0, 0, &[0; 8]),
+    ];
+    // A body of zeros would read as frames.
+    let upload = frame(DATA, 0, 1, &[0; 90]);
+    for (bytes, sent) in [(acknowledgement.concat(), SMALL_EVENT), (upload, 0)] {
+        for size in [1, 7, usize::MAX] {
+            let mut detector = FloodDetector::new(Arc::new(()));
+            detector.received(PREFACE).unwrap();
+            for _ in 0..20_000 {
+                detector.carried(sent);
+                let mut parts = bytes.chunks(size);
+                parts.try_for_each(|it| detector.received(it)).unwrap();
+            }
+        }
+    }
 }
 
 /// Reads frames until one of `kind` without ACK; its stream and payload.
