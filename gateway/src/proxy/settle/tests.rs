@@ -1,10 +1,13 @@
 //! Tests of `settle`: an account settles once, whichever way it ends.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
 use cluster::{Node, NodeConfig, StoreConfig};
-use policy::{AdmissionDecision, CounterTable, OutputLengthPredictor};
+use pingora_core::apps::HttpServerApp;
+use pingora_core::protocols::http::ServerSession;
+use policy::{AdmissionDecision, Clock, CounterTable, OutputLengthPredictor};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::watch;
 
 use super::super::demand;
@@ -12,11 +15,11 @@ use super::super::tokenizer::TokenCounter;
 use super::*;
 use crate::clock::{self, SystemClock};
 use crate::config::{self, Environment, ReloaderParts};
-use crate::edge::TrustedProxies;
+use crate::edge::{EdgeBounds, TrustedProxies};
 use crate::mcp::McpServerPool;
 use crate::objects::ObjectDirectory;
 use crate::protocol::Endpoint;
-use crate::proxy::{Overload, PendingJobs, WaitQueues};
+use crate::proxy::{Overload, PendingJobs, Proxy, WaitQueues};
 use crate::readiness::Readiness;
 use crate::telemetry::Metrics;
 use crate::tool_audit::ToolCallAudit;
@@ -48,9 +51,14 @@ struct World {
 }
 
 fn world() -> World {
+    world_with(CONF, Arc::new(SystemClock))
+}
+
+/// `clock`: the one that requests read.
+fn world_with(conf: &str, clock: Arc<dyn Clock>) -> World {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("tyr.yaml");
-    std::fs::write(&path, CONF).unwrap();
+    std::fs::write(&path, conf).unwrap();
     let started = config::start(ReloaderParts {
         path,
         environment: Environment::of_process(),
@@ -75,7 +83,7 @@ fn world() -> World {
     let node = cluster::start(config, Arc::new(SystemClock)).expect("the node starts");
     let services = Arc::new(Services {
         live: started.live,
-        clock: Arc::new(SystemClock),
+        clock,
         recorder: node.recorder(),
         metrics: Arc::new(Metrics::new()),
         readiness: Arc::new(Readiness::default()),
@@ -184,6 +192,51 @@ fn a_panic_settles_what_was_held_and_leaves_one_record() {
         (1, 0),
         "the request counts, nothing is held"
     );
+    assert_eq!(world.ends(), [EndReason::Panic]);
+}
+
+/// Panics once, after this many readings.
+#[derive(Debug, Default)]
+struct FaultyClock(AtomicI64);
+
+impl Clock for FaultyClock {
+    fn now(&self) -> Timestamp {
+        assert_ne!(self.0.fetch_sub(1, Ordering::SeqCst), 0, "a fault of ours");
+        SystemClock.now()
+    }
+}
+
+/// The panic comes later with each request, until one has been admitted.
+#[tokio::test]
+async fn a_request_that_panics_gets_a_500_and_holds_nothing() {
+    // The port is closed again.
+    let listener = std::net::TcpListener::bind("127.0.0.1:0");
+    let provider = listener.and_then(|it| it.local_addr()).unwrap();
+    let base_url = format!("http://{provider}/v1\n    allow_private_addresses: true");
+    let conf = CONF.replace("https://provider.example/v1", &base_url);
+    let clock = Arc::new(FaultyClock::default());
+    let world = world_with(&conf, clock.clone());
+    let proxy = Arc::new(Proxy::new(world.services.clone(), &EdgeBounds::default()));
+    let body = r#"{"model": "m", "messages": []}"#;
+    let request = format!(
+        "POST /v1/chat/completions HTTP/1.1\r\nhost: a\r\ncontent-length: {}\r\n\
+         authorization: Bearer sk-tyr-demo-0000000000000000\r\n\r\n{body}",
+        body.len()
+    );
+    let mut readings = 1..;
+    while world.ends().is_empty() {
+        clock.0.store(readings.next().unwrap(), Ordering::SeqCst);
+        let (mut client, server) = tokio::io::duplex(4096);
+        client.write_all(request.as_bytes()).await.unwrap();
+        let session = ServerSession::new_http1(Box::new(server));
+        let shutdown = watch::channel(false).1;
+        assert!(proxy.process_new_http(session, &shutdown).await.is_none());
+        let mut answer = String::new();
+        client.read_to_string(&mut answer).await.unwrap();
+        assert!(answer.starts_with("HTTP/1.1 500"), "{answer}");
+        assert!(answer.contains("internal error of the gateway"), "{answer}");
+        assert_eq!((world.standing().1, world.tokens().1), (0, 0));
+    }
     assert_eq!(world.ends(), [EndReason::Panic]);
 }
 
