@@ -84,6 +84,14 @@ with_mock() {
 
 mock-llm() { start mock-llm 'listening on' "$MOCK_BIN" "$@"; }
 
+# The Python of the tests has the packages, so a virtual environment stays empty.
+python3() {
+    case "$*" in
+        "-m venv "*) install -D /dev/null "$3/bin/activate" ;;
+        *) command python3 "$@" ;;
+    esac
+}
+
 # A refused request fails, unless the command prints the status for the reader.
 curl() {
     case " $* " in
