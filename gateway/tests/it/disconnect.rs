@@ -118,6 +118,33 @@ fn every_frame(ask: &Ask, frames: usize) {
 }
 
 #[test]
+fn with_complete_each_stream_is_charged_whole_wherever_its_client_leaves() {
+    let mock = Mock::start();
+    let mut conf = Conf::for_upstream(mock.address).limited(EVENTUAL);
+    let with_complete = "    on_disconnect: complete\n    keys:";
+    conf.providers = conf.providers.replace("    keys:", with_complete);
+    let node = Node::start(&conf);
+    let mut streams = 0;
+    for (ask, frames) in [
+        (chat(), TOKENS),
+        (completions(), TOKENS - 1),
+        (responses(), TOKENS + 3),
+        (messages(), TOKENS + 1),
+    ] {
+        for frame in 0..frames {
+            leave_after(&node, &ask, frame);
+        }
+        streams += frames;
+    }
+    for record in node.records_exactly(streams) {
+        let charged = (record.basis.as_str(), record.output);
+        assert_eq!(charged, ("reported", TOKENS as u64), "{record:?}");
+    }
+    assert_eq!(mock.stats()["cancelled"], 0);
+    assert_eq!(number(&node.settled("demo", "usd")["reserved"]), 0.0);
+}
+
+#[test]
 fn chat_streams_leave_one_record_each() {
     every_frame(&chat(), TOKENS);
 }

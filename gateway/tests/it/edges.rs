@@ -156,7 +156,7 @@ fn heads_and_paths_have_bounds() {
 /// Requests by which one side sees an end of the body where another does not.
 /// `{H}` is a fair head without framing, `{N}` the body's length, `{B}` the
 /// body, `{C}` the body as one chunk and its end, `{S}` the smuggled request.
-const SMUGGLED: [(&str, &str); 23] = [
+const SMUGGLED: [(&str, &str); 24] = [
     (
         "CL.TE",
         "{H}content-length: {N}\r\ntransfer-encoding: chunked\r\n\r\n{C}{S}",
@@ -236,6 +236,7 @@ const SMUGGLED: [(&str, &str); 23] = [
         "a coding in HTTP/1.0",
         "{H0}transfer-encoding: chunked\r\n\r\n{C}{S}",
     ),
+    ("HTTP/1.0 without a length", "{H0}\r\n{B}{S}"),
     (
         "a space in the path",
         "{HS}content-length: {N}\r\n\r\n{B}{S}",
@@ -270,7 +271,7 @@ fn the_smuggling_corpus_is_refused_and_closed() {
     for (what, template) in SMUGGLED {
         let before = upstream.count();
         let (status, closed) = raw(&node, smuggled(template).as_bytes());
-        let refused = status.is_none_or(|status| (400..500).contains(&status) || status == 501);
+        let refused = status == Some(400);
         let second = upstream
             .seen()
             .iter()

@@ -53,6 +53,7 @@ mod layers;
 mod lifecycle;
 mod limits;
 mod listed_models;
+mod many_connections;
 mod mcp_gateway;
 mod media;
 mod metering;

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use crate::harness::conf::{KEY, OTHER_KEY, key};
 use crate::harness::events::Events;
 use crate::harness::node::number;
+use crate::harness::soak::{Check, scale};
 use crate::harness::{Ask, Conf, Connection, Mock, Node, Upstream, eventually, ports, tyr_binary};
 
 const CHAT: &str = "/v1/chat/completions";
@@ -176,8 +177,26 @@ fn a_request_in_flight_keeps_what_it_began_with() {
     );
 }
 
+fn new_key(round: usize, number: usize) -> String {
+    format!("sk-tyr-extra-{round:06}-{number:06}")
+}
+
+/// A configuration whose further keys all differ from those of other rounds.
+fn with_new_keys(upstream: &Upstream, round: usize, is_invalid: bool) -> Conf {
+    let mut conf = Conf::for_upstream(upstream.address);
+    for number in 0..scale().keys {
+        let limit = "rate_limits: [{requests: 100, every: 1m}]";
+        conf.keys += &key(&format!("extra-{number}"), &new_key(round, number), limit);
+    }
+    if is_invalid {
+        conf.models += "  - {name: broken}\n";
+    }
+    conf
+}
+
 #[test]
 fn reloads_under_load_fail_no_request() {
+    let check = Check::of_one_node("R26");
     let upstream = Upstream::chat();
     let node = Arc::new(Node::start(&Conf::for_upstream(upstream.address)));
     let (stop, sent) = (
@@ -200,31 +219,31 @@ fn reloads_under_load_fail_no_request() {
             })
         })
         .collect();
-    for round in 0..60 {
-        let mut conf = Conf::for_upstream(upstream.address);
-        conf.keys += &key(
-            &format!("extra-{round}"),
-            &format!("sk-tyr-extra-{round:012}"),
-            "",
-        );
-        let bad = round % 10 == 9;
-        if bad {
-            conf.models += "  - {name: broken}\n";
-        }
-        node.write_conf(&conf);
+    let (reloads, mut early) = (scale().reloads, 0);
+    for round in 0..reloads {
+        let is_invalid = round % 10 == 9;
+        node.write_conf(&with_new_keys(&upstream, round, is_invalid));
         let answer = node.admin("POST", "/api/reload");
-        assert_eq!(
-            answer.status(),
-            if bad { 400 } else { 200 },
-            "{}",
-            answer.text()
-        );
+        let status = if is_invalid { 400 } else { 200 };
+        assert_eq!(answer.status(), status, "{}", answer.text());
+        let in_force = round - usize::from(is_invalid);
+        assert_eq!(with_key(&node, &new_key(in_force, 0)), 200);
+        if round == reloads / 10 {
+            early = node.process.resident() >> 20;
+        }
     }
+    let late = node.process.resident() >> 20;
     stop.store(true, Ordering::Relaxed);
     for client in clients {
         client.join().expect("no request failed");
     }
-    assert!(sent.load(Ordering::Relaxed) > 100, "there was load");
+    let sent = sent.load(Ordering::Relaxed);
+    check.measured(
+        format!("{reloads} reloads: 0 of {sent} requests failed; {early} MiB after a tenth, {late} MiB at the end"),
+        "0 failed; within 64 MiB",
+    );
+    assert!(sent > 100, "there was load");
+    assert!(late < early + 64, "{early} MiB, then {late}");
 }
 
 #[test]

@@ -7,15 +7,17 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
 use crate::harness::events::{End, Events};
 use crate::harness::node::number;
+use crate::harness::pressure::{Pressure, count, failures};
 use crate::harness::process::Process;
+use crate::harness::soak::{Check, scale};
 use crate::harness::upstream::{chat_chunk, chat_completion, chat_end};
-use crate::harness::{Ask, Conf, Connection, Node, Upstream, eventually};
+use crate::harness::{Ask, Conf, Connection, Mock, Node, Upstream, eventually};
 
 const CHAT: &str = "/v1/chat/completions";
 
@@ -208,6 +210,36 @@ fn a_hand_over_under_load_fails_nothing_and_counts_everything_once() {
         calls * TOKENS,
         "and so does the store"
     );
+}
+
+#[test]
+fn clients_that_keep_their_connections_move_to_the_new_process() {
+    let check = Check::of_one_node("R9");
+    let mock = Mock::with(&["--no-record"]);
+    let limit = "rate_limits: [{requests: 100000000, every: 1d}]";
+    let mut node = Node::start(&Conf::for_upstream(mock.address).limited(limit));
+    let serve_for_a_second = || {
+        let goal = mock.requests() + u64::from(scale().rate);
+        eventually("requests are served", || {
+            (mock.requests() > goal).then_some(())
+        });
+    };
+    let begun = Instant::now();
+    let pressure = Pressure::at_rate(node.data, &Ask::post(CHAT, &chat(false)), scale().rate);
+    serve_for_a_second();
+    ends_well(&mut take_over(&mut node));
+    serve_for_a_second();
+    let heard = pressure.stop();
+    let (served, failed) = (count(&heard, 200), failures(&heard));
+    let rate = served as f64 / begun.elapsed().as_secs_f64();
+    check.measured(
+        format!("a hot upgrade at {rate:.0} requests a second: {failed} failed, {served} served"),
+        "0 failed",
+    );
+    assert_eq!(failed, 0);
+    eventually("the new process counts the requests of both", || {
+        (used(&node, "requests") == served).then_some(())
+    });
 }
 
 #[test]

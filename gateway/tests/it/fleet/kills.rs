@@ -27,10 +27,13 @@ fn a_kill_costs_the_others_no_request_and_no_count() {
     let mut fleet = Fleet::start(3, Plan::limited(""));
     let of = |node: usize| Load::start(fleet.nodes[node].data, vec![chat(3), chat(4)]);
     let (doomed, others) = (of(0), [of(1), of(2)]);
+    let begun = Instant::now();
     within(Duration::from_secs(60), || {
-        (doomed.served() > 100).then_some(())
+        (doomed.served() > u64::from(scale().rate)).then_some(())
     })
     .expect("traffic");
+    let before = doomed.served() + others.iter().map(Load::served).sum::<u64>();
+    let rate = before as f64 / begun.elapsed().as_secs_f64();
     let killed = Instant::now();
     fleet.nodes[0].process.kill();
     let down = |node: usize| state_of(&fleet.nodes[node], "n1").as_deref() == Some("down");
@@ -49,7 +52,7 @@ fn a_kill_costs_the_others_no_request_and_no_count() {
     let doomed = doomed.stop();
     check.measured(
         format!(
-            "0 of {} failed on the other two; they agree after {took:?}",
+            "a kill at {rate:.0} requests a second: 0 of {} failed on the other two; they agree after {took:?}",
             served(&others)
         ),
         format!("0; {AGREED:?}"),

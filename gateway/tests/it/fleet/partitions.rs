@@ -154,7 +154,7 @@ fn each_side_goes_on_with_what_was_left() {
     let sides = [spend(&[0, 1]), spend(&[2])];
     // Only what is close to its end may be divided within a side, and nothing gives a share.
     let mut modes = BTreeSet::new();
-    look_for(Duration::from_secs(6), || {
+    look_for(scale().partition, || {
         for node in &fleet.nodes {
             let mode = node.standing_of("demo", "requests")["mode"].clone();
             modes.insert(mode.as_str().expect("a word").to_owned());

@@ -3,9 +3,9 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use super::Check;
 use serde_json::json;
 
+use super::{Check, scale};
 use crate::harness::fleet::{Plan, chat};
 use crate::harness::node::number;
 use crate::harness::pressure::{Pressure, count};
@@ -96,7 +96,7 @@ fn a_strict_limit_is_never_passed() {
         Pressure::start(&to, &chat(2), Duration::from_millis(10))
     };
     let parts = [0, 1, 2].map(press);
-    within(Duration::from_secs(3), || None::<()>);
+    within(scale().partition, || None::<()>);
     let good = parts.map(|part| count(&part.stop(), 200));
     fleet.network.heal();
     fleet.await_whole();

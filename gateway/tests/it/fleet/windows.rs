@@ -35,8 +35,11 @@ struct Case {
     requests_in_one: f64,
 }
 
-/// Three nodes, two of them with wrong clocks, with a provider that notes when it is asked.
-fn skewed(limits: String) -> (Arc<Mutex<Vec<u64>>>, Upstream, Fleet) {
+/// Three nodes with these clocks, and a provider that notes when it is asked.
+pub(super) fn timed_fleet(
+    limits: String,
+    clocks: &[i64],
+) -> (Arc<Mutex<Vec<u64>>>, Upstream, Fleet) {
     let arrived: Arc<Mutex<Vec<u64>>> = Arc::default();
     let noted = Arc::clone(&arrived);
     let web = Upstream::start(move |exchange| {
@@ -59,7 +62,7 @@ fn skewed(limits: String) -> (Arc<Mutex<Vec<u64>>>, Upstream, Fleet) {
             conf
         }),
         also: vec![web.address],
-        clocks: CLOCKS.to_vec(),
+        clocks: clocks.to_vec(),
         ..Plan::limited("")
     };
     let fleet = Fleet::start(3, plan);
@@ -70,7 +73,7 @@ fn skewed(limits: String) -> (Arc<Mutex<Vec<u64>>>, Upstream, Fleet) {
 fn press(case: Case) {
     let check = Check::begin("R6");
     let scale = scale();
-    let (arrived, _web, fleet) = skewed(case.limits);
+    let (arrived, _web, fleet) = timed_fleet(case.limits, &CLOCKS);
     let length = u64::try_from(scale.window_length.as_millis()).expect("a short time");
     let offered = 3.0 * scale.limit as f64 / scale.window_length.as_secs_f64();
     let targets: Vec<SocketAddr> = fleet.nodes.iter().map(|node| node.data).collect();

@@ -25,6 +25,7 @@ pub mod pressure;
 pub mod process;
 pub mod records;
 pub mod sigv4;
+pub mod soak;
 pub mod source;
 pub mod tls;
 pub mod upstream;

@@ -2,6 +2,7 @@
 //! through, and when.
 
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
@@ -15,6 +16,7 @@ use super::wait::within;
 pub struct Heard {
     pub at: Instant,
     pub status: u16,
+    pub took: Duration,
 }
 
 /// Clients at work.
@@ -33,6 +35,13 @@ impl Pressure {
         });
         let threads = clients.collect();
         Self { stop, threads }
+    }
+
+    /// So many requests a second in all, from clients that ask a hundred times a second each.
+    pub fn at_rate(to: SocketAddr, ask: &Ask, rate: u32) -> Self {
+        let clients = vec![to; rate.div_ceil(100) as usize];
+        let pace = Duration::from_secs(clients.len() as u64) / rate;
+        Self::start(&clients, ask, pace)
     }
 
     /// Ends the clients; what each heard.
@@ -60,6 +69,7 @@ fn client(stop: &AtomicBool, to: SocketAddr, ask: &Ask, pace: Duration) -> Vec<H
         let wait = next.saturating_sub(begun.elapsed());
         within(wait, || stop.load(Ordering::SeqCst).then_some(()));
         next += pace;
+        let asked = Instant::now();
         let open = connection.take().or_else(|| Connection::try_open(to).ok());
         let answer = open.and_then(|mut open| {
             let answer = open.try_exchange(ask)?;
@@ -71,6 +81,7 @@ fn client(stop: &AtomicBool, to: SocketAddr, ask: &Ask, pace: Duration) -> Vec<H
         heard.push(Heard {
             at: Instant::now(),
             status: answer.unwrap_or(0),
+            took: asked.elapsed(),
         });
     }
     heard
@@ -80,6 +91,24 @@ fn client(stop: &AtomicBool, to: SocketAddr, ask: &Ask, pace: Duration) -> Vec<H
 pub fn count(heard: &[Vec<Heard>], status: u16) -> u64 {
     let all = heard.iter().flatten();
     all.filter(|one| one.status == status).count() as u64
+}
+
+/// How many answers had another status than 200, or did not come.
+pub fn failures(heard: &[Vec<Heard>]) -> usize {
+    let all = heard.iter().flatten();
+    all.filter(|one| one.status != 200).count()
+}
+
+/// The 99th percentile of the time that answers took, of those that came in this period.
+pub fn p99(heard: &[Vec<Heard>], period: Range<Instant>) -> Duration {
+    let all = heard
+        .iter()
+        .flatten()
+        .filter(|one| period.contains(&one.at));
+    let mut times: Vec<Duration> = all.map(|one| one.took).collect();
+    times.sort_unstable();
+    let found = times.get(times.len() * 99 / 100);
+    found.copied().unwrap_or_default()
 }
 
 /// The most good answers of all clients together in any interval of this length.

@@ -119,7 +119,7 @@ fn wire_names(protocols: &[&str]) -> Vec<Vec<u8>> {
         .collect()
 }
 
-fn runtime() -> Runtime {
+pub fn runtime() -> Runtime {
     tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
