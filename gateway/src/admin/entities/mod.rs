@@ -9,7 +9,6 @@ mod access;
 mod backend;
 mod body;
 mod duplicate_fields;
-mod kept_secrets;
 mod precondition;
 mod refusal;
 mod schemas;
@@ -173,9 +172,6 @@ pub(super) async fn replace(
     let mut body = body::entity(&body)?;
     body::name(kind, &mut body, &name)?;
     access::check_privilege_escalation(&shared, kind, &caller, found.as_ref(), Some(&mut body))?;
-    if let Some(found) = &found {
-        kept_secrets::forbid_credential_redirect(kind, &found.body, &body)?;
-    }
     let actor = caller.actor();
     let expected = expected(kind, &condition, found.as_ref());
     let written = shared
@@ -221,10 +217,7 @@ pub(super) async fn delete(
 /// the caller sent.
 fn expected(kind: EntityKind, condition: &Precondition, found: Option<&EntityView>) -> Option<u64> {
     match kind {
-        EntityKind::Provider
-        | EntityKind::McpServer
-        | EntityKind::AdminToken
-        | EntityKind::Role => found.map(|found| found.revision),
+        EntityKind::AdminToken | EntityKind::Role => found.map(|found| found.revision),
         _ => condition.revision(found),
     }
 }

@@ -236,51 +236,13 @@ async fn a_field_that_stands_twice_is_refused() {
     }
 }
 
-#[tokio::test]
-async fn a_kept_credential_goes_nowhere_else() {
-    let world = World::new();
-    let path = "/api/providers/openai";
-    let mut body = world.read(path).await.json();
-    body["base_url"] = json!("https://elsewhere.example/v1");
-    let stolen = put(&world, path, NONE, &body).await;
-    assert_eq!(stolen.status, StatusCode::BAD_REQUEST);
-    assert_eq!(stolen.json()["problems"][0]["pointer"], "/keys/0/value");
-    body["base_url"] = json!("https://api.openai.com/v1");
-    body["tls"] = json!({"ca": "-----BEGIN CERTIFICATE-----"});
-    let stolen = put(&world, path, NONE, &body).await;
-    assert_eq!(
-        stolen.status,
-        StatusCode::BAD_REQUEST,
-        "vouched for by another"
-    );
-    let mut several = body.clone();
-    several.as_object_mut().unwrap().remove("tls");
-    several.as_object_mut().unwrap().remove("base_url");
-    let known = json!({"base_url": "https://api.openai.com/v1"});
-    several["endpoints"] = json!([known, {"base_url": "https://elsewhere.example/v1"}]);
-    let stolen = put(&world, path, NONE, &several).await;
-    assert_eq!(stolen.json()["problems"][0]["pointer"], "/keys/0/value");
-    several["endpoints"] = json!([known]);
-    assert_eq!(
-        put(&world, path, NONE, &several).await.status,
-        StatusCode::OK
-    );
-    body["base_url"] = json!("https://elsewhere.example/v1");
-    body["keys"][0]["value"] = json!("a-new-credential");
-    assert_eq!(put(&world, path, NONE, &body).await.status, StatusCode::OK);
-}
-
 /// Another caller may change it between the check and the write.
 #[tokio::test]
 async fn what_was_judged_is_what_is_replaced() {
     let world = World::new();
     let role = json!({"name": "r", "permissions": []});
     post(&world, "/api/roles", &role).await;
-    for (path, pinned) in [
-        ("/api/providers/openai", true),
-        ("/api/roles/r", true),
-        ("/api/customers/acme", false),
-    ] {
+    for (path, pinned) in [("/api/roles/r", true), ("/api/customers/acme", false)] {
         let body = world.read(path).await.json();
         let revision = body["revision"].as_u64().filter(|_| pinned);
         assert_eq!(put(&world, path, NONE, &body).await.status, StatusCode::OK);

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use policy::{Dialect, KeyHash};
 use serde_json::{Map, Value};
 
+use super::kept_secrets::credential_redirect;
 use super::kind::EntityKind;
 use super::{EntityWriteError, PointerProblem, value};
 use crate::config::file::{ProviderKey, ProviderKind};
@@ -62,6 +63,7 @@ pub(super) fn validate(
     if kind != EntityKind::McpApproval {
         money_as_text(&mut body);
     }
+    problems.extend(credential_redirect(kind, stored, &body));
     let nothing = Value::Object(Map::new());
     if let Err(unkept) = restore_masked(kind.store_word(), &mut body, stored.unwrap_or(&nothing)) {
         problems.extend(unkept.into_iter().map(|unkept| PointerProblem {

@@ -18,6 +18,7 @@
 
 mod body;
 mod entity_index;
+mod kept_secrets;
 mod keys;
 mod kind;
 mod limits;

@@ -331,6 +331,71 @@ fn secrets_of_providers_are_sealed_masked_and_kept() {
 }
 
 #[test]
+fn a_kept_credential_goes_nowhere_else() {
+    let world = World::new();
+    let (service, kind) = (world.entity_service(), EntityKind::Provider);
+    let made = service.create(kind, json(PROVIDER), &actor()).unwrap();
+    let mut without_address = made.shown.body;
+    let fields = without_address.as_object_mut().unwrap();
+    let known = fields.remove("base_url").unwrap();
+    let replace = |more: String| {
+        let (mut body, more) = (without_address.clone(), json(&format!("{{{more}}}")));
+        let fields = body.as_object_mut().unwrap();
+        fields.extend(more.as_object().unwrap().clone());
+        service.replace(kind, "own", body, None, &actor())
+    };
+    let elsewhere = r#""base_url": "https://elsewhere.example/v1""#;
+    let known = format!(r#""base_url": {known}"#);
+    for (more, field) in [
+        (elsewhere.to_owned(), "base_url"),
+        (
+            format!(r#"{known}, "tls": {{"ca": "-----BEGIN CERTIFICATE-----"}}"#),
+            "tls",
+        ),
+        (
+            format!(r#""endpoints": [{{{known}}}, {{{elsewhere}}}]"#),
+            "base_url",
+        ),
+    ] {
+        let refused = format!("{:?}", replace(more).unwrap_err());
+        assert!(refused.contains("/keys/0/value"), "{refused}");
+        assert!(
+            refused.contains(&format!("because {field} changes")),
+            "{refused}"
+        );
+    }
+    replace(format!(r#""endpoints": [{{{known}}}]"#)).expect("the address is the same");
+    let with_secret = format!(r#"{elsewhere}, "keys": [{{"value": "a-new-credential"}}]"#);
+    replace(with_secret).expect("it has the secret");
+}
+
+#[test]
+fn a_stored_secret_reaches_no_default_address_and_no_copy_of_its_provider() {
+    let world = World::new();
+    let (service, kind) = (world.entity_service(), EntityKind::Provider);
+    let groq = |secret: &str, address: &str| {
+        json(&format!(
+            r#"{{"name": "groq", "keys": [{{"value": "{secret}"}}]{address}}}"#
+        ))
+    };
+    let replace = |body| service.replace(kind, "groq", body, None, &actor());
+    let own = r#", "base_url": "https://own.example/v1""#;
+    service
+        .create(kind, groq("sk-first", ""), &actor())
+        .unwrap();
+    replace(groq("***", "")).expect("the address is the same");
+    replace(groq("sk-second", own)).expect("it has the secret");
+    let refused = format!("{:?}", replace(groq("***", "")).unwrap_err());
+    assert!(refused.contains("because base_url changes"), "{refused}");
+
+    let stored = json(&world.shelf.entities()[0].body.clone().unwrap());
+    let copy = groq(stored["keys"][0]["value"].as_str().unwrap(), "");
+    service.delete(kind, "groq", None, &actor()).unwrap();
+    let refused = format!("{:?}", service.create(kind, copy, &actor()).unwrap_err());
+    assert!(refused.contains("has an encrypted value"), "{refused}");
+}
+
+#[test]
 fn a_provider_at_a_cloud_brings_its_own_secrets() {
     let world = World::new();
     let catalogue = world.entity_service();

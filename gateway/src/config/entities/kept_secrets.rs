@@ -2,41 +2,42 @@
 
 use serde_json::Value;
 
-use super::body::problem;
-use crate::admin::answer::ApiError;
-use crate::config::entities::EntityKind;
-use crate::encryption::restore_masked;
+use super::PointerProblem;
+use super::kind::EntityKind;
+use crate::encryption::{key_ids, restore_masked};
 
-/// Refuses a write that would send stored credentials to another address, or to
-/// one that another authority vouches for: the caller could read credentials
-/// there without knowing them.
-pub(super) fn forbid_credential_redirect(
+/// Refuses a write that would send stored credentials to another address, or to one that another
+/// authority vouches for: the caller could read credentials there without knowing them.
+///
+/// `body` has its defaults, and still has `***` for the secrets that it keeps.
+pub(super) fn credential_redirect(
     kind: EntityKind,
-    found: &Value,
+    stored: Option<&Value>,
     body: &Value,
-) -> Result<(), ApiError> {
-    let Some(moved) = changed_destination(kind, found, body) else {
-        return Ok(());
-    };
-    // Without a stored body, every `***` is reported.
-    let kept = restore_masked(kind.store_word(), &mut body.clone(), &Value::Null);
-    match kept.err().as_deref() {
-        Some([first, ..]) => Err(problem(
-            &first.pointer,
-            &format!(
-                "is required because {moved} changes: a stored credential is not sent to another \
-                 server"
-            ),
-        )),
-        _ => Ok(()),
+) -> Option<PointerProblem> {
+    // A value from a copy of the database would be decrypted for any address.
+    if !key_ids(kind.store_word(), body).is_empty() {
+        return Some(PointerProblem {
+            pointer: String::new(),
+            message: "has an encrypted value: give the secret itself, or `***`".to_owned(),
+        });
     }
+    let moved = changed_destination(kind, stored?, body)?;
+    // Without a stored body, every `***` is reported.
+    let kept = restore_masked(kind.store_word(), &mut body.clone(), &Value::Null).err()?;
+    Some(PointerProblem {
+        pointer: kept.into_iter().next()?.pointer,
+        message: format!(
+            "is required because {moved} changes: a stored credential is not sent to another server"
+        ),
+    })
 }
 
 /// The first changed field that decides who receives the credentials.
 fn changed_destination(kind: EntityKind, found: &Value, body: &Value) -> Option<&'static str> {
     let fields: &[&str] = match kind {
-        EntityKind::Provider if has_new_address(found, body) => &["tls", "base_url", "endpoints"],
-        EntityKind::Provider => &["tls"],
+        EntityKind::Provider if keeps_addresses(found, body) => &["tls", "auth.region"],
+        EntityKind::Provider => &["tls", "base_url", "endpoints"],
         EntityKind::McpServer => &["tls", "url", "auth.issuer", "auth.token_url"],
         _ => &[],
     };
@@ -47,9 +48,12 @@ fn changed_destination(kind: EntityKind, found: &Value, body: &Value) -> Option<
     fields.iter().copied().find(is_changed)
 }
 
-/// A provider may lose endpoints, or change their order and weights.
-fn has_new_address(found: &Value, body: &Value) -> bool {
-    addresses(body).any(|address| !addresses(found).any(|known| known == address))
+/// A provider may lose endpoints, or change their order and weights. Without any address, that of
+/// its region applies.
+fn keeps_addresses(found: &Value, body: &Value) -> bool {
+    let has_any = |body| addresses(body).next().is_some();
+    let is_known = |address| addresses(found).any(|known| known == address);
+    has_any(found) == has_any(body) && addresses(body).all(is_known)
 }
 
 /// The addresses that receive the credentials of a provider.
@@ -72,27 +76,31 @@ mod tests {
         use EntityKind::{McpServer, Provider};
         let keys = json!({"base_url": "https://a", "keys": [{"value": "new"}, {"value": MASK}]});
         let azure = json!({"base_url": "https://a", "auth": {"type": "azure", "api_key": MASK}});
+        let aws = json!({"auth": {"type": "aws", "region": "a", "session_token": MASK}});
         let header = json!({"url": "https://a", "headers": {"x-key": MASK}});
         let oauth = json!({"url": "https://a", "auth": {"type": "oauth", "client_secret": MASK}});
         for (kind, found, field, pointer) in [
             (Provider, &keys, "base_url", "/keys/1/value"),
             (Provider, &keys, "tls.ca", "/keys/1/value"),
             (Provider, &azure, "base_url", "/auth/api_key"),
+            (Provider, &aws, "auth.region", "/auth/session_token"),
+            (Provider, &aws, "base_url", "/auth/session_token"),
             (McpServer, &header, "url", "/headers/x-key"),
             (McpServer, &header, "tls.ca", "/headers/x-key"),
             (McpServer, &oauth, "url", "/auth/client_secret"),
             (McpServer, &oauth, "auth.issuer", "/auth/client_secret"),
             (McpServer, &oauth, "auth.token_url", "/auth/client_secret"),
         ] {
-            assert!(forbid_credential_redirect(kind, found, found).is_ok());
+            assert!(credential_redirect(kind, Some(found), found).is_none());
             let mut moved = found.clone();
             *field.split('.').fold(&mut moved, |it, at| &mut it[at]) = "https://b".into();
-            let refused = forbid_credential_redirect(kind, found, &moved);
-            let refused = format!("{:?}", refused.expect_err(field));
-            assert!(refused.contains(pointer), "{refused}");
+            for (stored, body) in [(found, &moved), (&moved, found)] {
+                let refused = credential_redirect(kind, Some(stored), body);
+                assert_eq!(refused.expect(field).pointer, pointer);
+            }
             let with_secret = moved.to_string().replace(MASK, "new");
             let with_secret = serde_json::from_str(&with_secret).unwrap();
-            assert!(forbid_credential_redirect(kind, found, &with_secret).is_ok());
+            assert!(credential_redirect(kind, Some(found), &with_secret).is_none());
         }
     }
 }
