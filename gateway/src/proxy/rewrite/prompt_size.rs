@@ -1,7 +1,7 @@
 //! Measures the prompt in one cheap pass over the body, before it is parsed.
 //!
-//! The pass does not recurse or allocate. It also checks the nesting, because
-//! the parser skips unknown values without counting their depth.
+//! The pass does not recurse. It also checks the nesting and the case of top-level
+//! names, because the parser skips unknown fields without looking at either.
 //!
 //! The text of all strings counts as prompt, names included. In a run of spaces
 //! each further one counts as a sixteenth, because tokenizers merge them. Each
@@ -12,6 +12,7 @@
 
 use std::ops::Range;
 
+use super::letter_case::miscased_field;
 use super::media;
 use super::text;
 use super::{INLINE_MEDIA_BYTES, RequestBodyError};
@@ -117,7 +118,7 @@ pub(super) fn measure(body: &[u8], max_depth: usize) -> Result<PromptSize, Reque
     while let Some(byte) = body.get(scanner.at) {
         scanner.at += 1;
         match byte {
-            b'"' => scanner.string(),
+            b'"' => scanner.string()?,
             b' ' | b'\n' | b'\r' | b'\t' => {}
             b':' => scanner.name(),
             b',' => scanner.named = false,
@@ -182,10 +183,16 @@ impl Object {
 
 impl PromptScanner<'_> {
     /// A string whose opening quote has passed.
-    fn string(&mut self) {
+    fn string(&mut self) -> Result<(), RequestBodyError> {
         let start = self.at;
         let read = text::content(self.body, start);
         self.at = read.end + 1;
+        if self.depth == 1
+            && !self.named
+            && let Some(field) = self.body.get(start - 1..self.at).and_then(miscased_field)
+        {
+            return Err(RequestBodyError::LetterCase { field });
+        }
         self.bytes += read.bytes;
         self.padding += read.padding;
         let content = &self.body[start..read.end];
@@ -201,6 +208,7 @@ impl PromptScanner<'_> {
         self.last = start..read.end;
         self.last_escaped = read.escaped;
         self.named = false;
+        Ok(())
     }
 
     /// The last string was a name.

@@ -63,8 +63,11 @@ pub(super) fn read(
     names: FieldNames,
 ) -> Result<StoredState, RequestBodyError> {
     let has_state = endpoint.refers_to_objects();
-    let has_files =
-        has_state || matches!(endpoint, Endpoint::ChatCompletions | Endpoint::ImageEdits);
+    let has_files = has_state
+        || matches!(
+            endpoint,
+            Endpoint::ChatCompletions | Endpoint::ImageEdits | Endpoint::Decisions
+        );
     let files = match has_files && names.may_name_files() {
         true => files(body)?,
         false => Vec::new(),

@@ -114,6 +114,28 @@ fn refusals_name_the_field() {
 }
 
 #[test]
+fn known_fields_in_another_letter_case_are_refused() {
+    for (name, field) in [
+        ("Model", "model"),
+        ("MAX_TOKENS", "max_tokens"),
+        (r"\u004dodel", "model"),
+        ("max_to\u{212a}en\u{17f}", "max_tokens"),
+        ("Fallbacks", "fallbacks"),
+    ] {
+        let body = format!(r#"{{"model":"m","{name}" :1}}"#);
+        assert_eq!(chat(&body), Err(RequestBodyError::LetterCase { field }));
+    }
+    for field in KNOWN {
+        let escapes = field
+            .bytes()
+            .map(|it| format!("\\u{:04x}", it.to_ascii_uppercase()));
+        let body = format!(r#"{{"{}":1}}"#, escapes.collect::<String>());
+        assert_eq!(chat(&body), Err(RequestBodyError::LetterCase { field }));
+    }
+    assert!(chat(r#"{"m\u006fdel":"m","Other":"Model","metadata":{"Model":1}}"#).is_ok());
+}
+
+#[test]
 fn duplicates_are_refused_even_when_spelled_with_escapes() {
     let twice = |body: &str| match chat(body).expect_err("must be refused") {
         problem @ RequestBodyError::DuplicateField { field } => {
@@ -386,8 +408,10 @@ fn a_request_that_leaves_out_its_model_may_still_name_another() {
 }
 
 #[test]
-fn an_edit_of_pictures_names_its_files() {
+fn edits_of_pictures_and_decisions_name_their_files() {
     let body = br#"{"model":"m","prompt":"x","images":[{"file_id":"a"}],"mask":{"file_id":"b"}}"#;
-    let facts = read_facts(body, Endpoint::ImageEdits, 64).unwrap();
-    assert_eq!(facts.stored.files.join(","), "a,b");
+    for endpoint in [Endpoint::ImageEdits, Endpoint::Decisions] {
+        let facts = read_facts(body, endpoint, 64).unwrap();
+        assert_eq!(facts.stored.files.join(","), "a,b");
+    }
 }
