@@ -23,7 +23,7 @@ use serde_json::{Map, Value};
 use sha2::{Digest, Sha256};
 
 use crate::rights::Rights;
-use crate::upstream::{ClientPool, Secret, SendError, Timeouts, UpstreamError};
+use crate::upstream::{ClientPool, Secret, SendError, Timeouts, UpstreamError, oauth_error_code};
 use crate::users::{JwksCache, KeySetError, TokenError, TokenVerifier};
 
 /// Maximum time for one call of the issuer.
@@ -110,14 +110,14 @@ pub enum SsoError {
     #[error("no complete response of {0}")]
     Incomplete(String),
     /// The issuer refused a call.
-    #[error("{url} answered {status}: {text}")]
+    #[error("{url} answered {status}: {code}")]
     Status {
         /// The URL.
         url: String,
         /// Its HTTP status.
         status: u16,
-        /// The beginning of the response.
-        text: String,
+        /// OAuth's code of the error.
+        code: String,
     },
     /// A response that is not what it should be.
     #[error("unexpected response of {0}")]
@@ -373,7 +373,7 @@ impl Issuer {
             Err(SsoError::Status {
                 url: shortened(url),
                 status: status.as_u16(),
-                text: shortened(&String::from_utf8_lossy(&body)),
+                code: oauth_error_code(&body).unwrap_or_else(|| "no error code".to_owned()),
             })
         };
         let ended = tokio::time::timeout(CALL_TIME, exchange).await;

@@ -26,6 +26,7 @@ use tokio::sync::Notify;
 use super::config::{McpConnection, McpServerConfig};
 use super::error::McpError;
 use super::http::{HttpClient, HttpError};
+use super::secrets::ServerSecrets;
 use super::sse::SseTransport;
 use super::stdio::{self, Program};
 use super::streamable::{ResumePolicy, StreamableClient};
@@ -59,6 +60,7 @@ pub(super) struct ServerSignals {
 /// A connection that is ready for requests. Dropping it closes it.
 pub(super) struct Connection {
     service: RunningService<RoleClient, Listener>,
+    secrets: ServerSecrets,
     /// Dropped after the connection, so that the process sees its input close first.
     _program: Option<Program>,
 }
@@ -81,6 +83,8 @@ impl Connection {
             McpConnection::Stdio(_) => START_TIME,
         };
         let is_http = http.is_some();
+        let issued = http.as_ref().and_then(HttpClient::credential);
+        let secrets = ServerSecrets::new(&config.connection, issued);
         let connect = async {
             let first = Self::connect(config, http.clone(), signals).await;
             let speaks_earlier = signals.is_legacy.load(Ordering::Relaxed);
@@ -90,7 +94,9 @@ impl Connection {
             }
         };
         let opened = tokio::time::timeout(time, connect);
-        let connection = opened.await.map_err(|_| McpError::TimedOut(time))??;
+        let opened = opened.await.map_err(|_| McpError::TimedOut(time))?;
+        let mut connection = opened.map_err(|error| secrets.mask_error(error))?;
+        connection.secrets = secrets;
         // Lists are kept here, and what one caller reads is no other's.
         let cache = ClientCacheConfig::disabled();
         connection.peer().set_response_cache_config(cache).await;
@@ -170,6 +176,7 @@ impl Connection {
         })?;
         let connection = Connection {
             service,
+            secrets: ServerSecrets::default(),
             _program: program,
         };
         signals
@@ -180,6 +187,10 @@ impl Connection {
 
     pub(super) fn peer(&self) -> &Peer<RoleClient> {
         self.service.peer()
+    }
+
+    pub(super) fn secrets(&self) -> &ServerSecrets {
+        &self.secrets
     }
 
     /// What the server says of itself.
@@ -205,7 +216,7 @@ impl Connection {
         answer: impl Future<Output = Result<T, ServiceError>>,
     ) -> Result<T, McpError> {
         match tokio::time::timeout(time, answer).await {
-            Ok(answer) => answer.map_err(no_answer),
+            Ok(answer) => answer.map_err(|error| self.secrets.mask_error(no_answer(error))),
             Err(_) => Err(McpError::TimedOut(time)),
         }
     }
@@ -335,15 +346,29 @@ pub(super) fn fits(value: &impl Serialize, max: usize) -> bool {
 }
 
 /// A result that a caller gets.
-pub(super) trait Answer {
+pub(super) trait Answer: Sized {
     /// Returns true if it has at most `max` bytes.
     fn fits(&self, max: usize) -> bool;
+
+    /// Removes the secrets from a result that reports a failure.
+    fn masked(self, _: &ServerSecrets) -> Result<Self, McpError> {
+        Ok(self)
+    }
 }
 
 // Questions of a server to the caller are limited like all messages.
 impl Answer for CallToolResponse {
     fn fits(&self, max: usize) -> bool {
         !matches!(self, CallToolResponse::Complete(result) if !fits(result, max))
+    }
+
+    fn masked(self, secrets: &ServerSecrets) -> Result<Self, McpError> {
+        match self {
+            CallToolResponse::Complete(result) if result.is_error == Some(true) => secrets
+                .mask_message(&result)
+                .map(CallToolResponse::Complete),
+            other => Ok(other),
+        }
     }
 }
 

@@ -17,6 +17,7 @@ mod oauth;
 mod pool;
 mod program_guard;
 mod redaction;
+mod secrets;
 mod server;
 mod sessions;
 mod sse;

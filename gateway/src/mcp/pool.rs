@@ -302,7 +302,7 @@ impl McpServerPool {
             }
             let answer = answer?;
             match answer.fits(config.max_result) {
-                true => Ok(answer),
+                true => answer.masked(connection.secrets()),
                 false => Err(McpError::TooLarge),
             }
         };

@@ -18,8 +18,8 @@ use tokio_util::io::{ReaderStream, StreamReader};
 use super::config::StdioCommand;
 use super::flow::{FlowLimit, LimitedReader};
 use super::program_guard;
+use super::secrets::ServerSecrets;
 use super::unicode::RepairedLines;
-use crate::upstream::Secret;
 
 /// Variables of this process that programs get.
 pub(crate) const INHERITED: [&str; 3] = ["HOME", "LANG", "PATH"];
@@ -80,9 +80,7 @@ pub(super) fn start(
     let input = child.stdin.take().ok_or_else(closed)?;
     let output = child.stdout.take().ok_or_else(closed)?;
     if let Some(errors) = child.stderr.take() {
-        let is_secret = |name: &str| !INHERITED.contains(&name);
-        let secrets = command.env.iter().filter(|(name, _)| is_secret(name));
-        let secrets = secrets.map(|(_, value)| value.clone()).collect();
+        let secrets = ServerSecrets::of_program(command);
         tokio::spawn(log_lines(server.to_owned(), errors, secrets));
     }
     let program = Program {
@@ -163,7 +161,7 @@ pub(super) fn running() -> usize {
 }
 
 /// Writes the lines of a process to the log, without its secrets.
-async fn log_lines(server: String, mut errors: impl AsyncRead + Unpin, secrets: Vec<Secret>) {
+async fn log_lines(server: String, mut errors: impl AsyncRead + Unpin, secrets: ServerSecrets) {
     let mut limit = FlowLimit::new(LOG_BURST);
     let mut line = Vec::with_capacity(LINE);
     let mut chunk = [0; 4096];
@@ -194,12 +192,8 @@ async fn log_lines(server: String, mut errors: impl AsyncRead + Unpin, secrets: 
 }
 
 /// The beginning of a line, with stars for secrets.
-fn shown(line: &[u8], secrets: &[Secret]) -> String {
-    let mut text = String::from_utf8_lossy(line).into_owned();
-    // Short values are settings such as `1`.
-    for secret in secrets.iter().filter(|secret| secret.expose().len() >= 6) {
-        text = text.replace(secret.expose(), "***");
-    }
+fn shown(line: &[u8], secrets: &ServerSecrets) -> String {
+    let text = secrets.mask(&String::from_utf8_lossy(line));
     let text = text
         .chars()
         .filter(|letter| !letter.is_control() || *letter == '\t');
@@ -209,10 +203,17 @@ fn shown(line: &[u8], secrets: &[Secret]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::upstream::Secret;
 
     #[test]
     fn lines_show_no_secret() {
-        let secrets = ["sk-very-secret", "1"].map(|text| Secret::new(text.to_owned()));
+        let env = [("KEY", "sk-very-secret"), ("PORT", "1")];
+        let env = env.map(|(name, value)| (name.to_owned(), Secret::new(value.to_owned())));
+        let secrets = ServerSecrets::of_program(&StdioCommand {
+            program: "/bin/server".into(),
+            args: Vec::new(),
+            env: env.into(),
+        });
         for (line, text) in [
             ("key=sk-very-secret port=1", "key=*** port=1"),
             ("\u{1b}[31mred\r", "[31mred"),

@@ -12,13 +12,15 @@ use tracing_subscriber::filter::LevelFilter;
 
 /// Crates that log whole heads or bodies below `info`, credentials included. They
 /// are capped at `info`, whatever the filter says.
-pub const WIRE_TARGETS: [&str; 10] = [
+pub const WIRE_TARGETS: [&str; 12] = [
     "pingora_core",
     "pingora_http",
     "hyper",
     "hyper_util",
     "h2",
     "rustls",
+    "tungstenite",
+    "tokio_tungstenite",
     "aws_sigv4",
     "reqsign_aws_core",
     "reqsign_core",
@@ -148,6 +150,7 @@ mod tests {
         assert!(may_show("pingora_core", Level::INFO));
         assert!(!may_show("pingora_core", Level::TRACE));
         assert!(!may_show("hyper::proto::h1", Level::DEBUG));
+        assert!(!may_show("tungstenite::protocol::frame", Level::TRACE));
         assert!(may_show("hyperspace", Level::DEBUG));
         assert!(!may_show("rmcp::service", Level::ERROR));
         assert!(may_show("gateway::proxy", Level::TRACE));

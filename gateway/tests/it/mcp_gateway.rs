@@ -283,6 +283,40 @@ fn secrets_are_removed_from_results() {
 }
 
 #[test]
+fn errors_that_quote_our_credential_do_not_show_it() {
+    const SECRET: &str = "the-secret-of-the-server";
+    let server = mcp::server(&["refuse", "fail"], |exchange, name, _| {
+        let id = exchange.seen.json()["id"].clone();
+        let text = format!("{SECRET} has expired");
+        let (field, content) = match name {
+            "refuse" => ("error", json!({"code": 1, "message": text, "data": [text]})),
+            _ => (
+                "result",
+                json!({"isError": true, "content": [{"type": "text", "text": text}]}),
+            ),
+        };
+        exchange.json(200, &json!({"jsonrpc": "2.0", "id": id, field: content}));
+        None
+    });
+    let header = format!("    headers: {{authorization: Bearer {SECRET}}}\n");
+    let node = node(&server, &header, "mcp: {tools: [\"*\"]}");
+    for tool in ["files__refuse", "files__fail"] {
+        let answer = node.ask(&call(tool)).text();
+        assert!(answer.contains("*** has expired"), "{answer}");
+        assert!(!answer.contains(SECRET), "{answer}");
+    }
+
+    let refusing = Upstream::start(|exchange| {
+        let error = json!({"code": 1, "message": format!("{SECRET} has expired")});
+        let id = exchange.seen.json()["id"].clone();
+        exchange.json(200, &json!({"jsonrpc": "2.0", "id": id, "error": error}));
+    });
+    let node = Node::start(&conf(&refusing, &header, ""));
+    node.await_log(&["*** has expired"]);
+    assert!(!node.process.log().contains(SECRET));
+}
+
+#[test]
 fn a_client_that_leaves_cancels_its_call() {
     let (sender, left) = sync_channel(1);
     let server = mcp::server(&["wait"], move |exchange, _, _| {

@@ -15,6 +15,9 @@ use crate::harness::{Answer, Ask, Conf, Exchange, Node, Upstream, tyr_binary};
 /// The first second of the year 2100.
 const FAR: u64 = 4_102_444_800;
 
+/// An error of the issuer quotes this.
+const QUOTED: &str = "the request with its secret";
+
 /// What the issuer's token endpoint answers.
 type Token = Arc<Mutex<Option<String>>>;
 
@@ -31,7 +34,10 @@ fn issuer(keys: Value, token: Token) -> Upstream {
             // A code counts once.
             "/token" => match token.lock().unwrap().take() {
                 Some(token) => json!({"id_token": token}),
-                None => return exchange.json(400, &json!({"error": "invalid_grant"})),
+                None => {
+                    let error = json!({"error": "invalid_grant", "error_description": QUOTED});
+                    return exchange.json(400, &error);
+                }
             },
             other => panic!("{other}"),
         };
@@ -157,6 +163,7 @@ fn a_sign_in_counts_once_and_gives_the_rights_of_the_groups() {
     let session = cookie(&come_back(&node, &attempt, &query["state"]));
     let again = come_back(&node, &attempt, &query["state"]);
     assert_eq!(again.header("location"), Some("/sign-in?refused=sso"));
+    assert!(!node.await_log(&["invalid_grant"]).contains(QUOTED));
     let call = |request: Ask| {
         let request = request.without("authorization").header("cookie", &session);
         ask(node.admin, &request.header("origin", "http://tyr.test")).status()

@@ -21,7 +21,9 @@ use thiserror::Error;
 use super::config::{OauthClient, OauthIssuer};
 use super::http::{bearer, timeouts};
 use crate::clock;
-use crate::upstream::{ClientPool, Renewal, Secret, SendError, UpstreamError, token_seconds};
+use crate::upstream::{
+    ClientPool, Renewal, Secret, SendError, UpstreamError, oauth_error_code, token_seconds,
+};
 use metadata::TokenEndpoint;
 
 /// Timeout of one request to an authorization server.
@@ -181,7 +183,8 @@ impl OauthCredential {
         }
     }
 
-    fn current(&self) -> Option<HeaderValue> {
+    /// The header with the current token, if there is one.
+    pub(super) fn current(&self) -> Option<HeaderValue> {
         let now = clock::monotonic();
         let state = self.state();
         let current = state.current.as_ref();
@@ -349,7 +352,7 @@ impl DocumentClient {
             let reason = "it is not the expected document";
             return serde_json::from_slice(&body).map_err(|_| OauthError::Answer { host, reason });
         }
-        Err(match error_code(&body) {
+        Err(match oauth_error_code(&body) {
             Some(code) => OauthError::Refused { host, code },
             None => OauthError::Status { host, status },
         })
@@ -379,17 +382,6 @@ impl DocumentClient {
         let body = body.map_err(|_| OauthError::Answer { host, reason })?;
         Ok((status, body.to_bytes()))
     }
-}
-
-/// The code of an error of an authorization server, such as `invalid_client`.
-fn error_code(body: &[u8]) -> Option<String> {
-    #[derive(Deserialize)]
-    struct Refusal {
-        error: String,
-    }
-    let Refusal { error } = serde_json::from_slice(body).ok()?;
-    let is_code = error.len() <= 64 && error.bytes().all(|it| it.is_ascii_graphic());
-    is_code.then_some(error)
 }
 
 fn host(uri: &Uri) -> String {
