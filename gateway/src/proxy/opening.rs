@@ -77,7 +77,7 @@ pub(super) async fn read_whole(
         };
         match next {
             Err(_) => break Opening::Output,
-            // Without a length, one that was cut short ends like a complete one.
+            // With no length or a wrong one, a body that was cut short ends like a complete one.
             Ok(None) if is_cut_short(parts, &ahead) => break Opening::Lost,
             Ok(None) if is_json && held == 0 && parts.status == StatusCode::OK => {
                 break Opening::Invalid;
@@ -129,8 +129,15 @@ fn is_cut_short(parts: &Parts, read: &VecDeque<Result<Bytes, ()>>) -> bool {
     let coding = parts.headers.get(header::CONTENT_ENCODING);
     let kind = parts.headers.get(header::CONTENT_TYPE);
     let is_json = kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/json"));
-    let has_length = parts.headers.contains_key(header::CONTENT_LENGTH);
-    if !is_json || has_length || coding.is_some() {
+    // With a length it is rarely so, and the end is checked before all is parsed.
+    let last = read
+        .iter()
+        .flatten()
+        .flatten()
+        .rfind(|it| !it.is_ascii_whitespace());
+    let looks_whole = parts.headers.contains_key(header::CONTENT_LENGTH)
+        && last.is_none_or(|byte| b"}]".contains(byte));
+    if !is_json || looks_whole || coding.is_some() {
         return false;
     }
     let checked = serde_json::from_slice::<IgnoredAny>(&joined(read));

@@ -386,6 +386,18 @@ fn broken_answers_are_told_apart() {
     assert_eq!(node.post(CHAT, &chat("m")).status(), 502);
 }
 
+#[test]
+fn an_answer_that_its_own_length_cuts_short_goes_to_the_next_choice() {
+    let short = Upstream::start(|exchange| {
+        exchange.raw(b"HTTP/1.1 200 OK\r\ncontent-type: application/json\r\ncontent-length: 6\r\n\r\n{\"id\":1}");
+        exchange.hang_up();
+    });
+    let fine = good();
+    let node = Node::start(&chain(&[short.address, fine.address]));
+    assert!(node.post(CHAT, &chat("any")).json()["choices"].is_array());
+    assert_eq!(fine.count(), 1);
+}
+
 /// What an upstream answers, and how often each of two is asked.
 type RuleCase = (&'static str, fn(&mut Exchange), [usize; 2], u16);
 
