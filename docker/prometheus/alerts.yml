@@ -165,6 +165,12 @@ groups:
           summary: "{{ $labels.instance }} refused its new configuration and keeps the old one"
           description: "The log of the node names file and line."
           runbook_url: https://github.com/tyr-gateway/tyr/blob/main/docs/runbook.md#degraded
+      - alert: TyrCertificateExpires
+        expr: tyr_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        labels: {severity: ticket}
+        annotations:
+          summary: "The certificate {{ $labels.file }} of {{ $labels.instance }} expires within two weeks, or has expired"
+          runbook_url: https://github.com/tyr-gateway/tyr/blob/main/docs/runbook.md#faults
       - alert: TyrAdminTokensGuessed
         expr: increase(tyr_admin_auth_failures_total[5m]) > 10
         labels: {severity: ticket}

@@ -40,7 +40,7 @@ pub struct WatchTargets {
     pub reloader: Arc<Reloader>,
     /// Applies what other processes write.
     pub entity_service: Arc<EntityService>,
-    /// The certificates of the data port and the admin port.
+    /// The certificates of the node.
     pub tls: Vec<Arc<TlsIdentity>>,
     /// After a hot upgrade without a cluster.
     pub predecessor_usage: Option<PredecessorUsage>,

@@ -126,7 +126,10 @@ pub(super) fn certificates(served: &[Arc<TlsIdentity>], now: Timestamp) -> Vec<A
             return None;
         }
         let (file, end_text) = (identity.path().display(), end.to_rfc3339());
-        let text = format!("Certificate {file} is valid until {end_text} only.");
+        let text = match now < end {
+            true => format!("Certificate {file} is valid until {end_text} only."),
+            false => format!("Certificate {file} expired at {end_text}."),
+        };
         let id = format!("certificate {file} {}", end.0);
         Some(Alert::new(AlertKind::Certificate, id, text))
     };

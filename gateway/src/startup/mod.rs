@@ -11,6 +11,7 @@
 
 mod admin;
 mod catch_up;
+mod certificates;
 mod cluster;
 mod data_port;
 mod listening;
@@ -21,6 +22,7 @@ mod store;
 mod upstreams;
 mod users;
 
+use certificates::Certificates;
 pub(crate) use store::{check_store, store_config};
 
 pub(crate) use crate::config::entities::audit_key;
@@ -44,10 +46,10 @@ use crate::config::entities::ClusterNotifier;
 use crate::config::live::LiveConfig;
 use crate::config::{
     self, ConfigEvent, ConfigEventHandler, EntityService, Environment, InitialConfig, Problem,
-    Reloader, ReloaderParts, StartupConfig, TlsFiles,
+    Reloader, ReloaderParts, StartupConfig,
 };
 use crate::config_watcher::{ConfigWatcher, StoreRecovery, WatchTargets};
-use crate::edge::{TlsError, TlsIdentity, TrustedProxies};
+use crate::edge::TrustedProxies;
 use crate::encryption::DerivedKey;
 use crate::hot_upgrade::PredecessorUsage;
 use crate::mcp::McpServerPool;
@@ -111,32 +113,6 @@ struct NodeComponents {
     leave: watch::Sender<bool>,
 }
 
-/// The TLS certificates of the ports.
-#[derive(Clone, Default)]
-struct Certificates {
-    data: Option<Arc<TlsIdentity>>,
-    admin: Option<Arc<TlsIdentity>>,
-}
-
-impl Certificates {
-    fn load(startup: &StartupConfig) -> anyhow::Result<Self> {
-        Ok(Certificates {
-            data: certificate(startup.tls.as_ref()).context("server.tls")?,
-            admin: certificate(startup.admin_tls.as_ref()).context("server.admin_tls")?,
-        })
-    }
-
-    fn all(&self) -> Vec<Arc<TlsIdentity>> {
-        self.data.iter().chain(&self.admin).cloned().collect()
-    }
-}
-
-fn certificate(files: Option<&TlsFiles>) -> Result<Option<Arc<TlsIdentity>>, TlsError> {
-    files
-        .map(|files| TlsIdentity::load(&files.cert, &files.key))
-        .transpose()
-}
-
 impl NodeComponents {
     /// What the config watcher checks. Moves the usage of the old process out.
     fn watched(&mut self) -> WatchTargets {
@@ -189,8 +165,20 @@ impl NodeComponents {
         let retirements = retirements.run();
         let jobs = watch_jobs(self.services.clone());
         let mcp = mcp::follow_config(self.live.clone(), self.services.mcp.clone());
+        let expiry = self
+            .tls
+            .report_expiry(self.metrics.clone(), self.clock.clone());
         let all = async {
-            tokio::join!(mcp, users, upstreams, prices, alerts, retirements, jobs);
+            tokio::join!(
+                mcp,
+                users,
+                upstreams,
+                prices,
+                alerts,
+                retirements,
+                jobs,
+                expiry
+            );
         };
         (all, tasks)
     }

@@ -2,7 +2,7 @@
 
 use prometheus::{GaugeVec, IntGaugeVec};
 
-use super::metrics::MetricFactory;
+use super::factory::MetricFactory;
 
 /// Maximum number of series in one scrape.
 const MAX_SHOWN: usize = 1_000;

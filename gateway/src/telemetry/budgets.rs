@@ -10,7 +10,7 @@ use std::sync::Arc;
 use policy::{CounterTable, Limit, Scope, Snapshot, Timestamp, Unit};
 use prometheus::GaugeVec;
 
-use super::metrics::MetricFactory;
+use super::factory::MetricFactory;
 
 /// Maximum number of budgets in one scrape.
 const MAX_SHOWN: usize = 1_000;

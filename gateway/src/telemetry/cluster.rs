@@ -11,7 +11,7 @@ use cluster::view::{ClusterStats, MemberState};
 use cluster::{ClusterView, DegradedReason, LimitView, MemberView};
 use prometheus::{Gauge, GaugeVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec};
 
-use super::metrics::{MetricFactory, advance_to, saturating_i64};
+use super::factory::{MetricFactory, advance_to, saturating_i64};
 
 const STATES: [MemberState; 5] = [
     MemberState::Up,

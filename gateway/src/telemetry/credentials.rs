@@ -9,7 +9,8 @@ use std::sync::{Mutex, PoisonError};
 
 use prometheus::IntCounterVec;
 
-use super::metrics::{MetricFactory, OTHER};
+use super::factory::MetricFactory;
+use super::metrics::OTHER;
 
 /// Maximum number of credentials with a series.
 const MAX_CREDENTIALS: usize = 1_000;

@@ -13,7 +13,8 @@ use arc_swap::ArcSwap;
 use policy::{ScopeKind, Timestamp, Unit};
 use prometheus::{IntCounter, IntCounterVec};
 
-use super::metrics::{MetricFactory, OTHER};
+use super::factory::MetricFactory;
+use super::metrics::OTHER;
 
 /// Maximum number of rules with a series over the life of the process; further
 /// ones are counted as `other`.

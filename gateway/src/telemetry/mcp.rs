@@ -4,7 +4,7 @@ use std::fmt;
 
 use prometheus::IntGaugeVec;
 
-use super::metrics::{MetricFactory, saturating_i64};
+use super::factory::{MetricFactory, saturating_i64};
 
 /// What a scrape shows of one MCP server.
 #[derive(Clone, Copy, Debug)]

@@ -21,16 +21,16 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use cluster::ClusterView;
 use policy::{CounterTable, NanoUsd, Snapshot, Timestamp, Usage};
-use prometheus::core::Collector;
 use prometheus::{
-    Counter, Gauge, GaugeVec, Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec,
-    IntGauge, IntGaugeVec, Opts, Registry, TextEncoder,
+    Counter, Gauge, GaugeVec, Histogram, HistogramVec, IntCounter, IntCounterVec, IntGauge,
+    IntGaugeVec, Registry, TextEncoder,
 };
 
 use super::avoided::AvoidedMetrics;
 use super::budgets::BudgetMetrics;
 use super::cluster::ClusterMetrics;
 use super::credentials::CredentialMetrics;
+use super::factory::{MetricFactory, advance_to, saturating_i64};
 use super::governance::GovernanceMetrics;
 use super::mcp::{McpMetrics, McpServerSample};
 use super::prices::PriceListMetrics;
@@ -146,6 +146,7 @@ pub struct Metrics {
     degraded: IntGaugeVec,
     admin_auth_failures: IntCounter,
     panics: IntCounter,
+    certificates: GaugeVec,
     log_lines_dropped: IntCounter,
     traces: IntCounterVec,
     process: ProcessMetrics,
@@ -188,7 +189,8 @@ impl Metrics {
     /// Registers all families.
     #[rustfmt::skip] // one metric a line: this is the table of names
     pub fn new() -> Self {
-        let make = MetricFactory::new(Registry::new());
+        let registry = Registry::new();
+        let make = MetricFactory::new(registry.clone());
         make.build_info();
         let metrics = Metrics {
             families: Arc::new(Families::new(&make)),
@@ -227,6 +229,7 @@ impl Metrics {
             ready: make.gauge("tyr_ready", "1 when /readyz answers 200, else 0."),
             degraded: make.gauges("tyr_degraded", "1 while the node is degraded for this reason, else 0.", &["reason"]),
             admin_auth_failures: make.counter("tyr_admin_auth_failures_total", "Requests to the admin API with an invalid token."),
+            certificates: make.real_gauges("tyr_certificate_expiry_timestamp_seconds", "Unix time at which a certificate of this node expires.", &["file"]),
             panics: make.counter("tyr_panics_total", "Panics caught; each ended one request at most."),
             log_lines_dropped: make.counter("tyr_log_lines_dropped_total", "Log lines dropped because the reader of standard output stalled."),
             traces: make.counters("tyr_traces_total", "Traces for the OpenTelemetry collector, by result: sent, failed or dropped.", &["result"]),
@@ -238,7 +241,7 @@ impl Metrics {
                 cpu: make.real_counter("tyr_process_cpu_seconds_total", "CPU time in user and system mode."),
                 started_at: make.real_gauge("tyr_process_start_time_seconds", "Unix time of the start of the process."),
             },
-            registry: make.0,
+            registry,
         };
         for (provider, model) in [(OTHER, OTHER), (NONE, OTHER), (NONE, NONE)] {
             metrics.add_pair(&provider.into(), &model.into());
@@ -346,6 +349,12 @@ impl Metrics {
         self.connections_refused.with_label_values(&[reason]).inc();
     }
 
+    /// Records when the certificate in a file of the configuration expires.
+    pub fn certificate_expires(&self, file: &str, at: Timestamp) {
+        let gauge = self.certificates.with_label_values(&[file]);
+        gauge.set(at.0 as f64 / 1_000.0);
+    }
+
     /// Records a load of the configuration: `Ok` with the revision now in use.
     pub fn reload(&self, outcome: Result<u64, ()>, now: Timestamp) {
         let seconds = now.0 as f64 / 1_000.0;
@@ -385,7 +394,7 @@ impl Metrics {
     /// node without a cluster has none of these metrics.
     pub fn observe_cluster(&self, view: &ClusterView) {
         let _one_at_a_time = locked(&self.scrape);
-        let make = || ClusterMetrics::new(&MetricFactory(self.registry.clone()));
+        let make = || ClusterMetrics::new(&MetricFactory::new(self.registry.clone()));
         self.cluster.get_or_init(make).observe(view);
     }
 
@@ -512,74 +521,6 @@ impl ProcessMetrics {
             self.started_at.set(seconds);
         }
     }
-}
-
-// === impl MetricFactory ===
-
-/// Creates and registers metrics. Names are constants, so a mistake fails the
-/// first test that creates a `Metrics`.
-pub(super) struct MetricFactory(Registry);
-
-impl MetricFactory {
-    pub(super) fn new(registry: Registry) -> Self {
-        MetricFactory(registry)
-    }
-
-    fn register<M: Collector + Clone + 'static>(&self, made: prometheus::Result<M>) -> M {
-        let metric = made.expect("names and labels in this file are valid");
-        self.0
-            .register(Box::new(metric.clone()))
-            .expect("names in this file are distinct");
-        metric
-    }
-
-    pub(super) fn counter(&self, name: &str, help: &str) -> IntCounter {
-        self.register(IntCounter::new(name, help))
-    }
-
-    fn real_counter(&self, name: &str, help: &str) -> Counter {
-        self.register(Counter::new(name, help))
-    }
-
-    pub(super) fn counters(&self, name: &str, help: &str, labels: &[&str]) -> IntCounterVec {
-        self.register(IntCounterVec::new(Opts::new(name, help), labels))
-    }
-
-    pub(super) fn gauge(&self, name: &str, help: &str) -> IntGauge {
-        self.register(IntGauge::new(name, help))
-    }
-
-    pub(super) fn real_gauge(&self, name: &str, help: &str) -> Gauge {
-        self.register(Gauge::new(name, help))
-    }
-
-    pub(super) fn gauges(&self, name: &str, help: &str, labels: &[&str]) -> IntGaugeVec {
-        self.register(IntGaugeVec::new(Opts::new(name, help), labels))
-    }
-
-    pub(super) fn real_gauges(&self, name: &str, help: &str, labels: &[&str]) -> GaugeVec {
-        self.register(GaugeVec::new(Opts::new(name, help), labels))
-    }
-
-    fn histograms(&self, name: &str, help: &str, labels: &[&str], buckets: &[f64]) -> HistogramVec {
-        let options = HistogramOpts::new(name, help).buckets(buckets.to_vec());
-        self.register(HistogramVec::new(options, labels))
-    }
-
-    fn build_info(&self) {
-        let name = "tyr_build_info";
-        let info = self.gauges(name, "Always 1; the version is a label.", &["version"]);
-        info.with_label_values(&[env!("CARGO_PKG_VERSION")]).set(1);
-    }
-}
-
-/// Raises a counter to a total that is kept elsewhere. It never falls.
-pub(super) fn advance_to(counter: &IntCounter, total: u64) {
-    counter.inc_by(total.saturating_sub(counter.get()));
-}
-
-pub(super) fn saturating_i64(value: u64) -> i64 {
-    i64::try_from(value).unwrap_or(i64::MAX)
 }
 
 /// Locks a mutex and ignores poisoning: a panic cannot leave half a change.

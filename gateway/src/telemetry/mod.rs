@@ -13,6 +13,7 @@ mod bridge;
 pub(crate) mod budgets;
 mod cluster;
 mod credentials;
+mod factory;
 mod governance;
 mod json_lines;
 mod lines;

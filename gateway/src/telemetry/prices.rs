@@ -3,7 +3,7 @@
 use policy::Timestamp;
 use prometheus::{Gauge, GaugeVec, IntCounterVec, IntGauge};
 
-use super::metrics::{MetricFactory, saturating_i64};
+use super::factory::{MetricFactory, saturating_i64};
 
 /// Counters and gauges of the price list.
 #[derive(Debug)]

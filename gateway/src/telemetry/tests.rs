@@ -64,6 +64,7 @@ fn exercised() -> Metrics {
     metrics.prices().set_retirements(retirements.into_iter());
     metrics.connection_refused("per_address");
     metrics.exported("sent", 1);
+    metrics.certificate_expires("tls.crt", Timestamp(1_800_000_000_000));
     metrics.reload(Ok(7), Timestamp(1_700_000_000_500));
     metrics.observe_readiness(true, [("store", false)]);
     metrics.observe_usage(UsageStatus {

@@ -19,6 +19,7 @@ tests:
       - {series: 'tyr_upstream_attempts_total{outcome="server_error"}', values: "0+60x20 1200x40"}
       - {series: 'tyr_upstream_credential_failures_total{outcome="credential_refused"}', values: "0+1x20 20x40"}
       - {series: 'tyr_upstream_avoided{reason="unreachable"}', values: "1x20 0x40"}
+      - {series: tyr_certificate_expiry_timestamp_seconds, values: "86400x20 1e9x40"}
       - {series: tyr_model_retirement_timestamp_seconds, values: "86400x20 1e9x40"}
       - {series: 'tyr_refusals_total{reason="overloaded"}', values: "0+9x20 180x40"}
       - {series: 'tyr_refusals_total{reason="budget"}', values: "0+9x20 180x40"}
@@ -40,6 +41,7 @@ tests:
           - {labels: '{alertname="TyrBudgetNearlySpent"}', value: 1}
           - {labels: '{alertname="TyrBudgetRefusesRequests"}', value: 1}
           - {labels: '{alertname="TyrBudgetSpent"}', value: 1}
+          - {labels: '{alertname="TyrCertificateExpires"}', value: 1}
           - {labels: '{alertname="TyrConfigurationRefused"}', value: 1}
           - {labels: '{alertname="TyrCountersNotStored"}', value: 1}
           - {labels: '{alertname="TyrDatabaseLost"}', value: 1}

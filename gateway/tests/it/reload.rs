@@ -185,7 +185,7 @@ fn new_key(round: usize, number: usize) -> String {
 fn with_new_keys(upstream: &Upstream, round: usize, is_invalid: bool) -> Conf {
     let mut conf = Conf::for_upstream(upstream.address);
     for number in 0..scale().keys {
-        let limit = "rate_limits: [{requests: 100, every: 1m}]";
+        let limit = "rate_limits: [{requests: 10000, every: 1m}]";
         conf.keys += &key(&format!("extra-{number}"), &new_key(round, number), limit);
     }
     if is_invalid {

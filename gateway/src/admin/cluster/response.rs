@@ -388,7 +388,8 @@ fn of_reason(reason: &DegradedReason) -> DegradedResponse {
             "the store is unreachable or fails; the log has the cause".to_owned()
         }
         DegradedReason::StreamsBlocked { .. } => {
-            "it responds to gossip, but not on its gRPC port: check the firewall".to_owned()
+            "it responds to gossip, but not on its gRPC port: check the firewall and cluster.tls"
+                .to_owned()
         }
         DegradedReason::NameTaken { by } => {
             format!("another live node (key {by}) has the same cluster.node_id: change one")

@@ -228,3 +228,26 @@ fn the_operators_authority_changes_without_a_restart() {
     assert!(took < (LOOK + LINKED) * scale().patience, "{took:?}");
     assert_eq!(agreed.on.requests, good);
 }
+
+#[test]
+fn a_node_reports_that_its_certificate_has_expired() {
+    const EXPIRY: &str = "tyr_certificate_expiry_timestamp_seconds";
+    const BEGINNING_OF_2020: f64 = 1_577_836_800.0;
+    let authority = Authority::new();
+    let (files, mut fleet) = prepared(1, "", &authority);
+    fleet.nodes.push(fleet.launch(0));
+    fleet.await_whole();
+    let node = &fleet.nodes[0];
+    let await_expiry = |is_expired: bool| {
+        eventually("the metric has the certificate", || {
+            let end = node.metric(EXPIRY, "tls.crt");
+            (end > 0.0 && (end <= BEGINNING_OF_2020) == is_expired).then_some(())
+        });
+    };
+    await_expiry(false);
+    authority.issue_expired().write(&files.folder(0));
+    await_expiry(true);
+    node.await_log(&["has expired", "tls.crt", "2020-01-01"]);
+    files.issue(0, "n1", &authority);
+    await_expiry(false);
+}

@@ -61,6 +61,13 @@ impl Authority {
         self.sign(&params)
     }
 
+    /// A certificate that expired at the beginning of 2020.
+    pub fn issue_expired(&self) -> Identity {
+        let mut params = CertificateParams::default();
+        params.not_after = rcgen::date_time_ymd(2020, 1, 1);
+        self.sign(&params)
+    }
+
     fn sign(&self, params: &CertificateParams) -> Identity {
         let key = KeyPair::generate().expect("a key");
         let leaf = params.signed_by(&key, &self.0).expect("a certificate");
