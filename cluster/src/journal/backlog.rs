@@ -15,7 +15,7 @@ use std::time::Instant;
 
 use policy::Timestamp;
 
-use super::segment::SegmentId;
+use super::segment::{CHUNK_RECORDS, SegmentId};
 use crate::counter_log::SegmentOffset;
 use crate::error::FlushError;
 use crate::log_throttle::LogThrottle;
@@ -157,6 +157,9 @@ impl Backlog {
 
     /// Returns where to read the records in `bytes` from: from memory if a batch starts there, else
     /// from the file up to the next batch in memory.
+    ///
+    /// Adjacent batches are joined. With a transaction for each, a store that needs longer than a
+    /// commit interval for one would fall behind at any rate of requests.
     pub(super) fn source(&self, id: SegmentId, bytes: &Range<u64>) -> RecordSource {
         let mut passed = Vec::new();
         let mut state = self.lock();
@@ -175,9 +178,14 @@ impl Backlog {
                 Greater => return RecordSource::File { to: bytes.end },
             }
         }
-        let batch = state.take_handed();
+        let batches = state.take_adjacent(id, bytes);
         drop(state);
-        batch.map_or(RecordSource::File { to: bytes.end }, RecordSource::Memory)
+        let joined = batches.into_iter().reduce(|mut joined, next| {
+            joined.bytes.end = next.bytes.end;
+            joined.records.extend(next.records);
+            joined
+        });
+        joined.map_or(RecordSource::File { to: bytes.end }, RecordSource::Memory)
     }
 
     /// Marks the segment as complete.
@@ -408,6 +416,21 @@ impl BacklogState {
         Some(batch)
     }
 
+    /// Takes the batches that follow each other from the start of `bytes`, until they have
+    /// [`CHUNK_RECORDS`] records.
+    fn take_adjacent(&mut self, id: SegmentId, bytes: &Range<u64>) -> Vec<DurableBatch> {
+        let (mut batches, mut end, mut records) = (Vec::new(), bytes.start, 0);
+        while end < bytes.end
+            && records < CHUNK_RECORDS
+            && let Some(next) = self.handed.front()
+            && (next.segment, next.bytes.start) == (id, end)
+        {
+            (end, records) = (next.bytes.end, records + next.records.len());
+            batches.extend(self.take_handed());
+        }
+        batches
+    }
+
     fn has_work(&self) -> bool {
         self.prune.is_some()
             || self.check_takeover
@@ -482,12 +505,31 @@ mod tests {
         for start in [0, 10, 20] {
             write(&backlog, FIRST, start);
         }
-        assert_eq!(source(&backlog, FIRST, 0..30), (10, true));
+        assert_eq!(source(&backlog, FIRST, 0..10), (10, true));
         write(&backlog, FIRST, 30);
         assert_eq!(source(&backlog, FIRST, 10..40), (20, true));
         assert_eq!(source(&backlog, FIRST, 20..40), (30, false));
         assert_eq!(source(&backlog, FIRST, 30..40), (40, true));
         assert_eq!(source(&backlog, FIRST, 40..50), (50, false));
+    }
+
+    #[test]
+    fn batches_that_wait_are_stored_together() {
+        let backlog = Backlog::new(Arc::new(NodeStatus::new()), 0, 2 * CHUNK_RECORDS);
+        // Each batch has ten bytes and two records.
+        let full = CHUNK_RECORDS as u64 * 5;
+        for start in (0..full + 30).step_by(10) {
+            write(&backlog, FIRST, start);
+        }
+        let RecordSource::Memory(joined) = backlog.source(FIRST, &(0..full + 30)) else {
+            panic!("memory has them");
+        };
+        assert_eq!(
+            (joined.bytes, joined.records.len()),
+            (0..full, CHUNK_RECORDS)
+        );
+        assert_eq!(source(&backlog, FIRST, full..full + 20), (full + 20, true));
+        assert_eq!(backlog.lock().handed_records, 2);
     }
 
     #[test]
@@ -497,7 +539,7 @@ mod tests {
         write(&backlog, FIRST, 10);
         write(&backlog, SECOND, 0);
         // The store refused the first batch, so it is read from the file.
-        assert_eq!(source(&backlog, FIRST, 0..20), (10, true));
+        assert_eq!(source(&backlog, FIRST, 0..10), (10, true));
         assert_eq!(source(&backlog, FIRST, 0..20), (10, false));
         assert_eq!(source(&backlog, FIRST, 15..20), (20, false));
         assert_eq!(source(&backlog, SECOND, 0..10), (10, true));
