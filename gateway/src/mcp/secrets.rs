@@ -1,5 +1,6 @@
 //! Removes Tyr's credentials from the errors and logs of an MCP server, which may quote them.
 
+use std::cmp::Reverse;
 use std::sync::Arc;
 
 use serde::Serialize;
@@ -30,12 +31,16 @@ impl ServerSecrets {
         };
         let headers = headers
             .iter()
-            .map(|(_, value)| without_scheme(value.expose()));
-        let parameters = query.iter().flat_map(|query| query.expose().split('&'));
-        let values = parameters.map(|it| it.split_once('=').map_or(it, |(_, value)| value));
-        let configured = headers.chain(values).map(|it| Secret::new(it.to_owned()));
+            .flat_map(|(_, value)| value.expose().split(';'));
+        let headers = headers.map(|value| without_scheme(value.trim()).to_owned());
+        let query = query.as_ref().map_or("", Secret::expose);
+        let written = query
+            .split('&')
+            .map(|it| it.split_once('=').map_or(it, |(_, value)| value));
+        let decoded = form_urlencoded::parse(query.as_bytes()).map(|(_, value)| value.into_owned());
+        let configured = headers.chain(written.map(str::to_owned)).chain(decoded);
         ServerSecrets {
-            configured: configured.collect(),
+            configured: configured.map(Secret::new).collect(),
             issued: issued.cloned(),
         }
     }
@@ -54,10 +59,12 @@ impl ServerSecrets {
         let header = self.issued.as_ref().and_then(|issued| issued.current());
         let token = header.as_ref().and_then(|header| header.to_str().ok());
         let configured = self.configured.iter().map(Secret::expose);
-        let secrets = configured.chain(token.map(without_scheme));
-        secrets
-            .filter(|secret| secret.len() >= SECRET_MIN)
-            .fold(text.to_owned(), |text, secret| text.replace(secret, "***"))
+        let mut secrets: Vec<&str> = configured.chain(token.map(without_scheme)).collect();
+        secrets.retain(|secret| secret.len() >= SECRET_MIN);
+        // One may be a part of another.
+        secrets.sort_unstable_by_key(|secret| Reverse(secret.len()));
+        let mask = |text: String, secret| text.replace(secret, "***");
+        secrets.into_iter().fold(text.to_owned(), mask)
     }
 
     /// The same for all texts of a message.
@@ -91,7 +98,11 @@ impl ServerSecrets {
         match value {
             Value::String(text) => *text = self.mask(text),
             Value::Array(items) => items.iter_mut().for_each(|it| self.mask_value(it)),
-            Value::Object(fields) => fields.values_mut().for_each(|it| self.mask_value(it)),
+            Value::Object(fields) => {
+                // The kind of a content is a word of the protocol.
+                let texts = fields.iter_mut().filter(|(name, _)| *name != "type");
+                texts.for_each(|(_, value)| self.mask_value(value));
+            }
             _ => {}
         }
     }
@@ -100,4 +111,39 @@ impl ServerSecrets {
 /// The value of a header without a word such as `Bearer`, which a server may leave out.
 fn without_scheme(value: &str) -> &str {
     value.split_once(' ').map_or(value, |(_, rest)| rest)
+}
+
+#[cfg(test)]
+mod tests {
+    use http::{HeaderName, Uri};
+    use serde_json::json;
+
+    use super::super::config::McpSignIn;
+    use super::*;
+
+    #[test]
+    fn secrets_are_masked_in_the_forms_that_servers_quote() {
+        let values = [
+            "acme01",
+            "acme01-the-key",
+            "Bearer a-token",
+            "sid=1234; a=b",
+            "resource",
+        ];
+        let header = |value: &str| (HeaderName::from_static("x"), Secret::new(value.to_owned()));
+        let connection = McpConnection::Http {
+            url: Uri::default(),
+            query: Some(Secret::new("v=1&key=in%2Bquery".to_owned())),
+            is_sse: false,
+            headers: values.map(header).into(),
+            sign_in: McpSignIn::None,
+            allow_private_addresses: false,
+            ca_pem: None,
+        };
+        let text = "acme01-the-key a-token sid=1234 in+query in%2Bquery a=b";
+        let message = json!([{"type": "resource", "text": text}]);
+        let masked = ServerSecrets::new(&connection, None).mask_message(&message);
+        let expected = json!([{"type": "resource", "text": "*** *** *** *** *** a=b"}]);
+        assert_eq!(masked.unwrap(), expected);
+    }
 }
