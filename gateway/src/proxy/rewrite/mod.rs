@@ -355,6 +355,9 @@ fn usage_request(
     // The object was checked with the body, so only a second flag can fail.
     let parsed: StreamOptions<'_> = serde_json::from_str(options.get())
         .map_err(|_| RequestBodyError::DuplicateField { field: FLAG })?;
+    if letter_case::has_miscased(options.get(), "include_usage") {
+        return Err(RequestBodyError::LetterCase { field: FLAG });
+    }
     let Some(flag) = parsed.include_usage else {
         let inside = &options.get()[1..options.get().len() - 1];
         return Ok((

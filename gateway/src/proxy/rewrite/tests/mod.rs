@@ -132,6 +132,9 @@ fn known_fields_in_another_letter_case_are_refused() {
         let body = format!(r#"{{"{}":1}}"#, escapes.collect::<String>());
         assert_eq!(chat(&body), Err(RequestBodyError::LetterCase { field }));
     }
+    let body = r#"{"model":"m","stream_options":{"include_usage":true,"Include_Usage":false}}"#;
+    let field = "stream_options.include_usage";
+    assert_eq!(chat(body), Err(RequestBodyError::LetterCase { field }));
     assert!(chat(r#"{"m\u006fdel":"m","Other":"Model","metadata":{"Model":1}}"#).is_ok());
 }
 
