@@ -16,6 +16,10 @@ pub mod edge;
 pub mod encryption;
 mod entity_kinds;
 pub mod explain;
+#[cfg(fuzzing)]
+#[doc(hidden)]
+#[path = "../../fuzz/private/gateway.rs"]
+pub mod fuzzing;
 pub mod hot_upgrade;
 pub mod import;
 mod known_providers;

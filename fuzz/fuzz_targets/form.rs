@@ -1,0 +1,6 @@
+//! Forms and sound files of requests.
+#![no_main]
+
+use libfuzzer_sys::fuzz_target;
+
+fuzz_target!(|bytes: &[u8]| gateway::fuzzing::form(bytes));

@@ -1,0 +1,6 @@
+//! Responses that are translated to another protocol.
+#![no_main]
+
+use libfuzzer_sys::fuzz_target;
+
+fuzz_target!(|bytes: &[u8]| gateway::fuzzing::translated_response(bytes));

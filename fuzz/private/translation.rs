@@ -1,0 +1,92 @@
+//! Translation between protocols: whatever is read, what is written is JSON, and a stream ends.
+
+use std::collections::BTreeSet;
+
+use serde::de::IgnoredAny;
+
+use crate::protocol::Endpoint;
+use crate::protocol::conversation::{Caller, Event, Notes, StopFilter, Target};
+use crate::protocol::translation::{self, ResponseTranslation, StreamTranslator};
+
+const CALLERS: [Endpoint; 4] = [
+    Endpoint::ChatCompletions,
+    Endpoint::Responses,
+    Endpoint::Messages,
+    Endpoint::GenerateContent,
+];
+
+/// Each endpoint of providers, with a model.
+const PROVIDERS: [(Endpoint, &str); 5] = [
+    (Endpoint::ChatCompletions, "gpt-5.5"),
+    (Endpoint::Responses, "gpt-5.5"),
+    (Endpoint::Messages, "claude-sonnet-4-5"),
+    (Endpoint::GenerateContent, "gemini-3-flash"),
+    (Endpoint::Converse, "us.amazon.nova-pro-v1:0"),
+];
+
+/// Translates the input as a request of each protocol.
+pub fn translated_request(bytes: &[u8]) {
+    for caller in CALLERS {
+        let mut notes = Notes::default();
+        let Ok(request) = translation::read_request(caller, bytes, &mut notes) else {
+            continue;
+        };
+        for (endpoint, model) in PROVIDERS {
+            let mut request = request.clone();
+            translation::take_stop_sequences(endpoint, &mut request, model);
+            translation::adapt_request(endpoint, &mut request, model, &mut notes);
+            let target = Target {
+                model,
+                base_model: model,
+                provider: "provider",
+                max_output_tokens: Some(8_000),
+            };
+            if let Ok(body) = translation::write_request(endpoint, &request, target, &mut notes) {
+                assert_json(&body);
+            }
+        }
+    }
+}
+
+/// Translates the input as a response and as a stream of each protocol.
+pub fn translated_response(bytes: &[u8]) {
+    let text = String::from_utf8_lossy(bytes);
+    for (from, _) in PROVIDERS {
+        for to in CALLERS {
+            let translation = ResponseTranslation {
+                from,
+                to,
+                caller: Caller::default(),
+                past_calls: BTreeSet::new(),
+                stop: StopFilter::default(),
+                notes: Notes::default(),
+            };
+            if let Some(document) = translation.document(bytes) {
+                assert_json(&document);
+            }
+            let mut translator = StreamTranslator::new(&translation);
+            let mut stream = String::new();
+            events(&text).for_each(|event| translator.push(&event, &mut stream));
+            translator.end(&mut stream);
+            // As the relay does if the provider's stream was not complete.
+            translator.fail("it broke off", &mut stream);
+            assert!(translator.has_ended());
+            let written = events(&stream).filter(|event| event.data != "[DONE]");
+            written.for_each(|event| assert_json(event.data));
+        }
+    }
+}
+
+fn events(stream: &str) -> impl Iterator<Item = Event<'_>> {
+    stream.split("\n\n").filter_map(|event| {
+        let field = |name| event.lines().find_map(|line| line.strip_prefix(name));
+        Some(Event {
+            name: field("event: ").unwrap_or_default(),
+            data: field("data: ")?,
+        })
+    })
+}
+
+fn assert_json(text: &str) {
+    assert!(serde_json::from_str::<IgnoredAny>(text).is_ok(), "{text}");
+}
