@@ -9,7 +9,7 @@ use super::{Check, scale};
 use crate::harness::fleet::{Plan, chat};
 use crate::harness::node::number;
 use crate::harness::pressure::{Pressure, count};
-use crate::harness::wait::within;
+use crate::harness::wait::{SOON, within};
 use crate::harness::{Fleet, Node, eventually};
 
 /// One client on one of three nodes. Meanwhile another node is killed and Postgres goes away.
@@ -207,7 +207,12 @@ fn a_killed_node_does_not_use_its_rights_twice() {
     drop(pressure.stop());
     fleet.nodes[0] = fleet.launch(0);
     fleet.await_whole();
-    drop(press(&fleet).for_a(Duration::from_secs(4)));
+    let pressure = press(&fleet);
+    // How soon the rest is used depends on the machine.
+    within(SOON, || {
+        (fleet.mock.requests() >= LIMIT * 9 / 10).then_some(())
+    });
+    drop(pressure.for_a(Duration::from_secs(4)));
     let served = fleet.mock.requests();
     check.measured(
         format!("strict, a node under load killed and started again: {served} served"),
