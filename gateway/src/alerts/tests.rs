@@ -69,7 +69,7 @@ fn a_certificate_is_reported_before_it_ends() {
     let signed = params.self_signed(&pair).expect("a certificate");
     std::fs::write(&certificate, signed.pem()).expect("written");
     std::fs::write(&key, pair.serialize_pem()).expect("written");
-    let served = [TlsIdentity::load(&certificate, &key).expect("they fit")];
+    let served = [TlsIdentity::load(&certificate, &key, None).expect("they fit")];
     // Seconds of 2030-01-10 and 2030-01-20.
     for (now, count) in [(1_894_233_600, 0), (1_895_097_600, 1)] {
         let found = condition::certificates(&served, Timestamp(now * 1_000));

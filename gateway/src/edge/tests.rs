@@ -486,7 +486,7 @@ fn tls_edge(folder: &tempfile::TempDir) -> (Edge, rustls::ClientConfig, Arc<TlsI
         folder.path().join("key.pem"),
     );
     write_pair(&certificate, &key);
-    let identity = TlsIdentity::load(&certificate, &key).unwrap();
+    let identity = TlsIdentity::load(&certificate, &key, None).unwrap();
     let config = identity.server_config().unwrap();
     let edge = Edge::with(EdgeBounds::default(), |app| app.with_tls(config));
     let mut roots = rustls::RootCertStore::empty();

@@ -11,10 +11,11 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::SystemTime;
 
 use policy::Timestamp;
-use rustls::ServerConfig;
 use rustls::crypto::{CryptoProvider, ring};
-use rustls::server::{ClientHello, ResolvesServerCert};
+use rustls::server::danger::ClientCertVerifier;
+use rustls::server::{ClientHello, ResolvesServerCert, WebPkiClientVerifier};
 use rustls::sign::CertifiedKey;
+use rustls::{RootCertStore, ServerConfig};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use thiserror::Error;
@@ -49,6 +50,7 @@ pub struct TlsIdentity {
     certificate: PathBuf,
     key: PathBuf,
     provider: Arc<CryptoProvider>,
+    clients: Arc<dyn ClientCertVerifier>,
     /// Locked once per handshake, to clone the `Arc`.
     current: Mutex<Arc<CertifiedKey>>,
     /// The state of the files when they were last read.
@@ -59,9 +61,18 @@ pub struct TlsIdentity {
 type Stamps = [Option<(SystemTime, u64, u64)>; 2];
 
 impl TlsIdentity {
-    /// Reads a PEM chain and its PEM key.
-    pub fn load(certificate: &Path, key: &Path) -> Result<Arc<Self>, TlsError> {
+    /// Reads a PEM chain and its PEM key. With `client_ca`, clients need a certificate of an
+    /// authority in that file, which is read only once.
+    pub fn load(
+        certificate: &Path,
+        key: &Path,
+        client_ca: Option<&Path>,
+    ) -> Result<Arc<Self>, TlsError> {
         let provider = Arc::new(ring::default_provider());
+        let clients = match client_ca {
+            Some(path) => client_verifier(path, &provider)?,
+            None => WebPkiClientVerifier::no_client_auth(),
+        };
         let seen = Mutex::new(stamps(certificate, key));
         let current = Mutex::new(Arc::new(read(certificate, key, &provider)?));
         let (certificate, key) = (certificate.to_owned(), key.to_owned());
@@ -69,6 +80,7 @@ impl TlsIdentity {
             certificate,
             key,
             provider,
+            clients,
             current,
             seen,
         }))
@@ -137,7 +149,7 @@ impl TlsIdentity {
     fn config(self: &Arc<Self>, protocols: &[&[u8]]) -> Result<Arc<ServerConfig>, TlsError> {
         let mut config = ServerConfig::builder_with_provider(Arc::clone(&self.provider))
             .with_protocol_versions(&[&rustls::version::TLS13, &rustls::version::TLS12])?
-            .with_no_client_auth()
+            .with_client_cert_verifier(Arc::clone(&self.clients))
             .with_cert_resolver(Arc::clone(self) as Arc<dyn ResolvesServerCert>);
         config.alpn_protocols = protocols.iter().map(|it| it.to_vec()).collect();
         Ok(Arc::new(config))
@@ -157,19 +169,41 @@ fn read(
     key: &Path,
     provider: &CryptoProvider,
 ) -> Result<CertifiedKey, TlsError> {
-    let wrong = |path: &Path, reason: String| TlsError::Pem {
-        path: path.to_owned(),
-        reason,
-    };
-    let chain = CertificateDer::pem_slice_iter(&bytes(certificate)?)
-        .collect::<Result<Vec<_>, _>>()
-        .map_err(|error| wrong(certificate, format!("invalid PEM: {error}")))?;
-    if chain.is_empty() {
-        return Err(wrong(certificate, "contains no certificate".to_owned()));
-    }
+    let chain = certificates(certificate)?;
     let secret = PrivateKeyDer::from_pem_slice(&bytes(key)?)
-        .map_err(|error| wrong(key, format!("no private key: {error}")))?;
+        .map_err(|error| invalid(key, format!("no private key: {error}")))?;
     Ok(CertifiedKey::from_der(chain, secret, provider)?)
+}
+
+fn client_verifier(
+    path: &Path,
+    provider: &Arc<CryptoProvider>,
+) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
+    let mut roots = RootCertStore::empty();
+    for authority in certificates(path)? {
+        let added = roots.add(authority);
+        added.map_err(|error| invalid(path, error.to_string()))?;
+    }
+    let verifier = WebPkiClientVerifier::builder_with_provider(roots.into(), Arc::clone(provider));
+    verifier
+        .build()
+        .map_err(|error| invalid(path, error.to_string()))
+}
+
+/// The certificates of a PEM file; at least one.
+fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+    let all = CertificateDer::pem_slice_iter(&bytes(path)?)
+        .collect::<Result<Vec<_>, _>>()
+        .map_err(|error| invalid(path, format!("invalid PEM: {error}")))?;
+    if all.is_empty() {
+        return Err(invalid(path, "contains no certificate".to_owned()));
+    }
+    Ok(all)
+}
+
+fn invalid(path: &Path, reason: String) -> TlsError {
+    let path = path.to_owned();
+    TlsError::Pem { path, reason }
 }
 
 fn stamps(certificate: &Path, key: &Path) -> Stamps {

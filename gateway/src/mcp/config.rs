@@ -8,7 +8,7 @@ use std::time::Duration;
 use http::{HeaderName, Uri};
 use policy::ToolPattern;
 
-use crate::upstream::Secret;
+use crate::upstream::{EgressRule, Secret};
 
 /// The MCP servers and tool groups of one revision of the configuration.
 #[derive(Clone, Debug, Default)]
@@ -50,8 +50,8 @@ pub enum McpConnection {
         headers: Vec<(HeaderName, Secret)>,
         /// What requests are authorized with.
         sign_in: McpSignIn,
-        /// Allows addresses in private and local networks.
-        allow_private_addresses: bool,
+        /// Which addresses the server and its authorization server may have.
+        egress: EgressRule,
         /// Additional certificate authorities, in PEM.
         ca_pem: Option<Arc<[u8]>>,
     },

@@ -82,20 +82,19 @@ impl HttpClient {
             query,
             headers,
             sign_in,
-            allow_private_addresses,
+            egress,
             ca_pem,
             ..
         } = connection
         else {
             return Ok(None);
         };
-        let is_private = *allow_private_addresses;
-        let endpoint = clients.server(name, url, is_private, timeouts(), ca_pem.clone())?;
+        let endpoint = clients.server(name, url, egress.clone(), timeouts(), ca_pem.clone())?;
         let authorization = match sign_in {
             McpSignIn::None | McpSignIn::Caller => Authorization::None,
             McpSignIn::Oauth(client) => {
                 let clients = Arc::clone(clients);
-                let credential = OauthCredential::new(client.clone(), url, is_private, clients);
+                let credential = OauthCredential::new(client.clone(), url, egress.clone(), clients);
                 Authorization::Issued(Arc::new(credential))
             }
         };

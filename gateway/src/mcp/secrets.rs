@@ -137,7 +137,7 @@ mod tests {
             is_sse: false,
             headers: values.map(header).into(),
             sign_in: McpSignIn::None,
-            allow_private_addresses: false,
+            egress: crate::upstream::EgressRule::PublicOnly,
             ca_pem: None,
         };
         let text = "acme01-the-key a-token sid=1234 in+query in%2Bquery a=b";

@@ -45,7 +45,7 @@ fn at(address: SocketAddr) -> McpServerConfig {
             is_sse: false,
             headers: Vec::new(),
             sign_in: McpSignIn::None,
-            allow_private_addresses: true,
+            egress: crate::upstream::EgressRule::AllowPrivate,
             ca_pem: None,
         },
         tools: vec!["*".into()],

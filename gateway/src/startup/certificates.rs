@@ -28,7 +28,8 @@ impl Certificates {
         Ok(Certificates {
             data: certificate(startup.tls.as_ref()).context("server.tls")?,
             admin: certificate(startup.admin_tls.as_ref()).context("server.admin_tls")?,
-            cluster: cluster.and_then(|files| TlsIdentity::load(&files.cert, &files.key).ok()),
+            cluster: cluster
+                .and_then(|files| TlsIdentity::load(&files.cert, &files.key, None).ok()),
         })
     }
 
@@ -72,6 +73,6 @@ impl Certificates {
 
 fn certificate(files: Option<&TlsFiles>) -> Result<Option<Arc<TlsIdentity>>, TlsError> {
     files
-        .map(|files| TlsIdentity::load(&files.cert, &files.key))
+        .map(|files| TlsIdentity::load(&files.cert, &files.key, files.client_ca.as_deref()))
         .transpose()
 }

@@ -230,7 +230,7 @@ pub(super) fn direct_connector(timeout: Duration) -> Result<Connector, UpstreamE
 
 fn tcp_connector(key: &ClientKey) -> TcpConnector {
     TcpConnector {
-        rule: key.rule,
+        rule: key.rule.clone(),
         timeout: key.connect_timeout,
     }
 }

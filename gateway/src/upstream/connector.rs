@@ -51,15 +51,15 @@ impl Service<Uri> for TcpConnector {
     }
 
     fn call(&mut self, target: Uri) -> Self::Future {
-        let TcpConnector { rule, timeout } = *self;
-        Box::pin(async move { connect(&target, rule, timeout).await.map(TokioIo::new) })
+        let TcpConnector { rule, timeout } = self.clone();
+        Box::pin(async move { connect(&target, &rule, timeout).await.map(TokioIo::new) })
     }
 }
 
 /// Connects to the first allowed address that answers.
 pub(super) async fn connect(
     target: &Uri,
-    rule: EgressRule,
+    rule: &EgressRule,
     limit: Duration,
 ) -> Result<TcpStream, ConnectError> {
     let deadline = Instant::now() + limit;
@@ -94,7 +94,11 @@ fn default_port(target: &Uri) -> u16 {
 }
 
 /// Returns the allowed addresses of a host, in the resolver's order.
-async fn resolve(host: &str, port: u16, rule: EgressRule) -> Result<Vec<SocketAddr>, ConnectError> {
+async fn resolve(
+    host: &str,
+    port: u16,
+    rule: &EgressRule,
+) -> Result<Vec<SocketAddr>, ConnectError> {
     let found = tokio::net::lookup_host((host, port))
         .await
         .map_err(|source| {
@@ -102,10 +106,9 @@ async fn resolve(host: &str, port: u16, rule: EgressRule) -> Result<Vec<SocketAd
             ConnectError::Unresolved { host, source }
         })?;
     let (allowed, denied): (Vec<_>, Vec<_>) = found.partition(|it| rule.allows(it.ip()));
-    match denied.first() {
-        Some(address) if allowed.is_empty() => Err(ConnectError::Denied {
-            address: address.ip(),
-        }),
+    let refused = denied.first().map(SocketAddr::ip);
+    match refused.and_then(|address| Some((address, rule.refusal(address)?))) {
+        Some((address, why)) if allowed.is_empty() => Err(ConnectError::Denied { address, why }),
         _ => Ok(allowed),
     }
 }

@@ -5,6 +5,9 @@
 //! internal address.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::sync::Arc;
+
+use ipnet::IpNet;
 
 /// Returns true if the host of a URL is this machine, by its address or its name (RFC 6761).
 pub fn is_loopback_host(host: &str) -> bool {
@@ -17,24 +20,47 @@ pub fn is_loopback_host(host: &str) -> bool {
 }
 
 /// Which addresses a connection may have.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum EgressRule {
     /// Addresses of the public internet only.
     PublicOnly,
     /// Private and local networks too, for self-hosted models. Cloud metadata
     /// services stay blocked, because they serve machine credentials.
     AllowPrivate,
+    /// The same, but private addresses only within these networks.
+    AllowNetworks(Arc<[IpNet]>),
     /// Every address: for the services that issue credentials to this machine.
     Unrestricted,
 }
 
 impl EgressRule {
+    /// The rule for a value of `allow_private_addresses`.
+    pub fn new(allow_private_addresses: bool) -> Self {
+        match allow_private_addresses {
+            true => EgressRule::AllowPrivate,
+            false => EgressRule::PublicOnly,
+        }
+    }
+
     /// Returns true if a connection to `address` is allowed.
-    pub fn allows(self, address: IpAddr) -> bool {
-        match reach(address) {
-            Reach::Public => true,
-            Reach::Inside => self != EgressRule::PublicOnly,
-            Reach::Metadata => self == EgressRule::Unrestricted,
+    pub fn allows(&self, address: IpAddr) -> bool {
+        self.refusal(address).is_none()
+    }
+
+    /// Why `address` is refused, and what would allow it.
+    pub(super) fn refusal(&self, address: IpAddr) -> Option<&'static str> {
+        match (reach(address), self) {
+            (Reach::Public, _) | (_, EgressRule::Unrestricted) => None,
+            (Reach::Metadata, _) => Some("a cloud metadata address, which is always blocked"),
+            (Reach::Inside, EgressRule::AllowPrivate) => None,
+            (Reach::Inside, EgressRule::PublicOnly) => {
+                Some("not a public one: to allow it, set `allow_private_addresses: true`")
+            }
+            (Reach::Inside, EgressRule::AllowNetworks(networks)) => {
+                let address = address.to_canonical();
+                let is_listed = networks.iter().any(|network| network.contains(&address));
+                (!is_listed).then_some("private, and in none of `server.private_networks`")
+            }
         }
     }
 }
@@ -60,14 +86,6 @@ const METADATA_V6: [Ipv6Addr; 3] = [
     Ipv6Addr::new(0xfd00, 0x0ec2, 0, 0, 0, 0, 0, 0x0023), // AWS EKS Pod Identity
     Ipv6Addr::new(0xfd20, 0x00ce, 0, 0, 0, 0, 0, 0x0254), // GCP
 ];
-
-/// Why an address was refused, and what would allow it.
-pub(super) fn why_denied(address: IpAddr) -> &'static str {
-    match reach(address) {
-        Reach::Metadata => "a cloud metadata address, which is always blocked",
-        _ => "not a public one: to allow it, set `allow_private_addresses: true`",
-    }
-}
 
 fn reach(address: IpAddr) -> Reach {
     match address {

@@ -11,8 +11,6 @@ use std::time::Duration;
 use hyper_util::client::legacy;
 use thiserror::Error;
 
-use super::egress::why_denied;
-
 /// The error of any HTTP client.
 pub(super) type BoxError = Box<dyn Error + Send + Sync>;
 
@@ -46,10 +44,12 @@ pub enum SendError {
     #[error("no connection within the connect timeout")]
     ConnectTimeout,
     /// The name resolves to an address that the egress rule does not allow.
-    #[error("the address {address} is {}", why_denied(*.address))]
+    #[error("the address {address} is {why}")]
     EgressDenied {
         /// The address that was refused.
         address: IpAddr,
+        /// What kind of address it is, and what would allow it.
+        why: &'static str,
     },
     /// The cloud has issued no credential, or it cannot be used for the request.
     #[error("this gateway has no credential for it: {0}")]
@@ -90,8 +90,8 @@ impl From<legacy::Error> for SendError {
     fn from(error: legacy::Error) -> Self {
         match find::<ConnectError>(&error) {
             Some(ConnectError::TimedOut { .. }) => return SendError::ConnectTimeout,
-            Some(ConnectError::Denied { address }) => {
-                return SendError::EgressDenied { address: *address };
+            Some(&ConnectError::Denied { address, why }) => {
+                return SendError::EgressDenied { address, why };
             }
             _ => {}
         }
@@ -109,7 +109,7 @@ impl From<ConnectError> for SendError {
     fn from(error: ConnectError) -> Self {
         match error {
             ConnectError::TimedOut { .. } => SendError::ConnectTimeout,
-            ConnectError::Denied { address } => SendError::EgressDenied { address },
+            ConnectError::Denied { address, why } => SendError::EgressDenied { address, why },
             other => SendError::Connect(other.into()),
         }
     }
@@ -125,7 +125,7 @@ pub(super) enum ConnectError {
     #[error("'{host}' has no address")]
     NoAddress { host: String },
     #[error("{address} is not allowed")]
-    Denied { address: IpAddr },
+    Denied { address: IpAddr, why: &'static str },
     #[error("{address}: {source}")]
     Dial {
         address: SocketAddr,

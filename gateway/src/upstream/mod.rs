@@ -70,8 +70,8 @@ pub struct UpstreamConfig {
     /// The header that identifies a conversation; `None` = conversations do not stay
     /// with an endpoint.
     pub session_header: Option<HeaderName>,
-    /// Allows addresses in private and local networks.
-    pub allow_private_addresses: bool,
+    /// Which addresses its connections may have.
+    pub egress: EgressRule,
     /// Its keys, in the order of the credentials in `policy::Provider`. With `auth`, the
     /// placeholder of the credential that the cloud issues.
     pub credentials: Vec<Secret>,

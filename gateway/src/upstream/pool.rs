@@ -158,7 +158,8 @@ impl ClientPool {
         allow_private_addresses: bool,
         timeouts: Timeouts,
     ) -> Result<Endpoint, UpstreamError> {
-        self.server(name, uri, allow_private_addresses, timeouts, None)
+        let egress = EgressRule::new(allow_private_addresses);
+        self.server(name, uri, egress, timeouts, None)
     }
 
     /// The same for a server whose certificate an authority in `ca_pem` may have issued.
@@ -169,7 +170,7 @@ impl ClientPool {
         &self,
         name: &str,
         uri: &Uri,
-        allow_private_addresses: bool,
+        egress: EgressRule,
         timeouts: Timeouts,
         ca_pem: Option<Arc<[u8]>>,
     ) -> Result<Endpoint, UpstreamError> {
@@ -186,7 +187,7 @@ impl ClientPool {
             endpoints: Vec::new(),
             health_check: None,
             session_header: None,
-            allow_private_addresses,
+            egress,
             credentials: Vec::new(),
             auth: None,
             timeouts,
@@ -243,15 +244,11 @@ fn locked<T>(map: &Mutex<T>) -> MutexGuard<'_, T> {
 
 fn key(config: &UpstreamConfig, base_url: &Uri) -> Result<ClientKey, UpstreamError> {
     let (scheme, authority) = origin(base_url)?;
-    let rule = match config.allow_private_addresses {
-        true => EgressRule::AllowPrivate,
-        false => EgressRule::PublicOnly,
-    };
     Ok(ClientKey {
         scheme,
         authority,
         ca_pem: config.ca_pem.clone(),
-        rule,
+        rule: config.egress.clone(),
         connect_timeout: config.timeouts.connect,
         http2: config.http2,
     })

@@ -21,7 +21,7 @@ fn config(base_url: &str) -> UpstreamConfig {
         endpoints: vec![EndpointConfig::only(base_url.parse().unwrap())],
         health_check: None,
         session_header: None,
-        allow_private_addresses: true,
+        egress: EgressRule::AllowPrivate,
         credentials: vec![Secret::new("sk-canary".to_owned())],
         auth: None,
         timeouts: Timeouts {
@@ -189,7 +189,7 @@ async fn addresses_inside_are_refused_in_every_spelling() {
         "[fd00:ec2::254]",
     ] {
         let mut config = config(&format!("http://{host}:{port}"));
-        config.allow_private_addresses = false;
+        config.egress = EgressRule::PublicOnly;
         let upstream = upstream(config);
         let error = upstream.send(post(&upstream, "{}")).await.unwrap_err();
         assert!(
@@ -365,7 +365,7 @@ async fn a_drained_answer_returns_its_connection_to_the_pool() {
 
     // Another way of connecting is another client; unused ones are let go.
     let mut other = config(&format!("http://{address}"));
-    other.allow_private_addresses = false;
+    other.egress = EgressRule::PublicOnly;
     pool.upstream(other).unwrap();
     assert_eq!(pool.len(), 2);
     pool.retain(&[reloaded]);

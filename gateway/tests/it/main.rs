@@ -36,6 +36,7 @@ mod deadline;
 mod degraded;
 mod disconnect;
 mod edges;
+mod egress;
 mod endpoints;
 mod entities;
 mod explain;

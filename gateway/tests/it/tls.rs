@@ -176,6 +176,40 @@ fn a_broken_certificate_keeps_the_old_one() {
     assert_eq!(session.ask(chat()).status(), 200);
 }
 
+#[test]
+fn with_client_ca_only_its_clients_are_served() {
+    let (servers, clients) = (Authority::new(), Authority::new());
+    let files = tempfile::tempdir().expect("a folder for the certificates");
+    servers.issue(&[NAME]).write(files.path());
+    let (path, ca) = (files.path().display(), written(&clients, &files));
+    let tls = format!(
+        "{{cert: {path}/tls.crt, key: {path}/tls.key, client_ca: {}}}",
+        ca.display()
+    );
+    let upstream = Upstream::chat();
+    let conf = Conf::for_upstream(upstream.address)
+        .server(&format!("tls: {tls}"))
+        .server(&format!("admin_tls: {tls}"));
+    let node = Node::launch(&conf);
+    let status = |client: Option<&Identity>, address, ask| {
+        let session = Session::open_as(client, address, NAME, &servers, &["http/1.1"]);
+        Some(session.ok()?.try_ask(ask).ok()?.status())
+    };
+    let known = clients.issue(&["app.test"]);
+    eventually("the node is ready", || {
+        status(Some(&known), node.admin, Ask::get("/readyz")).filter(|it| *it == 200)
+    });
+    let (foreign, expired) = (servers.issue(&["app.test"]), clients.issue_expired());
+    for client in [None, Some(&foreign), Some(&expired)] {
+        assert_eq!(status(client, node.data, chat()), None);
+        assert_eq!(status(client, node.admin, Ask::get("/livez")), None);
+    }
+    assert_eq!(upstream.count(), 0);
+    assert_eq!(status(Some(&known), node.data, chat()), Some(200));
+    let without_key = chat().without("authorization");
+    assert_eq!(status(Some(&known), node.data, without_key), Some(401));
+}
+
 /// The configuration for a provider behind TLS, which trusts `ca` if there is one.
 fn towards(provider: SocketAddr, ca: Option<&Path>) -> Conf {
     let mut conf = Conf::for_upstream(provider);

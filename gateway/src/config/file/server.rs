@@ -45,6 +45,10 @@ pub struct Server {
     /// If true, connections from `trusted_proxies` begin with a header of the
     /// PROXY protocol, version 1 or 2. Read at startup only.
     pub proxy_protocol: bool,
+    /// The addresses or networks that `allow_private_addresses` of a provider or MCP
+    /// server allows; default: all private ones.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub private_networks: Option<Vec<String>>,
     /// Folder of the write-ahead log of usage records and of the node's lock,
     /// relative to the working directory. Read at startup only.
     pub data_dir: AddressText,
@@ -108,6 +112,7 @@ impl Default for Server {
             admin_tls: None,
             trusted_proxies: Vec::new(),
             proxy_protocol: false,
+            private_networks: None,
             data_dir: AddressText("data".to_owned()),
             upgrade_socket: None,
             threads: None,
@@ -205,4 +210,8 @@ pub struct ServerTls {
     pub cert: AddressText,
     /// Its private key: `file.PATH` or a path.
     pub key: AddressText,
+    /// Certificate authorities of clients: `file.PATH` or a path. With it, a connection
+    /// needs a certificate that one of them has issued. Read at startup only.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub client_ca: Option<AddressText>,
 }

@@ -11,7 +11,7 @@ use super::Checks;
 use super::mcp_access::patterns;
 use super::names::EntityNames;
 use super::provider::certificates;
-use super::url::{parse_url, parse_url_with_query};
+use super::url::{PrivateNetworks, parse_url, parse_url_with_query};
 use crate::config::file::{self, AddressText, ConfigFile, McpAuthType, McpTransport};
 use crate::config::problem::FieldPath;
 use crate::config::reference::References;
@@ -36,7 +36,12 @@ const RESERVED_HEADERS: [&str; 8] = [
 ];
 
 /// The servers and tool groups.
-pub(super) fn mcp(checks: &mut Checks<'_>, names: &EntityNames, file: &ConfigFile) -> McpConfig {
+pub(super) fn mcp(
+    checks: &mut Checks<'_>,
+    names: &EntityNames,
+    file: &ConfigFile,
+    private: &PrivateNetworks,
+) -> McpConfig {
     let allowed = FieldPath::root().key("mcp").key("allowed_commands");
     for (index, command) in file.mcp.allowed_commands.iter().enumerate() {
         if !command.starts_with('/') {
@@ -49,7 +54,7 @@ pub(super) fn mcp(checks: &mut Checks<'_>, names: &EntityNames, file: &ConfigFil
     for (index, server) in file.mcp_servers.iter().enumerate() {
         let at = all.index(index);
         checks.once(&mut seen, "MCP server", &server.name, &at.key("name"));
-        if let Some(resolved) = resolve_server(checks, &at, file, server) {
+        if let Some(resolved) = resolve_server(checks, &at, file, server, private) {
             servers.insert(Arc::clone(&resolved.name), Arc::new(resolved));
         }
     }
@@ -65,10 +70,11 @@ fn resolve_server(
     at: &FieldPath,
     file: &ConfigFile,
     server: &file::McpServer,
+    private: &PrivateNetworks,
 ) -> Option<McpServerConfig> {
     let connection = match server.transport {
         McpTransport::Stdio => McpConnection::Stdio(command(checks, at, file, server)?),
-        McpTransport::Http | McpTransport::Sse => over_http(checks, at, server)?,
+        McpTransport::Http | McpTransport::Sse => over_http(checks, at, server, private)?,
     };
     let max_result = server.max_result.bytes();
     if max_result == 0 {
@@ -91,6 +97,7 @@ fn over_http(
     checks: &mut Checks<'_>,
     at: &FieldPath,
     server: &file::McpServer,
+    private: &PrivateNetworks,
 ) -> Option<McpConnection> {
     let is_program = server.command.is_some() || !server.args.is_empty() || !server.env.is_empty();
     if is_program {
@@ -110,7 +117,7 @@ fn over_http(
         is_sse: server.transport == McpTransport::Sse,
         headers,
         sign_in,
-        allow_private_addresses,
+        egress: private.egress_rule(allow_private_addresses),
         ca_pem: certificates(checks, &at.key("tls").key("ca"), server.tls.as_ref()),
     })
 }

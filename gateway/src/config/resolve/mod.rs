@@ -214,6 +214,8 @@ pub struct TlsFiles {
     pub cert: PathBuf,
     /// Its private key.
     pub key: PathBuf,
+    /// The authorities that issue the certificates of clients, if those need one.
+    pub client_ca: Option<PathBuf>,
 }
 
 /// Validates a document without building anything. `Ok` contains the warnings.
@@ -323,14 +325,15 @@ fn base_plan(
     let served = served::served(checks, &mut names, file, &vendors, in_use);
     let mut models = model::models(checks, &names, file, &vendors, in_use);
     models.extend(served);
+    let private = server::private_networks(checks, file);
     BasePlan {
         bounds: server::bounds(checks, file),
         admin: admin::admin(checks, &names, file),
         alerts: alerts::alerts(checks, file),
-        mcp: mcp::mcp(checks, &names, file),
+        mcp: mcp::mcp(checks, &names, file, &private),
         tool_servers: mcp_access::servers(checks, file),
         tool_redaction: mcp_access::redaction(checks, file),
-        providers: provider::providers(checks, &names, file),
+        providers: provider::providers(checks, &names, file, &private),
         models,
         aliases: model::aliases(checks, &names, file),
         customers: access::customers(checks, &names, file),

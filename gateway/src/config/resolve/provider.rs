@@ -15,7 +15,7 @@ use super::build::region;
 use super::limit::{ScopePlan, scope};
 use super::names::EntityNames;
 use super::served::check_listed;
-use super::url::parse_url;
+use super::url::{PrivateNetworks, parse_url};
 use super::{Checks, retry, unknown};
 use crate::config::file::{
     self, AddressText, Balancing, ClientCredential, ConfigFile, OnDisconnect, UsageInStream,
@@ -121,12 +121,14 @@ pub(super) fn vendors(checks: &Checks<'_>, file: &ConfigFile) -> Vec<Vendor> {
 struct NodePlace<'a> {
     region: Option<Arc<str>>,
     zone: Option<&'a str>,
+    private: &'a PrivateNetworks,
 }
 
 pub(super) fn providers(
     checks: &mut Checks<'_>,
     names: &EntityNames,
     file: &ConfigFile,
+    private: &PrivateNetworks,
 ) -> Vec<ProviderPlan> {
     let all = FieldPath::root().key("providers");
     if file.providers.len() > usize::from(u16::MAX) {
@@ -135,6 +137,7 @@ pub(super) fn providers(
     let place = NodePlace {
         region: region(&file.cluster.region),
         zone: file.cluster.zone.as_deref(),
+        private,
     };
     let mut seen = BTreeMap::new();
     let mut plans = Vec::with_capacity(file.providers.len());
@@ -178,7 +181,7 @@ fn plan(
         endpoints,
         health_check: health_check(checks, &at.key("health_check"), provider),
         session_header: session_header(checks, at, provider),
-        allow_private_addresses: provider.allow_private_addresses,
+        egress: node.private.egress_rule(provider.allow_private_addresses),
         credentials: secrets,
         auth,
         vendor: Vendor::of(checks, provider).name,

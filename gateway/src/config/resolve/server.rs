@@ -8,6 +8,7 @@ use http::{HeaderValue, Uri};
 use ipnet::IpNet;
 
 use super::governance::networks;
+use super::url::PrivateNetworks;
 use super::{Checks, StartupConfig, TlsFiles, store, telemetry};
 use crate::config::file::{AddressText, ByteSize, ConfigFile, Server, ServerTls};
 use crate::config::live::RequestBounds;
@@ -81,6 +82,12 @@ fn trusted_proxies(checks: &mut Checks<'_>, at: &FieldPath, server: &Server) -> 
         checks.problem(&at.key("proxy_protocol"), message);
     }
     networks(checks, &at.key("trusted_proxies"), &server.trusted_proxies)
+}
+
+pub(super) fn private_networks(checks: &mut Checks<'_>, file: &ConfigFile) -> PrivateNetworks {
+    let at = FieldPath::root().key("server").key("private_networks");
+    let listed = file.server.private_networks.as_ref();
+    PrivateNetworks(listed.map(|texts| networks(checks, &at, texts).into()))
 }
 
 fn node_id(file: &ConfigFile) -> String {
@@ -186,6 +193,7 @@ fn tls_files(checks: &mut Checks<'_>, at: &FieldPath, tls: &ServerTls) -> TlsFil
     TlsFiles {
         cert: named_file(checks, &at.key("cert"), &tls.cert),
         key: named_file(checks, &at.key("key"), &tls.key),
+        client_ca: (tls.client_ca.as_ref()).map(|ca| named_file(checks, &at.key("client_ca"), ca)),
     }
 }
 

@@ -1,10 +1,25 @@
 //! Checks the URLs that the gateway connects to.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use http::Uri;
+use ipnet::IpNet;
 
 use crate::upstream::{EgressRule, Secret, is_loopback_host};
+
+/// The private networks that providers and MCP servers may be in; `None`: all.
+pub(super) struct PrivateNetworks(pub(super) Option<Arc<[IpNet]>>);
+
+impl PrivateNetworks {
+    /// The rule of a provider or MCP server.
+    pub(super) fn egress_rule(&self, allow_private_addresses: bool) -> EgressRule {
+        match &self.0 {
+            Some(listed) if allow_private_addresses => EgressRule::AllowNetworks(listed.clone()),
+            _ => EgressRule::new(allow_private_addresses),
+        }
+    }
+}
 
 /// Parses a base URL. Errors never contain the text, which may include a password.
 pub(super) fn parse_url(text: &str, allow_private: bool) -> Result<Uri, &'static str> {
@@ -25,10 +40,7 @@ pub(super) fn parse_url(text: &str, allow_private: bool) -> Result<Uri, &'static
     if uri.query().is_some() || text.contains('#') {
         return Err("must not carry a query or fragment");
     }
-    let rule = match allow_private {
-        true => EgressRule::AllowPrivate,
-        false => EgressRule::PublicOnly,
-    };
+    let rule = EgressRule::new(allow_private);
     let literal = host.trim_start_matches('[').trim_end_matches(']');
     let refused = match literal.parse::<IpAddr>() {
         Ok(address) => !rule.allows(address),

@@ -121,13 +121,13 @@ fn a_loopback_address_in_the_file_is_allowed() {
     ] {
         let text = format!("version: 1\nmcp_servers: [{{name: a, url: '{url}'}}]");
         let live = resolved(&text, &Arc::new(CounterTable::new())).live;
-        let McpConnection::Http {
-            allow_private_addresses,
-            ..
-        } = &live.mcp.servers["a"].connection
-        else {
+        let McpConnection::Http { egress, .. } = &live.mcp.servers["a"].connection else {
             panic!("it has a URL");
         };
-        assert_eq!(*allow_private_addresses, is_allowed, "{url}");
+        assert_eq!(
+            *egress,
+            crate::upstream::EgressRule::new(is_allowed),
+            "{url}"
+        );
     }
 }

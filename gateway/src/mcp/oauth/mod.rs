@@ -22,7 +22,8 @@ use super::config::{OauthClient, OauthIssuer};
 use super::http::{bearer, timeouts};
 use crate::clock;
 use crate::upstream::{
-    ClientPool, Renewal, Secret, SendError, UpstreamError, oauth_error_code, token_seconds,
+    ClientPool, EgressRule, Renewal, Secret, SendError, UpstreamError, oauth_error_code,
+    token_seconds,
 };
 use metadata::TokenEndpoint;
 
@@ -95,7 +96,7 @@ struct TokenAnswer {
 /// Sends requests to authorization servers.
 struct DocumentClient {
     clients: Arc<ClientPool>,
-    allow_private: bool,
+    egress: EgressRule,
 }
 
 // === impl OauthError ===
@@ -119,7 +120,7 @@ impl OauthCredential {
     pub(super) fn new(
         client: OauthClient,
         resource: &Uri,
-        allow_private: bool,
+        egress: EgressRule,
         clients: Arc<ClientPool>,
     ) -> Self {
         OauthCredential {
@@ -131,10 +132,7 @@ impl OauthCredential {
             }),
             client,
             resource: resource.clone(),
-            calls: DocumentClient {
-                clients,
-                allow_private,
-            },
+            calls: DocumentClient { clients, egress },
             fetching: tokio::sync::Mutex::default(),
         }
     }
@@ -334,7 +332,7 @@ impl DocumentClient {
     fn url(&self, text: &str) -> Result<Uri, OauthError> {
         let refuse = || OauthError::Url(text.chars().take(200).collect());
         let uri: Uri = text.parse().map_err(|_| refuse())?;
-        let is_plain = uri.scheme_str() == Some("http") && self.allow_private;
+        let is_plain = uri.scheme_str() == Some("http") && self.egress != EgressRule::PublicOnly;
         let is_usable = uri.scheme_str() == Some("https") || is_plain;
         is_usable.then_some(uri).ok_or_else(refuse)
     }
@@ -367,7 +365,7 @@ impl DocumentClient {
         request.headers_mut().insert(header::ACCEPT, json);
         let endpoint = self
             .clients
-            .documents("oauth", &uri, self.allow_private, timeouts())?;
+            .server("oauth", &uri, self.egress.clone(), timeouts(), None)?;
         let host = host(&uri);
         let response = endpoint.send(request).await;
         let response = response.map_err(|source| {

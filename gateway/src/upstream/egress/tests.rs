@@ -105,3 +105,23 @@ fn public_addresses_pass() {
         assert!(AllowPrivate.allows(address(text)), "{text}");
     }
 }
+
+#[test]
+fn listed_networks_are_the_only_private_ones() {
+    let networks = ["10.2.0.0/16", "fd12::/16", "169.254.0.0/16"];
+    let rule = super::EgressRule::AllowNetworks(networks.map(|it| it.parse().unwrap()).into());
+    for (text, is_allowed) in [
+        ("8.8.8.8", true),
+        ("10.2.3.4", true),
+        ("::ffff:10.2.3.4", true),
+        ("fd12::1", true),
+        ("10.3.0.1", false),
+        ("::ffff:10.3.0.1", false),
+        ("64:ff9b::a03:1", false),
+        ("127.0.0.1", false),
+        ("0.0.0.0", false),
+        ("169.254.169.254", false),
+    ] {
+        assert_eq!(rule.allows(address(text)), is_allowed, "{text}");
+    }
+}

@@ -97,7 +97,7 @@ impl Http1Client {
 
     async fn connect(&self, uri: &http::Uri) -> Result<TcpStream, SendError> {
         let limit = self.connector.timeout;
-        let connected = timeout(limit, connect(uri, self.connector.rule, limit)).await;
+        let connected = timeout(limit, connect(uri, &self.connector.rule, limit)).await;
         Ok(connected.map_err(|_| SendError::ConnectTimeout)??)
     }
 }

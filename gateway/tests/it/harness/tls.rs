@@ -102,13 +102,16 @@ impl Identity {
         der.expect("a certificate").to_vec()
     }
 
+    fn private_key(&self) -> PrivateKeyDer<'static> {
+        PrivateKeyDer::from_pem_slice(self.key.as_bytes()).expect("a key")
+    }
+
     fn server_config(&self, protocols: &[&str]) -> rustls::ServerConfig {
-        let key = PrivateKeyDer::from_pem_slice(self.key.as_bytes()).expect("a key");
         let mut config = rustls::ServerConfig::builder_with_provider(crypto())
             .with_safe_default_protocol_versions()
             .expect("versions")
             .with_no_client_auth()
-            .with_single_cert(vec![CertificateDer::from(self.der())], key)
+            .with_single_cert(vec![CertificateDer::from(self.der())], self.private_key())
             .expect("certificate and key belong together");
         config.alpn_protocols = wire_names(protocols);
         config
@@ -157,11 +160,27 @@ impl Session {
         authority: &Authority,
         protocols: &[&str],
     ) -> io::Result<Self> {
-        let mut config = rustls::ClientConfig::builder_with_provider(crypto())
+        Self::open_as(None, address, name, authority, protocols)
+    }
+
+    /// The same with a certificate of the client.
+    pub fn open_as(
+        client: Option<&Identity>,
+        address: SocketAddr,
+        name: &str,
+        authority: &Authority,
+        protocols: &[&str],
+    ) -> io::Result<Self> {
+        let config = rustls::ClientConfig::builder_with_provider(crypto())
             .with_safe_default_protocol_versions()
             .expect("versions")
-            .with_root_certificates(authority.roots())
-            .with_no_client_auth();
+            .with_root_certificates(authority.roots());
+        let mut config = match client {
+            Some(client) => config
+                .with_client_auth_cert(vec![client.der().into()], client.private_key())
+                .expect("certificate and key belong together"),
+            None => config.with_no_client_auth(),
+        };
         config.alpn_protocols = wire_names(protocols);
         let server = ServerName::try_from(name.to_string()).expect("a name");
         let runtime = runtime();
@@ -188,6 +207,11 @@ impl Session {
     /// One exchange on this connection.
     #[track_caller]
     pub fn ask(&mut self, ask: Ask) -> Answer {
+        self.try_ask(ask).expect("an answer")
+    }
+
+    /// The same; an error if the connection ends first.
+    pub fn try_ask(&mut self, ask: Ask) -> hyper::Result<Answer> {
         let (sender, name) = (&mut self.sender, &self.name);
         self.runtime.block_on(async {
             let response = match sender {
@@ -200,7 +224,7 @@ impl Session {
                     sender.send_request(request).await
                 }
             };
-            h2c::answer(response.expect("an answer")).await
+            Ok(h2c::answer(response?).await)
         })
     }
 }
