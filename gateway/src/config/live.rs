@@ -206,6 +206,8 @@ pub struct RequestBounds {
     pub body_min_rate: u64,
     /// Deepest nesting of a JSON body.
     pub max_json_depth: usize,
+    /// Most values of a JSON body that is parsed as a whole. Each takes hundreds of bytes then.
+    pub max_json_values: usize,
     /// How long a client may refuse to read before it is cut.
     pub write_stall: std::time::Duration,
     /// Silence on a stream after which a keep-alive comment is sent.

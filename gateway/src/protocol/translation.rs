@@ -12,7 +12,7 @@ use super::conversation::merge::{HiddenTools, ResponseMerger};
 use super::conversation::{
     Caller, Content, Event, NameRule, Notes, Request, Response, Signature, SignatureOrigin,
     StopFilter, StreamError, StreamEvent, StreamReader, StreamWriter, Target, TranslationError,
-    call_ids, normalize_turns, schema,
+    call_ids, limits, normalize_turns, schema,
 };
 use super::openai::{self, chat, responses};
 use super::{Endpoint, anthropic::messages, bedrock, gemini};
@@ -26,12 +26,14 @@ pub(crate) fn read_request(
     notes: &mut Notes,
 ) -> Result<Request, TranslationError> {
     let body = &*super::surrogates::replace_unpaired(body);
-    match endpoint {
+    let request = match endpoint {
         Endpoint::Responses => responses::read_request(body, notes),
         Endpoint::Messages => messages::read_request(body, notes),
         Endpoint::GenerateContent => gemini::read_request(body, notes),
         _ => chat::read_request(body, notes),
-    }
+    }?;
+    limits::check(&request)?;
+    Ok(request)
 }
 
 /// Returns true if the body of a request has signatures of a provider with another protocol.

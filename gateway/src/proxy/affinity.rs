@@ -60,6 +60,9 @@ impl<'a> PromptStart<'a> {
     }
 }
 
+/// Most messages that identify a conversation.
+const FIRST_MAX: usize = 64;
+
 /// The messages up to the first one of the user.
 struct FirstMessages<'a>(Vec<&'a RawValue>);
 
@@ -107,7 +110,8 @@ impl<'de> Deserialize<'de> for FirstMessages<'de> {
                 while let Some(message) = list.next_element::<&RawValue>()? {
                     first.push(message);
                     let parsed = serde_json::from_str::<Message<'_>>(message.get());
-                    if parsed.is_ok_and(|it| it.role.as_deref() == Some("user")) {
+                    let is_of_user = parsed.is_ok_and(|it| it.role.as_deref() == Some("user"));
+                    if is_of_user || first.len() == FIRST_MAX {
                         while list.next_element::<IgnoredAny>()?.is_some() {}
                     }
                 }

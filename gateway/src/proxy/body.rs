@@ -4,11 +4,14 @@
 //! therefore read once here, and each attempt sends it anew.
 
 use std::pin::pin;
+use std::sync::LazyLock;
+use std::thread::available_parallelism;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use http::{HeaderMap, header};
 use pingora_core::protocols::http::ServerSession;
+use tokio::sync::Semaphore;
 
 use super::context::RequestContext;
 use super::encoding::{Coding, DecodeError};
@@ -16,14 +19,14 @@ use super::error_reply::{ErrorReason, ErrorReply};
 use super::held_bytes::{self, HeldBytes};
 use crate::clock;
 use crate::config::live::RequestBounds;
-use crate::protocol::Endpoint;
+use crate::protocol::{Endpoint, json_view};
 
 /// How long an upload may take before its minimum rate is enforced.
 const RATE_GRACE: Duration = Duration::from_secs(10);
 
-/// Larger compressed bodies are decoded off the proxy threads, because they can
-/// expand a thousandfold.
-const INLINE_DECODE_MAX: usize = 4 * 1024;
+/// Bodies that are decoded at the same time: one per core. A decoder's window is not counted as held.
+static DECODERS: LazyLock<Semaphore> =
+    LazyLock::new(|| Semaphore::new(available_parallelism().map_or(1, usize::from)));
 
 /// How long the rest of a body is discarded after an early response. Closing at
 /// once would reset the connection, and the client could lose the response.
@@ -67,6 +70,16 @@ pub(super) async fn read(
     let body = decode(ctx, coding, raw, bounds.max_body).await?;
     ctx.hold_bytes(body.len().saturating_sub(size))?;
     Ok(body)
+}
+
+/// Refuses a body with more values than may be parsed.
+pub(super) fn check_values(body: &[u8], bounds: &RequestBounds) -> Result<(), ErrorReply> {
+    let limit = bounds.max_json_values;
+    if !json_view::has_more_values(body, limit) {
+        return Ok(());
+    }
+    let message = format!("the body has more than {limit} JSON values (server.max_json_values)");
+    Err(ErrorReply::new(ErrorReason::BodyTooLarge, message))
 }
 
 /// The largest file, or batch of messages. One may take half of the memory for bodies, because its
@@ -163,16 +176,16 @@ async fn decode(
     if coding == Coding::Identity {
         return Ok(raw);
     }
-    let is_large = raw.len() > INLINE_DECODE_MAX;
     let mut held = HeldBytes::new(&ctx.services);
-    let mut decode = move || coding.decode_while(&raw, limit, |bytes| held.add(bytes));
-    let decoded = if is_large {
-        tokio::task::spawn_blocking(decode)
-            .await
-            .map_err(|_| ErrorReply::new(ErrorReason::Internal, "the body could not be decoded"))?
-    } else {
-        decode()
-    };
+    // Boxed: most requests are not compressed.
+    let permit = Box::pin(DECODERS.acquire()).await;
+    // Off the proxy thread at any size: a few bytes can decode to `max_body`.
+    let decoding = tokio::task::spawn_blocking(move || {
+        let _permit = permit;
+        coding.decode_while(&raw, limit, |bytes| held.add(bytes))
+    });
+    let failed = |_| ErrorReply::new(ErrorReason::Internal, "the body could not be decoded");
+    let decoded = decoding.await.map_err(failed)?;
     decoded.map_err(|error| {
         let reason = match error {
             DecodeError::TooLarge { .. } => ErrorReason::BodyTooLarge,

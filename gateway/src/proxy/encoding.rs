@@ -5,11 +5,20 @@
 
 use std::io::{self, Read, Write};
 
+use brotli_decompressor::{BrotliDecoderParameter, Decompressor, DecompressorWriter};
 use bytes::Bytes;
 use http::header::{CONTENT_ENCODING, HeaderMap, HeaderValue};
 
 /// A body is decoded in steps of this many bytes.
 const STEP: u64 = 64 * 1024;
+
+/// An extension of Brotli that `br` does not include (RFC 7932). The library accepts it by default,
+/// and fills a window of up to 1 GiB before it returns the first byte.
+const LARGE_WINDOW: BrotliDecoderParameter =
+    BrotliDecoderParameter::BROTLI_DECODER_PARAM_LARGE_WINDOW;
+
+/// A body that grows to more than this many times its size is measured before more of it is kept.
+const USUAL_RATIO: usize = 8;
 
 /// A coding that the gateway can decode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -82,27 +91,57 @@ impl Coding {
         limit: u64,
         mut hold: impl FnMut(usize) -> bool,
     ) -> Result<Bytes, DecodeError> {
-        let damaged = |source| DecodeError::Damaged {
-            coding: self.name(),
-            source,
-        };
-        let input = body.as_ref();
+        if self == Coding::Identity {
+            return Ok(body.clone());
+        }
+        let mut reader = self.reader(body)?;
         let mut decoded = Vec::new();
-        let mut reader: Box<dyn Read + '_> = match self {
-            Coding::Identity => return Ok(body.clone()),
-            Coding::Gzip => Box::new(flate2::read::MultiGzDecoder::new(input)),
-            Coding::Brotli => Box::new(brotli::Decompressor::new(input, 4096)),
-            Coding::Zstd => Box::new(zstd::stream::read::Decoder::new(input).map_err(damaged)?),
-        };
+        let mut measure_above = body.len().saturating_mul(USUAL_RATIO).max(STEP as usize);
         loop {
             let step = (&mut reader).take(STEP).read_to_end(&mut decoded);
-            match step.map_err(damaged)? {
+            match step.map_err(|source| self.damaged(source))? {
                 0 => return Ok(Bytes::from(decoded)),
                 _ if decoded.len() as u64 > limit => return Err(DecodeError::TooLarge { limit }),
                 added if !hold(added) => return Err(DecodeError::NoMemory),
+                _ if decoded.len() > measure_above => {
+                    // The rest is not kept, so that a bomb takes no more memory than its window.
+                    let kept = decoded.len() as u64;
+                    if kept + self.skip(&mut reader, (limit - kept).saturating_add(1))? > limit {
+                        return Err(DecodeError::TooLarge { limit });
+                    }
+                    reader = self.reader(body)?;
+                    self.skip(&mut reader, kept)?;
+                    measure_above = usize::MAX;
+                }
                 _ => {}
             }
         }
+    }
+
+    /// Discards up to `most` decoded bytes, and returns their number.
+    fn skip(self, reader: impl Read, most: u64) -> Result<u64, DecodeError> {
+        io::copy(&mut reader.take(most), &mut io::sink()).map_err(|source| self.damaged(source))
+    }
+
+    fn reader(self, body: &[u8]) -> Result<Box<dyn Read + '_>, DecodeError> {
+        Ok(match self {
+            Coding::Identity => Box::new(body),
+            Coding::Gzip => Box::new(flate2::read::MultiGzDecoder::new(body)),
+            Coding::Brotli => {
+                let mut reader = Decompressor::new(body, 4096);
+                reader.set_parameter(LARGE_WINDOW, 0);
+                Box::new(reader)
+            }
+            Coding::Zstd => {
+                let reader = zstd::stream::read::Decoder::new(body);
+                Box::new(reader.map_err(|source| self.damaged(source))?)
+            }
+        })
+    }
+
+    fn damaged(self, source: io::Error) -> DecodeError {
+        let coding = self.name();
+        DecodeError::Damaged { coding, source }
     }
 }
 
@@ -189,10 +228,14 @@ impl ResponseDecoder {
                 inner: flate2::write::MultiGzDecoder::new(Bounded::default()),
                 take: |decoder| decoder.get_mut(),
             }),
-            Coding::Brotli => Box::new(Writer {
-                inner: brotli::DecompressorWriter::new(Bounded::default(), 4096),
-                take: |decoder| decoder.get_mut(),
-            }),
+            Coding::Brotli => {
+                let mut inner = DecompressorWriter::new(Bounded::default(), 4096);
+                inner.set_parameter(LARGE_WINDOW, 0);
+                Box::new(Writer {
+                    inner,
+                    take: |decoder| decoder.get_mut(),
+                })
+            }
             Coding::Zstd => Box::new(Writer {
                 inner: zstd::stream::write::Decoder::new(Bounded::default()).ok()?,
                 take: |decoder| decoder.get_mut(),
@@ -227,98 +270,4 @@ impl std::fmt::Debug for ResponseDecoder {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn encode(coding: Coding, plain: &[u8]) -> Bytes {
-        let mut out = Vec::new();
-        match coding {
-            Coding::Identity => out.extend_from_slice(plain),
-            Coding::Gzip => {
-                let mut writer =
-                    flate2::write::GzEncoder::new(&mut out, flate2::Compression::fast());
-                writer.write_all(plain).unwrap();
-                writer.finish().unwrap();
-            }
-            Coding::Brotli => {
-                let mut writer = brotli::CompressorWriter::new(&mut out, 4096, 4, 20);
-                writer.write_all(plain).unwrap();
-            }
-            Coding::Zstd => out = zstd::stream::encode_all(plain, 1).unwrap(),
-        }
-        Bytes::from(out)
-    }
-
-    const ALL: [Coding; 4] = [Coding::Identity, Coding::Gzip, Coding::Brotli, Coding::Zstd];
-
-    #[test]
-    fn decodes_what_was_encoded() {
-        let plain = b"{\"model\":\"m\"}".repeat(500);
-        for coding in ALL {
-            let body = encode(coding, &plain);
-            assert_eq!(coding.decode(&body, 1 << 20).unwrap(), plain, "{coding:?}");
-        }
-    }
-
-    #[test]
-    fn a_bomb_stops_at_the_limit() {
-        let plain = vec![b' '; 1 << 20];
-        for coding in &ALL[1..] {
-            let body = encode(*coding, &plain);
-            assert!(body.len() < 20_000);
-            assert!(matches!(
-                coding.decode(&body, 1000),
-                Err(DecodeError::TooLarge { limit: 1000 })
-            ));
-            assert!(coding.decode(&body, 1 << 20).is_ok(), "exactly full passes");
-        }
-    }
-
-    #[test]
-    fn damage_is_an_error() {
-        for coding in &ALL[1..] {
-            let body = Bytes::from_static(b"not compressed at all");
-            assert!(matches!(
-                coding.decode(&body, 1000),
-                Err(DecodeError::Damaged { .. })
-            ));
-        }
-    }
-
-    #[test]
-    fn a_tap_decodes_piece_by_piece() {
-        let plain = b"data: {\"a\":1}\n\n".repeat(40);
-        for coding in &ALL[1..] {
-            let mut tap = ResponseDecoder::new(*coding).unwrap();
-            let mut got = Vec::new();
-            for chunk in encode(*coding, &plain).chunks(7) {
-                tap.push(chunk, |piece| got.extend_from_slice(piece));
-            }
-            assert_eq!(got, plain, "{coding:?}");
-        }
-        assert!(ResponseDecoder::new(Coding::Identity).is_none());
-    }
-
-    #[test]
-    fn a_small_chunk_may_decode_to_many_pieces() {
-        let plain = vec![b'A'; 7 << 20];
-        for coding in &ALL[1..] {
-            let mut tap = ResponseDecoder::new(*coding).unwrap();
-            let mut got = 0;
-            tap.push(&encode(*coding, &plain), |piece| got += piece.len());
-            assert_eq!((got, tap.is_sound()), (plain.len(), true), "{coding:?}");
-        }
-        // A bomb ends the copy.
-        let mut tap = ResponseDecoder::new(Coding::Zstd).unwrap();
-        tap.push(&encode(Coding::Zstd, &vec![0; 80 << 20]), |_| {});
-        assert!(!tap.is_sound());
-    }
-
-    #[test]
-    fn names() {
-        assert_eq!(Coding::parse(None), Some(Coding::Identity));
-        assert_eq!(Coding::parse(Some(b" GZIP ")), Some(Coding::Gzip));
-        assert_eq!(Coding::parse(Some(b"gzip, br")), None);
-        assert_eq!(Coding::parse(Some(b"lzma")), None);
-    }
-}
+mod tests;

@@ -285,7 +285,7 @@ async fn open_response(
         query: query.as_deref().filter(|_| reader.named.is_none()),
         plan: &plan,
         held_at: holder.map(|holder| holder.object.endpoint),
-        parsed: ParsedRequest::default(),
+        parsed: ParsedRequest::new(&ctx.live.bounds),
     };
     attempt::send_with_failover(session, ctx, &outgoing).await
 }

@@ -12,6 +12,7 @@ use policy::{Capability, Dialect, Model};
 use super::attempt::OutgoingRequest;
 use super::context::RequestContext;
 use super::rewrite;
+use crate::config::live::RequestBounds;
 use crate::protocol::conversation::{
     Caller, Content, MediaKind, Notes, OutputFormat, Request, Target, TranslationError, call_ids,
     replace_tool_names,
@@ -19,7 +20,7 @@ use crate::protocol::conversation::{
 use crate::protocol::openai::chat::{self, needs_max_tokens, with_known_bound};
 use crate::protocol::openai::realtime;
 use crate::protocol::translation::{self, ResponseTranslation};
-use crate::protocol::{Endpoint, gemini};
+use crate::protocol::{Endpoint, gemini, json_view};
 use crate::upstream::{ResponsesApi, Upstream};
 
 /// A request as one provider gets it.
@@ -37,8 +38,21 @@ pub(super) struct ProviderRequest {
 }
 
 /// The caller's request, read once for all providers that it is translated for.
-#[derive(Debug, Default)]
-pub(super) struct ParsedRequest(OnceLock<Result<(Request, Notes), TranslationError>>);
+#[derive(Debug)]
+pub(super) struct ParsedRequest {
+    max_values: usize,
+    read: OnceLock<Result<(Request, Notes), TranslationError>>,
+}
+
+impl ParsedRequest {
+    /// Reads nothing yet.
+    pub(super) fn new(bounds: &RequestBounds) -> Self {
+        ParsedRequest {
+            max_values: bounds.max_json_values,
+            read: OnceLock::new(),
+        }
+    }
+}
 
 /// Refuses media and tools that the model is known not to take.
 fn check_capabilities(request: &Request, model: &Model) -> Result<(), TranslationError> {
@@ -218,7 +232,8 @@ impl OutgoingRequest<'_> {
             return Ok(body);
         }
         let provider = rules_name(upstream, base);
-        let body = chat::with_accepted_history(provider, base, &body).map_or(body, Bytes::from);
+        let adapted = chat::with_accepted_history(provider, base, &body, self.parsed.max_values);
+        let body = adapted.map_or(body, Bytes::from);
         // A prompt or a limit adds a bound before the provider is known.
         let renames = ctx.prompt.is_some() || needs_max_tokens(provider, base, clamp.is_some());
         Ok(match renames {
@@ -228,7 +243,14 @@ impl OutgoingRequest<'_> {
     }
 
     fn parsed(&self) -> Result<&(Request, Notes), TranslationError> {
-        let parsed = self.parsed.0.get_or_init(|| {
+        let parsed = self.parsed.read.get_or_init(|| {
+            let limit = self.parsed.max_values;
+            if json_view::has_more_values(self.body, limit) {
+                let reason = format!(
+                    "it has more than {limit} JSON values, which Tyr does not translate (server.max_json_values)"
+                );
+                return Err(TranslationError::unsupported("body", reason));
+            }
             let mut notes = Notes::default();
             let mut request = translation::read_request(self.endpoint, self.body, &mut notes)?;
             request.stream = self.facts.stream;

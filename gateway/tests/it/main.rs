@@ -68,6 +68,7 @@ mod opening;
 mod otlp;
 mod outage;
 mod own_usage;
+mod parsed_size;
 mod passthrough;
 mod pressure;
 mod prompts;

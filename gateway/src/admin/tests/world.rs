@@ -334,6 +334,7 @@ fn live(admin_tokens: Vec<AdminToken>) -> LiveConfig {
             max_body: 1,
             body_min_rate: 1,
             max_json_depth: 1,
+            max_json_values: 1,
             write_stall: std::time::Duration::ZERO,
             keep_alive: std::time::Duration::ZERO,
         },

@@ -90,6 +90,10 @@ pub struct Server {
     /// Maximum nesting depth of a JSON body.
     #[schemars(range(min = 1, max = 10_000))]
     pub max_json_depth: u32,
+    /// Maximum number of values in a JSON body that is translated, gets MCP tools, or is
+    /// sent to `/mcp`.
+    #[schemars(range(min = 1, max = 100_000_000))]
+    pub max_json_values: u32,
     /// A client that reads nothing for this long is disconnected.
     pub write_stall: DurationText,
     /// Tyr sends a keep-alive comment on a stream that is silent for this long.
@@ -126,6 +130,7 @@ impl Default for Server {
             max_memory: None,
             body_min_rate: ByteSize::kib(1),
             max_json_depth: 128,
+            max_json_values: 250_000,
             write_stall: DurationText::seconds(60),
             keep_alive: DurationText::seconds(15),
             cors: None,

@@ -126,6 +126,7 @@ pub(super) fn bounds(checks: &mut Checks<'_>, file: &ConfigFile) -> RequestBound
         max_memory: server.max_memory.as_ref().map_or(u64::MAX, ByteSize::bytes),
         body_min_rate: server.body_min_rate.bytes(),
         max_json_depth: server.max_json_depth as usize,
+        max_json_values: server.max_json_values as usize,
         write_stall: checks.positive(&at.key("write_stall"), &server.write_stall),
         keep_alive: checks.positive(&at.key("keep_alive"), &server.keep_alive),
     }

@@ -1,6 +1,7 @@
 //! Changes JSON schemas to what the models accept, and keeps the order of their properties.
 
 use std::borrow::Cow;
+use std::collections::{HashMap, HashSet};
 use std::fmt;
 
 use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
@@ -29,8 +30,8 @@ const NOVA: [&str; 3] = ["type", "properties", "required"];
 /// The deepest chain of references that is followed.
 const REFERENCES_MAX: usize = 32;
 
-/// The most values that references may add to a schema.
-const INLINED_MAX: usize = 10_000;
+/// The most bytes that references may add to the schemas of a request.
+pub(super) const INLINED_MAX: usize = 1024 * 1024;
 
 /// A JSON value whose objects keep their order.
 #[derive(Clone, Debug)]
@@ -41,8 +42,8 @@ enum Node {
 }
 
 /// The schema of a tool's arguments for Nova, which takes no definitions: they replace the
-/// references to them.
-pub(super) fn for_nova(schema: Cow<'_, RawValue>) -> Cow<'_, RawValue> {
+/// references to them, as long as `bytes_left` has room for them.
+pub(super) fn for_nova<'a>(schema: Cow<'a, RawValue>, bytes_left: &mut usize) -> Cow<'a, RawValue> {
     let mut names = view::fields(schema.get().as_bytes()).map(|(name, _)| name);
     if names.all(|name| NOVA.iter().any(|known| known.as_bytes() == name)) {
         return schema;
@@ -58,10 +59,15 @@ pub(super) fn for_nova(schema: Cow<'_, RawValue>) -> Cow<'_, RawValue> {
         NOVA.contains(&name.as_str())
     });
     let mut flat = Node::Object(fields);
+    // Of two with one name, the first counts.
+    let sized = definitions.iter().rev().map(|(name, node)| {
+        let bytes = serde_json::to_string(node).map_or(usize::MAX, |text| text.len());
+        (name.as_str(), (node, bytes))
+    });
     let mut inliner = Inliner {
-        definitions: &definitions,
+        definitions: sized.collect(),
         open: Vec::new(),
-        left: INLINED_MAX,
+        bytes_left,
     };
     inliner.inline(&mut flat);
     let raw = serde_json::value::to_raw_value(&flat);
@@ -150,15 +156,15 @@ fn describe(fields: &mut Vec<(String, Node)>, remark: &str) {
 
 /// Replaces references by what they refer to.
 struct Inliner<'a> {
-    definitions: &'a [(String, Node)],
+    /// Each with its length.
+    definitions: HashMap<&'a str, (&'a Node, usize)>,
     /// The definitions that the current value is in.
     open: Vec<&'a str>,
-    left: usize,
+    bytes_left: &'a mut usize,
 }
 
 impl<'a> Inliner<'a> {
     fn inline(&mut self, node: &mut Node) {
-        self.left = self.left.saturating_sub(1);
         let fields = match node {
             Node::Object(fields) => fields,
             Node::Array(nodes) => return nodes.iter_mut().for_each(|node| self.inline(node)),
@@ -170,8 +176,8 @@ impl<'a> Inliner<'a> {
         if let Some((name, definition)) = definition {
             // What stands beside the reference, such as a description, wins.
             if let Node::Object(found) = definition {
-                let is_new = |name: &str| fields.iter().all(|(known, _)| known != name);
-                let found = found.iter().filter(|(name, _)| is_new(name));
+                let own: HashSet<&String> = fields.iter().map(|(name, _)| name).collect();
+                let found = found.iter().filter(|(name, _)| !own.contains(name));
                 let found: Vec<(String, Node)> = found.cloned().collect();
                 fields.extend(found);
             }
@@ -183,13 +189,16 @@ impl<'a> Inliner<'a> {
         }
     }
 
-    /// `None` for a reference within itself: any value is allowed there.
-    fn definition(&self, reference: &str) -> Option<(&'a str, &'a Node)> {
+    /// Counts a definition as inlined. `None` for a reference within itself, and beyond the limits:
+    /// any value is allowed there.
+    fn definition(&mut self, reference: &str) -> Option<(&'a str, &'a Node)> {
         let name = reference.rsplit('/').next()?;
-        let (name, node) = self.definitions.iter().find(|(known, _)| known == name)?;
-        let is_allowed = self.left > 0 && self.open.len() < REFERENCES_MAX;
-        let is_open = self.open.contains(&name.as_str());
-        (is_allowed && !is_open).then_some((name, node))
+        let (&name, &(node, bytes)) = self.definitions.get_key_value(name)?;
+        if self.open.len() >= REFERENCES_MAX || self.open.contains(&name) {
+            return None;
+        }
+        *self.bytes_left = self.bytes_left.checked_sub(bytes)?;
+        Some((name, node))
     }
 }
 

@@ -48,9 +48,10 @@ pub(super) fn write_tools<'a>(
     };
     let is_allowed = |name: &String| only.is_none_or(|names| names.contains(name));
     let mut tools = Vec::new();
+    let mut inlined_left = schema::INLINED_MAX;
     for (index, tool) in request.tools.iter().enumerate() {
         if is_allowed(&tool.name) {
-            write_tool(tool, index, model, &mut tools, notes)?;
+            write_tool(tool, index, model, &mut tools, &mut inlined_left, notes)?;
         }
     }
     let choice = match tools.is_empty() {
@@ -112,6 +113,7 @@ fn write_tool<'a>(
     index: usize,
     model: &Model<'_>,
     tools: &mut Vec<Tool<'a>>,
+    inlined_left: &mut usize,
     notes: &mut Notes,
 ) -> Result<(), TranslationError> {
     if !is_name(&tool.name) {
@@ -129,7 +131,9 @@ fn write_tool<'a>(
             let given = parameters.as_deref();
             match given.map(|given| conversation::schema::flat_object(Some(given))) {
                 None => Schema::EMPTY,
-                Some(given) if model.is_nova() => Schema::Given(schema::for_nova(given)),
+                Some(given) if model.is_nova() => {
+                    Schema::Given(schema::for_nova(given, inlined_left))
+                }
                 Some(given) => Schema::Given(given),
             }
         }

@@ -13,6 +13,7 @@ mod error;
 mod fields;
 mod history;
 pub(crate) mod identifier;
+pub(crate) mod limits;
 pub(crate) mod merge;
 mod request;
 mod response;
@@ -148,7 +149,7 @@ pub(crate) enum Content {
 }
 
 /// What a model thought before its answer.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct ReasoningText {
     /// The reasoning or its summary; empty if the provider hides it.
     pub(crate) text: String,
@@ -157,7 +158,7 @@ pub(crate) struct ReasoningText {
 }
 
 /// Data that only the provider that wrote it can read. Clients return it unchanged.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Signature {
     /// The protocol of the provider that wrote it.
     pub(crate) origin: SignatureOrigin,
@@ -166,7 +167,7 @@ pub(crate) struct Signature {
 }
 
 /// The protocol that a signature belongs to.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum SignatureOrigin {
     /// The `signature` of a `thinking` block in Anthropic Messages.
     Thinking,

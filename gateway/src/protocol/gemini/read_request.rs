@@ -4,7 +4,7 @@ use serde_json::value::RawValue;
 
 use crate::protocol::conversation::{
     AllowedTools, Effort, Notes, OutputFormat, Reasoning, Request, Tool, ToolChoice, ToolKind,
-    TranslationError,
+    TranslationError, limits,
 };
 
 use super::object::Object;
@@ -58,9 +58,14 @@ pub(crate) fn read_request(body: &[u8], notes: &mut Notes) -> Result<Request, Tr
 fn read_tools(tools: Vec<Object<'_>>, notes: &mut Notes) -> Result<Vec<Tool>, TranslationError> {
     let mut functions = Vec::new();
     let mut hosted = Vec::new();
+    let mut schema_bytes = 0;
     for mut tool in tools {
         for function in tool.objects("functionDeclarations")? {
-            functions.push(read_function(function, notes)?);
+            let function = read_function(function, notes)?;
+            // Before the next one is converted.
+            schema_bytes += limits::schema_bytes(&function);
+            limits::check_schemas("tools", schema_bytes)?;
+            functions.push(function);
         }
         if !tool.is_empty() {
             hosted.push(tool);
@@ -78,12 +83,12 @@ fn read_tools(tools: Vec<Object<'_>>, notes: &mut Notes) -> Result<Vec<Tool>, Tr
 
 fn read_function(mut function: Object<'_>, notes: &mut Notes) -> Result<Tool, TranslationError> {
     let schema = function.raw("parametersJsonSchema").map(ToOwned::to_owned);
-    let parameters = function.raw("parameters").map(json_schema);
+    let parameters = function.raw("parameters");
     let tool = Tool {
         name: function.require("name")?,
         description: function.text("description")?,
         kind: ToolKind::Function {
-            parameters: schema.or(parameters),
+            parameters: schema.or_else(|| parameters.map(json_schema)),
             strict: None,
         },
         cache: None,

@@ -78,9 +78,12 @@ impl<'a> Turns<'a> {
         if parts.is_empty() {
             return;
         }
-        // Vertex AI refuses a turn that has other parts after results.
-        let has_results =
-            |turn: &Content| turn.parts.iter().any(|it| it.function_response.is_some());
+        // Vertex AI refuses a turn that has other parts after results, so results end their turn.
+        let has_results = |turn: &Content| {
+            turn.parts
+                .last()
+                .is_some_and(|it| it.function_response.is_some())
+        };
         match self.contents.last_mut() {
             // What was between them is empty.
             Some(last) if last.role == role && !has_results(last) => last.parts.extend(parts),

@@ -2,6 +2,7 @@
 //!
 //! `UPDATE_EXPECT=1` writes the expected files anew.
 
+mod limits;
 mod merge;
 mod model_rules;
 mod provider_rules;

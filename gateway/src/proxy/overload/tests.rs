@@ -18,6 +18,7 @@ fn each_bound_refuses_new_requests() {
         max_held_bodies: 1,
         body_min_rate: 1,
         max_json_depth: 1,
+        max_json_values: 1,
         write_stall: Duration::ZERO,
         keep_alive: Duration::ZERO,
     };

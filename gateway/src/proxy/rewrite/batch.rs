@@ -9,6 +9,7 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use super::form::{Separator, of_field};
+use super::letter_case::miscased_in;
 use super::{Edit, ModelText, RequestBodyError, RequestFacts, fields, read_facts, stored, units};
 use crate::protocol::{Endpoint, anthropic, openai};
 use crate::proxy::demand::RequestProfile;
@@ -287,6 +288,9 @@ fn read_line(line: &[u8]) -> Result<(Endpoint, &str), RequestBodyError> {
     }
     let line: openai::batch::BatchLine<'_> =
         serde_json::from_str(text).map_err(|error| super::not_json(&error))?;
+    if let Some(field) = miscased_in(text, &["url", "body"]) {
+        return Err(RequestBodyError::LetterCase { field });
+    }
     let endpoint = openai::batch::endpoint(&line.url).ok_or(RequestBodyError::Unsupported {
         field: "url",
         why: "batches cannot call this endpoint",

@@ -3,11 +3,8 @@
 //! Servers written in Go, such as Ollama, match names without regard to case and take the last
 //! value. With `"Model"` beside `"model"` they would run a model that the gateway has not seen.
 
-use std::collections::BTreeMap;
-
-use serde::de::IgnoredAny;
-
 use super::KNOWN;
+use crate::protocol::json_view;
 
 /// Top-level fields besides [`KNOWN`] that name models or decide what a request costs.
 const OTHERS: [&str; 8] = [
@@ -32,10 +29,15 @@ pub(super) fn miscased_field(quoted: &[u8]) -> Option<&'static str> {
     fields.find(|field| is_miscased(&name, field))
 }
 
-/// Returns true if a JSON object has `field` in another letter case.
-pub(super) fn has_miscased(object: &str, field: &str) -> bool {
-    let fields = serde_json::from_str::<BTreeMap<String, IgnoredAny>>(object);
-    fields.is_ok_and(|fields| fields.keys().any(|name| is_miscased(name, field)))
+/// The first of `fields` that a JSON object has in another letter case.
+pub(super) fn miscased_in(object: &str, fields: &[&'static str]) -> Option<&'static str> {
+    json_view::fields(object.as_bytes()).find_map(|(written, _)| {
+        let name: String = serde_json::from_slice(&[b"\"", written, b"\""].concat()).ok()?;
+        fields
+            .iter()
+            .copied()
+            .find(|field| is_miscased(&name, field))
+    })
 }
 
 fn is_miscased(name: &str, field: &str) -> bool {

@@ -355,7 +355,7 @@ fn usage_request(
     // The object was checked with the body, so only a second flag can fail.
     let parsed: StreamOptions<'_> = serde_json::from_str(options.get())
         .map_err(|_| RequestBodyError::DuplicateField { field: FLAG })?;
-    if letter_case::has_miscased(options.get(), "include_usage") {
+    if letter_case::miscased_in(options.get(), &["include_usage"]).is_some() {
         return Err(RequestBodyError::LetterCase { field: FLAG });
     }
     let Some(flag) = parsed.include_usage else {

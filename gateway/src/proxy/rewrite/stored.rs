@@ -1,6 +1,7 @@
 //! What a request says about objects that OpenAI keeps: responses, conversations and files.
 
 use std::borrow::Cow;
+use std::collections::HashSet;
 use std::fmt;
 
 use serde::Deserialize;
@@ -110,7 +111,7 @@ pub(super) const FILES_MAX: usize = 500;
 /// There are too many files, or the body cannot be parsed. The file ids in the rest of such a body would
 /// not be checked, and could belong to another virtual key.
 fn files(body: &str) -> Result<Vec<Box<str>>, RequestBodyError> {
-    let mut found = Vec::new();
+    let mut found = FoundFiles::default();
     let search = FileSearch {
         found: &mut found,
         is_id: false,
@@ -118,15 +119,22 @@ fn files(body: &str) -> Result<Vec<Box<str>>, RequestBodyError> {
     search
         .deserialize(&mut serde_json::Deserializer::from_str(body))
         .map_err(|error| super::not_json(&error))?;
-    match found.len() > FILES_MAX {
+    match found.ids.len() > FILES_MAX {
         true => Err(RequestBodyError::TooManyFiles { limit: FILES_MAX }),
-        false => Ok(found),
+        false => Ok(found.ids),
     }
+}
+
+/// The ids in their order, each once.
+#[derive(Default)]
+struct FoundFiles {
+    ids: Vec<Box<str>>,
+    known: HashSet<Box<str>>,
 }
 
 /// Collects the values of `file_id` and `file_ids`, wherever they are.
 struct FileSearch<'a> {
-    found: &'a mut Vec<Box<str>>,
+    found: &'a mut FoundFiles,
     is_id: bool,
 }
 
@@ -146,9 +154,10 @@ impl<'de> Visitor<'de> for FileSearch<'_> {
     }
 
     fn visit_str<E>(self, text: &str) -> Result<(), E> {
-        let is_new = || !self.found.iter().any(|known| **known == *text);
-        if self.is_id && self.found.len() <= FILES_MAX && is_new() {
-            self.found.push(text.into());
+        let FoundFiles { ids, known } = self.found;
+        if self.is_id && ids.len() <= FILES_MAX && !known.contains(text) {
+            known.insert(text.into());
+            ids.push(text.into());
         }
         Ok(())
     }

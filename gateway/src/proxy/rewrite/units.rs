@@ -13,7 +13,7 @@ use super::{
     INLINE_MEDIA_BYTES, ModelText, OutputLimits, OutputModality, RequestBodyError, RequestFacts,
     UsageSplice, fields, not_json, sound,
 };
-use crate::protocol::{Endpoint, PriceTerms};
+use crate::protocol::{Endpoint, PriceTerms, json_view};
 
 /// Documents that one search ranks at Cohere.
 const DOCUMENTS_PER_SEARCH: u64 = 100;
@@ -65,8 +65,8 @@ pub(super) fn read(
         }
         Endpoint::Rerank => {
             let documents = asked.documents.map(RawValue::get).unwrap_or_default();
-            let documents = serde_json::from_str::<Vec<&RawValue>>(documents).unwrap_or_default();
-            let searches = (documents.len() as u64).div_ceil(DOCUMENTS_PER_SEARCH);
+            let documents = json_view::items(documents.as_bytes()).count();
+            let searches = (documents as u64).div_ceil(DOCUMENTS_PER_SEARCH);
             facts.units.rerank = searches.max(1);
         }
         _ => {}

@@ -72,10 +72,17 @@ impl Adapter {
         if depth > DEPTH_MAX || !schema.starts_with(b"{") {
             return None;
         }
+        // Each repetition of a keyword would read the others again.
+        let mut keywords = BTreeSet::new();
+        if !fields(schema).all(|(name, _)| keywords.insert(name)) {
+            return None;
+        }
         let mut kept: Vec<(&str, String)> = Vec::new();
         let mut hints: Vec<String> = Vec::new();
         let mut description = None;
-        let has_union = fields(schema).any(|(name, _)| matches!(name, b"anyOf" | b"oneOf"));
+        let has_union = keywords
+            .iter()
+            .any(|name| matches!(*name, b"anyOf" | b"oneOf"));
         let is_object = !has_union && is_object(schema);
         for (name, value) in fields(schema) {
             let name = std::str::from_utf8(name).ok()?;

@@ -43,11 +43,16 @@ fn structured_outputs_get_closed_objects_without_limits() {
     assert_eq!(for_output(&nullable), r#"{"enum":["F",null]}"#);
 }
 
+fn nova(schema: &RawValue) -> String {
+    let written = for_nova(Cow::Borrowed(schema), &mut { INLINED_MAX });
+    written.get().to_owned()
+}
+
 #[test]
 fn nova_gets_schemas_without_definitions() {
     let plain =
         raw(r#"{"type":"object","properties":{"b":{"minimum":1},"a":{}},"required":["b"]}"#);
-    assert_eq!(for_nova(Cow::Borrowed(&plain)).get(), plain.get());
+    assert_eq!(nova(&plain), plain.get());
     let given = raw(r##"{
         "$schema": "http://json-schema.org/draft-07/schema#", "title": "Order", "type": "object",
         "properties": {"to": {"$ref": "#/definitions/Place", "description": "Where to"},
@@ -62,7 +67,7 @@ fn nova_gets_schemas_without_definitions() {
         r#""to":{"description":"Where to","type":"object","properties":{"at":{"type":"string"}}},"#,
         r#""tree":{"type":"object","properties":{"left":{}}},"odd":{}}}"#,
     );
-    assert_eq!(for_nova(Cow::Borrowed(&given)).get(), expected);
+    assert_eq!(nova(&given), expected);
 }
 
 #[test]
@@ -76,10 +81,10 @@ fn hostile_schemas_stay_small() {
         r##"{{"type":"object","properties":{{"a":{{"$ref":"#/$defs/d0"}}}},"$defs":{{{}}}}}"##,
         definitions.join(",")
     );
-    let written = for_nova(Cow::Owned(raw(&given))).get().len();
-    assert!(written < 20 * INLINED_MAX, "{written} bytes");
+    let written = nova(&raw(&given)).len();
+    assert!(written < INLINED_MAX, "{written} bytes");
     let deep = format!("{}{}", "[".repeat(10_000), "]".repeat(10_000));
     let deep = raw(&format!(r#"{{"$defs":{deep}}}"#));
     assert_eq!(for_output(&deep), deep.get());
-    assert_eq!(for_nova(Cow::Borrowed(&deep)).get(), deep.get());
+    assert_eq!(nova(&deep), deep.get());
 }

@@ -12,8 +12,14 @@ const REASONING: &str = "reasoning_content";
 const SIGNATURE: &str = "extra_content";
 const CALLS: &str = "tool_calls";
 
-/// Returns the body with messages that the provider accepts; `None` if it accepts them as they are.
-pub(crate) fn with_accepted_history(provider: &str, model: &str, body: &[u8]) -> Option<String> {
+/// Returns the body with messages that the provider accepts; `None` if it accepts them as they are, or if the body
+/// has more than `max_values`.
+pub(crate) fn with_accepted_history(
+    provider: &str,
+    model: &str,
+    body: &[u8],
+    max_values: usize,
+) -> Option<String> {
     let adapt: fn(&mut [JsonObject<'_>]) = match Provider::named(provider) {
         Provider::DeepSeek => add_reasoning,
         Provider::Gemini if gemini::checks_signatures(model) => add_signatures,
@@ -23,6 +29,9 @@ pub(crate) fn with_accepted_history(provider: &str, model: &str, body: &[u8]) ->
     };
     // A first request need not be parsed.
     memmem::find(body, b"\"assistant\"")?;
+    if view::has_more_values(body, max_values) {
+        return None;
+    }
     let body = std::str::from_utf8(body).ok()?;
     JsonObject::edited(body, |request| request.edit_items("messages", adapt))
 }
@@ -140,7 +149,7 @@ mod tests {
             let user = json!({"role": "user", "content": REASONING});
             let body = |message| json!({"messages": [user, message], "own": 1});
             let sent = body(sent).to_string();
-            let adapted = with_accepted_history(provider, "gemini-3.8-flash", sent.as_bytes());
+            let adapted = with_accepted_history(provider, "gemini-3.8-flash", sent.as_bytes(), 100);
             let adapted = adapted.map(|text| serde_json::from_str::<Value>(&text).unwrap());
             assert_eq!(adapted, expected.map(body), "{provider}: {sent}");
         }
@@ -158,7 +167,7 @@ mod tests {
         sent["messages"][1][CALLS] = Value::Null;
         sent["messages"][1]["parsed"] = Value::Null;
         for provider in ["mistral", "cerebras"] {
-            let adapted = with_accepted_history(provider, "m", sent.to_string().as_bytes());
+            let adapted = with_accepted_history(provider, "m", sent.to_string().as_bytes(), 100);
             assert_eq!(adapted.unwrap().parse::<Value>().unwrap(), clean);
         }
     }
@@ -170,7 +179,8 @@ mod tests {
             {"role": "tool", "tool_call_id": "toolu_246"},
             {"role": "assistant", "content": "done", "reasoning": "thought"}]});
         let messages = |provider| {
-            let text = with_accepted_history(provider, "m", body.to_string().as_bytes()).unwrap();
+            let text =
+                with_accepted_history(provider, "m", body.to_string().as_bytes(), 100).unwrap();
             serde_json::from_str::<Value>(&text).unwrap()["messages"].take()
         };
         assert_eq!(messages("deepseek")[2][REASONING], NO_REASONING);

@@ -7,6 +7,8 @@
 //!
 //! Gemini's signature of a call is in the call itself, where Google's compatible endpoint has it.
 
+use std::collections::HashSet;
+
 use serde::Serialize;
 
 use crate::protocol::conversation::{
@@ -27,10 +29,15 @@ pub(super) fn read(message: &mut Fields<'_>) -> Result<Vec<Thought>, Translation
     let other: Option<String> = message.take("reasoning")?;
     let text = official.filter(|text| !text.is_empty()).or(other);
     let mut thoughts = details(message)?;
-    for mut block in message.objects("thinking_blocks")? {
+    let blocks = message.objects("thinking_blocks")?;
+    let mut known = HashSet::new();
+    if !blocks.is_empty() {
+        known.extend(thoughts.iter().map(|thought| thought.text.clone()));
+    }
+    for mut block in blocks {
         block.raw("type");
         let text = self::block(&mut block)?;
-        if !thoughts.iter().any(|known| known.text == text) {
+        if known.insert(text.clone()) {
             let call_id = None;
             thoughts.push(Thought { text, call_id });
         }

@@ -1,5 +1,7 @@
 //! Reads the tools of a request and the choice between them.
 
+use std::collections::HashMap;
+
 use serde_json::value::RawValue;
 
 use super::builtin_tools::{self, BuiltinTool};
@@ -8,10 +10,15 @@ use crate::protocol::conversation::{
     AllowedTools, Fields, Notes, Tool, ToolChoice, ToolKind, TranslationError,
 };
 
+/// The longest name of a namespace. It becomes a part of the name of each of its tools.
+const NAMESPACE_MAX: usize = 256;
+
 /// The tools of a request. They are in `tools`, and in items of the input.
 #[derive(Debug, Default)]
 pub(super) struct ToolSet {
     pub(super) tools: Vec<Tool>,
+    /// The index of each name in `tools`.
+    places: HashMap<String, usize>,
     /// OpenAI would run one that is left out.
     has_hosted: bool,
 }
@@ -56,6 +63,10 @@ impl ToolSet {
         notes: &mut Notes,
     ) -> Result<Vec<String>, TranslationError> {
         let name: String = namespace.require("name")?;
+        if name.len() > NAMESPACE_MAX {
+            let why = format!("it must have at most {NAMESPACE_MAX} bytes");
+            return Err(TranslationError::unsupported(namespace.path("name"), why));
+        }
         let mut about: Option<String> = namespace.take("description")?;
         let mut names = Vec::new();
         for mut tool in namespace.objects("tools")? {
@@ -82,7 +93,8 @@ impl ToolSet {
     /// Adds a tool, or replaces the one of that name.
     fn add(&mut self, tool: Tool) -> String {
         let name = tool.name.clone();
-        match self.tools.iter_mut().find(|known| known.name == name) {
+        let place = *self.places.entry(name.clone()).or_insert(self.tools.len());
+        match self.tools.get_mut(place) {
             Some(known) => *known = tool,
             None => self.tools.push(tool),
         }
@@ -153,13 +165,13 @@ impl ToolSet {
             let namespace: Option<String> = choice.take("namespace")?;
             let name: String = choice.require("name")?;
             let known = ToolName::own(namespace.as_deref(), &name).flatten();
-            let known = known.filter(|flat| self.tools.iter().any(|tool| tool.name == *flat));
+            let known = known.filter(|flat| self.places.contains_key(flat));
             let why = "there is no such tool";
             return known.ok_or_else(|| TranslationError::invalid(choice.path("name"), why));
         } else {
             builtin_tools::by_kind(kind).and_then(|tool| ToolName::Builtin(tool).flatten())
         };
-        let known = flat.filter(|flat| self.tools.iter().any(|tool| tool.name == *flat));
+        let known = flat.filter(|flat| self.places.contains_key(flat));
         known.ok_or_else(|| {
             let why = format!("this model has no tool of type '{kind}'");
             TranslationError::unsupported(choice.path("type"), why)

@@ -166,31 +166,25 @@ fn input_items(input: &[u8]) -> Vec<u8> {
         ];
         return item.concat();
     }
-    let items: Vec<&[u8]> = view::items(input).collect();
-    items.join(&b","[..])
+    let mut items = Vec::with_capacity(input.len());
+    view::items(input).for_each(|item| join(&mut items, 0, item));
+    items
 }
 
 fn steering_refused(message: &[u8]) -> String {
-    let field = |name: &[u8]| -> Value {
-        let value = view::field(message, name).unwrap_or(b"null");
-        serde_json::from_slice(value).unwrap_or_default()
-    };
-    let steer = json!({
-        "input": field(b"input"),
-        "previous_response_id": field(b"previous_response_id"),
-    });
+    // As text: parsed, the input could take a hundred times its size.
+    let field =
+        |name: &[u8]| String::from_utf8_lossy(view::field(message, name).unwrap_or(b"null"));
+    let (input, previous) = (field(b"input"), field(b"previous_response_id"));
     let error = json!({
         "type": "invalid_request_error",
         "code": "steering_not_supported",
         "message": "the gateway does not support steering",
     });
-    let event = json!({
-        "type": "response.steer.failed",
-        "sequence_number": 0,
-        "error": error,
-        "steer": steer,
-    });
-    event.to_string()
+    let start = r#""type":"response.steer.failed","sequence_number":0"#;
+    format!(
+        r#"{{{start},"error":{error},"steer":{{"input":{input},"previous_response_id":{previous}}}}}"#
+    )
 }
 
 /// A response that a client may continue.

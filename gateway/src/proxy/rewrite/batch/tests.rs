@@ -100,6 +100,10 @@ fn a_refusal_names_the_line() {
         ),
         (twice, "duplicate field `body`"),
         (
+            &twice.replace(r#"},"body""#, r#"},"\u0042ody""#),
+            "the field 'body' must be written in lower case",
+        ),
+        (
             &chat(r#"{"model":"a","model":"b"}"#),
             "duplicate field 'model'",
         ),

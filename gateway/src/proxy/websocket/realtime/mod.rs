@@ -122,7 +122,7 @@ async fn open(
         query: asked.query.as_deref(),
         plan: &plan,
         held_at: None,
-        parsed: ParsedRequest::default(),
+        parsed: ParsedRequest::new(&ctx.live.bounds),
     };
     attempt::send_with_failover(session, ctx, &outgoing).await
 }

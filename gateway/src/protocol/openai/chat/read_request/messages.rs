@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use super::{cache, parts};
 use crate::protocol::conversation::{
     CacheLifetime, Content, Fields, Message, Notes, Part, ReasoningText, Role, Signature, ToolCall,
-    ToolResult, TranslationError,
+    ToolResult, TranslationError, limits,
 };
 use crate::protocol::openai::chat::reasoning;
 
@@ -30,6 +30,8 @@ struct Conversation {
     messages: Vec<Message>,
     /// The ids of all calls.
     ids: HashSet<String>,
+    /// The numbers below it were tried for new ids.
+    next_number: usize,
     /// The calls of the last message with calls that have no result yet.
     open: Vec<OpenCall>,
 }
@@ -97,6 +99,7 @@ impl Conversation {
         if let Some(mut function) = message.object("function_call")? {
             calls.push((read_function(&mut function)?, None));
         }
+        limits::check_calls("messages[].tool_calls", calls.len())?;
         // What belongs to a call stands directly before it.
         let before_call = |thought: &mut reasoning::Thought| {
             let id = thought.call_id.as_deref();
@@ -125,10 +128,10 @@ impl Conversation {
     fn open_call(&mut self, call: &ToolCall) -> String {
         let mut id = call.id.clone();
         let stem = if id.is_empty() { "call" } else { &call.id };
-        let mut number = self.ids.len();
+        self.next_number = self.next_number.max(self.ids.len());
         while id.is_empty() || self.ids.contains(&id) {
-            id = format!("{stem}-{number}");
-            number += 1;
+            id = format!("{stem}-{}", self.next_number);
+            self.next_number += 1;
         }
         self.ids.insert(id.clone());
         self.open.push(OpenCall {
