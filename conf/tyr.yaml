@@ -28,7 +28,7 @@ server:                               # most fields need a restart
   max_held_bodies: 1GiB               # of all requests together; beyond it new ones get 503
   body_min_rate: 1KiB                 # slowest accepted upload, per second
   max_json_depth: 128                 # deepest nesting of a JSON body
-  max_json_values: 250000             # most values of a JSON body that is translated or sent to /mcp
+  max_json_values: 250000             # most values of a JSON body that is translated or gets MCP tools
   write_stall: 60s                    # a client that does not read for this time is cut
   keep_alive: 15s                     # a silent stream gets a comment after it
 

@@ -43,7 +43,7 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use axum::Router;
-use axum::extract::Request;
+use axum::extract::{DefaultBodyLimit, Request};
 use axum::middleware::{self, Next};
 use axum::response::Response;
 use axum::routing::{get, post};
@@ -201,14 +201,18 @@ pub fn router(state: AdminState) -> Router {
         &shared.state.clock,
         &shared.state.live,
     );
-    open_routes()
-        .merge(console)
+    let sessions = Router::new()
         .route("/session", post(session::sign_in))
         .route("/session/end", post(session::sign_out))
         .route("/session/oidc/{name}", get(oidc::begin))
         .route("/session/callback", get(oidc::callback))
         .route("/session/login", post(login::allow))
         .route("/session/key", post(login::key))
+        // These need no token.
+        .layer(DefaultBodyLimit::max(16 * 1024));
+    open_routes()
+        .merge(console)
+        .merge(sessions)
         .nest("/api", api)
         .fallback(async || {
             ApiError::not_found("no such path on the admin port; models are at `server.listen`")

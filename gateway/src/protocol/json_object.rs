@@ -5,9 +5,12 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use serde::Deserialize;
-use serde::de::{Deserializer, Error, MapAccess, Visitor};
+use serde::de::{Deserializer, Error, MapAccess, Unexpected, Visitor};
 use serde_json::Value;
 use serde_json::value::RawValue;
+
+/// Most fields of an object. No API has nearly as many.
+pub(crate) const FIELDS_MAX: usize = 10_000;
 
 /// The fields of an object, in order.
 #[derive(Debug, Default)]
@@ -149,7 +152,8 @@ pub(crate) fn json_text(text: &str) -> String {
 
 impl<'de> Deserialize<'de> for JsonObject<'de> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_map(Fields)
+        // `deserialize_map` would quote all of a string in its error.
+        deserializer.deserialize_any(Fields)
     }
 }
 
@@ -167,9 +171,16 @@ impl<'de> Visitor<'de> for Fields {
         f.write_str("an object")
     }
 
+    fn visit_str<E: Error>(self, _: &str) -> Result<Self::Value, E> {
+        Err(E::invalid_type(Unexpected::Other("string"), &self))
+    }
+
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
         let mut fields = Vec::new();
         while let Some(Name(name)) = map.next_key()? {
+            if fields.len() == FIELDS_MAX {
+                return Err(A::Error::custom(format!("more than {FIELDS_MAX} fields")));
+            }
             let value: &RawValue = map.next_value()?;
             fields.push((name, Cow::Borrowed(value.get())));
         }

@@ -79,24 +79,6 @@ pub(crate) fn is_object(bytes: &[u8]) -> bool {
     value.starts_with(b"{") && container_len(value) == Some(value.len())
 }
 
-/// The number of values in a document, at any depth. An empty object or array counts twice.
-pub(crate) fn value_count(document: &[u8]) -> usize {
-    let (mut values, mut at) = (1, 0);
-    while let Some(byte) = document.get(at) {
-        values += usize::from(matches!(byte, b'{' | b'[' | b','));
-        at += match byte {
-            b'"' => string_end(&document[at..]).unwrap_or(document.len()),
-            _ => 1,
-        };
-    }
-    values
-}
-
-/// Returns true if [`value_count`] is above `limit`. Most documents are too short to be read for that.
-pub(crate) fn has_more_values(document: &[u8], limit: usize) -> bool {
-    document.len() >= limit && value_count(document) > limit
-}
-
 /// See [`fields`].
 #[derive(Debug)]
 pub(crate) struct Fields<'a>(&'a [u8]);
@@ -151,7 +133,7 @@ fn next_item(bytes: &[u8]) -> &[u8] {
 }
 
 /// The length of the string at the start of `bytes`, both quotes included.
-fn string_end(bytes: &[u8]) -> Option<usize> {
+pub(super) fn string_end(bytes: &[u8]) -> Option<usize> {
     if bytes.first() != Some(&b'"') {
         return None;
     }
@@ -210,26 +192,4 @@ fn container_len(bytes: &[u8]) -> Option<usize> {
         at += 1;
     }
     None
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn values_are_counted_at_any_depth() {
-        for (document, values) in [
-            ("0", 1),
-            ("[]", 2),
-            ("[1, 2, 3]", 4),
-            (r#"{"a": {"b": [true]}, "c": null}"#, 5),
-            (r#"["[,{\",", "\\"]"#, 3),
-            (r#"["a,b"#, 2),
-        ] {
-            let document = document.as_bytes();
-            assert_eq!(value_count(document), values, "{document:?}");
-            assert!(has_more_values(document, values - 1));
-            assert!(!has_more_values(document, values));
-        }
-    }
 }

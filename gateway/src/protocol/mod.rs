@@ -10,6 +10,7 @@ mod error_reason;
 pub(crate) mod gemini;
 mod json_object;
 mod json_scanner;
+pub(crate) mod json_size;
 pub(crate) mod json_view;
 pub(crate) mod openai;
 mod price_terms;
@@ -29,7 +30,7 @@ use serde_json::{Value, json};
 
 pub(crate) use batch_state::BatchState;
 pub(crate) use error_reason::ErrorReason;
-pub(crate) use json_object::{JsonObject, json_text};
+pub(crate) use json_object::{FIELDS_MAX, JsonObject, json_text};
 pub(crate) use json_scanner::JsonScanner;
 pub(crate) use openai::rerank_prefix;
 pub use price_terms::PriceTerms;

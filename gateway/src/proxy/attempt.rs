@@ -38,7 +38,7 @@ use crate::clock;
 use crate::config::live::LiveConfig;
 use crate::otlp::TRACEPARENT;
 use crate::protocol::translation::{self, ResponseTranslation};
-use crate::protocol::{self, Endpoint, PriceTerms};
+use crate::protocol::{self, Endpoint, PriceTerms, json_size};
 use crate::upstream::{ActiveRequest, AnswerBody, SendError, SendProgress, Upstream};
 
 /// The parts of a request that all its attempts share.
@@ -306,6 +306,9 @@ impl ProviderRequest {
         let is_refused =
             matches!(failure, AttemptError::ErrorResponse(it) if it.is_about_reasoning());
         if !is_refused || ctx.account.as_ref().is_some_and(|it| it.is_client_gone) {
+            return Ok(false);
+        }
+        if json_size::has_more_values(&self.body, ctx.live.bounds.max_json_values) {
             return Ok(false);
         }
         let Some(body) = translation::without_signed_reasoning(self.endpoint, &self.body) else {

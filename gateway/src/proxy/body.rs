@@ -19,14 +19,15 @@ use super::error_reply::{ErrorReason, ErrorReply};
 use super::held_bytes::{self, HeldBytes};
 use crate::clock;
 use crate::config::live::RequestBounds;
-use crate::protocol::{Endpoint, json_view};
+use crate::protocol::{Endpoint, json_size};
 
 /// How long an upload may take before its minimum rate is enforced.
 const RATE_GRACE: Duration = Duration::from_secs(10);
 
-/// Bodies that are decoded at the same time: one per core. A decoder's window is not counted as held.
-static DECODERS: LazyLock<Semaphore> =
-    LazyLock::new(|| Semaphore::new(available_parallelism().map_or(1, usize::from)));
+/// Bodies that are decoded at the same time: one per core, because a decoder's window is not counted
+/// as held. Brotli can be far slower than the other codings, and must not hold them up.
+static DECODERS: LazyLock<Semaphore> = LazyLock::new(one_per_core);
+static BROTLI_DECODERS: LazyLock<Semaphore> = LazyLock::new(one_per_core);
 
 /// How long the rest of a body is discarded after an early response. Closing at
 /// once would reset the connection, and the client could lose the response.
@@ -75,7 +76,7 @@ pub(super) async fn read(
 /// Refuses a body with more values than may be parsed.
 pub(super) fn check_values(body: &[u8], bounds: &RequestBounds) -> Result<(), ErrorReply> {
     let limit = bounds.max_json_values;
-    if !json_view::has_more_values(body, limit) {
+    if !json_size::has_more_values(body, limit) {
         return Ok(());
     }
     let message = format!("the body has more than {limit} JSON values (server.max_json_values)");
@@ -177,8 +178,12 @@ async fn decode(
         return Ok(raw);
     }
     let mut held = HeldBytes::new(&ctx.services);
+    let decoders = match coding {
+        Coding::Brotli => &BROTLI_DECODERS,
+        _ => &DECODERS,
+    };
     // Boxed: most requests are not compressed.
-    let permit = Box::pin(DECODERS.acquire()).await;
+    let permit = Box::pin(decoders.acquire()).await;
     // Off the proxy thread at any size: a few bytes can decode to `max_body`.
     let decoding = tokio::task::spawn_blocking(move || {
         let _permit = permit;
@@ -196,7 +201,11 @@ async fn decode(
     })
 }
 
-fn too_large(limit: u64) -> ErrorReply {
+fn one_per_core() -> Semaphore {
+    Semaphore::new(available_parallelism().map_or(1, usize::from))
+}
+
+pub(super) fn too_large(limit: u64) -> ErrorReply {
     // The unread rest stays on the connection, so it cannot be reused.
     ErrorReply::new(
         ErrorReason::BodyTooLarge,

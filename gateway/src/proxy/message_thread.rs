@@ -22,7 +22,8 @@ pub(super) fn is_continued(endpoint: Endpoint, body: &[u8]) -> bool {
         return false;
     }
     let text = std::str::from_utf8(body).unwrap_or_default();
-    JsonObject::parse(text).is_ok_and(|request| anthropic::continues_thread(&request))
+    // The provider may accept what Tyr cannot parse, such as a field that is given twice.
+    JsonObject::parse(text).map_or(true, |request| anthropic::continues_thread(&request))
 }
 
 /// Refuses to continue a thread if the longest prompt that a model takes may not fit a strict limit.
@@ -53,4 +54,18 @@ pub(super) fn check_room(
 pub(super) fn refusal(when: &str) -> ErrorReply {
     let text = format!("a thread cannot be continued {when}: send all messages");
     ErrorReply::new(ErrorReason::InvalidRequest, text).param(Some(anthropic::THREAD))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_repeated_field_does_not_hide_a_thread() {
+        let continues = |body: &str| is_continued(Endpoint::Messages, body.as_bytes());
+        assert!(!continues(r#"{"system":"previous_message_id"}"#));
+        assert!(continues(
+            r#"{"x":1,"x":1,"thread":{"previous_message_id":"m"}}"#
+        ));
+    }
 }

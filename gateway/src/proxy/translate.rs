@@ -13,6 +13,7 @@ use super::attempt::OutgoingRequest;
 use super::context::RequestContext;
 use super::rewrite;
 use crate::config::live::RequestBounds;
+use crate::protocol::conversation::limits::{self, BodyLimits};
 use crate::protocol::conversation::{
     Caller, Content, MediaKind, Notes, OutputFormat, Request, Target, TranslationError, call_ids,
     replace_tool_names,
@@ -20,7 +21,7 @@ use crate::protocol::conversation::{
 use crate::protocol::openai::chat::{self, needs_max_tokens, with_known_bound};
 use crate::protocol::openai::realtime;
 use crate::protocol::translation::{self, ResponseTranslation};
-use crate::protocol::{Endpoint, gemini, json_view};
+use crate::protocol::{Endpoint, gemini};
 use crate::upstream::{ResponsesApi, Upstream};
 
 /// A request as one provider gets it.
@@ -40,7 +41,7 @@ pub(super) struct ProviderRequest {
 /// The caller's request, read once for all providers that it is translated for.
 #[derive(Debug)]
 pub(super) struct ParsedRequest {
-    max_values: usize,
+    limits: BodyLimits,
     read: OnceLock<Result<(Request, Notes), TranslationError>>,
 }
 
@@ -48,7 +49,10 @@ impl ParsedRequest {
     /// Reads nothing yet.
     pub(super) fn new(bounds: &RequestBounds) -> Self {
         ParsedRequest {
-            max_values: bounds.max_json_values,
+            limits: BodyLimits {
+                values: bounds.max_json_values,
+                depth: bounds.max_json_depth,
+            },
             read: OnceLock::new(),
         }
     }
@@ -232,7 +236,7 @@ impl OutgoingRequest<'_> {
             return Ok(body);
         }
         let provider = rules_name(upstream, base);
-        let adapted = chat::with_accepted_history(provider, base, &body, self.parsed.max_values);
+        let adapted = chat::with_accepted_history(provider, base, &body, self.parsed.limits.values);
         let body = adapted.map_or(body, Bytes::from);
         // A prompt or a limit adds a bound before the provider is known.
         let renames = ctx.prompt.is_some() || needs_max_tokens(provider, base, clamp.is_some());
@@ -244,13 +248,7 @@ impl OutgoingRequest<'_> {
 
     fn parsed(&self) -> Result<&(Request, Notes), TranslationError> {
         let parsed = self.parsed.read.get_or_init(|| {
-            let limit = self.parsed.max_values;
-            if json_view::has_more_values(self.body, limit) {
-                let reason = format!(
-                    "it has more than {limit} JSON values, which Tyr does not translate (server.max_json_values)"
-                );
-                return Err(TranslationError::unsupported("body", reason));
-            }
+            limits::check_body(self.body, &self.parsed.limits)?;
             let mut notes = Notes::default();
             let mut request = translation::read_request(self.endpoint, self.body, &mut notes)?;
             request.stream = self.facts.stream;

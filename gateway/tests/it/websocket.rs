@@ -130,6 +130,35 @@ fn messages_that_end_the_connection() {
 }
 
 #[test]
+fn a_flood_of_pings_ends_the_connection() {
+    let (_mock, node) = node();
+    let mut client = Client::open(&node);
+    for _ in 0..=10_000 {
+        client.0.write(Message::Ping("".into())).expect("written");
+    }
+    client.0.flush().expect("sent");
+    assert_eq!(client.event(), Err(Some(1008)));
+}
+
+#[test]
+fn the_buffer_of_an_idle_connection_counts_as_held() {
+    let mock = Mock::start();
+    let conf = Conf::for_upstream(mock.address).server("max_body: 4MiB");
+    let node = Node::start(&conf.server("max_held_bodies: 8MiB"));
+    let large = json!({"type": "unknown", "padding": "x".repeat(3 << 20)}).to_string();
+    let answered = || {
+        let mut client = Client::open(&node);
+        client.0.send(Message::text(&*large)).ok()?;
+        client.event().ok().map(|_| client)
+    };
+    // Each keeps 2 MiB.
+    let idle = [(); 3].map(|()| answered().expect("there is room"));
+    assert!(answered().is_none());
+    drop(idle);
+    eventually("there is room again", answered);
+}
+
+#[test]
 fn a_client_that_leaves_ends_its_response() {
     let (_mock, node) = node();
     let mut client = Client::open(&node);

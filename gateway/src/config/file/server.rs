@@ -90,8 +90,7 @@ pub struct Server {
     /// Maximum nesting depth of a JSON body.
     #[schemars(range(min = 1, max = 10_000))]
     pub max_json_depth: u32,
-    /// Maximum number of values in a JSON body that is translated, gets MCP tools, or is
-    /// sent to `/mcp`.
+    /// Maximum number of values in a JSON body that is translated or gets MCP tools.
     #[schemars(range(min = 1, max = 100_000_000))]
     pub max_json_values: u32,
     /// A client that reads nothing for this long is disconnected.

@@ -12,8 +12,9 @@ pub(crate) const REQUESTS_MAX: usize = 100_000;
 /// The body of `POST /v1/messages/batches`.
 #[derive(Deserialize)]
 pub(crate) struct BatchBody<'a> {
+    /// A list of [`BatchRequest`].
     #[serde(borrow)]
-    pub(crate) requests: Vec<BatchRequest<'a>>,
+    pub(crate) requests: &'a RawValue,
 }
 
 /// One of its requests.

@@ -27,14 +27,14 @@ impl TranslationError {
     pub(crate) fn invalid(field: impl Into<String>, reason: impl Into<String>) -> Self {
         TranslationError::Invalid {
             field: field.into(),
-            reason: reason.into(),
+            reason: shortened(reason.into()),
         }
     }
 
     pub(crate) fn unsupported(field: impl Into<String>, reason: impl Into<String>) -> Self {
         TranslationError::Unsupported {
             field: field.into(),
-            reason: reason.into(),
+            reason: shortened(reason.into()),
         }
     }
 
@@ -46,6 +46,17 @@ impl TranslationError {
         }
     }
 }
+
+/// Reasons may quote the request.
+fn shortened(mut reason: String) -> String {
+    if reason.len() > REASON_MAX {
+        reason = format!("{}…", &reason[..reason.floor_char_boundary(REASON_MAX)]);
+    }
+    reason
+}
+
+/// The longest reason of an error, in bytes.
+const REASON_MAX: usize = 512;
 
 /// Most fields that are listed.
 const IGNORED_MAX: usize = 32;

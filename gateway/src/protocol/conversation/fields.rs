@@ -8,6 +8,10 @@ use serde_json::value::RawValue;
 
 use super::{Notes, TranslationError};
 
+/// The longest string that an error quotes, and what stands for a longer one.
+const QUOTED_MAX: usize = 4_096;
+const ELIDED: &str = "\"…\"";
+
 /// The fields of an object that were not read yet.
 #[derive(Debug)]
 pub(crate) struct Fields<'a> {
@@ -66,9 +70,10 @@ impl<'a> Fields<'a> {
 
     /// Reads the object at `path`.
     pub(crate) fn new(path: String, value: &'a RawValue) -> Result<Self, TranslationError> {
-        match serde_json::from_str::<Entries<'a>>(value.get()) {
-            Ok(Entries(left)) => Ok(Fields { path, left }),
-            Err(_) => Err(TranslationError::invalid(path, "expected an object")),
+        let object = Some(value.get()).filter(|text| text.starts_with('{'));
+        match object.and_then(|text| serde_json::from_str::<Entries<'a>>(text).ok()) {
+            Some(Entries(left)) => Ok(Fields { path, left }),
+            None => Err(TranslationError::invalid(path, "expected an object")),
         }
     }
 
@@ -95,7 +100,15 @@ impl<'a> Fields<'a> {
         let Some(value) = self.raw(name) else {
             return Ok(None);
         };
-        match serde_json::from_str(value.get()) {
+        let mut text = value.get();
+        // The error would quote all of a string that stands for another type.
+        if text.len() > QUOTED_MAX
+            && text.starts_with('"')
+            && serde_json::from_str::<T>(ELIDED).is_err()
+        {
+            text = ELIDED;
+        }
+        match serde_json::from_str(text) {
             Ok(value) => Ok(Some(value)),
             Err(error) => {
                 // The position within the value would mislead.

@@ -1,9 +1,10 @@
 //! The methods of Google's models, and the places in which their requests name the model.
 
-use serde_json::value::RawValue;
-
 use crate::protocol::conversation::TranslationError;
-use crate::protocol::{Endpoint, JsonObject, json_text, percent_encoded};
+use crate::protocol::{Endpoint, JsonObject, json_text, json_view as view, percent_encoded};
+
+/// Most texts that are embedded at once. Google takes far fewer.
+const REQUESTS_MAX: usize = 10_000;
 
 /// Each method with its endpoint, and true if it streams.
 const METHODS: [(&str, (Endpoint, bool)); 5] = [
@@ -50,11 +51,17 @@ pub(crate) fn with_model(body: &[u8], model: &str) -> Result<Option<String>, Tra
         }
     }
     if let Some(requests) = object.value("requests") {
-        let requests: Vec<&RawValue> = serde_json::from_str(requests)
-            .map_err(|_| TranslationError::invalid("requests", "expected an array"))?;
-        let mut renamed = Vec::with_capacity(requests.len());
-        for request in requests {
-            renamed.push(renamer.rename("requests", request.get())?.to_string());
+        if !requests.starts_with('[') {
+            return Err(TranslationError::invalid("requests", "expected an array"));
+        }
+        let mut renamed = Vec::new();
+        for request in view::items(requests.as_bytes()) {
+            if renamed.len() == REQUESTS_MAX {
+                let reason = format!("it has more than {REQUESTS_MAX} items");
+                return Err(TranslationError::invalid("requests", reason));
+            }
+            let request = String::from_utf8_lossy(request);
+            renamed.push(renamer.rename("requests", &request)?.to_string());
         }
         object.set("requests", format!("[{}]", renamed.join(",")));
     }

@@ -61,11 +61,7 @@ fn read_tools(tools: Vec<Object<'_>>, notes: &mut Notes) -> Result<Vec<Tool>, Tr
     let mut schema_bytes = 0;
     for mut tool in tools {
         for function in tool.objects("functionDeclarations")? {
-            let function = read_function(function, notes)?;
-            // Before the next one is converted.
-            schema_bytes += limits::schema_bytes(&function);
-            limits::check_schemas("tools", schema_bytes)?;
-            functions.push(function);
+            functions.push(read_function(function, &mut schema_bytes, notes)?);
         }
         if !tool.is_empty() {
             hosted.push(tool);
@@ -81,9 +77,16 @@ fn read_tools(tools: Vec<Object<'_>>, notes: &mut Notes) -> Result<Vec<Tool>, Tr
     Ok(functions)
 }
 
-fn read_function(mut function: Object<'_>, notes: &mut Notes) -> Result<Tool, TranslationError> {
+/// `schema_bytes` counts what has been converted.
+fn read_function(
+    mut function: Object<'_>,
+    schema_bytes: &mut usize,
+    notes: &mut Notes,
+) -> Result<Tool, TranslationError> {
     let schema = function.raw("parametersJsonSchema").map(ToOwned::to_owned);
-    let parameters = function.raw("parameters");
+    let parameters = function.raw("parameters").filter(|_| schema.is_none());
+    *schema_bytes += parameters.map_or(0, limits::schema_bytes);
+    limits::check_schemas("tools", *schema_bytes)?;
     let tool = Tool {
         name: function.require("name")?,
         description: function.text("description")?,
@@ -189,7 +192,9 @@ fn read_format(
     for field in ["responseJsonSchema", "_responseJsonSchema"] {
         schema = schema.or(config.raw(field).map(ToOwned::to_owned));
     }
-    schema = schema.or(config.raw("responseSchema").map(json_schema));
+    let converted = config.raw("responseSchema");
+    limits::check_schemas("responseSchema", converted.map_or(0, limits::schema_bytes))?;
+    schema = schema.or(converted.map(json_schema));
     // The newer form of the same.
     if let Some(mut format) = config.object("responseFormat")? {
         if let Some(mut text) = format.object("text")? {

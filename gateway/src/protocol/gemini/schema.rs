@@ -7,17 +7,13 @@ use std::collections::HashMap;
 
 use serde_json::value::RawValue;
 
-use crate::protocol::conversation::limits::SCHEMA_BYTES_MAX;
 use crate::protocol::json_view as view;
 
 /// The deepest schema that is converted. What is below stays as it is.
 const DEPTH_MAX: usize = 64;
 
-/// Returns the same schema as JSON Schema. One that is too long to be translated stays as it is.
+/// Returns the same schema as JSON Schema.
 pub(super) fn json_schema(schema: &RawValue) -> Box<RawValue> {
-    if schema.get().len() > SCHEMA_BYTES_MAX {
-        return schema.to_owned();
-    }
     let mut out = Vec::with_capacity(schema.get().len());
     write_schema(schema.get().as_bytes(), 0, &mut out);
     let text = String::from_utf8(out).ok();

@@ -132,9 +132,16 @@ fn with_items(
 ) -> Option<String> {
     let mut object = JsonObject::parse(std::str::from_utf8(object).ok()?).ok()?;
     let items = view::items(object.value(list)?.as_bytes());
-    let items: Vec<String> = items.filter_map(replace).collect();
-    object.set(list, format!("[{}]", items.join(",")));
-    (!items.is_empty()).then(|| object.to_string())
+    let mut written = String::new();
+    for item in items.filter_map(replace) {
+        written.push(if written.is_empty() { '[' } else { ',' });
+        written.push_str(&item);
+    }
+    if written.is_empty() {
+        return None;
+    }
+    object.set(list, written + "]");
+    Some(object.to_string())
 }
 
 fn unless_marked(item: &[u8], field: &[u8]) -> Option<String> {

@@ -24,6 +24,7 @@ use crate::proxy::named_models::has_own_limit;
 use crate::proxy::objects::{self, ObjectAccount};
 use crate::proxy::pipeline::invalid_body;
 use crate::proxy::request_error::RequestError;
+use crate::proxy::rewrite::RequestBodyError;
 use crate::proxy::rewrite::batch::BatchRequests;
 use crate::proxy::route::{ObjectKind, ObjectRequest};
 
@@ -140,6 +141,10 @@ async fn from_file(
     body: Bytes,
 ) -> Result<PlannedBatch, ErrorReply> {
     let field = Some("input_file_id");
+    // The parser would quote all of a string.
+    if body.trim_ascii_start().starts_with(b"\"") {
+        return Err(invalid_body(RequestBodyError::NotAnObject));
+    }
     let read: BatchBody = serde_json::from_slice(&body).map_err(|error| {
         let message = format!("the request body is not valid: {error}");
         ErrorReply::new(ErrorReason::InvalidRequest, message)

@@ -9,6 +9,7 @@ mod call_error;
 mod changes;
 mod gateway_server;
 mod key_tools;
+mod message_size;
 mod names;
 mod page;
 mod server_call;
@@ -35,7 +36,6 @@ use super::answer::{self, ResponseRecipient};
 use super::auth::CallerIdentity;
 use super::body;
 use super::context::RequestContext;
-use super::error_reply::{ErrorReason, ErrorReply};
 use super::relay::cut_off;
 use super::request_error::{RequestError, client_disconnected};
 use crate::clock;
@@ -46,11 +46,6 @@ use crate::telemetry::FinishedRequest;
 const LISTEN: &str = "subscriptions/listen";
 /// The request that `server_call` reports.
 const CALL: &str = "tools/call";
-
-/// Most bytes of a request that stays open.
-const LISTEN_MAX: usize = 16 * 1024;
-/// About what `rmcp` needs for one small value of a message.
-const BYTES_PER_VALUE: usize = 512;
 
 /// The method of a message.
 #[derive(Deserialize)]
@@ -72,13 +67,18 @@ pub(super) async fn serve(
     let body = body::read(session, ctx).await?;
     let body = match to_unicode(&body) {
         Cow::Borrowed(_) => body,
-        Cow::Owned(repaired) => repaired.into(),
+        Cow::Owned(repaired) => {
+            ctx.hold_bytes(repaired.len().saturating_sub(body.len()))?;
+            repaired.into()
+        }
     };
+    let values = message_size::check(&body, &ctx.live.bounds)?;
     let message = serde_json::from_slice::<Message<'_>>(&body);
     // What is not valid is answered like any other message.
     let method = message.map_or_else(|_| String::new(), |it| it.method.into_owned());
-    hold_parsed(ctx, &body, &method)?;
+    ctx.hold_bytes(message_size::parsed_bytes(&body, values, &ctx.live.bounds))?;
     if method == LISTEN {
+        message_size::check_listen(&body, values)?;
         ctx.stop_counting();
     }
     let body = match method == CALL {
@@ -107,20 +107,6 @@ pub(super) async fn serve(
         log(ctx, &caller, &method, status);
     }
     Ok(())
-}
-
-/// Counts the memory that a message needs once it is parsed, or refuses it.
-fn hold_parsed(ctx: &mut RequestContext, body: &[u8], method: &str) -> Result<(), ErrorReply> {
-    if method == LISTEN && body.len() > LISTEN_MAX {
-        let message = format!("a request for {LISTEN} may have at most {LISTEN_MAX} bytes");
-        return Err(ErrorReply::new(ErrorReason::BodyTooLarge, message));
-    }
-    let bounds = &ctx.live.bounds;
-    body::check_values(body, bounds)?;
-    // A message within the limits must fit on an idle node.
-    let most = usize::try_from(bounds.max_held_bodies / 4).unwrap_or(usize::MAX);
-    let parsed = json_view::value_count(body).saturating_mul(BYTES_PER_VALUE);
-    ctx.hold_bytes(parsed.min(most.saturating_sub(body.len())))
 }
 
 /// Clients in Go and Python write `"arguments": null` for a tool without any, which `rmcp` refuses.

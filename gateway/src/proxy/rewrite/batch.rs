@@ -4,14 +4,16 @@
 //! its model is named and what it will need, so a batch takes far less memory than its body.
 
 use std::borrow::Cow;
+use std::collections::HashSet;
 use std::ops::Range;
 
 use bytes::Bytes;
+use serde::Deserialize;
 
 use super::form::{Separator, of_field};
 use super::letter_case::miscased_in;
 use super::{Edit, ModelText, RequestBodyError, RequestFacts, fields, read_facts, stored, units};
-use crate::protocol::{Endpoint, anthropic, openai};
+use crate::protocol::{Endpoint, anthropic, json_view, openai};
 use crate::proxy::demand::RequestProfile;
 
 /// Most combinations of a model and parameters in one batch.
@@ -29,6 +31,7 @@ pub(crate) struct BatchRequests {
     mark: Range<usize>,
     /// The files that the requests refer to.
     pub(crate) files: Vec<Box<str>>,
+    known_files: HashSet<Box<str>>,
 }
 
 /// Requests that differ in nothing but the lengths of prompt and output.
@@ -126,17 +129,23 @@ impl BatchRequests {
 
     /// Reads the body of Anthropic's `POST /v1/messages/batches`.
     pub(crate) fn from_messages(body: &[u8], max_depth: usize) -> Result<Self, RequestBodyError> {
-        let text = std::str::from_utf8(body).map_err(|_| RequestBodyError::NotUtf8)?;
-        if !fields::is_object(text) {
-            return Err(RequestBodyError::NotAnObject);
+        let parsed: anthropic::batch::BatchBody<'_> = read_object(body, &["requests"])?;
+        let list = parsed.requests.get().as_bytes();
+        if !list.starts_with(b"[") {
+            let (field, expected) = ("requests", "an array");
+            return Err(RequestBodyError::WrongType { field, expected });
         }
-        let parsed: anthropic::batch::BatchBody<'_> =
-            serde_json::from_str(text).map_err(|error| super::not_json(&error))?;
-        if parsed.requests.len() > anthropic::batch::REQUESTS_MAX {
+        // Counting is much faster than reading.
+        if json_view::items(list)
+            .nth(anthropic::batch::REQUESTS_MAX)
+            .is_some()
+        {
             return Err(too_many(anthropic::batch::REQUESTS_MAX));
         }
         let mut read = Self::default();
-        for (index, request) in parsed.requests.iter().enumerate() {
+        for (index, item) in json_view::items(list).enumerate() {
+            let request: anthropic::batch::BatchRequest<'_> = read_object(item, &["params"])
+                .map_err(|error| error.within(format!("requests.{index}")))?;
             read.add(body, request.params.get(), Endpoint::Messages, max_depth)
                 .map_err(|error| error.within(format!("requests.{index}.params")))?;
         }
@@ -169,7 +178,7 @@ impl BatchRequests {
             });
         }
         for file in &facts.stored.files {
-            if !self.files.contains(file) {
+            if self.known_files.insert(file.clone()) {
                 self.files.push(file.clone());
             }
         }
@@ -282,20 +291,28 @@ impl BatchItem {
 
 /// The endpoint and the body of a line.
 fn read_line(line: &[u8]) -> Result<(Endpoint, &str), RequestBodyError> {
-    let text = std::str::from_utf8(line).map_err(|_| RequestBodyError::NotUtf8)?;
-    if !fields::is_object(text) {
-        return Err(RequestBodyError::NotAnObject);
-    }
-    let line: openai::batch::BatchLine<'_> =
-        serde_json::from_str(text).map_err(|error| super::not_json(&error))?;
-    if let Some(field) = miscased_in(text, &["url", "body"]) {
-        return Err(RequestBodyError::LetterCase { field });
-    }
+    let line: openai::batch::BatchLine<'_> = read_object(line, &["url", "body"])?;
     let endpoint = openai::batch::endpoint(&line.url).ok_or(RequestBodyError::Unsupported {
         field: "url",
         why: "batches cannot call this endpoint",
     })?;
     Ok((endpoint, line.body.get()))
+}
+
+/// Parses an object that has each of `names` in no other letter case.
+fn read_object<'a, T: Deserialize<'a>>(
+    bytes: &'a [u8],
+    names: &[&'static str],
+) -> Result<T, RequestBodyError> {
+    let text = std::str::from_utf8(bytes).map_err(|_| RequestBodyError::NotUtf8)?;
+    if !fields::is_object(text) {
+        return Err(RequestBodyError::NotAnObject);
+    }
+    let parsed = serde_json::from_str(text).map_err(|error| super::not_json(&error))?;
+    match miscased_in(text, names) {
+        Some(field) => Err(RequestBodyError::LetterCase { field }),
+        None => Ok(parsed),
+    }
 }
 
 fn too_many(limit: usize) -> RequestBodyError {

@@ -34,6 +34,12 @@ pub enum RequestBodyError {
         /// The deepest nesting accepted.
         limit: usize,
     },
+    /// The top-level object has too many fields.
+    #[error("the request body has more than {limit} top-level fields")]
+    TooManyFields {
+        /// The most that are accepted.
+        limit: usize,
+    },
     /// Not one complete JSON document.
     #[error("the request body is not valid JSON: {message}")]
     NotJson {

@@ -5,12 +5,14 @@ use std::borrow::Cow;
 use bytes::Bytes;
 use policy::Dialect;
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::value::RawValue;
 
 use super::{
     ModelText, OutputLimits, OutputModality, RequestBodyError, RequestFacts, UsageSplice, not_json,
     parse_known, prompt_size, read_facts, units, upstream_body,
 };
-use crate::protocol::{Endpoint, JsonObject, PriceTerms};
+use crate::protocol::{Endpoint, JsonObject, PriceTerms, json_view};
 
 /// What the path of a request says about it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,23 +45,38 @@ pub(crate) fn with_model(
 }
 
 /// The part of a `generateContent` request that the gateway reads. Google's API takes both spellings
-/// of each name.
+/// of each name. Values stay text: parsed or quoted in an error, they can take many times their size.
 #[derive(Default, Deserialize)]
-struct GenerateContent {
-    #[serde(default, alias = "generation_config", rename = "generationConfig")]
-    config: Option<GenerationConfig>,
-    #[serde(default, alias = "service_tier", rename = "serviceTier")]
-    tier: Option<serde_json::Value>,
+struct GenerateContent<'a> {
+    #[serde(
+        borrow,
+        default,
+        alias = "generation_config",
+        rename = "generationConfig"
+    )]
+    config: Option<&'a RawValue>,
+    #[serde(borrow, default, alias = "service_tier", rename = "serviceTier")]
+    tier: Option<&'a RawValue>,
 }
 
 #[derive(Default, Deserialize)]
-struct GenerationConfig {
-    #[serde(default, alias = "max_output_tokens", rename = "maxOutputTokens")]
-    max_output_tokens: Option<i64>,
-    #[serde(default, alias = "candidate_count", rename = "candidateCount")]
-    candidates: Option<u64>,
-    #[serde(default, alias = "response_modalities", rename = "responseModalities")]
-    modalities: Option<Vec<String>>,
+struct GenerationConfig<'a> {
+    #[serde(
+        borrow,
+        default,
+        alias = "max_output_tokens",
+        rename = "maxOutputTokens"
+    )]
+    max_output_tokens: Option<&'a RawValue>,
+    #[serde(borrow, default, alias = "candidate_count", rename = "candidateCount")]
+    candidates: Option<&'a RawValue>,
+    #[serde(
+        borrow,
+        default,
+        alias = "response_modalities",
+        rename = "responseModalities"
+    )]
+    modalities: Option<&'a RawValue>,
 }
 
 /// Checks the body of a request in Google's protocol and reads what the gateway needs from it.
@@ -71,21 +88,37 @@ pub(crate) fn generate_content_facts<'a>(
     let text = std::str::from_utf8(body).map_err(|_| RequestBodyError::NotUtf8)?;
     let size = prompt_size::measure(body, max_depth)?;
     parse_known(text)?;
-    let read: GenerateContent = serde_json::from_str(text).map_err(|error| not_json(&error))?;
-    let config = read.config.unwrap_or_default();
-    let kinds = config.modalities.unwrap_or_default();
-    let asks_for = |kind: &str| kinds.iter().any(|it| it.eq_ignore_ascii_case(kind));
+    let read: GenerateContent<'_> = serde_json::from_str(text).map_err(|error| not_json(&error))?;
+    let config = match read.config.map(RawValue::get) {
+        Some(config) if config.starts_with('{') => {
+            serde_json::from_str(config).map_err(|error| not_json(&error))?
+        }
+        Some(_) => return Err(wrong_type("generationConfig", "an object")),
+        None => GenerationConfig::default(),
+    };
+    let kinds: Option<Vec<String>> =
+        short("responseModalities", "a list of names", config.modalities)?;
+    let asks_for = |kind: &str| {
+        kinds
+            .iter()
+            .flatten()
+            .any(|it| it.eq_ignore_ascii_case(kind))
+    };
+    let most: Option<i64> = short("maxOutputTokens", "an integer", config.max_output_tokens)?;
     let mut terms = PriceTerms::default();
-    if let Some(tier) = read.tier.as_ref().and_then(|tier| tier.as_str()) {
+    if let Some(tier) = read
+        .tier
+        .and_then(|tier| json_view::owned_text(tier.get().as_bytes()))
+    {
         terms.read_tier(&tier.to_ascii_lowercase(), Dialect::Gemini);
     }
     Ok(RequestFacts {
         model: Cow::Borrowed(&path.name),
         stream: path.stream,
-        max_output_tokens: config
-            .max_output_tokens
-            .and_then(|it| u64::try_from(it).ok()),
-        choices_n: config.candidates.unwrap_or(1).max(1),
+        max_output_tokens: most.and_then(|it| u64::try_from(it).ok()),
+        choices_n: short("candidateCount", "an integer", config.candidates)?
+            .unwrap_or(1)
+            .max(1),
         include_usage: true,
         prompt_bytes: size.prompt_bytes,
         has_media: size.has_media,
@@ -104,6 +137,21 @@ pub(crate) fn generate_content_facts<'a>(
         usage_splice: UsageSplice::Nothing,
         bounds: OutputLimits::default(),
     })
+}
+
+/// Parses a value that has no reason to be long.
+fn short<T: DeserializeOwned>(
+    field: &'static str,
+    expected: &'static str,
+    value: Option<&RawValue>,
+) -> Result<Option<T>, RequestBodyError> {
+    let parse = |text: &str| (text.len() <= 1_024).then(|| serde_json::from_str(text).ok())?;
+    let parsed = value.map(|value| parse(value.get()).ok_or(wrong_type(field, expected)));
+    parsed.transpose()
+}
+
+fn wrong_type(field: &'static str, expected: &'static str) -> RequestBodyError {
+    RequestBodyError::WrongType { field, expected }
 }
 
 #[cfg(test)]

@@ -16,6 +16,7 @@ use super::letter_case::miscased_field;
 use super::media;
 use super::text;
 use super::{INLINE_MEDIA_BYTES, RequestBodyError};
+use crate::protocol::FIELDS_MAX;
 
 /// The size of a prompt.
 pub(super) struct PromptSize {
@@ -105,6 +106,7 @@ pub(super) fn measure(body: &[u8], max_depth: usize) -> Result<PromptSize, Reque
         body,
         at: 0,
         depth: 0,
+        fields: 0,
         last: 0..0,
         last_escaped: false,
         names: FieldNames::default(),
@@ -144,6 +146,8 @@ struct PromptScanner<'a> {
     body: &'a [u8],
     at: usize,
     depth: usize,
+    /// The top-level names so far.
+    fields: usize,
     /// The content of the last string; behind a colon it is a name.
     last: Range<usize>,
     /// It has escapes.
@@ -187,11 +191,8 @@ impl PromptScanner<'_> {
         let start = self.at;
         let read = text::content(self.body, start);
         self.at = read.end + 1;
-        if self.depth == 1
-            && !self.named
-            && let Some(field) = self.body.get(start - 1..self.at).and_then(miscased_field)
-        {
-            return Err(RequestBodyError::LetterCase { field });
+        if self.depth == 1 && !self.named {
+            self.top_level_name(start - 1..self.at)?;
         }
         self.bytes += read.bytes;
         self.padding += read.padding;
@@ -209,6 +210,18 @@ impl PromptScanner<'_> {
         self.last_escaped = read.escaped;
         self.named = false;
         Ok(())
+    }
+
+    fn top_level_name(&mut self, quoted: Range<usize>) -> Result<(), RequestBodyError> {
+        // The fields of a longer object could not be read or changed later.
+        self.fields += 1;
+        if self.fields > FIELDS_MAX {
+            return Err(RequestBodyError::TooManyFields { limit: FIELDS_MAX });
+        }
+        match self.body.get(quoted).and_then(miscased_field) {
+            Some(field) => Err(RequestBodyError::LetterCase { field }),
+            None => Ok(()),
+        }
     }
 
     /// The last string was a name.

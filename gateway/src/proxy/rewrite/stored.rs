@@ -46,10 +46,24 @@ impl StoredState {
 }
 
 #[derive(Deserialize)]
-#[serde(untagged)]
-enum Reference {
-    Id(Box<str>),
-    Object { id: Box<str> },
+struct Reference {
+    id: Box<str>,
+}
+
+/// Reads an id, or an object with one. One that Tyr cannot read is refused: the provider might find
+/// an object of another virtual key in it.
+fn id(field: &'static str, value: Option<&RawValue>) -> Result<Option<Box<str>>, RequestBodyError> {
+    let read = match value.map(RawValue::get) {
+        Some(text) if text.starts_with('{') => {
+            serde_json::from_str(text).map(|it: Reference| it.id)
+        }
+        Some(text) if text.starts_with('"') => serde_json::from_str(text),
+        // The provider refuses other types.
+        _ => return Ok(None),
+    };
+    let expected = "an id, or an object with one";
+    read.map(Some)
+        .map_err(|_| RequestBodyError::WrongType { field, expected })
 }
 
 /// Reads what a request says about stored objects.
@@ -86,16 +100,12 @@ pub(super) fn read(
             why,
         });
     }
-    // The provider refuses other types.
-    let id = |value: Option<&RawValue>| match serde_json::from_str(value?.get()).ok()? {
-        Reference::Id(id) | Reference::Object { id } => Some(id),
-    };
     let has_response = endpoint == Endpoint::Responses;
     let is_background = fields::flag("background", known.background)?.unwrap_or(false);
     let is_kept = fields::flag("store", known.store)?.unwrap_or(true);
     Ok(StoredState {
-        previous_response: id(known.previous_response_id),
-        conversation: id(known.conversation),
+        previous_response: id("previous_response_id", known.previous_response_id)?,
+        conversation: id("conversation", known.conversation)?,
         files,
         is_kept: has_response && (is_kept || is_background),
         is_background: has_response && is_background,

@@ -12,14 +12,24 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use crate::proxy::context::Services;
 
+/// Most pings of a connection: almost three a second for its whole life. Their answers wait in memory
+/// if the peer does not read.
+const PINGS_MAX: u64 = 10_000;
+
+/// The part of a connection's buffer for reads that is not counted between messages.
+const FREE_BUFFER: u64 = 1024 * 1024;
+
 /// The bytes of one connection.
 #[derive(Debug)]
 pub(super) struct Traffic {
     services: Arc<Services>,
     /// Read since the last whole message. They count towards `server.max_held_bodies`.
     unfinished: AtomicU64,
+    /// The buffer for reads keeps the size of the largest message. This much of it counts, too.
+    buffer: AtomicU64,
     /// All that were written.
     written: AtomicU64,
+    pings: AtomicU64,
 }
 
 impl Traffic {
@@ -27,7 +37,9 @@ impl Traffic {
         Arc::new(Traffic {
             services,
             unfinished: AtomicU64::new(0),
+            buffer: AtomicU64::new(0),
             written: AtomicU64::new(0),
+            pings: AtomicU64::new(0),
         })
     }
 
@@ -43,16 +55,31 @@ impl Traffic {
         self.written.load(Ordering::Relaxed)
     }
 
-    /// A message is complete, or there will be none.
+    /// Returns false if the peer has sent too many.
+    pub(super) fn count_ping(&self) -> bool {
+        self.pings.fetch_add(1, Ordering::Relaxed) < PINGS_MAX
+    }
+
+    /// A message is complete.
     pub(super) fn clear_unfinished(&self) {
         let bytes = self.unfinished.swap(0, Ordering::AcqRel);
-        self.services.held_bytes.fetch_sub(bytes, Ordering::AcqRel);
+        let mut still_held = 0;
+        if bytes > FREE_BUFFER {
+            // The next message must fit on an idle node.
+            let most = self.services.live.load().bounds.max_held_bodies / 4;
+            let buffer = most.min(bytes - FREE_BUFFER);
+            still_held = buffer.saturating_sub(self.buffer.fetch_max(buffer, Ordering::AcqRel));
+        }
+        self.services
+            .held_bytes
+            .fetch_sub(bytes - still_held, Ordering::AcqRel);
     }
 }
 
 impl Drop for Traffic {
     fn drop(&mut self) {
-        self.clear_unfinished();
+        let bytes = *self.unfinished.get_mut() + *self.buffer.get_mut();
+        self.services.held_bytes.fetch_sub(bytes, Ordering::AcqRel);
     }
 }
 

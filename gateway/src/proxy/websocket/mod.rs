@@ -64,6 +64,8 @@ const SILENCE_MAX: Duration = Duration::from_secs(90);
 /// Longest wait for the client to close its side, and for its requests to settle.
 const CLOSE_WAIT: Duration = Duration::from_secs(5);
 
+const PING_FLOOD: (CloseCode, &str) = (CloseCode::Policy, "too many pings");
+
 /// Serves a WebSocket to its end.
 pub(super) async fn serve(socket: Socket, services: &Arc<Services>) {
     let bounds = services.live.load().bounds;
@@ -208,6 +210,7 @@ impl Connection {
                         Ok(Message::Binary(_)) => {
                             return Some((CloseCode::Unsupported, "messages must be text"));
                         }
+                        Ok(Message::Ping(_)) if !self.traffic.count_ping() => return Some(PING_FLOOD),
                         Ok(_) => {}
                         Err(error) => return reason_to_close(&error),
                     }
@@ -356,7 +359,9 @@ impl Connection {
         let events = empty_response(&caller, stream_id.as_deref());
         let input = message.into_request(history.as_deref()).input;
         let id = format!("resp_{}", caller.request_id);
-        self.history().keep(stream_id, id, input);
+        // A copy, because the input shares its memory with the rest of the message.
+        self.history()
+            .keep(stream_id, id, Bytes::copy_from_slice(&input));
         for event in events {
             self.send(event).await;
         }

@@ -1,7 +1,5 @@
 //! Reads requests.
 
-use std::collections::BTreeMap;
-
 use serde_json::value::RawValue;
 
 use super::read_content::{ContentReader, cache_lifetime};
@@ -11,6 +9,7 @@ use crate::protocol::conversation::{
     Content, Effort, Fields, Message, Notes, OutputFormat, Reasoning, Request, Role, Tool,
     ToolChoice, TranslationError,
 };
+use crate::protocol::json_view as view;
 
 /// The start of a system block in which Claude Code reports its version to Anthropic. It would
 /// spoil other providers' caches of prompts.
@@ -148,10 +147,7 @@ fn end_user(
     let id: Option<String> = metadata.take("user_id")?;
     metadata.ignore_rest(notes);
     // Claude Code writes an object that also has the session, which changes.
-    let device = |id: &str| {
-        let mut ids: BTreeMap<String, String> = serde_json::from_str(id).ok()?;
-        ids.remove("device_id")
-    };
+    let device = |id: &str| view::field(id.as_bytes(), b"device_id").and_then(view::owned_text);
     let id = id.map(|id| device(&id).unwrap_or(id));
     Ok(id.map(|id| id.chars().take(USER_MAX).collect()))
 }

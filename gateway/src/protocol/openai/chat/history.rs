@@ -6,6 +6,7 @@ use serde_json::json;
 
 use super::provider::Provider;
 use super::reasoning::{ExtraContent, NO_REASONING};
+use crate::protocol::json_size::has_more_values;
 use crate::protocol::{JsonObject, gemini, json_text, json_view as view};
 
 const REASONING: &str = "reasoning_content";
@@ -29,7 +30,7 @@ pub(crate) fn with_accepted_history(
     };
     // A first request need not be parsed.
     memmem::find(body, b"\"assistant\"")?;
-    if view::has_more_values(body, max_values) {
+    if has_more_values(body, max_values) {
         return None;
     }
     let body = std::str::from_utf8(body).ok()?;

@@ -17,6 +17,9 @@ use crate::protocol::json_view as view;
 /// Longest `stream_id` in bytes, as JSON.
 const STREAM_ID_MAX: usize = 256;
 
+/// Longest value of a client that an answer repeats. Answers wait for a client that does not read.
+const ECHO_MAX: usize = 64 * 1024;
+
 /// A message of a client.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum ClientMessage {
@@ -89,7 +92,9 @@ pub(crate) fn read_message(text: Bytes) -> Result<ClientMessage, InvalidMessage>
         stream_id,
         previous_response_id: string(b"previous_response_id"),
         generates: view::field(&text, b"generate") != Some(b"false"),
-        model: string(b"model").unwrap_or_default(),
+        model: string(b"model")
+            .filter(|name| name.len() <= ECHO_MAX)
+            .unwrap_or_default(),
         text,
     };
     Ok(ClientMessage::Create(message))
@@ -172,9 +177,10 @@ fn input_items(input: &[u8]) -> Vec<u8> {
 }
 
 fn steering_refused(message: &[u8]) -> String {
-    // As text: parsed, the input could take a hundred times its size.
-    let field =
-        |name: &[u8]| String::from_utf8_lossy(view::field(message, name).unwrap_or(b"null"));
+    let field = |name: &[u8]| {
+        let value = view::field(message, name).filter(|value| value.len() <= ECHO_MAX);
+        String::from_utf8_lossy(value.unwrap_or(b"null"))
+    };
     let (input, previous) = (field(b"input"), field(b"previous_response_id"));
     let error = json!({
         "type": "invalid_request_error",

@@ -28,7 +28,7 @@ fn schema(bytes: usize) -> Value {
 fn each_limit_is_exact() {
     const MIB: usize = 1024 * 1024;
     type Make = fn(usize) -> (Endpoint, Value);
-    let cases: [(&str, usize, Make); 7] = [
+    let cases: [(&str, usize, Make); 9] = [
         ("tools", 4_096, |count| {
             chat(json!({"tools": (0..count).map(|it| tool(it, &json!({}))).collect::<Value>()}))
         }),
@@ -53,6 +53,13 @@ fn each_limit_is_exact() {
         }),
         ("messages[].tool_calls", 1_024, |count| {
             let calls = vec![json!({"id": "a", "function": {"name": "f"}}); count];
+            chat(json!({"messages": [{"role": "assistant", "tool_calls": calls}]}))
+        }),
+        ("tools", 1_024, |bytes| {
+            chat(json!({"tools": [{"type": "function", "function": {"name": "n".repeat(bytes)}}]}))
+        }),
+        ("messages", 4 * MIB - 1, |bytes| {
+            let calls = json!([{"id": "i".repeat(bytes), "function": {"name": "f"}}]);
             chat(json!({"messages": [{"role": "assistant", "tool_calls": calls}]}))
         }),
         ("tools[0].name", 256, |bytes| {
@@ -90,4 +97,38 @@ fn references_add_one_mebibyte_to_all_tools_of_nova_together() {
     };
     let written = write_request(Endpoint::Converse, &request, nova, &mut Notes::default());
     assert_eq!(written.unwrap().matches("\"title\"").count(), 104);
+}
+
+#[test]
+fn deep_schemas_count_several_times() {
+    let nested = |levels| (0..levels).fold(schema(1 << 20), |inner, _| json!({"items": inner}));
+    assert!(parsed(chat(json!({"tools": [tool(0, &nested(20))]}))).is_ok());
+    assert!(parsed(chat(json!({"tools": [tool(0, &nested(24))]}))).is_err());
+}
+
+#[test]
+fn nesting_is_limited_whatever_the_configuration_allows() {
+    use crate::protocol::conversation::limits::{BodyLimits, check_body};
+    let allowed = BodyLimits {
+        values: 100_000,
+        depth: 10_000,
+    };
+    let nested = |levels| "[".repeat(levels) + &"]".repeat(levels);
+    assert!(check_body(nested(512).as_bytes(), &allowed).is_ok());
+    assert!(check_body(nested(513).as_bytes(), &allowed).is_err());
+    let effort = |effort| parsed(chat(json!({"reasoning_effort": {"effort": effort}})));
+    assert!(effort(json!("low")).is_ok());
+    assert!(effort(json!({"effort": "low"})).is_err());
+}
+
+#[test]
+fn errors_quote_little_of_the_request() {
+    let long = "\u{7f}".repeat(100_000);
+    for fields in [
+        json!({"temperature": long}),
+        json!({"messages": [{"role": long}]}),
+    ] {
+        let error = parsed(chat(fields)).unwrap_err().to_string();
+        assert!(error.len() < 600, "{} bytes", error.len());
+    }
 }

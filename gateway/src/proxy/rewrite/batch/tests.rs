@@ -148,6 +148,12 @@ fn messages_are_read_from_the_body() {
     for (body, reason) in [
         ("{}", "missing field `requests`"),
         ("[[]]", "must be a JSON object"),
+        (r#"{"requests":"x"}"#, "'requests': expected an array"),
+        (r#"{"requests":[[0]]}"#, "requests.0: the request body must"),
+        (
+            r#"{"requests":[{"params":{},"Params":{}}]}"#,
+            "'params' must be written in lower case",
+        ),
         (r#"{"requests":[]}"#, "'requests' is empty"),
         (
             r#"{"requests":[{"params":{"model":"a"}},{"params":{}}]}"#,

@@ -24,8 +24,8 @@ use uuid::Uuid;
 
 use super::super::counted_stream::{CountedStream, Traffic};
 use super::super::{
-    CLOSE_WAIT, LIFE_MAX, PING_EVERY, READ_BUFFER, SILENCE_MAX, discard_rest, is_sent, is_true,
-    reason_to_close,
+    CLOSE_WAIT, LIFE_MAX, PING_EVERY, PING_FLOOD, READ_BUFFER, SILENCE_MAX, discard_rest, is_sent,
+    is_true, reason_to_close,
 };
 use super::responses::Responses;
 use crate::protocol::ClientProtocol;
@@ -207,6 +207,9 @@ where
         };
         let message = match received {
             Ok(Some(Ok(Message::Close(frame)))) => return Stop::Closed(frame),
+            Ok(Some(Ok(Message::Ping(_)))) if !read.count_ping() => {
+                return Stop::Lost(Some(PING_FLOOD));
+            }
             Ok(Some(Ok(message))) => message,
             Ok(Some(Err(error))) => return Stop::Lost(reason_to_close(&error)),
             Ok(None) | Err(_) => return Stop::Lost(None),

@@ -1,6 +1,6 @@
 //! Reads the messages of a request.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 
 use super::{cache, parts};
 use crate::protocol::conversation::{
@@ -86,7 +86,7 @@ impl Conversation {
         for name in ["annotations", "provider_specific_fields"] {
             message.raw(name);
         }
-        let mut thoughts = reasoning::read(message)?;
+        let thoughts = reasoning::read(message)?;
         let mut content = parts::read(message, notes)?;
         if let Some(text) = message.take::<String>("refusal")? {
             content.push(Content::Refusal(text).into());
@@ -101,19 +101,22 @@ impl Conversation {
         }
         limits::check_calls("messages[].tool_calls", calls.len())?;
         // What belongs to a call stands directly before it.
-        let before_call = |thought: &mut reasoning::Thought| {
-            let id = thought.call_id.as_deref();
-            id.is_some_and(|id| calls.iter().any(|(call, _)| call.id == id))
-        };
-        let mut of_calls: Vec<_> = thoughts.extract_if(.., before_call).collect();
-        let thoughts = thoughts.into_iter().map(|it| Content::Reasoning(it.text));
-        let mut parts: Vec<Part> = thoughts.map(Part::from).chain(content).collect();
+        let ids: HashSet<&String> = calls.iter().map(|(call, _)| &call.id).collect();
+        let mut of_calls: HashMap<String, Vec<Part>> = HashMap::new();
+        let mut parts = Vec::new();
+        for thought in thoughts {
+            let list = match thought.call_id.filter(|id| ids.contains(id)) {
+                Some(id) => of_calls.entry(id).or_default(),
+                None => &mut parts,
+            };
+            list.push(Content::Reasoning(thought.text).into());
+        }
+        parts.extend(content);
         if !calls.is_empty() {
             self.open.clear();
         }
         for (mut call, signature) in calls {
-            let own = of_calls.extract_if(.., |it| it.call_id.as_ref() == Some(&call.id));
-            parts.extend(own.map(|it| Content::Reasoning(it.text).into()));
+            parts.extend(of_calls.remove(&call.id).unwrap_or_default());
             if let Some(signature) = signature {
                 sign(&mut parts, signature);
             }

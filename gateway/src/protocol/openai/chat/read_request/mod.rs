@@ -119,13 +119,14 @@ fn reasoning(fields: &mut Fields<'_>) -> Result<Reasoning, TranslationError> {
 
 /// Reads an effort. LiteLLM's clients may send it within an object.
 fn effort(fields: &mut Fields<'_>, name: &str) -> Result<Option<Effort>, TranslationError> {
-    let path = fields.path(name);
-    let Some(value) = fields.raw(name) else {
+    let (mut path, mut value) = (fields.path(name), fields.raw(name));
+    if let Some(object) = value.filter(|value| value.get().starts_with('{')) {
+        let mut object = Fields::new(path, object)?;
+        (path, value) = (object.path("effort"), object.raw("effort"));
+    }
+    let Some(value) = value else {
         return Ok(None);
     };
-    if value.get().starts_with('{') {
-        return effort(&mut Fields::new(path, value)?, "effort");
-    }
     let word: String = serde_json::from_str(value.get())
         .map_err(|_| TranslationError::invalid(&path, "expected a string"))?;
     match Effort::parse(&word) {
