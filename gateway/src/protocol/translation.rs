@@ -217,6 +217,21 @@ pub(crate) struct ResponseTranslation {
 }
 
 impl ResponseTranslation {
+    /// The bytes of the names and ids that it keeps of the request.
+    pub(crate) fn kept_bytes(&self) -> usize {
+        let Caller {
+            custom_tools,
+            tool_names,
+            ..
+        } = &self.caller;
+        let kept = self
+            .past_calls
+            .iter()
+            .chain(custom_tools)
+            .chain(tool_names.values());
+        kept.map(String::len).sum()
+    }
+
     /// Translates a complete response. `None`: the provider's is not valid.
     pub(crate) fn document(&self, body: &[u8]) -> Option<String> {
         let response = self.read(body)?;

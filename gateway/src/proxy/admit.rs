@@ -130,7 +130,7 @@ async fn decide(
         candidates: Vec::new(),
         clamp: Clamp::default(),
     };
-    if message_thread::is_continued(request.endpoint, request.body) {
+    if facts.stored.continues_thread {
         let now = ctx.services.clock.now();
         message_thread::check_room(
             &live.policy,
@@ -301,34 +301,18 @@ impl Admission<'_> {
             &self.profile,
             self.choices.iter().map(|choice| choice.model),
         );
-        let is_named = !self.named.is_empty() || self.named_terms.searches > 0;
         for candidate in &mut candidates {
-            if is_named || named_models::is_router(self.live.policy.model(candidate.model)) {
-                self.add_named(candidate);
-            }
+            let model = self.live.policy.model(candidate.model);
+            let named = (self.named, self.named_terms);
+            named_models::add_demand(
+                self.live,
+                model,
+                named,
+                &self.profile,
+                &mut candidate.demand,
+            );
         }
         candidates
-    }
-
-    /// Adds one response of each additional model, and the fees of the searches, to what limits
-    /// reserve.
-    fn add_named(&self, candidate: &mut Candidate) {
-        let model = self.live.policy.model(candidate.model);
-        let demand = &mut candidate.demand;
-        let searches = policy::Usage {
-            web_search: self.named_terms.searches,
-            ..policy::Usage::default()
-        };
-        let fees = model.price.cost(&searches, self.profile.terms.as_terms());
-        demand.strict_cost = demand.strict_cost.saturating_add(fees);
-        // A lower `max_tokens` does not lower them.
-        demand.prompt_cost = demand.prompt_cost.saturating_add(fees);
-        let mut profile = self.profile.clone();
-        if let Some(speed) = &self.named_terms.speed {
-            profile.terms.read_speed(speed);
-        }
-        let output = profile.most_output(model).max(self.named_terms.max_tokens);
-        named_models::add_demand(self.live, (model, self.named), (&profile, output), demand);
     }
 
     /// Counts the tokens of the prompt if a strict limit is so close that the

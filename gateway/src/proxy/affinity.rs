@@ -49,10 +49,11 @@ impl<'a> PromptStart<'a> {
             .into_iter()
             .flatten()
         {
-            match serde_json::from_str::<FirstMessages<'_>>(messages.get()) {
-                Ok(first) => texts.extend(first.0.into_iter().map(RawValue::get)),
+            let list = Some(messages.get()).filter(|text| text.starts_with('['));
+            match list.and_then(|list| serde_json::from_str::<FirstMessages<'_>>(list).ok()) {
+                Some(first) => texts.extend(first.0.into_iter().map(RawValue::get)),
                 // A text instead of a list.
-                Err(_) => texts.push(messages.get()),
+                None => texts.push(messages.get()),
             }
         }
         texts.retain(|text| *text != "\"\"");
@@ -109,8 +110,10 @@ impl<'de> Deserialize<'de> for FirstMessages<'de> {
                 let mut first = Vec::new();
                 while let Some(message) = list.next_element::<&RawValue>()? {
                     first.push(message);
-                    let parsed = serde_json::from_str::<Message<'_>>(message.get());
-                    let is_of_user = parsed.is_ok_and(|it| it.role.as_deref() == Some("user"));
+                    let parsed = Some(message.get())
+                        .filter(|text| text.starts_with('{'))
+                        .and_then(|text| serde_json::from_str::<Message<'_>>(text).ok());
+                    let is_of_user = parsed.is_some_and(|it| it.role.as_deref() == Some("user"));
                     if is_of_user || first.len() == FIRST_MAX {
                         while list.next_element::<IgnoredAny>()?.is_some() {}
                     }

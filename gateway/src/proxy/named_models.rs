@@ -12,6 +12,7 @@ use policy::{Choice, Demand, Model, NanoUsd, ProviderId, Unit, VirtualKey};
 
 use super::demand::RequestProfile;
 use super::error_reply::{ErrorReason, ErrorReply, truncated_name};
+use super::rewrite::NamedTerms;
 use crate::config::live::LiveConfig;
 use crate::prices::{is_same_model, undated};
 
@@ -65,14 +66,31 @@ pub(super) fn is_router(model: &Model) -> bool {
         && model.price.standard.rates.output.0 == 0
 }
 
-/// Adds one response of each additional model to the demand of a request for `model`. A router may
-/// run the most expensive model of its provider. `output`: the longest of these responses, in tokens.
+/// Adds one response of each additional model, and the fees of the searches, to the demand of a request
+/// for `model`. A router may run the most expensive model of its provider.
 pub(super) fn add_demand(
     live: &LiveConfig,
-    (model, named): (&Model, &[Box<str>]),
-    (profile, output): (&RequestProfile, u64),
+    model: &Model,
+    (named, terms): (&[Box<str>], &NamedTerms),
+    profile: &RequestProfile,
     demand: &mut Demand,
 ) {
+    if named.is_empty() && terms.searches == 0 && !is_router(model) {
+        return;
+    }
+    let searches = policy::Usage {
+        web_search: terms.searches,
+        ..policy::Usage::default()
+    };
+    let fees = model.price.cost(&searches, profile.terms.as_terms());
+    demand.strict_cost = demand.strict_cost.saturating_add(fees);
+    // A lower `max_tokens` does not lower them.
+    demand.prompt_cost = demand.prompt_cost.saturating_add(fees);
+    let mut profile = profile.clone();
+    if let Some(speed) = &terms.speed {
+        profile.terms.read_speed(speed);
+    }
+    let output = profile.most_output(model).max(terms.max_tokens);
     let prompt = demand.prompt_tokens;
     let most = |price| profile.most_demand(price, prompt, output);
     let routed = is_router(model).then(|| {

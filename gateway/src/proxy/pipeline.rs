@@ -228,6 +228,10 @@ async fn forward_to_provider(
     let response = Box::pin(open_response(session, ctx, target, caller)).await?;
     // The rest may take minutes. What was sent is free now, and so is the state of the attempts.
     ctx.release_bytes();
+    if let Some(translation) = &response.translation {
+        // Its reader and writer have copies. The response goes on without room, too: it is paid for.
+        let _ = ctx.hold_bytes(3 * translation.kept_bytes());
+    }
     relay::relay(session, ctx, response).await
 }
 

@@ -143,6 +143,11 @@ impl OutgoingRequest<'_> {
         }
         let (mut request, mut notes) = self.parsed()?.clone();
         check_capabilities(&request, model)?;
+        // The owners of files are checked only in OpenAI's protocols.
+        if self.endpoint.dialect() != Dialect::OpenAi && request.has_stored_files() {
+            let reason = "it has no access to files stored elsewhere";
+            return Err(TranslationError::unsupported("messages", reason));
+        }
         let mut caller = self.caller(ctx, &request);
         caller.tool_names = replace_tool_names(&mut request, translation::tool_name_rule(endpoint));
         let stop = translation::take_stop_sequences(endpoint, &mut request, base);
@@ -241,7 +246,7 @@ impl OutgoingRequest<'_> {
         // A prompt or a limit adds a bound before the provider is known.
         let renames = ctx.prompt.is_some() || needs_max_tokens(provider, base, clamp.is_some());
         Ok(match renames {
-            true => with_known_bound(provider, body),
+            true => with_known_bound(provider, body)?,
             false => body,
         })
     }

@@ -397,3 +397,27 @@ fn a_deployment_is_translated_for_the_model_behind_it() {
         assert_eq!(sent["temperature"].is_number(), has_temperature, "{fields}");
     }
 }
+
+#[test]
+fn other_protocols_cannot_name_files_of_openai() {
+    let upstream = Upstream::chat();
+    let node = Node::start(&Conf::for_upstream(upstream.address));
+    let document = json!({"type": "document", "source": {"type": "file", "file_id": "file-1"}});
+    let messages = json!([{"role": "user", "content": [document]}]);
+    let contents = json!([{"parts": [{"fileData": {"fileUri": "file-1"}}]}]);
+    for (path, body) in [
+        (
+            "/v1/messages",
+            json!({"model": "gpt-4o-mini", "max_tokens": 5, "messages": messages}),
+        ),
+        (
+            "/genai/v1beta/models/gpt-4o-mini:generateContent",
+            json!({"contents": contents}),
+        ),
+    ] {
+        let answer = node.post(path, &body);
+        assert_eq!(answer.status(), 400, "{}", answer.text());
+        assert!(answer.text().contains("files stored elsewhere"));
+    }
+    assert_eq!(upstream.count(), 0);
+}

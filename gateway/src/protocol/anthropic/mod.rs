@@ -12,7 +12,7 @@ use http::header::{HeaderName, HeaderValue, InvalidHeaderValue};
 use policy::{Capabilities, Capability, Timestamp, VisibleModel};
 use serde_json::{Value, json};
 
-use super::{ErrorBody, ErrorReason, JsonObject, LimitLevel, LimitUnit, json_view};
+use super::{ErrorBody, ErrorReason, JsonObject, LimitLevel, LimitUnit};
 
 pub(crate) use refusals::Refusals;
 pub(crate) use text::{prompt, response};
@@ -31,7 +31,7 @@ pub(crate) const DEFAULT_VERSION: &str = "2023-06-01";
 pub(crate) const THREAD: &str = "thread";
 
 /// The field of a thread that names the message which a request continues.
-pub(crate) const PREVIOUS_MESSAGE: &str = "previous_message_id";
+const PREVIOUS_MESSAGE: &str = "previous_message_id";
 
 /// Status and type of an error.
 #[rustfmt::skip]
@@ -80,10 +80,13 @@ pub(super) fn error_body(error: &ErrorBody<'_>) -> Value {
     body
 }
 
-/// Returns true if the provider has the earlier messages of a request.
-pub(crate) fn continues_thread(request: &JsonObject<'_>) -> bool {
-    let thread = request.value(THREAD).unwrap_or_default();
-    json_view::field(thread.as_bytes(), PREVIOUS_MESSAGE.as_bytes()).is_some()
+/// Returns true if the provider has the earlier messages of a request with this `thread`. One that
+/// cannot be parsed may be accepted there, such as one with a field that is given twice.
+pub(crate) fn continues_thread(thread: Option<&str>) -> bool {
+    let thread = thread.filter(|thread| thread.starts_with('{'));
+    thread.is_some_and(|it| {
+        JsonObject::parse(it).map_or(true, |it| it.value(PREVIOUS_MESSAGE).is_some())
+    })
 }
 
 /// The names of the headers for the amount of a limit, the rest and its reset.

@@ -72,12 +72,7 @@ pub(crate) fn check(request: &Request) -> Result<(), TranslationError> {
         Content::ToolResult(result) => result.call_id.len(),
         _ => 0,
     });
-    at_most(
-        "messages",
-        call_bytes.sum(),
-        CALL_BYTES_MAX,
-        "bytes of ids and names of calls",
-    )?;
+    check_call_bytes(call_bytes.sum())?;
     let of_tools = request
         .tools
         .iter()
@@ -96,6 +91,16 @@ pub(crate) fn check(request: &Request) -> Result<(), TranslationError> {
 /// Refuses schemas of so many bytes.
 pub(crate) fn check_schemas(field: &str, bytes: usize) -> Result<(), TranslationError> {
     at_most(field, bytes, SCHEMA_BYTES_MAX, "bytes of schemas")
+}
+
+/// Refuses calls and results whose ids and names have so many bytes.
+pub(crate) fn check_call_bytes(bytes: usize) -> Result<(), TranslationError> {
+    at_most(
+        "messages",
+        bytes,
+        CALL_BYTES_MAX,
+        "bytes of ids and names of calls",
+    )
 }
 
 /// Refuses a message with so many calls.

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::value::RawValue;
 
-use super::Message;
+use super::{Content, MediaSource, Message, Part};
 
 /// A request for the next message. Absent values are left to the provider.
 #[derive(Clone, Debug, Default)]
@@ -124,6 +124,18 @@ pub(crate) enum Effort {
 }
 
 impl Request {
+    /// Returns true if a message refers to a file that a provider keeps.
+    pub(crate) fn has_stored_files(&self) -> bool {
+        fn any_in(parts: &[Part]) -> bool {
+            parts.iter().any(|part| match &part.content {
+                Content::Media(media) => matches!(media.source, MediaSource::File(_)),
+                Content::ToolResult(result) => any_in(&result.content),
+                _ => false,
+            })
+        }
+        self.messages.iter().any(|message| any_in(&message.parts))
+    }
+
     /// The names of the tools that take any text.
     pub(crate) fn custom_tools(&self) -> BTreeSet<String> {
         let tools = self.tools.iter();

@@ -24,8 +24,8 @@ use crate::proxy::named_models::has_own_limit;
 use crate::proxy::objects::{self, ObjectAccount};
 use crate::proxy::pipeline::invalid_body;
 use crate::proxy::request_error::RequestError;
-use crate::proxy::rewrite::RequestBodyError;
 use crate::proxy::rewrite::batch::BatchRequests;
+use crate::proxy::rewrite::{RequestBodyError, miscased_in};
 use crate::proxy::route::{ObjectKind, ObjectRequest};
 
 /// The body of `POST /v1/batches`, as far as Tyr reads it.
@@ -149,6 +149,9 @@ async fn from_file(
         let message = format!("the request body is not valid: {error}");
         ErrorReply::new(ErrorReason::InvalidRequest, message)
     })?;
+    if let Some(field) = miscased_in(&String::from_utf8_lossy(&body), &["input_file_id"]) {
+        return Err(invalid_body(RequestBodyError::LetterCase { field }));
+    }
     let file = objects::find(ctx, &caller.key.name, ObjectKind::File, &read.input_file_id).await;
     let file = file.map_err(|refusal| refusal.param(field))?;
     let estimate = StoredFile::read(&file).and_then(|file| file.batch);

@@ -199,9 +199,13 @@ impl Planner {
             let model = policy.model(models[group]);
             let dialect = policy.provider(model.provider).dialect;
             let mut demand = profile.demand(model, dialect, predicted[group]);
-            let models = (model, &*requests.groups[group].named_models);
-            let longest = (&profile, profile.most_output(model));
-            named_models::add_demand(&self.live, models, longest, &mut demand);
+            let BatchGroup {
+                named_models,
+                named_terms,
+                ..
+            } = &requests.groups[group];
+            let named = (&named_models[..], named_terms);
+            named_models::add_demand(&self.live, model, named, &profile, &mut demand);
             costs[group] = costs[group].saturating_add(demand.cost);
             estimate.cost = estimate.cost.saturating_add(demand.cost.0);
             estimate.strict_cost = estimate.strict_cost.saturating_add(demand.strict_cost.0);

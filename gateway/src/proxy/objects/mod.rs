@@ -90,6 +90,7 @@ pub(super) async fn find(
         Ok(FoundObject::Own(object)) if object.kind == kind.as_str() => Ok(object),
         Ok(_) => {
             let kind = kind.as_str().replace('_', " ");
+            let id = super::error_reply::truncated_name(id);
             let message = format!("no {kind} with the id '{id}' was found");
             Err(ErrorReply::new(ErrorReason::NotFound, message))
         }

@@ -12,12 +12,17 @@ use serde::Deserialize;
 
 use super::form::{Separator, of_field};
 use super::letter_case::miscased_in;
-use super::{Edit, ModelText, RequestBodyError, RequestFacts, fields, read_facts, stored, units};
+use super::{
+    Edit, ModelText, NamedTerms, RequestBodyError, RequestFacts, fields, read_facts, stored, units,
+};
 use crate::protocol::{Endpoint, anthropic, json_view, openai};
 use crate::proxy::demand::RequestProfile;
 
 /// Most combinations of a model and parameters in one batch.
 const GROUPS_MAX: usize = 256;
+
+/// The longest name of a model, in bytes.
+const MODEL_MAX: usize = 4_096;
 
 /// The service tier under which batches are priced.
 pub(crate) const TIER: &str = "batch";
@@ -41,6 +46,7 @@ pub(crate) struct BatchGroup {
     pub(crate) model: Box<str>,
     /// Additional models that the provider runs.
     pub(crate) named_models: Vec<Box<str>>,
+    pub(crate) named_terms: NamedTerms,
     profile: RequestProfile,
 }
 
@@ -177,6 +183,17 @@ impl BatchRequests {
                 why: "requests of a batch cannot continue stored responses or conversations",
             });
         }
+        if facts.stored.continues_thread {
+            let why = "requests of a batch cannot continue threads";
+            return Err(RequestBodyError::Unsupported {
+                field: "thread",
+                why,
+            });
+        }
+        if facts.model.len() > MODEL_MAX {
+            let (field, expected) = ("model", "the name of a model");
+            return Err(RequestBodyError::WrongType { field, expected });
+        }
         for file in &facts.stored.files {
             if self.known_files.insert(file.clone()) {
                 self.files.push(file.clone());
@@ -212,6 +229,7 @@ impl BatchRequests {
         let is_same = |group: &BatchGroup| {
             *group.model == *facts.model
                 && group.named_models == facts.named_models
+                && group.named_terms == facts.named_terms
                 && group.profile == profile
         };
         // Most requests are like the one before.
@@ -229,6 +247,7 @@ impl BatchRequests {
         self.groups.push(BatchGroup {
             model: facts.model.as_ref().into(),
             named_models: facts.named_models.clone(),
+            named_terms: facts.named_terms.clone(),
             profile,
         });
         Ok(self.groups.len() - 1)

@@ -10,7 +10,7 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use super::{Edit, KnownFields, RequestBodyError, fields};
-use crate::protocol::Endpoint;
+use crate::protocol::{Endpoint, json_view};
 
 /// The smallest `max_output_tokens` that OpenAI's Responses API accepts.
 const RESPONSES_LEAST: u64 = 16;
@@ -69,24 +69,24 @@ pub(super) fn read(
 /// before a bound is lowered.
 pub(crate) fn min_output_tokens(endpoint: Endpoint, body: &[u8], bound: Option<u64>) -> u64 {
     #[derive(Deserialize)]
-    struct Message {
-        thinking: Thinking,
+    struct Budgets<'a> {
+        #[serde(borrow, default)]
+        thinking: Option<&'a RawValue>,
+        /// The form of Alibaba and others.
+        #[serde(borrow, default)]
+        thinking_budget: Option<&'a RawValue>,
     }
-    #[derive(Deserialize)]
-    struct Thinking {
-        budget_tokens: u64,
-    }
-    /// The form of Alibaba and others.
-    #[derive(Deserialize)]
-    struct Chat {
-        thinking_budget: u64,
-    }
+    let stated = || {
+        let read: Budgets<'_> = serde_json::from_slice(body).ok()?;
+        let nested = read
+            .thinking
+            .and_then(|it| json_view::field(it.get().as_bytes(), b"budget_tokens"));
+        let flat = read.thinking_budget.map(|it| it.get().as_bytes());
+        nested.into_iter().chain(flat).find_map(json_view::count)
+    };
     let budget = match endpoint {
         Endpoint::Responses => return RESPONSES_LEAST,
-        Endpoint::Messages | Endpoint::ChatCompletions => serde_json::from_slice(body)
-            .map(|message: Message| message.thinking.budget_tokens)
-            .or_else(|_| serde_json::from_slice(body).map(|chat: Chat| chat.thinking_budget))
-            .unwrap_or(0),
+        Endpoint::Messages | Endpoint::ChatCompletions => stated().unwrap_or(0),
         _ => 0,
     };
     // Interleaved thinking may have a budget above the bound; then the two do not depend on each other.

@@ -30,8 +30,11 @@ pub(super) fn miscased_field(quoted: &[u8]) -> Option<&'static str> {
 }
 
 /// The first of `fields` that a JSON object has in another letter case.
-pub(super) fn miscased_in(object: &str, fields: &[&'static str]) -> Option<&'static str> {
+pub(crate) fn miscased_in(object: &str, fields: &[&'static str]) -> Option<&'static str> {
     json_view::fields(object.as_bytes()).find_map(|(written, _)| {
+        // Each letter takes one byte at least, and six as an escape.
+        let fits = |field: &&str| (field.len()..=6 * field.len()).contains(&written.len());
+        fields.iter().copied().find(fits)?;
         let name: String = serde_json::from_slice(&[b"\"", written, b"\""].concat()).ok()?;
         fields
             .iter()

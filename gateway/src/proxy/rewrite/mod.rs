@@ -14,7 +14,7 @@ use policy::{BillingUnit, Dialect, Usage};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-use crate::protocol::Endpoint;
+use crate::protocol::{Endpoint, PriceTerms, json_view};
 
 pub(crate) mod batch;
 mod bound;
@@ -34,11 +34,11 @@ mod tests;
 mod text;
 mod units;
 
-use crate::protocol::PriceTerms;
 use bound::OutputLimits;
 pub(crate) use bound::min_output_tokens;
 pub use error::RequestBodyError;
 pub(crate) use form::Separator;
+pub(crate) use letter_case::miscased_in;
 pub use named::NamedTerms;
 pub(crate) use path_model::PathModel;
 pub(crate) use reader::BodyReader;
@@ -168,9 +168,11 @@ struct KnownFields<'a> {
     previous_response_id: Option<&'a RawValue>,
     #[serde(borrow, default, deserialize_with = "fields::raw")]
     store: Option<&'a RawValue>,
+    #[serde(borrow, default, deserialize_with = "fields::raw")]
+    thread: Option<&'a RawValue>,
 }
 
-const KNOWN: [&str; 17] = [
+const KNOWN: [&str; 18] = [
     "model",
     "stream",
     "max_tokens",
@@ -188,6 +190,7 @@ const KNOWN: [&str; 17] = [
     "prompt",
     "previous_response_id",
     "store",
+    "thread",
 ];
 
 /// The part of `stream_options` that the gateway reads.
@@ -271,7 +274,13 @@ pub fn read_facts(
 
 /// The most expensive of the requested kinds of output.
 fn answer_kind(modalities: Option<&RawValue>) -> OutputModality {
-    let asks_for = |kind: &str| modalities.is_some_and(|list| list.get().contains(kind));
+    let list = modalities.map_or("", RawValue::get);
+    let escaped = || {
+        let items = json_view::items(list.as_bytes()).filter(|item| item.contains(&b'\\'));
+        items.filter_map(json_view::owned_text)
+    };
+    let asks_for =
+        |quoted: &str| list.contains(quoted) || escaped().any(|it| it == quoted.trim_matches('"'));
     if asks_for("\"audio\"") {
         OutputModality::Audio
     } else if asks_for("\"image\"") {

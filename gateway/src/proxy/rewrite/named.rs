@@ -3,19 +3,22 @@
 //! Providers run more than one model for some requests: an advisor tool,
 //! fallbacks after a refusal, an image tool. Any part of the body that
 //! configures the request may name one, so all of it is searched. Content is
-//! not: messages, schemas and arguments may contain any word.
+//! not: messages, schemas and arguments may contain any word. Only the tools
+//! that messages add are searched.
 
 use std::fmt;
 
-use serde::de::{DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
+use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
+use serde_json::value::RawValue;
 
 use super::RequestBodyError;
 use super::prompt_size::FieldNames;
+use crate::protocol::json_view;
 
 /// Most additional models that a request may name.
 const NAMES_MAX: usize = 16;
 
-/// Longest name of a model, in bytes.
+/// Longest name of a model, in bytes. Of a longer one, only so much is checked.
 const NAME_MAX: usize = 256;
 
 /// Fields whose values are content or schemas.
@@ -108,6 +111,10 @@ enum FieldRole {
     Type,
     /// A bound on the calls of the provider's tools.
     MaxCalls,
+    /// A message, or an item of `input`.
+    Message,
+    /// A block of its content.
+    Block,
     /// Anything else that configures the request.
     Inside,
 }
@@ -126,12 +133,24 @@ impl<'a> Search<'a> {
     }
 
     fn add(&mut self, name: &str) {
+        let name = &name[..name.floor_char_boundary(NAME_MAX)];
         let names = &mut self.found.names;
         let known = names.iter().any(|found| **found == *name);
-        let counts = self.place == FieldRole::Name && (1..=NAME_MAX).contains(&name.len());
+        let counts = self.place == FieldRole::Name && !name.is_empty();
         if counts && !known && names.len() <= NAMES_MAX {
             names.push(name.into());
         }
+    }
+
+    /// Searches the objects of a list. Its texts are not decoded: they may be long, or have half a
+    /// surrogate pair.
+    fn objects(&mut self, list: &RawValue, place: FieldRole) -> Result<(), serde_json::Error> {
+        let items = json_view::items(list.get().as_bytes());
+        for object in items.filter(|item| item.starts_with(b"{")) {
+            let mut parser = serde_json::Deserializer::from_slice(object);
+            self.at(place).deserialize(&mut parser)?;
+        }
+        Ok(())
     }
 }
 
@@ -193,8 +212,13 @@ impl<'de> Visitor<'de> for Search<'_> {
 
     fn visit_map<A: MapAccess<'de>>(mut self, mut fields: A) -> Result<(), A::Error> {
         let top = self.place == FieldRole::Top;
+        let is_content = matches!(self.place, FieldRole::Message | FieldRole::Block);
         while let Some(name) = fields.next_key::<std::borrow::Cow<'de, str>>()? {
             let place = match &*name {
+                "input" | "messages" if top => Some(FieldRole::Message),
+                "content" if self.place == FieldRole::Message => Some(FieldRole::Block),
+                "tool" | "tools" if is_content => Some(FieldRole::Inside),
+                _ if is_content => None,
                 "model" | "max_tokens" | "speed" if top => None,
                 "max_tokens" => Some(FieldRole::MaxTokens),
                 "speed" => Some(FieldRole::Speed),
@@ -205,6 +229,10 @@ impl<'de> Visitor<'de> for Search<'_> {
                 _ => Some(FieldRole::Inside),
             };
             match place {
+                Some(place @ (FieldRole::Message | FieldRole::Block)) => {
+                    let searched = self.objects(fields.next_value()?, place);
+                    searched.map_err(A::Error::custom)?;
+                }
                 Some(place) => fields.next_value_seed(self.at(place))?,
                 None => {
                     fields.next_value::<IgnoredAny>()?;

@@ -10,7 +10,7 @@ use serde_json::value::RawValue;
 
 use super::prompt_size::FieldNames;
 use super::{KnownFields, RequestBodyError, fields};
-use crate::protocol::Endpoint;
+use crate::protocol::{Endpoint, anthropic};
 
 /// See the module.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -25,6 +25,8 @@ pub struct StoredState {
     pub is_kept: bool,
     /// The provider answers at once and generates the response afterwards.
     pub is_background: bool,
+    /// Anthropic has the earlier messages.
+    pub continues_thread: bool,
 }
 
 impl StoredState {
@@ -50,6 +52,11 @@ struct Reference {
     id: Box<str>,
 }
 
+/// Ids are kept until the response ends. No object has one of this length, so the rest does not matter.
+fn cut(id: &str) -> &str {
+    &id[..id.floor_char_boundary(4_096)]
+}
+
 /// Reads an id, or an object with one. One that Tyr cannot read is refused: the provider might find
 /// an object of another virtual key in it.
 fn id(field: &'static str, value: Option<&RawValue>) -> Result<Option<Box<str>>, RequestBodyError> {
@@ -62,7 +69,7 @@ fn id(field: &'static str, value: Option<&RawValue>) -> Result<Option<Box<str>>,
         _ => return Ok(None),
     };
     let expected = "an id, or an object with one";
-    read.map(Some)
+    read.map(|id: Box<str>| Some(cut(&id).into()))
         .map_err(|_| RequestBodyError::WrongType { field, expected })
 }
 
@@ -88,8 +95,10 @@ pub(super) fn read(
         false => Vec::new(),
     };
     if !has_state {
+        let thread = known.thread.filter(|_| endpoint == Endpoint::Messages);
         return Ok(StoredState {
             files,
+            continues_thread: anthropic::continues_thread(thread.map(RawValue::get)),
             ..StoredState::default()
         });
     }
@@ -109,6 +118,7 @@ pub(super) fn read(
         files,
         is_kept: has_response && (is_kept || is_background),
         is_background: has_response && is_background,
+        continues_thread: false,
     })
 }
 
@@ -164,7 +174,7 @@ impl<'de> Visitor<'de> for FileSearch<'_> {
     }
 
     fn visit_str<E>(self, text: &str) -> Result<(), E> {
-        let FoundFiles { ids, known } = self.found;
+        let (FoundFiles { ids, known }, text) = (self.found, cut(text));
         if self.is_id && ids.len() <= FILES_MAX && !known.contains(text) {
             known.insert(text.into());
             ids.push(text.into());

@@ -46,9 +46,7 @@ pub(super) fn read(
     facts: &mut RequestFacts<'_>,
 ) -> Result<(), RequestBodyError> {
     let asked: Fields<'_> = serde_json::from_str(text).map_err(|error| not_json(&error))?;
-    let word = |value: Option<&RawValue>| {
-        value.and_then(|value| serde_json::from_str::<String>(value.get()).ok())
-    };
+    let word = |value: Option<&RawValue>| json_view::owned_text(value?.get().as_bytes());
     match endpoint {
         Endpoint::ImageGenerations | Endpoint::ImageEdits | Endpoint::ImageVariations => {
             facts.units.images = n;
@@ -59,7 +57,13 @@ pub(super) fn read(
             facts.prompt_bytes = word(asked.prompt).map_or(0, |prompt| prompt.len() as u64);
         }
         Endpoint::Speech => {
-            let spoken = word(asked.input).unwrap_or_default();
+            // A server may speak other types, too.
+            let other = asked
+                .input
+                .map(RawValue::get)
+                .filter(|it| !it.starts_with('"'));
+            let text = word(asked.input);
+            let spoken = text.as_deref().or(other).unwrap_or_default();
             facts.units.characters = spoken.chars().count() as u64;
             facts.stream = word(asked.stream_format).as_deref() == Some("sse");
         }

@@ -48,7 +48,7 @@ impl Conversation {
             None => Vec::new(),
         };
         let has_own_tools = !known.is_empty();
-        let continues_thread = anthropic::continues_thread(&request);
+        let continues_thread = anthropic::continues_thread(request.value(anthropic::THREAD));
         let known: BTreeSet<&str> = known.iter().filter_map(name).collect();
         let new = tools.iter().filter(|tool| !known.contains(&*tool.name));
         let tools: Vec<Tool> = new.cloned().collect();

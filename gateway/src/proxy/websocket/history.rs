@@ -60,19 +60,23 @@ impl History {
         }
     }
 
-    /// Keeps a response in place of the earlier one with the same `stream_id`.
-    pub(super) fn keep(&mut self, stream_id: Option<Box<str>>, id: String, items: Bytes) {
+    /// Keeps a response in place of the earlier one with the same `stream_id`. Without `items`, it
+    /// is too large to be continued.
+    pub(super) fn keep(&mut self, stream_id: Option<Box<str>>, id: String, items: Option<Bytes>) {
         self.kept.retain(|kept| kept.stream_id != stream_id);
         self.kept.truncate(RESPONSES_MAX - 1);
         let size = |kept: &KeptResponse| kept.items.as_ref().map_or(0, |(items, _)| items.len());
-        let all = items.len() + self.kept.iter().map(size).sum::<usize>();
+        let others: usize = self.kept.iter().map(size).sum();
         // A longer input would be refused, too.
         let most = self.services.live.load().bounds.max_body;
-        let held = HeldBytes::acquire(&self.services, items.len()).filter(|_| all as u64 <= most);
+        let items = items.filter(|items| (items.len() + others) as u64 <= most);
+        let held = items
+            .as_ref()
+            .and_then(|items| HeldBytes::acquire(&self.services, items.len()));
         self.kept.push_front(KeptResponse {
             id,
             stream_id,
-            items: held.map(|held| (items, held)),
+            items: items.zip(held),
         });
     }
 }

@@ -361,7 +361,10 @@ impl Connection {
         let id = format!("resp_{}", caller.request_id);
         // A copy, because the input shares its memory with the rest of the message.
         self.history()
-            .keep(stream_id, id, Bytes::copy_from_slice(&input));
+            .keep(stream_id, id, Some(Bytes::copy_from_slice(&input)));
+        // The next message may have arrived already, and copies take long.
+        drop(input);
+        tokio::task::yield_now().await;
         for event in events {
             self.send(event).await;
         }

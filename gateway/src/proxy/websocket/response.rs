@@ -19,6 +19,7 @@ use crate::protocol::openai::responses::websocket::{
 };
 use crate::proxy::context::{RequestContext, Services};
 use crate::proxy::event_stream;
+use crate::proxy::held_bytes::HeldBytes;
 use crate::proxy::meter::{Events, WholeEvents};
 use crate::proxy::request_error::RequestError;
 use crate::proxy::subrequest;
@@ -80,7 +81,9 @@ pub(super) async fn respond(
     let run = subrequest::run(session, RequestContext::new(&services));
     let messages = ResponseMessages {
         recipient,
-        input: request.input,
+        input: Some(request.input),
+        input_memory: request.body.len(),
+        held: HeldBytes::new(&services),
         body: ResponseBody::None,
         has_ended: false,
     };
@@ -108,8 +111,11 @@ enum ResponseBody {
 /// Sends a response as messages.
 struct ResponseMessages<'a> {
     recipient: &'a Recipient,
-    /// The items of the request.
-    input: Bytes,
+    /// The items of the request; `None` if there is no room to keep them.
+    input: Option<Bytes>,
+    /// They may share their memory with the whole request.
+    input_memory: usize,
+    held: HeldBytes,
     body: ResponseBody,
     /// The client has the last message of the response.
     has_ended: bool,
@@ -139,6 +145,11 @@ impl ResponseMessages<'_> {
     fn begin(&mut self, head: ResponseHeader) {
         if head.status.is_informational() {
             return;
+        }
+        // Until now, the request has counted them.
+        if !self.held.add(self.input_memory) {
+            self.held.release();
+            self.input = None;
         }
         self.body = match head.status.is_success() && event_stream::is_labelled(&head.headers) {
             true => ResponseBody::Events {
@@ -202,17 +213,20 @@ impl ResponseMessages<'_> {
         sent.await.map_err(|_| Disconnected)
     }
 
-    fn keep(&self, finished: FinishedResponse) {
+    fn keep(&mut self, finished: FinishedResponse) {
         // The provider continues what it stores.
         if finished.is_stored {
             return;
         }
-        let parts = [&self.input[..], &finished.output[..]];
-        let parts = parts.into_iter().filter(|part| !part.is_empty());
-        let items = parts.collect::<Vec<_>>().join(&b","[..]);
+        self.held.release();
+        let items = self.input.take().map(|input| {
+            let parts = [&input[..], &finished.output[..]];
+            let parts = parts.into_iter().filter(|part| !part.is_empty());
+            parts.collect::<Vec<_>>().join(&b","[..]).into()
+        });
         let history = self.recipient.history.lock();
         let mut history = history.unwrap_or_else(PoisonError::into_inner);
-        history.keep(self.recipient.stream_id.clone(), finished.id, items.into());
+        history.keep(self.recipient.stream_id.clone(), finished.id, items);
     }
 
     fn stream_id(&self) -> Option<&str> {

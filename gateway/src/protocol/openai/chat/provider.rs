@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use bytes::Bytes;
 
 use crate::protocol::JsonObject;
+use crate::protocol::conversation::TranslationError;
 use crate::protocol::conversation::identifier::fingerprint;
 use crate::protocol::openai::model::ReasoningModel;
 
@@ -128,22 +129,23 @@ pub(crate) fn refuses_stream_options(host: &str) -> bool {
 }
 
 /// Returns the body of a chat for a provider. All but OpenAI know the output bound by its older name.
-pub(crate) fn with_known_bound(provider: &str, body: Bytes) -> Bytes {
+pub(crate) fn with_known_bound(provider: &str, body: Bytes) -> Result<Bytes, TranslationError> {
     let has_newer = memchr::memmem::find(&body, b"max_completion_tokens").is_some();
     if !has_newer || Provider::named(provider) == Provider::OpenAi {
-        return body;
+        return Ok(body);
     }
     let text = std::str::from_utf8(&body).unwrap_or_default();
-    let Ok(mut object) = JsonObject::parse(text) else {
-        return body;
-    };
-    match object.take("max_completion_tokens") {
+    // Sent as it is, the body would have no bound there.
+    let object = JsonObject::parse(text);
+    let mut object =
+        object.map_err(|error| TranslationError::invalid("body", error.to_string()))?;
+    Ok(match object.take("max_completion_tokens") {
         Some(bound) => {
             object.set_default("max_tokens", Some(bound));
             object.to_string().into()
         }
         None => body,
-    }
+    })
 }
 
 /// Returns true if a response has the requested service tier without naming it. Fireworks serves a
@@ -159,10 +161,12 @@ mod tests {
     #[test]
     fn the_output_bound_has_the_name_that_the_provider_knows() {
         let body = Bytes::from_static(br#"{"max_completion_tokens":5,"n":1}"#);
-        assert_eq!(with_known_bound("azure-eu", body.clone()), body);
-        let older = with_known_bound("mistral", body);
+        assert_eq!(with_known_bound("azure-eu", body.clone()).unwrap(), body);
+        let older = with_known_bound("mistral", body).unwrap();
         assert_eq!(older, br#"{"n":1,"max_tokens":5}"#[..]);
-        assert_eq!(with_known_bound("mistral", older.clone()), older);
+        assert_eq!(with_known_bound("mistral", older.clone()).unwrap(), older);
+        let twice = Bytes::from_static(br#"{"max_completion_tokens":5,"x":1,"x":1}"#);
+        assert!(with_known_bound("mistral", twice).is_err());
     }
 
     #[test]

@@ -148,6 +148,10 @@ fn messages_are_read_from_the_body() {
     for (body, reason) in [
         ("{}", "missing field `requests`"),
         ("[[]]", "must be a JSON object"),
+        (
+            r#"{"requests":[{"params":{"model":"a","thread":{"previous_message_id":"m"}}}]}"#,
+            "cannot continue threads",
+        ),
         (r#"{"requests":"x"}"#, "'requests': expected an array"),
         (r#"{"requests":[[0]]}"#, "requests.0: the request body must"),
         (
@@ -186,4 +190,19 @@ fn an_upload_has_one_file_and_one_purpose() {
         let refused = form(&parts.concat()).unwrap_err();
         assert!(refused.contains(reason), "{refused}");
     }
+}
+
+#[test]
+fn the_bounds_of_additional_models_are_kept() {
+    let with = |most| {
+        chat(&format!(
+            r#"{{"model":"a","fallbacks":[{{"model":"b","max_tokens":{most}}}]}}"#
+        ))
+    };
+    let requests = read(&format!("{}\n{}", with(9), with(30_000))).unwrap();
+    let bounds = requests
+        .groups
+        .iter()
+        .map(|group| group.named_terms.max_tokens);
+    assert_eq!(bounds.collect::<Vec<_>>(), [9, 30_000]);
 }

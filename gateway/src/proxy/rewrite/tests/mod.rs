@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 use super::*;
 
 mod prompt;
+mod spelling;
 
 const DEPTH: usize = 64;
 
@@ -417,20 +418,4 @@ fn edits_of_pictures_and_decisions_name_their_files() {
         let facts = read_facts(body, endpoint, 64).unwrap();
         assert_eq!(facts.stored.files.join(","), "a,b");
     }
-}
-
-#[test]
-fn a_conversation_whose_id_cannot_be_read_is_refused() {
-    let read = |value: &str| {
-        let body = format!(r#"{{"model":"m","conversation":{value}}}"#);
-        let facts = read_facts(body.as_bytes(), Endpoint::Responses, DEPTH);
-        facts.map(|facts| facts.stored.conversation).ok()
-    };
-    for value in [r#""c""#, r#"{"id":"c"}"#, r#"{"x":"\ud800","id":"c"}"#] {
-        assert_eq!(read(value), Some(Some("c".into())), "{value}");
-    }
-    for value in [r#"{"id":"a","id":"c"}"#, r#"{"\ud800":1,"id":"c"}"#, "{}"] {
-        assert_eq!(read(value), None, "{value}");
-    }
-    assert_eq!(read("null"), Some(None));
 }

@@ -222,6 +222,15 @@ fn read_query(query: &str) -> Result<(String, Option<String>), ErrorReply> {
             }
         }
     }
+    // Azure may choose the model by it.
+    let mut all = form_urlencoded::parse(query.as_bytes());
+    if all.any(|(name, value)| name == "deployment" && !models.iter().any(|model| *model == value))
+    {
+        return Err(invalid(
+            "`deployment` must be the same as `model`",
+            Some("deployment"),
+        ));
+    }
     let others = Some(others.finish()).filter(|others| !others.is_empty());
     match <[String; 1]>::try_from(models) {
         Ok([model]) if !model.is_empty() => Ok((model, others)),
@@ -250,6 +259,8 @@ mod tests {
             ("", None),
             ("model=a&intent=transcription", None),
             ("model=a&call_id=rtc_1", None),
+            ("model=a&deployment=b", None),
+            ("model=a&deployment=a", Some(("a", Some("deployment=a")))),
         ] {
             let read = read_query(query).ok();
             let expected =

@@ -32,6 +32,8 @@ struct Conversation {
     ids: HashSet<String>,
     /// The numbers below it were tried for new ids.
     next_number: usize,
+    /// The bytes of the ids and names that results were matched by.
+    searched_bytes: usize,
     /// The calls of the last message with calls that have no result yet.
     open: Vec<OpenCall>,
 }
@@ -154,6 +156,8 @@ impl Conversation {
         let id: Option<String> = message.take("tool_call_id")?;
         let name: Option<String> = message.take("name")?;
         let id = id.filter(|id| !id.is_empty());
+        self.searched_bytes += id.as_ref().or(name.as_ref()).map_or(0, String::len);
+        limits::check_call_bytes(self.searched_bytes)?;
         let open = self.open.iter().position(|call| match (&id, &name) {
             (Some(id), _) => call.given == *id,
             (None, Some(name)) => call.name == *name,
