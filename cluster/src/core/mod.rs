@@ -375,15 +375,19 @@ impl Core {
         // The latest counts come first, so that a node that knows of the end has them.
         self.publish_all(now);
         // Without a drain before, another process of this node takes over, rights included.
+        let departs = self.may_depart();
         match self.draining {
-            true => self.end_use_of_rights(now),
+            true if departs => self.end_use_of_rights(now),
+            true => {}
             false => self.counter_sync.table().set_handover(Handover::Old),
         }
         self.complete_rights_log(now);
         self.drain();
         self.publish_all(now);
         self.flush_last(now.mono);
-        self.request_store(StoreRequest::FinalHeartbeat);
+        if departs {
+            self.request_store(StoreRequest::FinalHeartbeat);
+        }
         self.flush_all_again(now.mono);
         self.end_round_trips();
         self.membership.leave(now.mono);

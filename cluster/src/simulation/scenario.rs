@@ -226,8 +226,7 @@ impl Scenario {
     }
 
     /// Like [`Self::strict`], and nodes are killed that no other one can answer for: one that is cut
-    /// off, or several at once. Some of them lose their disks. Every fifth run has limits per day;
-    /// there they keep their disks, because a lost one can hide usage of long windows.
+    /// off, or several at once. Some of them lose their disks. Every fifth run has limits per day.
     pub(super) fn crashes(seed: u64) -> Self {
         let mut rng = SimRng::new(seed ^ 0xc4a5);
         let mut scenario = Self::strict(seed ^ (1 << 40));
@@ -253,18 +252,24 @@ impl Scenario {
         }
         scenario.operations.sort_by_key(|(at, _)| *at);
         if seed.is_multiple_of(5) {
-            scenario.load = Load::strict_long(&mut rng, scenario.clocks.len());
-            for (_, operation) in &mut scenario.operations {
-                if let Operation::Start { keeps_key, .. } = operation {
-                    *keeps_key = true;
-                }
-            }
-            // The day's limits are used up within the run.
-            for limit in &mut scenario.load.limits[..2] {
-                limit.amount /= 3;
-            }
+            scenario.use_long_windows(&mut rng);
         }
         scenario
+    }
+
+    /// Makes the limits daily ones. Nodes keep their disks, because a lost one can hide usage of long
+    /// windows.
+    pub(super) fn use_long_windows(&mut self, rng: &mut SimRng) {
+        self.load = Load::strict_long(rng, self.clocks.len());
+        for (_, operation) in &mut self.operations {
+            if let Operation::Start { keeps_key, .. } = operation {
+                *keeps_key = true;
+            }
+        }
+        // The day's limits are used up within the run.
+        for limit in &mut self.load.limits[..2] {
+            limit.amount /= 3;
+        }
     }
 
     /// Bursts on changing nodes over several terms of a sliding window, with pauses in which rights

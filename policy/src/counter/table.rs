@@ -10,6 +10,7 @@ use std::sync::{Arc, OnceLock};
 
 use crate::counter::change_tracker::ChangeTracker;
 use crate::counter::{Bound, Cell, Counter, CounterId, Handover, LimitSource, StrictDivision};
+use crate::limit::Enforcement;
 use crate::time::Timestamp;
 
 /// Counters by identity.
@@ -144,14 +145,14 @@ impl CounterTable {
         let _ = self.limits.set(source);
     }
 
-    /// Returns the amount of a counter's limit in the configuration, and updates its
-    /// [`Counter::last_limit`] if it has one. Otherwise only a request does that.
-    pub fn refresh_limit(&self, counter: &Counter, now: Timestamp) -> Option<u64> {
+    /// Returns a counter's limit in the configuration, and updates its [`Counter::last_limit`] if it
+    /// has one. Otherwise only a request does that.
+    pub fn refresh_limit(&self, counter: &Counter, now: Timestamp) -> Option<(u64, Enforcement)> {
         let bound = self.configured_bound(counter, now)?;
         if counter.last_limit().is_some() {
             counter.record_bound(bound);
         }
-        Some(bound.amount)
+        Some((bound.amount, bound.enforcement))
     }
 
     /// Sets [`Counter::last_limit`] from the configuration, also before the first request.

@@ -18,7 +18,7 @@ use crate::origin::{NodeKey, Origin};
 const CONFIRMED: &str = "rights/confirmed";
 
 /// The name of the cells by which processes say that they have ended, and not been killed.
-const ENDED: &str = "rights/ended";
+pub(in crate::core) const ENDED: &str = "rights/ended";
 
 /// `used` of such a cell if the process has published all of its usage before. Earlier versions
 /// publish it afterwards, and have 1.

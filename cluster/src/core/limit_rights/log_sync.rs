@@ -11,7 +11,7 @@ use policy::Timestamp;
 use super::cell_name::RightsCellKind;
 use super::term::Term;
 use crate::cell::{Amounts, CellKey, Slot};
-use crate::core::counter_sync::rights::fact_epoch;
+use crate::core::counter_sync::rights::{ENDED, fact_epoch};
 use crate::core::peer_links::peer::Peer;
 use crate::core::{Core, Effect, Now};
 use crate::message::WireCell;
@@ -46,6 +46,8 @@ pub(in crate::core) struct LogSync {
     /// When the last write failed. `None` if it succeeded.
     failed_at: Option<Duration>,
     found: FoundLog,
+    /// True if the last process in the log has not recorded its end.
+    follows_crash: bool,
     /// True once this process has written to the log.
     has_begun: bool,
 }
@@ -69,6 +71,10 @@ impl LogSync {
         self.found
     }
 
+    pub(super) fn follows_crash(&self) -> bool {
+        self.follows_crash
+    }
+
     fn is_due(&self, now: Duration) -> bool {
         let may_retry = |at| now >= at + RETRY_AFTER;
         !self.is_writing && self.failed_at.map_or(!self.dirty.is_empty(), may_retry)
@@ -82,6 +88,10 @@ impl Core {
     pub(crate) fn restore_rights(&mut self, cells: Vec<(Origin, WireCell)>) {
         self.counter_sync
             .note_logged_runs(cells.iter().map(|(run, _)| *run));
+        let runs = cells
+            .iter()
+            .map(|(run, cell)| (run.boot, *cell.counter == *ENDED));
+        self.rights_log.follows_crash = runs.max().is_some_and(|(_, has_ended)| !has_ended);
         let is_end = |(_, cell): &(Origin, WireCell)| *cell.counter == *COMPLETE;
         let (ends, cells): (Vec<_>, Vec<_>) = cells.into_iter().partition(is_end);
         self.rights_log.found = match ends.iter().map(|(run, end)| (*run, end.used)).max() {

@@ -90,6 +90,12 @@ impl Core {
         self.announce_usage(slot, &counter, limit, term, &holders, now);
     }
 
+    /// Returns false if an earlier run was killed, and this process cannot pass on what that may have
+    /// used. The others then have to keep reckoning with a killed node.
+    pub(super) fn may_depart(&self) -> bool {
+        self.ready.knows_counts() || !self.rights_log.follows_crash()
+    }
+
     /// Announces that this process uses no more, and gives its rights to others.
     pub(super) fn end_use_of_rights(&mut self, now: Now) {
         let peers = self.peer_reachability(now.mono);
@@ -187,7 +193,7 @@ impl Core {
     /// its rights. `None` if it has no strict limit, or if its rights do not move.
     fn strict_limit(&mut self, slot: Slot, now: Now) -> Option<(Arc<Counter>, u64, Term)> {
         // Before that, the node may not know what its earlier runs used and gave away.
-        if !self.ready.is_caught_up() || self.ready.has_no_counts() {
+        if !self.ready.knows_counts() {
             return None;
         }
         let tracked = self.counter_sync.counter(slot)?;
@@ -206,15 +212,16 @@ impl Core {
         self.counter_sync.rights(slot).transfers.suspended = self.nodes_without_rights();
         self.note_unreported(slot, &counter, term, now);
         self.apply_rights(slot, &counter, now);
-        let limit = match strict {
-            Some((limit, _)) => {
+        let limit = match (strict, configured) {
+            (Some((limit, _)), _) => {
                 self.report_limit(slot, &counter, limit, term, now);
                 limit
             }
-            // No request has come to this node yet.
-            None => {
+            // No request has come to this node yet, and those that had one may be gone.
+            (None, Some((limit, Enforcement::Strict))) => limit,
+            (None, _) => {
                 let reported = self.counter_sync.rights(slot).reported_limit(term.index)?;
-                configured.unwrap_or(reported)
+                configured.map_or(reported, |(limit, _)| limit)
             }
         };
         counter.rights(limit, now.wall)?;
@@ -240,6 +247,23 @@ impl Core {
     pub(crate) fn rights_to(&self, counter: &str) -> Option<&state::CounterRights> {
         let slot = self.counter_sync.find(counter)?;
         self.counter_sync.counter(slot)?.rights()
+    }
+
+    /// What a process has announced of a fixed window beyond its records, if no listed node answers for it.
+    #[cfg(test)]
+    pub(crate) fn unrecorded_by_removed(
+        &self,
+        run: crate::origin::Origin,
+        counter: &str,
+        now: policy::Timestamp,
+    ) -> u64 {
+        let mut assignment = self.limit_shares.assignment.iter();
+        let is_listed = assignment.any(|it| it.by_key(run.node).is_some());
+        let rights = self.rights_to(counter).filter(|_| !is_listed);
+        let announced = rights.and_then(|rights| rights.announced().remove(&run));
+        let epoch = counter.parse::<CounterId>().unwrap().epoch(now);
+        let recorded = self.counter_sync.settled_in(run, counter, epoch);
+        announced.map_or(0, |it| it.held.max(it.used).saturating_sub(recorded))
     }
 
     /// Sets on the counter what this node has given and received.

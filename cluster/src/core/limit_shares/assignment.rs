@@ -322,6 +322,17 @@ impl Assignment {
         reserved.filter(|reserved| self.place_of(&reserved.name).is_none())
     }
 
+    /// Returns true if a node has shut down or disappeared since the assignment `before`.
+    pub(crate) fn removes_nodes_of(&self, before: &Self) -> bool {
+        let is_listed = |key: &NodeKey| self.by_key(*key).is_some();
+        let remains = |node: &AssignedNode| node.keys.iter().any(is_listed);
+        let was_lost = |lost: &Reservation| {
+            let mut known = before.lost();
+            known.any(|it| (&it.name, it.until_ms) == (&lost.name, lost.until_ms))
+        };
+        !before.nodes.iter().all(remains) || !self.lost().all(was_lost)
+    }
+
     /// Returns the shares of all nodes, as the node `name` sees them.
     pub(crate) fn shares(&self, name: &str) -> EvenShares {
         self.shares_of(&self.nodes, self.nodes.len() as u64, name)

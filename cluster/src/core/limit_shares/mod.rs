@@ -59,8 +59,8 @@ pub(super) struct LimitShares {
     copy: Option<AssignmentCopy>,
     /// The division that the counters use.
     division: StrictDivision,
-    /// When this node learned of the nodes that were lost last. What they used is read again then.
-    lost_since: Option<Duration>,
+    /// When this node learned of the nodes that were removed last. What they used is read again then.
+    removed_at: Option<Duration>,
     /// The generation whose shares this node uses.
     applied: u64,
     /// The number of the round of evaluations in which all nodes had confirmed the assignment.
@@ -306,17 +306,10 @@ impl Core {
             return;
         }
         let before = std::mem::replace(&mut self.limit_shares.assignment, assignment);
-        let lost = |assignment: &Option<Assignment>| {
-            let lost = assignment.iter().flat_map(Assignment::lost);
-            lost.map(|lost| (lost.name.clone(), lost.until_ms))
-                .collect::<Vec<_>>()
-        };
-        // They may have announced their last usage to the store only.
-        if !lost(&self.limit_shares.assignment)
-            .iter()
-            .all(|node| lost(&before).contains(node))
-        {
-            self.limit_shares.lost_since = Some(now);
+        // They may have passed their last usage to the store only.
+        let after = self.limit_shares.assignment.as_ref();
+        if after.is_some_and(|after| after.removes_nodes_of(&before.unwrap_or_default())) {
+            self.limit_shares.removed_at = Some(now);
             self.store_sync.reload_at(now);
         }
         self.limit_shares.in_force = false;
@@ -367,8 +360,8 @@ impl Core {
         let Some(assignment) = &self.limit_shares.assignment else {
             return false;
         };
-        let lost_since = self.limit_shares.lost_since;
-        if lost_since.is_some_and(|at| !self.store_sync.has_loaded_since(at)) {
+        let removed_at = self.limit_shares.removed_at;
+        if removed_at.is_some_and(|at| !self.store_sync.has_loaded_since(at)) {
             return false;
         }
         let is_behind = |node: &AssignedNode| {

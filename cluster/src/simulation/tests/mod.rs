@@ -7,6 +7,7 @@ mod outage;
 mod parts;
 mod quotas;
 mod renames;
+mod replacements;
 mod restores;
 mod strict;
 mod strict_service;
@@ -56,7 +57,7 @@ fn run_all(seeds: &[u64], scenario: fn(u64) -> Scenario) -> Vec<(u64, String)> {
             scope.spawn(|| {
                 while let Some(seed) = seeds.get(next.fetch_add(1, Ordering::Relaxed) as usize) {
                     let mut scenario = scenario(*seed);
-                    scenario.judges_recovery = judges_recovery;
+                    scenario.judges_recovery &= judges_recovery;
                     if let Err(what) = outcome(&scenario) {
                         let what = format!("{what}\n    after {:?}", scenario.operations);
                         failures.lock().unwrap().push((*seed, what));

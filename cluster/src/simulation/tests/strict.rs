@@ -405,7 +405,7 @@ fn simulation_of_strict_limits_in_rare_cases() {
 
 #[test]
 fn simulation_of_strict_limits_after_rare_crashes() {
-    let cases: [(&str, &[u64]); 12] = [
+    let cases: [(&str, &[u64]); 15] = [
         (
             "a node is killed, starts, shuts down and starts again",
             &[13_152],
@@ -451,6 +451,18 @@ fn simulation_of_strict_limits_after_rare_crashes() {
             "a killed node has announced one request more than its rights",
             &[47_680],
         ),
+        (
+            "a node is killed, starts, and shuts down before it is ready",
+            &[35_023],
+        ),
+        (
+            "a node joins, and the only one that has had requests is removed",
+            &[33_747, 42_265],
+        ),
+        (
+            "a node is killed while it shuts down, and loses its folder",
+            &[42_771],
+        ),
     ];
     check_cases(&cases, Scenario::crashes);
 }
@@ -461,7 +473,7 @@ fn simulation_of_strict_limits_after_rare_absences() {
     check_cases(&cases, Scenario::lost_nodes);
 }
 
-fn check_cases(cases: &[(&str, &[u64])], scenario: fn(u64) -> Scenario) {
+pub(super) fn check_cases(cases: &[(&str, &[u64])], scenario: fn(u64) -> Scenario) {
     for (case, seeds) in cases {
         for seed in *seeds {
             let scenario = Scenario {

@@ -17,7 +17,11 @@ const LEAVING: Duration = Duration::from_millis(100);
 impl World {
     pub(in super::super) fn apply_operation(&mut self, operation: Operation) {
         match operation {
-            Operation::Crash { node, with_host } => self.crash(node, with_host),
+            Operation::Crash { node, with_host } => {
+                let killed = self.nodes[node].process.as_ref().map(|it| it.origin);
+                self.observations.killed.extend(killed);
+                self.crash(node, with_host);
+            }
             Operation::Start { node, keeps_key } => self.start(node, keeps_key),
             Operation::Rename { node, exchanges } => self.rename(node, exchanges),
             Operation::Leave { node } => self.leave(node),

@@ -7,6 +7,7 @@
 use policy::{Enforcement, Unit, WindowKind};
 
 use super::World;
+use crate::origin::Origin;
 
 /// Where the rights of one limit are.
 #[derive(Debug, Default)]
@@ -19,7 +20,8 @@ struct RightsBalance {
     announced: Vec<u64>,
     /// What killed processes may have used without a record.
     written_off: u64,
-    /// What was given to a node that lost its data folder before the assignment had its key.
+    /// What belongs to a lost data folder whose key the assignment lacks: its free rights, and what
+    /// a killed process has announced beyond its records.
     in_lost_folders: u64,
 }
 
@@ -63,6 +65,11 @@ impl World {
             let exists = |key| self.nodes.iter().any(|node| node.key == key);
             let lost = rights.holders().filter(|holder| !exists(holder.node));
             balance.in_lost_folders = lost.map(|holder| holder.free).sum();
+            let killed = self.observations.killed.iter();
+            let lost = killed.filter(|run| !exists(run.node));
+            let unrecorded =
+                |run: &Origin| process.core.unrecorded_by_removed(*run, &books.text, wall);
+            balance.in_lost_folders += lost.map(unrecorded).sum::<u64>();
         }
         Some(balance)
     }

@@ -49,6 +49,8 @@ pub(in super::super) struct Observations {
     went_alone: bool,
     flushed_at: Vec<Duration>,
     crashed_at: Vec<Duration>,
+    /// The processes that did not finish a shutdown.
+    pub(super) killed: Vec<Origin>,
     /// The latest time that each node's process has counted by. What has left a window then does not
     /// return when the clock steps back.
     newest: Vec<Timestamp>,
@@ -74,6 +76,7 @@ impl Observations {
             went_alone: false,
             flushed_at: vec![Duration::ZERO; nodes],
             crashed_at: Vec::new(),
+            killed: Vec::new(),
             newest: vec![Timestamp::default(); nodes],
             reported: (0..accounts).map(|_| ReportedBounds::default()).collect(),
         }
