@@ -85,15 +85,24 @@ pub(super) fn authenticate(
     find_key(live, &KeyHash::new(credential(headers)?), now)
 }
 
-/// The query for a provider, without parameters in which clients repeat their virtual key, and
-/// without `model`: some servers prefer it to the model in the body, which the key may use.
+/// The query for a provider, without parameters that would get around the gateway's checks.
 pub(super) fn upstream_query(query: &str) -> Option<String> {
+    const DROPPED: [&str; 7] = [
+        // Clients repeat their virtual key in these.
+        "key",
+        "api-key",
+        "api_key",
+        // Some servers prefer these to the model in the body.
+        "model",
+        "deployment",
+        // At Google, these can remove the usage from the answer.
+        "fields",
+        "$fields",
+    ];
     let is_dropped = |pair: &&str| {
         let name = form_urlencoded::parse(pair.as_bytes()).next();
         let name = name.map(|(name, _)| name).unwrap_or_default();
-        ["key", "api-key", "api_key", "model"]
-            .iter()
-            .any(|it| name.eq_ignore_ascii_case(it))
+        DROPPED.iter().any(|it| name.eq_ignore_ascii_case(it))
     };
     let kept: Vec<&str> = query.split('&').filter(|pair| !is_dropped(pair)).collect();
     (!kept.is_empty()).then(|| kept.join("&"))

@@ -4,6 +4,8 @@
 //! credentials and those meant for the gateway. The client receives only the
 //! headers on a list, because a provider may echo our credential in any header.
 
+use std::borrow::Cow;
+
 use http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use pingora::http::RequestHeader;
 use policy::Dialect;
@@ -21,11 +23,16 @@ pub(super) const ANTHROPIC_REQUEST_ID: HeaderName = HeaderName::from_static("req
 /// The id that the provider gave the request.
 pub(super) const UPSTREAM_REQUEST_ID: HeaderName = HeaderName::from_static("x-upstream-request-id");
 
+/// Names the model of the image tool at Azure.
+const IMAGE_DEPLOYMENT: HeaderName =
+    HeaderName::from_static("x-ms-oai-image-generation-deployment");
+
 /// Hop-by-hop headers (RFC 9110, section 7.6.1), headers that the gateway sets
-/// itself, and those that select an account at the provider.
-const DROPPED: [&str; 24] = [
+/// itself, and those that select an account, a model or a method at the provider.
+const DROPPED: [&str; 27] = [
     "accept-encoding",
     "anthropic-workspace-id",
+    "azureml-model-deployment",
     "connection",
     "content-encoding",
     "content-length",
@@ -46,7 +53,10 @@ const DROPPED: [&str; 24] = [
     "transfer-encoding",
     "upgrade",
     "via",
+    // It can remove the usage from the answer.
+    "x-goog-fieldmask",
     "x-goog-user-project",
+    "x-http-method-override",
     "x-real-ip",
     "x-request-id",
 ];
@@ -242,6 +252,12 @@ pub(super) fn drop_underscored(head: &mut RequestHeader) {
     for name in underscored.cloned().collect::<Vec<_>>() {
         head.remove_header(&name);
     }
+}
+
+/// The additional models that the headers of a request name.
+pub(super) fn named_models(client: &HeaderMap) -> impl Iterator<Item = Cow<'_, str>> {
+    let values = client.get_all(IMAGE_DEPLOYMENT).into_iter();
+    values.map(|value| String::from_utf8_lossy(value.as_bytes()))
 }
 
 /// A caller's request id, if it is at most 128 safe characters.

@@ -255,7 +255,9 @@ async fn open_response(
         max_depth: ctx.live.bounds.max_json_depth,
     };
     let body = reader.with_model(body).map_err(invalid_body)?;
-    let facts = reader.facts(&body).map_err(invalid_body)?;
+    let mut facts = reader.facts(&body).map_err(invalid_body)?;
+    let named = super::headers::named_models(headers);
+    facts.add_named_models(named).map_err(invalid_body)?;
     let holder = objects::holder(ctx, &caller.key.name, &facts.stored).await?;
     let head = session.req_header();
     let (client_headers, uri) = (head.headers.clone(), head.uri.clone());

@@ -1,4 +1,4 @@
-//! What batches cost whose results lack usage or are gone.
+//! What batches cost whose results lack usage, have fees or are gone.
 
 use serde_json::{Value, json};
 
@@ -18,7 +18,10 @@ fn provider(endpoint: &'static str, results: Option<Value>) -> Upstream {
                 if !is_new {
                     batch["status"] = "completed".into();
                     batch["output_file_id"] = "file-out".into();
-                    batch["usage"] = json!({"input_tokens": 0, "output_tokens": 0});
+                    let sums = results.as_ref().map(|body| &body["usage"]);
+                    let sums = sums.filter(|usage| usage["input_tokens"].is_u64());
+                    let zeros = json!({"input_tokens": 0, "output_tokens": 0});
+                    batch["usage"] = sums.cloned().unwrap_or(zeros);
                 }
                 exchange.json(200, &batch);
             }
@@ -39,6 +42,8 @@ fn cost_at(endpoint: &'static str, body: &Value, results: Option<Value>) -> u64 
     let upstream = provider(endpoint, results);
     let mut conf = Conf::for_upstream(upstream.address);
     conf.models += &model("painter", "openai", "{image: 0.04}", 1);
+    let price = "{input: 2, output: 2, web_search: 10}";
+    conf.models += &model("searcher", "openai", price, 100);
     let node = Node::start(&conf);
     let line = json!({"custom_id": "a", "method": "POST", "url": endpoint, "body": body});
     let form = format!(
@@ -89,4 +94,17 @@ fn an_answer_with_incomplete_usage_is_not_free() {
         let cost = cost_at("/v1/chat/completions", &request, Some(answer));
         assert!(cost > 0, "{usage}");
     }
+}
+
+#[test]
+fn searches_are_charged_although_the_sums_of_the_batch_lack_them() {
+    let request = json!({"model": "searcher", "input": "hi", "tools": [{"type": "web_search"}]});
+    let cost = |output: Value| {
+        let usage = json!({"input_tokens": 10, "output_tokens": 10});
+        let answer = json!({"status": "completed", "output": output, "usage": usage});
+        cost_at("/v1/responses", &request, Some(answer))
+    };
+    assert_eq!(cost(json!([])), 20_000);
+    let search = json!({"type": "web_search_call", "status": "completed"});
+    assert!(cost(json!([search])) >= 5_020_000);
 }

@@ -135,7 +135,11 @@ fn a_virtual_key_in_the_query_is_not_forwarded() {
     let upstream = Upstream::chat();
     let node = Node::start(&Conf::for_upstream(upstream.address));
     let body = json!({"model": "gpt-4o-mini", "messages": [{"role": "user", "content": "hi"}]});
-    for (sent, forwarded) in [("key=K", ""), ("a=1&api-key=K&monkey=2", "?a=1&monkey=2")] {
+    for (sent, forwarded) in [
+        ("key=K", ""),
+        ("Deployment=a&fields=b&%24fields=c", ""),
+        ("a=1&api-key=K&monkey=2", "?a=1&monkey=2"),
+    ] {
         let path = format!("/v1/chat/completions?{}", sent.replace('K', KEY));
         assert_eq!(node.post(&path, &body).status(), 200);
         let seen = upstream.seen().pop().expect("a request");
@@ -165,4 +169,17 @@ fn a_request_cannot_name_the_server_that_gets_our_credential() {
     let ask = Ask::post("/v1/chat/completions", &body).header("x-portkey-custom-host", &url);
     assert_eq!(node.ask(&ask).status(), 200);
     assert_eq!((upstream.count(), other.count()), (1, 0));
+}
+
+#[test]
+fn a_model_in_the_header_of_azure_must_be_allowed() {
+    let upstream = Upstream::start(|exchange| exchange.json(200, &json!({})));
+    let node = Node::start(&Conf::for_upstream(upstream.address));
+    let header = "x-ms-oai-image-generation-deployment";
+    for (model, status) in [("unknown-painter", 403), ("gpt-3.5-turbo-instruct", 200)] {
+        let body = json!({"model": "gpt-4o-mini", "input": "hi"});
+        let ask = Ask::post("/v1/responses", &body).bearer(KEY);
+        assert_eq!(node.ask(&ask.header(header, model)).status(), status);
+    }
+    assert_eq!(upstream.count(), 1);
 }

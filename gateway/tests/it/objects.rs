@@ -284,6 +284,22 @@ fn a_conversation_cannot_contain_the_file_of_another_key() {
 }
 
 #[test]
+fn a_conversation_cannot_keep_a_tool_with_a_model() {
+    let (upstream, node, _) = start(|conf| conf);
+    let adding = |tool: Value| json!({"items": [{"type": "additional_tools", "tools": [tool]}]});
+    let mut plain = adding(json!({"type": "function", "parameters": {"model": "a"}}));
+    plain["metadata"] = json!({"model": "a"});
+    assert_eq!(node.post("/v1/conversations", &plain).status(), 200);
+    let painter = adding(json!({"type": "image_generation", "model": "a"}));
+    for path in ["/v1/conversations", "/v1/conversations/conv_1/items"] {
+        let answer = node.post(path, &painter);
+        assert_eq!(answer.status(), 400, "{path}");
+        assert!(answer.text().contains("`tools` of each request"));
+    }
+    assert_eq!(upstream.count(), 1);
+}
+
+#[test]
 fn a_background_response_whose_model_is_removed_costs_its_estimate() {
     let (upstream, node, done) = start(|conf| conf);
     create(

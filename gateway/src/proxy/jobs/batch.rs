@@ -49,8 +49,8 @@ pub(super) async fn ask(
         return None;
     }
     let mut bill = BatchBill::new(services, job, estimate);
-    // The sums do not say which tokens are those of pictures.
-    let has_sums = bill.is_one_price() && !has_pictures(&state);
+    let has_results = state.output_file.is_some() && state.endpoint.is_some();
+    let has_sums = bill.is_one_price() && (has_text_tokens_only(&state) || !has_results);
     match state.usage.filter(|_| has_sums) {
         Some(usage) => bill.add(
             None,
@@ -97,6 +97,12 @@ pub(super) fn lost(estimate: &BatchEstimate) -> JobResult {
         objects: Vec::new(),
         body: None,
     }
+}
+
+/// The sums of a batch lack the fees of tools, and do not say which tokens are pictures or sound.
+fn has_text_tokens_only(state: &BatchState) -> bool {
+    use crate::protocol::Endpoint::{Completions, Embeddings};
+    matches!(state.endpoint, Some(Completions | Embeddings))
 }
 
 fn has_pictures(state: &BatchState) -> bool {

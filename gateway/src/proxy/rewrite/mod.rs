@@ -274,6 +274,8 @@ pub fn read_facts(
 
 /// The most expensive of the requested kinds of output.
 fn answer_kind(modalities: Option<&RawValue>) -> OutputModality {
+    /// A longer list is not searched for escapes, which would take long.
+    const LIST_MAX: usize = 1_024;
     let list = modalities.map_or("", RawValue::get);
     let escaped = || {
         let items = json_view::items(list.as_bytes()).filter(|item| item.contains(&b'\\'));
@@ -281,7 +283,7 @@ fn answer_kind(modalities: Option<&RawValue>) -> OutputModality {
     };
     let asks_for =
         |quoted: &str| list.contains(quoted) || escaped().any(|it| it == quoted.trim_matches('"'));
-    if asks_for("\"audio\"") {
+    if list.len() > LIST_MAX || asks_for("\"audio\"") {
         OutputModality::Audio
     } else if asks_for("\"image\"") {
         OutputModality::Image

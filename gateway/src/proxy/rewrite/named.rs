@@ -11,8 +11,8 @@ use std::fmt;
 use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::value::RawValue;
 
-use super::RequestBodyError;
 use super::prompt_size::FieldNames;
+use super::{RequestBodyError, RequestFacts};
 use crate::protocol::json_view;
 
 /// Most additional models that a request may name.
@@ -76,11 +76,20 @@ pub(super) fn models(
     }
 }
 
+/// Returns true if the `items` for a conversation add a tool that names a model.
+pub(super) fn is_in_items(body: &str) -> Result<bool, RequestBodyError> {
+    Ok(!search_from(body, FieldRole::Conversation)?.names.is_empty())
+}
+
 fn search(body: &str) -> Result<NamedModels, RequestBodyError> {
+    search_from(body, FieldRole::Top)
+}
+
+fn search_from(body: &str, place: FieldRole) -> Result<NamedModels, RequestBodyError> {
     let mut found = NamedModels::default();
     let search = Search {
         found: &mut found,
-        place: FieldRole::Top,
+        place,
     };
     // Values that nobody has decoded yet can still be invalid, such as half a surrogate pair. A
     // model after such a value would escape the allow-list, so the body is refused.
@@ -90,9 +99,36 @@ fn search(body: &str) -> Result<NamedModels, RequestBodyError> {
     if !found.has_search_tool {
         found.terms.searches = 0;
     }
-    match found.names.len() > NAMES_MAX {
+    check_count(&found.names).map(|()| found)
+}
+
+impl RequestFacts<'_> {
+    /// Adds models that the request names outside its body.
+    ///
+    /// # Errors
+    /// There are too many.
+    pub(crate) fn add_named_models(
+        &mut self,
+        names: impl Iterator<Item = impl AsRef<str>>,
+    ) -> Result<(), RequestBodyError> {
+        names.for_each(|name| add_name(&mut self.named_models, name.as_ref()));
+        check_count(&self.named_models)
+    }
+}
+
+/// Keeps one name more than allowed, for [`check_count`].
+fn add_name(names: &mut Vec<Box<str>>, name: &str) {
+    let name = &name[..name.floor_char_boundary(NAME_MAX)];
+    let known = names.iter().any(|found| **found == *name);
+    if !name.is_empty() && !known && names.len() <= NAMES_MAX {
+        names.push(name.into());
+    }
+}
+
+fn check_count(names: &[Box<str>]) -> Result<(), RequestBodyError> {
+    match names.len() > NAMES_MAX {
         true => Err(RequestBodyError::TooManyModels { limit: NAMES_MAX }),
-        false => Ok(found),
+        false => Ok(()),
     }
 }
 
@@ -101,6 +137,8 @@ fn search(body: &str) -> Result<NamedModels, RequestBodyError> {
 enum FieldRole {
     /// The body itself, whose `model` is the one asked for.
     Top,
+    /// The body of a request that adds `items` to a conversation.
+    Conversation,
     /// The value of `model`, or an item of a list of models.
     Name,
     /// The value of `max_tokens` below the top level.
@@ -132,16 +170,6 @@ impl<'a> Search<'a> {
         }
     }
 
-    fn add(&mut self, name: &str) {
-        let name = &name[..name.floor_char_boundary(NAME_MAX)];
-        let names = &mut self.found.names;
-        let known = names.iter().any(|found| **found == *name);
-        let counts = self.place == FieldRole::Name && !name.is_empty();
-        if counts && !known && names.len() <= NAMES_MAX {
-            names.push(name.into());
-        }
-    }
-
     /// Searches the objects of a list. Its texts are not decoded: they may be long, or have half a
     /// surrogate pair.
     fn objects(&mut self, list: &RawValue, place: FieldRole) -> Result<(), serde_json::Error> {
@@ -169,11 +197,12 @@ impl<'de> Visitor<'de> for Search<'_> {
         f.write_str("any value")
     }
 
-    fn visit_str<E>(mut self, text: &str) -> Result<(), E> {
+    fn visit_str<E>(self, text: &str) -> Result<(), E> {
         match self.place {
             FieldRole::Speed if text != "standard" => self.found.terms.speed = Some(text.into()),
             FieldRole::Type => self.found.has_search_tool |= text.starts_with("web_search"),
-            _ => self.add(text),
+            FieldRole::Name => add_name(&mut self.found.names, text),
+            _ => {}
         }
         Ok(())
     }
@@ -215,9 +244,12 @@ impl<'de> Visitor<'de> for Search<'_> {
         let is_content = matches!(self.place, FieldRole::Message | FieldRole::Block);
         while let Some(name) = fields.next_key::<std::borrow::Cow<'de, str>>()? {
             let place = match &*name {
+                _ if self.place == FieldRole::Conversation => {
+                    (name == "items").then_some(FieldRole::Message)
+                }
                 "input" | "messages" if top => Some(FieldRole::Message),
                 "content" if self.place == FieldRole::Message => Some(FieldRole::Block),
-                "tool" | "tools" if is_content => Some(FieldRole::Inside),
+                "tool" | "tools" | "tool_changes" if is_content => Some(FieldRole::Inside),
                 _ if is_content => None,
                 "model" | "max_tokens" | "speed" if top => None,
                 "max_tokens" => Some(FieldRole::MaxTokens),

@@ -9,7 +9,7 @@ use serde::de::{DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde_json::value::RawValue;
 
 use super::prompt_size::FieldNames;
-use super::{KnownFields, RequestBodyError, fields};
+use super::{KnownFields, RequestBodyError, fields, named};
 use crate::protocol::{Endpoint, anthropic};
 
 /// See the module.
@@ -33,11 +33,18 @@ impl StoredState {
     /// The files in the body of a request that creates or changes an object.
     ///
     /// # Errors
-    /// The body is not JSON, or refers to too many files.
+    /// The body is not JSON, or refers to too many files, or names a model.
     pub(crate) fn from_object_body(body: &[u8]) -> Result<Self, RequestBodyError> {
         let text = std::str::from_utf8(body).map_err(|_| RequestBodyError::NotUtf8)?;
         let files = match text.trim_ascii() {
             "" => Vec::new(),
+            // The requests that run it later would be neither checked nor charged for it.
+            text if named::is_in_items(text)? => {
+                return Err(RequestBodyError::Unsupported {
+                    field: "items",
+                    why: "a conversation cannot keep a tool with a `model`; send it in the `tools` of each request",
+                });
+            }
             text => files(text)?,
         };
         Ok(Self {

@@ -78,6 +78,10 @@ fn tools_that_messages_add_name_models() {
             r#""messages":[{"model":"a","content":[{"type":"tool_use","input":{"tool":{"model":"a"}}}]}]"#,
             "",
         ),
+        (
+            r#""messages":[{"content":[{"tool_changes":[{"tool":{"definition":{"model":"a"}}}]}]}]"#,
+            "a",
+        ),
         (&format!(r#""models":["{long}"]"#), &long[..256]),
     ] {
         let read = facts(Endpoint::Messages, fields);

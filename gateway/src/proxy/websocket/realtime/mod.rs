@@ -207,7 +207,7 @@ fn read_query(query: &str) -> Result<(String, Option<String>), ErrorReply> {
     let mut models = Vec::new();
     let mut others = form_urlencoded::Serializer::new(String::new());
     for (name, value) in form_urlencoded::parse(query.as_bytes()) {
-        match &*name {
+        match &*name.to_ascii_lowercase() {
             "model" => models.push(value.into_owned()),
             // Transcripts have no responses, and calls may belong to others.
             "intent" if value == "transcription" => {
@@ -224,8 +224,8 @@ fn read_query(query: &str) -> Result<(String, Option<String>), ErrorReply> {
     }
     // Azure may choose the model by it.
     let mut all = form_urlencoded::parse(query.as_bytes());
-    if all.any(|(name, value)| name == "deployment" && !models.iter().any(|model| *model == value))
-    {
+    let is_other = |value: &str| !models.iter().any(|model| model == value);
+    if all.any(|(name, value)| name.eq_ignore_ascii_case("deployment") && is_other(&value)) {
         return Err(invalid(
             "`deployment` must be the same as `model`",
             Some("deployment"),
@@ -260,6 +260,9 @@ mod tests {
             ("model=a&intent=transcription", None),
             ("model=a&call_id=rtc_1", None),
             ("model=a&deployment=b", None),
+            ("model=a&Deployment=b", None),
+            ("model=a&Model=b", None),
+            ("model=a&Call_Id=rtc_1", None),
             ("model=a&deployment=a", Some(("a", Some("deployment=a")))),
         ] {
             let read = read_query(query).ok();
