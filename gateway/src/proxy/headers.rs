@@ -254,8 +254,8 @@ pub(super) fn drop_underscored(head: &mut RequestHeader) {
     }
 }
 
-/// The additional models that the headers of a request name.
-pub(super) fn named_models(client: &HeaderMap) -> impl Iterator<Item = Cow<'_, str>> {
+/// The models that the headers of a request name for its image tool.
+pub(super) fn image_models(client: &HeaderMap) -> impl Iterator<Item = Cow<'_, str>> {
     let values = client.get_all(IMAGE_DEPLOYMENT).into_iter();
     values.map(|value| String::from_utf8_lossy(value.as_bytes()))
 }

@@ -12,12 +12,28 @@ use policy::{Choice, Demand, Model, NanoUsd, ProviderId, Unit, VirtualKey};
 
 use super::demand::RequestProfile;
 use super::error_reply::{ErrorReason, ErrorReply, truncated_name};
-use super::rewrite::NamedTerms;
+use super::rewrite::{IMAGE_TOOL, NamedTerms};
 use crate::config::live::LiveConfig;
 use crate::prices::{is_same_model, undated};
 
 /// The value of Anthropic's `fallbacks` that leaves the choice to the provider.
 const ANY: &str = "default";
+
+/// The model of OpenAI's image tool where the request names none.
+pub(super) const IMAGE_MODEL: &str = "gpt-image-2.6-sunburst";
+
+/// Returns the models that a provider runs for these names. One without a price for the default of
+/// the image tool is taken not to have it.
+pub(super) fn at_provider<'a>(
+    live: &LiveConfig,
+    provider: ProviderId,
+    named: &'a [Box<str>],
+) -> impl Iterator<Item = &'a str> {
+    named.iter().filter_map(move |name| match &**name {
+        IMAGE_TOOL => live.price_of(provider, IMAGE_MODEL).map(|_| IMAGE_MODEL),
+        name => Some(name),
+    })
+}
 
 /// Keeps only choices whose provider may run every named model for this key.
 ///
@@ -34,11 +50,11 @@ pub(super) fn keep_allowed(
     }
     let refusal = |choice: &Choice| {
         let model = live.policy.model(choice.model);
-        named.iter().find_map(|name| {
+        at_provider(live, model.provider, named).find_map(|name| {
             let shown = truncated_name(name);
             if !is_allowed(live, key, model.provider, name) {
                 return Some(format!(
-                    "this key may not use the additional model '{shown}' that the request names"
+                    "this key may not use the additional model '{shown}' that the request or a tool in it would run"
                 ));
             }
             escapes_limits(live, model, name).then(|| {
@@ -97,7 +113,7 @@ pub(super) fn add_demand(
         let prices = live.entries_of(model.provider).map(|other| &other.price);
         prices.max_by_key(|price| most(*price).strict_cost)
     });
-    let named = named.iter();
+    let named = at_provider(live, model.provider, named);
     let prices = named.filter_map(|name| live.price_of(model.provider, name));
     for price in prices.chain(routed.flatten()) {
         let beside = most(price);

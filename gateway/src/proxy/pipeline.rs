@@ -256,8 +256,8 @@ async fn open_response(
     };
     let body = reader.with_model(body).map_err(invalid_body)?;
     let mut facts = reader.facts(&body).map_err(invalid_body)?;
-    let named = super::headers::named_models(headers);
-    facts.add_named_models(named).map_err(invalid_body)?;
+    let named = super::headers::image_models(headers);
+    facts.add_image_models(named).map_err(invalid_body)?;
     let holder = objects::holder(ctx, &caller.key.name, &facts.stored).await?;
     let head = session.req_header();
     let (client_headers, uri) = (head.headers.clone(), head.uri.clone());

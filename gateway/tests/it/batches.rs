@@ -9,6 +9,7 @@ use crate::harness::{Ask, Conf, Node, Upstream, api, eventually};
 const PICTURES: &str = "/v1/images/generations";
 
 /// A provider at which a batch is complete at its first poll. `results`: `None` if they are deleted.
+/// Their field `refusal` is the status of the download.
 fn provider(endpoint: &'static str, results: Option<Value>) -> Upstream {
     Upstream::start(move |exchange| {
         let (path, is_new) = (exchange.seen.path.clone(), exchange.seen.method == "POST");
@@ -26,6 +27,10 @@ fn provider(endpoint: &'static str, results: Option<Value>) -> Upstream {
                 exchange.json(200, &batch);
             }
             _ if is_new => exchange.json(200, &json!({"id": "file-in", "purpose": "batch"})),
+            Some(body) if body["refusal"].is_u64() => {
+                let status = u16::try_from(body["refusal"].as_u64().unwrap()).unwrap();
+                exchange.json(status, &json!({"error": {"message": "no"}}));
+            }
             Some(body) => exchange.json(200, &json!({"response": {"body": body}})),
             None => exchange.json(404, &json!({"error": {"message": "no such file"}})),
         }
@@ -107,4 +112,19 @@ fn searches_are_charged_although_the_sums_of_the_batch_lack_them() {
     assert_eq!(cost(json!([])), 20_000);
     let search = json!({"type": "web_search_call", "status": "completed"});
     assert!(cost(json!([search])) >= 5_020_000);
+}
+
+#[test]
+fn the_sums_count_if_the_results_cannot_be_read() {
+    let request = json!({"model": "searcher", "input": "hi"});
+    for (field, value) in [
+        ("refusal", json!(403)),
+        ("refusal", json!(404)),
+        ("text", json!("x".repeat(9 << 20))),
+    ] {
+        let mut answer = json!({"usage": {"input_tokens": 0, "output_tokens": 100_000}});
+        answer[field] = value;
+        let cost = cost_at("/v1/responses", &request, Some(answer));
+        assert_eq!(cost, 100_000_000, "{field}");
+    }
 }

@@ -170,16 +170,3 @@ fn a_request_cannot_name_the_server_that_gets_our_credential() {
     assert_eq!(node.ask(&ask).status(), 200);
     assert_eq!((upstream.count(), other.count()), (1, 0));
 }
-
-#[test]
-fn a_model_in_the_header_of_azure_must_be_allowed() {
-    let upstream = Upstream::start(|exchange| exchange.json(200, &json!({})));
-    let node = Node::start(&Conf::for_upstream(upstream.address));
-    let header = "x-ms-oai-image-generation-deployment";
-    for (model, status) in [("unknown-painter", 403), ("gpt-3.5-turbo-instruct", 200)] {
-        let body = json!({"model": "gpt-4o-mini", "input": "hi"});
-        let ask = Ask::post("/v1/responses", &body).bearer(KEY);
-        assert_eq!(node.ask(&ask.header(header, model)).status(), status);
-    }
-    assert_eq!(upstream.count(), 1);
-}

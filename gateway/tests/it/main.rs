@@ -47,6 +47,7 @@ mod fleet;
 mod framing;
 mod gemini;
 mod handover;
+mod image_tool;
 mod import;
 mod keys_state;
 mod large_events;

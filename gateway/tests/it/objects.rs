@@ -284,6 +284,17 @@ fn a_conversation_cannot_contain_the_file_of_another_key() {
 }
 
 #[test]
+fn a_key_in_the_query_does_not_reach_the_provider() {
+    let upstream = Upstream::start(|exchange| {
+        let is_clean = exchange.seen.path == "/v1/conversations?a=1";
+        exchange.json(if is_clean { 200 } else { 400 }, &json!({"id": "conv_1"}));
+    });
+    let node = Node::start(&Conf::for_upstream(upstream.address));
+    let answer = node.post(&format!("/v1/conversations?api-key={KEY}&a=1"), &json!({}));
+    assert_eq!(answer.status(), 200);
+}
+
+#[test]
 fn a_conversation_cannot_keep_a_tool_with_a_model() {
     let (upstream, node, _) = start(|conf| conf);
     let adding = |tool: Value| json!({"items": [{"type": "additional_tools", "tools": [tool]}]});

@@ -27,6 +27,9 @@ const MODELS_MAX: usize = 32;
 pub(in crate::proxy) struct BatchEstimate {
     /// Its models, by the names that they have in Tyr. The first one costs most.
     pub(in crate::proxy) models: Vec<Box<str>>,
+    /// The additional models of its requests with an image tool.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(in crate::proxy) image_models: Vec<Box<str>>,
     pub(in crate::proxy) requests: u64,
     /// What it will probably cost, in nano-dollars.
     pub(in crate::proxy) cost: u64,
@@ -210,6 +213,13 @@ impl Planner {
             estimate.cost = estimate.cost.saturating_add(demand.cost.0);
             estimate.strict_cost = estimate.strict_cost.saturating_add(demand.strict_cost.0);
         }
+        let painting = requests
+            .groups
+            .iter()
+            .filter(|it| it.named_terms.has_image_tool);
+        estimate.image_models = painting.flat_map(|it| it.named_models.clone()).collect();
+        estimate.image_models.sort_unstable();
+        estimate.image_models.dedup();
         let mut order: Vec<usize> = (0..models.len()).collect();
         order.sort_by_key(|group| std::cmp::Reverse(costs[*group]));
         for group in order {

@@ -48,31 +48,33 @@ pub(super) async fn ask(
     if !state.has_ended {
         return None;
     }
-    let mut bill = BatchBill::new(services, job, estimate);
-    let has_results = state.output_file.is_some() && state.endpoint.is_some();
-    let has_sums = bill.is_one_price() && (has_text_tokens_only(&state) || !has_results);
-    match state.usage.filter(|_| has_sums) {
-        Some(usage) => bill.add(
-            None,
-            [(ServedBy::Requested, usage)].into_iter(),
-            &batch_terms(),
-        ),
-        None => {
-            let results = match kind {
-                ObjectKind::MessageBatch => Some(format!("{path}/results")),
-                _ => state
-                    .output_file
-                    .as_ref()
-                    .map(|id| format!("/files/{id}/content")),
-            };
-            if let Some(results) = results {
-                let from = (account, endpoint, &*results);
-                if !read_results(services, job, from, (kind, &state), &mut bill).await? {
-                    return Some(lost(estimate));
+    let results = match kind {
+        ObjectKind::MessageBatch => Some(format!("{path}/results")),
+        _ => state
+            .output_file
+            .as_ref()
+            .map(|id| format!("/files/{id}/content")),
+    };
+    let by_sums = BatchBill::new(services, job, estimate).with_sums(&state);
+    let bill = match (results, by_sums) {
+        (None, by_sums) => by_sums.unwrap_or_else(|| BatchBill::new(services, job, estimate)),
+        (_, Some(by_sums)) if !may_cost_more_than_sums(&state) => by_sums,
+        (Some(results), by_sums) => {
+            let mut bill = BatchBill::new(services, job, estimate);
+            let from = (account, endpoint, &*results);
+            let is_read = read_results(services, job, from, (kind, &state), &mut bill).await?;
+            match by_sums {
+                Some(by_sums) if !is_read || !bill.is_exact && bill.cost < by_sums.cost => {
+                    BatchBill {
+                        is_exact: false,
+                        ..by_sums
+                    }
                 }
+                _ if is_read => bill,
+                _ => return Some(lost(estimate)),
             }
         }
-    }
+    };
     let mut objects = Vec::new();
     for id in state.files() {
         let now = services.clock.now();
@@ -100,9 +102,9 @@ pub(super) fn lost(estimate: &BatchEstimate) -> JobResult {
 }
 
 /// The sums of a batch lack the fees of tools, and do not say which tokens are pictures or sound.
-fn has_text_tokens_only(state: &BatchState) -> bool {
+fn may_cost_more_than_sums(state: &BatchState) -> bool {
     use crate::protocol::Endpoint::{Completions, Embeddings};
-    matches!(state.endpoint, Some(Completions | Embeddings))
+    !matches!(state.endpoint, None | Some(Completions | Embeddings))
 }
 
 fn has_pictures(state: &BatchState) -> bool {
@@ -118,8 +120,8 @@ fn batch_terms() -> PriceTerms {
     }
 }
 
-/// Reads the results line by line. Returns false if their owner has deleted them. `None`: they are not
-/// complete, or the provider does not send them.
+/// Reads the results line by line. Returns false if their owner has deleted them, or if the credential may
+/// not read them and there are sums. `None`: they are not complete, or the provider does not send them.
 async fn read_results(
     services: &Services,
     job: &Job,
@@ -130,7 +132,8 @@ async fn read_results(
     let id = &job.details.record.request_id;
     let response = account.get(services, id, (endpoint, path)).await?;
     if !response.status().is_success() {
-        return (response.status() == StatusCode::NOT_FOUND).then_some(false);
+        let is_refused = response.status() == StatusCode::FORBIDDEN && state.usage.is_some();
+        return (response.status() == StatusCode::NOT_FOUND || is_refused).then_some(false);
     }
     let mut body = response.into_body();
     let mut lines = Lines::default();
@@ -215,6 +218,14 @@ impl<'a> BatchBill<'a> {
         }
     }
 
+    /// Adds the provider's sums. `None` if there are none, or if they have no single price.
+    fn with_sums(mut self, state: &BatchState) -> Option<Self> {
+        let has_price = self.is_one_price() && !has_pictures(state);
+        let calls = [(ServedBy::Requested, state.usage.filter(|_| has_price)?)];
+        self.add(None, calls.into_iter(), &batch_terms());
+        Some(self)
+    }
+
     /// Returns true if the price of a token is the same for all requests.
     fn is_one_price(&self) -> bool {
         match &self.models[..] {
@@ -278,7 +289,12 @@ impl<'a> BatchBill<'a> {
         let Some(target) = self.models.get(at) else {
             return;
         };
-        let bill = RequestCost::new(target, calls.into_iter(), terms, &[]);
+        let bill = RequestCost::new(
+            target,
+            calls.into_iter(),
+            terms,
+            &self.estimate.image_models,
+        );
         self.cost = self.cost.saturating_add(bill.cost);
         self.is_exact &= bill.is_exact;
         let others = bill

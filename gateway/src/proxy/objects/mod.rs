@@ -32,7 +32,7 @@ pub(super) use self::account::ObjectAccount;
 pub(super) use self::reference::{ObjectHolder, holder};
 pub(super) use self::relay::relay;
 use super::attempt::Body;
-use super::auth::CallerIdentity;
+use super::auth::{CallerIdentity, upstream_query};
 use super::body;
 use super::context::RequestContext;
 use super::error_reply::{ErrorReason, ErrorReply};
@@ -161,6 +161,7 @@ pub(super) async fn send(
 ) -> Result<Response<Body>, ErrorReply> {
     let ids = (&*ctx.origin.request_id, &*ctx.live.users);
     let outgoing = account.request(method, headers, ids, body)?;
+    let query = query.as_deref().and_then(upstream_query);
     let target = (&*request.path, query.as_deref());
     let response = account.send(outgoing, account.endpoint(), target).await?;
     if response.status().is_success() {

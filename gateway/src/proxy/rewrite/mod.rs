@@ -39,6 +39,7 @@ pub(crate) use bound::min_output_tokens;
 pub use error::RequestBodyError;
 pub(crate) use form::Separator;
 pub(crate) use letter_case::miscased_in;
+pub(crate) use named::IMAGE_TOOL;
 pub use named::NamedTerms;
 pub(crate) use path_model::PathModel;
 pub(crate) use reader::BodyReader;
@@ -245,7 +246,7 @@ pub fn read_facts(
     if !stream {
         usage_splice = UsageSplice::Nothing;
     }
-    let named = named::models(text, size.names, known.model.is_some())?;
+    let named = named::models((text, endpoint), size.names, known.model.is_some())?;
     let mut facts = RequestFacts {
         model,
         stream,

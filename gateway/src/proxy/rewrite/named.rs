@@ -8,18 +8,22 @@
 
 use std::fmt;
 
+use memchr::memmem;
 use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::value::RawValue;
 
 use super::prompt_size::FieldNames;
-use super::{RequestBodyError, RequestFacts};
-use crate::protocol::json_view;
+use super::{RequestBodyError, RequestFacts, units};
+use crate::protocol::{Endpoint, json_view};
 
 /// Most additional models that a request may name.
 const NAMES_MAX: usize = 16;
 
 /// Longest name of a model, in bytes. Of a longer one, only so much is checked.
 const NAME_MAX: usize = 256;
+
+/// The type of OpenAI's image tool. As the name of a model, it stands for the tool's default.
+pub(crate) const IMAGE_TOOL: &str = "image_generation";
 
 /// Fields whose values are content or schemas.
 const CONTENT: [&str; 17] = [
@@ -51,6 +55,8 @@ pub struct NamedTerms {
     pub speed: Option<Box<str>>,
     /// Most web searches, or zero if there is no search tool or no bound.
     pub searches: u64,
+    /// It has OpenAI's image tool.
+    pub has_image_tool: bool,
 }
 
 /// The additional models of a request.
@@ -59,6 +65,15 @@ pub(super) struct NamedModels {
     pub(super) names: Vec<Box<str>>,
     pub(super) terms: NamedTerms,
     has_search_tool: bool,
+    /// The tool that is being read.
+    tool: ToolFields,
+    has_svg_output: bool,
+}
+
+#[derive(Debug, Default)]
+struct ToolFields {
+    makes_images: bool,
+    has_model: bool,
 }
 
 /// The models named in a body, without its top-level `model`. `names`: what its fields may be.
@@ -66,14 +81,22 @@ pub(super) struct NamedModels {
 ///
 /// `body` must be a JSON object.
 pub(super) fn models(
-    body: &str,
+    (body, endpoint): (&str, Endpoint),
     names: FieldNames,
     has_model: bool,
 ) -> Result<NamedModels, RequestBodyError> {
-    match names.may_name_models(has_model) {
+    let may_have_tool = || endpoint == Endpoint::Responses && may_have_image_tool(body.as_bytes());
+    match names.may_name_models(has_model) || may_have_tool() {
         true => search(body),
         false => Ok(NamedModels::default()),
     }
+}
+
+/// Returns true if the body has the type of the tool, or an escape of one of its characters.
+fn may_have_image_tool(body: &[u8]) -> bool {
+    let mut escapes = memmem::find_iter(body, br"\u00");
+    memmem::find(body, IMAGE_TOOL.as_bytes()).is_some()
+        || escapes.any(|at| matches!(body.get(at + 4), Some(b'5'..=b'7')))
 }
 
 /// Returns true if the `items` for a conversation add a tool that names a model.
@@ -96,6 +119,9 @@ fn search_from(body: &str, place: FieldRole) -> Result<NamedModels, RequestBodyE
     search
         .deserialize(&mut serde_json::Deserializer::from_str(body))
         .map_err(|error| super::not_json(&error))?;
+    if found.has_svg_output {
+        return Err(units::SVG_OUTPUT);
+    }
     if !found.has_search_tool {
         found.terms.searches = 0;
     }
@@ -103,14 +129,15 @@ fn search_from(body: &str, place: FieldRole) -> Result<NamedModels, RequestBodyE
 }
 
 impl RequestFacts<'_> {
-    /// Adds models that the request names outside its body.
+    /// Adds the models that the request names for its image tool outside its body, if it has that tool.
     ///
     /// # Errors
     /// There are too many.
-    pub(crate) fn add_named_models(
+    pub(crate) fn add_image_models(
         &mut self,
         names: impl Iterator<Item = impl AsRef<str>>,
     ) -> Result<(), RequestBodyError> {
+        let names = names.filter(|_| self.named_terms.has_image_tool);
         names.for_each(|name| add_name(&mut self.named_models, name.as_ref()));
         check_count(&self.named_models)
     }
@@ -147,6 +174,14 @@ enum FieldRole {
     Speed,
     /// The value of `type`, such as that of a tool.
     Type,
+    /// A tool, or a list of them.
+    Tool,
+    /// The value of `type` of a tool.
+    ToolType,
+    /// The value of its `model`.
+    ToolModel,
+    /// The value of its `output_format`.
+    ToolFormat,
     /// A bound on the calls of the provider's tools.
     MaxCalls,
     /// A message, or an item of `input`.
@@ -200,8 +235,15 @@ impl<'de> Visitor<'de> for Search<'_> {
     fn visit_str<E>(self, text: &str) -> Result<(), E> {
         match self.place {
             FieldRole::Speed if text != "standard" => self.found.terms.speed = Some(text.into()),
-            FieldRole::Type => self.found.has_search_tool |= text.starts_with("web_search"),
-            FieldRole::Name => add_name(&mut self.found.names, text),
+            FieldRole::Type | FieldRole::ToolType => {
+                self.found.has_search_tool |= text.starts_with("web_search");
+                self.found.tool.makes_images |=
+                    self.place == FieldRole::ToolType && text == IMAGE_TOOL;
+            }
+            FieldRole::Name | FieldRole::ToolModel => {
+                add_name(&mut self.found.names, text);
+                self.found.tool.has_model |= self.place == FieldRole::ToolModel && !text.is_empty();
+            }
             _ => {}
         }
         Ok(())
@@ -241,6 +283,7 @@ impl<'de> Visitor<'de> for Search<'_> {
 
     fn visit_map<A: MapAccess<'de>>(mut self, mut fields: A) -> Result<(), A::Error> {
         let top = self.place == FieldRole::Top;
+        let is_tool = self.place == FieldRole::Tool;
         let is_content = matches!(self.place, FieldRole::Message | FieldRole::Block);
         while let Some(name) = fields.next_key::<std::borrow::Cow<'de, str>>()? {
             let place = match &*name {
@@ -249,9 +292,13 @@ impl<'de> Visitor<'de> for Search<'_> {
                 }
                 "input" | "messages" if top => Some(FieldRole::Message),
                 "content" if self.place == FieldRole::Message => Some(FieldRole::Block),
-                "tool" | "tools" | "tool_changes" if is_content => Some(FieldRole::Inside),
+                "tools" if top || is_content => Some(FieldRole::Tool),
+                "tool" | "tool_changes" if is_content => Some(FieldRole::Inside),
                 _ if is_content => None,
                 "model" | "max_tokens" | "speed" if top => None,
+                "type" if is_tool => Some(FieldRole::ToolType),
+                "model" if is_tool => Some(FieldRole::ToolModel),
+                "output_format" if is_tool => Some(FieldRole::ToolFormat),
                 "max_tokens" => Some(FieldRole::MaxTokens),
                 "speed" => Some(FieldRole::Speed),
                 "type" => Some(FieldRole::Type),
@@ -265,13 +312,32 @@ impl<'de> Visitor<'de> for Search<'_> {
                     let searched = self.objects(fields.next_value()?, place);
                     searched.map_err(A::Error::custom)?;
                 }
+                // Another type is a schema.
+                Some(FieldRole::ToolFormat) => {
+                    let format = fields.next_value::<&RawValue>()?.get().as_bytes();
+                    let format = json_view::owned_text(format);
+                    self.found.has_svg_output |= format.as_deref().is_some_and(units::is_svg);
+                }
                 Some(place) => fields.next_value_seed(self.at(place))?,
                 None => {
                     fields.next_value::<IgnoredAny>()?;
                 }
             }
         }
+        if is_tool {
+            self.found.end_tool();
+        }
         Ok(())
+    }
+}
+
+impl NamedModels {
+    fn end_tool(&mut self) {
+        let tool = std::mem::take(&mut self.tool);
+        self.terms.has_image_tool |= tool.makes_images;
+        if tool.makes_images && !tool.has_model {
+            add_name(&mut self.names, IMAGE_TOOL);
+        }
     }
 }
 

@@ -42,7 +42,7 @@ impl StoredState {
             text if named::is_in_items(text)? => {
                 return Err(RequestBodyError::Unsupported {
                     field: "items",
-                    why: "a conversation cannot keep a tool with a `model`; send it in the `tools` of each request",
+                    why: "a conversation cannot keep a tool that runs a model; send it in the `tools` of each request",
                 });
             }
             text => files(text)?,

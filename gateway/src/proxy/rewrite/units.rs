@@ -18,6 +18,16 @@ use crate::protocol::{Endpoint, PriceTerms, json_view};
 /// Documents that one search ranks at Cohere.
 const DOCUMENTS_PER_SEARCH: u64 = 100;
 
+/// A text model writes such a picture, and its usage is reported apart.
+pub(super) const SVG_OUTPUT: RequestBodyError = RequestBodyError::Unsupported {
+    field: "output_format",
+    why: "the gateway cannot charge the model that writes SVG; choose another format",
+};
+
+pub(super) fn is_svg(format: &str) -> bool {
+    format.trim().eq_ignore_ascii_case("svg")
+}
+
 /// The fields that decide what a request costs.
 #[derive(Deserialize)]
 struct Fields<'a> {
@@ -32,6 +42,8 @@ struct Fields<'a> {
     resolution: Option<&'a RawValue>,
     #[serde(borrow, default)]
     quality: Option<&'a RawValue>,
+    #[serde(borrow, default)]
+    output_format: Option<&'a RawValue>,
     #[serde(borrow, default)]
     documents: Option<&'a RawValue>,
     #[serde(borrow, default)]
@@ -49,6 +61,9 @@ pub(super) fn read(
     let word = |value: Option<&RawValue>| json_view::owned_text(value?.get().as_bytes());
     match endpoint {
         Endpoint::ImageGenerations | Endpoint::ImageEdits | Endpoint::ImageVariations => {
+            if word(asked.output_format).as_deref().is_some_and(is_svg) {
+                return Err(SVG_OUTPUT);
+            }
             facts.units.images = n;
             let (quality, size) = (word(asked.quality), word(asked.size.or(asked.resolution)));
             facts
@@ -102,6 +117,7 @@ struct KnownFormFields<'a> {
     n: Option<&'a str>,
     size: Option<&'a str>,
     quality: Option<&'a str>,
+    output_format: Option<&'a str>,
 }
 
 impl<'a> KnownFormFields<'a> {
@@ -113,6 +129,7 @@ impl<'a> KnownFormFields<'a> {
             "n" => &mut self.n,
             "size" => &mut self.size,
             "quality" => &mut self.quality,
+            "output_format" => &mut self.output_format,
             _ => return Ok(()),
         };
         if place.is_some() {
@@ -156,6 +173,9 @@ pub(super) fn form_facts<'a>(
     };
     let mut terms = PriceTerms::default();
     if endpoint.unit() == BillingUnit::Image {
+        if known.output_format.is_some_and(is_svg) {
+            return Err(SVG_OUTPUT);
+        }
         let n = known.n.filter(|n| !n.is_empty()).map(str::parse::<u64>);
         let n = n.transpose();
         let n = n.map_err(|_| of_field("n", "it must be an integer"))?;

@@ -8,10 +8,7 @@ use crate::prices::is_same_model;
 use crate::protocol::openai::chat;
 use crate::protocol::{PriceTerms, gemini};
 use crate::proxy::meter::{Meter, ServedBy};
-use crate::proxy::named_models::is_router;
-
-/// The model of OpenAI's image tool where the request names none.
-const IMAGE_MODEL: &str = "gpt-image-2.6-sunburst";
+use crate::proxy::named_models::{IMAGE_MODEL, at_provider, is_router};
 
 /// The cost of one request and what it is made of.
 #[derive(Debug)]
@@ -54,7 +51,7 @@ impl RequestCost {
                 ServedBy::Requested => None,
                 ServedBy::Named(name) if is_same_model(&model.upstream_name, name) => None,
                 ServedBy::Named(name) => Some(name),
-                ServedBy::ImageTool => Some(image_model(named)),
+                ServedBy::ImageTool => Some(image_model(served, named, terms, &usage)),
             };
             let Some(name) = other else {
                 bill.add(&model.price, terms.as_terms(), &usage);
@@ -103,8 +100,19 @@ pub(super) fn routed_call<'a>(
     (!is_same_model(&router.upstream_name, name)).then_some((ServedBy::Named(name), *usage))
 }
 
-fn image_model(named: &[Box<str>]) -> &str {
-    let mut named = named.iter();
-    let image = named.find(|name| name.contains("image"));
-    image.map_or(IMAGE_MODEL, |name| name)
+/// The response does not name the model of the image tool, so the most expensive one that the request
+/// may have run counts.
+fn image_model<'a>(
+    served: &AttemptTarget,
+    named: &'a [Box<str>],
+    terms: &PriceTerms,
+    usage: &Usage,
+) -> &'a str {
+    let (live, provider) = (&served.live, served.model().provider);
+    let cost = |name: &&str| {
+        let price = live.price_of(provider, name);
+        price.map(|price| price.cost(usage, terms.as_terms()))
+    };
+    let most = at_provider(live, provider, named).max_by_key(cost);
+    most.unwrap_or(IMAGE_MODEL)
 }

@@ -99,3 +99,55 @@ fn only_the_beginning_of_a_long_id_is_kept() {
     assert_eq!(read.stored.files.concat(), long[..4_096]);
     assert_eq!(read.stored.conversation.as_deref(), Some(&long[..4_096]));
 }
+
+#[test]
+fn an_image_tool_without_a_model_runs_its_default() {
+    let default = "image_generation";
+    for (fields, expected) in [
+        (r#""tools":[{"type":"image_generation"}]"#, default),
+        (r#""tools":[{"type":"image\u005fgeneration"}]"#, default),
+        (
+            r#""tools":[{"type":"image_generation","model":null}]"#,
+            default,
+        ),
+        (r#""tools":[{"model":"a","type":"image_generation"}]"#, "a"),
+        (
+            r#""tools":[{"model":"a"},{"type":"image_generation","x":{"model":"b"}}]"#,
+            "a,b,image_generation",
+        ),
+        (
+            r#""input":[{"tools":[{"type":"image_generation"}]}]"#,
+            default,
+        ),
+        (r#""tool_choice":{"type":"image_generation"}"#, ""),
+        (r#""input":[{"type":"image_generation_call"}]"#, ""),
+    ] {
+        let read = facts(Endpoint::Responses, fields);
+        assert_eq!(read.named_models.join(","), expected, "{fields}");
+        assert_eq!(read.named_terms.has_image_tool, !expected.is_empty());
+    }
+}
+
+#[test]
+fn pictures_that_a_text_model_writes_are_refused() {
+    let form = Separator::read(&http::HeaderMap::from_iter([(
+        http::header::CONTENT_TYPE,
+        http::HeaderValue::from_static("multipart/form-data; boundary=b"),
+    )]))
+    .unwrap();
+    for (format, expected) in [("png", None), ("svg", Some(units::SVG_OUTPUT))] {
+        let direct = format!(r#"{{"model":"m","output_format":"{format}"}}"#);
+        let read = read_facts(direct.as_bytes(), Endpoint::ImageGenerations, DEPTH);
+        assert_eq!(read.err(), expected);
+
+        let tool = format!(r#"{{"type":"image_generation","output_format":"{format}"}}"#);
+        let tool = format!(r#"{{"model":"m","tools":[{tool}]}}"#);
+        let read = read_facts(tool.as_bytes(), Endpoint::Responses, DEPTH);
+        assert_eq!(read.err(), expected);
+
+        let field = "--b\r\ncontent-disposition: form-data; name=\"model\"\r\n\r\nm\r\n--b--\r\n";
+        let body = form.with_first_field(field.as_bytes(), "output_format", format);
+        let read = units::form_facts(&body, &form, Endpoint::ImageEdits);
+        assert_eq!(read.err(), expected);
+    }
+}

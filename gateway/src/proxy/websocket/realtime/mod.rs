@@ -216,6 +216,8 @@ fn read_query(query: &str) -> Result<(String, Option<String>), ErrorReply> {
                     Some("intent"),
                 ));
             }
+            // Clients repeat their virtual key in these.
+            "key" | "api-key" | "api_key" => {}
             "call_id" => return Err(invalid("calls are not supported", Some("call_id"))),
             _ => {
                 others.append_pair(&name, &value);
@@ -254,6 +256,7 @@ mod tests {
         for (query, expected) in [
             ("model=a", Some(("a", None))),
             ("x=1&model=a%2Fb&y=%20", Some(("a/b", Some("x=1&y=+")))),
+            ("model=a&api-key=k&Key=k", Some(("a", None))),
             ("model=", None),
             ("model=a&model=b", None),
             ("", None),
