@@ -34,18 +34,15 @@ fn check_copy(body: &Bytes, endpoint: Endpoint, facts: &RequestFacts<'_>) {
 
     let copy = upstream_body(body, facts, MODEL, true, Some(MAX_OUTPUT));
     let read = read_facts(&copy, endpoint, MAX_DEPTH).expect("the copy is valid, too");
-    let bound = match endpoint {
-        Endpoint::Embeddings
-        | Endpoint::CountTokens
-        | Endpoint::InputTokens
-        | Endpoint::Compact => None,
-        _ => Some(
-            facts
-                .max_output_tokens
-                .unwrap_or(MAX_OUTPUT)
-                .min(MAX_OUTPUT),
-        ),
-    };
+    let has_bound = matches!(
+        endpoint,
+        Endpoint::ChatCompletions
+            | Endpoint::Completions
+            | Endpoint::Messages
+            | Endpoint::Responses
+    );
+    let stated = facts.max_output_tokens.unwrap_or(MAX_OUTPUT);
+    let bound = has_bound.then_some(stated.min(MAX_OUTPUT));
     assert_eq!(read.model, MODEL);
     assert_eq!(read.max_output_tokens, bound);
     assert_eq!(
