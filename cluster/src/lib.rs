@@ -91,7 +91,8 @@ pub use error::{ClusterError, FlushError, StartError, StoreError, WriteError};
 pub use journal::{COMMIT_INTERVAL, Recorder};
 pub use key_id::KeyId;
 pub use message::{
-    CAP_RIGHTS, ConfigurationMark, NOTICE_BYTES, Notice, OUTCOME_BYTES, Outcome, PROTOCOL_MAX,
+    CAP_ENTITIES_0_3, CAP_RIGHTS, ConfigurationMark, NOTICE_BYTES, Notice, OUTCOME_BYTES, Outcome,
+    PROTOCOL_MAX,
 };
 pub use node::{
     Node, NodeConfig, Predecessor, StandaloneStore, StoreConfig, copy_store, open_store, start,

@@ -26,6 +26,9 @@ pub(crate) const CAP_HOLDS: u64 = 1;
 /// The node gives and receives rights of strict limits.
 pub const CAP_RIGHTS: u64 = 2;
 
+/// The node reads the entity fields that version 0.3 added.
+pub const CAP_ENTITIES_0_3: u64 = 4;
+
 /// Most cells in one batch.
 pub(crate) const BATCH_CELLS: usize = 2_000;
 

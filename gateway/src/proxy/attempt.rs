@@ -556,6 +556,7 @@ fn prepare<'a>(
         is_translated: written.translation.is_some(),
         credential: Some(secret.expose()),
         pass_client_credential: upstream.config.pass_client_credential,
+        forward_identity_headers: upstream.config.forward_identity_headers,
         request_id: &ctx.origin.request_id,
         users: &ctx.live.users,
     };

@@ -10,6 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::header::{AUTHORIZATION, HeaderMap, HeaderName, HeaderValue};
+use memchr::memmem;
+use pingora::http::RequestHeader;
 use policy::{KeyHash, KeyRefusal, Scope, Timestamp, VirtualKey};
 use subtle::ConstantTimeEq;
 
@@ -29,9 +31,56 @@ pub(super) static KEY_HEADERS: [HeaderName; 4] = [
     HeaderName::from_static("x-goog-api-key"),
 ];
 
+/// What Bifrost and LiteLLM have in place of `x-tyr-key`.
+static ALIAS_HEADERS: [HeaderName; 2] = [
+    HeaderName::from_static("x-bf-vk"),
+    HeaderName::from_static("x-litellm-api-key"),
+];
+
 /// Returns true for the name of a header that may carry a key.
 pub(super) fn is_key_header(name: &str) -> bool {
-    TYR_KEY_HEADER == name || KEY_HEADERS.iter().any(|known| known == name)
+    let mut others = KEY_HEADERS.iter().chain(&ALIAS_HEADERS);
+    TYR_KEY_HEADER == name || others.any(|known| known == name)
+}
+
+/// Copies the key in a header of Bifrost or LiteLLM to `x-tyr-key`. A virtual key in another header
+/// takes precedence, because a migrated client may still send the key of its former gateway.
+pub(super) fn adopt_alias_headers(head: &mut RequestHeader, live: &LiveConfig) {
+    let headers = &head.headers;
+    if !ALIAS_HEADERS.iter().any(|name| headers.contains_key(name)) {
+        return;
+    }
+    let is_known = |key: &[u8]| live.policy.key(&KeyHash::new(key)).is_some();
+    let has_own = present(headers, TYR_KEY_HEADER, HeaderValue::as_bytes)
+        .next()
+        .is_some();
+    if has_own || standard_keys(headers).any(is_known) {
+        return;
+    }
+    let keys = ALIAS_HEADERS
+        .iter()
+        .flat_map(|name| present(headers, name.clone(), optional_bearer));
+    let keys: Vec<HeaderValue> = keys.flat_map(HeaderValue::from_bytes).collect();
+    for key in keys {
+        // Name and value are valid. Without the header, the request is refused.
+        let _ = head.append_header(TYR_KEY_HEADER, key);
+    }
+}
+
+/// The virtual key as the client sent it, to keep it out of what is forwarded.
+#[derive(Clone, Copy)]
+pub(super) struct SentKey<'a>(Option<&'a [u8]>);
+
+impl<'a> SentKey<'a> {
+    pub(super) fn new(headers: &'a HeaderMap) -> Self {
+        SentKey(credential(headers).ok())
+    }
+
+    /// Returns true if `value` contains the key.
+    pub(super) fn is_in(self, value: &HeaderValue) -> bool {
+        let value = value.as_bytes();
+        (self.0).is_some_and(|key| value.len() >= key.len() && memmem::find(value, key).is_some())
+    }
 }
 
 /// Retry delay while the keys that verify user tokens are not loaded yet.
@@ -178,18 +227,21 @@ fn credential(headers: &HeaderMap) -> Result<&[u8], ErrorReply> {
     if let Some(value) = same(own)? {
         return Ok(value);
     }
-    let others = KEY_HEADERS.iter().flat_map(|name| {
+    same(standard_keys(headers))?.ok_or_else(|| {
+        refuse(
+            "no virtual key: send it as 'Authorization: Bearer', 'x-api-key', 'api-key', \
+             'x-goog-api-key' or 'x-tyr-key'",
+        )
+    })
+}
+
+fn standard_keys(headers: &HeaderMap) -> impl Iterator<Item = &[u8]> {
+    KEY_HEADERS.iter().flat_map(|name| {
         let read = match name == AUTHORIZATION {
             true => bearer,
             false => HeaderValue::as_bytes,
         };
         present(headers, name.clone(), read)
-    });
-    same(others)?.ok_or_else(|| {
-        refuse(
-            "no virtual key: send it as 'Authorization: Bearer', 'x-api-key', 'api-key', \
-             'x-goog-api-key' or 'x-tyr-key'",
-        )
     })
 }
 
@@ -227,6 +279,13 @@ fn bearer(value: &HeaderValue) -> &[u8] {
     match bytes.split_at_checked(7) {
         Some((scheme, token)) if scheme.eq_ignore_ascii_case(b"bearer ") => token,
         _ => &[],
+    }
+}
+
+fn optional_bearer(value: &HeaderValue) -> &[u8] {
+    match bearer(value) {
+        [] => value.as_bytes(),
+        token => token,
     }
 }
 

@@ -1,8 +1,10 @@
 //! Filters the headers that cross the gateway, in both directions.
 //!
 //! The provider receives the client's headers except hop-by-hop headers,
-//! credentials and those meant for the gateway. The client receives only the
+//! credentials, identities and those meant for the gateway. The client receives only the
 //! headers on a list, because a provider may echo our credential in any header.
+
+mod personal;
 
 use std::borrow::Cow;
 
@@ -10,7 +12,8 @@ use http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use pingora::http::RequestHeader;
 use policy::Dialect;
 
-use super::auth::{KEY_HEADERS, TYR_KEY_HEADER, is_key_header};
+use self::personal::PersonalHeader;
+use super::auth::{KEY_HEADERS, SentKey, TYR_KEY_HEADER, is_key_header};
 use crate::protocol::{self, anthropic};
 use crate::users::UserResolver;
 
@@ -61,32 +64,6 @@ const DROPPED: [&str; 27] = [
     "x-request-id",
 ];
 
-/// Prefixes of the headers in which proxies in front of the gateway pass on the address, identity or
-/// token of a client.
-const OF_PROXIES: [&str; 21] = [
-    "cf-access-",
-    "cf-connecting-",
-    "cf-pseudo-",
-    "cloudfront-viewer-",
-    "tailscale-user-",
-    "teleport-",
-    "x-amzn-ava-",
-    "x-amzn-mtls-",
-    "x-amzn-oidc-",
-    "x-auth-request-",
-    "x-authentik-",
-    "x-azure-clientip",
-    "x-azure-socketip",
-    "x-envoy-",
-    "x-forwarded-",
-    "x-goog-authenticated-",
-    "x-goog-iap-",
-    "x-ms-client-principal",
-    "x-ms-token-",
-    "x-original-forwarded-",
-    "x-pomerium-",
-];
-
 /// The response headers that reach the client unchanged. Those that describe
 /// the account of our credential (its limits, plan, credits and organization)
 /// are not among them.
@@ -118,9 +95,24 @@ pub(super) struct UpstreamHeaderOptions<'a> {
     /// Our own credential.
     pub credential: Option<&'a str>,
     pub pass_client_credential: bool,
+    pub forward_identity_headers: bool,
     pub request_id: &'a str,
     /// Knows the headers that identify the user to the gateway only.
     pub users: &'a UserResolver,
+}
+
+impl UpstreamHeaderOptions<'_> {
+    fn forwards(&self, header: &HeaderName) -> bool {
+        let name = header.as_str();
+        if !is_end_to_end(name) || self.is_translated && is_of_protocol(name) {
+            return false;
+        }
+        match personal::classify(name) {
+            Some(PersonalHeader::Identity) => self.forward_identity_headers,
+            Some(PersonalHeader::Address | PersonalHeader::Token) => false,
+            None => !self.users.is_private(header),
+        }
+    }
 }
 
 /// Builds the headers for the provider: those of the client that may be
@@ -131,11 +123,9 @@ pub(super) fn towards_provider(
 ) -> Result<HeaderMap, header::InvalidHeaderValue> {
     let mut headers = HeaderMap::with_capacity(client.len() + 6);
     let named = named_by_connection(client);
+    let key = SentKey::new(client);
     for (name, value) in client {
-        let ours = !is_end_to_end(name.as_str())
-            || sender.users.is_private(name)
-            || sender.is_translated && is_of_protocol(name.as_str());
-        if !ours && !named.contains(name) {
+        if sender.forwards(name) && !named.contains(name) && !key.is_in(value) {
             headers.append(name.clone(), value.clone());
         }
     }
@@ -174,9 +164,7 @@ fn is_end_to_end(name: &str) -> bool {
     !(DROPPED.contains(&name)
         || is_key_header(name)
         || name.starts_with("x-tyr-")
-        || name.starts_with("x-mcp-") && name.ends_with("-authorization")
-        || name.ends_with("-client-ip")
-        || OF_PROXIES.iter().any(|prefix| name.starts_with(prefix)))
+        || name.starts_with("x-mcp-") && name.ends_with("-authorization"))
 }
 
 /// The headers that `connection` declares as hop-by-hop.
@@ -197,17 +185,17 @@ fn copy_credential(client: &HeaderMap, users: &UserResolver, headers: &mut Heade
     let own = client
         .get(TYR_KEY_HEADER)
         .map(|key| key.as_bytes().trim_ascii());
-    let Some(own) = own.filter(|key| !key.is_empty()) else {
+    if own.is_none_or(<[u8]>::is_empty) {
         return false;
-    };
+    }
+    let key = SentKey::new(client);
     let mut any = false;
     for name in &KEY_HEADERS {
         if users.is_private(name) {
             continue; // a user's token, not a provider credential
         }
         for value in client.get_all(name) {
-            // With any scheme in front, the value would end in the virtual key.
-            if !value.as_bytes().trim_ascii().ends_with(own) {
+            if !key.is_in(value) {
                 headers.append(name.clone(), value.clone());
                 any = true;
             }
@@ -260,9 +248,13 @@ pub(super) fn image_models(client: &HeaderMap) -> impl Iterator<Item = Cow<'_, s
     values.map(|value| String::from_utf8_lossy(value.as_bytes()))
 }
 
-/// A caller's request id, if it is at most 128 safe characters.
+/// A caller's request id, if it is at most 128 safe characters. Providers and logs get it, so it
+/// must not contain the virtual key.
 pub(super) fn accepted_request_id(client: &HeaderMap) -> Option<&str> {
-    let id = client.get(REQUEST_ID)?.to_str().ok()?;
+    let id = client
+        .get(REQUEST_ID)
+        .filter(|id| !SentKey::new(client).is_in(id));
+    let id = id?.to_str().ok()?;
     let safe = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.:".contains(&byte);
     ((1..=128).contains(&id.len()) && id.bytes().all(safe)).then_some(id)
 }

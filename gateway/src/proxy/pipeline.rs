@@ -161,6 +161,7 @@ fn begin(session: &mut ServerSession, ctx: &mut RequestContext) -> RouteMatch {
     }
     session.set_write_timeout(Some(ctx.live.bounds.write_stall));
     headers::drop_underscored(session.req_header_mut());
+    auth::adopt_alias_headers(session.req_header_mut(), &ctx.live);
     if let Some(uri) = azure::standard_uri(&session.req_header().uri) {
         session.req_header_mut().set_uri(uri);
     }

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use ::cluster::view::MemberState;
 use ::cluster::{
-    CAP_RIGHTS, Change, ClusterConfig, ClusterHandle, ConfigurationMark, Entity, KeyError,
-    PROTOCOL_MAX, PartitionPolicy, Task, TlsFiles,
+    Change, ClusterConfig, ClusterHandle, ConfigurationMark, Entity, KeyError, PROTOCOL_MAX,
+    PartitionPolicy, Task, TlsFiles,
 };
 use anyhow::Context;
 use arc_swap::ArcSwap;
@@ -175,12 +175,11 @@ impl ClusterNotifier for ClusterHandleNotifier {
         self.handle.set_configuration(mark);
     }
 
-    fn outdated_nodes(&self) -> Vec<String> {
+    fn nodes_lacking(&self, capability: u64) -> Vec<String> {
         let view = self.handle.view();
         let gone = |state| matches!(state, MemberState::Down | MemberState::Left);
         let live = view.members.iter().filter(|member| !gone(member.state));
-        // Version 0.1 speaks the same protocol as this one.
-        let outdated = live.filter(|member| member.capabilities & CAP_RIGHTS == 0);
+        let outdated = live.filter(|member| member.capabilities & capability == 0);
         outdated.map(|member| member.node.clone()).collect()
     }
 

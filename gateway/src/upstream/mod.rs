@@ -94,6 +94,8 @@ pub struct UpstreamConfig {
     pub complete_on_disconnect: Option<bool>,
     /// Forwards the client's own credential.
     pub pass_client_credential: bool,
+    /// Forwards the headers that identify the end user.
+    pub forward_identity_headers: bool,
     /// Additional certificate authorities, in PEM.
     pub ca_pem: Option<Arc<[u8]>>,
     /// HTTP version to use.

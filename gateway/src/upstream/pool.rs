@@ -203,6 +203,7 @@ impl ClientPool {
             complete_on_disconnect: None,
             vendor: None,
             pass_client_credential: false,
+            forward_identity_headers: false,
             ca_pem,
             http2: Http2::Auto,
         };

@@ -42,6 +42,7 @@ fn config(base_url: &str) -> UpstreamConfig {
         complete_on_disconnect: None,
         vendor: None,
         pass_client_credential: false,
+        forward_identity_headers: false,
         ca_pem: None,
         http2: Http2::Auto,
     }

@@ -1,8 +1,8 @@
-//! Who may call: the five headers, and what two different keys mean.
+//! Who may call: the key headers, what two different keys mean, and what providers learn of callers.
 
 use serde_json::{Value, json};
 
-use crate::harness::conf::{KEY, OPENAI_SECRET, OTHER_KEY};
+use crate::harness::conf::{KEY, OPENAI_SECRET, OTHER_KEY, provider};
 use crate::harness::{Answer, Ask, Conf, Node, Upstream};
 
 fn chat() -> Value {
@@ -225,4 +225,75 @@ fn models_lists_only_what_the_key_may_use() {
         json!([]),
         "an absent list of providers allows nothing"
     );
+}
+
+#[test]
+fn the_key_headers_of_bifrost_and_litellm_work() {
+    let (upstream, node) = node();
+    let bearer = format!("Bearer {KEY}");
+    for name in ["x-bf-vk", "x-litellm-api-key"] {
+        for (value, standard, status) in [
+            (KEY, "", 200),
+            (&*bearer, "", 200),
+            (KEY, "a-placeholder-for-the-sdk", 200),
+            (KEY, KEY, 200),
+            ("sk-of-the-former-gateway", KEY, 200),
+            ("sk-of-the-former-gateway", "", 401),
+        ] {
+            let request = unsigned("/v1/chat/completions").header(name, value);
+            let response = node.ask(&request.bearer(standard));
+            assert_eq!(response.status(), status, "{name}: {value}, {standard}");
+        }
+        assert!(upstream.seen().iter().all(|it| it.header(name).is_none()));
+    }
+    let both = unsigned("/v1/chat/completions").header("x-bf-vk", KEY);
+    refused_as_openai(&node.ask(&both.header("x-litellm-api-key", OTHER_KEY)));
+}
+
+#[test]
+fn no_header_carries_the_virtual_key_to_a_provider() {
+    let (upstream, node) = node();
+    let request = unsigned("/v1/chat/completions")
+        .bearer(KEY)
+        .header("helicone-auth", &format!("Bearer {KEY}"))
+        .header("referer", &format!("https://app.example/?key={KEY}&a=1"))
+        .header("x-request-id", KEY)
+        .header("x-title", "kept");
+    assert_eq!(node.ask(&request).status(), 200);
+    let seen = &upstream.seen()[0];
+    assert_eq!(seen.header("x-title"), Some("kept"));
+    for (name, value) in &seen.headers {
+        assert!(!value.contains(KEY), "{name}");
+    }
+}
+
+#[test]
+fn identity_headers_reach_only_a_provider_that_opts_in() {
+    let identities = [
+        "x-openwebui-user-name",
+        "x-openwebui-chat-id",
+        "x-user-email",
+        "remote-groups",
+        "x-forwarded-user",
+        "x-consumer-username",
+    ];
+    let private = ["x-auth-request-access-token", "x-forwarded-for", "cookie"];
+    for opts_in in [false, true] {
+        let upstream = Upstream::chat();
+        let mut conf = Conf::for_upstream(upstream.address);
+        let setting = format!("forward_identity_headers: {opts_in}");
+        conf.providers = ["openai", "anthropic"]
+            .map(|name| provider(name, name, upstream.address, OPENAI_SECRET, &setting))
+            .concat();
+        let mut request = unsigned("/v1/chat/completions").bearer(KEY);
+        for name in identities.iter().chain(&private) {
+            request = request.header(name, "ann");
+        }
+        assert_eq!(Node::start(&conf).ask(&request).status(), 200);
+        let seen = &upstream.seen()[0];
+        for name in identities {
+            assert_eq!(seen.header(name).is_some(), opts_in, "{name}");
+        }
+        assert_eq!(private.map(|name| seen.header(name)), [None; 3]);
+    }
 }

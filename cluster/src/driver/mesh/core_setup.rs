@@ -8,7 +8,7 @@ use super::assignment_file::AssignmentFile;
 use super::endpoints::Endpoints;
 use crate::config::ClusterConfig;
 use crate::core::{Core, CoreConfig};
-use crate::message::{CAP_HOLDS, CAP_RIGHTS, WireCell};
+use crate::message::{CAP_ENTITIES_0_3, CAP_HOLDS, CAP_RIGHTS, WireCell};
 use crate::origin::Origin;
 
 /// `rights`: the cells of the rights log.
@@ -55,7 +55,7 @@ fn core_config(
         build: config.build.clone(),
         proto_max: config.protocol_max,
         caps: if config.protocol_max >= 2 {
-            CAP_HOLDS | CAP_RIGHTS
+            CAP_HOLDS | CAP_RIGHTS | CAP_ENTITIES_0_3
         } else {
             0
         },

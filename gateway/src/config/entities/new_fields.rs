@@ -1,14 +1,44 @@
-//! The fields of entities that version 0.1 does not know.
+//! The fields of entities that earlier releases do not know.
 //!
-//! Its nodes refuse a virtual key with such a field. With any other such entity, they apply no further
+//! Their nodes refuse a virtual key with such a field. With any other such entity, they apply no further
 //! change and do not start.
 
+use cluster::{CAP_ENTITIES_0_3, CAP_RIGHTS};
 use serde_json::Value;
 
 use super::kind::EntityKind;
 
-/// Returns the paths of a kind. A path continues in each element of a list, and `=` limits it to one value.
-fn paths(kind: EntityKind) -> &'static [&'static str] {
+/// A release that added fields.
+pub(super) struct Release {
+    pub(super) version: &'static str,
+    /// The capability that nodes announce from this release on.
+    pub(super) capability: u64,
+    /// The added paths of a kind. A path continues in each element of a list, and `=` limits it to one value.
+    paths: fn(EntityKind) -> &'static [&'static str],
+}
+
+/// Oldest first.
+pub(super) const RELEASES: [Release; 2] = [
+    Release {
+        version: "0.2",
+        capability: CAP_RIGHTS,
+        paths: added_in_0_2,
+    },
+    Release {
+        version: "0.3",
+        capability: CAP_ENTITIES_0_3,
+        paths: added_in_0_3,
+    },
+];
+
+fn added_in_0_3(kind: EntityKind) -> &'static [&'static str] {
+    match kind {
+        EntityKind::Provider => &["forward_identity_headers"],
+        _ => &[],
+    }
+}
+
+fn added_in_0_2(kind: EntityKind) -> &'static [&'static str] {
     match kind {
         EntityKind::Customer | EntityKind::Team => &["mcp", "rate_limits/queue"],
         EntityKind::VirtualKey => &[
@@ -65,9 +95,11 @@ fn paths(kind: EntityKind) -> &'static [&'static str] {
     }
 }
 
-/// Returns the JSON pointer of the first such field in a body.
-pub(super) fn first_new_field(kind: EntityKind, body: &Value) -> Option<String> {
-    paths(kind).iter().find_map(|path| find(body, path))
+impl Release {
+    /// Returns the JSON pointer of the first field in a body that this release added.
+    pub(super) fn first_new_field(&self, kind: EntityKind, body: &Value) -> Option<String> {
+        (self.paths)(kind).iter().find_map(|path| find(body, path))
+    }
 }
 
 fn find(value: &Value, path: &str) -> Option<String> {
@@ -93,48 +125,56 @@ mod tests {
     use super::*;
     use crate::config::schema::entity_schema;
 
-    /// Adds the paths below `path` that version 0.1 lacks, without those below them.
-    fn collect_new(root: &Value, schema: &Value, path: &str, new: &mut BTreeSet<String>) {
+    /// Adds all paths below `path`.
+    fn collect(root: &Value, schema: &Value, path: &str, all: &mut BTreeSet<String>) {
         let list = |key| schema[key].as_array().into_iter().flatten();
         let target = schema["$ref"]
             .as_str()
             .and_then(|it| root.pointer(&it[1..]));
         let variants = ["anyOf", "oneOf", "allOf"].into_iter().flat_map(list);
         for part in variants.chain(target).chain(schema.get("items")) {
-            collect_new(root, part, path, new);
+            collect(root, part, path, all);
         }
         let values = list("enum").chain(schema.get("const"));
-        let values = values.filter_map(|value| Some(format!("{path}={}", value.as_str()?)));
-        new.extend(values.filter(|value| !is_in_0_1(value)));
+        all.extend(values.filter_map(|value| Some(format!("{path}={}", value.as_str()?))));
         for (name, field) in schema["properties"].as_object().into_iter().flatten() {
             let path = format!("{path}/{name}");
-            match is_in_0_1(&path) {
-                true => collect_new(root, field, &path, new),
-                false => drop(new.insert(path)),
-            }
+            collect(root, field, &path, all);
+            all.insert(path);
         }
     }
 
-    fn is_in_0_1(path: &str) -> bool {
-        let mut lines = include_str!("fields_0_1.txt").lines();
-        lines.any(|line| line == path)
+    /// The first version with this path.
+    fn since(path: &str) -> &'static str {
+        let released = [
+            ("0.1", include_str!("fields_0_1.txt")),
+            ("0.2", include_str!("fields_0_2.txt")),
+        ];
+        let has_path = |(_, paths): &(&str, &str)| paths.lines().any(|line| line == path);
+        released.into_iter().find(has_path).map_or("0.3", |it| it.0)
     }
 
     #[test]
     fn the_paths_are_all_that_the_schema_has_gained() {
-        let mut kinds = 0;
         for kind in EntityKind::ALL {
-            let section = kind.section().map(|section| section.join("/"));
-            let Some(section) = section.filter(|section| is_in_0_1(section)) else {
+            let Some(section) = kind.section().map(|section| section.join("/")) else {
                 continue;
             };
-            let (schema, mut new) = (entity_schema(kind), BTreeSet::new());
-            collect_new(&schema, &schema, &section, &mut new);
-            let listed = paths(kind).iter().map(|path| format!("{section}/{path}"));
-            assert_eq!(listed.collect::<BTreeSet<_>>(), new, "{section}");
-            kinds += 1;
+            let schema = entity_schema(kind);
+            let mut all = BTreeSet::new();
+            collect(&schema, &schema, &section, &mut all);
+            assert!(!all.is_empty(), "{section}");
+            for release in &RELEASES {
+                let mut added = all.clone();
+                added.retain(|path| {
+                    let (parent, _) = path.rsplit_once(['/', '=']).expect("it has a section");
+                    since(path) == release.version && since(parent) != release.version
+                });
+                let listed = (release.paths)(kind).iter();
+                let listed: BTreeSet<_> = listed.map(|it| format!("{section}/{it}")).collect();
+                assert_eq!(listed, added, "{section} in {}", release.version);
+            }
         }
-        assert!(kinds >= 6, "{kinds}");
     }
 
     #[test]
@@ -156,7 +196,11 @@ mod tests {
             ),
             (EntityKind::Model, json!({"price": "free"}), None),
         ] {
-            assert_eq!(first_new_field(kind, &body).as_deref(), pointer, "{body}");
+            assert_eq!(
+                RELEASES[0].first_new_field(kind, &body).as_deref(),
+                pointer,
+                "{body}"
+            );
         }
     }
 }

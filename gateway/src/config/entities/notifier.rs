@@ -24,9 +24,8 @@ pub trait ClusterNotifier: Send + Sync + Debug {
     /// Sets the hashes of the file, which the nodes compare.
     fn set_configuration(&self, mark: ConfigurationMark);
 
-    /// Returns the names of nodes of version 0.1. They refuse an entity with a
-    /// field that they do not know.
-    fn outdated_nodes(&self) -> Vec<String> {
+    /// Returns the names of the live nodes without this capability.
+    fn nodes_lacking(&self, _capability: u64) -> Vec<String> {
         Vec::new()
     }
 

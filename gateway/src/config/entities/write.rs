@@ -14,7 +14,7 @@ use serde_json::Value;
 use super::body::{EntityDraft, invalid, validate};
 use super::entity_index::{EntityIndex, StoredEntity};
 use super::kind::{EntityKind, RecordKind};
-use super::new_fields::first_new_field;
+use super::new_fields::RELEASES;
 use super::{Actor, EntityService, EntityWriteError, PointerProblem, WriteOutcome, shown};
 use crate::config::active_config::{ActiveConfig, ActiveConfigState};
 use crate::config::file::{RoutingRule, RuleScope, VirtualKey};
@@ -145,9 +145,7 @@ impl EntityService {
         stored: Option<&Value>,
     ) -> Result<EntityDraft, EntityWriteError> {
         let draft = validate(kind, body, stored, &state.ring)?;
-        if let Some(pointer) = first_new_field(kind, &draft.body) {
-            self.refuse_for_outdated_nodes(&pointer)?;
-        }
+        self.refuse_for_outdated_nodes(kind, &draft.body)?;
         match kind {
             EntityKind::LimitOverride => {
                 super::limits::validate_override(live, draft, self.running.parts.clock.now())
@@ -156,18 +154,30 @@ impl EntityService {
         }
     }
 
-    /// Refuses a field that nodes of version 0.1 cannot read while there are any.
-    fn refuse_for_outdated_nodes(&self, pointer: &str) -> Result<(), EntityWriteError> {
-        let outdated = self.running.notifier.get().map(|it| it.outdated_nodes());
-        let outdated = outdated.unwrap_or_default();
-        if outdated.is_empty() {
+    /// Refuses a field while nodes run that cannot read it.
+    fn refuse_for_outdated_nodes(
+        &self,
+        kind: EntityKind,
+        body: &Value,
+    ) -> Result<(), EntityWriteError> {
+        let Some(notifier) = self.running.notifier.get() else {
             return Ok(());
+        };
+        for release in &RELEASES {
+            let Some(pointer) = release.first_new_field(kind, body) else {
+                continue;
+            };
+            let outdated = notifier.nodes_lacking(release.capability);
+            if !outdated.is_empty() {
+                let message = format!(
+                    "cannot be set until these nodes run version {} or later: {}",
+                    release.version,
+                    outdated.join(", ")
+                );
+                return Err(invalid(&pointer, &message));
+            }
         }
-        let message = format!(
-            "cannot be set while these nodes run version 0.1, which does not know it: {}",
-            outdated.join(", ")
-        );
-        Err(invalid(pointer, &message))
+        Ok(())
     }
 
     fn put(

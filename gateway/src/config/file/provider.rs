@@ -83,6 +83,10 @@ pub struct Provider {
     /// key was sent in `x-tyr-key`.
     #[serde(default)]
     pub client_credential: ClientCredential,
+    /// If true, the provider receives the headers in which chat front ends and auth proxies
+    /// identify the end user.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub forward_identity_headers: bool,
     /// Certificate authorities to trust in addition to the public ones.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<ProviderTls>,

@@ -224,6 +224,7 @@ fn plan(
         usage_in_stream: provider.usage_in_stream == UsageInStream::Always && !refuses_usage_option,
         complete_on_disconnect: (provider.on_disconnect).map(|it| it == OnDisconnect::Complete),
         pass_client_credential: provider.client_credential == ClientCredential::Pass,
+        forward_identity_headers: provider.forward_identity_headers,
         ca_pem: certificates(checks, &at.key("tls").key("ca"), provider.tls.as_ref()),
         http2: match provider.http2 {
             file::Http2::Auto => Http2::Auto,

@@ -22,6 +22,7 @@ fn outgoing(
         dialect,
         credential: Some(credential),
         pass_client_credential,
+        forward_identity_headers: false,
         request_id: "r",
         users: &users,
     };
@@ -128,13 +129,23 @@ fn what_proxies_say_about_a_client_is_not_forwarded() {
         "x-goog-iap-jwt-assertion",
         "x-ms-token-aad-access-token",
     ] {
-        assert!(!is_end_to_end(name), "{name}");
+        assert!(
+            personal::classify(name).is_some_and(|it| it != PersonalHeader::Identity),
+            "{name}"
+        );
     }
     for name in [
         "cf-aig-cache-ttl",
         "x-amzn-bedrock-trace",
         "x-goog-api-client",
+        "x-amz-user-agent",
+        "user-agent",
+        "helicone-user-id",
+        "x-stainless-os",
     ] {
-        assert!(is_end_to_end(name), "{name}");
+        assert!(
+            is_end_to_end(name) && personal::classify(name).is_none(),
+            "{name}"
+        );
     }
 }

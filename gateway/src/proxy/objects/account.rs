@@ -160,6 +160,7 @@ impl ObjectAccount {
             is_translated: false,
             credential: secret.map(Secret::expose),
             pass_client_credential: config.pass_client_credential,
+            forward_identity_headers: config.forward_identity_headers,
             request_id,
             users,
         };

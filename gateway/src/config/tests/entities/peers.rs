@@ -252,7 +252,7 @@ impl ClusterNotifier for Told {
         self.marks.lock().expect("no panic").push(mark);
     }
 
-    fn outdated_nodes(&self) -> Vec<String> {
+    fn nodes_lacking(&self, _capability: u64) -> Vec<String> {
         self.outdated.lock().expect("no panic").clone()
     }
 
