@@ -37,6 +37,7 @@ pub mod proxy;
 pub mod readiness;
 mod reference;
 pub mod rights;
+mod secret_detector;
 pub mod shutdown;
 pub mod sso;
 pub mod standing;

@@ -17,6 +17,8 @@ use cluster::{Change, StoreError};
 use policy::Timestamp;
 use serde::Serialize;
 
+use crate::secret_detector;
+
 /// Most calls that wait for the store.
 const WAITING_MAX: usize = 10_000;
 
@@ -87,7 +89,11 @@ impl ToolCallAudit {
     }
 
     /// Queues a call.
-    pub fn add(&self, call: AuditedCall) {
+    pub fn add(&self, mut call: AuditedCall) {
+        // The client chooses these texts, and a row cannot be corrected without breaking the chain.
+        for text in call.details.user.iter_mut().chain([&mut call.tool]) {
+            *text = secret_detector::redact(text).into_owned();
+        }
         if self.queue.try_send(Message::Call(Box::new(call))).is_err() {
             self.lost.fetch_add(1, Ordering::Relaxed);
         }

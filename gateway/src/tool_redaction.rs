@@ -1,4 +1,4 @@
-//! Removes secrets from arguments and results of tools.
+//! Removes what `mcp.redact` names from arguments and results of tools.
 
 use std::collections::BTreeSet;
 
@@ -6,8 +6,8 @@ use regex::Regex;
 use serde::de::IgnoredAny;
 use serde_json::Value;
 
-/// Stands for what was removed.
-const REMOVED: &str = "[redacted]";
+use crate::secret_detector::REDACTED;
+
 /// Documents within texts of documents that are searched.
 const NESTED_MAX: usize = 3;
 
@@ -72,7 +72,7 @@ impl ToolRedaction {
             Value::Object(fields) => {
                 for (name, value) in fields {
                     match self.fields.contains(&name.to_lowercase()) {
-                        true => *value = REMOVED.into(),
+                        true => *value = REDACTED.into(),
                         false => self.apply_within(value, nested),
                     }
                 }
@@ -102,7 +102,7 @@ impl ToolRedaction {
         }
         for pattern in &self.patterns {
             if pattern.is_match(text) {
-                *text = pattern.replace_all(text, REMOVED).into_owned();
+                *text = pattern.replace_all(text, REDACTED).into_owned();
             }
         }
     }
@@ -113,7 +113,7 @@ fn without_fields(mut text: &str, fields: &Regex) -> String {
     let mut kept = String::new();
     while let Some(found) = fields.captures(text) {
         let field = found.get_match();
-        kept.extend([&text[..field.start()], &found[1], "\"", REMOVED, "\""]);
+        kept.extend([&text[..field.start()], &found[1], "\"", REDACTED, "\""]);
         let end = found.get(2).map_or(field.end(), |bracket| {
             let mut values = serde_json::Deserializer::from_str(&text[bracket.start()..])
                 .into_iter::<IgnoredAny>();

@@ -194,6 +194,8 @@ async fn log_lines(server: String, mut errors: impl AsyncRead + Unpin, secrets: 
 /// The beginning of a line, with stars for secrets.
 fn shown(line: &[u8], secrets: &ServerSecrets) -> String {
     let text = secrets.mask(&String::from_utf8_lossy(line));
+    // Before the line is cut, or a part of a secret could remain.
+    let text = crate::secret_detector::redact(&text);
     let text = text
         .chars()
         .filter(|letter| !letter.is_control() || *letter == '\t');

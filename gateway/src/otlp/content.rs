@@ -9,17 +9,11 @@ use serde_json::{Value, json};
 
 use crate::protocol::surrogates::to_unicode;
 use crate::protocol::{Endpoint, prompt_text, response_text};
+use crate::secret_detector::{self, REDACTED};
 use crate::tool_redaction::ToolRedaction;
 
-/// Always removed: keys of well-known services, e-mail addresses and card numbers.
-const ALWAYS: [&str; 3] = [
-    r"\b(?:sk|pk|rk|gh[opsu]|xox[abprs]|AKIA|AIza)[-_A-Za-z0-9]{16,}",
-    r"[\w.+-]+@[\w-]+\.[\w.-]+",
-    r"\b\d(?:[ -]?\d){12,18}\b",
-];
-
-/// Stands for what was removed.
-const REMOVED: &str = "[redacted]";
+/// Always removed, besides secrets: e-mail addresses and card numbers.
+const ALWAYS: [&str; 2] = [r"[\w.+-]+@[\w-]+\.[\w.-]+", r"\b\d(?:[ -]?\d){12,18}\b"];
 
 /// Maximum length of one text, in bytes.
 const TEXT_MAX: usize = 16 * 1024;
@@ -36,7 +30,7 @@ impl Redaction {
     }
 
     fn apply(&self, text: &str) -> String {
-        let mut text = self.replace(text);
+        let mut text = self.replace(&secret_detector::redact(text));
         if text.contains('\\') {
             text = self.replace_after_escapes(&text);
         }
@@ -48,7 +42,7 @@ impl Redaction {
     fn replace(&self, text: &str) -> String {
         let mut text = text.to_owned();
         for pattern in &self.0 {
-            text = pattern.replace_all(&text, REMOVED).into_owned();
+            text = pattern.replace_all(&text, REDACTED).into_owned();
         }
         text
     }

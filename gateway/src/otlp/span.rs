@@ -3,6 +3,7 @@
 //! The request is a server span, each attempt at a provider a client span below it. Names that the
 //! conventions lack begin with `tyr.`.
 
+use std::borrow::Cow;
 use std::time::{Duration, SystemTime};
 
 use opentelemetry::trace::{SpanContext, SpanId, SpanKind, Status};
@@ -13,6 +14,7 @@ use policy::Dialect;
 use super::content::Redaction;
 use super::{Attempt, FinishedRequest};
 use crate::protocol::Endpoint;
+use crate::secret_detector;
 
 /// The outcome of an attempt whose response was relayed.
 const ANSWERED: &str = "answered";
@@ -234,14 +236,22 @@ fn span(
     context: SpanContext,
     name: String,
     (start_time, end_time): (SystemTime, SystemTime),
-    attributes: Vec<KeyValue>,
+    mut attributes: Vec<KeyValue>,
 ) -> SpanData {
+    // Clients choose the model, the user and the tags, and may put a key there by mistake.
+    for attribute in &mut attributes {
+        if let Value::String(text) = &attribute.value
+            && let Cow::Owned(redacted) = secret_detector::redact(text.as_str())
+        {
+            attribute.value = redacted.into();
+        }
+    }
     SpanData {
         span_context: context,
         parent_span_id: SpanId::INVALID,
         parent_span_is_remote: false,
         span_kind: SpanKind::Internal,
-        name: name.into(),
+        name: secret_detector::redact(&name).into_owned().into(),
         start_time,
         end_time,
         attributes,

@@ -2,7 +2,8 @@
 //!
 //! Without it, a pipe whose reader stalls would block every request at its next
 //! log line. The queue is bounded in lines and in bytes. Lines that do not fit or
-//! cannot be written are dropped and counted. The thread `tyr-log` writes them.
+//! cannot be written are dropped and counted. The thread `tyr-log` removes secrets
+//! and writes them.
 
 use std::io::{self, Write};
 use std::sync::Arc;
@@ -11,6 +12,8 @@ use std::sync::mpsc::{Receiver, SyncSender, TryRecvError, sync_channel};
 use std::time::Duration;
 
 use tracing_subscriber::fmt::MakeWriter;
+
+use crate::secret_detector;
 
 /// Maximum number of queued lines.
 const MAX_LINES: usize = 8_192;
@@ -74,7 +77,11 @@ fn write_lines(queued: &Receiver<Message>, output: impl Write, waiting_bytes: &A
             match message {
                 Message::Line(line) => {
                     waiting_bytes.fetch_sub(line.len(), Ordering::Relaxed);
-                    if output.write_all(&line).is_err() {
+                    let line = String::from_utf8_lossy(&line);
+                    if output
+                        .write_all(secret_detector::redact(&line).as_bytes())
+                        .is_err()
+                    {
                         DROPPED.fetch_add(1, Ordering::Relaxed);
                     }
                 }

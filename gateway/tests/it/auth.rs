@@ -297,3 +297,16 @@ fn identity_headers_reach_only_a_provider_that_opts_in() {
         assert_eq!(private.map(|name| seen.header(name)), [None; 3]);
     }
 }
+
+#[test]
+fn a_key_in_the_wrong_field_is_not_logged() {
+    let (_upstream, node) = node();
+    let pasted = format!("gsk_{}", "Zq7L".repeat(13));
+    let request = unsigned("/v1/chat/completions").bearer(KEY);
+    assert_eq!(
+        node.ask(&request.header("x-request-id", &pasted)).status(),
+        200
+    );
+    let line = node.await_log(&["tyr::access", r#""request_id":"[redacted]""#]);
+    assert!(!line.contains(&pasted), "{line}");
+}
