@@ -49,6 +49,9 @@ enum Command {
         /// Also resolve `env.` and `file.` references.
         #[arg(long)]
         resolve: bool,
+        /// Exit with status 1 on warnings, too.
+        #[arg(long)]
+        strict: bool,
     },
     /// Explain what would happen to a request; needs TYR_ADMIN_TOKEN.
     Explain(gateway::commands::explain::Arguments),
@@ -121,7 +124,11 @@ fn main() -> ExitCode {
         }
         Command::Broker(ConfArgs { conf }) => commands::broker(&conf),
         Command::Init { conf } => commands::init(&conf),
-        Command::Check { conf, resolve } => commands::check(&conf, resolve),
+        Command::Check {
+            conf,
+            resolve,
+            strict,
+        } => commands::check(&conf, resolve, strict),
         Command::Explain(arguments) => commands::explain::explain(&arguments, admin_token()),
         Command::Login(arguments) => commands::login(&arguments),
         Command::Token => commands::token(),

@@ -10,8 +10,8 @@ use crate::clock::SystemClock;
 use crate::config::{self, Environment, Problem, References};
 use crate::startup::check_store;
 
-/// Validates a configuration and prints all its problems.
-pub fn check(conf: &Path, resolve: bool) -> ExitCode {
+/// Validates a configuration and prints all its problems. With `strict`, warnings fail the check.
+pub fn check(conf: &Path, resolve: bool, strict: bool) -> ExitCode {
     let environment = Environment::of_process();
     let references = match resolve {
         true => References::Resolve(&environment),
@@ -30,14 +30,12 @@ pub fn check(conf: &Path, resolve: bool) -> ExitCode {
         Ok((warnings, None)) => Ok(warnings),
         Err(problems) => Err(problems),
     };
-    let (problems, code) = match judged {
-        Ok(warnings) => (warnings, ExitCode::SUCCESS),
-        Err(problems) => (problems, ExitCode::FAILURE),
-    };
-    let kind = if code == ExitCode::SUCCESS {
-        "warning: "
-    } else {
-        ""
+    let (problems, kind, code) = match judged {
+        Ok(warnings) if strict && !warnings.is_empty() => {
+            (warnings, "warning: ", ExitCode::FAILURE)
+        }
+        Ok(warnings) => (warnings, "warning: ", ExitCode::SUCCESS),
+        Err(problems) => (problems, "", ExitCode::FAILURE),
     };
     let mut out = std::io::stdout().lock();
     for problem in &problems {

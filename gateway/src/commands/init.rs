@@ -21,6 +21,9 @@ const USUAL: &str = "conf/tyr.yaml";
 /// The file that `tyr init` writes.
 const FIRST: &str = "tyr.yaml";
 
+const DATA_DIR: &str = "data";
+const DATABASE: &str = "data/tyr.db";
+
 /// The file with the key that was made at the first start.
 const KEY_FILE: &str = "virtual-key";
 
@@ -41,7 +44,9 @@ fn write_configuration(path: &Path) -> Result<String, CommandError> {
         providers: &providers,
         key: key.expose(),
         admin_token: Some(token.expose()),
-        data: Path::new(""),
+        encryption_key: Some(&hex::encode(rand::random::<[u8; 32]>())),
+        data_dir: Path::new(DATA_DIR),
+        database: Path::new(DATABASE),
         about: "The configuration of a Tyr node, written by `tyr init`.\n\
                 `tyr check --conf FILE` checks it; a running node applies changes by itself.",
     };
@@ -97,12 +102,17 @@ fn prepare(home: &Path, providers: &[StarterProvider]) -> io::Result<PathBuf> {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => false,
         Err(error) => return Err(error),
     };
+    // Versions before 0.3 created the database beside the data directory.
+    let former = Some(home.join("tyr.db")).filter(|path| path.exists());
+    let database = former.unwrap_or_else(|| home.join(DATABASE));
     let reference = format!("file.{}", key_file.display());
     let starter = Starter {
         providers,
         key: &reference,
         admin_token: None,
-        data: home,
+        encryption_key: None,
+        data_dir: &home.join(DATA_DIR),
+        database: &database,
         about: "Written by `tyr serve` at each start without a configuration.\n\
                 `tyr init` writes a file of your own.",
     };

@@ -27,8 +27,10 @@ pub(super) struct Starter<'a> {
     pub(super) key: &'a str,
     /// The value of an admin token, if there is to be one.
     pub(super) admin_token: Option<&'a str>,
-    /// The folder for data.
-    pub(super) data: &'a Path,
+    /// The key for the secrets that the admin API stores.
+    pub(super) encryption_key: Option<&'a str>,
+    pub(super) data_dir: &'a Path,
+    pub(super) database: &'a Path,
     /// The lines of the first comment.
     pub(super) about: &'a str,
 }
@@ -130,7 +132,7 @@ impl Starter<'_> {
         for line in self.about.lines() {
             writeln!(text, "# {line}")?;
         }
-        let path = |name: &str| serde_json::Value::from(self.data.join(name).to_string_lossy());
+        let path = |path: &Path| serde_json::Value::from(path.to_string_lossy());
         writeln!(
             text,
             "version: 1\n\n\
@@ -139,8 +141,8 @@ impl Starter<'_> {
                data_dir: {}\n\
              store: {{type: sqlite, path: {}}}\n\n\
              providers: # where requests go; keys are read from the environment",
-            path("data"),
-            path("tyr.db"),
+            path(self.data_dir),
+            path(self.database),
         )?;
         for provider in self.providers {
             provider.write(text)?;
@@ -150,6 +152,13 @@ impl Starter<'_> {
                 text,
                 "\nadmin: # who may use the admin API and the console\n  \
                    tokens: [{{name: me, role: admin, value: {token}}}]"
+            )?;
+        }
+        if let Some(key) = self.encryption_key {
+            writeln!(
+                text,
+                "\nencryption: # for credentials in the database; keep a copy with your backups\n  \
+                   keys: [{{id: k1, value: '{key}'}}]"
             )?;
         }
         let granted = self
@@ -191,7 +200,9 @@ mod tests {
             admin_token: Some("tyr-admin-0123456789"),
             providers: &providers,
             key: "sk-tyr-0123456789abcdef",
-            data: Path::new("/home/a \"b\"/tyr"),
+            encryption_key: Some("0123456789abcdef0123456789abcdef"),
+            data_dir: Path::new("/home/a \"b\"/tyr"),
+            database: Path::new("/home/a \"b\"/tyr/tyr.db"),
             about: "One\ntwo",
         };
         let text = starter.to_yaml();

@@ -34,6 +34,8 @@ pub struct Document {
     /// rest can be validated in the same run. A document that has any is
     /// refused.
     pub(super) pending: Vec<Problem>,
+    /// Files in its directory that may be meant as configuration, but are not read.
+    pub(super) ignored: Vec<PathBuf>,
 }
 
 impl Document {
@@ -45,7 +47,7 @@ impl Document {
     /// The files that references of the document point to, as they are opened.
     pub(super) fn referenced(&self, environment: &Environment) -> BTreeSet<PathBuf> {
         let mut found = BTreeSet::new();
-        self.tree.for_each_text(&mut |text| {
+        self.tree.for_each_text(&mut |_, text| {
             if let Ok(TextSource::FilePath(path)) = text_source(text) {
                 found.insert(environment.locate(path));
             }
@@ -100,6 +102,7 @@ pub fn load(path: &Path) -> Result<Document, Vec<Problem>> {
         let none = io::Error::other("the folder has no *.yaml file");
         return Err(vec![unreadable(path, &none)]);
     }
+    let ignored = ignored(path, &files);
     let mut texts = Vec::with_capacity(files.len());
     let mut problems = Vec::new();
     for file in files {
@@ -110,7 +113,10 @@ pub fn load(path: &Path) -> Result<Document, Vec<Problem>> {
     }
     match parse_all(&texts) {
         Ok(_) if !problems.is_empty() => Err(problems),
-        Ok(document) => Ok(document),
+        Ok(document) => Ok(Document {
+            ignored,
+            ..document
+        }),
         Err(more) => {
             problems.extend(more);
             Err(problems)
@@ -162,6 +168,7 @@ pub fn parse_all(texts: &[(PathBuf, String)]) -> Result<Document, Vec<Problem>> 
             file,
             tree,
             pending,
+            ignored: Vec::new(),
         }),
         Err(error) => {
             let (file, line) = error
@@ -189,15 +196,41 @@ pub(super) fn sources(path: &Path) -> io::Result<Vec<PathBuf>> {
         let yaml = file
             .extension()
             .is_some_and(|extension| extension == "yaml");
-        let hidden = file
-            .file_name()
-            .is_some_and(|name| name.to_string_lossy().starts_with('.'));
-        if yaml && !hidden && fs::metadata(&file)?.is_file() {
+        if yaml && !is_hidden(&file) && fs::metadata(&file)?.is_file() {
             files.push(file);
         }
     }
     files.sort();
     Ok(files)
+}
+
+fn is_hidden(file: &Path) -> bool {
+    file.file_name()
+        .is_some_and(|name| name.to_string_lossy().starts_with('.'))
+}
+
+/// The files of `directory` that are not among `sources`, and the YAML files one level below it.
+fn ignored(directory: &Path, sources: &[PathBuf]) -> Vec<PathBuf> {
+    const NO_CONFIGURATION: &[&str] = &["crt", "db", "db-shm", "db-wal", "key", "log", "md", "pem"];
+    let visible = |directory: &Path| {
+        let entries = fs::read_dir(directory).into_iter().flatten().flatten();
+        entries
+            .map(|entry| entry.path())
+            .filter(|path| !is_hidden(path))
+    };
+    let has_extension = |path: &Path, extensions: &[&str]| {
+        let own = path.extension().unwrap_or_default();
+        extensions.iter().any(|it| own.eq_ignore_ascii_case(it))
+    };
+    let mut ignored = Vec::new();
+    for path in visible(directory) {
+        if path.is_dir() {
+            ignored.extend(visible(&path).filter(|file| has_extension(file, &["yaml", "yml"])));
+        } else if !sources.contains(&path) && !has_extension(&path, NO_CONFIGURATION) {
+            ignored.push(path);
+        }
+    }
+    ignored
 }
 
 /// A fingerprint of all the files' names and contents.

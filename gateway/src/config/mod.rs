@@ -17,6 +17,7 @@ pub mod file;
 mod file_hashes;
 pub mod live;
 mod load;
+mod placeholder;
 mod problem;
 mod reference;
 mod resolve;

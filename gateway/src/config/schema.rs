@@ -14,6 +14,8 @@ use serde_json::Value;
 
 use super::entities::EntityKind;
 use super::file::ConfigFile;
+use super::problem::{FieldPath, PathSegment};
+use crate::reference::TAKES_REFERENCES;
 
 /// The schema as a JSON value.
 pub fn schema() -> Value {
@@ -38,6 +40,30 @@ pub(super) fn validator() -> &'static Compiled {
             .expect("the schema is generated from constant types, and a test compiles it");
         Compiled { schema, validator }
     })
+}
+
+/// Returns true if `env.` and `file.` references are resolved in the field at `path`.
+pub(super) fn takes_references(path: &FieldPath) -> bool {
+    is_marked(&validator().schema, path.segments())
+}
+
+fn is_marked(schema: &Value, path: &[PathSegment]) -> bool {
+    let target = schema["$ref"]
+        .as_str()
+        .and_then(|it| validator().schema.pointer(&it[1..]));
+    let variants = ["anyOf", "oneOf", "allOf"].map(|keyword| schema[keyword].as_array());
+    let mut parts = variants.into_iter().flatten().flatten().chain(target);
+    if schema["$comment"] == TAKES_REFERENCES || parts.any(|part| is_marked(part, path)) {
+        return true;
+    }
+    match path {
+        [] => false,
+        [PathSegment::Index(_), rest @ ..] => is_marked(&schema["items"], rest),
+        [PathSegment::Key(name), rest @ ..] => {
+            let field = schema["properties"].get(name);
+            is_marked(field.unwrap_or(&schema["additionalProperties"]), rest)
+        }
+    }
 }
 
 /// The compiled schema of one entity, as the API takes it.

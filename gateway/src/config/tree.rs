@@ -125,15 +125,23 @@ impl ConfigNode {
         }
     }
 
-    /// Calls `see` with every text value, but not with field names.
-    pub(crate) fn for_each_text(&self, see: &mut impl FnMut(&str)) {
+    /// Calls `see` with every text value and its path, but not with field names.
+    pub(crate) fn for_each_text(&self, see: &mut impl FnMut(&FieldPath, &str)) {
+        self.for_each_text_below(&FieldPath::root(), see);
+    }
+
+    fn for_each_text_below(&self, at: &FieldPath, see: &mut impl FnMut(&FieldPath, &str)) {
         match &self.value {
-            Value::Text(text) => see(text),
-            Value::List(items) => items.iter().for_each(|item| item.for_each_text(see)),
+            Value::Text(text) => see(at, text),
+            Value::List(items) => {
+                for (index, item) in items.iter().enumerate() {
+                    item.for_each_text_below(&at.index(index), see);
+                }
+            }
             Value::Map(entries) => {
-                entries
-                    .iter()
-                    .for_each(|entry| entry.node.for_each_text(see));
+                for entry in entries {
+                    entry.node.for_each_text_below(&at.key(&entry.key), see);
+                }
             }
             Value::Null | Value::Bool(_) | Value::Number(_) => {}
         }

@@ -78,12 +78,14 @@ fn init_writes_a_configuration_that_serves() {
         home.path(),
         r#"
         "$TYR" init >told.txt
-        "$TYR" check --resolve
+        "$TYR" check --resolve --strict
         "$TYR" serve >tyr.log 2>&1 &
         ready
         sed -n '/^curl/,$p' told.txt | bash
         TYR_ADMIN_TOKEN=$(grep -o 'tyr-admin-[0-9A-Za-z]*' tyr.yaml) "$TYR" cluster diagnose 2>alone.txt
         grep -q 'not part of a cluster' alone.txt
+        curl --silent --fail http://127.0.0.1:9090/api/providers -H "Authorization: Bearer $(grep -o 'tyr-admin-[0-9A-Za-z]*' tyr.yaml)" \
+            -d '{"name": "second", "base_url": "http://127.0.0.1:9001/v1", "allow_private_addresses": true, "keys": [{"value": "sk-2"}]}'
         grep -q pingora tyr.log && exit 1
         "$TYR" init 2>again.txt && exit 1
         grep -q 'exists already' again.txt
@@ -110,4 +112,27 @@ fn a_login_without_a_node_ends_at_once() {
     let output = run(home.path(), "timeout 60 \"$TYR\" login");
     let errors = String::from_utf8_lossy(&output.stderr);
     assert!(errors.contains("cannot reach the admin API"), "{errors}");
+}
+
+#[test]
+fn warnings_fail_only_a_strict_check() {
+    let home = tempfile::tempdir().expect("a directory");
+    let warnings = succeeds(
+        home.path(),
+        r#"
+        "$TYR" init >/dev/null
+        echo 'teams: [{name: a, budgets: [{limit_usd: 5, every: 1m}]}]' >>tyr.yaml
+        "$TYR" check
+        "$TYR" check --strict && exit 1
+        "$TYR" serve >tyr.log 2>&1 &
+        ready
+        kill %2 && wait %2
+        cat tyr.log
+        "#,
+    );
+    assert_eq!(
+        warnings.matches("`1M` for a month").count(),
+        3,
+        "{warnings}"
+    );
 }

@@ -201,6 +201,7 @@ impl JsonSchema for Listen {
             "type": ["string", "array"],
             "minLength": 1,
             "minItems": 1,
+            "$comment": crate::reference::TAKES_REFERENCES,
             "items": {"type": "string", "minLength": 1},
         })
     }

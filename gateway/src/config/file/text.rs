@@ -4,7 +4,7 @@
 //! Durations, sizes and periods have a pattern in the schema, so every document
 //! that the schema accepts parses. All values are shown as written, except secrets.
 
-use crate::reference::is_reference;
+use crate::reference::{TAKES_REFERENCES, is_reference};
 use std::borrow::Cow;
 use std::fmt;
 use std::time::Duration;
@@ -417,6 +417,6 @@ inline_schema!(ByteSize, {"type": ["string", "integer"], "pattern": SIZE, "minim
 inline_schema!(LimitPeriod, {"type": "string", "pattern": EVERY});
 inline_schema!(TimestampText, {"type": "string", "pattern": MOMENT});
 inline_schema!(Money, {"type": ["string", "number"]});
-inline_schema!(SecretText, {"type": "string", "minLength": 1});
-inline_schema!(AddressText, {"type": "string", "minLength": 1});
+inline_schema!(SecretText, {"type": "string", "minLength": 1, "$comment": TAKES_REFERENCES});
+inline_schema!(AddressText, {"type": "string", "minLength": 1, "$comment": TAKES_REFERENCES});
 inline_schema!(RevisionLabel, {"type": ["string", "integer"], "minLength": 1, "minimum": 0});

@@ -63,6 +63,7 @@ pub(super) fn merge(document: &Document, api: &EntityIndex) -> Result<Document, 
         file,
         tree: merge.tree,
         pending: Vec::new(),
+        ignored: Vec::new(),
     })
 }
 

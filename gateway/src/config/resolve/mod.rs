@@ -22,6 +22,7 @@ mod discovery;
 mod governance;
 mod key;
 mod limit;
+mod lint;
 mod mcp;
 mod mcp_access;
 mod merge;
@@ -52,6 +53,7 @@ use policy::{CounterTable, Timestamp};
 use super::entities::EntityIndex;
 use super::file::ConfigFile;
 use super::load::Document;
+use super::placeholder;
 use super::problem::{FieldPath, Problem};
 use super::reference::{Environment, References, ResolvedText};
 use crate::config::live::{AdminAccess, AlertChannel, LiveConfig, RequestBounds};
@@ -312,6 +314,7 @@ fn plan(
     base.admin.session_key = ring.session_key().cloned();
     let keys = key::keys(&mut checks, &base.names, file);
     startup.cluster = cluster::cluster(&mut checks, document, &startup.node_id);
+    lint::lint(&mut checks, document, &startup);
     let plan = ConfigPlan {
         startup,
         ring,
@@ -456,18 +459,19 @@ impl<'a> Checks<'a> {
     /// Returns the value of a text that may be a reference. `None` if references are
     /// skipped, or if reading failed, which is reported.
     fn read(&mut self, path: &FieldPath, text: &str) -> Option<String> {
-        let is_name = |name: &str| {
-            name.bytes()
-                .all(|it| matches!(it, b'A'..=b'Z' | b'0'..=b'9' | b'_'))
-        };
-        if text.strip_prefix('$').is_some_and(is_name) {
-            self.warning(
-                path,
-                "`$NAME` is used as it stands: write `env.NAME` for a variable",
-            );
-        }
         match self.references.read(text) {
-            Ok(ResolvedText::Text(text)) => Some(text),
+            Ok(ResolvedText::Text(value)) => {
+                // Secret injectors and Kubernetes leave their own references in variables when they fail.
+                if is_reference(text)
+                    && let Some(found) = placeholder::find(&value)
+                {
+                    self.warning(
+                        path,
+                        format!("the value of `{text}` looks like {found}, but is used literally"),
+                    );
+                }
+                Some(value)
+            }
             Ok(ResolvedText::Unread) => None,
             Err(message) => {
                 self.problem(path, message);

@@ -7,6 +7,7 @@ mod entities;
 mod file_hashes;
 mod folder;
 mod governance;
+mod lint;
 mod live;
 mod mcp;
 mod meaning;
