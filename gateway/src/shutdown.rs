@@ -21,7 +21,7 @@ use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval};
 
 use crate::clock;
-use crate::edge::{ConnectionLimiter, ListeningSockets, Liveness};
+use crate::edge::{ConnectionLimiter, ListeningSockets, Liveness, PortError};
 use crate::hot_upgrade::is_socket;
 use crate::readiness::Readiness;
 use crate::telemetry::Metrics;
@@ -96,6 +96,8 @@ pub struct GracefulShutdown {
     pub data_port: Liveness,
     /// The data port's sockets.
     pub sockets: ListeningSockets,
+    /// Receives the error if the data port cannot be opened, which stops the node.
+    pub port_failure: watch::Receiver<Option<Arc<PortError>>>,
     /// Where a new process waits for the sockets.
     pub upgrade_socket: PathBuf,
     /// Time for load balancers to see that readiness fails.
@@ -138,11 +140,13 @@ impl ShutdownSignalWatch for GracefulShutdown {
         let mut look = interval(DRAIN_LOOK);
         look.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut quit_at = None;
+        let mut port_failure = self.port_failure.clone();
         let farewell = loop {
             tokio::select! {
                 _ = terminate.recv() => break ShutdownKind::Stop(self.shutdown_delay),
                 // Someone at a terminal does not wait for a load balancer.
                 _ = interrupt.recv() => break ShutdownKind::Stop(Duration::ZERO),
+                Ok(()) = port_failure.changed() => break ShutdownKind::Stop(Duration::ZERO),
                 _ = quit.recv() => quit_at = Some(clock::monotonic()),
                 _ = look.tick(), if quit_at.is_some() => {
                     if is_socket(&self.upgrade_socket) {

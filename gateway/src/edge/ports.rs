@@ -6,7 +6,7 @@
 //! process receives the listening sockets of the old one.
 
 use std::io;
-use std::net::{SocketAddr, TcpListener};
+use std::net::{Ipv6Addr, SocketAddr, TcpListener};
 use std::os::fd::{IntoRawFd, RawFd};
 use std::path::Path;
 use std::time::Duration;
@@ -57,18 +57,36 @@ impl DataPorts {
     /// # Errors
     /// The first address that is in use, not local, or not permitted.
     pub fn reserve(addresses: &[SocketAddr]) -> Result<Self, PortError> {
-        let reserved = addresses.iter().map(|address| {
-            let socket = bound(*address, false);
-            let socket = socket.map_err(|source| PortError {
-                address: *address,
-                source,
-            })?;
-            Ok((*address, socket))
-        });
-        Ok(Self {
-            reserved: reserved.collect::<Result<_, _>>()?,
-            inherited: Vec::new(),
-        })
+        Self::default().reserve_missing(addresses)
+    }
+
+    /// The same for the addresses that the old process did not listen on.
+    ///
+    /// # Errors
+    /// The first address that is in use, not local, or not permitted.
+    pub fn reserve_missing(mut self, addresses: &[SocketAddr]) -> Result<Self, PortError> {
+        for &address in addresses {
+            if self
+                .inherited
+                .iter()
+                .any(|(it, _)| *it == address.to_string())
+            {
+                continue;
+            }
+            let bind = || {
+                let socket = new_socket(address)?;
+                // `[::]` serves IPv4 too, unless IPv4 has a listener of its own.
+                let serves_ipv4 =
+                    |other: &SocketAddr| other.is_ipv4() && other.port() == address.port();
+                if address.ip() == Ipv6Addr::UNSPECIFIED && addresses.iter().any(serves_ipv4) {
+                    socket.set_only_v6(true)?;
+                }
+                socket.bind(&address.into()).map(|()| socket)
+            };
+            let socket = bind().map_err(|source| PortError { address, source })?;
+            self.reserved.push((address, socket));
+        }
+        Ok(self)
     }
 
     /// Waits at `path` for the listening sockets of the old process. Blocks.
@@ -122,13 +140,18 @@ pub fn bind_shareable(address: SocketAddr, shared: bool) -> Result<TcpListener, 
 }
 
 fn bound(address: SocketAddr, shareable: bool) -> io::Result<Socket> {
+    let socket = new_socket(address)?;
+    socket.set_reuse_port(shareable)?;
+    socket.bind(&address.into())?;
+    Ok(socket)
+}
+
+fn new_socket(address: SocketAddr) -> io::Result<Socket> {
     let domain = Domain::for_address(address);
     let socket = Socket::new(domain, Type::STREAM, Some(Protocol::TCP))?;
     // Ignores connections of an earlier process that are still closing.
     socket.set_reuse_address(true)?;
-    socket.set_reuse_port(shareable)?;
     socket.set_nonblocking(true)?;
-    socket.bind(&address.into())?;
     Ok(socket)
 }
 

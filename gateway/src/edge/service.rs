@@ -18,7 +18,7 @@ use pingora_core::services::Service as PingoraService;
 use pingora_core::services::listening::Service;
 use tokio::sync::{Semaphore, watch};
 
-use super::{DataPorts, EdgeApp};
+use super::{DataPorts, EdgeApp, PortError};
 
 /// Most accept loops that are delayed at a time.
 const DELAYS_MAX: u32 = 1024;
@@ -32,6 +32,7 @@ pub struct DataService<A> {
     ports: Option<(DataPorts, ShutdownWatch)>,
     /// See [`AcceptThrottle::delaying`].
     delaying: Arc<Semaphore>,
+    failure: watch::Sender<Option<Arc<PortError>>>,
 }
 
 impl<A> fmt::Debug for DataService<A> {
@@ -52,6 +53,7 @@ where
             sockets: ListeningSockets::default(),
             ports: None,
             delaying: Arc::new(Semaphore::new(DELAYS_MAX as usize)),
+            failure: watch::Sender::new(None),
         }
     }
 
@@ -72,6 +74,11 @@ where
             delays: Box::new(delays),
             delaying: Arc::clone(&self.delaying),
         }));
+    }
+
+    /// Returns a watch that receives the error if a reserved port cannot be opened.
+    pub fn failure(&self) -> watch::Receiver<Option<Arc<PortError>>> {
+        self.failure.subscribe()
     }
 
     /// Returns the listening sockets, to hand them over in a hot upgrade.
@@ -113,6 +120,7 @@ where
                 (Err(error), _) => {
                     let reason = error.source.to_string();
                     tracing::error!(%error, reason, "cannot open the data port");
+                    self.failure.send_replace(Some(Arc::new(error)));
                     return;
                 }
             }

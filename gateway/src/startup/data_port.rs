@@ -17,7 +17,7 @@ use crate::clock;
 use crate::config::StartupConfig;
 use crate::edge::{
     ConnectionLimiter, DataPorts, DataService, EdgeApp, EdgeBounds, EdgeObserver, ListeningSockets,
-    Liveness, NO_PROXY_HEADER, bind_shareable,
+    Liveness, NO_PROXY_HEADER, PortError, bind_shareable,
 };
 use crate::proxy::{Proxy, delays_accept};
 use crate::telemetry::Metrics;
@@ -61,6 +61,7 @@ pub(super) struct DataPort {
     pub(super) connections: Arc<ConnectionLimiter>,
     pub(super) liveness: Liveness,
     pub(super) sockets: ListeningSockets,
+    pub(super) failure: watch::Receiver<Option<Arc<PortError>>>,
 }
 
 /// Waits for the sockets of the old process, which may still need its SIGQUIT.
@@ -69,7 +70,10 @@ fn take_over_ports(startup: &StartupConfig) -> anyhow::Result<DataPorts> {
     let seconds = PREDECESSOR_WAIT.as_secs();
     tracing::info!(socket = %socket.display(), seconds,
         "waiting for the listening sockets: send SIGQUIT to the old process now");
-    Ok(DataPorts::take_over(&socket, PREDECESSOR_WAIT)?)
+    let ports = DataPorts::take_over(&socket, PREDECESSOR_WAIT)?;
+    ports
+        .reserve_missing(&startup.listen)
+        .context("server.listen")
 }
 
 /// Builds the server of the data port, which opens it on `may_open`, and returns
@@ -137,13 +141,13 @@ fn data_port(
         };
         service.add_listener(ListenerConfig::tcp(address.to_string()).l4_buffer(buffer));
     }
-    let sockets = service.sockets();
-    server.add_service(service);
     let data = DataPort {
         connections,
         liveness,
-        sockets,
+        sockets: service.sockets(),
+        failure: service.failure(),
     };
+    server.add_service(service);
     Ok((server, data))
 }
 

@@ -38,6 +38,9 @@ pub(super) fn announce_when_listening(
             let start = clock::monotonic();
             for target in targets {
                 while TcpStream::connect_timeout(&target, LISTEN_WAIT).is_err() {
+                    if may_open.has_changed().is_err() {
+                        return;
+                    }
                     if start.elapsed() > LISTEN_WAIT {
                         tracing::error!(%target, "the data port does not open");
                         return;

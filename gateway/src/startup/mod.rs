@@ -200,6 +200,7 @@ fn run(conf: &Path, upgrade: bool) -> anyhow::Result<()> {
     let (open, may_open) = watch::channel(false);
     let caught_up = catch_up::serve_when_caught_up(&parts, open.clone(), stop.subscribe())?;
     let (mut server, data, admin_ports) = data_port::prepare(&mut parts, may_open.clone())?;
+    let port_failure = data.failure.clone();
     let drain = drain(&parts, data, close_admin.clone(), starting);
     server.bootstrap();
     // Sockets of the old process are open already.
@@ -243,7 +244,8 @@ fn run(conf: &Path, upgrade: bool) -> anyhow::Result<()> {
         }
     }
     tracing::info!("tyr has stopped");
-    Ok(())
+    let port_failure = port_failure.borrow().clone();
+    port_failure.map_or(Ok(()), Err).context("server.listen")
 }
 
 /// Assembles the shutdown of the process.
@@ -260,6 +262,7 @@ fn drain(
         connections: data.connections,
         data_port: data.liveness,
         sockets: data.sockets,
+        port_failure: data.failure,
         upgrade_socket: upgrade_socket(&parts.startup),
         shutdown_delay: parts.startup.shutdown_delay,
         grace: parts.startup.drain_grace,

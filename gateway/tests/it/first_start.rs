@@ -136,3 +136,43 @@ fn warnings_fail_only_a_strict_check() {
         "{warnings}"
     );
 }
+
+#[test]
+fn wildcards_of_both_families_listen_side_by_side() {
+    let home = tempfile::tempdir().expect("a directory");
+    let statuses = succeeds(
+        home.path(),
+        r#"
+        for listen in '"0.0.0.0:8080", "[::]:8080"' '"[::]:8080"'; do
+            echo "{version: 1, server: {listen: [$listen]}}" >tyr.yaml
+            "$TYR" serve >tyr.log 2>&1 &
+            ready
+            for host in 127.0.0.1 '[::1]'; do
+                curl --silent --output /dev/null --write-out '%{http_code} ' "http://$host:8080/v1/models"
+            done
+            kill -INT $! && wait $!
+        done
+        echo '{version: 1, server: {listen: ["0.0.0.0:8080", "127.0.0.1:8080"]}}' >tyr.yaml
+        "$TYR" check | grep -q overlaps
+        "#,
+    );
+    assert_eq!(statuses, "401 ".repeat(4));
+}
+
+#[test]
+fn a_port_that_is_taken_during_the_start_ends_the_process() {
+    let home = tempfile::tempdir().expect("a directory");
+    // Both sockets can be bound. The conflict shows only when the second one begins to listen.
+    let output = succeeds(
+        home.path(),
+        r#"
+        echo '{version: 1, server: {listen: "[::]:9090", admin_listen: "127.0.0.1:9090"}}' >tyr.yaml
+        timeout 60 "$TYR" serve 2>&1 || echo "status $?."
+        "#,
+    );
+    assert!(
+        output.contains("status 1.")
+            && output.contains("tyr: server.listen: cannot listen on [::]:9090"),
+        "{output}"
+    );
+}

@@ -26,14 +26,19 @@ pub(super) fn startup(checks: &mut Checks<'_>, file: &ConfigFile) -> StartupConf
     let listen = listen(checks, &at.key("listen"), file);
     let admin_at = at.key("admin_listen");
     let admin_listen = address(checks, &admin_at, &server.admin_listen);
-    if admin_listen.port() != 0 && listen.contains(&admin_listen) {
+    if listen.iter().any(|it| overlap(*it, admin_listen)) {
         checks.problem(&admin_at, "is also an address of `server.listen`");
     }
     let health_at = at.key("health_listen");
     let health_listen = server.health_listen.as_ref();
     let health_listen = health_listen.map(|text| address(checks, &health_at, text));
-    let taken = |address: &SocketAddr| *address == admin_listen || listen.contains(address);
-    if health_listen.is_some_and(|address| address.port() != 0 && taken(&address)) {
+    let taken = |address| {
+        listen
+            .iter()
+            .chain([&admin_listen])
+            .any(|it| overlap(*it, address))
+    };
+    if health_listen.is_some_and(taken) {
         checks.problem(
             &health_at,
             "is also an address of `server.listen` or `server.admin_listen`",
@@ -167,10 +172,22 @@ fn listen(checks: &mut Checks<'_>, at: &FieldPath, file: &ConfigFile) -> Vec<Soc
         let address = address(checks, &at, text);
         if address.port() != 0 && addresses.contains(&address) {
             checks.problem(&at, format!("{address} is listed twice"));
+        } else if let Some(other) = addresses.iter().find(|it| overlap(**it, address)) {
+            checks.problem(
+                &at,
+                format!("{address} overlaps {other}: the wildcard address is enough"),
+            );
         }
         addresses.push(address);
     }
     addresses
+}
+
+/// Returns true if two sockets cannot listen on these addresses at the same time.
+fn overlap(one: SocketAddr, other: SocketAddr) -> bool {
+    let has_wildcard = one.ip().is_unspecified() || other.ip().is_unspecified();
+    let share_ip = one == other || has_wildcard && one.is_ipv4() == other.is_ipv4();
+    one.port() != 0 && one.port() == other.port() && share_ip
 }
 
 /// Parses `IP:port`. Returns a placeholder if it was not read or is invalid.
