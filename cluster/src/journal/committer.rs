@@ -83,7 +83,8 @@ impl Committer {
     /// after the last commit.
     fn pause(&self) {
         let shared = &self.shared;
-        let retry = shared.backlog.has_held_records().then_some(writer::RETRY);
+        let has_failed = shared.backlog.has_held_records() || !shared.status.journal_ok();
+        let retry = has_failed.then_some(writer::RETRY);
         let is_idle = || self.depth() == 0 && !shared.has_requests();
         shared.waker.sleep(retry, is_idle);
         if shared.is_crowded(self.depth()) || shared.has_requests() {

@@ -20,6 +20,9 @@ pub(super) const CHUNK_RECORDS: usize = 4_096;
 /// Longest valid line. A record has a few KiB at most.
 const LINE_BYTES: u64 = 1024 * 1024;
 
+/// Larger than most batches, so that a nearly full disk does not count as writable.
+const PROBE_BYTES: usize = 64 * 1024;
+
 /// The name of a segment. Names sort in the order of writing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct SegmentId {
@@ -103,6 +106,15 @@ impl SegmentDir {
             len: 0,
             spoilt: false,
         })
+    }
+
+    /// Checks that the disk accepts a new file with data.
+    pub(super) fn probe(&self) -> io::Result<()> {
+        let path = self.path.join("usage.probe");
+        let file = File::create(&path)?;
+        std::fs::remove_file(&path)?;
+        self.write(&file, &vec![0; PROBE_BYTES])?;
+        file.sync_data()
     }
 
     /// Makes the names of new segments durable.

@@ -67,6 +67,10 @@ impl BatchWriter {
             false => records.extend(batch),
         }
         if records.is_empty() {
+            // The store has taken the records that failed, so no write would show that the disk is back.
+            if !self.status.journal_ok() && self.segment_dir.probe().is_ok() {
+                self.succeeded();
+            }
             return;
         }
         match self.write(&records) {

@@ -331,6 +331,9 @@ fn a_full_disk_is_survived_as_long_as_the_store_takes_records() {
     assert!(!status.journal_ok && status.last_error.is_some());
 
     segment_dir.room.store(u64::MAX, Ordering::SeqCst);
+    until("an idle node notices the free space", || {
+        recorder.status().journal_ok()
+    });
     record_all(&recorder, [7]);
     recorder.flush().unwrap();
     bench.assert_stored(1..=7);
