@@ -15,8 +15,7 @@ pub enum Degraded {
     UsageFile,
     /// The last change of the configuration was refused; the previous one is in use.
     Configuration,
-    /// An entity that another process stored does not fit this node's file and is
-    /// not in use here.
+    /// A stored entity refers to something that this node does not have, or conflicts with its file.
     Entities,
     /// No other node of the cluster is reachable.
     Peers,

@@ -145,7 +145,7 @@ impl AdminContext {
                 readiness.set_degraded(Degraded::Store, true);
             }
         }
-        let entity_conflict = self.state.live.load().entity_conflict.is_some();
-        readiness.set_degraded(Degraded::Entities, entity_conflict);
+        let has_all_entities = self.state.live.load().has_all_entities();
+        readiness.set_degraded(Degraded::Entities, !has_all_entities);
     }
 }

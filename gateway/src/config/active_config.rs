@@ -60,6 +60,9 @@ pub(super) struct ActiveConfigState {
     /// A newer fingerprint. The files are read if the next check finds it
     /// again.
     pub(super) settling: Option<[u8; 32]>,
+    /// The revision at which the files were refused because of stored entities. They are read
+    /// again when these have changed.
+    pub(super) refused_at: Option<u64>,
 }
 
 impl ActiveConfig {

@@ -14,9 +14,9 @@ use policy::{CounterTable, KeyHash, Model, Price, ProviderId, Snapshot, Timestam
 use rpds::RedBlackTreeMapSync;
 use serde_json::{Map, Value};
 
-use crate::config::EntityIndex;
 use crate::config::entities::EntityKind;
 use crate::config::file::{AlertKind, McpApproval};
+use crate::config::{DanglingReferences, EntityIndex};
 use crate::encryption::DerivedKey;
 use crate::mcp::{McpConfig, ToolRedaction};
 use crate::prices::{ListedModel, PriceQuery, Pricing, is_same_model};
@@ -65,12 +65,19 @@ pub struct LiveConfig {
     /// Virtual keys that name entities unknown to this node, and why. In `policy`
     /// they are inactive.
     pub unresolved: RedBlackTreeMapSync<Arc<str>, Arc<str>>,
+    /// References of stored entities to things that this node does not have.
+    pub dangling: DanglingReferences,
     /// Why entities other than virtual keys that another process stored are not
     /// in use here: they do not fit this node's file. `None` if all are in use.
     pub entity_conflict: Option<Arc<str>>,
 }
 
 impl LiveConfig {
+    /// Returns true if every stored entity is in effect as it was written.
+    pub fn has_all_entities(&self) -> bool {
+        self.entity_conflict.is_none() && self.unresolved.is_empty() && self.dangling.is_empty()
+    }
+
     /// Draws whether a request gets a line in the access log. A failed one always does.
     pub(crate) fn logs_request(&self, is_success: bool) -> bool {
         let sample = self.access_log_sample;

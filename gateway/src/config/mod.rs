@@ -35,8 +35,9 @@ pub use problem::Problem;
 pub use reference::{Environment, References};
 pub(crate) use reference::{host_name, user_folder};
 pub use resolve::{
-    ClusterSettings, ClusterTlsFiles, PostgresSettings, ResolveContext, Resolved, StartupConfig,
-    StoreSettings, TlsFiles, broker, check, check_at, resolve, store_and_keys,
+    ClusterSettings, ClusterTlsFiles, DanglingReferences, PostgresSettings, ResolveContext,
+    Resolved, StartupConfig, StoreSettings, TlsFiles, broker, check, check_at, resolve,
+    store_and_keys,
 };
 pub use schema::{entity_schema, schema, schema_text};
 pub use watch::{

@@ -43,6 +43,11 @@ impl Problem {
         }
     }
 
+    /// Returns true if a change by the API may solve the problem.
+    pub(crate) fn involves_entity(&self) -> bool {
+        self.entity().is_some() || self.message.contains(API)
+    }
+
     /// `teams/search`, for a problem with an entity of the API.
     pub(crate) fn entity(&self) -> Option<&str> {
         let file = self.file.to_str().filter(|_| self.line == 0)?;

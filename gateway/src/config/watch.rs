@@ -117,6 +117,7 @@ pub fn start(parts: ReloaderParts) -> Result<InitialConfig, Vec<Problem>> {
         referenced,
         seen,
         settling: None,
+        refused_at: None,
     };
     let running = Arc::new(ActiveConfig::new(parts, resolved.live, state));
     Ok(InitialConfig {
@@ -144,9 +145,13 @@ impl Reloader {
         let now = fingerprint_files(&self.running.parts.path, &state.referenced);
         if now == state.seen {
             state.settling = None;
-            return FileCheck::Unchanged;
-        }
-        if state.settling != Some(now) {
+            if state
+                .refused_at
+                .is_none_or(|revision| revision == state.revision)
+            {
+                return FileCheck::Unchanged;
+            }
+        } else if state.settling != Some(now) {
             state.settling = Some(now);
             return FileCheck::Settling;
         }
@@ -222,6 +227,7 @@ impl Reloader {
         let parts = &self.running.parts;
         let (seen, document) = parts.load(&mut state.referenced);
         state.seen = seen;
+        state.refused_at = None;
         state.settling = None;
         let read = document.and_then(|document| {
             let previous = self.running.live.load();
@@ -243,6 +249,10 @@ impl Reloader {
                         "configuration refused, the previous one stays in effect",
                     );
                 }
+                state.refused_at = problems
+                    .iter()
+                    .all(Problem::involves_entity)
+                    .then_some(state.revision);
                 (parts.on_reload)(ConfigEvent::Refused);
                 Err(problems)
             }

@@ -33,6 +33,7 @@ mod cooldown;
 mod cors;
 mod credentials;
 mod crowd;
+mod dangling;
 mod deadline;
 mod degraded;
 mod disconnect;

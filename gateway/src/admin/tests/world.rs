@@ -354,6 +354,7 @@ fn live(admin_tokens: Vec<AdminToken>) -> LiveConfig {
         entries: EntityIndex::default(),
         unresolved: RedBlackTreeMapSync::new_sync(),
         entity_conflict: None,
+        dangling: Default::default(),
         redacted: Arc::new(json!({
             "version": 1,
             "virtual_keys": [{

@@ -155,6 +155,8 @@ pub(super) fn rebuild_key(
         return with_key(running, state, live, entries, name);
     }
     let mut next = live.clone();
+    // A stored key of the same name may have been deleted.
+    next.unresolved.remove_mut(name);
     if let Some(file_entity) = entries.file_entity(EntityKind::VirtualKey, name) {
         let into = running.resolve_with(state, Some(live));
         let plan =

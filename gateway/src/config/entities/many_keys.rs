@@ -121,7 +121,7 @@ fn resolve_one(
 ) -> Option<ResolvedKey> {
     let entries = &live.entries;
     let is_in_file = entries.file_entity(EntityKind::VirtualKey, name).is_some();
-    if is_in_file || live.unresolved.contains_key(name) {
+    if is_in_file || live.unresolved.contains_key(name) || !live.dangling.in_key(name).is_empty() {
         return None;
     }
     let stored = entries.stored(EntityKind::VirtualKey, name)?;
@@ -131,7 +131,7 @@ fn resolve_one(
         return Some(ResolvedKey { hash, like });
     }
     let key: file::VirtualKey = serde_json::from_str(&stored.body).ok()?;
-    let plan = resolve::plan_stored_key(&key, entries.names()).ok()?;
+    let plan = resolve::plan_stored_key(&key, entries.names(), resolve::Tolerate::NONE).ok()?;
     let like = Arc::new(resolve::build_key(plan, into, entries));
     kinds.insert(common, Arc::clone(&like));
     Some(ResolvedKey { hash, like })

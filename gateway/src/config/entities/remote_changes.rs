@@ -14,14 +14,15 @@ use tokio::sync::Notify;
 use super::entity_index::{EntityIndex, StoredEntity};
 use super::kind::{EntityKind, RebuildScope, RecordKind, SideEffect};
 use super::many_keys::add_many_keys;
-use super::write::{duplicate_key, key_problem, with_key};
+use super::write::{duplicate_key, key_problem, with_key_tolerating};
 use super::{
     Actor, ClusterNotifier, EntityService, EntityStore, EntityTombstones, EntityWriteError, limits,
 };
 use crate::config::active_config::ActiveConfigState;
+use crate::config::file;
 use crate::config::live::LiveConfig;
 use crate::config::problem::Problem;
-use crate::config::{file, resolve};
+use crate::config::resolve::{self, Tolerate};
 use crate::tags::Tags;
 
 /// What a batch of entities touches.
@@ -37,9 +38,8 @@ struct AffectedConfig {
 
 impl EntityService {
     /// Applies the entities of the store and reports later changes to
-    /// `notifier`. Fails if they conflict with the file. A virtual key that
-    /// refers to something this node lacks is no conflict: it is refused to
-    /// clients and listed in `LiveConfig::unresolved`.
+    /// `notifier`. Fails if they conflict with the file. A reference to something
+    /// that this node lacks is no conflict: see `LiveConfig::dangling`.
     pub fn open(
         &self,
         entity_store: Arc<dyn EntityStore>,
@@ -198,11 +198,23 @@ impl EntityService {
         state: &ActiveConfigState,
         live: &LiveConfig,
         entries: EntityIndex,
-        affected: AffectedConfig,
+        mut affected: AffectedConfig,
     ) -> Result<LiveConfig, Vec<Problem>> {
         let into = self.running.resolve_with(state, Some(live));
         let mut next = match affected.base {
-            true => resolve::base(&state.document, live, &entries, &state.ring, &into)?,
+            true => {
+                let next = resolve::base_tolerating(
+                    Tolerate::All,
+                    &state.document,
+                    live,
+                    &entries,
+                    &state.ring,
+                    &into,
+                )?;
+                let losing = resolve::keys_losing_a_reference(live, next.entries.names(), &entries);
+                affected.keys.extend(losing.map(|(name, _)| name));
+                next
+            }
             false => LiveConfig {
                 entries,
                 ..live.clone()
@@ -266,7 +278,7 @@ impl EntityService {
         match entries.file_entity(EntityKind::VirtualKey, name) {
             Some(file_entity) if stored => Err(vec![also_in_file(name, &file_entity.place)]),
             Some(_) => limits::rebuild_key(&self.running, state, live, entries, name),
-            None => with_key(&self.running, state, live, entries, name),
+            None => with_key_tolerating(Tolerate::All, &self.running, state, live, entries, name),
         }
     }
 }
@@ -374,6 +386,7 @@ fn refuse_key(live: &mut LiveConfig, name: &Arc<str>, revision: u64, problems: &
         hex::decode_to_slice(key.sha256?, &mut hash).ok()?;
         Some(KeyHash(hash))
     });
+    live.dangling.set_key(name, &[]);
     live.unresolved.insert_mut(Arc::clone(name), why.into());
     let Some(hash) = hash else { return };
     if live

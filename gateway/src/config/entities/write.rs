@@ -20,7 +20,7 @@ use crate::config::active_config::{ActiveConfig, ActiveConfigState};
 use crate::config::file::{RoutingRule, RuleScope, VirtualKey};
 use crate::config::live::LiveConfig;
 use crate::config::problem::{Problem, api_place};
-use crate::config::resolve;
+use crate::config::resolve::{self, Tolerate};
 
 /// A change that is not stored yet.
 pub(super) struct PendingChange<'a> {
@@ -356,21 +356,36 @@ pub(super) fn with_key(
     entries: EntityIndex,
     name: &str,
 ) -> Result<LiveConfig, Vec<Problem>> {
+    let known = Tolerate::Known(live.dangling.in_key(name));
+    with_key_tolerating(known, running, state, live, entries, name)
+}
+
+/// The same with other dangling references.
+pub(super) fn with_key_tolerating(
+    tolerate: Tolerate<'_>,
+    running: &ActiveConfig,
+    state: &ActiveConfigState,
+    live: &LiveConfig,
+    entries: EntityIndex,
+    name: &str,
+) -> Result<LiveConfig, Vec<Problem>> {
     let into = running.resolve_with(state, Some(live));
     let mut next = live.clone();
     next.entries = entries;
     next.unresolved.remove_mut(name);
     let Some(stored) = next.entries.stored(EntityKind::VirtualKey, name) else {
+        next.dangling.set_key(name, &[]);
         next.policy = live.policy.without_key(into.revision, name);
         return Ok(next);
     };
     let key: VirtualKey = serde_json::from_str(&stored.body)
         .map_err(|error| vec![key_problem(name, "", &error.to_string())])?;
-    let plan = resolve::plan_stored_key(&key, next.entries.names())?;
+    let plan = resolve::plan_stored_key(&key, next.entries.names(), tolerate)?;
     if let Some(duplicate_key) = duplicate_key(live, name, plan.hashes()) {
         let message = format!("has the same value as virtual key '{duplicate_key}'");
         return Err(vec![key_problem(name, "/value", &message)]);
     }
+    next.dangling.set_key(name, &plan.dangling);
     let key = resolve::build_key(plan, &into, &next.entries);
     next.policy = live.policy.with_key(into.revision, key);
     Ok(next)

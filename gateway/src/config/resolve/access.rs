@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use policy::{ScopeKind, ToolList};
 
+use super::Checks;
 use super::limit::{ScopePlan, scope};
 use super::mcp_access::tool_restriction;
 use super::names::EntityNames;
-use super::{Checks, unknown};
 use crate::config::file::ConfigFile;
 use crate::config::problem::FieldPath;
 
@@ -57,7 +57,10 @@ pub(super) fn teams(
     for (index, team) in file.teams.iter().enumerate() {
         let at = all.index(index);
         checks.once(&mut seen, "team", &team.name, &at.key("name"));
-        known_customer(checks, names, &at.key("customer"), team.customer.as_deref());
+        if !names.has_team(&team.name) {
+            // Its customer is missing.
+            continue;
+        }
         let limits = (team.rate_limits.as_slice(), team.budgets.as_slice());
         plans.push(TeamPlan {
             customer: team.customer.as_deref().map(Arc::from),
@@ -66,18 +69,4 @@ pub(super) fn teams(
         });
     }
     plans
-}
-
-pub(super) fn known_customer(
-    checks: &mut Checks<'_>,
-    names: &EntityNames,
-    at: &FieldPath,
-    name: Option<&str>,
-) {
-    if let Some(name) = name
-        && !names.has_customer(name)
-    {
-        let message = unknown("customer", name, names.customer_names());
-        checks.problem(at, message);
-    }
 }

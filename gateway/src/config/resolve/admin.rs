@@ -122,7 +122,7 @@ fn rights_of(
     let rights = Rights::built_in(role).or_else(|| roles.get(role).copied());
     rights.unwrap_or_else(|| {
         let known = BUILT_IN.iter().chain(roles.keys());
-        checks.problem(at, unknown("role", role, known));
+        checks.missing(at, role, unknown("role", role, known));
         Rights::NONE
     })
 }

@@ -1,132 +1,108 @@
-//! Finds virtual keys of the API that refer to entities which a new base removes.
+//! Dangling references: names in stored entities that this node does not have.
+//!
+//! A write or a reload must not create one. They arise when the file changes between two starts, or differs
+//! between nodes. The entity then stays in use, and the name matches nothing, so it grants nothing. Only an
+//! entity that would escape its parent is left out: a model without its provider, a team without its
+//! customer, and a virtual key without its team or customer.
 
 use std::sync::Arc;
 
-use super::names::EntityNames;
-use crate::config::entities::{EntityIndex, EntityKind};
-use crate::config::live::LiveConfig;
-use crate::config::problem::{Problem, api_place};
+use rpds::RedBlackTreeMapSync;
 
-/// Maximum number of keys that are reported individually.
-const TOLD: usize = 20;
+use super::Checks;
+use crate::config::problem::{FieldPath, Problem};
 
-/// A name that no model has. Only a list that allows everything allows it.
-const NOBODY: &str = "*";
-
-/// The names of the previous base that a new one lacks.
-#[derive(Default)]
-struct RemovedNames {
-    teams: Vec<Arc<str>>,
-    customers: Vec<Arc<str>>,
-    providers: Vec<Arc<str>>,
-    /// (provider, model) pairs of providers that remain.
-    models: Vec<(Arc<str>, Arc<str>)>,
+/// One reference to something that does not exist.
+#[derive(Clone, Debug)]
+pub(in crate::config) struct Dangling {
+    name: String,
+    problem: Problem,
 }
 
-/// Reports each key of the API that would refer to a removed entity. Visits the keys
-/// only if a name was removed. Keys that are unresolved already are not reported.
-pub(super) fn keys(
-    previous: Option<&LiveConfig>,
-    names: &EntityNames,
-    entries: &EntityIndex,
-) -> Vec<Problem> {
-    let Some(previous) = previous else {
-        return Vec::new();
-    };
-    let lost = RemovedNames::between(previous.entries.names(), names);
-    if lost.is_nothing() || !entries.has_stored(EntityKind::VirtualKey) {
-        return Vec::new();
-    }
-    let mut problems = Vec::new();
-    let mut more = 0_usize;
-    for key in previous.policy.keys() {
-        let Some((pointer, message)) = lost.named_by(&key) else {
-            continue;
-        };
-        let dangles = previous.unresolved.contains_key(&key.name);
-        if dangles || entries.stored(EntityKind::VirtualKey, &key.name).is_none() {
-            continue;
-        }
-        if problems.len() == TOLD {
-            more += 1;
-            continue;
-        }
-        problems.push(Problem {
-            file: api_place(EntityKind::VirtualKey.path(), &key.name),
-            line: 0,
-            path: pointer.to_owned(),
-            message,
-        });
-    }
-    if more > 0
-        && let Some(last) = problems.last_mut()
-    {
-        last.message
-            .push_str(&format!("; so would {more} more virtual keys"));
-    }
-    problems
+/// Which dangling references are not errors.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::config) enum Tolerate<'a> {
+    /// Those of the running configuration, so that they do not block other changes.
+    Known(&'a [Dangling]),
+    /// All, because the entities are stored already.
+    All,
 }
 
-impl RemovedNames {
-    fn between(before: &EntityNames, after: &EntityNames) -> Self {
-        let own = |name: &str| -> Arc<str> { name.into() };
-        let mut lost = RemovedNames {
-            teams: before
-                .team_names()
-                .filter(|name| !after.has_team(name))
-                .map(own)
-                .collect(),
-            customers: before
-                .customer_names()
-                .filter(|name| !after.has_customer(name))
-                .map(own)
-                .collect(),
-            providers: before
-                .provider_names()
-                .filter(|name| !after.has_provider(name))
-                .map(own)
-                .collect(),
-            models: Vec::new(),
+/// The dangling references of a running configuration.
+#[derive(Clone, Debug, Default)]
+pub struct DanglingReferences {
+    base: Arc<[Dangling]>,
+    keys: RedBlackTreeMapSync<Arc<str>, Vec<Dangling>>,
+}
+
+impl Dangling {
+    /// Ignores the position in the entity, which other edits shift.
+    fn is_among(&self, known: &[Dangling]) -> bool {
+        known
+            .iter()
+            .any(|it| it.name == self.name && it.problem.file == self.problem.file)
+    }
+}
+
+impl Tolerate<'_> {
+    pub(in crate::config) const NONE: Self = Tolerate::Known(&[]);
+}
+
+impl DanglingReferences {
+    /// Returns true if every reference is resolved.
+    pub fn is_empty(&self) -> bool {
+        self.base.is_empty() && self.keys.is_empty()
+    }
+
+    pub(in crate::config) fn in_base(&self) -> &[Dangling] {
+        &self.base
+    }
+
+    pub(in crate::config) fn in_key(&self, name: &str) -> &[Dangling] {
+        self.keys.get(name).map_or(&[], Vec::as_slice)
+    }
+
+    pub(super) fn key_names(&self) -> impl Iterator<Item = &Arc<str>> {
+        self.keys.keys()
+    }
+
+    pub(super) fn set_base(&mut self, found: Vec<Dangling>) {
+        log_new(&found, &self.base);
+        self.base = found.into();
+    }
+
+    pub(in crate::config) fn set_key(&mut self, name: &str, found: &[Dangling]) {
+        log_new(found, self.in_key(name));
+        if found.is_empty() {
+            self.keys.remove_mut(name);
+        } else {
+            self.keys.insert_mut(name.into(), found.to_vec());
+        }
+    }
+}
+
+fn log_new(found: &[Dangling], known: &[Dangling]) {
+    for Dangling { problem, .. } in found.iter().filter(|it| !it.is_among(known)) {
+        tracing::warn!(%problem, "a stored entity refers to something that does not exist");
+    }
+}
+
+impl Checks<'_> {
+    /// Reports that the field at `path` refers to `name`, which does not exist. Returns true if that is
+    /// tolerated: the caller must then plan the entity so that it gains no access.
+    pub(super) fn missing(&mut self, path: &FieldPath, name: &str, message: String) -> bool {
+        let found = Dangling {
+            name: name.to_owned(),
+            problem: self.found(path, message),
         };
-        for (provider, model) in before.models() {
-            if after.has_provider(provider) && !after.has(provider, model) {
-                lost.models.push((own(provider), own(model)));
-            }
+        let is_tolerated = match self.tolerate {
+            Tolerate::Known(known) => found.is_among(known),
+            Tolerate::All => self.is_of_api(path),
+        };
+        match is_tolerated {
+            true => self.dangling.push(found),
+            false => self.problems.push(found.problem),
         }
-        lost
-    }
-
-    fn is_nothing(&self) -> bool {
-        self.teams.is_empty()
-            && self.customers.is_empty()
-            && self.providers.is_empty()
-            && self.models.is_empty()
-    }
-
-    /// Returns where a key refers to a removed name, and the problem.
-    fn named_by(&self, key: &policy::VirtualKey) -> Option<(&'static str, String)> {
-        if let Some(team) = key.team.as_ref().filter(|team| self.teams.contains(team)) {
-            return Some(("/team", format!("would lose its team '{team}'")));
-        }
-        let customer = key.customer.as_ref();
-        if let Some(name) = customer.filter(|name| self.customers.contains(name)) {
-            return Some(("/customer", format!("would lose its customer '{name}'")));
-        }
-        for grant in &key.grants {
-            if self.providers.contains(&grant.provider) {
-                let message = format!("would lose its provider '{}'", grant.provider);
-                return Some(("/providers", message));
-            }
-            let model = self.models.iter().find(|(provider, model)| {
-                *provider == grant.provider
-                    && grant.models.allows(model)
-                    && !grant.models.allows(NOBODY)
-            });
-            if let Some((provider, model)) = model {
-                let message = format!("would lose its model '{model}' of provider '{provider}'");
-                return Some(("/providers", message));
-            }
-        }
-        None
+        is_tolerated
     }
 }

@@ -5,13 +5,12 @@ use std::sync::Arc;
 
 use policy::{AllowList, KeyHash, ScopeKind, Timestamp, ToolList};
 
-use super::access::known_customer;
 use super::limit::{ScopePlan, scope};
 use super::mcp_access::tool_list;
 use super::names::EntityNames;
 use super::provider::allow_list;
 use super::server::LEAST_TOKEN;
-use super::{Checks, unknown};
+use super::{Checks, Dangling, unknown};
 use crate::config::file::{ConfigFile, KeyMaterial, TimestampText, VirtualKey};
 use crate::config::problem::FieldPath;
 use crate::tags::{TagError, Tags};
@@ -31,6 +30,7 @@ pub(in crate::config) struct KeyPlan {
     pub(super) active: bool,
     pub(super) not_before: Option<Timestamp>,
     pub(super) expires_at: Option<Timestamp>,
+    pub(in crate::config) dangling: Vec<Dangling>,
 }
 
 /// A provider that a key may use.
@@ -118,6 +118,7 @@ pub(in crate::config) fn plan(
         active: key.active,
         not_before,
         expires_at,
+        dangling: std::mem::take(&mut checks.dangling),
     }
 }
 
@@ -198,12 +199,18 @@ fn moment(
     moment
 }
 
+/// A missing owner is never tolerated, because the key would escape its limits.
 fn check_owner(checks: &mut Checks<'_>, names: &EntityNames, at: &FieldPath, key: &VirtualKey) {
     if key.team.is_some() && key.customer.is_some() {
         let message = "a key belongs to a `team` or to a `customer`, not to both";
         checks.problem(&at.key("customer"), message);
     }
-    known_customer(checks, names, &at.key("customer"), key.customer.as_deref());
+    if let Some(customer) = key.customer.as_deref()
+        && !names.has_customer(customer)
+    {
+        let message = unknown("customer", customer, names.customer_names());
+        checks.problem(&at.key("customer"), message);
+    }
     if let Some(team) = key.team.as_deref()
         && !names.has_team(team)
     {
@@ -234,7 +241,7 @@ fn grants(
         let models = allow_list(checks, names, &at.key("models"), &grant.name, &grant.models);
         if !names.has_provider(&grant.name) {
             let message = unknown("provider", &grant.name, names.provider_names());
-            checks.problem(&at.key("name"), message);
+            checks.missing(&at.key("name"), &grant.name, message);
         }
         let entity = format!("{}/{}", key.name, grant.name);
         let limits = (grant.rate_limits.as_slice(), grant.budgets.as_slice());

@@ -29,7 +29,7 @@ pub(super) fn tool_list(
     for (index, group) in access.groups.iter().enumerate() {
         if !groups.contains(group.as_str()) {
             let message = unknown("MCP tool group", group, groups.iter());
-            checks.problem(&at.key("groups").index(index), message);
+            checks.missing(&at.key("groups").index(index), group, message);
         }
     }
     Some(ToolList {
@@ -78,7 +78,7 @@ pub(super) fn patterns(
         if let Some(server) = pattern.server()
             && !servers.contains(server)
         {
-            checks.problem(&at, unknown("MCP server", server, servers.iter()));
+            checks.missing(&at, server, unknown("MCP server", server, servers.iter()));
         }
         patterns.push(pattern);
     }

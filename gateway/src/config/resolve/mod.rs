@@ -32,6 +32,7 @@ mod price;
 mod prices;
 mod prompt;
 mod provider;
+mod removed_names;
 mod retry;
 mod rule;
 mod served;
@@ -66,12 +67,16 @@ use crate::upstream::{ClientPool, Secret};
 
 pub use broker::broker;
 pub use cluster::{ClusterSettings, ClusterTlsFiles};
+use dangling::Dangling;
+pub use dangling::DanglingReferences;
+pub(super) use dangling::Tolerate;
 pub(super) use key::KeyPlan;
 pub(super) use names::EntityNames;
+pub(super) use removed_names::keys_losing_a_reference;
 use served::ListInUse;
 pub use store::{PostgresSettings, StoreSettings};
 pub use whole::{Resolved, resolve};
-pub(super) use whole::{base, build_key, plan_file_key, plan_stored_key};
+pub(super) use whole::{base, base_tolerating, build_key, plan_file_key, plan_stored_key};
 
 /// The shared state that a document is resolved with.
 #[derive(Clone, Copy, Debug)]
@@ -295,6 +300,7 @@ struct BasePlan {
     rules: Vec<policy::Rule>,
     prompts: PromptLibrary,
     prices: prices::PricePlan,
+    dangling: Vec<Dangling>,
 }
 
 /// Validates a file on its own, without the entities of the API.
@@ -359,6 +365,7 @@ fn base_plan(
             vendors,
         },
         names,
+        dangling: std::mem::take(&mut checks.dangling),
     }
 }
 
@@ -377,6 +384,8 @@ struct Checks<'a> {
     ring: &'a KeyRing,
     problems: Vec<Problem>,
     warnings: Vec<Problem>,
+    tolerate: Tolerate<'a>,
+    dangling: Vec<Dangling>,
 }
 
 /// The validated document or entity, which determines the places in messages.
@@ -396,6 +405,8 @@ impl<'a> Checks<'a> {
             ring,
             problems: Vec::new(),
             warnings: Vec::new(),
+            tolerate: Tolerate::NONE,
+            dangling: Vec::new(),
         }
     }
 

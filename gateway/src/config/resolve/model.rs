@@ -42,11 +42,8 @@ pub(super) fn models(
         let entry = &file.models[*index];
         let at = FieldPath::root().key("models").index(*index);
         let provider = entry.provider.as_deref().unwrap_or_default();
-        let id = names.provider(provider).unwrap_or_else(|| {
-            let message = unknown("provider", provider, names.provider_names());
-            checks.problem(&at.key("provider"), message);
-            ProviderId(0)
-        });
+        // An unknown provider was reported with the names.
+        let id = names.provider(provider).unwrap_or(ProviderId(0));
         if names.is_full_name_of_entry(&entry.name) {
             let message = format!("'{}' is also the full name of another model", entry.name);
             checks.problem(&at.key("name"), message);
@@ -176,7 +173,9 @@ pub(super) fn aliases(
                     check_listed(checks, names, &at, full);
                     ids.push(id);
                 }
-                Err(message) => checks.problem(&at, message),
+                Err(message) => {
+                    checks.missing(&at, choice, message);
+                }
             }
         }
         resolved.push((Arc::from(entry.name.as_str()), ids));

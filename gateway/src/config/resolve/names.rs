@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use policy::{ModelId, ProviderId};
 
-use super::Checks;
 use super::served::ModelPatterns;
+use super::{Checks, unknown};
 use crate::config::file::{ConfigFile, ModelEntry};
 use crate::config::problem::FieldPath;
 
@@ -192,7 +192,6 @@ impl EntityNames {
 /// nor alias.
 pub(super) fn names(checks: &mut Checks<'_>, file: &ConfigFile) -> EntityNames {
     let mut names = EntityNames {
-        teams: file.teams.iter().map(|team| text(&team.name)).collect(),
         customers: file
             .customers
             .iter()
@@ -206,6 +205,7 @@ pub(super) fn names(checks: &mut Checks<'_>, file: &ConfigFile) -> EntityNames {
             .collect(),
         ..EntityNames::default()
     };
+    add_teams(checks, &mut names, file);
     for (index, provider) in file.providers.iter().enumerate() {
         let id = ProviderId(u16::try_from(index).unwrap_or(u16::MAX));
         let credentials = provider.credential_names().map(text).collect();
@@ -219,14 +219,20 @@ pub(super) fn names(checks: &mut Checks<'_>, file: &ConfigFile) -> EntityNames {
             }
             continue;
         };
-        let path = FieldPath::root().key("models").index(index).key("name");
+        let at = FieldPath::root().key("models").index(index);
+        if !names.has_provider(provider) {
+            let message = unknown("provider", provider, names.provider_names());
+            if checks.missing(&at.key("provider"), provider, message) {
+                continue;
+            }
+        }
         if let Some(twin) = names.model(provider, &entry.name) {
             let first = names.entries[twin.0 as usize];
             let first = checks.place(&FieldPath::root().key("models").index(first));
             let name = &entry.name;
             let message =
                 format!("model '{name}' of provider '{provider}' is already defined at {first}");
-            checks.problem(&path, message);
+            checks.problem(&at.key("name"), message);
             continue;
         }
         let id = ModelId(u32::try_from(names.entries.len()).unwrap_or(u32::MAX));
@@ -235,6 +241,25 @@ pub(super) fn names(checks: &mut Checks<'_>, file: &ConfigFile) -> EntityNames {
         names.entries.push(index);
     }
     names
+}
+
+/// Leaves out a stored team whose customer is missing, because its keys would escape that customer's limits.
+fn add_teams(checks: &mut Checks<'_>, names: &mut EntityNames, file: &ConfigFile) {
+    for (index, team) in file.teams.iter().enumerate() {
+        if let Some(customer) = team.customer.as_deref()
+            && !names.has_customer(customer)
+        {
+            let at = FieldPath::root().key("teams").index(index).key("customer");
+            if checks.missing(
+                &at,
+                customer,
+                unknown("customer", customer, names.customer_names()),
+            ) {
+                continue;
+            }
+        }
+        names.teams.insert(text(&team.name));
+    }
 }
 
 fn text(name: &str) -> Arc<str> {

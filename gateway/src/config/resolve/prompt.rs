@@ -47,7 +47,9 @@ pub(super) fn prompts(
         let what = "prompt deployment";
         if checks.once(&mut seen, what, &full_names[index], &at.key("label")) {
             let weights = self::deployment(checks, &by_name, &at, deployment);
-            library.deploy(&deployment.prompt, &deployment.label, weights);
+            if weights.values().any(|weight| *weight > 0) {
+                library.deploy(&deployment.prompt, &deployment.label, weights);
+            }
         }
     }
     library
@@ -65,7 +67,7 @@ fn prompt(
         && !names.has_qualified(model)
     {
         let known = names.bare_names().chain(names.alias_names());
-        checks.problem(&at.key("model"), unknown("model", model, known));
+        checks.missing(&at.key("model"), model, unknown("model", model, known));
     }
     let size: usize = prompt.messages.iter().map(|it| it.content.len()).sum();
     if size > TEXT_MAX {
@@ -155,7 +157,7 @@ fn deployment(
     let name = &deployment.prompt;
     let Some(known) = prompts.get(&**name) else {
         let message = unknown("prompt", name, prompts.keys());
-        checks.problem(&at.key("prompt"), message);
+        checks.missing(&at.key("prompt"), name, message);
         return BTreeMap::new();
     };
     let mut weights = BTreeMap::new();
@@ -166,7 +168,7 @@ fn deployment(
             let versions: Vec<String> = known.keys().map(u32::to_string).collect();
             let versions = versions.join(", ");
             let message = format!("prompt '{name}' has no version {version}, only {versions}");
-            checks.problem(&at, message);
+            checks.missing(&at, &version.to_string(), message);
         }
         if weights.insert(version, deployed.weight).is_some() {
             checks.problem(&at, format!("version {version} is already in the list"));
@@ -175,6 +177,7 @@ fn deployment(
     if weights.values().all(|weight| *weight == 0) {
         checks.problem(&at.key("versions"), "at least one needs a weight above 0");
     }
+    weights.retain(|version, _| known.contains_key(version));
     warn_of_variables(checks, at, known, &weights);
     weights
 }

@@ -295,7 +295,7 @@ pub(super) fn allow_list(
         if !known {
             let what = format!("model of provider '{provider}' called");
             let message = unknown(&what, model, names.models_of(provider));
-            checks.problem(&at.index(index), message);
+            checks.missing(&at.index(index), model, message);
         }
         check_listed(checks, names, &at.index(index), (provider, model));
     }

@@ -45,7 +45,9 @@ pub(super) fn rules(
                     let full = fallback.split_once('/').unwrap_or_default();
                     check_listed(checks, names, &at, full);
                 }
-                Err(message) => checks.problem(&at, message),
+                Err(message) => {
+                    checks.missing(&at, fallback, message);
+                }
             }
         }
         match Rule::compile(spec(rule)) {
@@ -115,7 +117,7 @@ fn subject(
         RuleScope::VirtualKey if !is_key(name) => format!("there is no virtual key '{name}'"),
         _ => return,
     };
-    checks.problem(&at_subject, message);
+    checks.missing(&at_subject, name, message);
 }
 
 fn target(checks: &mut Checks<'_>, names: &EntityNames, at: &FieldPath, target: &RuleTarget) {
@@ -127,7 +129,7 @@ fn target(checks: &mut Checks<'_>, names: &EntityNames, at: &FieldPath, target: 
             && !names.has_qualified(model)
         {
             let known = names.bare_names().chain(names.alias_names());
-            checks.problem(&at.key("model"), unknown("model", model, known));
+            checks.missing(&at.key("model"), model, unknown("model", model, known));
         }
         if target.key.is_some() {
             checks.problem(&at.key("key"), "needs `provider`, which owns the key");
@@ -136,7 +138,7 @@ fn target(checks: &mut Checks<'_>, names: &EntityNames, at: &FieldPath, target: 
     };
     if !names.has_provider(provider) {
         let message = unknown("provider", provider, names.provider_names());
-        checks.problem(&at.key("provider"), message);
+        checks.missing(&at.key("provider"), provider, message);
         return;
     }
     if let Some(model) = model {
@@ -147,13 +149,13 @@ fn target(checks: &mut Checks<'_>, names: &EntityNames, at: &FieldPath, target: 
     {
         let what = format!("model of provider '{provider}' called");
         let message = unknown(&what, model, names.models_of(provider));
-        checks.problem(&at.key("model"), message);
+        checks.missing(&at.key("model"), model, message);
     }
     if let Some(key) = target.key.as_deref()
         && !names.has_credential(provider, key)
     {
         let what = format!("key of provider '{provider}' called");
         let message = unknown(&what, key, names.credentials_of(provider));
-        checks.problem(&at.key("key"), message);
+        checks.missing(&at.key("key"), key, message);
     }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use policy::{Snapshot, VirtualKey};
+use policy::{BaseConfig, Snapshot, VirtualKey};
 
 use super::build::{self, BuiltBase};
 use super::key::{KeyPlan, plan as plan_one};
@@ -10,8 +10,8 @@ use super::merge::merge;
 use super::names::EntityNames;
 use super::served::ListInUse;
 use super::{
-    BasePlan, CheckSubject, Checks, ResolveContext, StartupConfig, base_plan, dangling, in_order,
-    plan, prices,
+    BasePlan, CheckSubject, Checks, Dangling, ResolveContext, StartupConfig, Tolerate, base_plan,
+    in_order, plan, prices, removed_names,
 };
 use crate::config::entities::{EntityIndex, EntityKind};
 use crate::config::file::{self, ConfigFile};
@@ -45,6 +45,7 @@ struct BaseRest {
     prompts: PromptLibrary,
     mcp: McpConfig,
     tool_redaction: ToolRedaction,
+    dangling: Vec<Dangling>,
 }
 
 /// Resolves a document together with the running entities of the API, or returns all
@@ -57,11 +58,16 @@ pub fn resolve(document: &Document, into: &ResolveContext<'_>) -> Result<Resolve
         Some(live) => live.entries.with_file(document),
         None => EntityIndex::default().with_file(document),
     };
+    let dangling = into
+        .previous
+        .map(|live| live.dangling.clone())
+        .unwrap_or_default();
     let judged = check_base(
         document,
         plan.base,
         &entries,
         (references, &plan.ring, &in_use),
+        Tolerate::Known(dangling.in_base()),
     );
     let mut problems = clashes(document, &plan.keys, into.previous, &entries);
     let (merged, base) = match judged {
@@ -71,7 +77,11 @@ pub fn resolve(document: &Document, into: &ResolveContext<'_>) -> Result<Resolve
             return Err(in_order(problems));
         }
     };
-    problems.extend(dangling::keys(into.previous, &base.names, &entries));
+    problems.extend(removed_names::problems(
+        into.previous,
+        &base.names,
+        &entries,
+    ));
     if !problems.is_empty() {
         return Err(in_order(problems));
     }
@@ -79,17 +89,7 @@ pub fn resolve(document: &Document, into: &ResolveContext<'_>) -> Result<Resolve
     let document = merged.as_ref().unwrap_or(document);
     let (built, rest) = build_base(document, base, into, &entries)?;
     entries.set_names(Arc::new(rest.names));
-    let mut policy = match into.previous {
-        Some(live) => live.policy.with_base(into.revision, built.parts),
-        None => Snapshot::new(into.revision, built.parts, []),
-    };
-    for name in removed_keys(into.previous, &entries) {
-        policy = policy.without_key(into.revision, &name);
-    }
-    for key in plan.keys {
-        let key = build::key(key, into, &entries);
-        policy.put_key(into.revision, key);
-    }
+    let policy = with_file_keys(built.parts, plan.keys, into, &entries);
     let unresolved = into.previous.map(|live| live.unresolved.clone());
     let mut live = LiveConfig {
         policy,
@@ -109,15 +109,36 @@ pub fn resolve(document: &Document, into: &ResolveContext<'_>) -> Result<Resolve
         redacted: Arc::new(redacted),
         entries,
         unresolved: unresolved.unwrap_or_default(),
+        dangling,
         entity_conflict: None,
     };
-    settle_unresolved(&mut live, into);
+    settle_references(&mut live, rest.dangling, into);
     Ok(Resolved {
         live,
         startup: plan.startup,
         warnings,
         ring: plan.ring,
     })
+}
+
+/// Builds a snapshot in which `keys` replace the keys of the previous file.
+fn with_file_keys(
+    base: BaseConfig,
+    keys: Vec<KeyPlan>,
+    into: &ResolveContext<'_>,
+    entries: &EntityIndex,
+) -> Snapshot {
+    let mut policy = match into.previous {
+        Some(live) => live.policy.with_base(into.revision, base),
+        None => Snapshot::new(into.revision, base, []),
+    };
+    for name in removed_keys(into.previous, entries) {
+        policy = policy.without_key(into.revision, &name);
+    }
+    for key in keys {
+        policy.put_key(into.revision, build::key(key, into, entries));
+    }
+    policy
 }
 
 /// Returns `previous` with a new base from `document` and `entries`. The virtual keys in
@@ -129,13 +150,29 @@ pub(in crate::config) fn base(
     ring: &KeyRing,
     into: &ResolveContext<'_>,
 ) -> Result<LiveConfig, Vec<Problem>> {
+    let known = Tolerate::Known(previous.dangling.in_base());
+    base_tolerating(known, document, previous, entries, ring, into)
+}
+
+/// The same with other dangling references. With `Tolerate::All`, the caller must resolve the
+/// virtual keys that lose a reference again.
+pub(in crate::config) fn base_tolerating(
+    tolerate: Tolerate<'_>,
+    document: &Document,
+    previous: &LiveConfig,
+    entries: &EntityIndex,
+    ring: &KeyRing,
+    into: &ResolveContext<'_>,
+) -> Result<LiveConfig, Vec<Problem>> {
     let references = References::Resolve(into.environment);
     let merged = merge(document, entries)?;
     let in_use = list_in_use(&merged.file, into);
-    let base = check_merged(&merged, entries, (references, ring, &in_use))?;
-    let lost = dangling::keys(Some(previous), &base.names, entries);
-    if !lost.is_empty() {
-        return Err(lost);
+    let base = check_merged(&merged, entries, (references, ring, &in_use), tolerate)?;
+    if let Tolerate::Known(_) = tolerate {
+        let lost = removed_names::problems(Some(previous), &base.names, entries);
+        if !lost.is_empty() {
+            return Err(lost);
+        }
     }
     let (built, rest) = build_base(&merged, base, into, entries)?;
     let mut entries = entries.clone();
@@ -154,7 +191,7 @@ pub(in crate::config) fn base(
         entity_conflict: None,
         ..previous.clone()
     };
-    settle_unresolved(&mut live, into);
+    settle_references(&mut live, rest.dangling, into);
     Ok(live)
 }
 
@@ -167,6 +204,7 @@ fn list_in_use(file: &ConfigFile, into: &ResolveContext<'_>) -> ListInUse {
 pub(in crate::config) fn plan_stored_key(
     key: &file::VirtualKey,
     names: &EntityNames,
+    tolerate: Tolerate<'_>,
 ) -> Result<KeyPlan, Vec<Problem>> {
     let place = api_place(EntityKind::VirtualKey.path(), &key.name);
     check_key(
@@ -175,6 +213,7 @@ pub(in crate::config) fn plan_stored_key(
         &FieldPath::root(),
         key,
         names,
+        tolerate,
     )
 }
 
@@ -196,6 +235,7 @@ pub(in crate::config) fn plan_file_key(
         &at,
         key,
         names,
+        Tolerate::NONE,
     )
 }
 
@@ -214,9 +254,11 @@ fn check_key(
     at: &FieldPath,
     key: &file::VirtualKey,
     names: &EntityNames,
+    tolerate: Tolerate<'_>,
 ) -> Result<KeyPlan, Vec<Problem>> {
     let nothing = KeyRing::default();
     let mut checks = Checks::new(source, references, &nothing);
+    checks.tolerate = tolerate;
     let plan = plan_one(&mut checks, names, at, key);
     checks.finish().map(|_| plan)
 }
@@ -228,6 +270,7 @@ fn check_base(
     alone: BasePlan,
     entries: &EntityIndex,
     by: (References<'_>, &KeyRing, &ListInUse),
+    tolerate: Tolerate<'_>,
 ) -> Result<(Option<Document>, BasePlan), Vec<Problem>> {
     if !EntityKind::ALL
         .iter()
@@ -236,7 +279,7 @@ fn check_base(
         return Ok((None, alone));
     }
     let merged = merge(document, entries)?;
-    let base = check_merged(&merged, entries, by)?;
+    let base = check_merged(&merged, entries, by, tolerate)?;
     Ok((Some(merged), base))
 }
 
@@ -244,8 +287,10 @@ fn check_merged(
     merged: &Document,
     entries: &EntityIndex,
     (references, ring, in_use): (References<'_>, &KeyRing, &ListInUse),
+    tolerate: Tolerate<'_>,
 ) -> Result<BasePlan, Vec<Problem>> {
     let mut checks = Checks::new(CheckSubject::Document(merged), references, ring);
+    checks.tolerate = tolerate;
     let base = base_plan(&mut checks, &merged.file, Some(entries), in_use);
     checks.finish().map(|_| base)
 }
@@ -264,6 +309,7 @@ fn build_base(
         prompts: std::mem::take(&mut base.prompts),
         mcp: base.mcp.clone(),
         tool_redaction: std::mem::take(&mut base.tool_redaction),
+        dangling: std::mem::take(&mut base.dangling),
     };
     let built = build::base(document, base, into, entries)?;
     Ok((built, rest))
@@ -318,9 +364,11 @@ fn removed_keys(previous: Option<&LiveConfig>, entries: &EntityIndex) -> Vec<Arc
         .collect()
 }
 
-/// Activates unresolved keys whose references exist in the new base.
-fn settle_unresolved(live: &mut LiveConfig, into: &ResolveContext<'_>) {
-    let waiting: Vec<Arc<str>> = live.unresolved.keys().cloned().collect();
+/// Records the dangling references of a new base, and resolves the keys again that lacked something.
+fn settle_references(live: &mut LiveConfig, in_base: Vec<Dangling>, into: &ResolveContext<'_>) {
+    live.dangling.set_base(in_base);
+    let waiting = live.unresolved.keys().chain(live.dangling.key_names());
+    let waiting: Vec<Arc<str>> = waiting.cloned().collect();
     for name in waiting {
         let Some(stored) = live.entries.stored(EntityKind::VirtualKey, &name) else {
             live.unresolved.remove_mut(&name);
@@ -329,7 +377,8 @@ fn settle_unresolved(live: &mut LiveConfig, into: &ResolveContext<'_>) {
         let Ok(key) = serde_json::from_str::<file::VirtualKey>(&stored.body) else {
             continue;
         };
-        if let Ok(plan) = plan_stored_key(&key, live.entries.names()) {
+        if let Ok(plan) = plan_stored_key(&key, live.entries.names(), Tolerate::All) {
+            live.dangling.set_key(&name, &plan.dangling);
             let key = build::key(plan, into, &live.entries);
             live.policy.put_key(into.revision, key);
             live.unresolved.remove_mut(&name);

@@ -1,5 +1,6 @@
 //! Entities of file and API together.
 
+mod dangling;
 mod keys;
 mod limits;
 mod peers;

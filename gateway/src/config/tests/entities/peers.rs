@@ -422,10 +422,10 @@ fn what_does_not_fit_here_is_not_said_to_be_in_force() {
         body,
         changed_at: NOW,
     };
-    let dangling = r#"{"name": "x", "customer": "nobody"}"#;
+    let also_in_file = r#"{"name": "search"}"#;
     world
         .shelf
-        .pushed(case("x".to_owned(), Some(dangling.into())));
+        .pushed(case("search".to_owned(), Some(also_in_file.into())));
     world.entity_service().poll();
     assert!(world.live().entity_conflict.is_some());
     assert_eq!(fleet.applied(), Some(0));

@@ -236,7 +236,10 @@ fn a_base_that_does_not_fit_here_leaves_the_old_one() {
     let world = World::new();
     world
         .shelf
-        .elsewhere("team", "ads", Some(r#"{"name":"ads","customer":"none"}"#));
+        .elsewhere("team", "ads", Some(r#"{"name":"ads"}"#));
+    world
+        .shelf
+        .elsewhere("customer", "acme", Some(r#"{"name":"acme"}"#));
     world.shelf.elsewhere(
         "virtual_key",
         "k",
@@ -246,16 +249,17 @@ fn a_base_that_does_not_fit_here_leaves_the_old_one() {
     let live = world.live();
     assert!(live.policy.team("ads").is_none() && live.policy.team("search").is_some());
     assert!(live.policy.key_named("k").is_some());
-    let why = "api: teams/ads: /customer: there is no customer 'none'";
-    assert_eq!(live.entity_conflict.as_deref(), Some(why));
-    // A key does not resolve the conflict; a customer with that name does.
+    let why = live.entity_conflict.as_deref().expect("a conflict");
+    assert!(
+        why.starts_with("api: customers/acme: /name: customer 'acme' is already defined"),
+        "{why}"
+    );
+    // A key does not resolve the conflict; deleting the duplicate does.
     create(&world, EntityKind::VirtualKey, r#"{"name": "l"}"#);
     world.shelf.elsewhere("virtual_key", "k", None);
     world.entity_service().poll();
     assert_eq!(world.live().entity_conflict.as_deref(), Some(why));
-    world
-        .shelf
-        .elsewhere("customer", "none", Some(r#"{"name":"none"}"#));
+    world.shelf.elsewhere("customer", "acme", None);
     world.entity_service().poll();
     let live = world.live();
     assert_eq!(live.entity_conflict, None);
@@ -268,16 +272,12 @@ fn a_file_that_fits_takes_in_what_waited() {
     let body = r#"{"name":"ads","customer":"none"}"#;
     world.shelf.elsewhere("team", "ads", Some(body));
     world.entity_service().poll();
-    assert!(world.live().entity_conflict.is_some());
-    let told = world.reload(FILE).expect_err("it still does not fit");
-    assert_eq!(
-        told,
-        "api: teams/ads: /customer: there is no customer 'none'"
-    );
-    assert!(world.live().entity_conflict.is_some());
+    assert!(!world.live().has_all_entities());
+    world.reload(FILE).expect("it breaks nothing new");
+    assert!(!world.live().has_all_entities() && world.live().policy.team("ads").is_none());
     let fits = FILE.replace("customers: [", "customers: [{name: none}, ");
     world.reload(&fits).expect("it fits");
-    assert_eq!(world.live().entity_conflict, None);
+    assert!(world.live().has_all_entities());
     assert!(world.live().policy.team("ads").is_some());
 }
 
