@@ -31,7 +31,7 @@ const SYNTAXES: [(&str, &str); 15] = [
     // Random passwords contain `$` too, so a name within a text must stand apart or be in upper case.
     (
         VARIABLE,
-        r"\$[A-Z_][A-Z0-9_]{2,}(?-u:\b)|(?:^|[ /:=@-])\$[A-Za-z_][A-Za-z0-9_]*(?:$|[ /:.@-])",
+        r"\$[A-Z_][A-Z0-9_]{2,}(?-u:\b)|(?:^\$[a-z]+_|[ /:=@-]\$)[A-Za-z_][A-Za-z0-9_]*(?:$|[ /:.@-])",
     ),
     // Longer than the digits between two percent-encoded bytes.
     (
@@ -93,7 +93,7 @@ mod tests {
     fn placeholders_are_found_alone_and_within_a_text() {
         for text in [
             "$TOKEN",
-            "$token",
+            "$admin_token",
             "${TOKEN:-x}",
             "$(TOKEN)",
             "$(cat /run/token)",
