@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::fmt;
 
-use policy::{Enforcement, LimitMode, NanoUsd, Standing, Unit};
+use policy::{Enforcement, LimitMode, NanoUsd, Standing, Timestamp, Unit};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -44,8 +44,9 @@ pub struct LimitStanding {
     reserved_nano_usd: Option<u64>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     remaining_nano_usd: Option<u64>,
-    /// When the whole limit is available again, if no more requests come.
-    resets_at: String,
+    /// When the whole limit is available again, if no more requests come. Null for a budget with
+    /// `every: never`.
+    resets_at: Option<String>,
     /// `eventual` or `strict`.
     enforcement: Word,
     /// `single` without a cluster. In a cluster, `live`: a node may use what all
@@ -86,8 +87,8 @@ impl LimitStanding {
     }
 
     /// When the whole limit is available again, if no more requests come.
-    pub fn resets_at(&self) -> &str {
-        &self.resets_at
+    pub fn resets_at(&self) -> Option<&str> {
+        self.resets_at.as_deref()
     }
 }
 
@@ -112,8 +113,11 @@ impl fmt::Display for Amount {
 /// `team/search/tokens/1m/sliding: 40 of 5000 left until 2026-…`.
 impl fmt::Display for LimitStanding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (id, left, limit, until) = (&self.id, &self.remaining, &self.limit, &self.resets_at);
-        write!(f, "{id}: {left} of {limit} left until {until}")
+        write!(f, "{}: {} of {} left", self.id, self.remaining, self.limit)?;
+        match &self.resets_at {
+            Some(until) => write!(f, " until {until}"),
+            None => Ok(()),
+        }
     }
 }
 
@@ -144,7 +148,7 @@ impl From<&Standing> for LimitStanding {
             used_nano_usd: exact(standing.used),
             reserved_nano_usd: exact(standing.reserved),
             remaining_nano_usd: exact(standing.remaining),
-            resets_at: standing.resets_at.to_rfc3339(),
+            resets_at: standing.next_reset().map(Timestamp::to_rfc3339),
             enforcement: match standing.enforcement {
                 Enforcement::Eventual => "eventual".into(),
                 Enforcement::Strict => "strict".into(),

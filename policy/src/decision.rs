@@ -127,6 +127,12 @@ impl Rejection {
         .to_string()
     }
 
+    /// Returns false for a budget with `every: never`.
+    #[must_use]
+    pub fn resets(&self) -> bool {
+        self.period != Some(Period::Never)
+    }
+
     /// An amount with its unit: `$1.25`, `12 tokens`.
     fn amount(&self, amount: u64) -> String {
         match (self.unit, amount) {
@@ -156,7 +162,7 @@ impl Rejection {
             "limit"
         };
         let mut noun = format!("{word} of {}", self.amount(self.limit));
-        if let Some(period) = &self.period {
+        if let Some(period) = self.period.filter(|_| self.resets()) {
             noun.push_str(&format!(" per {period}"));
         }
         if let Some(name) = &self.name {
@@ -174,7 +180,7 @@ impl Rejection {
             write!(f, ", {} reserved", self.plain(self.reserved))?;
         }
         f.write_str(")")?;
-        if self.unit != Unit::Concurrent {
+        if self.unit != Unit::Concurrent && self.resets() {
             write!(f, ", resets at {}", self.resets_at)?;
         }
         Ok(())

@@ -37,6 +37,7 @@ mod standing;
 #[cfg(test)]
 mod testing;
 mod time;
+mod time_zone;
 mod token_ratio;
 mod tools;
 mod user_limits;
@@ -81,8 +82,9 @@ pub use scope::{Customer, Scope, ScopeKind, Team, Unit};
 pub use snapshot::{BaseConfig, KeyRefusal, Snapshot};
 pub use standing::Standing;
 pub use time::{Clock, ManualClock, Timestamp};
+pub use time_zone::{TimeZone, UnknownTimeZone};
 pub use token_ratio::TokenRatio;
 pub use tools::{ChatTools, ToolList, ToolPattern, ToolPatternError, ToolServer, admit_tool_call};
 pub use user_limits::{LimitTemplate, UserLimitAdjustment, UserLimits};
 pub use virtual_key::{AllowList, AllowListError, Grant, KeyHash, VirtualKey};
-pub use window::{Period, PeriodError, WindowKind};
+pub use window::{CalendarUnit, Period, PeriodError, WindowKind};

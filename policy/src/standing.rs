@@ -92,6 +92,12 @@ impl Standing {
         .to_string()
     }
 
+    /// `resets_at`; `None` for a budget with `every: never`.
+    #[must_use]
+    pub fn next_reset(&self) -> Option<Timestamp> {
+        (self.period != Some(Period::Never)).then_some(self.resets_at)
+    }
+
     /// Returns true if a smaller fraction of this limit is left than of the
     /// other.
     pub(crate) fn is_tighter_than(&self, other: &Self) -> bool {

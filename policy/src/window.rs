@@ -1,5 +1,4 @@
-//! Periods of time as pure arithmetic, in UTC. An epoch is the index of a
-//! period.
+//! Periods of time as pure arithmetic. An epoch is the index of a period.
 //!
 //! Invariant: `start(epoch(t)) <= t < end(epoch(t))`, and `epoch` never
 //! decreases as `t` grows.
@@ -9,13 +8,23 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use crate::calendar::{DAY_MS, month_of, month_start};
-use crate::time::{Timestamp, day_number};
+use crate::time::Timestamp;
+use crate::time_zone::TimeZone;
 
 /// The length of a limit's window.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Period {
     /// Whole seconds, at least one; aligned to 1970-01-01T00:00:00Z.
     Fixed(Duration),
+    /// Whole days of a time zone.
+    Calendar(CalendarUnit, TimeZone),
+    /// One period for all time, as for prepaid credit.
+    Never,
+}
+
+/// A period of the calendar.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum CalendarUnit {
     /// From midnight.
     Day,
     /// From Monday, midnight.
@@ -65,41 +74,41 @@ pub enum PeriodError {
 /// A thousand years in seconds: longer windows are a typing mistake.
 const LONGEST_SECONDS: u64 = 1_000 * 366 * 86_400;
 
+/// The length of [`Period::Never`], which ends at 9999-12-31T00:00:00Z. With an end, its counters are
+/// stored and replicated like all others.
+const ALL_TIME: Duration = Duration::from_secs(253_402_214_400);
+
 // === impl Period ===
 
 impl Period {
+    /// A day in UTC.
+    pub const DAY: Self = Self::utc(CalendarUnit::Day);
+
+    /// A calendar period in UTC.
+    #[must_use]
+    pub const fn utc(unit: CalendarUnit) -> Self {
+        Self::Calendar(unit, TimeZone::UTC)
+    }
+
     /// The index of the period that `now` is in.
     #[must_use]
     pub fn epoch(&self, now: Timestamp) -> i64 {
-        let day = day_number(now);
         match *self {
-            Self::Fixed(length) => signed(now.0 / millis(length)),
-            Self::Day => day,
-            // 1970-01-01 was a Thursday, the fourth day of week 0.
-            Self::Week => (day + 3).div_euclid(7),
-            Self::Month => month_of(day),
-            Self::Quarter { fiscal_start } => (month_of(day) - offset(fiscal_start)).div_euclid(3),
-            Self::Year { fiscal_start } => (month_of(day) - offset(fiscal_start)).div_euclid(12),
+            Self::Calendar(unit, zone) => unit.epoch(zone.day_of(now)),
+            Self::Fixed(_) | Self::Never => signed(now.0 / millis(self.longest())),
         }
     }
 
     /// When the period `epoch` starts, not before 1970.
     #[must_use]
     pub fn start(&self, epoch: i64) -> Timestamp {
-        let day = match *self {
-            Self::Fixed(length) => {
+        match *self {
+            Self::Calendar(unit, zone) => zone.day_start(unit.first_day(epoch)),
+            Self::Fixed(_) | Self::Never => {
                 let index = u64::try_from(epoch).unwrap_or(0);
-                return Timestamp(index.saturating_mul(millis(length)));
+                Timestamp(index.saturating_mul(millis(self.longest())))
             }
-            Self::Day => epoch,
-            Self::Week => epoch.saturating_mul(7).saturating_sub(3),
-            Self::Month => month_start(bounded(epoch)),
-            Self::Quarter { fiscal_start } => {
-                month_start(bounded(epoch) * 3 + offset(fiscal_start))
-            }
-            Self::Year { fiscal_start } => month_start(bounded(epoch) * 12 + offset(fiscal_start)),
-        };
-        Timestamp(u64::try_from(day).unwrap_or(0).saturating_mul(DAY_MS))
+        }
     }
 
     /// When the period `epoch` ends: the first instant no longer in it.
@@ -108,31 +117,46 @@ impl Period {
         self.start(epoch.saturating_add(1))
     }
 
+    /// When the period of `at` ends if periods follow the clocks of `zone`.
+    #[must_use]
+    pub fn end_in(&self, zone: TimeZone, at: Timestamp) -> Timestamp {
+        let period = match *self {
+            Self::Fixed(length) => return zone.next_multiple(millis(length), at),
+            Self::Calendar(unit, _) => Self::Calendar(unit, zone),
+            Self::Never => Self::Never,
+        };
+        period.end(period.epoch(at))
+    }
+
     /// The length of a sliding window of this period. Calendar units use their
     /// longest form (a month has 31 days), so that the window covers every real
     /// one.
     #[must_use]
     pub fn longest(&self) -> Duration {
-        let days = match *self {
-            Self::Fixed(length) => return length,
-            Self::Day => 1,
-            Self::Week => 7,
-            Self::Month => 31,
-            Self::Quarter { .. } => 92,
-            Self::Year { .. } => 366,
-        };
-        Duration::from_millis(days * DAY_MS)
+        match *self {
+            Self::Fixed(length) => length,
+            Self::Calendar(unit, _) => Duration::from_millis(unit.most_days() * DAY_MS),
+            Self::Never => ALL_TIME,
+        }
     }
 
-    /// Like `Display`, with a fiscal start other than January added as `@4`:
-    /// two periods have the same text only if they are equal.
+    /// Like `Display`, followed by a fiscal start other than January and a zone other than UTC:
+    /// `1Y@4~Europe:Berlin`. Two periods have the same text only if they are equal.
     pub(crate) fn key_text(&self) -> String {
-        match *self {
-            Self::Quarter { fiscal_start } | Self::Year { fiscal_start } if fiscal_start != 1 => {
-                format!("{self}@{fiscal_start}")
-            }
-            _ => self.to_string(),
+        let mut text = self.to_string();
+        let Self::Calendar(unit, zone) = *self else {
+            return text;
+        };
+        if let CalendarUnit::Quarter { fiscal_start } | CalendarUnit::Year { fiscal_start } = unit
+            && fiscal_start != 1
+        {
+            text = format!("{text}@{fiscal_start}");
         }
+        if !zone.is_utc() {
+            // Slashes separate the parts of a counter's name.
+            text = format!("{text}~{}", zone.name().replace('/', ":"));
+        }
+        text
     }
 }
 
@@ -150,22 +174,34 @@ impl fmt::Display for Period {
                     write!(f, "{seconds}s")
                 }
             }
-            Self::Day => f.write_str("1d"),
-            Self::Week => f.write_str("1w"),
-            Self::Month => f.write_str("1M"),
-            Self::Quarter { .. } => f.write_str("1Q"),
-            Self::Year { .. } => f.write_str("1Y"),
+            Self::Calendar(unit, _) => f.write_str(match unit {
+                CalendarUnit::Day => "1d",
+                CalendarUnit::Week => "1w",
+                CalendarUnit::Month => "1M",
+                CalendarUnit::Quarter { .. } => "1Q",
+                CalendarUnit::Year { .. } => "1Y",
+            }),
+            Self::Never => f.write_str("never"),
         }
     }
 }
 
 /// Reads what `Display` writes; quarter and year start in January unless
-/// `@month` follows.
+/// `@month` follows, and days are those of UTC unless `~zone` follows.
 impl FromStr for Period {
     type Err = PeriodError;
 
     fn from_str(text: &str) -> Result<Self, PeriodError> {
         let unreadable = || PeriodError::Unreadable(text.to_owned());
+        if text == "never" {
+            return Ok(Self::Never);
+        }
+        if let Some((period, zone)) = text.split_once('~') {
+            return match (period.parse::<Self>()?, zone.replace(':', "/").parse()) {
+                (Self::Calendar(unit, _), Ok(zone)) => Ok(Self::Calendar(unit, zone)),
+                _ => Err(unreadable()),
+            };
+        }
         let (length, fiscal_start) = match text.split_once('@') {
             None => (text, 1),
             Some((length, month)) => {
@@ -188,7 +224,7 @@ impl FromStr for Period {
             'h' => 3_600,
             _ => 0,
         };
-        let period = match unit {
+        let unit = match unit {
             's' | 'm' | 'h' => {
                 let total = count.saturating_mul(seconds);
                 if total == 0 || total > LONGEST_SECONDS {
@@ -196,17 +232,55 @@ impl FromStr for Period {
                 }
                 return Ok(Self::Fixed(Duration::from_secs(total)));
             }
-            'd' => Self::Day,
-            'w' => Self::Week,
-            'M' => Self::Month,
-            'Q' => Self::Quarter { fiscal_start },
-            'Y' => Self::Year { fiscal_start },
+            'd' => CalendarUnit::Day,
+            'w' => CalendarUnit::Week,
+            'M' => CalendarUnit::Month,
+            'Q' => CalendarUnit::Quarter { fiscal_start },
+            'Y' => CalendarUnit::Year { fiscal_start },
             _ => return Err(unreadable()),
         };
         if count == 1 {
-            Ok(period)
+            Ok(Self::utc(unit))
         } else {
             Err(PeriodError::Multiple(digits.to_owned()))
+        }
+    }
+}
+
+// === impl CalendarUnit ===
+
+impl CalendarUnit {
+    /// The index of the period that contains a day.
+    fn epoch(self, day: i64) -> i64 {
+        match self {
+            Self::Day => day,
+            // 1970-01-01 was a Thursday, the fourth day of week 0.
+            Self::Week => (day + 3).div_euclid(7),
+            Self::Month => month_of(day),
+            Self::Quarter { fiscal_start } => (month_of(day) - offset(fiscal_start)).div_euclid(3),
+            Self::Year { fiscal_start } => (month_of(day) - offset(fiscal_start)).div_euclid(12),
+        }
+    }
+
+    fn first_day(self, epoch: i64) -> i64 {
+        match self {
+            Self::Day => epoch,
+            Self::Week => epoch.saturating_mul(7).saturating_sub(3),
+            Self::Month => month_start(bounded(epoch)),
+            Self::Quarter { fiscal_start } => {
+                month_start(bounded(epoch) * 3 + offset(fiscal_start))
+            }
+            Self::Year { fiscal_start } => month_start(bounded(epoch) * 12 + offset(fiscal_start)),
+        }
+    }
+
+    fn most_days(self) -> u64 {
+        match self {
+            Self::Day => 1,
+            Self::Week => 7,
+            Self::Month => 31,
+            Self::Quarter { .. } => 92,
+            Self::Year { .. } => 366,
         }
     }
 }

@@ -61,16 +61,18 @@ fn budget(limit: &Limit, now: Timestamp) -> Option<Alert> {
         .iter()
         .position(|it| percent >= u128::from(*it))?;
     let name = standing.id_text();
-    let id = |threshold: u64| format!("budget {name} {threshold} {}", standing.resets_at.0);
+    // Prepaid credit has no next period: its alerts repeat after each change of the amount.
+    let (round, until) = match standing.next_reset() {
+        Some(reset) => (reset.0, format!(" until {reset}")),
+        None => (standing.limit, String::new()),
+    };
+    let id = |threshold: u64| format!("budget {name} {threshold} {round}");
     let threshold = THRESHOLDS[reached];
     let (own, text) = match threshold {
         // A raised budget can be used up again in the same period.
         100 => (
             format!("{} {}", id(threshold), standing.limit),
-            format!(
-                "Budget {name} is used up until {}.",
-                standing.resets_at.to_rfc3339()
-            ),
+            format!("Budget {name} is used up{until}."),
         ),
         95.. => (
             id(threshold),

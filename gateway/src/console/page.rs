@@ -141,7 +141,9 @@ fn limit(standing: &LimitStanding) -> Vec<Markup> {
             meter min="0" max=(limit) high=(limit * 0.8) value=(used) aria-label="part used" {}
         },
         html! { (amount(standing.limit())) },
-        html! { (time(standing.resets_at())) },
+        standing
+            .resets_at()
+            .map_or_else(|| html! { "no reset" }, time),
     ]
 }
 

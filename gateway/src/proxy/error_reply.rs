@@ -136,8 +136,10 @@ impl ErrorReply {
             (RejectionKind::Budget, _) => (ErrorReason::BudgetSpent, Some(false)),
             (RejectionKind::RateLimit, _) => (ErrorReason::RateLimited, Some(true)),
         };
+        // Waiting does not refill prepaid credit.
+        let has_end = rejection.resets() || rejection.retry_after <= WAIT_MAX;
         let mut reply = ErrorReply {
-            retry_after: Some(rejection.retry_after),
+            retry_after: has_end.then_some(rejection.retry_after),
             should_retry,
             limit: Some(rejection.limit_label()),
             standing: limit_headers::of_rejection(rejection, protocol, now).collect(),

@@ -46,7 +46,7 @@ fn entry(standing: &Standing) -> Value {
         "used": amount(standing.used),
         "reserved": amount(standing.reserved),
         "remaining": amount(standing.remaining),
-        "resets_at": standing.resets_at.to_rfc3339(),
+        "resets_at": standing.next_reset().map(Timestamp::to_rfc3339),
         "enforcement": match standing.enforcement {
             Enforcement::Eventual => "eventual",
             Enforcement::Strict => "strict",

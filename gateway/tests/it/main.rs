@@ -24,6 +24,7 @@ mod bad_input;
 mod balancer;
 mod batches;
 mod billing;
+mod budget_periods;
 mod canary;
 mod catalogue;
 mod clouds;

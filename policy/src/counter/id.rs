@@ -274,7 +274,7 @@ mod tests {
     proptest! {
         #[test]
         fn text_reads_back(entity in ".*", name in proptest::option::of(".*"), start in 1_u8..13, generation: u32) {
-            for period in [None, Some(Period::Quarter { fiscal_start: start }), Some(Period::Day)] {
+            for period in [None, Some(Period::utc(crate::CalendarUnit::Quarter { fiscal_start: start })), Some(Period::DAY)] {
                 let id = CounterId {
                     scope: ScopeKind::Team,
                     entity: entity.as_str().into(),

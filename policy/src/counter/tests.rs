@@ -465,8 +465,8 @@ fn periods_have_no_more_kinds_than_tested() {
     let month = Counter::new(&id(Unit::Tokens, "1M", WindowKind::Sliding));
     let reservation = month.reserve(1, 1, Timestamp(0)).unwrap();
     let leaves = Timestamp(0)
-        .plus(Period::Month.longest())
-        .plus(Period::Month.longest() / 30);
+        .plus(Period::utc(crate::CalendarUnit::Month).longest())
+        .plus(Period::utc(crate::CalendarUnit::Month).longest() / 30);
     assert!(
         month
             .settle(reservation, 1, Timestamp(0))

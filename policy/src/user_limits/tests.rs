@@ -10,7 +10,7 @@ use crate::testing::NOW;
 fn template(unit: Unit) -> LimitTemplate {
     LimitTemplate {
         unit,
-        period: (unit != Unit::Concurrent).then_some(Period::Day),
+        period: (unit != Unit::Concurrent).then_some(Period::DAY),
         window: WindowKind::Calendar,
         name: Some("each".into()),
         amount: 5,
@@ -97,7 +97,7 @@ fn too_many_users_share_one_scope() {
             ..id
         }
         .to_string(),
-        epoch: Period::Day.epoch(NOW),
+        epoch: Period::DAY.epoch(NOW),
         amount: 3,
         expires_at: later(86_400),
     };

@@ -105,15 +105,15 @@ fn nights_of_summer_time_are_like_any_other() {
     ] {
         let midnight = at(night);
         let hour = Period::Fixed(Duration::from_secs(3_600));
-        let first = (hour.epoch(midnight), Period::Day.epoch(midnight));
+        let first = (hour.epoch(midnight), Period::DAY.epoch(midnight));
         for (minute, hours) in (0..24 * 60).map(|minute| (minute, minute / 60)) {
             let now = midnight.plus(Duration::from_secs(60 * minute));
             let hours = i64::try_from(hours).unwrap();
             assert_eq!(hour.epoch(now), first.0 + hours, "{now}");
-            assert_eq!(Period::Day.epoch(now), first.1, "{now}");
+            assert_eq!(Period::DAY.epoch(now), first.1, "{now}");
         }
         assert_eq!(
-            Period::Day.end(first.1).since(midnight),
+            Period::DAY.end(first.1).since(midnight),
             Duration::from_secs(86_400)
         );
     }
@@ -205,7 +205,7 @@ fn at(text: &str) -> Timestamp {
 #[test]
 fn texts() {
     for text in [
-        "1s", "90s", "1m", "90m", "1h", "24h", "1d", "1w", "1M", "1Q", "1Y",
+        "1s", "90s", "1m", "90m", "1h", "24h", "1d", "1w", "1M", "1Q", "1Y", "never",
     ] {
         assert_eq!(text.parse::<Period>().unwrap().to_string(), text);
         assert_eq!(text.parse::<Period>().unwrap().key_text(), text);
@@ -215,7 +215,21 @@ fn texts() {
     }
     assert_eq!("1Q@4".parse::<Period>().unwrap().key_text(), "1Q@4");
     for text in [
-        "", "m", "1", "1x", "-1m", "1.5h", "1 m", "1Q@13", "1Q@0", "1m@4", "1M@4", "é",
+        "",
+        "m",
+        "1",
+        "1x",
+        "-1m",
+        "1.5h",
+        "1 m",
+        "1Q@13",
+        "1Q@0",
+        "1m@4",
+        "1M@4",
+        "é",
+        "1h~Asia:Tokyo",
+        "1d~Mars",
+        "never~UTC",
     ] {
         let refused = text.parse::<Period>();
         assert!(
@@ -241,8 +255,20 @@ fn texts() {
 
 #[test]
 fn the_end_of_time_is_reached_without_panic() {
-    let periods = ["1s", "1h", "1d", "1w", "1M", "1Q", "1Q@12", "1Y", "1Y@7"]
-        .map(|text| text.parse().unwrap());
+    let periods = [
+        "1s",
+        "1h",
+        "1d",
+        "1w",
+        "1M",
+        "1Q",
+        "1Q@12",
+        "1Y",
+        "1Y@7",
+        "1M~Asia:Tokyo",
+        "never",
+    ]
+    .map(|text| text.parse().unwrap());
     for period in periods {
         let period: Period = period;
         let epoch = period.epoch(Timestamp(u64::MAX));
@@ -256,11 +282,13 @@ fn the_end_of_time_is_reached_without_panic() {
 fn periods() -> impl Strategy<Value = Period> {
     prop_oneof![
         (1_u64..200_000).prop_map(|seconds| Period::Fixed(Duration::from_secs(seconds))),
-        Just(Period::Day),
-        Just(Period::Week),
-        Just(Period::Month),
-        (1_u8..13).prop_map(|fiscal_start| Period::Quarter { fiscal_start }),
-        (1_u8..13).prop_map(|fiscal_start| Period::Year { fiscal_start }),
+        Just(Period::DAY),
+        Just(Period::Never),
+        Just("1w~America:Santiago".parse::<Period>().unwrap()),
+        Just(Period::utc(CalendarUnit::Week)),
+        Just(Period::utc(CalendarUnit::Month)),
+        (1_u8..13).prop_map(|fiscal_start| Period::utc(CalendarUnit::Quarter { fiscal_start })),
+        (1_u8..13).prop_map(|fiscal_start| Period::utc(CalendarUnit::Year { fiscal_start })),
     ]
 }
 
@@ -284,26 +312,26 @@ proptest! {
     fn agrees_with_an_independent_calendar(millis in 0..LAST, fiscal_start in 1_u8..13) {
         let now = Timestamp(millis);
         let instant = jiff::Timestamp::from_millisecond(i64::try_from(millis).unwrap()).unwrap();
-        let civil = instant.to_zoned(TimeZone::UTC).date();
+        let civil = TimeZone::UTC.to_datetime(instant).date();
         let midnight = |day: jiff::civil::Date| {
-            let zoned = day.to_zoned(TimeZone::UTC).unwrap().timestamp().as_millisecond();
+            let zoned = TimeZone::UTC.to_timestamp(day.into()).unwrap().as_millisecond();
             Timestamp(u64::try_from(zoned).unwrap_or(0))
         };
         let start_of = |period: Period| period.start(period.epoch(now));
-        prop_assert_eq!(start_of(Period::Day), midnight(civil));
+        prop_assert_eq!(start_of(Period::DAY), midnight(civil));
         let monday = civil.tomorrow().unwrap().nth_weekday(-1, Weekday::Monday).unwrap();
-        prop_assert_eq!(start_of(Period::Week), midnight(monday));
-        prop_assert_eq!(start_of(Period::Month), midnight(civil.first_of_month()));
+        prop_assert_eq!(start_of(Period::utc(CalendarUnit::Week)), midnight(monday));
+        prop_assert_eq!(start_of(Period::utc(CalendarUnit::Month)), midnight(civil.first_of_month()));
         let mut year = date(civil.year(), i8::try_from(fiscal_start).unwrap(), 1);
         if year > civil {
             year = year.checked_sub(1.year()).unwrap();
         }
-        prop_assert_eq!(start_of(Period::Year { fiscal_start }), midnight(year));
+        prop_assert_eq!(start_of(Period::utc(CalendarUnit::Year { fiscal_start })), midnight(year));
         let mut quarter = year;
         while quarter.checked_add(3.months()).unwrap() <= civil {
             quarter = quarter.checked_add(3.months()).unwrap();
         }
-        prop_assert_eq!(start_of(Period::Quarter { fiscal_start }), midnight(quarter));
+        prop_assert_eq!(start_of(Period::utc(CalendarUnit::Quarter { fiscal_start })), midnight(quarter));
     }
 
     #[test]

@@ -1,8 +1,8 @@
 //! Bounds how far from the present a cell of another process may be. Pure.
 //!
 //! A cell from a node with a wrong clock, or with false data, counts for at most
-//! [`CLOCK_TOLERANCE_MS`] longer than its window, and is kept for at most a year. A cell that is
-//! further ahead is rejected, and counts only on the node that made it.
+//! [`CLOCK_TOLERANCE_MS`] longer than its window. A cell that is further ahead is rejected,
+//! and counts only on the node that made it.
 
 use policy::{CounterId, Timestamp};
 
@@ -15,7 +15,7 @@ pub(in crate::core) const CLOCK_TOLERANCE_MS: u64 = 60_000;
 pub(super) const ENDED_KEPT_MS: u64 = 24 * 3_600 * 1_000;
 
 /// Longest time to keep a cell of a counter that this version does not know, in milliseconds: no
-/// window is longer than a year.
+/// window that resets is longer than a year.
 const UNKNOWN_KEPT_MS: u64 = 367 * 24 * 3_600 * 1_000;
 
 /// Returns true if the cell's window begins later than any acceptable clock allows.

@@ -516,9 +516,14 @@ fn scopes() -> [Arc<Scope>; 3] {
         })
     };
     let requests = (Unit::Requests, minute, 1_000, eventual);
-    let a_day = (Unit::Usd, Period::Day, 10 * USD, strict);
+    let a_day = (Unit::Usd, Period::DAY, 10 * USD, strict);
     let tokens = (Unit::Tokens, minute, 5_000, eventual);
-    let a_month = (Unit::Usd, Period::Month, 1_000 * USD, eventual);
+    let a_month = (
+        Unit::Usd,
+        Period::utc(policy::CalendarUnit::Month),
+        1_000 * USD,
+        eventual,
+    );
     [
         scope(ScopeKind::VirtualKey, "demo", &[requests, a_day]),
         scope(ScopeKind::Team, "search", &[tokens]),

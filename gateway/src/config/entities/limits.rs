@@ -1,7 +1,7 @@
 //! Overrides and resets of limits.
 
 use cluster::Expect;
-use policy::{CounterId, Limit, Timestamp, Unit};
+use policy::{CounterId, Limit, Period, Timestamp, Unit};
 use serde_json::json;
 
 use super::body::{EntityDraft, invalid};
@@ -122,6 +122,10 @@ fn end(limit: &Limit, now: Timestamp, periods: u32) -> Result<Timestamp, EntityW
             "a `concurrent` limit has no periods: give `until`",
         ));
     };
+    if *period == Period::Never {
+        let message = "a budget with `every: never` has no periods: give `until`, or neither";
+        return Err(invalid("/periods", message));
+    }
     Ok(period.start(period.epoch(now).saturating_add(i64::from(periods))))
 }
 

@@ -248,9 +248,14 @@ pub enum OnTight {
 pub struct Budget {
     /// US dollars per `every`.
     pub limit_usd: Money,
-    /// `1d`, `1w`, `1M`, `1Q`, `1Y` are calendar periods in UTC; a number with
-    /// `s`, `m` or `h` is a fixed period, aligned to the Unix epoch.
+    /// `1d`, `1w`, `1M`, `1Q`, `1Y` are calendar periods; a number with
+    /// `s`, `m` or `h` is a fixed period, aligned to the Unix epoch;
+    /// `never` is for prepaid credit, which does not reset.
     pub every: LimitPeriod,
+    /// With a calendar period: the IANA time zone in which days begin, such as
+    /// `Europe/Berlin`; default: UTC.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub timezone: Option<String>,
     /// With `1Q` and `1Y`: the month in which the year starts; default: 1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 12))]

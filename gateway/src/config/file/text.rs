@@ -16,7 +16,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 pub(crate) const DURATION: &str = "^[0-9]{1,9}(ms|s|m|h|d)$";
 pub(crate) const SIZE: &str = "^[0-9]{1,9}(B|KiB|MiB|GiB)?$";
-pub(crate) const EVERY: &str = "^[1-9][0-9]{0,7}(s|m|h|d|w|M|Q|Y)$";
+pub(crate) const EVERY: &str = "^([1-9][0-9]{0,7}(s|m|h|d|w|M|Q|Y)|never)$";
 pub(crate) const NAME: &str = "^[!-~]([ -~]{0,126}[!-~])?$";
 pub(crate) const MODEL_NAME: &str = "^[!-~]{1,200}$";
 pub(crate) const PROVIDER_NAME: &str = "^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$";
@@ -35,7 +35,7 @@ pub(crate) fn expectation(pattern: &str) -> Option<&'static str> {
     Some(match pattern {
         DURATION => "a duration such as `250ms`, `30s`, `5m` or `1h`",
         SIZE => "a size such as `512KiB` or `32MiB`",
-        EVERY => "a period such as `30s`, `1m`, `1h`, `1d`, `1w`, `1M`, `1Q` or `1Y`",
+        EVERY => "a period such as `30s`, `1m`, `1h`, `1d`, `1w`, `1M`, `1Q`, `1Y` or `never`",
         NAME => "1 to 128 printable ASCII characters without a space at either end",
         MODEL_NAME => "1 to 200 printable ASCII characters without spaces",
         PROVIDER_NAME => {
@@ -177,9 +177,11 @@ pub enum PeriodUnit {
     Quarter,
     /// `Y`
     Year,
+    /// `never`, without a number
+    Never,
 }
 
-/// The period of a limit: `1m`, `1d`, `1M`.
+/// The period of a limit: `1m`, `1d`, `1M`, `never`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LimitPeriod {
     text: String,
@@ -192,6 +194,13 @@ pub struct LimitPeriod {
 impl LimitPeriod {
     /// Parses `1m`; `None` if the text is not a period.
     pub fn parse(text: &str) -> Option<Self> {
+        if text == "never" {
+            return Some(LimitPeriod {
+                text: text.to_owned(),
+                count: 1,
+                unit: PeriodUnit::Never,
+            });
+        }
         let (count, unit) = split(text)?;
         let unit = match unit {
             "s" => PeriodUnit::Second,
@@ -211,7 +220,7 @@ impl LimitPeriod {
         })
     }
 
-    /// Returns the period as a duration; `None` for months, quarters and years.
+    /// Returns the period as a duration; `None` for months, quarters, years and `never`.
     pub fn length(&self) -> Option<Duration> {
         let seconds = match self.unit {
             PeriodUnit::Second => 1,
@@ -219,7 +228,9 @@ impl LimitPeriod {
             PeriodUnit::Hour => 3_600,
             PeriodUnit::Day => 86_400,
             PeriodUnit::Week => 604_800,
-            PeriodUnit::Month | PeriodUnit::Quarter | PeriodUnit::Year => return None,
+            PeriodUnit::Month | PeriodUnit::Quarter | PeriodUnit::Year | PeriodUnit::Never => {
+                return None;
+            }
         };
         self.count.checked_mul(seconds).map(Duration::from_secs)
     }

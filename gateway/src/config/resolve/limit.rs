@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use policy::{
-    CounterId, Enforcement, LimitQueue, NanoUsd, OnTight, Period, ScopeKind, Unit, WindowKind,
+    CalendarUnit, CounterId, Enforcement, LimitQueue, NanoUsd, OnTight, Period, ScopeKind,
+    TimeZone, Unit, WindowKind,
 };
 
 use super::Checks;
@@ -142,8 +143,8 @@ fn window(
         return None;
     };
     let period = match (every.count, every.unit) {
-        (1, PeriodUnit::Day) => Period::Day,
-        (1, PeriodUnit::Week) => Period::Week,
+        (1, PeriodUnit::Day) => Period::DAY,
+        (1, PeriodUnit::Week) => Period::utc(CalendarUnit::Week),
         _ => Period::Fixed(length),
     };
     if length.as_secs() > LONGEST_SECONDS {
@@ -204,20 +205,28 @@ fn budget_period(
     let every = &budget.every;
     let fiscal_start = budget.fiscal_start.unwrap_or(1);
     let calendar = match every.unit {
-        PeriodUnit::Second | PeriodUnit::Minute | PeriodUnit::Hour => None,
-        PeriodUnit::Day => Some(Period::Day),
-        PeriodUnit::Week => Some(Period::Week),
-        PeriodUnit::Month => Some(Period::Month),
-        PeriodUnit::Quarter => Some(Period::Quarter { fiscal_start }),
-        PeriodUnit::Year => Some(Period::Year { fiscal_start }),
+        PeriodUnit::Second | PeriodUnit::Minute | PeriodUnit::Hour | PeriodUnit::Never => None,
+        PeriodUnit::Day => Some(CalendarUnit::Day),
+        PeriodUnit::Week => Some(CalendarUnit::Week),
+        PeriodUnit::Month => Some(CalendarUnit::Month),
+        PeriodUnit::Quarter => Some(CalendarUnit::Quarter { fiscal_start }),
+        PeriodUnit::Year => Some(CalendarUnit::Year { fiscal_start }),
     };
     let fiscal = matches!(every.unit, PeriodUnit::Quarter | PeriodUnit::Year);
     if budget.fiscal_start.is_some() && !fiscal {
         let message = format!("is valid with `1Q` and `1Y` only, not with `{every}`");
         checks.problem(&at.key("fiscal_start"), message);
     }
+    if budget.timezone.is_some() && calendar.is_none() {
+        let message = format!("is valid with 1d, 1w, 1M, 1Q and 1Y only, not with `{every}`");
+        checks.problem(&at.key("timezone"), message);
+    }
     match (calendar, every.count, every.length()) {
-        (Some(period), 1, _) => Some((period, WindowKind::Calendar)),
+        _ if every.unit == PeriodUnit::Never => Some((Period::Never, WindowKind::Fixed)),
+        (Some(unit), 1, _) => {
+            let zone = time_zone(checks, at, budget)?;
+            Some((Period::Calendar(unit, zone), WindowKind::Calendar))
+        }
         (Some(_), _, _) => {
             let message =
                 format!("`{every}` is not supported: calendar periods are 1d, 1w, 1M, 1Q and 1Y");
@@ -232,6 +241,18 @@ fn budget_period(
             None
         }
     }
+}
+
+fn time_zone(checks: &mut Checks<'_>, at: &FieldPath, budget: &Budget) -> Option<TimeZone> {
+    let Some(name) = &budget.timezone else {
+        return Some(TimeZone::UTC);
+    };
+    let zone = name.parse::<TimeZone>();
+    if let Err(error) = zone {
+        let message = format!("`{}`: {error}", name.escape_debug());
+        checks.problem(&at.key("timezone"), message);
+    }
+    zone.ok()
 }
 
 fn id(

@@ -228,7 +228,7 @@ const FIELDS_AND_TYPES_KEY: &[[&str; 2]] = &[
     ],
     [
         "rate_limits: [{requests: 1, every: 0m}]",
-        ".rate_limits[0].every: expected a period such as `30s`, `1m`, `1h`, `1d`, `1w`, `1M`, `1Q` or `1Y`, found `0m`",
+        ".rate_limits[0].every: expected a period such as `30s`, `1m`, `1h`, `1d`, `1w`, `1M`, `1Q`, `1Y` or `never`, found `0m`",
     ],
     [
         "rate_limits: [{requests: 1, every: 1m, window: rolling}]",

@@ -384,3 +384,19 @@ fn limits() {
         ".budgets[1]: duplicates the limit at t.yaml:12: give one of them a `name` to count separately",
     );
 }
+
+#[test]
+fn time_zones_and_prepaid_credit() {
+    key(
+        "budgets: [{limit_usd: 1, every: 1d, timezone: Berlin}]",
+        ".budgets[0].timezone: `Berlin`: not an IANA time zone such as Europe/Berlin or UTC",
+    );
+    key(
+        "budgets: [{limit_usd: 1, every: 24h, timezone: Asia/Tokyo}]",
+        ".budgets[0].timezone: is valid with 1d, 1w, 1M, 1Q and 1Y only, not with `24h`",
+    );
+    key(
+        "rate_limits: [{requests: 1, every: never}]",
+        ".rate_limits[0].every: `never` is for budgets: use s, m, h, d or w in a rate limit",
+    );
+}

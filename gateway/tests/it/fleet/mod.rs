@@ -8,6 +8,7 @@
 mod alerts;
 mod audit;
 mod broker;
+mod budget_periods;
 mod bursts;
 mod certificates;
 mod changes;

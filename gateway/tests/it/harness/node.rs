@@ -97,6 +97,16 @@ impl Node {
         self.process = serve_into(self.folder.path(), &self.place, &[], "tyr.log");
     }
 
+    /// Stops the process, and starts it again with a clock that shows this time.
+    #[track_caller]
+    pub fn restart_at(&mut self, time: &str) {
+        self.process.signal("TERM");
+        self.process.wait(START).expect("the process ends");
+        let time = policy::Timestamp::from_rfc3339(time).expect("a time");
+        self.place.clock_ahead_ms = time.0.cast_signed() - super::api::now_ms().cast_signed();
+        self.start_again();
+    }
+
     /// From its next start on it runs the program under test.
     pub fn renew_program(&mut self) {
         self.place.program = None;

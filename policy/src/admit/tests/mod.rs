@@ -152,7 +152,7 @@ fn all_limits_or_none() {
         assert_eq!((standing.used, standing.reserved), (0, 0));
         // A calendar period ends when it ends, used or not.
         let resets_at = match standing.unit {
-            Unit::Usd => Period::Day.end(Period::Day.epoch(NOW)),
+            Unit::Usd => Period::DAY.end(Period::DAY.epoch(NOW)),
             _ => NOW,
         };
         assert_eq!(
