@@ -106,8 +106,8 @@ pub use retention::Retention;
 pub use status::{NodeStatus, StatusSnapshot};
 pub use store::{
     CounterFilter, CounterPeriod, CounterUsage, ObjectQuery, PasswordSource, PostgresConfig,
-    PostgresUrlError, ReconciliationQuery, StoreCopySummary, StoredUsage, SummaryQuery,
-    SummaryResolution, SummaryRow, TlsMode, UsageGroup, UsagePage, UsageSummary, UsageTotals,
+    PostgresUrlError, ReconciliationQuery, StoreCopySummary, StoredUsage, SummaryQuery, SummaryRow,
+    TlsMode, UsageGroup, UsagePage, UsageSummary, UsageTotals,
 };
 pub use stored_objects::StoredObjects;
 pub use tls_advice::with_tls_advice;

@@ -44,9 +44,7 @@ pub use reconciliation::{
     CounterFilter, CounterPeriod, CounterUsage, ReconciliationQuery, StoredUsage,
 };
 pub(crate) use sqlite::{SqliteSnapshot, SqliteStore};
-pub use summary::{
-    SummaryQuery, SummaryResolution, SummaryRow, UsageGroup, UsageSummary, UsageTotals,
-};
+pub use summary::{SummaryQuery, SummaryRow, UsageGroup, UsageSummary, UsageTotals};
 
 use crate::archive::Archive;
 use crate::audit::{AuditHead, AuditKey, AuditRow, AuditStart};

@@ -1,7 +1,7 @@
 //! Reports: usage by period and group.
 //!
-//! The stores keep sums of their usage records, so that a report takes the same time for any number
-//! of records. The statement for them is the same for every database.
+//! The stores keep sums of their usage records. A report reads the longest sums that lie entirely
+//! within a period, and the records of the rest. The statement is the same for every database.
 
 use std::fmt::Write;
 use std::ops::Range;
@@ -23,9 +23,9 @@ pub enum UsageGroup {
     Tag(String),
 }
 
-/// The periods for which usage is kept. Those of a report consist of them.
+/// The intervals for which sums are kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum SummaryResolution {
+pub(super) enum SummaryResolution {
     /// UTC days.
     Day,
     /// By [`UsageGroup::Model`] and [`UsageGroup::Provider`] only, for 35 days.
@@ -35,7 +35,8 @@ pub enum SummaryResolution {
 /// What a report shows.
 #[derive(Clone, Debug)]
 pub struct SummaryQuery {
-    pub resolution: SummaryResolution,
+    /// Decides which sums still exist.
+    pub now: Timestamp,
     /// In order, without gaps.
     pub periods: Vec<Range<Timestamp>>,
     pub group_by: Vec<UsageGroup>,
@@ -99,6 +100,28 @@ pub(super) struct SummaryStatement {
     pub(super) values: Vec<SummaryValue>,
 }
 
+/// What the databases spell differently.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct SqlDialect {
+    /// Follows an expression that is the text of a JSON object.
+    pub(super) json_cast: &'static str,
+    /// The function for the smaller of two numbers.
+    pub(super) least: &'static str,
+}
+
+/// A part of a period, and where its usage is read.
+#[derive(Debug, PartialEq, Eq)]
+struct Segment {
+    /// `None`: in the records.
+    sums: Option<SummaryResolution>,
+    millis: Range<u64>,
+}
+
+/// Larger amounts of a record are cut, so that a sum always fits.
+pub(super) const MOST: u64 = 1_000_000_000_000;
+/// The same for costs in nano-dollars.
+pub(super) const MOST_COST: u64 = MOST * 1_000;
+
 /// How long [`SummaryResolution::FiveMinutes`] is kept, in milliseconds.
 pub(super) const INTERVALS_KEPT_MS: i64 = 35 * 24 * 3_600_000;
 
@@ -123,8 +146,7 @@ const SUMS: [&str; UsageTotals::COLUMNS] = [
 
 impl SummaryResolution {
     /// The length of the periods for which usage is kept.
-    #[must_use]
-    pub fn length_ms(self) -> u64 {
+    pub(super) fn length_ms(self) -> u64 {
         match self {
             Self::Day => 24 * 3_600_000,
             Self::FiveMinutes => 5 * 60_000,
@@ -135,20 +157,19 @@ impl SummaryResolution {
 // === impl SummaryQuery ===
 
 impl SummaryQuery {
-    /// Returns the statement for the next period, after the `known` rows. `cast` follows an
-    /// expression that is the text of a JSON object.
+    /// Returns the statement for the next period, after the `known` rows.
     pub(super) fn rows_of(
         &self,
         period: &Range<Timestamp>,
         known: &UsageSummary,
-        cast: &str,
+        dialect: SqlDialect,
     ) -> SummaryStatement {
         let mut statement = SummaryStatement::new("SELECT ");
         for group in &self.group_by {
-            statement.push_group(group, cast);
+            statement.push_group(group, dialect);
             statement.text.push_str(", ");
         }
-        statement.push_sums(self, period, cast);
+        statement.push_sums(self, period, dialect);
         if !self.group_by.is_empty() {
             let columns: Vec<String> = (1..=self.group_by.len()).map(|at| at.to_string()).collect();
             let columns = columns.join(", ");
@@ -165,22 +186,85 @@ impl SummaryQuery {
     }
 
     /// Returns the statement for the sum of all periods.
-    pub(super) fn total(&self, cast: &str) -> SummaryStatement {
+    pub(super) fn total(&self, dialect: SqlDialect) -> SummaryStatement {
         let mut statement = SummaryStatement::new("SELECT ");
         let begin = self
             .periods
             .first()
             .map_or(Timestamp(0), |first| first.start);
         let end = self.periods.last().map_or(begin, |last| last.end);
-        statement.push_sums(self, &(begin..end), cast);
+        statement.push_sums(self, &(begin..end), dialect);
         statement
     }
+
+    /// Returns the sums that have the groups of this query from `start` on, the longest first.
+    fn resolutions(&self, start: Timestamp) -> &'static [SummaryResolution] {
+        let filters = self.only.iter().map(|(group, _)| group);
+        let mut groups = self.group_by.iter().chain(filters);
+        let has_groups = groups.all(|it| matches!(it, UsageGroup::Model | UsageGroup::Provider));
+        // Sums expire by the store's clock, which may be ahead.
+        let kept_ms = INTERVALS_KEPT_MS.unsigned_abs() - SummaryResolution::Day.length_ms();
+        match has_groups && self.now.0.saturating_sub(start.0) < kept_ms {
+            true => &[SummaryResolution::Day, SummaryResolution::FiveMinutes],
+            false => &[SummaryResolution::Day],
+        }
+    }
+}
+
+/// Divides a range into the whole intervals of the first resolution, and the segments of the rest.
+fn segments(millis: Range<u64>, resolutions: &[SummaryResolution]) -> Vec<Segment> {
+    let Some((resolution, shorter)) = resolutions.split_first() else {
+        return vec![Segment { sums: None, millis }];
+    };
+    let length = resolution.length_ms();
+    let whole = millis.start.div_ceil(length).saturating_mul(length)..millis.end / length * length;
+    if whole.is_empty() {
+        return segments(millis, shorter);
+    }
+    let rest = [millis.start..whole.start, whole.end..millis.end];
+    let rest = rest.into_iter().filter(|rest| !rest.is_empty());
+    let whole = Segment {
+        sums: Some(*resolution),
+        millis: whole,
+    };
+    rest.flat_map(|rest| segments(rest, shorter))
+        .chain([whole])
+        .collect()
+}
+
+/// Selects usage records with the columns of `usage_summary`, as its trigger computes them.
+fn select_records(dialect: SqlDialect) -> String {
+    let least = dialect.least;
+    let sum = |columns: &[&str]| {
+        let cut = |column: &&str| format!("{least}(coalesce({column}, 0), {MOST})");
+        columns.iter().map(cut).collect::<Vec<_>>().join(" + ")
+    };
+    format!(
+        "SELECT virtual_key, coalesce(team, '') AS team, coalesce(customer, '') AS customer,
+            coalesce(user_name, '') AS user_name, coalesce(model_served, model_requested) AS model,
+            coalesce(provider, '') AS provider, tags,
+            CAST(request_id NOT LIKE '%.%' AS INTEGER) AS requests,
+            CAST(request_id NOT LIKE '%.%' AND end_reason IN ('upstream_error', 'timeout', 'panic')
+                AND (status NOT BETWEEN 400 AND 499 OR status = 429) AS INTEGER) AS failed,
+            {input} AS input_tokens, {cache_read} AS cache_read_tokens,
+            {cache_write} AS cache_write_tokens, {output} AS output_tokens,
+            {least}(cost_nano_usd, {MOST_COST}) AS cost_nano_usd, {duration} AS duration_ms,
+            CAST(first_byte_ms IS NOT NULL AS INTEGER) AS answered, {first_byte} AS first_byte_ms
+        FROM usage_record",
+        input = sum(&["input_tokens", "more_input_tokens"]),
+        cache_read = sum(&["cache_read_tokens"]),
+        cache_write = sum(&["cache_write_tokens", "cache_write_1h_tokens"]),
+        output = sum(&["output_tokens", "reasoning_tokens", "more_output_tokens"]),
+        duration = sum(&["duration_ms"]),
+        first_byte = sum(&["first_byte_ms"]),
+    )
 }
 
 // === impl UsageSummary ===
 
 impl UsageSummary {
-    /// Adds the rows of a period, unless there are more than the limit.
+    /// Adds the rows of a period, unless there are more than the limit. With `has_more`, the caller
+    /// has to read the total.
     pub(super) fn add_rows(
         &mut self,
         query: &SummaryQuery,
@@ -196,6 +280,7 @@ impl UsageSummary {
                 return;
             }
             let value = |text: String| Some(text).filter(|text| !text.is_empty());
+            self.total = self.total.plus(&totals);
             self.rows.push(SummaryRow {
                 period: period.clone(),
                 group: group.into_iter().map(value).collect(),
@@ -221,7 +306,7 @@ impl SummaryStatement {
         let _ = write!(self.text, "${}", self.values.len());
     }
 
-    fn push_group(&mut self, group: &UsageGroup, cast: &str) {
+    fn push_group(&mut self, group: &UsageGroup, dialect: SqlDialect) {
         let column = match group {
             UsageGroup::Key => "virtual_key",
             UsageGroup::Team => "team",
@@ -230,6 +315,7 @@ impl SummaryStatement {
             UsageGroup::Model => "model",
             UsageGroup::Provider => "provider",
             UsageGroup::Tag(tag) => {
+                let cast = dialect.json_cast;
                 let _ = write!(self.text, "coalesce(nullif(tags, ''){cast} ->> CAST(");
                 self.push_value(SummaryValue::Text(tag.clone()));
                 " AS TEXT), '')"
@@ -238,24 +324,39 @@ impl SummaryStatement {
         self.text.push_str(column);
     }
 
-    fn push_sums(&mut self, query: &SummaryQuery, period: &Range<Timestamp>, cast: &str) {
+    fn push_segment(&mut self, segment: &Segment, dialect: SqlDialect) {
+        let (select, time) = match segment.sums {
+            None => (select_records(dialect) + " WHERE", "started_at_ms"),
+            Some(resolution) => {
+                let (sums, length) = (SUMS.join(", "), resolution.length_ms());
+                let select = format!(
+                    "SELECT virtual_key, team, customer, user_name, model, provider, tags, {sums}
+                    FROM usage_summary WHERE length_ms = {length} AND"
+                );
+                (select, "began_ms")
+            }
+        };
+        let number = |value: u64| SummaryValue::Number(i64::try_from(value).unwrap_or(i64::MAX));
+        let _ = write!(self.text, "{select} {time} >= ");
+        self.push_value(number(segment.millis.start));
+        let _ = write!(self.text, " AND {time} < ");
+        self.push_value(number(segment.millis.end));
+    }
+
+    fn push_sums(&mut self, query: &SummaryQuery, period: &Range<Timestamp>, dialect: SqlDialect) {
         let sums = SUMS.map(|column| format!("CAST(coalesce(sum({column}), 0) AS BIGINT)"));
         self.text.push_str(&sums.join(", "));
-        let number = |value: u64| SummaryValue::Number(i64::try_from(value).unwrap_or(i64::MAX));
-        for (condition, value) in [
-            (
-                " FROM usage_summary WHERE length_ms = ",
-                query.resolution.length_ms(),
-            ),
-            (" AND began_ms >= ", period.start.0),
-            (" AND began_ms < ", period.end.0),
-        ] {
-            self.text.push_str(condition);
-            self.push_value(number(value));
+        let resolutions = query.resolutions(period.start);
+        let mut before = " FROM (";
+        for segment in segments(period.start.0..period.end.0, resolutions) {
+            self.text.push_str(before);
+            self.push_segment(&segment, dialect);
+            before = " UNION ALL ";
         }
+        self.text.push_str(") AS segments WHERE true");
         for (group, value) in &query.only {
             self.text.push_str(" AND ");
-            self.push_group(group, cast);
+            self.push_group(group, dialect);
             self.text.push_str(" = ");
             self.push_value(SummaryValue::Text(value.clone()));
         }
@@ -294,19 +395,40 @@ impl UsageTotals {
         }
     }
 
-    #[cfg(test)]
     pub(super) fn plus(&self, other: &Self) -> Self {
         Self {
-            requests: self.requests + other.requests,
-            failed: self.failed + other.failed,
-            input_tokens: self.input_tokens + other.input_tokens,
-            cache_read_tokens: self.cache_read_tokens + other.cache_read_tokens,
-            cache_write_tokens: self.cache_write_tokens + other.cache_write_tokens,
-            output_tokens: self.output_tokens + other.output_tokens,
-            cost_nano_usd: self.cost_nano_usd + other.cost_nano_usd,
-            duration_ms: self.duration_ms + other.duration_ms,
-            answered: self.answered + other.answered,
-            first_byte_ms: self.first_byte_ms + other.first_byte_ms,
+            requests: self.requests.saturating_add(other.requests),
+            failed: self.failed.saturating_add(other.failed),
+            input_tokens: self.input_tokens.saturating_add(other.input_tokens),
+            cache_read_tokens: self
+                .cache_read_tokens
+                .saturating_add(other.cache_read_tokens),
+            cache_write_tokens: self
+                .cache_write_tokens
+                .saturating_add(other.cache_write_tokens),
+            output_tokens: self.output_tokens.saturating_add(other.output_tokens),
+            cost_nano_usd: self.cost_nano_usd.saturating_add(other.cost_nano_usd),
+            duration_ms: self.duration_ms.saturating_add(other.duration_ms),
+            answered: self.answered.saturating_add(other.answered),
+            first_byte_ms: self.first_byte_ms.saturating_add(other.first_byte_ms),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::SummaryResolution::{Day, FiveMinutes};
+    use super::*;
+
+    #[test]
+    fn records_are_read_only_where_no_sum_fits() {
+        let (day, five) = (Day.length_ms(), FiveMinutes.length_ms());
+        let expected = [
+            (None, 1..five),
+            (Some(FiveMinutes), five..day),
+            (Some(Day), day..9 * day),
+        ];
+        let expected = expected.map(|(sums, millis)| Segment { sums, millis });
+        assert_eq!(segments(1..9 * day, &[Day, FiveMinutes]), expected);
     }
 }

@@ -9,16 +9,16 @@ use http::header;
 use super::AdminContext;
 use super::answer::ApiError;
 use super::usage;
-use crate::usage_report::{Report, ReportQuery};
+use crate::usage_report::{Report, ReportError, ReportQuery};
 
 async fn read(shared: &AdminContext, query: &ReportQuery) -> Result<Report, ApiError> {
     let now = shared.state.clock.now();
-    let query = query
-        .resolve(now)
-        .map_err(|error| ApiError::invalid(error.to_string()))?;
+    let invalid = |error: ReportError| ApiError::invalid(error.to_string());
+    let zone = query.zone().map_err(invalid)?;
+    let query = query.resolve(now).map_err(invalid)?;
     let asked = query.clone();
     let summary = usage::read(shared, move |reader| reader.summarise(&asked)).await?;
-    Ok(Report::new(&query, summary))
+    Ok(Report::new(&query, zone, summary))
 }
 
 pub(super) async fn show(

@@ -116,19 +116,26 @@ const EVERY: Parameter = Parameter {
     place: "query",
     name: "every",
     kind: "string",
-    description: "The length of the periods: 1d, 1w, 1M, 1Q, 1Y; by model and provider also 5m to 12h. Default: one period.",
+    description: "The length of the periods: 1d, 1w, 1M, 1Q, 1Y, or a multiple of 5m. Default: one period.",
 };
 const FROM: Parameter = Parameter {
     place: "query",
     name: "from",
     kind: "string",
-    description: "A UTC day or a time; default: 30 days before `to`.",
+    description: "A day or a time; default: 30 days before `to`.",
 };
 const TO: Parameter = Parameter {
     place: "query",
     name: "to",
     kind: "string",
-    description: "A UTC day or a time, exclusive; default: now.",
+    description: "A day or a time, exclusive; default: now.",
+};
+
+const TIMEZONE: Parameter = Parameter {
+    place: "query",
+    name: "timezone",
+    kind: "string",
+    description: "The IANA time zone of days and periods; default: UTC.",
 };
 const FORMAT: Parameter = Parameter {
     place: "query",
@@ -447,6 +454,7 @@ fn record_routes() -> [ApiRoute; 5] {
                 &EVERY,
                 &FROM,
                 &TO,
+                &TIMEZONE,
                 &ROWS,
                 &FORMAT,
                 &ONLY_KEY,

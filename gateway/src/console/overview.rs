@@ -9,7 +9,7 @@ use super::api::{Api, ApiRefusal};
 use super::chart;
 use super::page::{self, Page, count, live, millis, money, table};
 use crate::standing::LimitStanding;
-use crate::usage_report::{Report, ReportTotals};
+use crate::usage_report::{Report, ReportTotals, STEP_MS};
 
 /// Name, length in milliseconds and length of the periods.
 const RANGES: [(&str, u64, &str); 4] = [
@@ -42,9 +42,9 @@ pub(super) async fn show(api: Api, Query(query): Query<OverviewQuery>) -> Result
         .into_iter()
         .find(|range| range.0 == asked)
         .unwrap_or(RANGES[1]);
-    let now = api.now;
-    let from = policy::Timestamp(now.0.saturating_sub(length)).to_rfc3339();
-    let to = now.to_rfc3339();
+    // The page refreshes often, and the store has sums for whole steps.
+    let from = policy::Timestamp(api.now.0.saturating_sub(length) / STEP_MS * STEP_MS);
+    let to = policy::Timestamp(api.now.0.next_multiple_of(STEP_MS));
     let path = format!("/usage/summary?from={from}&to={to}");
     let series: Report = api.get(&format!("{path}&every={every}")).await?;
     let models: Report = api

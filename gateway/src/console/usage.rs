@@ -93,7 +93,7 @@ pub(super) async fn show(api: Api, RawQuery(query): RawQuery) -> Result<Page, Ap
             p.problems { "Only the first rows are shown. The sum includes all." }
         }
         p {
-            "From " (&report.from[..10]) " until " (&report.to[..10]) " (UTC): "
+            "From " (day_or_time(&report.from)) " until " (day_or_time(&report.to)) " (" (report.timezone) "): "
             strong { (money(report.total.cost_nano_usd)) } " for "
             (count(report.total.requests))
             @if report.total.requests == 1 { " request. " } @else { " requests. " }
@@ -105,6 +105,14 @@ pub(super) async fn show(api: Api, RawQuery(query): RawQuery) -> Result<Page, Ap
         (rows(&report))
     };
     Ok(Page::new("Usage", content))
+}
+
+/// Shortens an RFC 3339 time to its day if it is midnight.
+fn day_or_time(time: &str) -> &str {
+    match time.split_once("T00:00:00") {
+        Some((day, rest)) if !rest.starts_with('.') => day,
+        _ => time,
+    }
 }
 
 fn form(asked: &Asked, report: &Report) -> Markup {
@@ -120,6 +128,7 @@ fn form(asked: &Asked, report: &Report) -> Markup {
             label { "Tag " input name="tag" value=(asked.value("tag")) placeholder="project=search"; }
             label { "From " input type="date" name="from" value=(&report.from[..10]); }
             label { "Before " input type="date" name="to" value=(&report.to[..10]); }
+            label { "Time zone " input name="timezone" value=(report.timezone) placeholder="Europe/Berlin"; }
             label {
                 "By "
                 select name="every" {
@@ -149,7 +158,7 @@ fn rows(report: &Report) -> Markup {
     let columns: Vec<&str> = ["From"].into_iter().chain(groups).chain(sums).collect();
     let row = |row: &ReportRow| {
         let group = |name: &String| row.group.get(name).cloned().flatten();
-        let mut cells = vec![html! { (&row.from[..10]) }];
+        let mut cells = vec![html! { (day_or_time(&row.from)) }];
         cells.extend(report.group_by.iter().map(|name| match group(name) {
             Some(value) => html! { (value) },
             None => html! { span.none { "none" } },

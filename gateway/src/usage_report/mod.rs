@@ -5,10 +5,11 @@ mod query;
 use std::collections::BTreeMap;
 
 use cluster::{SummaryQuery, UsageSummary, UsageTotals};
-use policy::NanoUsd;
+use policy::{NanoUsd, TimeZone};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::query::STEP_MS;
 use self::query::group_name;
 pub use self::query::{ReportError, ReportQuery};
 
@@ -18,8 +19,10 @@ pub use self::query::{ReportError, ReportQuery};
 pub struct Report {
     /// The beginning of the range.
     pub from: String,
-    /// The end of the range.
+    /// The end of the range, exclusive.
     pub to: String,
+    /// The time zone of the periods. All times have its offset.
+    pub timezone: String,
     /// What the rows are grouped by.
     pub group_by: Vec<String>,
     /// False while usage from before the upgrade to a version with reports is still being added.
@@ -87,18 +90,19 @@ impl From<UsageTotals> for ReportTotals {
 
 impl Report {
     /// Makes a report of what the store found.
-    pub fn new(query: &SummaryQuery, summary: UsageSummary) -> Self {
+    pub fn new(query: &SummaryQuery, zone: TimeZone, summary: UsageSummary) -> Self {
         let group_by: Vec<String> = query.group_by.iter().map(group_name).collect();
         let data = summary.rows.into_iter().map(|row| ReportRow {
-            from: row.period.start.to_rfc3339(),
-            to: row.period.end.to_rfc3339(),
+            from: zone.to_rfc3339(row.period.start),
+            to: zone.to_rfc3339(row.period.end),
             group: group_by.iter().cloned().zip(row.group).collect(),
             totals: row.totals.into(),
         });
         let (first, last) = (query.periods.first(), query.periods.last());
         Report {
-            from: first.map_or_else(String::new, |first| first.start.to_rfc3339()),
-            to: last.map_or_else(String::new, |last| last.end.to_rfc3339()),
+            from: first.map_or_else(String::new, |first| zone.to_rfc3339(first.start)),
+            to: last.map_or_else(String::new, |last| zone.to_rfc3339(last.end)),
+            timezone: zone.name().to_owned(),
             complete: !summary.is_incomplete,
             has_more: summary.has_more,
             total: summary.total.into(),
@@ -193,6 +197,7 @@ mod tests {
         let report = Report {
             from: String::new(),
             to: String::new(),
+            timezone: String::new(),
             group_by: vec!["team".to_owned()],
             complete: true,
             has_more: false,

@@ -1,13 +1,16 @@
 //! The query of a report: its time range, periods, groups and filters.
 
-use cluster::{SummaryQuery, SummaryResolution, UsageGroup};
-use policy::{Period, Timestamp};
+use std::ops::Range;
+
+use cluster::{SummaryQuery, UsageGroup};
+use policy::{CalendarUnit, Period, TimeZone, Timestamp, UnknownTimeZone};
 use serde::Deserialize;
 
-const DAY_MS: u64 = 24 * 3_600_000;
+/// Periods are multiples of this, in milliseconds.
+pub(crate) const STEP_MS: u64 = 5 * 60_000;
 
 /// The default range, up to now.
-const DEFAULT_DAYS: u64 = 30;
+const DEFAULT_DAYS: i64 = 30;
 
 /// Maximum number of periods.
 const MOST_PERIODS: usize = 1_000;
@@ -27,6 +30,8 @@ pub struct ReportQuery {
     pub from: Option<String>,
     /// A day or a time, exclusive.
     pub to: Option<String>,
+    /// The IANA time zone of days and periods.
+    pub timezone: Option<String>,
     /// Maximum number of rows.
     pub limit: Option<u32>,
     /// `json` or `csv`.
@@ -49,16 +54,16 @@ pub enum ReportError {
         "group_by has '{0}'; use key, team, customer, user, model, provider or tag:NAME, separated by commas"
     )]
     Group(String),
-    #[error("{0} must be a day such as 2026-11-30 or a time such as 2026-11-30T18:00:00Z")]
+    #[error(
+        "{0} must be a day such as 2026-11-30 or a time such as 2026-11-30T18:00:00Z; write the + of an offset as %2B"
+    )]
     Time(&'static str),
     #[error("`from` must be earlier than `to`, which is exclusive")]
     Empty,
     #[error("every must be a period such as 1h, 1d, 1w or 1M: {0}")]
     Every(String),
-    #[error(
-        "usage by less than a day is kept by model and provider only; use `every=1d`, or group by these"
-    )]
-    Detail,
+    #[error("timezone is {0}")]
+    Zone(#[from] UnknownTimeZone),
     #[error(
         "the report has more than {MOST_PERIODS} periods of {0}; use a longer `every` or a shorter range"
     )]
@@ -78,29 +83,23 @@ impl ReportQuery {
         let only = self.filters()?;
         let every = self.every.as_deref().map(str::parse::<Period>).transpose();
         let every = every.map_err(|error| ReportError::Every(error.to_string()))?;
-        let resolution = match &every {
-            Some(every) if every.longest().as_millis() < u128::from(DAY_MS) => {
-                SummaryResolution::FiveMinutes
-            }
-            _ => SummaryResolution::Day,
-        };
-        let is_kept =
-            |group: &UsageGroup| matches!(group, UsageGroup::Model | UsageGroup::Provider);
-        let mut groups = group_by.iter().chain(only.iter().map(|(group, _)| group));
-        if resolution == SummaryResolution::FiveMinutes && !groups.all(is_kept) {
-            return Err(ReportError::Detail);
-        }
         let limit = self.limit.unwrap_or(MOST_ROWS);
         if !(1..=MOST_ROWS).contains(&limit) {
             return Err(ReportError::Limit);
         }
         Ok(SummaryQuery {
-            resolution,
-            periods: self.periods(every.as_ref(), resolution.length_ms(), now)?,
+            now,
+            periods: self.periods(every, now)?,
             group_by,
             only,
             limit,
         })
+    }
+
+    /// Returns the time zone of the report.
+    pub fn zone(&self) -> Result<TimeZone, ReportError> {
+        let name = self.timezone.as_deref().filter(|name| !name.is_empty());
+        Ok(name.map_or(Ok(TimeZone::UTC), str::parse)?)
     }
 
     fn groups(&self) -> Result<Vec<UsageGroup>, ReportError> {
@@ -127,35 +126,49 @@ impl ReportQuery {
         Ok(fields.chain(tag).collect())
     }
 
-    /// Returns the periods. The range grows to whole units of `unit` milliseconds.
+    /// Returns `from..to`. The default ends with today, or with the current step if periods are
+    /// shorter than a day.
+    fn range(
+        &self,
+        every: Option<Period>,
+        now: Timestamp,
+    ) -> Result<Range<Timestamp>, ReportError> {
+        let zone = self.zone()?;
+        let days = Period::Calendar(CalendarUnit::Day, zone);
+        let to = match time("to", self.to.as_deref(), zone)? {
+            Some(to) => to,
+            None if every.is_some_and(|every| every.longest() < days.longest()) => {
+                Timestamp(now.0.next_multiple_of(STEP_MS))
+            }
+            None => days.end(days.epoch(now)),
+        };
+        let last_day = days.epoch(Timestamp(to.0.saturating_sub(1)));
+        let from = time("from", self.from.as_deref(), zone)?;
+        let from = from.unwrap_or_else(|| days.end(last_day - DEFAULT_DAYS));
+        (from < to).then_some(from..to).ok_or(ReportError::Empty)
+    }
+
+    /// Divides the range into periods. The first and the last one may be partial.
     fn periods(
         &self,
-        every: Option<&Period>,
-        unit: u64,
+        every: Option<Period>,
         now: Timestamp,
-    ) -> Result<Vec<std::ops::Range<Timestamp>>, ReportError> {
-        let to = time("to", self.to.as_deref())?.unwrap_or(now).0;
-        let to = to.div_ceil(unit).saturating_mul(unit);
-        let from = time("from", self.from.as_deref())?.map(|from| from.0);
-        let from = from.unwrap_or_else(|| to.saturating_sub(DEFAULT_DAYS * DAY_MS));
-        let mut begin = from / unit * unit;
-        if begin >= to {
-            return Err(ReportError::Empty);
-        }
+    ) -> Result<Vec<Range<Timestamp>>, ReportError> {
+        let (mut rest, zone) = (self.range(every, now)?, self.zone()?);
         let Some(every) = every else {
-            return Ok(vec![Timestamp(begin)..Timestamp(to)]);
+            return Ok(vec![rest]);
         };
-        if every.longest().as_millis() % u128::from(unit) != 0 {
+        if every.longest().as_millis() % u128::from(STEP_MS) != 0 {
             return Err(ReportError::Every("use a multiple of 5m".to_owned()));
         }
         let mut periods = Vec::new();
-        while begin < to {
+        while !rest.is_empty() {
             if periods.len() == MOST_PERIODS {
                 return Err(ReportError::Periods(every.to_string()));
             }
-            let end = every.end(every.epoch(Timestamp(begin))).0.min(to);
-            periods.push(Timestamp(begin)..Timestamp(end));
-            begin = end;
+            let end = every.end_in(zone, rest.start).min(rest.end);
+            periods.push(rest.start..end);
+            rest.start = end;
         }
         Ok(periods)
     }
@@ -191,11 +204,15 @@ pub(super) fn group_name(group: &UsageGroup) -> String {
     }
 }
 
-fn time(field: &'static str, text: Option<&str>) -> Result<Option<Timestamp>, ReportError> {
+fn time(
+    field: &'static str,
+    text: Option<&str>,
+    zone: TimeZone,
+) -> Result<Option<Timestamp>, ReportError> {
     let Some(text) = text.filter(|text| !text.is_empty()) else {
         return Ok(None);
     };
-    let at = Timestamp::from_time_or_date(text);
+    let at = Timestamp::from_rfc3339(text).or_else(|| zone.parse_date(text));
     at.map(Some).ok_or(ReportError::Time(field))
 }
 
@@ -214,7 +231,7 @@ mod tests {
 
     fn periods(query: &str) -> Vec<String> {
         let resolved = resolve(query).expect(query);
-        let text = |period: std::ops::Range<Timestamp>| format!("{}/{}", period.start, period.end);
+        let text = |period: Range<Timestamp>| format!("{}/{}", period.start, period.end);
         resolved.periods.into_iter().map(text).collect()
     }
 
@@ -230,9 +247,35 @@ mod tests {
         );
         let hours = periods("from=2026-12-22T08:59:00Z&every=1h&group_by=model");
         assert_eq!(hours.len(), 3);
-        assert_eq!(hours[0], "2026-12-22T08:55:00Z/2026-12-22T09:00:00Z");
+        assert_eq!(hours[0], "2026-12-22T08:59:00Z/2026-12-22T09:00:00Z");
         assert_eq!(hours[2], "2026-12-22T10:00:00Z/2026-12-22T10:10:00Z");
         assert_eq!(periods("from=2016-01-01&to=2026-01-01&every=1M").len(), 120);
+    }
+
+    #[test]
+    fn periods_follow_the_time_zone() {
+        for (query, expected) in [
+            (
+                "timezone=Asia/Kolkata",
+                &["2026-11-22T18:30:00Z/2026-12-22T18:30:00Z"][..],
+            ),
+            (
+                "timezone=Europe/Berlin&from=2026-10-25&to=2026-10-26T05:00:00.001Z&every=1d",
+                &[
+                    "2026-10-24T22:00:00Z/2026-10-25T23:00:00Z",
+                    "2026-10-25T23:00:00Z/2026-10-26T05:00:00.001Z",
+                ],
+            ),
+            (
+                "timezone=Asia/Kolkata&from=2026-12-22&every=12h&group_by=team",
+                &[
+                    "2026-12-21T18:30:00Z/2026-12-22T06:30:00Z",
+                    "2026-12-22T06:30:00Z/2026-12-22T10:10:00Z",
+                ],
+            ),
+        ] {
+            assert_eq!(periods(query), expected, "{query}");
+        }
     }
 
     #[test]
@@ -244,8 +287,8 @@ mod tests {
             ("from=2026-12-01&to=2026-11-01", "earlier"),
             ("every=2d", "every must be"),
             ("every=7m", "multiple of 5m"),
-            ("every=1h&group_by=team", "every=1d"),
-            ("every=1h&team=a", "every=1d"),
+            ("timezone=Berlin", "timezone is not an IANA time zone"),
+            ("from=2026-12-01T00:00:00+01:00", "%2B"),
             ("from=2016-01-01&every=1d", "more than 1000 periods of 1d"),
             ("limit=0", "limit"),
             ("tag=x", "name=value"),

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use crate::harness::api::chat;
+use crate::harness::api::{Store, chat};
 use crate::harness::client::ask;
 use crate::harness::conf::{ADMIN, KEY, OTHER_KEY, key};
 use crate::harness::{Ask, Conf, Node, Upstream, eventually};
@@ -64,6 +64,51 @@ fn a_report_adds_up_the_records_by_tag() {
     let long = node.admin("GET", "/api/usage/summary?from=2016-01-01&every=1d");
     assert_eq!(long.status(), 400);
     assert!(long.text().contains("longer `every`"), "{}", long.text());
+}
+
+#[test]
+fn a_request_is_in_exactly_one_of_two_adjoining_reports() {
+    for store in [Store::Sqlite, Store::Postgres] {
+        let upstream = Upstream::chat();
+        let node = Node::start(&store.under(Conf::for_upstream(upstream.address)));
+        assert_eq!(node.post(CHAT, &chat("gpt-4o-mini", 5)).status(), 200);
+        let began = eventually("the record is stored", || {
+            node.shown("/api/usage")["data"][0]["started_at_ms"].as_u64()
+        });
+        for (cut, expected) in [(began, [0, 1]), (began + 1, [1, 0])] {
+            for group in ["key", "model"] {
+                let requests = ["to", "from"].map(|side| {
+                    let query = format!("group_by={group}&{side}={}", policy::Timestamp(cut));
+                    node.shown(&format!("/api/usage/summary?{query}"))["total"]["requests"].clone()
+                });
+                assert_eq!(requests, expected, "{store:?} by {group}");
+            }
+        }
+    }
+}
+
+#[test]
+fn days_of_a_time_zone_are_reported_as_json_and_csv_and_in_the_console() {
+    let upstream = Upstream::chat();
+    let mut node = Node::start(&Conf::for_upstream(upstream.address));
+    // Clocks in Adelaide go back on the 4th.
+    for time in ["03T13:30", "04T14:20", "04T14:30"] {
+        node.restart_at(&format!("2060-04-{time}:00Z"));
+        assert_eq!(node.post(CHAT, &chat("gpt-4o-mini", 5)).status(), 200);
+    }
+    node.records_exactly(3);
+    let query = "group_by=key&every=1d&from=2060-04-04&to=2060-04-05&timezone=Australia/Adelaide";
+    let report = node.shown(&format!("/api/usage/summary?{query}"));
+    assert_eq!(report["total"]["requests"], 2, "{report}");
+    let csv = node.admin("GET", &format!("/api/usage/summary?{query}&format=csv"));
+    let row = "2060-04-04T00:00:00+10:30,2060-04-05T00:00:00+09:30,demo,2,";
+    assert!(csv.text().contains(row), "{}", csv.text());
+    let page = node.admin("GET", &format!("/usage?{query}")).text();
+    let range = "From 2060-04-04 until 2060-04-05 (Australia/Adelaide)";
+    assert!(
+        page.contains(range) && page.contains("for 2 requests"),
+        "{page}"
+    );
 }
 
 #[test]

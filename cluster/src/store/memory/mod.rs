@@ -268,7 +268,7 @@ impl Store for MemoryStore {
 
     fn summarise(&self, query: &SummaryQuery) -> Result<UsageSummary, StoreError> {
         let tables = self.tables();
-        let mut summary = UsageSummary::default();
+        let (mut summary, mut total) = (UsageSummary::default(), UsageTotals::default());
         for period in &query.periods {
             let mut sums: BTreeMap<Vec<String>, UsageTotals> = BTreeMap::new();
             for record in tables.usage.values() {
@@ -281,13 +281,13 @@ impl Store for MemoryStore {
                 let group: Vec<String> = query.group_by.iter().map(value).collect();
                 let sum = sums.entry(group).or_default();
                 *sum = sum.plus(&totals);
-                summary.total = summary.total.plus(&totals);
+                total = total.plus(&totals);
             }
             let mut found: Vec<_> = sums.into_iter().collect();
             found.sort_by_key(|(_, sum)| (Reverse(sum.cost_nano_usd), Reverse(sum.requests)));
             summary.add_rows(query, period, found);
         }
-        Ok(summary)
+        Ok(UsageSummary { total, ..summary })
     }
 
     fn objects(&self, id: &str) -> Result<Vec<StoredObject>, StoreError> {

@@ -21,7 +21,7 @@ struct Migration {
 }
 
 /// In order; the first is version 1.
-const MIGRATIONS: [Migration; 9] = [
+const MIGRATIONS: [Migration; 10] = [
     Migration {
         works_with: 1,
         sql: include_str!("../migrations/postgres/0001_usage_and_cells.sql"),
@@ -57,6 +57,10 @@ const MIGRATIONS: [Migration; 9] = [
     Migration {
         works_with: 1,
         sql: include_str!("../migrations/postgres/0009_stored_object.sql"),
+    },
+    Migration {
+        works_with: 1,
+        sql: include_str!("../migrations/postgres/0010_usage_by_start.sql"),
     },
 ];
 

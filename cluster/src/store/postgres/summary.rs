@@ -1,18 +1,21 @@
-//! Reports from the sums that Postgres keeps of usage records.
+//! Reports from the usage records in Postgres and their sums.
 
 use tokio_postgres::types::ToSql;
 use tokio_postgres::{IsolationLevel, Row};
 
 use super::query::{Client, QueryResult, Transaction, clean, unsigned};
 use crate::store::summary::{
-    INTERVALS_KEPT_MS, SummaryColumns, SummaryStatement, SummaryValue, UsageTotals,
+    INTERVALS_KEPT_MS, SqlDialect, SummaryColumns, SummaryResolution, SummaryStatement,
+    SummaryValue, UsageTotals,
 };
-use crate::store::{SummaryQuery, SummaryResolution, UsageSummary};
+use crate::store::{SummaryQuery, UsageSummary};
 
 const PATIENCE: &str = "SET LOCAL statement_timeout = '30s'";
 
-/// Follows the text of a JSON object.
-const CAST: &str = "::jsonb";
+const DIALECT: SqlDialect = SqlDialect {
+    json_cast: "::jsonb",
+    least: "least",
+};
 
 /// Number of earlier records that are added at once.
 const EARLIER: i32 = 20_000;
@@ -37,12 +40,15 @@ pub(super) async fn read(client: &mut Client, query: &SummaryQuery) -> QueryResu
     transaction.batch_execute(PATIENCE).await?;
     let mut summary = UsageSummary::default();
     for period in &query.periods {
-        let statement = query.rows_of(period, &summary, CAST);
+        let statement = query.rows_of(period, &summary, DIALECT);
         let found = rows(&transaction, &statement).await?;
         summary.add_rows(query, period, found);
+        if summary.has_more {
+            let total = rows(&transaction, &query.total(DIALECT)).await?;
+            summary.total = total.first().map(|(_, total)| *total).unwrap_or_default();
+            break;
+        }
     }
-    let total = rows(&transaction, &query.total(CAST)).await?;
-    summary.total = total.first().map(|(_, total)| *total).unwrap_or_default();
     summary.is_incomplete = transaction.query_one(HAS_EARLIER, &[]).await?.try_get(0)?;
     transaction.commit().await?;
     Ok(summary)

@@ -58,7 +58,7 @@ use crate::yielding::yielding;
 ///
 /// During a takeover the old process continues with its own statements. If a migration makes them
 /// fail, its records stay in its usage files until the new process stores them.
-const MIGRATIONS: [&str; 9] = [
+const MIGRATIONS: [&str; 10] = [
     include_str!("../migrations/0001_usage_and_cells.sql"),
     include_str!("../migrations/0002_boots.sql"),
     include_str!("../migrations/0003_entities.sql"),
@@ -68,6 +68,7 @@ const MIGRATIONS: [&str; 9] = [
     include_str!("../migrations/0007_audit_start.sql"),
     include_str!("../migrations/0008_usage_summary.sql"),
     include_str!("../migrations/0009_stored_object.sql"),
+    include_str!("../migrations/0010_usage_by_start.sql"),
 ];
 
 /// Longest wait for another process that has locked the file: a successor, a backup, a shell.
@@ -255,8 +256,7 @@ impl Store for SqliteStore {
     }
 
     fn summarise(&self, query: &SummaryQuery) -> Result<UsageSummary, StoreError> {
-        summary::read(&mut lock(&self.reader), query)
-            .map_err(|source| failed("add up usage", source))
+        summary::read(&self.reader, query).map_err(|source| failed("add up usage", source))
     }
 
     fn maintain_summary(&self) -> Result<bool, StoreError> {

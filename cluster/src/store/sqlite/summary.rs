@@ -1,14 +1,17 @@
-//! Reports from the sums that SQLite keeps of usage records.
+//! Reports from the usage records in SQLite and their sums.
+
+use std::sync::Mutex;
 
 use rusqlite::types::{ToSqlOutput, Value, ValueRef};
-use rusqlite::{Connection, ToSql, Transaction, params_from_iter};
+use rusqlite::{Connection, ToSql, params_from_iter};
 
 use super::fleet::now;
-use super::unsigned;
+use super::{lock, unsigned};
 use crate::store::summary::{
-    INTERVALS_KEPT_MS, SummaryColumns, SummaryStatement, SummaryValue, UsageTotals,
+    INTERVALS_KEPT_MS, SqlDialect, SummaryColumns, SummaryResolution, SummaryStatement,
+    SummaryValue, UsageTotals,
 };
-use crate::store::{SummaryQuery, SummaryResolution, UsageSummary};
+use crate::store::{SummaryQuery, UsageSummary};
 
 const EXPIRE: &str = concat!(
     "DELETE FROM usage_summary WHERE length_ms = ?1 AND began_ms < ",
@@ -16,27 +19,35 @@ const EXPIRE: &str = concat!(
     " - ?2"
 );
 
+const DIALECT: SqlDialect = SqlDialect {
+    json_cast: "",
+    least: "min",
+};
+
+/// Releases the connection after each period, because lookups of stored objects share it.
 pub(super) fn read(
-    reader: &mut Connection,
+    reader: &Mutex<Connection>,
     query: &SummaryQuery,
 ) -> rusqlite::Result<UsageSummary> {
-    // One moment for all statements.
-    let transaction = reader.transaction()?;
     let mut summary = UsageSummary::default();
     for period in &query.periods {
-        let found = rows(&transaction, &query.rows_of(period, &summary, ""))?;
+        let statement = query.rows_of(period, &summary, DIALECT);
+        let found = rows(&lock(reader), &statement)?;
         summary.add_rows(query, period, found);
+        if summary.has_more {
+            let total = rows(&lock(reader), &query.total(DIALECT))?;
+            summary.total = total.first().map(|(_, total)| *total).unwrap_or_default();
+            break;
+        }
     }
-    let total = rows(&transaction, &query.total(""))?;
-    summary.total = total.first().map(|(_, total)| *total).unwrap_or_default();
     Ok(summary)
 }
 
 fn rows(
-    transaction: &Transaction<'_>,
+    reader: &Connection,
     statement: &SummaryStatement,
 ) -> rusqlite::Result<Vec<SummaryColumns>> {
-    let mut select = transaction.prepare_cached(&statement.text)?;
+    let mut select = reader.prepare_cached(&statement.text)?;
     let groups = select.column_count() - UsageTotals::COLUMNS;
     let rows = select.query_map(params_from_iter(&statement.values), |row| {
         let group = (0..groups).map(|column| row.get(column));

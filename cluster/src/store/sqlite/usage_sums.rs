@@ -11,12 +11,7 @@ use rusqlite::{Transaction, params};
 
 use super::signed;
 use crate::record::{EndReason, UsageRecord};
-use crate::store::SummaryResolution;
-
-/// Larger amounts are cut, so that a sum always fits.
-const MOST: u64 = 1_000_000_000_000;
-/// The same for costs in nano-dollars.
-const MOST_COST: u64 = MOST * 1_000;
+use crate::store::summary::{MOST, MOST_COST, SummaryResolution};
 
 const ADD: &str = "
     INSERT INTO usage_summary VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)

@@ -1,5 +1,6 @@
 //! Reports, for any store.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use policy::{NanoUsd, Timestamp, Usage};
@@ -8,7 +9,7 @@ use proptest::test_runner::TestRunner;
 
 use super::Factory;
 use crate::record::{EndReason, UsageRecord};
-use crate::store::{MemoryStore, Store, SummaryQuery, SummaryResolution, UsageGroup};
+use crate::store::{MemoryStore, Store, SummaryQuery, UsageGroup};
 use crate::testing::{origin, record};
 
 const DAY: u64 = 24 * 3_600_000;
@@ -20,7 +21,7 @@ const TODAY: u64 = 1_764_000_000_000 / DAY * DAY;
 pub(crate) fn all(group_by: &[UsageGroup]) -> SummaryQuery {
     let day = |number: u64| Timestamp(TODAY + number * DAY);
     SummaryQuery {
-        resolution: SummaryResolution::Day,
+        now: day(3),
         periods: (0..3).map(|number| day(number)..day(number + 1)).collect(),
         group_by: group_by.to_vec(),
         only: Vec::new(),
@@ -75,6 +76,10 @@ pub(crate) fn reports_are_sums_of_records(stores: Factory<'_>) {
     let compared = runner.run(&(records, selected), |(records, group_by)| {
         let [store, _] = stores();
         let memory = MemoryStore::default();
+        // Periods begin at some records, and a millisecond after others.
+        let cuts = records.iter().step_by(4);
+        let cuts = cuts.map(|(number, _, later_ms)| TODAY + later_ms + number % 2);
+        let cuts = BTreeSet::from_iter(cuts.chain([TODAY - 1, TODAY + 3 * DAY + 1]).map(Timestamp));
         for (number, kind, later_ms) in records {
             let mut records = vec![varied(number, kind, later_ms)];
             if kind % 7 == 0 {
@@ -100,11 +105,17 @@ pub(crate) fn reports_are_sums_of_records(stores: Factory<'_>) {
         prop_assert_eq!(sorted(&*store, &query), sorted(&memory, &query));
         query.only = Vec::new();
         query.group_by = vec![UsageGroup::Provider, UsageGroup::Model];
-        query.resolution = SummaryResolution::FiveMinutes;
         query.periods = (0..30)
             .map(|hour| TODAY + hour * 3_600_000)
             .map(|begin| Timestamp(begin)..Timestamp(begin + 3_600_000))
             .collect();
+        prop_assert_eq!(sorted(&*store, &query), sorted(&memory, &query));
+        let ends = cuts.iter().skip(1);
+        query.periods = cuts.iter().zip(ends).map(|(from, to)| *from..*to).collect();
+        prop_assert_eq!(sorted(&*store, &query), sorted(&memory, &query));
+        query.group_by = group_by;
+        prop_assert_eq!(sorted(&*store, &query), sorted(&memory, &query));
+        query.only = vec![(tag(), "0 \"é\"".to_owned())];
         prop_assert_eq!(sorted(&*store, &query), sorted(&memory, &query));
         Ok(())
     });
