@@ -3,8 +3,10 @@
 //! The key's allow-list is checked first, then the routing rules. Then
 //! `policy::admit` reserves from all limits at once, or from none. If a strict
 //! limit is nearly used up, the tokens of the prompt are counted. If such a
-//! limit has `on_tight: clamp`, the response is limited to what is left.
+//! limit has `on_tight: clamp`, the response is limited to what is left. If a
+//! budget refuses the request, its free choices remain.
 
+use std::cell::LazyCell;
 use std::pin::pin;
 use std::sync::Arc;
 
@@ -13,7 +15,7 @@ use pingora_core::protocols::http::ServerSession;
 use policy::{AdmissionDecision, Admitted, Candidate, Choice, Dialect, Rejection, RouteDecision};
 
 use super::auth::{self, CallerIdentity};
-use super::clamp::Clamp;
+use super::clamp::{self, Clamp};
 use super::context::RequestContext;
 use super::demand::{self, RequestProfile};
 use super::error_reply::{ErrorReply, truncated_name};
@@ -38,8 +40,8 @@ pub(super) struct UpstreamPlan {
     /// Index of the first choice with room; the limits of those before it are
     /// used up.
     pub first: usize,
-    /// The output bound for each response, in tokens, if a limit set one.
-    pub clamp: Option<u64>,
+    /// The output bounds that limits have set.
+    pub clamp: Clamp,
 }
 
 /// A request before its admission.
@@ -97,7 +99,6 @@ struct AdmissionOutcome {
     admitted: Admitted,
     profile: RequestProfile,
     candidates: Vec<Candidate>,
-    clamp: Option<u64>,
 }
 
 /// Returns `None` if the configuration has changed or the key has expired during a wait.
@@ -116,19 +117,18 @@ async fn decide(
         ctx,
         live,
         caller,
-        choices: &routed.choices,
+        choices: &mut routed.choices,
         profile: RequestProfile::from_body(request.endpoint, facts),
         named: &facts.named_models,
         named_terms: &facts.named_terms,
         candidates: Vec::new(),
-        clamp: Clamp::default(),
     };
     if facts.stored.continues_thread {
         let now = ctx.services.clock.now();
         message_thread::check_room(
             &live.policy,
             caller,
-            &routed.choices,
+            admission.choices,
             &admission.profile,
             now,
         )?;
@@ -150,7 +150,6 @@ async fn decide(
     let Admission {
         profile,
         candidates,
-        clamp,
         ..
     } = admission;
     Ok(Some(AdmissionOutcome {
@@ -158,7 +157,6 @@ async fn decide(
         admitted,
         profile,
         candidates,
-        clamp: clamp.to,
     }))
 }
 
@@ -173,17 +171,18 @@ fn open_account(
         admitted,
         profile,
         candidates,
-        clamp,
     } = outcome;
     let rule = routed.decided_by().cloned();
-    record_admission(ctx, &admitted, clamp);
+    let clamp = profile.clamp;
+    let chosen = routed.choices.get(admitted.chosen);
+    let bound = chosen.and_then(|choice| clamp.of(ctx.live.policy.model(choice.model)));
+    record_admission(ctx, &admitted, bound);
     let call = AdmittedRequest {
         profile,
         model_requested: facts.model.clone().into_owned(),
         stream: facts.stream,
         caller,
         rule,
-        clamp,
         candidates,
         named_models: facts.named_models.clone(),
         named_terms: facts.named_terms.clone(),
@@ -244,13 +243,12 @@ struct Admission<'a> {
     ctx: &'a RequestContext,
     live: &'a LiveConfig,
     caller: &'a CallerIdentity,
-    choices: &'a [Choice],
+    choices: &'a mut Vec<Choice>,
     profile: RequestProfile,
     /// Additional models that the provider runs for the request.
     named: &'a [Box<str>],
     named_terms: &'a rewrite::NamedTerms,
     candidates: Vec<Candidate>,
-    clamp: Clamp,
 }
 
 impl Admission<'_> {
@@ -302,8 +300,13 @@ impl Admission<'_> {
     }
 
     /// Reserves what the request needs. Lowers its output bound for limits with
-    /// `on_tight: clamp`, but never below what the provider accepts.
+    /// `on_tight: clamp`, but never below what the provider accepts. If a budget
+    /// still refuses, only the free choices are kept.
     fn reserve(&mut self, request: &AdmissionRequest<'_>) -> Result<Admitted, Box<Rejection>> {
+        let least = LazyCell::new(|| {
+            let stated = request.facts.max_output_tokens;
+            rewrite::min_output_tokens(request.endpoint, request.body, stated)
+        });
         loop {
             let now = self.ctx.services.clock.now();
             let (key, user) = (&self.caller.key, self.caller.user_scope.as_ref());
@@ -312,11 +315,9 @@ impl Admission<'_> {
                 AdmissionDecision::Admit(admitted) => return Ok(admitted),
                 AdmissionDecision::Reject(rejection) => Box::new(rejection),
             };
-            let least = || {
-                let stated = request.facts.max_output_tokens;
-                rewrite::min_output_tokens(request.endpoint, request.body, stated)
-            };
-            if !self.clamp.lower(&mut self.profile, &rejection, least) {
+            if !self.profile.lower_bound(&rejection, || *least)
+                && clamp::remove_paid(self.choices, &self.candidates, &rejection).is_empty()
+            {
                 return Err(rejection);
             }
             self.candidates = self.estimate_demand();

@@ -100,7 +100,7 @@ fn account_headers(
     if let Some(ignored) = &account.ignored {
         head.insert("x-tyr-ignored", HeaderValue::from_str(ignored).ok()?);
     }
-    if let Some(clamp) = account.request.clamp {
+    if let Some(clamp) = account.clamp() {
         head.insert("x-tyr-clamped", clamp.into());
     }
     Some(())

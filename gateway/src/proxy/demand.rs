@@ -6,9 +6,10 @@
 
 use policy::{
     BillingUnit, Candidate, Demand, Dialect, Model, ModelId, NanoUsd, OutputLengthPredictor, Price,
-    Rates, Snapshot, Tokens, Usage,
+    Rates, Rejection, Snapshot, Tokens, Usage,
 };
 
+use super::clamp::Clamp;
 use super::rewrite::{OutputModality, RequestFacts};
 use super::tokenizer::PromptCount;
 use crate::protocol::Endpoint;
@@ -29,6 +30,8 @@ pub(crate) struct RequestProfile {
     pub prompt_bytes: u64,
     /// The output bound that the request states for each response, in tokens.
     pub max_output_tokens: Option<u64>,
+    /// What limits have left of that bound.
+    pub clamp: Clamp,
     /// Number of requested responses, at least 1.
     pub answers: u64,
     /// The tokens of the prompt in OpenAI's vocabulary, if they were counted.
@@ -50,6 +53,7 @@ impl RequestProfile {
             endpoint,
             prompt_bytes: facts.prompt_bytes,
             max_output_tokens: facts.max_output_tokens,
+            clamp: Clamp::default(),
             answers: facts.choices_n,
             counted: None,
             has_media: facts.has_media,
@@ -65,6 +69,7 @@ impl RequestProfile {
             endpoint,
             prompt_bytes,
             max_output_tokens: None,
+            clamp: Clamp::default(),
             answers: 1,
             counted: None,
             has_media: false,
@@ -80,8 +85,18 @@ impl RequestProfile {
             return 0;
         }
         let model_max = model.max_output_tokens.unwrap_or(DEFAULT_MAX_OUTPUT);
-        self.max_output_tokens
-            .map_or(model_max, |asked| asked.min(model_max))
+        let bound = self.clamp.of(model).or(self.max_output_tokens);
+        bound.map_or(model_max, |bound| bound.min(model_max))
+    }
+
+    /// Calls [`Clamp::lower`] with the bound of this request.
+    pub(super) fn lower_bound(
+        &mut self,
+        rejection: &Rejection,
+        least: impl FnOnce() -> u64,
+    ) -> bool {
+        let requested = self.max_output_tokens.unwrap_or(DEFAULT_MAX_OUTPUT);
+        self.clamp.lower(rejection, requested, least)
     }
 
     /// The tokens that one response is likely to have. `predicted` comes from

@@ -15,7 +15,7 @@ use policy::{
 use rand::RngExt;
 
 use super::auth::{is_key_header, key_error_reply};
-use super::clamp::Clamp;
+use super::clamp;
 use super::demand::{self, RequestProfile};
 use super::error_reply::ErrorReply;
 use super::named_models;
@@ -93,7 +93,7 @@ fn decide(
         .map(|step| step.rule.as_ref().to_owned());
     explanation.region = region(policy);
     explanation.skipped = routed.skipped.iter().map(of_skipped).collect();
-    let choices = routed
+    let mut choices = routed
         .outcome
         .map_err(|refusal| route_error_reply(refusal, &question.model))?;
     let profile = RequestProfile {
@@ -109,7 +109,7 @@ fn decide(
         user: user_scope.as_ref(),
         now,
     }
-    .evaluate(profile, &choices);
+    .evaluate(profile, &mut choices, &mut explanation.skipped);
     explanation.clamped_to = judged.clamp;
     explanation.limits = judged.foreseen.common.iter().map(of_limit).collect();
     explanation.choices = shown_choices(live, &choices, &judged);
@@ -201,11 +201,15 @@ struct DryRunResult {
 }
 
 impl AdmissionDryRun<'_> {
-    /// Checks the request against its limits, and lowers its output bound for
-    /// limits with `on_tight: clamp`.
-    fn evaluate(&self, mut profile: RequestProfile, choices: &[Choice]) -> DryRunResult {
+    /// Checks the request against its limits, and narrows it as admission does. Choices that a
+    /// budget removes move to `skipped`.
+    fn evaluate(
+        &self,
+        mut profile: RequestProfile,
+        choices: &mut Vec<Choice>,
+        skipped: &mut Vec<ExplainedSkip>,
+    ) -> DryRunResult {
         let policy = &self.live.policy;
-        let mut clamp = Clamp::default();
         loop {
             let models = choices.iter().map(|choice| choice.model);
             let mut candidates =
@@ -214,17 +218,25 @@ impl AdmissionDryRun<'_> {
             named_models::add_to_candidates(self.live, named, &profile, &mut candidates);
             let foreseen = policy::preview(policy, self.key, self.user, &candidates, self.now);
             let least = min_output_tokens(profile.endpoint, b"", None);
-            let is_lower = match &foreseen.outcome {
-                Err(rejection) => clamp.lower(&mut profile, rejection, || least),
-                Ok(_) => false,
-            };
-            if !is_lower {
-                return DryRunResult {
-                    candidates,
-                    foreseen,
-                    clamp: clamp.to,
-                };
+            if let Err(rejection) = &foreseen.outcome {
+                if profile.lower_bound(rejection, || least) {
+                    continue;
+                }
+                let paid = clamp::remove_paid(choices, &candidates, rejection);
+                skipped.extend(paid.iter().map(|choice| ExplainedSkip {
+                    model: full_name(self.live, choice.model),
+                    why: rejection.to_string(),
+                }));
+                if !paid.is_empty() {
+                    continue;
+                }
             }
+            let chosen = choices.get(*foreseen.outcome.as_ref().unwrap_or(&0));
+            return DryRunResult {
+                clamp: chosen.and_then(|choice| profile.clamp.of(policy.model(choice.model))),
+                candidates,
+                foreseen,
+            };
         }
     }
 }

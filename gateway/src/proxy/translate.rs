@@ -222,7 +222,7 @@ impl OutgoingRequest<'_> {
             base_model: model.base_model.to_string(),
             max_output_tokens: model.max_output_tokens,
             provider: rules_name(upstream, &model.base_model).to_owned(),
-            clamp: self.plan.clamp,
+            clamp: self.plan.clamp.of(model),
             omitted,
             caller: self.caller(ctx, request),
         };
@@ -280,7 +280,7 @@ impl OutgoingRequest<'_> {
             return Ok(renamed.map_or_else(|| self.body.clone(), Bytes::from));
         }
         let ask_usage = upstream.config.usage_in_stream;
-        let clamp = self.plan.clamp;
+        let clamp = self.plan.clamp.of(model);
         if let (Endpoint::GenerateContent, Some(most)) = (self.endpoint, clamp) {
             return Ok(gemini::with_output_bound(self.body, most)?.into());
         }

@@ -48,6 +48,7 @@ mod fault_matrix;
 mod first_start;
 mod fleet;
 mod framing;
+mod free_choices;
 mod gemini;
 mod handover;
 mod image_tool;

@@ -50,8 +50,6 @@ pub(super) struct AdmittedRequest {
     pub stream: bool,
     /// The routing rule that decided.
     pub rule: Option<Arc<str>>,
-    /// The output bound for each response, in tokens, if a limit set one.
-    pub clamp: Option<u64>,
     /// What the request needs of each upstream choice.
     pub candidates: Vec<Candidate>,
     /// Additional models that the request names.
@@ -253,6 +251,11 @@ impl RequestAccount {
         abandoned.any(|attempt| attempt.end == EndReason::Timeout)
     }
 
+    /// The output bound that a limit has set for the current attempt, in tokens.
+    pub(super) fn clamp(&self) -> Option<u64> {
+        self.request.profile.clamp.of(self.served.as_ref()?.model())
+    }
+
     /// The open reservation, for the rate limit headers.
     pub(super) fn reservation(&self) -> Option<&Reservation> {
         self.reservation.as_ref()
@@ -405,7 +408,7 @@ impl RequestAccount {
             .learn(self.request.profile.prompt_bytes, usage.prompt());
         // A response that a limit shortened does not predict the next one.
         let answers = self.request.profile.answers.max(1);
-        if self.request.profile.most_output(model) > 0 && self.request.clamp.is_none() {
+        if self.request.profile.most_output(model) > 0 && self.clamp().is_none() {
             let output = usage.answer().div_ceil(answers);
             let key = &self.request.caller.key.name;
             self.services.predictor.learn(key, &model.name, output);

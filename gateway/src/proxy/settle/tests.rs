@@ -138,7 +138,6 @@ impl World {
             model_requested: "m".to_owned(),
             stream: false,
             rule: Some("r".into()),
-            clamp: None,
             candidates,
             named_models: Vec::new(),
             named_terms: NamedTerms::default(),

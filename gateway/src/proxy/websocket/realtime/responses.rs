@@ -251,7 +251,6 @@ impl Responses {
             model_requested: self.model_requested.clone(),
             stream: true,
             rule: self.rule.clone(),
-            clamp: None,
             candidates,
             named_models: Vec::new(),
             named_terms: NamedTerms::default(),
