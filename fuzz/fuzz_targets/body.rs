@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use gateway::protocol::Endpoint;
+use gateway::protocol::{Endpoint, OutputBound};
 use gateway::proxy::rewrite::{RequestBodyError, RequestFacts, read_facts, upstream_body};
 use libfuzzer_sys::fuzz_target;
 use serde_json::value::RawValue;
@@ -29,22 +29,23 @@ fuzz_target!(|bytes: &[u8]| {
 });
 
 fn check_copy(body: &Bytes, endpoint: Endpoint, facts: &RequestFacts<'_>) {
-    let same = upstream_body(body, facts, &facts.model, false, None);
+    let same = upstream_body(body, facts, &facts.model, false);
     assert_eq!(same.as_ptr(), body.as_ptr(), "copied without an edit");
 
-    let copy = upstream_body(body, facts, MODEL, true, Some(MAX_OUTPUT));
+    let copy = upstream_body(body, facts, MODEL, true);
+    let bound = OutputBound {
+        tokens: MAX_OUTPUT,
+        needs_max_tokens: true,
+    };
+    if let Ok(written) = bound.write(endpoint, &copy) {
+        check_bound(
+            written.as_ref().map_or(&copy[..], String::as_bytes),
+            endpoint,
+        );
+    }
     let read = read_facts(&copy, endpoint, MAX_DEPTH).expect("the copy is valid, too");
-    let has_bound = matches!(
-        endpoint,
-        Endpoint::ChatCompletions
-            | Endpoint::Completions
-            | Endpoint::Messages
-            | Endpoint::Responses
-    );
-    let stated = facts.max_output_tokens.unwrap_or(MAX_OUTPUT);
-    let bound = has_bound.then_some(stated.min(MAX_OUTPUT));
     assert_eq!(read.model, MODEL);
-    assert_eq!(read.max_output_tokens, bound);
+    assert_eq!(read.max_output_tokens, facts.max_output_tokens);
     assert_eq!(
         read.include_usage,
         facts.include_usage || facts.hides_usage(true)
@@ -55,7 +56,7 @@ fn check_copy(body: &Bytes, endpoint: Endpoint, facts: &RequestFacts<'_>) {
     assert_eq!(read.terms, facts.terms);
     assert_eq!(read.named_models, facts.named_models);
     assert_eq!(
-        upstream_body(&copy, &read, MODEL, true, Some(MAX_OUTPUT)),
+        upstream_body(&copy, &read, MODEL, true),
         copy,
         "edited twice"
     );
@@ -64,14 +65,24 @@ fn check_copy(body: &Bytes, endpoint: Endpoint, facts: &RequestFacts<'_>) {
     }
 }
 
+fn check_bound(body: &[u8], endpoint: Endpoint) {
+    let read = read_facts(body, endpoint, MAX_DEPTH).expect("a bound keeps the body valid");
+    let has_bound = matches!(
+        endpoint,
+        Endpoint::ChatCompletions
+            | Endpoint::Completions
+            | Endpoint::Messages
+            | Endpoint::Responses
+    );
+    let is_bounded = matches!(read.max_output_tokens, Some(1..=MAX_OUTPUT));
+    assert_eq!(is_bounded, has_bound);
+}
+
 /// The body without what may be edited, and the same of its `stream_options`. `None` if `Value`
 /// cannot represent the body, because of a number such as `1e999` for example.
 fn unedited(body: &[u8]) -> Option<(Value, Map<String, Value>)> {
     let mut body: Value = serde_json::from_slice(body).ok()?;
     let fields = body.as_object_mut()?;
-    for bound in ["max_tokens", "max_completion_tokens", "max_output_tokens"] {
-        fields.remove(bound);
-    }
     fields.remove("model");
     let mut options = match fields.remove("stream_options") {
         Some(Value::Object(options)) => options,

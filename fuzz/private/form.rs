@@ -30,13 +30,13 @@ fn check(body: Bytes) {
         let Ok(facts) = reader.facts(&body) else {
             continue;
         };
-        let copy = upstream_body(&body, &facts, "another", false, None);
+        let copy = upstream_body(&body, &facts, "another", false);
         let read = reader.facts(&copy).expect("the copy is valid, too");
         assert_eq!(read.model, "another");
         assert_eq!(
             (read.stream, read.prompt_bytes, read.units, &read.terms),
             (facts.stream, facts.prompt_bytes, facts.units, &facts.terms)
         );
-        assert_eq!(upstream_body(&copy, &read, &facts.model, false, None), body);
+        assert_eq!(upstream_body(&copy, &read, &facts.model, false), body);
     }
 }

@@ -75,6 +75,8 @@ pub struct Model {
     pub max_input_tokens: Option<u64>,
     /// The longest answer, in tokens.
     pub max_output_tokens: Option<u64>,
+    /// True if that is the vendor's own maximum, from the price list.
+    pub is_max_output_listed: bool,
     /// What it can do.
     pub capabilities: Capabilities,
     /// True if its provider serves it by the Responses API, and not by chat completions.
@@ -105,6 +107,7 @@ impl Model {
             price,
             max_input_tokens: None,
             max_output_tokens: None,
+            is_max_output_listed: false,
             capabilities: Capabilities::default(),
             retires: None,
             estimate: Arc::new(TokenRatio::new()),

@@ -201,6 +201,35 @@ impl ProviderErrorBody {
         ])
     }
 
+    /// Returns true if the output bound is more than the model can generate after this prompt.
+    pub(crate) fn is_about_large_bound(&self) -> bool {
+        let excess = [
+            "too large",
+            "exceed",
+            "cannot be greater",
+            "less than or equal",
+            "<=",
+            "at most",
+            "[1, ",
+        ];
+        let is_excess = self.mentions(&["tokens"]) && self.mentions(&excess);
+        // If such a field exceeds the bound, the bound is too small.
+        let is_about_minimum = self.mentions(&["min_", "budget", "thinking", "reasoning"]);
+        (is_excess || self.is_about_context()) && !is_about_minimum
+    }
+
+    /// Returns true if the provider does not know this parameter, whatever its value.
+    pub(crate) fn is_about_unknown_parameter(&self, name: &str) -> bool {
+        let unknown = [
+            "unsupported",
+            "not supported",
+            "unknown",
+            "unrecognized",
+            "instead",
+        ];
+        self.is_about_parameter(&[name]) && self.mentions(&unknown)
+    }
+
     /// Returns true if earlier reasoning is not valid here: its signature, its encrypted content, or
     /// the ids of the items that go with it.
     pub(crate) fn is_about_reasoning(&self) -> bool {

@@ -12,7 +12,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use pingora_core::protocols::http::ServerSession;
-use policy::{AdmissionDecision, Admitted, Candidate, Choice, Dialect, Rejection, RouteDecision};
+use policy::{
+    AdmissionDecision, Admitted, Candidate, Choice, Dialect, OnTight, Rejection, RouteDecision,
+};
 
 use super::auth::{self, CallerIdentity};
 use super::clamp::{self, Clamp};
@@ -24,10 +26,11 @@ use super::message_thread;
 use super::named_models;
 use super::objects::ObjectHolder;
 use super::request_error::{RequestError, until_disconnect};
-use super::rewrite::{self, RequestFacts};
+use super::rewrite::{self, RESPONSES_LEAST, RequestFacts};
 use super::route_lookup::RouteLookup;
 use super::rule_input::RuleInput;
 use super::settle::{AdmittedRequest, RequestAccount};
+use super::translate::provider_endpoint;
 use super::wait_queue::Waiter;
 use crate::config::live::LiveConfig;
 use crate::protocol::Endpoint;
@@ -133,6 +136,7 @@ async fn decide(
             now,
         )?;
     }
+    admission.raise_tiny_bound(request);
     admission.candidates = admission.estimate_demand();
     admission.count_if_tight(request).await;
     let admitted = loop {
@@ -265,6 +269,26 @@ impl Admission<'_> {
         candidates
     }
 
+    /// The smallest output bound that every choice accepts. A translation raises a smaller one.
+    fn least_of_choices(&self, request: &AdmissionRequest<'_>) -> u64 {
+        let uses_responses = self.choices.iter().any(|choice| {
+            let model = self.live.policy.model(choice.model);
+            let upstream = &self.live.upstreams[usize::from(model.provider.0)];
+            provider_endpoint(request.endpoint, request.body, model, upstream)
+                == Endpoint::Responses
+        });
+        if uses_responses { RESPONSES_LEAST } else { 1 }
+    }
+
+    /// Makes the reservation cover the bound that providers will get.
+    fn raise_tiny_bound(&mut self, request: &AdmissionRequest<'_>) {
+        if let Some(stated @ ..RESPONSES_LEAST) = self.profile.max_output_tokens
+            && request.endpoint != Endpoint::Responses
+        {
+            self.profile.max_output_tokens = Some(stated.max(self.least_of_choices(request)));
+        }
+    }
+
     /// Counts the tokens of the prompt if a strict limit is so close that the
     /// estimate by bytes could decide wrongly.
     async fn count_if_tight(&mut self, request: &AdmissionRequest<'_>) {
@@ -303,7 +327,7 @@ impl Admission<'_> {
     /// `on_tight: clamp`, but never below what the provider accepts. If a budget
     /// still refuses, only the free choices are kept.
     fn reserve(&mut self, request: &AdmissionRequest<'_>) -> Result<Admitted, Box<Rejection>> {
-        let least = LazyCell::new(|| {
+        let least_of_body = LazyCell::new(|| {
             let stated = request.facts.max_output_tokens;
             rewrite::min_output_tokens(request.endpoint, request.body, stated)
         });
@@ -315,7 +339,9 @@ impl Admission<'_> {
                 AdmissionDecision::Admit(admitted) => return Ok(admitted),
                 AdmissionDecision::Reject(rejection) => Box::new(rejection),
             };
-            if !self.profile.lower_bound(&rejection, || *least)
+            let clamps = rejection.on_tight == OnTight::Clamp;
+            let least = clamps.then(|| self.least_of_choices(request).max(*least_of_body));
+            if !least.is_some_and(|least| self.profile.lower_bound(&rejection, least))
                 && clamp::remove_paid(self.choices, &self.candidates, &rejection).is_empty()
             {
                 return Err(rejection);

@@ -25,6 +25,9 @@ impl OutgoingRequest<'_> {
         if error.is_about_reasoning() {
             return remove_signed_reasoning(ctx, written);
         }
+        if written.amend_bound(error) {
+            return true;
+        }
         // A client with the provider's protocol has chosen these parameters for this model.
         if written.endpoint == self.endpoint {
             return false;

@@ -1,7 +1,7 @@
 //! Narrows a request that a limit has refused: lowers its output bound for limits with
 //! `on_tight: clamp`, and removes the choices that a spent budget cannot pay for.
 
-use policy::{Candidate, Choice, Model, NanoUsd, OnTight, Rejection, Unit};
+use policy::{Candidate, Choice, Model, OnTight, Rejection, Unit};
 
 /// Most times that the output bound of one request is lowered. Another round is
 /// needed when a further limit has less room.
@@ -25,12 +25,7 @@ impl Clamp {
 
     /// Lowers the bound to what the limit that refused has left. Returns false if the refusal
     /// stands. `requested` is the request's own bound, `least` the lowest that providers accept.
-    pub(super) fn lower(
-        &mut self,
-        rejection: &Rejection,
-        requested: u64,
-        least: impl FnOnce() -> u64,
-    ) -> bool {
+    pub(super) fn lower(&mut self, rejection: &Rejection, requested: u64, least: u64) -> bool {
         let (OnTight::Clamp, Some(left)) = (rejection.on_tight, rejection.max_tokens_left) else {
             return false;
         };
@@ -38,7 +33,7 @@ impl Clamp {
             Unit::Usd => &mut self.by_budget,
             _ => &mut self.by_token_limit,
         };
-        let lower = left.max(least());
+        let lower = left.max(least);
         if lower >= bound.unwrap_or(requested) || self.rounds == CLAMPS_MAX {
             return false;
         }
@@ -55,11 +50,10 @@ pub(super) fn remove_paid(
     candidates: &[Candidate],
     rejection: &Rejection,
 ) -> Vec<Choice> {
-    let is_paid = |candidate: &Candidate| candidate.demand.strict_cost > NanoUsd::ZERO;
-    if rejection.unit != Unit::Usd || candidates.iter().all(is_paid) {
+    if rejection.unit != Unit::Usd || candidates.iter().all(Candidate::is_paid) {
         return Vec::new();
     }
     let mut candidates = candidates.iter();
-    let paid = choices.extract_if(.., |_| candidates.next().is_some_and(is_paid));
+    let paid = choices.extract_if(.., |_| candidates.next().is_some_and(Candidate::is_paid));
     paid.collect()
 }

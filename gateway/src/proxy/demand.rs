@@ -52,7 +52,7 @@ impl RequestProfile {
         Self {
             endpoint,
             prompt_bytes: facts.prompt_bytes,
-            max_output_tokens: facts.max_output_tokens,
+            max_output_tokens: facts.reserved_bound(),
             clamp: Clamp::default(),
             answers: facts.choices_n,
             counted: None,
@@ -90,11 +90,7 @@ impl RequestProfile {
     }
 
     /// Calls [`Clamp::lower`] with the bound of this request.
-    pub(super) fn lower_bound(
-        &mut self,
-        rejection: &Rejection,
-        least: impl FnOnce() -> u64,
-    ) -> bool {
+    pub(super) fn lower_bound(&mut self, rejection: &Rejection, least: u64) -> bool {
         let requested = self.max_output_tokens.unwrap_or(DEFAULT_MAX_OUTPUT);
         self.clamp.lower(rejection, requested, least)
     }

@@ -219,7 +219,7 @@ impl AdmissionDryRun<'_> {
             let foreseen = policy::preview(policy, self.key, self.user, &candidates, self.now);
             let least = min_output_tokens(profile.endpoint, b"", None);
             if let Err(rejection) = &foreseen.outcome {
-                if profile.lower_bound(rejection, || least) {
+                if profile.lower_bound(rejection, least) {
                     continue;
                 }
                 let paid = clamp::remove_paid(choices, &candidates, rejection);

@@ -47,6 +47,7 @@ mod objects;
 mod offload;
 mod opening;
 mod origin;
+mod output_bound;
 mod overload;
 mod pipeline;
 mod prompt;

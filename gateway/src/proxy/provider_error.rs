@@ -124,12 +124,26 @@ impl ProviderError {
 
     /// Returns true if the provider refuses this parameter, or its value.
     pub(super) fn refuses(&self, parameter: Parameter) -> bool {
-        self.category == ErrorCategory::Request
-            && matches!(self.status.as_u16(), 400 | 422)
+        self.is_invalid_request()
             && self.said.is_about_parameter(parameter.spellings())
             && !(self.said.is_about_context()
                 || self.said.names_caller()
                 || self.needs_other_account())
+    }
+
+    /// Returns true if the model cannot generate as much as the output bound allows.
+    pub(super) fn refuses_large_bound(&self) -> bool {
+        self.is_invalid_request() && self.said.is_about_large_bound()
+    }
+
+    /// Returns true if the provider refuses the field `max_tokens` and not its value, as OpenAI's
+    /// reasoning models do.
+    pub(super) fn refuses_max_tokens(&self) -> bool {
+        self.is_invalid_request() && self.said.is_about_unknown_parameter("max_tokens")
+    }
+
+    fn is_invalid_request(&self) -> bool {
+        self.category == ErrorCategory::Request && matches!(self.status.as_u16(), 400 | 422)
     }
 
     /// Returns true if another account may accept the request: it has the model or the objects, it

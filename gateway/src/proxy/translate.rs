@@ -13,6 +13,7 @@ use policy::{Capability, Dialect, Model};
 use super::attempt::OutgoingRequest;
 use super::context::RequestContext;
 use super::offload::Offload;
+use super::output_bound::UnboundedBody;
 use super::rewrite;
 use crate::config::live::RequestBounds;
 use crate::protocol::conversation::limits::{self, BodyLimits};
@@ -44,6 +45,8 @@ pub(super) struct ProviderRequest {
     /// The service tier, if it goes into Vertex AI's header.
     pub(super) vertex_tier: Option<&'static str>,
     pub(super) body: Bytes,
+    /// Set if a strict limit has changed the output bound in `body`.
+    pub(super) unbounded: Option<Box<UnboundedBody>>,
     /// The parameters that the provider has refused.
     pub(super) omitted: Vec<Parameter>,
     /// The provider sends a usage chunk that the client did not ask for.
@@ -111,6 +114,7 @@ impl ProviderRequest {
             query: None,
             vertex_tier: None,
             body,
+            unbounded: None,
             omitted: Vec::new(),
             hides_usage: false,
             translation: None,
@@ -140,28 +144,35 @@ impl ProviderRequest {
     }
 }
 
+/// The endpoint at which a provider serves a request that was sent to `caller`.
+pub(super) fn provider_endpoint(
+    caller: Endpoint,
+    body: &[u8],
+    model: &Model,
+    upstream: &Upstream,
+) -> Endpoint {
+    let base = &*model.base_model;
+    if !caller.is_translated() {
+        return caller;
+    }
+    let can_stay_chat = || caller == Endpoint::ChatCompletions && !needs_responses_api(base, body);
+    match upstream.config.dialect {
+        Dialect::Anthropic => Endpoint::Messages,
+        Dialect::Gemini => Endpoint::GenerateContent,
+        Dialect::Bedrock => Endpoint::Converse,
+        Dialect::OpenAi => match upstream.responses_api_of(base) {
+            ResponsesApi::Missing => Endpoint::ChatCompletions,
+            _ if caller == Endpoint::Responses || model.is_responses_only => Endpoint::Responses,
+            ResponsesApi::Preferred if !can_stay_chat() => Endpoint::Responses,
+            _ => Endpoint::ChatCompletions,
+        },
+    }
+}
+
 impl OutgoingRequest<'_> {
     /// The endpoint at which a provider serves this request.
     pub(super) fn provider_endpoint(&self, model: &Model, upstream: &Upstream) -> Endpoint {
-        let (caller, base) = (self.endpoint, &*model.base_model);
-        if !caller.is_translated() {
-            return caller;
-        }
-        let can_stay_chat =
-            || caller == Endpoint::ChatCompletions && !needs_responses_api(base, self.body);
-        match upstream.config.dialect {
-            Dialect::Anthropic => Endpoint::Messages,
-            Dialect::Gemini => Endpoint::GenerateContent,
-            Dialect::Bedrock => Endpoint::Converse,
-            Dialect::OpenAi => match upstream.responses_api_of(base) {
-                ResponsesApi::Missing => Endpoint::ChatCompletions,
-                _ if caller == Endpoint::Responses || model.is_responses_only => {
-                    Endpoint::Responses
-                }
-                ResponsesApi::Preferred if !can_stay_chat() => Endpoint::Responses,
-                _ => Endpoint::ChatCompletions,
-            },
-        }
+        provider_endpoint(self.endpoint, self.body, model, upstream)
     }
 
     /// Writes the request for a provider that has the model. A translation leaves out `omitted`.
@@ -194,6 +205,9 @@ impl OutgoingRequest<'_> {
         request.prefix = upstream.prefix_of(&model.base_model);
         if endpoint == Endpoint::GenerateContent {
             request.adapt_to_google(upstream, self.facts.stream);
+        }
+        if let Some(account) = &ctx.account {
+            request.bound_output(account, model, upstream)?;
         }
         Ok(request)
     }
@@ -280,11 +294,7 @@ impl OutgoingRequest<'_> {
             return Ok(renamed.map_or_else(|| self.body.clone(), Bytes::from));
         }
         let ask_usage = upstream.config.usage_in_stream;
-        let clamp = self.plan.clamp.of(model);
-        if let (Endpoint::GenerateContent, Some(most)) = (self.endpoint, clamp) {
-            return Ok(gemini::with_output_bound(self.body, most)?.into());
-        }
-        let body = rewrite::upstream_body(self.body, self.facts, name, ask_usage, clamp);
+        let body = rewrite::upstream_body(self.body, self.facts, name, ask_usage);
         let body =
             translation::without_foreign_reasoning(self.endpoint, &body).map_or(body, Bytes::from);
         if self.endpoint != Endpoint::ChatCompletions {
@@ -293,8 +303,8 @@ impl OutgoingRequest<'_> {
         let provider = rules_name(upstream, base);
         let adapted = chat::with_accepted_history(provider, base, &body, self.parsed.limits.values);
         let body = adapted.map_or(body, Bytes::from);
-        // A prompt or a limit adds a bound before the provider is known.
-        let renames = ctx.prompt.is_some() || needs_max_tokens(provider, base, clamp.is_some());
+        // A prompt adds a bound before the provider is known.
+        let renames = ctx.prompt.is_some() || needs_max_tokens(provider, base, false);
         Ok(match renames {
             true => with_known_bound(provider, body)?,
             false => body,

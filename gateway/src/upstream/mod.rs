@@ -82,6 +82,8 @@ pub struct UpstreamConfig {
     pub auth: Option<CloudAuth>,
     /// Its vendor's name in price lists, if its address or its name shows it.
     pub vendor: Option<&'static str>,
+    /// True if it is known to be a vendor's service, and not a server of the operator.
+    pub is_hosted: bool,
     /// Timeouts of an attempt.
     pub timeouts: Timeouts,
     /// Further attempts after a failure.

@@ -202,6 +202,7 @@ impl ClientPool {
             usage_in_stream: false,
             complete_on_disconnect: None,
             vendor: None,
+            is_hosted: false,
             pass_client_credential: false,
             forward_identity_headers: false,
             ca_pem,

@@ -177,3 +177,24 @@ fn shadow_limits_and_rules_report_a_batch() {
     assert_eq!(node.metric("tyr_shadow_refusals_total", ""), 1.0);
     assert_eq!(node.metric("tyr_rule_matches_total", ""), 1.0);
 }
+
+#[test]
+fn a_strict_budget_bounds_each_request_of_a_batch() {
+    let path = "/v1/chat/completions";
+    let upstream = provider(path, Some(chat_completion("pong", 1, 1)));
+    let budget = "budgets: [{limit_usd: 1, every: 1Y, enforcement: strict}]";
+    let mut conf = Conf::for_upstream(upstream.address).limited(budget);
+    conf.models = "  - {name: short, upstream_name: gpt-5, provider: openai, \
+        price: {input: 1, output: 1}, max_output_tokens: 50}\n"
+        .into();
+    run_batch(
+        &Node::start(&conf),
+        path,
+        &line(path, &json!({"model": "short"})),
+    );
+    let file = String::from_utf8(upstream.seen().remove(0).body).unwrap();
+    assert!(
+        file.contains(r#"{"model":"gpt-5","max_completion_tokens":50}"#),
+        "{file}"
+    );
+}

@@ -72,6 +72,7 @@ mod objects;
 mod opening;
 mod otlp;
 mod outage;
+mod output_bound;
 mod own_usage;
 mod parsed_size;
 mod passthrough;

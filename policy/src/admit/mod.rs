@@ -33,6 +33,14 @@ pub struct Candidate {
     pub demand: Demand,
 }
 
+impl Candidate {
+    /// Returns true if the request may cost money there.
+    #[must_use]
+    pub fn is_paid(&self) -> bool {
+        self.demand.strict_cost.0 > 0
+    }
+}
+
 /// One limit that applies to a request, before the request runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LimitCheck {

@@ -18,7 +18,7 @@ use crate::applicable_scopes;
 use crate::counter::Charge;
 use crate::decision::Rejection;
 use crate::demand::{ActualUsage, Demand};
-use crate::limit::Limit;
+use crate::limit::{Enforcement, Limit};
 use crate::money::{NanoUsd, Tokens};
 use crate::scope::Unit;
 use crate::snapshot::Snapshot;
@@ -317,6 +317,14 @@ impl Reservation {
     #[must_use]
     pub fn all_standings(&self, now: Timestamp) -> Vec<Standing> {
         self.limits().map(|limit| limit.standing(now)).collect()
+    }
+
+    /// Returns true if a strict limit of this unit applies and is no shadow limit.
+    #[must_use]
+    pub fn has_strict_limit(&self, unit: Unit) -> bool {
+        self.limits().any(|limit| {
+            limit.enforcement == Enforcement::Strict && limit.id.unit == unit && !limit.shadow
+        })
     }
 
     fn limits(&self) -> impl Iterator<Item = &Limit> {

@@ -157,6 +157,7 @@ pub(super) fn from_list(
             None => price.clone(),
         };
         model.max_output_tokens = model.max_output_tokens.or(listed.max_output_tokens);
+        model.is_max_output_listed = model.max_output_tokens == listed.max_output_tokens;
     }
     model.max_input_tokens = listed.facts.max_input_tokens;
     model.capabilities = listed.facts.capabilities;

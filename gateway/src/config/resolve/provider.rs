@@ -104,6 +104,17 @@ impl Vendor {
         }
     }
 
+    /// Returns true if the address, the protocol or the name is that of a vendor's service.
+    fn is_hosted(&self, dialect: Dialect) -> bool {
+        // In a name, `openai` may stand for the protocol.
+        let name = self.name.filter(|name| !name.contains("openai"));
+        let known = name.and_then(known_providers::find);
+        self.is_direct
+            || self.is_mantle
+            || matches!(dialect, Dialect::Gemini | Dialect::Bedrock)
+            || known.is_some_and(|known| known.key_variable.is_some())
+    }
+
     /// A lookup of one of its models in a price list.
     pub(super) fn query<'a>(
         &self,
@@ -208,6 +219,7 @@ fn plan(
         let host = endpoint.base_url.host();
         host.is_some_and(chat::refuses_stream_options)
     });
+    let vendor = Vendor::of(checks, provider);
     let upstream = UpstreamConfig {
         name: Arc::clone(&name),
         dialect,
@@ -217,7 +229,8 @@ fn plan(
         egress: node.private.egress_rule(provider.allow_private_addresses),
         credentials: secrets,
         auth,
-        vendor: Vendor::of(checks, provider).name,
+        vendor: vendor.name,
+        is_hosted: vendor.is_hosted(dialect),
         timeouts: timeouts(checks, &at.key("timeouts"), &provider.timeouts),
         retries,
         responses_api: responses_api(checks, provider),

@@ -68,26 +68,6 @@ pub(crate) fn with_model(body: &[u8], model: &str) -> Result<Option<String>, Tra
     Ok(renamer.has_changed.then(|| object.to_string()))
 }
 
-/// Returns the body of `generateContent` with an output bound of at most `most` tokens.
-pub(crate) fn with_output_bound(body: &[u8], most: u64) -> Result<String, TranslationError> {
-    let invalid = |error: serde_json::Error| TranslationError::invalid("body", error.to_string());
-    let text = String::from_utf8_lossy(body);
-    let mut object = JsonObject::parse(&text).map_err(invalid)?;
-    let config = object.take("generationConfig");
-    let config = config.or(object.take("generation_config"));
-    let config = config.filter(|config| config != "null");
-    let mut config = JsonObject::parse(config.as_deref().unwrap_or("{}")).map_err(invalid)?;
-    let stated = config.take("maxOutputTokens");
-    let stated = stated.or(config.take("max_output_tokens"));
-    let stated = stated.and_then(|bound| bound.parse().ok());
-    config.set(
-        "maxOutputTokens",
-        most.min(stated.unwrap_or(most)).to_string(),
-    );
-    object.set("generationConfig", config.to_string());
-    Ok(object.to_string())
-}
-
 /// Replaces the field `model` of objects.
 struct ModelRenamer {
     /// The new value, as JSON.

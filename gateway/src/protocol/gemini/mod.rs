@@ -36,7 +36,7 @@ pub(crate) use adapt::{
     placeholder_signature, sign_foreign_calls,
 };
 pub(crate) use binary::is_marked;
-pub(crate) use method::{endpoint_of_method, path, with_model, with_output_bound};
+pub(crate) use method::{endpoint_of_method, path, with_model};
 pub(crate) use read_request::read_request;
 pub(crate) use read_response::{Reader, read_response};
 pub(crate) use searches::{SearchCounter, has_billed_results};

@@ -5,18 +5,21 @@ use std::sync::Arc;
 use bytes::Bytes;
 use http::HeaderMap;
 use pingora_core::protocols::http::ServerSession;
-use policy::{Choice, Demand, ModelId, NanoUsd, ProviderId};
+use policy::{Candidate, Choice, Demand, Enforcement, ModelId, NanoUsd, ProviderId, Unit};
 use rand::RngExt;
 use serde::{Deserialize, Serialize};
 
 use crate::config::live::LiveConfig;
 use crate::proxy::auth::CallerIdentity;
 use crate::proxy::context::{RequestContext, Services};
+use crate::proxy::demand::RequestProfile;
 use crate::proxy::error_reply::{ErrorReason, ErrorReply};
 use crate::proxy::named_models;
 use crate::proxy::objects::{ObjectAccount, ObjectHolder};
 use crate::proxy::offload::Offload;
 use crate::proxy::origin::Origin;
+use crate::proxy::output_bound;
+use crate::proxy::pipeline::invalid_body;
 use crate::proxy::rewrite::batch::{BatchGroup, BatchRequests};
 use crate::proxy::route_lookup::RouteLookup;
 use crate::proxy::rule_input::RuleInput;
@@ -122,11 +125,29 @@ impl Planner {
             let message = format!("the batch has more than {MODELS_MAX} models");
             return Err(ErrorReply::new(ErrorReason::InvalidRequest, message));
         }
+        let upstream = &self.live.upstreams[usize::from(provider.0)];
+        let is_strict =
+            estimate.strict_cost > 0 && models.iter().any(|id| self.has_strict_budget(*id));
+        let bound_of = |group: usize, profile: &RequestProfile| {
+            let model = policy.model(models[group]);
+            is_strict.then(|| output_bound::for_request(profile, model, upstream))?
+        };
         Ok(PlannedBatch {
             account: ObjectAccount::new(&self.live, provider, 0, credential),
-            body: requests.written(body, &names),
+            body: requests
+                .written(body, &names, bound_of)
+                .map_err(invalid_body)?,
             estimate,
         })
+    }
+
+    fn has_strict_budget(&self, model: ModelId) -> bool {
+        let (key, user) = (&self.caller.key, self.caller.user_scope.as_ref());
+        let (demand, now) = (Demand::default(), self.services.clock.now());
+        let candidate = Candidate { model, demand };
+        let checks = policy::check_limits(&self.live.policy, key, user, &candidate, now);
+        let mut limits = checks.iter().map(|check| &check.standing);
+        limits.any(|it| it.unit == Unit::Usd && it.enforcement == Enforcement::Strict && !it.shadow)
     }
 
     /// The upstream choices for one kind of requests.

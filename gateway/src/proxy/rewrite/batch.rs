@@ -15,7 +15,7 @@ use super::letter_case::miscased_in;
 use super::{
     Edit, ModelText, NamedTerms, RequestBodyError, RequestFacts, fields, read_facts, stored, units,
 };
-use crate::protocol::{Endpoint, anthropic, json_view, openai};
+use crate::protocol::{Endpoint, OutputBound, anthropic, json_view, openai};
 use crate::proxy::demand::RequestProfile;
 
 /// Most combinations of a model and parameters in one batch.
@@ -214,7 +214,7 @@ impl BatchRequests {
         let item = BatchItem {
             group: self.group_of(&facts, endpoint)?,
             prompt_bytes: facts.prompt_bytes,
-            max_output_tokens: facts.max_output_tokens,
+            max_output_tokens: facts.reserved_bound(),
             body: start..start + text.len(),
             model_span: start + span.start..start + span.end,
             model_text: facts.model_text,
@@ -277,14 +277,24 @@ impl BatchRequests {
     }
 
     /// Returns the body with the provider's names of the models and without a byte order mark.
-    /// `names`: one for each group. Without a change they are the same `Bytes`.
-    pub(crate) fn written(&self, body: &Bytes, names: &[&str]) -> Bytes {
+    /// `names`: one for each group. Without a change they are the same `Bytes`. `bound_of` returns
+    /// the output bound for a request of a group, if it needs one.
+    pub(crate) fn written(
+        &self,
+        body: &Bytes,
+        names: &[&str],
+        bound_of: impl Fn(usize, &RequestProfile) -> Option<OutputBound>,
+    ) -> Result<Bytes, RequestBodyError> {
         let mut out = Vec::from(&body[..self.mark.start]);
         let mut copied = self.mark.end;
-        for item in &self.items {
+        for (item, (_, profile)) in self.items.iter().zip(self.profiles()) {
             let (group, name) = (&self.groups[item.group], names[item.group]);
             let edit = (*group.model != *name).then(|| item.model_edit(body, name));
-            let Some((span, text)) = edit.flatten() else {
+            let edit = match bound_of(item.group, &profile) {
+                Some(bound) => item.bound_edit(body, edit.flatten(), profile.endpoint, bound)?,
+                None => edit.flatten(),
+            };
+            let Some((span, text)) = edit else {
                 continue;
             };
             if out.len() <= self.mark.start {
@@ -295,14 +305,38 @@ impl BatchRequests {
             copied = span.end;
         }
         if copied == 0 {
-            return body.clone();
+            return Ok(body.clone());
         }
         out.extend_from_slice(&body[copied..]);
-        out.into()
+        Ok(out.into())
     }
 }
 
 impl BatchItem {
+    /// Returns an edit that does what `renaming` does and also writes an output bound.
+    fn bound_edit(
+        &self,
+        body: &[u8],
+        renaming: Option<Edit>,
+        endpoint: Endpoint,
+        bound: OutputBound,
+    ) -> Result<Option<Edit>, RequestBodyError> {
+        let Range { start, end } = self.body;
+        let request: Cow<'_, [u8]> = match &renaming {
+            Some((span, name)) => [
+                &body[start..span.start],
+                name.as_bytes(),
+                &body[span.end..end],
+            ]
+            .concat()
+            .into(),
+            None => body[start..end].into(),
+        };
+        let written = bound.write(endpoint, &request);
+        let written = written.map_err(|error| super::not_json(&error))?;
+        Ok(written.map(|text| (start..end, text.into())).or(renaming))
+    }
+
     fn model_edit(&self, body: &[u8], name: &str) -> Option<Edit> {
         if self.model_text != ModelText::Missing {
             return Some((self.model_span.clone(), fields::json_string(name)));

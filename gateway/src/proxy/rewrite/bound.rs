@@ -1,37 +1,19 @@
-//! Reads and lowers the output bound of a request (`max_tokens` and the like).
-//!
-//! A lowered bound is written to the field that the endpoint reads, and no
-//! field states a larger one. Nothing else in the body changes.
-
-use std::borrow::Cow;
-use std::ops::Range;
+//! Reads the output bound of a request (`max_tokens` and the like).
 
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-use super::{Edit, KnownFields, RequestBodyError, fields};
+use super::{KnownFields, RequestBodyError, RequestFacts, fields};
 use crate::protocol::{Endpoint, json_view};
 
 /// The smallest `max_output_tokens` that OpenAI's Responses API accepts.
-const RESPONSES_LEAST: u64 = 16;
+pub(crate) const RESPONSES_LEAST: u64 = 16;
 
-/// Where a body states bounds, and where it could.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct OutputLimits {
-    /// The value of each field that is present; `None` = no bound (`null`, -1).
-    stated: Vec<(Range<usize>, Option<u64>)>,
-    /// The field to add to a body without any, and the offset of the brace
-    /// before which it goes.
-    missing: Option<(&'static str, usize)>,
-}
-
-/// Returns the largest bound stated, and the places of all bounds.
+/// Returns the largest bound stated.
 pub(super) fn read(
-    body: &[u8],
     endpoint: Endpoint,
     known: &KnownFields<'_>,
-) -> Result<(Option<u64>, OutputLimits), RequestBodyError> {
-    // The first field is the one that is added if there is none.
+) -> Result<Option<u64>, RequestBodyError> {
     let named: &[(&'static str, Option<&RawValue>)] = match endpoint {
         Endpoint::ChatCompletions => &[
             ("max_completion_tokens", known.max_completion_tokens),
@@ -48,20 +30,11 @@ pub(super) fn read(
         _ => &[],
     };
     let mut largest = None;
-    let mut bounds = OutputLimits::default();
     for (field, raw) in named {
-        let count = fields::count(field, *raw)?;
         // If there are two bounds, servers differ in which one they use.
-        largest = largest.max(count);
-        if let Some(raw) = raw {
-            bounds.stated.push((fields::span(body, raw), count));
-        }
+        largest = largest.max(fields::count(field, *raw)?);
     }
-    if let (Some((field, _)), true) = (named.first(), bounds.stated.is_empty()) {
-        let end = body.iter().rposition(|byte| *byte == b'}');
-        bounds.missing = end.map(|end| (*field, end));
-    }
-    Ok((largest, bounds))
+    Ok(largest)
 }
 
 /// The smallest bound with which a provider accepts the request; `bound` is the
@@ -94,23 +67,10 @@ pub(crate) fn min_output_tokens(endpoint: Endpoint, body: &[u8], bound: Option<u
     if binds { budget.saturating_add(1) } else { 1 }
 }
 
-impl OutputLimits {
-    /// The edits that limit each response to `most` tokens.
-    pub(super) fn lowered_to(&self, most: u64) -> impl Iterator<Item = Edit> + use<'_> {
-        let unbounded = self.stated.iter().all(|(_, count)| count.is_none());
-        let stated = self.stated.iter().enumerate();
-        let lowered = stated
-            .filter(move |(index, (_, count))| match count {
-                Some(count) => *count > most,
-                // `null` stays if another field states a bound.
-                None => unbounded && *index == 0,
-            })
-            .map(move |(_, (span, _))| (span.clone(), Cow::Owned(most.to_string())));
-        let added = self.missing.map(|(field, at)| {
-            // An object with a model has a field before this one.
-            (at..at, Cow::Owned(format!(",\"{field}\":{most}")))
-        });
-        lowered.chain(added)
+impl RequestFacts<'_> {
+    /// The stated bound, but at least 1: some servers take 0 for no bound, so they get 1.
+    pub(crate) fn reserved_bound(&self) -> Option<u64> {
+        self.max_output_tokens.map(|stated| stated.max(1))
     }
 }
 

@@ -2,9 +2,9 @@
 //!
 //! The whole body is checked (UTF-8, nesting, valid JSON with nothing after it)
 //! and never re-serialised. The copy made here equals it byte for byte except
-//! for the top-level `model` value, for `stream_options.include_usage` on
-//! streams of chat and completions, and for the output bound if a limit lowers
-//! it. Of forms only the fields are found (`form`), and files stay as they are.
+//! for the top-level `model` value, and for `stream_options.include_usage` on
+//! streams of chat and completions. Of forms only the fields are found (`form`),
+//! and files stay as they are.
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -34,8 +34,7 @@ mod tests;
 mod text;
 mod units;
 
-use bound::OutputLimits;
-pub(crate) use bound::min_output_tokens;
+pub(crate) use bound::{RESPONSES_LEAST, min_output_tokens};
 pub use error::RequestBodyError;
 pub(crate) use form::Separator;
 pub(crate) use letter_case::miscased_in;
@@ -85,7 +84,6 @@ pub struct RequestFacts<'a> {
     model_span: Range<usize>,
     model_text: ModelText,
     usage_splice: UsageSplice,
-    bounds: OutputLimits,
 }
 
 /// What one inlined image counts as in `prompt_bytes`: about what the largest
@@ -235,7 +233,7 @@ pub fn read_facts(
             Endpoint::Compact | Endpoint::Speech | Endpoint::Rerank
         );
     let stream = streams && fields::flag("stream", known.stream)?.unwrap_or(false);
-    let (max_output_tokens, bounds) = bound::read(body, endpoint, &known)?;
+    let max_output_tokens = bound::read(endpoint, &known)?;
     let mut choices_n = 1;
     if has_choices(endpoint) {
         choices_n = fields::count("n", known.n)?.unwrap_or(1).max(1);
@@ -270,7 +268,6 @@ pub fn read_facts(
         model_span,
         model_text,
         usage_splice,
-        bounds,
     };
     if endpoint.unit() != BillingUnit::Token {
         let n = fields::count("n", known.n)?.unwrap_or(1).max(1);
@@ -412,7 +409,6 @@ impl RequestFacts<'_> {
             model_span: self.model_span,
             model_text: self.model_text,
             usage_splice: self.usage_splice,
-            bounds: self.bounds,
         }
     }
 
@@ -442,8 +438,7 @@ impl RequestFacts<'_> {
 
 /// Builds the body for an upstream from the client's. The model becomes
 /// `upstream_model`. With `ask_usage`, streams of chat and completions ask for
-/// usage. With `clamp`, the response has at most that many tokens. Returns the
-/// same `Bytes` (no copy) if nothing changes.
+/// usage. Returns the same `Bytes` (no copy) if nothing changes.
 ///
 /// # Panics
 /// When `facts` were read from another, longer body.
@@ -452,16 +447,12 @@ pub fn upstream_body(
     facts: &RequestFacts<'_>,
     upstream_model: &str,
     ask_usage: bool,
-    clamp: Option<u64>,
 ) -> Bytes {
     let model = (facts.model != upstream_model).then(|| facts.model_edit(body, upstream_model));
     let model = model.flatten();
     let usage = ask_usage.then(|| facts.usage_splice.as_edit()).flatten();
     let usage = usage.map(|(span, text)| (span, Cow::Borrowed(text)));
     let mut edits: Vec<Edit> = model.into_iter().chain(usage).collect();
-    if let Some(most) = clamp {
-        edits.extend(facts.bounds.lowered_to(most));
-    }
     if edits.is_empty() {
         return body.clone();
     }

@@ -9,8 +9,8 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::value::RawValue;
 
 use super::{
-    ModelText, OutputLimits, OutputModality, RequestBodyError, RequestFacts, UsageSplice, named,
-    not_json, parse_known, prompt_size, read_facts, units, upstream_body,
+    ModelText, OutputModality, RequestBodyError, RequestFacts, UsageSplice, named, not_json,
+    parse_known, prompt_size, read_facts, units, upstream_body,
 };
 use crate::protocol::{Endpoint, JsonObject, PriceTerms, json_view};
 
@@ -31,7 +31,7 @@ pub(crate) fn with_model(
     max_depth: usize,
 ) -> Result<Bytes, RequestBodyError> {
     match read_facts(body, endpoint, max_depth) {
-        Ok(facts) => Ok(upstream_body(body, &facts, model, false, None)),
+        Ok(facts) => Ok(upstream_body(body, &facts, model, false)),
         Err(RequestBodyError::MissingModel) => {
             let text = std::str::from_utf8(body).map_err(|_| RequestBodyError::NotUtf8)?;
             // The field may be empty.
@@ -171,7 +171,6 @@ pub(crate) fn generate_content_facts<'a>(
         model_span: 0..0,
         model_text: ModelText::Json,
         usage_splice: UsageSplice::Nothing,
-        bounds: OutputLimits::default(),
     })
 }
 
@@ -223,7 +222,7 @@ mod tests {
         assert_eq!((facts.max_output_tokens, facts.choices_n), (Some(50), 2));
         assert!(facts.stream && facts.prompt_bytes >= 5);
         let body = Bytes::from_static(body);
-        assert_eq!(upstream_body(&body, &facts, "other", true, None), body);
+        assert_eq!(upstream_body(&body, &facts, "other", true), body);
         assert!(generate_content_facts(b"{", &path, 64).is_err());
     }
 

@@ -10,8 +10,8 @@ use serde_json::value::RawValue;
 
 use super::form::{FormField, Separator, of_field};
 use super::{
-    INLINE_MEDIA_BYTES, ModelText, OutputLimits, OutputModality, RequestBodyError, RequestFacts,
-    UsageSplice, fields, named, not_json, sound,
+    INLINE_MEDIA_BYTES, ModelText, OutputModality, RequestBodyError, RequestFacts, UsageSplice,
+    fields, named, not_json, sound,
 };
 use crate::protocol::{Endpoint, PriceTerms, json_view};
 
@@ -200,7 +200,6 @@ pub(super) fn form_facts<'a>(
         model_span: known.model_span,
         model_text: ModelText::Form,
         usage_splice: UsageSplice::Nothing,
-        bounds: OutputLimits::default(),
     })
 }
 
@@ -290,9 +289,9 @@ mod tests {
         let body = Bytes::from_static(br#" {"input":"hi"}"#);
         let facts = read_facts(&body, Endpoint::Moderations, 64).expect("valid");
         assert_eq!(facts.model, "omni-moderation-latest");
-        let same = upstream_body(&body, &facts, "omni-moderation-latest", true, None);
+        let same = upstream_body(&body, &facts, "omni-moderation-latest", true);
         assert_eq!(same, body);
-        let other = upstream_body(&body, &facts, "mine", true, None);
+        let other = upstream_body(&body, &facts, "mine", true);
         assert_eq!(other, br#" {"model":"mine","input":"hi"}"#.as_slice());
         assert!(read_facts(&body, Endpoint::Speech, 64).is_err());
     }

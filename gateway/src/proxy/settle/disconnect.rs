@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use policy::{Capabilities, Capability, Dialect, Enforcement, Standing, Unit};
+use policy::{Capabilities, Capability, Dialect, Unit};
 
 use super::RequestAccount;
 use crate::proxy::meter::Meter;
@@ -37,7 +37,7 @@ impl RequestAccount {
         let upstream = &served.live.upstreams[usize::from(model.provider.0)];
         upstream.config.complete_on_disconnect.unwrap_or_else(|| {
             let is_unseen = !self.request.stream || may_reason(model.capabilities);
-            is_unseen && self.has_strict_usage_limit()
+            is_unseen && (self.has_strict_limit(Unit::Tokens) || self.has_strict_limit(Unit::Usd))
         })
     }
 
@@ -70,16 +70,6 @@ impl RequestAccount {
                 served.live.policy.provider(model.provider).dialect == Dialect::OpenAi
                     && model.capabilities.supports(Capability::Reasoning) == Some(true)
             })
-    }
-
-    fn has_strict_usage_limit(&self) -> bool {
-        let is_strict = |limit: &Standing| {
-            limit.enforcement == Enforcement::Strict
-                && !limit.shadow
-                && matches!(limit.unit, Unit::Tokens | Unit::Usd)
-        };
-        let now = self.services.clock.now();
-        (self.reservation.as_ref()).is_some_and(|it| it.all_standings(now).iter().any(is_strict))
     }
 }
 

@@ -1,5 +1,7 @@
 //! Keeps the reservation of a request in step with its attempts and its output.
 
+use policy::{Candidate, Unit};
+
 use super::RequestAccount;
 
 /// Output tokens of a stream between two checks of its reservation.
@@ -19,6 +21,18 @@ impl RequestAccount {
         if profile.counted.is_some() {
             self.prompt_estimate = self.prompt_estimate.min(candidate.demand.prompt_tokens);
         }
+    }
+
+    /// Returns true if a strict limit of this unit applies at the current choice.
+    pub(in crate::proxy) fn has_strict_limit(&self, unit: Unit) -> bool {
+        self.reservation()
+            .is_some_and(|it| it.has_strict_limit(unit))
+    }
+
+    /// Returns true if the current choice costs money.
+    pub(in crate::proxy) fn is_paid(&self) -> bool {
+        let candidate = self.request.candidates.get(self.choice);
+        candidate.is_some_and(Candidate::is_paid)
     }
 
     /// Moves the reservation to the limits of another upstream choice. Returns

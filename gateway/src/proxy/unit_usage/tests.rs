@@ -24,6 +24,7 @@ fn model(change: impl Fn(&mut Rates)) -> Model {
         price: Price::from(rates),
         max_input_tokens: None,
         max_output_tokens: None,
+        is_max_output_listed: false,
         capabilities: Default::default(),
         is_responses_only: false,
         is_implicit: false,

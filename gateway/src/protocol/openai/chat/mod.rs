@@ -12,7 +12,8 @@ mod write_response;
 pub(crate) use history::with_accepted_history;
 pub(crate) use merge::Merger;
 pub(crate) use provider::{
-    implies_tier, needs_max_tokens, refuses_stream_options, rules_name, with_known_bound,
+    implies_tier, needs_max_tokens, refuses_stream_options, rules_name, serves_open_model,
+    with_known_bound,
 };
 pub(crate) use read_request::read_request;
 pub(crate) use read_response::{Reader, read_response};

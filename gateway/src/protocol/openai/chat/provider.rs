@@ -145,13 +145,25 @@ pub(crate) fn rules_name<'a>(name: &'a str, vendor: Option<&'a str>, model: &str
 }
 
 /// Returns true if the output bound has to be in `max_tokens`. Servers of open models may ignore
-/// `max_completion_tokens`, which matters if a limit has lowered it (`is_clamped`).
-pub(crate) fn needs_max_tokens(provider: &str, model: &str, is_clamped: bool) -> bool {
+/// `max_completion_tokens`, which matters if a strict limit relies on it.
+pub(crate) fn needs_max_tokens(provider: &str, model: &str, is_strict: bool) -> bool {
     match Provider::named(provider) {
         Provider::DeepSeek | Provider::Mistral => true,
         Provider::Other if has_word(provider, "zai") => true,
-        Provider::Other => is_clamped && ReasoningModel::of(model) == ReasoningModel::Unknown,
+        Provider::Other => is_strict && ReasoningModel::of(model) == ReasoningModel::Unknown,
         _ => false,
+    }
+}
+
+/// Returns true if a provider that is not a known vendor probably serves this model itself. Otherwise
+/// it is a proxy for OpenAI. Operators often name a server after its protocol.
+pub(crate) fn serves_open_model(provider: &str, model: &str) -> bool {
+    let is_gpt = model.starts_with("gpt") && !model.starts_with("gpt-oss");
+    match (Provider::named(provider), ReasoningModel::of(model)) {
+        (_, ReasoningModel::Between(..)) | (Provider::OpenAi, ReasoningModel::Never) => false,
+        // A deployment at Azure may have any name.
+        (Provider::OpenAi, ReasoningModel::Unknown) => !is_gpt && !has_word(provider, "azure"),
+        _ => true,
     }
 }
 
@@ -216,8 +228,7 @@ mod tests {
             ("relay", "gpt-5.6-luna", [false, false]),
             ("azure", "my-deployment", [false, false]),
         ] {
-            let found =
-                [false, true].map(|is_clamped| needs_max_tokens(provider, model, is_clamped));
+            let found = [false, true].map(|is_strict| needs_max_tokens(provider, model, is_strict));
             assert_eq!(found, expected, "{provider}");
         }
     }

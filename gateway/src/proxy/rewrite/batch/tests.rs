@@ -44,15 +44,26 @@ fn only_the_models_of_a_file_change() {
     assert_eq!(models, ["fast", "omni-moderation-latest", "other"]);
     let body = Bytes::from(file.clone());
     let file = file.trim_start_matches('\u{feff}');
-    assert_eq!(requests.written(&body, &models), file.as_bytes());
-    let written = requests.written(&body, &["gpt\"1", "mod", "other"]);
+    assert_eq!(
+        requests.written(&body, &models, |_, _| None).unwrap(),
+        file.as_bytes()
+    );
+    let written = requests
+        .written(&body, &["gpt\"1", "mod", "other"], |_, _| None)
+        .unwrap();
     let expected = file
         .replace(r#"{"model":"fast""#, r#"{"model":"gpt\"1""#)
         .replace(r#"{"input""#, r#"{"model":"mod","input""#);
     assert_eq!(written, expected.as_bytes());
     let body = Bytes::from(file.to_owned());
     let requests = read(file).unwrap();
-    assert_eq!(requests.written(&body, &models).as_ptr(), body.as_ptr());
+    assert_eq!(
+        requests
+            .written(&body, &models, |_, _| None)
+            .unwrap()
+            .as_ptr(),
+        body.as_ptr()
+    );
 }
 
 #[test]
@@ -143,7 +154,11 @@ fn messages_are_read_from_the_body() {
         {"params":{"max_tokens":9,"model":"fast"},"custom_id":"2"}]}"#;
     let requests = BatchRequests::from_messages(body.as_bytes(), DEPTH).unwrap();
     assert_eq!((requests.len(), requests.groups.len()), (2, 1));
-    let written = requests.written(&Bytes::from_static(body.as_bytes()), &["claude"]);
+    let written = requests
+        .written(&Bytes::from_static(body.as_bytes()), &["claude"], |_, _| {
+            None
+        })
+        .unwrap();
     assert_eq!(written, body.replace("fast", "claude").as_bytes());
     for (body, reason) in [
         ("{}", "missing field `requests`"),
