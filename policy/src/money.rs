@@ -5,6 +5,8 @@
 
 use std::fmt;
 
+use crate::time::push_digits;
+
 /// Digits after the point that a nano-dollar can hold.
 const FRACTION_DIGITS: i64 = 9;
 /// Nano-dollars in a dollar.
@@ -81,9 +83,14 @@ impl NanoUsd {
     /// `1.25`, `0.000000001`. `from_decimal` reads it back exactly.
     #[must_use]
     pub fn to_decimal(self) -> String {
-        let fraction = format!("{:09}", self.0 % NANO);
-        let (cents, rest) = fraction.split_at(2);
-        format!("{}.{cents}{}", self.0 / NANO, rest.trim_end_matches('0'))
+        // Responses carry such amounts, and `format!` is slow with padding.
+        let (dollars, mut text) = (self.0 / NANO, String::with_capacity(21));
+        push_digits(&mut text, dollars, dollars.max(1).ilog10() + 1);
+        text.push('.');
+        let with_cents = text.len() + 2;
+        push_digits(&mut text, self.0 % NANO, 9);
+        text.truncate(text.trim_end_matches('0').len().max(with_cents));
+        text
     }
 }
 

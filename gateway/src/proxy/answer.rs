@@ -24,6 +24,9 @@ use super::settle::RequestAccount;
 use crate::clock;
 use crate::protocol::ClientProtocol;
 
+/// The cost of a request in US dollars.
+pub(super) const COST: HeaderName = HeaderName::from_static("x-tyr-cost-usd");
+
 /// Builds the head of a relayed response. Answers about stored objects have no account. The
 /// provider's head is not reused, because one received over HTTP/2 cannot be written to an HTTP/1
 /// client.
@@ -99,6 +102,9 @@ fn account_headers(
     }
     if let Some(ignored) = &account.ignored {
         head.insert("x-tyr-ignored", HeaderValue::from_str(ignored).ok()?);
+    }
+    if let Some(cost) = account.known_cost() {
+        head.insert(COST, cost.to_decimal().try_into().ok()?);
     }
     if let Some(clamp) = account.clamp() {
         head.insert("x-tyr-clamped", clamp.into());

@@ -83,7 +83,8 @@ pub(super) async fn read_whole(
                 break Opening::Invalid;
             }
             Ok(None) if is_error(&ahead, endpoint) => break Opening::Error(joined(&ahead)),
-            Ok(None) => break Opening::Output,
+            Ok(None) if held == 0 => break Opening::Output,
+            Ok(None) => return (Opening::Output, Body::Whole(Some(joined(&ahead)))),
             Ok(Some(Ok(frame))) => {
                 let data = frame.into_data().unwrap_or_default();
                 held += data.len();

@@ -32,6 +32,7 @@ mod cluster;
 mod console;
 mod cooldown;
 mod cors;
+mod cost_header;
 mod credentials;
 mod crowd;
 mod dangling;

@@ -337,3 +337,13 @@ fn a_thread_is_refused_so_that_the_sdks_go_on_without_it() {
         assert_eq!(details["error_code"], "thread_unsupported_request");
     }
 }
+
+#[test]
+fn the_cost_header_adds_up_the_rounds() {
+    let world = world("max_rounds: 3");
+    let response = world
+        .node
+        .ask(&question("/v1/chat/completions", "hi", false));
+    // 30 tokens of prompts and 12 of responses.
+    assert_eq!(response.header("x-tyr-cost-usd"), Some("0.0000117"));
+}

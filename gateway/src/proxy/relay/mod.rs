@@ -83,6 +83,13 @@ struct ResponseRelay<'a> {
     cut: watch::Receiver<bool>,
 }
 
+/// A document that was metered before it is relayed.
+#[derive(Clone, Copy)]
+struct MeteredBody {
+    /// It could be decoded.
+    is_sound: bool,
+}
+
 /// Relays a response from its head to its end.
 pub(super) async fn relay(
     session: &mut ServerSession,
@@ -136,6 +143,7 @@ pub(super) async fn relay(
         events = relay.account.request.stream;
         ours_since = clock::monotonic();
     }
+    let metered = relay.meter_ahead(coding, events);
     let account = Some(&*relay.account);
     let head = answer::relayed_head(relay.session, account, &parts, events, caller, now);
     let has_end = events || is_json(&parts.headers);
@@ -151,7 +159,7 @@ pub(super) async fn relay(
     if events && coding == Some(Coding::Identity) {
         return relay.events(keep_alive).await;
     }
-    relay.chunks(coding, has_end).await
+    relay.chunks(coding, has_end, metered).await
 }
 
 /// Returns true if the decoded copy is complete so far.
@@ -413,22 +421,48 @@ impl ResponseRelay<'_> {
         }
     }
 
+    /// Meters a document that has arrived completely, so that its cost is known before its head is sent.
+    fn meter_ahead(&mut self, coding: Option<Coding>, events: bool) -> Option<MeteredBody> {
+        let (Body::Whole(Some(document)), false) = (&self.body, events) else {
+            return None;
+        };
+        let (document, mut tap) = (document.clone(), coding.and_then(ResponseDecoder::new));
+        self.meter_chunk(&mut tap, &document);
+        self.account.note_cost();
+        Some(MeteredBody {
+            is_sound: sound(&tap),
+        })
+    }
+
+    fn meter_chunk(&mut self, tap: &mut Option<ResponseDecoder>, chunk: &[u8]) {
+        match (&mut self.account.meter, tap) {
+            (Some(meter), Some(tap)) => tap.push(chunk, |piece| meter.on_chunk(piece)),
+            (Some(meter), None) => meter.on_chunk(chunk),
+            (None, _) => {}
+        }
+    }
+
     /// Relays anything else in chunks. Closes the connection if the provider
     /// fails.
-    async fn chunks(mut self, coding: Option<Coding>, has_end: bool) -> Result<(), RequestError> {
+    async fn chunks(
+        mut self,
+        coding: Option<Coding>,
+        has_end: bool,
+        metered: Option<MeteredBody>,
+    ) -> Result<(), RequestError> {
         // Only a body that can be decoded can be checked for completeness.
         let judged = self.account.meter.is_some() && coding.is_some() && has_end;
-        let mut tap = coding.and_then(ResponseDecoder::new);
+        let judged = judged && metered.is_none_or(|body| body.is_sound);
+        let mut tap = coding
+            .filter(|_| metered.is_none())
+            .and_then(ResponseDecoder::new);
         // The timer sets itself when it first fires. Most of these responses never wait for it.
         self.keep_alive = Duration::ZERO;
         loop {
             match self.next().await? {
                 RelayEvent::Data(chunk) => {
-                    if let Some(meter) = &mut self.account.meter {
-                        match &mut tap {
-                            Some(tap) => tap.push(&chunk, |piece| meter.on_chunk(piece)),
-                            None => meter.on_chunk(&chunk),
-                        }
+                    if metered.is_none() {
+                        self.meter_chunk(&mut tap, &chunk);
                     }
                     self.account.note_response();
                     self.first_byte();

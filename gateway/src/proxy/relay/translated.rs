@@ -128,6 +128,7 @@ impl ResponseRelay<'_> {
         let document = self
             .translated_document(translation, events, coding)
             .await?;
+        self.account.note_cost();
         describe(&mut parts.headers, (!stream).then_some(document.len()));
         Ok(Some(document))
     }

@@ -127,6 +127,8 @@ pub(super) struct RequestAccount {
     pub ignored: Option<String>,
     /// The response is translated: the client does not see the provider's.
     pub is_translated: bool,
+    /// The cost of the response, if it was known before the response was relayed.
+    early_bill: Option<RequestCost>,
     /// The response is in the directory of stored objects.
     is_noted: bool,
     /// The request at the provider, while its response is relayed.
@@ -180,6 +182,7 @@ impl RequestAccount {
             upstream_request_id: None,
             ignored: None,
             is_translated: false,
+            early_bill: None,
             is_noted: false,
             active: None,
             is_client_gone: false,
@@ -256,6 +259,24 @@ impl RequestAccount {
         self.request.profile.clamp.of(self.served.as_ref()?.model())
     }
 
+    /// Prices a response that the meter has read completely, unless the client gets a stream.
+    pub(super) fn note_cost(&mut self) {
+        if self.meter.is_some() && !self.request.stream && !self.is_pending() {
+            let (usage, basis) = self.usage(EndReason::Success);
+            self.early_bill = self.bill(&usage, basis);
+        }
+    }
+
+    /// The cost of the request with all its attempts, after [`Self::note_cost`].
+    pub(super) fn known_cost(&self) -> Option<NanoUsd> {
+        let cost = self.early_bill.as_ref()?.cost;
+        let earlier = self
+            .abandoned
+            .iter()
+            .filter(|it| it.number != self.attempts);
+        Some(earlier.fold(cost, |sum, attempt| sum.saturating_add(attempt.cost)))
+    }
+
     /// The open reservation, for the rate limit headers.
     pub(super) fn reservation(&self) -> Option<&Reservation> {
         self.reservation.as_ref()
@@ -284,7 +305,9 @@ impl RequestAccount {
         let (usage, mut basis) = self.usage(end);
         self.learn(&usage, basis);
         self.judge_upstream(&usage, basis, end);
-        let bill = self.bill(&usage, basis);
+        // Usage that is not reported depends on how the request has ended.
+        let early = self.early_bill.take().filter(|_| end == EndReason::Success);
+        let bill = early.or_else(|| self.bill(&usage, basis));
         let svg_calls = self.meter.iter().flat_map(Meter::svg_calls);
         let usage = svg_calls.fold(usage, |sum, (_, usage)| sum.plus(&usage));
         let cost = bill.as_ref().map_or(NanoUsd::ZERO, |bill| bill.cost);

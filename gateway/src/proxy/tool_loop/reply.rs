@@ -6,6 +6,7 @@ use bytes::Bytes;
 use http::header::{self, HeaderValue};
 use pingora::http::ResponseHeader;
 use pingora_core::protocols::http::ServerSession;
+use policy::NanoUsd;
 use serde_json::Value;
 use tokio::time::{Instant, timeout_at};
 
@@ -41,6 +42,8 @@ pub(super) struct Reply {
     last_sent: Instant,
     /// The usage of the earlier rounds; null in the first.
     usage: Value,
+    /// The cost of all rounds so far; `None` if that of one is unknown.
+    cost: Option<NanoUsd>,
 }
 
 impl Reply {
@@ -68,6 +71,7 @@ impl Reply {
             keep_alive: ctx.live.bounds.keep_alive,
             last_sent: Instant::now(),
             usage: Value::Null,
+            cost: Some(NanoUsd::ZERO),
         }
     }
 
@@ -91,7 +95,13 @@ impl Reply {
     }
 
     /// Keeps the head of a response for the client's. Returns true if it is that of a stream.
-    pub(super) fn set_head(&mut self, head: ResponseHeader) -> bool {
+    pub(super) fn set_head(&mut self, mut head: ResponseHeader) -> bool {
+        let round = head.remove_header(&answer::COST);
+        let round = round.and_then(|it| NanoUsd::from_decimal(it.to_str().ok()?).ok());
+        self.cost = self
+            .cost
+            .zip(round)
+            .map(|(sum, round)| sum.saturating_add(round));
         self.prompt = head.headers.get(prompt::HEADER).cloned();
         self.is_stream = event_stream::is_labelled(&head.headers);
         if !self.has_begun {
@@ -137,6 +147,10 @@ impl Reply {
         head.remove_header(&header::CONTENT_LENGTH);
         if let Some(length) = length {
             let set = head.insert_header(header::CONTENT_LENGTH, length.to_string());
+            set.map_err(|_| RequestError::Abort)?;
+        }
+        if let Some(cost) = self.cost {
+            let set = head.insert_header(answer::COST, cost.to_decimal());
             set.map_err(|_| RequestError::Abort)?;
         }
         answer::pass_head(session, head).await
