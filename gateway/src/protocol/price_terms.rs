@@ -62,12 +62,13 @@ impl PriceTerms {
             .take_if(|tier| &**tier == "batch" || policy::is_completion_window(tier));
     }
 
-    /// Reads the headers of a request. They only raise the price, because most providers ignore them.
-    pub(crate) fn read_request_headers(&mut self, headers: &HeaderMap) {
-        if matches!(self.tier.as_deref(), None | Some("flex")) && gemini::asks_for_priority(headers)
-        {
-            self.tier = Some("priority".into());
-        }
+    /// Returns the terms at Vertex AI, if the headers of a request raise its price there.
+    pub(crate) fn at_vertex(&self, headers: &HeaderMap) -> Option<Self> {
+        let is_cheaper = matches!(self.tier.as_deref(), None | Some("flex"));
+        (is_cheaper && gemini::asks_for_priority(headers)).then(|| Self {
+            tier: Some("priority".into()),
+            ..self.clone()
+        })
     }
 
     /// Reads the headers of a response.

@@ -121,7 +121,10 @@ async fn decide(
         live,
         caller,
         choices: &mut routed.choices,
-        profile: RequestProfile::from_body(request.endpoint, facts),
+        profile: RequestProfile {
+            vertex_terms: facts.terms.at_vertex(request.input.headers).map(Box::new),
+            ..RequestProfile::from_body(request.endpoint, facts)
+        },
         named: &facts.named_models,
         named_terms: &facts.named_terms,
         candidates: Vec::new(),
@@ -257,15 +260,29 @@ struct Admission<'a> {
 
 impl Admission<'_> {
     fn estimate_demand(&self) -> Vec<Candidate> {
+        if self.profile.vertex_terms.is_none() {
+            return self.estimate(&self.profile, self.choices);
+        }
+        let on_its_terms = |choice: &Choice| {
+            let profile = RequestProfile {
+                terms: self.profile.terms_at(self.live, choice.model).clone(),
+                ..self.profile.clone()
+            };
+            self.estimate(&profile, std::slice::from_ref(choice))
+        };
+        self.choices.iter().flat_map(on_its_terms).collect()
+    }
+
+    fn estimate(&self, profile: &RequestProfile, choices: &[Choice]) -> Vec<Candidate> {
         let mut candidates = demand::candidates(
             &self.live.policy,
             &self.ctx.services.predictor,
             &self.caller.key.name,
-            &self.profile,
-            self.choices.iter().map(|choice| choice.model),
+            profile,
+            choices.iter().map(|choice| choice.model),
         );
         let named = (self.named, self.named_terms);
-        named_models::add_to_candidates(self.live, named, &self.profile, &mut candidates);
+        named_models::add_to_candidates(self.live, named, profile, &mut candidates);
         candidates
     }
 

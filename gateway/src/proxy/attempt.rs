@@ -456,7 +456,8 @@ fn end_attempt(
 }
 
 fn target_and_terms(account: &RequestAccount) -> Option<(&AttemptTarget, &PriceTerms)> {
-    Some((account.served.as_ref()?, &account.request.profile.terms))
+    let served = account.served.as_ref()?;
+    Some((served, served.terms(&account.request.profile)))
 }
 
 /// Returns true for a response without an error, or the upgrade that a session asked for.

@@ -12,6 +12,7 @@ use policy::{
 use super::clamp::Clamp;
 use super::rewrite::{OutputModality, RequestFacts};
 use super::tokenizer::PromptCount;
+use crate::config::live::LiveConfig;
 use crate::protocol::Endpoint;
 use crate::protocol::PriceTerms;
 
@@ -42,6 +43,8 @@ pub(crate) struct RequestProfile {
     pub answer: OutputModality,
     /// What the price depends on besides tokens.
     pub terms: PriceTerms,
+    /// Replaces `terms` at Vertex AI, which also takes the tier from a header.
+    pub vertex_terms: Option<Box<PriceTerms>>,
     /// The pictures, seconds, characters and searches asked for. Sound at an address has no seconds.
     pub units: Usage,
 }
@@ -59,6 +62,7 @@ impl RequestProfile {
             has_media: facts.has_media,
             answer: facts.answer,
             terms: facts.terms.clone(),
+            vertex_terms: None,
             units: facts.units,
         }
     }
@@ -75,8 +79,18 @@ impl RequestProfile {
             has_media: false,
             answer: OutputModality::Text,
             terms: PriceTerms::default(),
+            vertex_terms: None,
             units: Usage::default(),
         }
+    }
+
+    /// The requested terms that the provider of a model reads.
+    pub(super) fn terms_at(&self, live: &LiveConfig, model: ModelId) -> &PriceTerms {
+        let upstream = || &live.upstreams[usize::from(live.policy.model(model).provider.0)];
+        let at_vertex = self.vertex_terms.as_deref();
+        at_vertex
+            .filter(|_| upstream().is_vertex())
+            .unwrap_or(&self.terms)
     }
 
     /// The most tokens that one response can have.

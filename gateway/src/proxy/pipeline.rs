@@ -260,7 +260,6 @@ async fn open_response(
     };
     let body = reader.with_model(body).map_err(invalid_body)?;
     let mut facts = reader.facts(&body).map_err(invalid_body)?;
-    facts.terms.read_request_headers(headers);
     let named = super::headers::image_models(headers);
     facts.add_image_models(named).map_err(invalid_body)?;
     let holder = objects::holder(ctx, &caller.key.name, &facts.stored).await?;

@@ -244,6 +244,14 @@ impl Upstream {
         }
     }
 
+    /// Returns true for Vertex AI. Behind a proxy, its name or its path shows that.
+    pub fn is_vertex(&self) -> bool {
+        let mut paths = self.endpoints.iter().map(|it| it.config.base_url.path());
+        self.config.vendor == Some("vertex_ai")
+            || self.config.name.contains("vertex")
+            || paths.any(|path| path.contains("/locations/") || path.contains("/publishers/"))
+    }
+
     /// The texts of its credentials, which must not be shown.
     pub fn secrets(&self) -> Vec<Secret> {
         let issued = self.cloud.iter().flat_map(|cloud| cloud.secrets());

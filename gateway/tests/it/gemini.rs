@@ -204,17 +204,43 @@ fn the_tier_in_a_response_header_sets_the_price() {
     }
 }
 
+/// A node with a strict budget of a dollar, and the model `m` at `vertex` and at `openai`.
+fn node_with_tiers(upstream: &Upstream) -> Node {
+    let mut conf = Conf::empty();
+    let price = "{input: 0, output: 1000, tiers: {priority: {output: 2000}, flex: {output: 500}}}";
+    for name in ["vertex", "openai"] {
+        conf.providers += &conf::provider(name, "openai", upstream.address, "secret", "");
+        conf.models += &conf::model("m", name, price, 2_000);
+    }
+    conf.keys = format!(
+        "  - {{name: app, value: {KEY}, providers: [{{name: vertex}}, {{name: openai}}], \
+         budgets: [{{limit_usd: 1, every: 1d, enforcement: strict}}]}}\n"
+    );
+    Node::start(&conf)
+}
+
+#[test]
+fn the_priority_header_counts_only_at_vertex() {
+    // Without usage in the response, the requested tier is charged.
+    let choice = json!({"message": {"content": "some text"}, "finish_reason": "stop"});
+    let upstream =
+        Upstream::start(move |exchange| exchange.json(200, &json!({"choices": [choice]})));
+    let node = node_with_tiers(&upstream);
+    for (model, max_tokens) in [("openai/m", 700), ("vertex/m", 300)] {
+        let body = json!({"model": model, "max_tokens": max_tokens, "messages": []});
+        let ask = Ask::post("/v1/chat/completions", &body).header(VERTEX_TIER, "priority");
+        assert_eq!(node.ask(&ask).status(), 200, "{model}");
+        node.settled("app", "usd");
+    }
+    let records = node.records_exactly(2);
+    let rates = [0, 1].map(|at| records[at].cost_nano_usd / records[at].output);
+    assert_eq!(rates, [1_000_000, 2_000_000]);
+}
+
 #[test]
 fn a_strict_budget_reserves_the_highest_tier_that_may_be_billed() {
     let upstream = Upstream::chat();
-    let mut conf = Conf::for_upstream(upstream.address);
-    conf.models += "  - {name: m, provider: openai, price: \
-        {input: 0, output: 1000, tiers: {priority: {output: 2000}, flex: {output: 500}}}}\n";
-    conf.keys = format!(
-        "  - {{name: app, value: {KEY}, providers: [{{name: openai}}], \
-         budgets: [{{limit_usd: 1, every: 1d, enforcement: strict}}]}}\n"
-    );
-    let node = Node::start(&conf);
+    let node = node_with_tiers(&upstream);
     for (field, header, max_tokens, status) in [
         ("auto", "", 700, 200),
         ("auto", "Priority", 700, 429),

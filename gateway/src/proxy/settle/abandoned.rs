@@ -42,7 +42,7 @@ impl RequestAccount {
         let cost = served
             .model()
             .price
-            .cost(&usage, self.request.profile.terms.as_terms());
+            .cost(&usage, served.terms(&self.request.profile).as_terms());
         reservation.add_spent(usage.counted_tokens(), cost);
         self.trail.set_cost(cost);
         self.abandoned.push(AbandonedAttempt {

@@ -37,6 +37,7 @@ use super::origin::Origin;
 use super::overload::CompletionPermit;
 use super::rewrite::{NamedTerms, StoredState};
 use crate::config::live::LiveConfig;
+use crate::protocol::PriceTerms;
 use crate::telemetry::FinishedRequest;
 use crate::upstream::ActiveRequest;
 
@@ -74,6 +75,11 @@ pub(super) struct AttemptTarget {
 impl AttemptTarget {
     pub(super) fn model(&self) -> &Model {
         self.live.policy.model(self.model)
+    }
+
+    /// The terms that a request has asked this provider for.
+    pub(super) fn terms<'a>(&self, profile: &'a RequestProfile) -> &'a PriceTerms {
+        profile.terms_at(&self.live, self.model)
     }
 }
 

@@ -73,7 +73,7 @@ impl RequestAccount {
     pub(super) fn bill(&self, usage: &Usage, basis: Basis) -> Option<RequestCost> {
         let served = self.served.as_ref()?;
         let request = &self.request;
-        let asked = &request.profile.terms;
+        let asked = served.terms(&request.profile);
         let mut stated = StatedTerms {
             image_models: &request.named_terms.image_models,
             speed: asked.speed.as_deref(),

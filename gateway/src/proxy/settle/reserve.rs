@@ -110,7 +110,7 @@ impl RequestAccount {
         usage.output = usage
             .output
             .max(output.saturating_sub(usage.answer() - usage.output));
-        let cost = model.price.cost(&usage, profile.terms.as_terms());
+        let cost = model.price.cost(&usage, served.terms(profile).as_terms());
         let now = self.services.clock.now();
         // A strict reservation that cannot grow stays as it is: it covers the
         // longest response, and settlement books the actual usage in any case.
