@@ -8,13 +8,34 @@
 //! A request is charged to the limits of one model. An additional model with
 //! limits of its own would escape them, so it is refused.
 
-use policy::{Candidate, Choice, Demand, Model, NanoUsd, ProviderId, Unit, VirtualKey};
+use std::sync::LazyLock;
+
+use policy::{
+    Candidate, Choice, Demand, Model, NanoUsd, PerMillion, Price, ProviderId, Rates, Unit,
+    VirtualKey,
+};
 
 use super::demand::RequestProfile;
 use super::error_reply::{ErrorReason, ErrorReply, truncated_name};
 use super::rewrite::{ANY_MODEL, DEFAULT_IMAGE_MODEL, NamedTerms};
 use crate::config::live::LiveConfig;
 use crate::prices::{is_same_model, undated};
+
+/// The price of a router's choice if nothing better is known: that of a large model, $5 per million
+/// tokens of input and $30 of output.
+static ASSUMED_CHOICE: LazyLock<Price> = LazyLock::new(|| {
+    let (input, output) = (PerMillion(5_000_000_000), PerMillion(30_000_000_000));
+    Price::from(Rates {
+        input,
+        cache_read: input,
+        cache_write: input,
+        cache_write_1h: input,
+        image_input: input,
+        output,
+        reasoning: output,
+        ..Rates::default()
+    })
+});
 
 /// Returns the additional models that a provider runs for a request. One without a price for the
 /// default of the image tool is taken not to have it.
@@ -75,8 +96,29 @@ pub(super) fn keep_allowed(
 /// Returns true for Azure's model router if its price is only its fee, which has no rate for output.
 /// The model that the router chooses is billed too.
 pub(super) fn is_router(model: &Model) -> bool {
-    matches!(&*model.base_model, "model-router" | "model_router")
-        && model.price.standard.rates.output.0 == 0
+    is_router_name(&model.base_model) && !charges_output(&model.price)
+}
+
+pub(super) fn is_router_name(name: &str) -> bool {
+    name.starts_with("model-router") || name.starts_with("model_router")
+}
+
+fn charges_output(price: &Price) -> bool {
+    price.standard.rates.output.0 > 0
+}
+
+/// Returns the price for an unknown choice of a router: the highest one among the entries of its
+/// provider that charge for output.
+pub(super) fn routed_price<'a>(
+    live: &'a LiveConfig,
+    router: &Model,
+    cost: impl Fn(&Price) -> NanoUsd,
+) -> &'a Price {
+    let prices = live.entries_of(router.provider).map(|entry| &entry.price);
+    let prices = prices.filter(|price| price.is_known() && charges_output(price));
+    prices
+        .max_by_key(|price| cost(price))
+        .unwrap_or(&ASSUMED_CHOICE)
 }
 
 /// Adds one response of each additional model, and the fees of the searches, to the demand of a request
@@ -106,14 +148,12 @@ pub(super) fn add_demand(
     }
     let output = profile.most_output(model).max(terms.max_tokens);
     let prompt = demand.prompt_tokens;
-    let most = |price| profile.most_demand(price, prompt, output);
-    let routed = is_router(model).then(|| {
-        let prices = live.entries_of(model.provider).map(|other| &other.price);
-        prices.max_by_key(|price| most(*price).strict_cost)
-    });
+    let most = |price: &Price| profile.most_demand(price, prompt, output);
+    let routed =
+        is_router(model).then(|| routed_price(live, model, |price| most(price).strict_cost));
     let named = at_provider(live, model.provider, (named, terms));
     let prices = named.filter_map(|name| live.price_of(model.provider, name));
-    for price in prices.chain(routed.flatten()) {
+    for price in prices.chain(routed) {
         let beside = most(price);
         demand.strict_tokens = demand.strict_tokens.saturating_add(beside.strict_tokens);
         demand.strict_cost = demand.strict_cost.saturating_add(beside.strict_cost);

@@ -423,3 +423,28 @@ fn an_unknown_choice_of_a_router_costs_as_much_as_the_dearest_entry() {
         10_000 * 1_000 + 2_000 * 1_000_000
     );
 }
+
+#[test]
+fn a_router_without_other_entries_has_no_free_output() {
+    for name in ["unknown", "mine", "model-router-2025-11-18", ""] {
+        let upstream = answers_as(name);
+        let budget = "budgets: [{limit_usd: 0.15, every: 1Y, enforcement: strict}]";
+        let mut conf = Conf::for_upstream(upstream.address).limited(budget);
+        conf.models = "  - {name: mine, base_model: model-router, provider: openai, price: {input: 1, output: 0}}\n".into();
+        conf.models += "  - {name: embedding, provider: openai, price: {input: 90, output: 0}}\n";
+        let node = Node::start(&conf);
+        assert_eq!(ask_for(&node, "mine", &[]), 200);
+        let record = &node.records_exactly(1)[0];
+        assert_eq!(
+            record.cost_nano_usd,
+            10_000 * 6_000 + 2_000 * 30_000,
+            "{name}"
+        );
+        assert_eq!(record.basis, "partial_estimate");
+        assert_eq!(
+            ask_for(&node, "mine", &[]),
+            429,
+            "its output is reserved too"
+        );
+    }
+}

@@ -9,9 +9,12 @@ use crate::protocol::openai::chat;
 use crate::protocol::{Endpoint, PriceTerms, gemini};
 use crate::proxy::demand::RequestProfile;
 use crate::proxy::meter::{Meter, ServedBy};
-use crate::proxy::named_models::is_router;
+use crate::proxy::named_models::{is_router, is_router_name, routed_price};
 use crate::proxy::rewrite::DEFAULT_IMAGE_MODEL;
 use crate::proxy::rewrite::batch::TIER as BATCH_TIER;
+
+/// Stands for the choice of a router in usage records if the response does not name it.
+const UNNAMED_CHOICE: &str = "(unknown)";
 
 /// The cost of one request and what it is made of.
 #[derive(Debug)]
@@ -226,11 +229,9 @@ fn assumed_price<'a>(served: &'a AttemptTarget, terms: &PriceTerms, usage: &Usag
     if !is_router(model) {
         return &model.price;
     }
-    let prices = served.live.entries_of(model.provider).map(|it| &it.price);
-    let known = prices.filter(|price| price.is_known());
-    known
-        .max_by_key(|price| price.cost(usage, terms.as_terms()))
-        .unwrap_or(&model.price)
+    routed_price(&served.live, model, |price| {
+        price.cost(usage, terms.as_terms())
+    })
 }
 
 /// Returns the call of the model that a router has chosen, which is billed beside the router's fee.
@@ -240,8 +241,13 @@ fn routed_call<'a>(
     usage: &Usage,
 ) -> Option<(ServedBy<'a>, Usage)> {
     let router = Some(served.model()).filter(|model| is_router(model))?;
-    let name = meter.served_model()?;
-    (!is_same_model(&router.upstream_name, name)).then_some((ServedBy::Named(name), *usage))
+    let is_choice =
+        |name: &&str| !is_same_model(&router.upstream_name, name) && !is_router_name(name);
+    let name = meter
+        .served_model()
+        .filter(is_choice)
+        .unwrap_or(UNNAMED_CHOICE);
+    (!usage.is_zero()).then_some((ServedBy::Named(name), *usage))
 }
 
 /// The response does not name the model of the image tool, so the most expensive one that the request
