@@ -33,7 +33,20 @@ pub(super) const RELEASES: [Release; 2] = [
 
 fn added_in_0_3(kind: EntityKind) -> &'static [&'static str] {
     match kind {
-        EntityKind::Provider => &["forward_identity_headers"],
+        EntityKind::Customer | EntityKind::Team | EntityKind::Model | EntityKind::McpServer => {
+            &["budgets/every=never", "budgets/timezone"]
+        }
+        EntityKind::VirtualKey => &[
+            "budgets/every=never",
+            "budgets/timezone",
+            "providers/budgets/every=never",
+            "providers/budgets/timezone",
+        ],
+        EntityKind::Provider => &[
+            "budgets/every=never",
+            "budgets/timezone",
+            "forward_identity_headers",
+        ],
         _ => &[],
     }
 }
@@ -137,6 +150,10 @@ mod tests {
         }
         let values = list("enum").chain(schema.get("const"));
         all.extend(values.filter_map(|value| Some(format!("{path}={}", value.as_str()?))));
+        // The schema has this value in a pattern.
+        if path.ends_with("/budgets/every") {
+            all.insert(format!("{path}=never"));
+        }
         for (name, field) in schema["properties"].as_object().into_iter().flatten() {
             let path = format!("{path}/{name}");
             collect(root, field, &path, all);
