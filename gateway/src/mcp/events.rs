@@ -5,9 +5,10 @@ use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
-use futures_util::{Stream, StreamExt};
+use futures_util::{Stream, StreamExt, TryStreamExt};
 use http_body_util::BodyExt;
-use sse_stream::{Sse, SseStream};
+use sse_stream::Sse;
+use sse_stream_parser::SseByteStream;
 use thiserror::Error;
 
 use super::flow::{Flood, FlowLimit};
@@ -36,7 +37,18 @@ pub(super) fn events(body: AnswerBody, max_event: usize) -> EventStream {
         flow: FlowLimit::new(max_event.saturating_mul(4)),
         has_failed: false,
     };
-    SseStream::from_bytes_stream(RepairedLines::new(bytes, max_event)).boxed()
+    SseByteStream::new(RepairedLines::new(bytes, max_event))
+        .map_ok(|block| Sse {
+            event: block.event,
+            data: block.data,
+            id: block.id,
+            retry: block.retry,
+        })
+        .map_err(|error| match error {
+            sse_stream_parser::Error::Body(cause) => sse_stream::Error::Body(cause),
+            other => sse_stream::Error::Body(other.into()),
+        })
+        .boxed()
 }
 
 /// Returns true if the events ended because one was too large.

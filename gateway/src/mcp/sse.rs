@@ -53,7 +53,7 @@ impl SseTransport {
         let mut events = events(response.into_body(), max_event);
         let mut first = events.next().await;
         // A block such as `retry: 3000` is no event.
-        if matches!(&first, Some(Ok(block)) if block.data.is_none()) {
+        while matches!(&first, Some(Ok(block)) if block.data.is_none()) {
             first = events.next().await;
         }
         let first = first

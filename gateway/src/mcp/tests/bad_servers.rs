@@ -153,6 +153,19 @@ async fn half_an_emoji_does_not_cost_the_result() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn unknown_and_repeated_fields_of_events_are_ignored() {
+    let fault: Fault = |method, message| {
+        let response =
+            json!({"jsonrpc": "2.0", "id": message["id"], "result": right_answer(method)?});
+        let fields = "x-trace: 1\n\nping\nretry: soon\nid: 1\nid: 2\nevent: x\nevent: message";
+        Some(events(format!("{fields}\ndata: {response}\ndata\n\n")))
+    };
+    let pool = pool(at(faulty(fault).await));
+    let result = call(&pool, "demo", "x", json!({})).await;
+    assert_eq!(text(&result.expect("a result")), "fine");
+}
+
 /// Like a load balancer with sticky sessions. A call returns the cookie that it came with.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_connection_returns_its_own_cookie() {
