@@ -16,6 +16,7 @@ use tokio::runtime::Handle;
 
 use super::FinishedRequest;
 use super::span::{operation, provider_name};
+use super::transport::{EXPORT_TIME, within};
 
 /// The bounds that the conventions recommend.
 const SECONDS: [f64; 14] = [
@@ -72,7 +73,8 @@ impl fmt::Debug for InRuntime {
 
 impl PushMetricExporter for InRuntime {
     fn export(&self, metrics: &ResourceMetrics) -> impl Future<Output = OTelSdkResult> + Send {
-        ready(self.runtime.block_on(self.exporter.export(metrics)))
+        let export = within(EXPORT_TIME, self.exporter.export(metrics));
+        ready(self.runtime.block_on(export))
     }
 
     fn force_flush(&self) -> OTelSdkResult {

@@ -20,7 +20,6 @@ use std::time::Duration;
 use http::{HeaderMap, HeaderName, HeaderValue, Uri};
 use opentelemetry_otlp::{ExporterBuildError, SpanExporter};
 use opentelemetry_sdk::Resource;
-use opentelemetry_sdk::error::OTelSdkError;
 use opentelemetry_sdk::metrics::SdkMeterProvider;
 use opentelemetry_sdk::trace::SpanExporter as _;
 use policy::{Dialect, NanoUsd, Timestamp, Usage};
@@ -354,9 +353,7 @@ impl Worker {
         }
         let traces = batch.iter().filter(|request| request.trace.is_sampled());
         let traces = traces.count() as u64;
-        // The timeout of a gRPC call ends with the head of its response.
-        let sent = tokio::time::timeout(EXPORT_DEADLINE, self.spans.export(spans)).await;
-        let sent = sent.unwrap_or(Err(OTelSdkError::Timeout(EXPORT_DEADLINE)));
+        let sent = transport::within(EXPORT_DEADLINE, self.spans.export(spans)).await;
         let result = if sent.is_ok() { "sent" } else { "failed" };
         self.metrics.exported(result, traces);
         if std::mem::replace(&mut self.is_failing, sent.is_err()) == sent.is_err() {

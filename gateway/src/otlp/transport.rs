@@ -12,13 +12,14 @@ use opentelemetry_http::{HttpClient, HttpError};
 use opentelemetry_otlp::{
     MetricExporter, Protocol, SpanExporter, WithExportConfig, WithHttpConfig, WithTonicConfig,
 };
+use opentelemetry_sdk::error::{OTelSdkError, OTelSdkResult};
 use tonic::metadata::MetadataMap;
 
 use super::{OtlpError, OtlpProtocol, OtlpSettings};
 use crate::upstream::{ClientPool, Endpoint, Timeouts, grpc_channel};
 
 /// Maximum time for one message, with its retries.
-const EXPORT_TIME: Duration = Duration::from_secs(10);
+pub(super) const EXPORT_TIME: Duration = Duration::from_secs(10);
 const CONNECT_TIME: Duration = Duration::from_secs(3);
 /// Maximum size of the collector's response.
 const ANSWER_MAX: usize = 64 * 1024;
@@ -67,6 +68,16 @@ pub(super) fn connect(
             Ok((spans.build()?, metrics.build()?))
         }
     }
+}
+
+/// Limits the time of an export. The timeout of a gRPC call ends with the head of its response, so a
+/// response without trailers would block all later exports.
+pub(super) async fn within(
+    limit: Duration,
+    export: impl Future<Output = OTelSdkResult>,
+) -> OTelSdkResult {
+    let result = tokio::time::timeout(limit, export).await;
+    result.unwrap_or(Err(OTelSdkError::Timeout(limit)))
 }
 
 /// The URL of a signal. People also set that of traces.

@@ -285,3 +285,32 @@ fn a_collector_that_refuses_is_logged_and_counted() {
     node.await_log(&["cannot send traces to the OpenTelemetry collector"]);
     assert_eq!(node.metric("tyr_traces_total", "failed"), 1.0);
 }
+
+#[test]
+fn a_response_without_trailers_does_not_stop_the_export_of_metrics() {
+    let runtime = Runtime::new().expect("a runtime");
+    let listener = runtime.block_on(tokio::net::TcpListener::bind("127.0.0.1:0"));
+    let listener = listener.expect("a port");
+    let address = listener.local_addr().expect("an address");
+    let (exported, exports) = std::sync::mpsc::channel();
+    runtime.spawn(async move {
+        let (socket, _) = listener.accept().await.expect("a connection");
+        let mut connection = h2::server::handshake(socket).await.expect("HTTP/2");
+        while let Some(Ok((request, mut respond))) = connection.accept().await {
+            let head = http::Response::builder().header("content-type", "application/grpc");
+            let body = respond.send_response(head.body(()).expect("a head"), false);
+            exported.send((request, body)).ok();
+        }
+    });
+    let good = Upstream::chat();
+    let otlp = format!("{{endpoint: 'http://{address}', sample: 0}}");
+    let often = vec![("OTEL_METRIC_EXPORT_INTERVAL", "100".to_owned())];
+    let node = Node::start_with(&conf(&[good.address], &otlp), often);
+    let body = json!({"model": "any", "messages": [{"role": "user", "content": "hi"}]});
+    assert_eq!(node.ask(&Ask::post(CHAT, &body).bearer(KEY)).status(), 200);
+    // The first response stays open while the second export is awaited.
+    for export in [(); 2].map(|()| exports.recv_timeout(Duration::from_secs(30))) {
+        let (request, _) = export.expect("an export");
+        assert!(request.uri().path().contains("MetricsService"));
+    }
+}
