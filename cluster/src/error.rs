@@ -46,6 +46,19 @@ pub enum StoreError {
          Postgres directly, or set `pool_mode = session` in PgBouncer"
     )]
     TransactionPooler { reason: String },
+    /// A connection pooler in transaction mode cannot keep the schema. Nothing was changed.
+    #[error(
+        "a connection pooler in transaction mode cannot keep the schema of a connection: connect to \
+         Postgres directly, use session mode, or make the schema the `search_path` of the role"
+    )]
+    SchemaBehindPooler,
+    /// Objects of another application have names that a migration needs. Nothing was changed.
+    #[error(
+        "the database already has {}, which Tyr did not create: set `store.schema` to give Tyr a \
+         schema of its own, or use another database",
+        names.join(", ")
+    )]
+    NamesTaken { names: Vec<String> },
     /// Data can be copied into an empty database only. Nothing was changed.
     #[error("the database already contains data of Tyr: use an empty one")]
     NotEmpty,

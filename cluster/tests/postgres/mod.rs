@@ -110,6 +110,19 @@ impl Postgres {
         );
     }
 
+    /// Restarts a server with TLS, which then accepts only clients with a certificate of this CA.
+    pub fn require_client_certificates(&mut self, ca: &str) {
+        self.stop();
+        self.put("data/ca.crt", ca);
+        self.put(
+            "data/postgresql.auto.conf",
+            "ssl = on\nssl_ca_file = 'ca.crt'\n",
+        );
+        let rules = "local all all trust\nhostssl all all all scram-sha-256 clientcert=verify-ca\n";
+        self.put("data/pg_hba.conf", rules);
+        self.resume();
+    }
+
     /// Runs statements as the superuser, over the Unix socket; what they print, a row a line.
     pub fn admin(&self, database: &str, statements: &str) -> String {
         let run = Command::new(binary("psql"))

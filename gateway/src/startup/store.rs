@@ -48,12 +48,14 @@ fn postgres(
     if let Some(mode) = settings.tls {
         config.tls = match mode {
             StoreTlsMode::Disable => TlsMode::Disable,
+            StoreTlsMode::Prefer => TlsMode::Prefer,
             StoreTlsMode::Require => TlsMode::Require,
             StoreTlsMode::VerifyCa => TlsMode::VerifyCa,
             StoreTlsMode::VerifyFull => TlsMode::VerifyFull,
         };
     }
     config.ca_pem.clone_from(&settings.ca_pem);
+    config.schema = settings.schema.clone().or(config.schema);
     config.pool = settings.pool;
     config.migrate = settings.migrate;
     Ok(config)

@@ -91,6 +91,7 @@ mod restart;
 mod roles;
 mod rules;
 mod scopes;
+mod shared_database;
 mod sso;
 mod stale_connections;
 mod streaming;

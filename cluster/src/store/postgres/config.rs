@@ -4,9 +4,12 @@
 
 use std::fmt;
 use std::net::IpAddr;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use tokio_postgres::config::ChannelBinding;
+
+use super::url_parameters;
 
 /// A Postgres database. [`PostgresConfig::new`] and [`PostgresConfig::from_url`] fill in the
 /// defaults; every field may be set afterwards.
@@ -17,12 +20,19 @@ pub struct PostgresConfig {
     pub port: u16,
     pub user: String,
     pub database: String,
+    /// The schema of the tables, which a migration creates. Default: the server's `search_path`.
+    pub schema: Option<String>,
+    /// Command-line options for the server, such as Neon's `endpoint=…`.
+    pub(super) options: Option<String>,
     /// `None` if the server requires no password.
     pub password: Option<PasswordSource>,
     /// Default: `VerifyFull`, and `Disable` for the same machine (see [`TlsMode::default_for`]).
     pub tls: TlsMode,
     /// Certificate authorities (PEM) for the server, instead of the public ones.
     pub ca_pem: Option<String>,
+    /// A file that is used without `ca_pem`. As in libpq, every mode with TLS then verifies the CA.
+    pub(super) ca_file: Option<PathBuf>,
+    pub(super) client_certificate: Option<ClientCertificate>,
     /// Binds the login to the TLS connection. Default: if both sides support it.
     pub(super) channel_binding: ChannelBinding,
     /// Maximum number of connections, at least 1. Default: 4. In a cluster one of several
@@ -30,6 +40,13 @@ pub struct PostgresConfig {
     pub pool: usize,
     /// Migrates an older schema at the start (default). If false, an older schema is an error.
     pub migrate: bool,
+}
+
+/// The PEM files with which the node authenticates.
+#[derive(Clone, Debug)]
+pub(super) struct ClientCertificate {
+    pub(super) chain: PathBuf,
+    pub(super) key: PathBuf,
 }
 
 /// Provides the password for each new connection, so that it may change while the node runs.
@@ -41,6 +58,8 @@ pub struct PasswordSource(Arc<dyn Fn() -> Result<String, String> + Send + Sync>)
 pub enum TlsMode {
     /// No encryption.
     Disable,
+    /// Like `Require` if the server offers TLS, otherwise not encrypted.
+    Prefer,
     /// Encrypted, without verification of the server.
     Require,
     /// Encrypted, with a certificate of a trusted authority for any name.
@@ -63,46 +82,20 @@ pub enum PostgresUrlError {
     SeveralHosts,
     #[error("a % is not followed by two hexadecimal digits, or the text is not UTF-8")]
     Escape,
-    #[error("sslmode must be disable, require, verify-ca or verify-full")]
+    #[error("sslmode must be disable, allow, prefer, require, verify-ca or verify-full")]
     SslMode,
     #[error("channel_binding must be disable, prefer or require")]
     ChannelBinding,
-    #[error("the option {0} is not supported; {SUPPORTED}")]
+    #[error("sslkey needs sslcert")]
+    KeyWithoutCertificate,
+    #[error("the parameter {0} is not supported")]
     Unsupported(&'static str),
-    #[error("{SUPPORTED}")]
+    #[error(
+        "a parameter is unknown; Tyr reads sslmode, sslrootcert, sslcert, sslkey, channel_binding, \
+         options, schema, host, port, user, password and dbname"
+    )]
     Option,
 }
-
-const SUPPORTED: &str = "the only options are sslmode, channel_binding, host, application_name and \
-    connect_timeout";
-
-/// Options of other clients that an error may name. Any other name may be part of a password.
-const UNSUPPORTED: [&str; 24] = [
-    "client_encoding",
-    "dbname",
-    "fallback_application_name",
-    "gssencmode",
-    "hostaddr",
-    "keepalives",
-    "keepalives_count",
-    "keepalives_idle",
-    "keepalives_interval",
-    "load_balance_hosts",
-    "options",
-    "passfile",
-    "password",
-    "pgbouncer",
-    "port",
-    "service",
-    "sslcert",
-    "sslkey",
-    "sslnegotiation",
-    "sslrootcert",
-    "sslsni",
-    "target_session_attrs",
-    "tcp_user_timeout",
-    "user",
-];
 
 const DEFAULT_POOL: usize = 4;
 const DEFAULT_PORT: u16 = 5432;
@@ -126,7 +119,11 @@ impl PostgresConfig {
             user: user.into(),
             database: database.into(),
             password: None,
+            schema: None,
+            options: None,
             ca_pem: None,
+            ca_file: None,
+            client_certificate: None,
             channel_binding: ChannelBinding::Prefer,
             pool: DEFAULT_POOL,
             migrate: true,
@@ -135,7 +132,6 @@ impl PostgresConfig {
 
     /// Parses `postgres://user:password@host:port/database?sslmode=verify-full`. Reserved
     /// characters are written as `%XX`; a socket folder is `?host=/run/postgresql`.
-    /// `application_name` and `connect_timeout` are ignored, because the node sets its own.
     pub fn from_url(url: &str) -> Result<Self, PostgresUrlError> {
         let rest = ["postgres://", "postgresql://"]
             .iter()
@@ -143,62 +139,29 @@ impl PostgresConfig {
             .ok_or(PostgresUrlError::Form)?;
         let (rest, options) = rest.split_once('?').unwrap_or((rest, ""));
         let (authority, database) = rest.split_once('/').unwrap_or((rest, ""));
-        let (login, place) = authority.rsplit_once('@').ok_or(PostgresUrlError::NoUser)?;
+        let (login, place) = authority.rsplit_once('@').unwrap_or(("", authority));
         let (user, password) = match login.split_once(':') {
             Some((user, password)) => (user, Some(password)),
             None => (login, None),
         };
         let user = unescaped(user)?;
-        if user.is_empty() {
+        if user.is_empty() && !url_parameters::has_user(options) {
             return Err(PostgresUrlError::NoUser);
         }
         let (host, port) = host_and_port(place)?;
-        let mut config = Self::new(host, port, user.clone(), unescaped(database)?);
-        if config.database.is_empty() {
-            config.database = user;
-        }
+        let mut config = Self::new(host, port, user, unescaped(database)?);
         config.password = match password {
             Some(password) => Some(PasswordSource::fixed(unescaped(password)?)),
             None => None,
         };
-        config.read_options(options)?;
+        url_parameters::apply(options, &mut config)?;
+        if config.database.is_empty() {
+            config.database.clone_from(&config.user);
+        }
         match config.host.is_empty() {
             true => Err(PostgresUrlError::Form),
             false => Ok(config),
         }
-    }
-
-    fn read_options(&mut self, options: &str) -> Result<(), PostgresUrlError> {
-        let mut mode = None;
-        for option in options.split('&').filter(|option| !option.is_empty()) {
-            let (name, value) = option.split_once('=').ok_or(PostgresUrlError::Option)?;
-            match name {
-                "sslmode" => {
-                    mode = Some(TlsMode::from_word(value).ok_or(PostgresUrlError::SslMode)?)
-                }
-                "host" => {
-                    self.host = unescaped(value)?;
-                    self.tls = TlsMode::default_for(&self.host);
-                }
-                "channel_binding" => {
-                    self.channel_binding = match value {
-                        "disable" => ChannelBinding::Disable,
-                        "prefer" => ChannelBinding::Prefer,
-                        "require" => ChannelBinding::Require,
-                        _ => return Err(PostgresUrlError::ChannelBinding),
-                    }
-                }
-                "application_name" | "connect_timeout" => {}
-                _ => {
-                    let known = UNSUPPORTED.iter().find(|option| **option == name);
-                    return Err(known.map_or(PostgresUrlError::Option, |name| {
-                        PostgresUrlError::Unsupported(name)
-                    }));
-                }
-            }
-        }
-        self.tls = mode.unwrap_or(self.tls);
-        Ok(())
     }
 }
 
@@ -209,6 +172,7 @@ impl fmt::Debug for PostgresConfig {
             .field("port", &self.port)
             .field("user", &self.user)
             .field("database", &self.database)
+            .field("schema", &self.schema)
             .field("password", &self.password)
             .field("tls", &self.tls)
             .field("ca_pem", &self.ca_pem.is_some())
@@ -236,17 +200,15 @@ fn host_and_port(place: &str) -> Result<(String, u16), PostgresUrlError> {
             None => (place, None),
         },
     };
-    let port = match port {
-        None => DEFAULT_PORT,
-        Some(text) => match text.parse() {
-            Ok(port) if port > 0 => port,
-            _ => return Err(PostgresUrlError::Port),
-        },
-    };
-    Ok((unescaped(host)?, port))
+    Ok((unescaped(host)?, port.map_or(Ok(DEFAULT_PORT), parse_port)?))
 }
 
-fn unescaped(text: &str) -> Result<String, PostgresUrlError> {
+pub(super) fn parse_port(text: &str) -> Result<u16, PostgresUrlError> {
+    let port = text.parse().ok().filter(|port| *port > 0);
+    port.ok_or(PostgresUrlError::Port)
+}
+
+pub(super) fn unescaped(text: &str) -> Result<String, PostgresUrlError> {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text.as_bytes();
     while let Some((first, after)) = rest.split_first() {
@@ -305,13 +267,14 @@ impl TlsMode {
         }
     }
 
-    /// Parses a mode as written in `sslmode` and in the configuration.
+    /// Parses a mode as written in `sslmode`, or in the `ssl` of JDBC and node-postgres.
     pub fn from_word(word: &str) -> Option<Self> {
         match word {
-            "disable" => Some(Self::Disable),
-            "require" => Some(Self::Require),
+            "disable" | "false" | "0" => Some(Self::Disable),
+            "allow" | "prefer" => Some(Self::Prefer),
+            "require" | "no-verify" => Some(Self::Require),
             "verify-ca" => Some(Self::VerifyCa),
-            "verify-full" => Some(Self::VerifyFull),
+            "verify-full" | "true" | "1" => Some(Self::VerifyFull),
             _ => None,
         }
     }
@@ -370,14 +333,18 @@ mod tests {
             ("postgres://a:se%cret@h/c", PostgresUrlError::Escape),
             ("postgres://a:%ff@h/c", PostgresUrlError::Escape),
             (
-                "postgres://a:secret@h/c?sslmode=prefer",
+                "postgres://a:secret@h/c?sslmode=secret",
                 PostgresUrlError::SslMode,
             ),
             ("postgres://a:se?cret=secret@h/c", PostgresUrlError::NoUser),
             ("postgres://a:b@h/c?secret=1", PostgresUrlError::Option),
             (
-                "postgres://a:b@h/c?sslrootcert=secret",
-                PostgresUrlError::Unsupported("sslrootcert"),
+                "postgres://a:b@h/c?sslcrl=secret",
+                PostgresUrlError::Unsupported("sslcrl"),
+            ),
+            (
+                "postgres://a:b@h/c?sslkey=secret",
+                PostgresUrlError::KeyWithoutCertificate,
             ),
             (
                 "postgres://a:b@h/c?channel_binding=secret",

@@ -12,10 +12,11 @@ use std::time::Duration;
 
 use tokio::task::JoinHandle;
 use tokio_postgres::config::{SslMode, TargetSessionAttrs};
+use tokio_postgres::types::Type;
 use tokio_postgres::{AsyncMessage, Client, Config, Connection, NoTls, Socket};
 use tokio_postgres_rustls::MakeRustlsConnect;
 
-use super::config::{PasswordSource, PostgresConfig};
+use super::config::{PasswordSource, PostgresConfig, TlsMode};
 use super::{pooler, tls};
 use crate::error::StoreError;
 use crate::store::EntityChangeNotifier;
@@ -40,10 +41,15 @@ const SESSION: &str = "
     SELECT set_config('synchronous_commit', 'on', false)
     WHERE current_setting('synchronous_commit') = 'off'";
 
+const USE_SCHEMA: &str = "
+    SELECT set_config('search_path', quote_ident($1), false)
+    WHERE current_schema() IS DISTINCT FROM $1";
+
 /// Opens connections.
 pub(super) struct Connector {
     /// Without the password.
     server: Config,
+    pub(super) schema: Option<String>,
     password: Option<PasswordSource>,
     tls: Option<MakeRustlsConnect>,
     /// The error of the last attempt to read the password.
@@ -87,11 +93,16 @@ impl Connector {
             .target_session_attrs(TargetSessionAttrs::ReadWrite)
             .channel_binding(config.channel_binding)
             .ssl_mode(match tls {
+                Some(_) if config.tls == TlsMode::Prefer => SslMode::Prefer,
                 Some(_) => SslMode::Require,
                 None => SslMode::Disable,
             });
+        if let Some(options) = &config.options {
+            server.options(options);
+        }
         Ok(Self {
             server,
+            schema: config.schema.clone(),
             password: config.password.clone(),
             tls,
             unread: Mutex::default(),
@@ -106,6 +117,16 @@ impl Connector {
             Ok(Err(error)) => Err(self.reason(error)),
             Err(_) => Err(self.timed_out()),
         }
+    }
+
+    /// Opens a connection outside of the pool that keeps the server's settings.
+    pub(super) async fn unconfigured(&self) -> Result<Direct, StoreError> {
+        let reason = match tokio::time::timeout(CONNECT_TIMEOUT, self.log_in(None)).await {
+            Ok(Ok((client, task))) => return Ok(Direct { client, task }),
+            Ok(Err(error)) => self.reason(error),
+            Err(_) => self.timed_out(),
+        };
+        Err(StoreError::Unavailable { reason })
     }
 
     /// Describes why the last connection failed.
@@ -125,11 +146,25 @@ impl Connector {
         &self,
         notifier: Option<EntityChangeNotifier>,
     ) -> Result<(Client, JoinHandle<()>), tokio_postgres::Error> {
+        let (client, task) = self.log_in(notifier).await?;
+        client.batch_execute(SESSION).await?;
+        if let Some(schema) = &self.schema {
+            client
+                .query_typed(USE_SCHEMA, &[(schema, Type::TEXT)])
+                .await?;
+        }
+        Ok((client, task))
+    }
+
+    async fn log_in(
+        &self,
+        notifier: Option<EntityChangeNotifier>,
+    ) -> Result<(Client, JoinHandle<()>), tokio_postgres::Error> {
         let mut server = self.server.clone();
         if let Some(password) = self.password().await {
             server.password(password);
         }
-        let (client, task) = match &self.tls {
+        Ok(match &self.tls {
             Some(tls) => {
                 let (client, connection) = server.connect(tls.clone()).await?;
                 (client, serve(connection, notifier))
@@ -138,9 +173,7 @@ impl Connector {
                 let (client, connection) = server.connect(NoTls).await?;
                 (client, serve(connection, notifier))
             }
-        };
-        client.batch_execute(SESSION).await?;
-        Ok((client, task))
+        })
     }
 
     /// Reads the password. If that fails, connects without one: the server refuses if it requires
@@ -268,6 +301,12 @@ impl fmt::Display for DatabaseError {
         }
         if text.contains("does not support TLS") {
             text.push_str(" (enable `ssl` in Postgres, or set `store.tls.mode: disable`)");
+        }
+        if text.contains("UnknownIssuer") {
+            return write!(
+                f,
+                "{text} (name the server's CA in `store.tls.ca` or `sslrootcert`)"
+            );
         }
         f.write_str(&with_tls_advice(text))
     }

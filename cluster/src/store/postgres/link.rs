@@ -19,9 +19,9 @@ use tokio::time::{Instant, MissedTickBehavior, interval_at, timeout, timeout_at}
 use tokio_postgres::error::SqlState;
 
 use super::config::PostgresConfig;
-use super::connect::{CONNECT_TIMEOUT, Connector, Pooled};
+use super::connect::{CONNECT_TIMEOUT, Connector, DatabaseError, Pooled};
 use super::query::{Client, QueryResult};
-use super::{pooler, schema};
+use super::{pooler, schema, shared_database};
 use crate::error::StoreError;
 
 /// Time limit for a call once it has a connection. Each of its statements has its own timeout in
@@ -219,6 +219,16 @@ impl PostgresPool {
         // Connections from before the outage may not have noticed it.
         self.pool.retain(|_, _| false);
         let _permit = self.permits.acquire().await;
+        let late = || StoreError::Unavailable {
+            reason: "no response within the time limit".to_owned(),
+        };
+        let own_schema = self.connector.schema.as_deref();
+        if let Some(schema) = own_schema
+            && let Ok(_second) = self.permits.try_acquire()
+        {
+            let checked = timeout(CALL_TIMEOUT, pooler::check_schema(&self.connector, schema));
+            checked.await.map_err(|_| late())??;
+        }
         let mut client = self.pool.get().await.map_err(away)?;
         let looked = async {
             if let Ok(_second) = self.permits.try_acquire()
@@ -230,13 +240,15 @@ impl PostgresPool {
         };
         let looked = match timeout(CONNECT_TIMEOUT + CALL_TIMEOUT, looked).await {
             // The migration of a large table takes long, so it has no time limit.
-            Ok(Ok(true)) => schema::migrate(&mut client).await,
+            Ok(Ok(true)) => schema::migrate(&mut client, own_schema).await,
             Ok(checked) => checked.map(drop),
-            Err(_) => Err(StoreError::Unavailable {
-                reason: "no response within the time limit".to_owned(),
-            }),
+            Err(_) => Err(late()),
         };
-        if looked.is_err() {
+        if looked.is_err()
+            || timeout(CALL_TIMEOUT, warn_of_writers(&client))
+                .await
+                .is_err()
+        {
             drop(Object::take(client));
         }
         looked
@@ -263,6 +275,21 @@ impl PostgresPool {
     fn slot(&self) -> MutexGuard<'_, Option<String>> {
         // Each change is one assignment.
         self.outage.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Whoever can write the tables can create an admin token.
+async fn warn_of_writers(client: &tokio_postgres::Client) {
+    match shared_database::other_writers(client, &schema::names_after(0)).await {
+        Ok(roles) if roles.is_empty() => {}
+        Ok(roles) => tracing::warn!(
+            roles = roles.join(", "),
+            "other database roles can write the tables of Tyr: revoke their privileges"
+        ),
+        Err(error) => {
+            let error = DatabaseError::from(error);
+            tracing::warn!(%error, "cannot check the privileges on the tables of Tyr");
+        }
     }
 }
 

@@ -22,9 +22,11 @@ mod reconciliation;
 mod retention;
 mod schema;
 mod seal;
+mod shared_database;
 mod sqlite_import;
 mod summary;
 mod tls;
+mod url_parameters;
 mod usage;
 
 #[cfg(test)]

@@ -10,6 +10,7 @@
 use tokio_postgres::Client;
 
 use super::connect::DatabaseError;
+use super::shared_database;
 use crate::error::StoreError;
 
 /// One migration, never edited after a release.
@@ -126,10 +127,32 @@ pub(super) async fn needs_migration(
     Ok(true)
 }
 
-/// Applies all migrations that are left.
-pub(super) async fn migrate(client: &mut Client) -> Result<(), StoreError> {
-    while step(client).await? {}
+/// Applies all migrations that are left. Creates `schema` if it is missing.
+pub(super) async fn migrate(client: &mut Client, schema: Option<&str>) -> Result<(), StoreError> {
+    while step(client, schema).await? {}
     Ok(())
+}
+
+/// Returns the names of the tables and indexes that are new after a version.
+pub(super) fn names_after(version: usize) -> Vec<&'static str> {
+    let earlier: Vec<_> = MIGRATIONS
+        .iter()
+        .take(version)
+        .flat_map(created_names)
+        .collect();
+    let later = MIGRATIONS.iter().skip(version).flat_map(created_names);
+    later.filter(|name| !earlier.contains(name)).collect()
+}
+
+/// A test compares the result with the catalog of a migrated database.
+fn created_names(migration: &Migration) -> impl Iterator<Item = &'static str> {
+    migration.sql.lines().filter_map(|line| {
+        let mut statements = ["CREATE TABLE ", "CREATE INDEX ", "CREATE UNIQUE INDEX "].into_iter();
+        statements
+            .find_map(|it| line.strip_prefix(it))?
+            .split(' ')
+            .next()
+    })
 }
 
 /// Refuses a database that cannot store every text. One without an encoding (`SQL_ASCII`) stores
@@ -186,34 +209,48 @@ async fn read_version(client: &Client) -> Result<SchemaVersion, tokio_postgres::
 }
 
 /// Applies the next migration. Returns false if there is none left.
-async fn step(client: &mut Client) -> Result<bool, StoreError> {
-    let apply = async {
-        let transaction = client.transaction().await?;
-        transaction.batch_execute(PATIENCE).await?;
-        transaction.batch_execute(LOCK).await?;
-        transaction.batch_execute(CREATE_VERSIONS).await?;
-        let row = transaction.query_one(SELECT_VERSIONS, &[&KNOWN]).await?;
-        let done: i64 = row.try_get(0)?;
-        let next = usize::try_from(done).ok();
-        let Some(migration) = next.and_then(|next| MIGRATIONS.get(next)) else {
-            transaction.rollback().await?;
-            return Ok(None);
-        };
-        let version = done + 1;
-        transaction.batch_execute(migration.sql).await?;
-        let note = [&version as _, &migration.works_with as _];
-        transaction.execute(NOTE_VERSION, &note).await?;
-        transaction.commit().await?;
-        Ok(Some(version))
+async fn step(client: &mut Client, schema: Option<&str>) -> Result<bool, StoreError> {
+    let fail = |error| failed("migrate the schema", error);
+    let transaction = client.transaction().await.map_err(fail)?;
+    let done = lock(transaction.client(), schema).await.map_err(fail)?;
+    let next = usize::try_from(done).unwrap_or(usize::MAX);
+    let Some(migration) = MIGRATIONS.get(next) else {
+        transaction.rollback().await.map_err(fail)?;
+        return Ok(false);
     };
-    match apply.await {
-        Ok(Some(version)) => {
-            tracing::info!(version, "store schema migrated");
-            Ok(true)
-        }
-        Ok(None) => Ok(false),
-        Err(error) => Err(failed("migrate the schema", error)),
+    // Under the lock, so that these cannot be the tables of a node that starts at the same time.
+    let taken = shared_database::taken(transaction.client(), &names_after(next)).await;
+    let names = taken.map_err(fail)?;
+    if !names.is_empty() {
+        return Err(StoreError::NamesTaken { names });
     }
+    let version = done + 1;
+    transaction
+        .batch_execute(migration.sql)
+        .await
+        .map_err(fail)?;
+    let note = [&version as _, &migration.works_with as _];
+    transaction
+        .execute(NOTE_VERSION, &note)
+        .await
+        .map_err(fail)?;
+    transaction.commit().await.map_err(fail)?;
+    tracing::info!(version, "store schema migrated");
+    Ok(true)
+}
+
+/// Excludes other nodes until the transaction ends, and returns the schema version.
+async fn lock(client: &Client, schema: Option<&str>) -> Result<i64, tokio_postgres::Error> {
+    client.batch_execute(PATIENCE).await?;
+    client.batch_execute(LOCK).await?;
+    if let Some(schema) = schema {
+        shared_database::create_schema(client, schema).await?;
+    }
+    client.batch_execute(CREATE_VERSIONS).await?;
+    client
+        .query_one(SELECT_VERSIONS, &[&KNOWN])
+        .await?
+        .try_get(0)
 }
 
 fn failed(action: &'static str, error: tokio_postgres::Error) -> StoreError {

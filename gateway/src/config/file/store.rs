@@ -38,6 +38,10 @@ pub struct Store {
     /// Postgres: the database; default: `tyr`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub database: Option<AddressText>,
+    /// Postgres: the schema of Tyr's tables, which is created if it is missing; default:
+    /// the one in `url`, else the server's `search_path`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub schema: Option<AddressText>,
     /// Postgres: encryption of the connection; default: the mode in `url`, else
     /// `disable` for a server on the same machine and `verify-full` for others.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -62,6 +66,7 @@ impl Default for Store {
             user: None,
             password: None,
             database: None,
+            schema: None,
             tls: None,
             pool: None,
             migrate: true,
@@ -101,6 +106,8 @@ pub struct StoreTls {
 pub enum StoreTlsMode {
     /// Unencrypted.
     Disable,
+    /// Like `require` if the server offers TLS, otherwise unencrypted.
+    Prefer,
     /// Encrypted; the server's certificate is not verified.
     Require,
     /// Encrypted; the certificate must be signed by a trusted authority.

@@ -41,6 +41,8 @@ pub struct PostgresSettings {
     pub user: String,
     /// The database.
     pub database: String,
+    /// The schema; `None`: the one in the URL, else the server's default.
+    pub schema: Option<String>,
     /// The password, or a reference that is read at each connection.
     pub password: Option<SecretText>,
     /// Encryption; `None`: the mode in the URL, else a default that depends on the host.
@@ -103,6 +105,7 @@ fn of_postgres(store: &Store) -> Vec<(&'static str, bool)> {
     fields.extend([
         ("url", store.url.is_some()),
         ("password", store.password.is_some()),
+        ("schema", store.schema.is_some()),
         ("tls", store.tls.is_some()),
         ("pool", store.pool.is_some()),
     ]);
@@ -159,6 +162,7 @@ fn postgres(checks: &mut Checks<'_>, at: &FieldPath, store: &Store) -> PostgresS
         port: store.port.unwrap_or(DEFAULT_PORT),
         user: text(checks, &at.key("user"), &store.user, DEFAULT_NAME),
         database: text(checks, &at.key("database"), &store.database, DEFAULT_NAME),
+        schema: schema(checks, &at.key("schema"), store),
         password: store.password.clone(),
         tls: tls.and_then(|tls| tls.mode),
         ca_pem: tls
@@ -167,6 +171,15 @@ fn postgres(checks: &mut Checks<'_>, at: &FieldPath, store: &Store) -> PostgresS
         pool: usize::from(store.pool.unwrap_or(DEFAULT_POOL)),
         migrate: store.migrate,
     }
+}
+
+fn schema(checks: &mut Checks<'_>, at: &FieldPath, store: &Store) -> Option<String> {
+    let name = checks.read(at, &store.schema.as_ref()?.0)?;
+    // Postgres would truncate a longer name.
+    if !(1..=63).contains(&name.len()) || name.starts_with("pg_") {
+        checks.problem(at, "must have 1 to 63 bytes, and not begin with `pg_`");
+    }
+    Some(name)
 }
 
 fn text(

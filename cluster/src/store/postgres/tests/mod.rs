@@ -5,6 +5,7 @@ mod moving;
 mod outage;
 mod restored;
 mod schema;
+mod shared_database;
 mod tls;
 
 use std::thread;

@@ -129,17 +129,18 @@ fn a_migration_that_fails_leaves_nothing_of_itself() {
     let server = postgres::shared();
     let database = server.database();
     // Makes the second migration fail.
-    server.admin(&database, "CREATE TABLE audit_log (mine TEXT)");
+    let refuse = "CREATE FUNCTION refuse() RETURNS event_trigger LANGUAGE plpgsql AS $$ BEGIN
+            IF to_regclass('audit_log') IS NOT NULL THEN RAISE 'not allowed'; END IF;
+        END $$;
+        CREATE EVENT TRIGGER refuse ON ddl_command_end EXECUTE FUNCTION refuse()";
+    server.admin(&database, refuse);
     let config = config(server, &database);
     let refused = PostgresStore::open(&config).unwrap_err().to_string();
-    assert_eq!(
-        refused,
-        "cannot migrate the schema: relation \"audit_log\" already exists (42P07)"
-    );
+    assert_eq!(refused, "cannot migrate the schema: not allowed (P0001)");
     let done = server.admin(&database, "SELECT version FROM tyr_schema");
     let left = "SELECT to_regclass('entity') IS NULL";
     assert_eq!((&*done, &*server.admin(&database, left)), ("1", "t"));
-    server.admin(&database, "DROP TABLE audit_log");
+    server.admin(&database, "DROP EVENT TRIGGER refuse");
     PostgresStore::open(&config).unwrap();
 }
 

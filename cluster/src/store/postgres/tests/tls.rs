@@ -52,7 +52,7 @@ fn each_mode_accepts_what_it_should() {
     let misnamed = Postgres::start(Some(&identity(&ours, "db.test")));
     let plain = postgres::shared();
     let (right, wrong) = (Some(&*ours_pem), Some(&*theirs_pem));
-    use TlsMode::{Disable, Require, VerifyCa, VerifyFull};
+    use TlsMode::{Disable, Prefer, Require, VerifyCa, VerifyFull};
     let table = [
         (&named, Disable, None, Ok("f")),
         (&named, Require, None, Ok("t")),
@@ -67,6 +67,8 @@ fn each_mode_accepts_what_it_should() {
         (&misnamed, Require, None, Ok("t")),
         (&misnamed, VerifyCa, right, Ok("t")),
         (&misnamed, VerifyFull, right, Err("not valid for name")),
+        (&named, Prefer, None, Ok("t")),
+        (plain, Prefer, None, Ok("f")),
         (plain, Disable, None, Ok("f")),
         (plain, Require, None, Err("server does not support TLS")),
         (plain, VerifyFull, right, Err("server does not support TLS")),
@@ -103,4 +105,79 @@ fn a_socket_has_no_tls() {
         refused.ends_with("a Unix socket does not support TLS: set `tls.mode: disable`"),
         "{refused}"
     );
+}
+
+#[test]
+fn the_urls_of_hosting_services_connect() {
+    let ours = authority("ours");
+    let mut server = Postgres::start(Some(&identity(&ours, "127.0.0.1")));
+    let files = tempfile::tempdir().unwrap();
+    let client = identity(&ours, "tyr");
+    for (name, pem) in [
+        ("ca", ours.pem()),
+        ("other", authority("theirs").pem()),
+        ("cert", client.certificate),
+        ("key", client.key),
+    ] {
+        std::fs::write(files.path().join(name), pem).unwrap();
+    }
+    let (database, port) = (server.database(), server.port());
+    let base = server.url(&database);
+    let open = |query: &str| {
+        let url = format!("{base}?{query}").replace('~', files.path().to_str().unwrap());
+        PostgresStore::open(&PostgresConfig::from_url(&url).unwrap()).map_err(|it| it.to_string())
+    };
+    for (service, query) in [
+        ("Neon", "sslmode=require&channel_binding=require"),
+        (
+            "Supabase",
+            "sslmode=require&supa=base-pooler.x&pgbouncer=true",
+        ),
+        ("RDS", "sslmode=verify-full&sslrootcert=~/ca"),
+        ("Heroku", "sslmode=no-verify"),
+        ("Aiven, DigitalOcean", "sslmode=require&sslrootcert=~/ca"),
+        (
+            "Prisma",
+            "schema=public&connection_limit=5&sslcert=~/ca&sslaccept=strict",
+        ),
+    ] {
+        open(query).expect(service);
+    }
+    let azure = format!(
+        "postgresql://127.0.0.1/?port={port}&dbname={database}&user=tyr&password=first%20password\
+         &sslmode=require"
+    );
+    PostgresStore::open(&PostgresConfig::from_url(&azure).unwrap()).unwrap();
+
+    server.require_client_certificates(&ours.pem());
+    open("sslmode=verify-ca&sslrootcert=~/ca&sslcert=~/cert&sslkey=~/key").expect("Cloud SQL");
+    for (query, expected) in [
+        ("sslmode=require", "client certificate"),
+        ("sslmode=require&sslrootcert=~/other", "UnknownIssuer"),
+        ("sslrootcert=system", "UnknownIssuer"),
+        ("sslrootcert=~/missing", "missing: No such file"),
+    ] {
+        let refused = open(query).unwrap_err();
+        assert!(refused.contains(expected), "{query}: {refused}");
+    }
+}
+
+#[test]
+fn a_self_signed_certificate_is_its_own_ca_until_it_expires() {
+    for (last_year, is_valid) in [(4000, true), (2000, false)] {
+        let key = KeyPair::generate().unwrap();
+        let mut params = CertificateParams::new(vec!["db.test".to_owned()]).unwrap();
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        params.not_after = rcgen::date_time_ymd(last_year, 1, 1);
+        let own = Identity {
+            certificate: params.self_signed(&key).unwrap().pem(),
+            key: key.serialize_pem(),
+        };
+        let server = Postgres::start(Some(&own));
+        let connects =
+            |mode, ca: &str| attempt(&server, &server.database(), mode, Some(ca)).is_ok();
+        assert_eq!(connects(TlsMode::VerifyCa, &own.certificate), is_valid);
+        assert!(!connects(TlsMode::VerifyFull, &own.certificate));
+        assert!(!connects(TlsMode::VerifyCa, &authority("theirs").pem()));
+    }
 }
