@@ -4,6 +4,9 @@
 //! is absent. There is no recursion and no panic. Names are compared as
 //! written, so a name spelled with escapes is not found.
 
+use serde::de::IgnoredAny;
+use serde_json::value::RawValue;
+
 use super::surrogates::replace_unpaired;
 
 /// The fields of an object, name and raw value, in order; none when the value
@@ -77,6 +80,89 @@ pub(crate) fn is_set(value: &[u8]) -> bool {
 pub(crate) fn is_object(bytes: &[u8]) -> bool {
     let value = bytes.trim_ascii();
     value.starts_with(b"{") && container_len(value) == Some(value.len())
+}
+
+/// Returns true if a string has escapes and is not valid, so that [`owned_text`] cannot read it.
+pub(crate) fn has_unreadable_text(mut bytes: &[u8]) -> bool {
+    while let Some(start) = memchr::memchr(b'"', bytes) {
+        let Some(len) = string_end(&bytes[start..]) else {
+            return true;
+        };
+        let (string, rest) = bytes[start..].split_at(len);
+        if string.contains(&b'\\') && serde_json::from_slice::<IgnoredAny>(string).is_err() {
+            return true;
+        }
+        bytes = rest;
+    }
+    false
+}
+
+/// A value that may be absent. Unlike a typed struct, it loses nothing if a field beside the one
+/// that is read has an unexpected type.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Json<'a>(pub(crate) &'a [u8]);
+
+impl<'a> Json<'a> {
+    /// `None` if the bytes are not valid JSON.
+    pub(crate) fn validated(bytes: &'a [u8]) -> Option<Self> {
+        let value: &RawValue = serde_json::from_slice(bytes).ok()?;
+        Some(Json(value.get().as_bytes()))
+    }
+
+    pub(crate) fn at(self, name: &str) -> Self {
+        Json(field(self.0, name.as_bytes()).unwrap_or_default())
+    }
+
+    /// Finds several fields in one pass.
+    pub(crate) fn pick<const N: usize>(self, names: [&str; N]) -> [Self; N] {
+        let mut found = [Json::default(); N];
+        for (name, value) in fields(self.0) {
+            if let Some(at) = names.iter().position(|it| it.as_bytes() == name) {
+                found[at] = Json(value);
+            }
+        }
+        found
+    }
+
+    pub(crate) fn items(self) -> impl Iterator<Item = Json<'a>> {
+        items(self.0).map(Json)
+    }
+
+    /// The items of a list, or the value itself in place of a list.
+    pub(crate) fn one_or_many(self) -> impl Iterator<Item = Json<'a>> {
+        self.items()
+            .chain((self.is_set() && !self.is_list()).then_some(self))
+    }
+
+    /// The text of a string that is not empty.
+    pub(crate) fn text(self) -> Option<String> {
+        owned_text(self.0)
+    }
+
+    /// A string without escapes, such as a type; empty for other values.
+    pub(crate) fn word(self) -> &'a str {
+        std::str::from_utf8(text(self.0).unwrap_or_default()).unwrap_or_default()
+    }
+
+    pub(crate) fn index(self) -> Option<usize> {
+        usize::try_from(count(self.0)?).ok()
+    }
+
+    /// The arguments of a call, which servers send as a value or as the text of one.
+    pub(crate) fn arguments(self) -> Option<String> {
+        match self.is_set() && !self.0.starts_with(b"\"") {
+            true => Some(String::from_utf8_lossy(self.0).into_owned()),
+            false => self.text(),
+        }
+    }
+
+    pub(crate) fn is_set(self) -> bool {
+        is_set(self.0)
+    }
+
+    pub(crate) fn is_list(self) -> bool {
+        self.0.starts_with(b"[")
+    }
 }
 
 /// See [`fields`].

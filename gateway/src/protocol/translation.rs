@@ -2,6 +2,7 @@
 
 mod adapt;
 mod checked_reader;
+mod citation_filter;
 mod code_fence;
 mod foreign_reasoning;
 mod response;
@@ -49,6 +50,15 @@ pub(crate) fn has_foreign_signature(endpoint: Endpoint, body: &[u8]) -> bool {
     // An escaped quote is inside a text.
     let mut quotes = memchr::memmem::find_iter(body, start);
     quotes.any(|at| !body[..at].ends_with(b"\\") && is_marked(&body[at + 1..]))
+}
+
+/// Returns the body of a request without the citations of other providers, if its own would refuse
+/// them.
+pub(crate) fn without_foreign_citations(endpoint: Endpoint, body: &[u8]) -> Option<String> {
+    match endpoint {
+        Endpoint::Messages | Endpoint::CountTokens => messages::without_foreign_citations(body),
+        _ => None,
+    }
 }
 
 /// Writes the body of a request to a provider's `endpoint`.

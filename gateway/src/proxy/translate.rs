@@ -298,7 +298,8 @@ impl OutgoingRequest<'_> {
         let body =
             translation::without_foreign_reasoning(self.endpoint, &body).map_or(body, Bytes::from);
         if self.endpoint != Endpoint::ChatCompletions {
-            return Ok(body);
+            let cleaned = translation::without_foreign_citations(self.endpoint, &body);
+            return Ok(cleaned.map_or(body, Bytes::from));
         }
         let provider = rules_name(upstream, base);
         let adapted = chat::with_accepted_history(provider, base, &body, self.parsed.limits.values);

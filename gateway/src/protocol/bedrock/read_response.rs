@@ -3,163 +3,45 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use policy::Usage;
-use serde::Deserialize;
-use serde_json::value::RawValue;
 
 use super::usage::{reasoning_tokens, usage as read_usage, with_reasoning};
 use crate::protocol::conversation::{
-    Content, Event, Media, MediaKind, MediaSource, ReasoningText, Response, Signature,
+    BlockCitations, Content, Event, Media, MediaSource, ReasoningText, Response, Signature,
     SignatureOrigin, StopReason, StreamError, StreamEvent, StreamReader, ToolCall,
 };
-use crate::protocol::json_view as view;
+use crate::protocol::json_view::{self as view, Json};
 
 /// Most bytes of encrypted reasoning in a block of a stream. Longer reasoning is left out.
 const REDACTED_MAX: usize = 4 * 1024 * 1024;
 
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Body<'a> {
-    #[serde(borrow)]
-    output: Output<'a>,
-    stop_reason: String,
-    #[serde(borrow)]
-    usage: Option<&'a RawValue>,
-    #[serde(borrow)]
-    additional_model_response_fields: Option<&'a RawValue>,
-}
-
-#[derive(Deserialize)]
-struct Output<'a> {
-    #[serde(borrow)]
-    message: Message<'a>,
-}
-
-#[derive(Deserialize)]
-struct Message<'a> {
-    #[serde(borrow)]
-    content: Vec<Block<'a>>,
-}
-
-/// A part of a message. One of the fields is there.
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Block<'a> {
-    text: Option<String>,
-    #[serde(borrow)]
-    tool_use: Option<ToolUse<'a>>,
-    reasoning_content: Option<Reasoning>,
-    citations_content: Option<CitedText>,
-    image: Option<Image>,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct ToolUse<'a> {
-    tool_use_id: String,
-    name: String,
-    #[serde(borrow)]
-    input: Option<&'a RawValue>,
-    /// `server_tool_use` if the provider runs the tool itself.
-    r#type: Option<String>,
-}
-
-/// Reasoning, whole or a piece of it. One of the fields is there.
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Reasoning {
-    reasoning_text: Option<SignedText>,
-    text: Option<String>,
-    signature: Option<String>,
-    redacted_content: Option<String>,
-}
-
-#[derive(Deserialize)]
-struct SignedText {
-    text: String,
-    signature: Option<String>,
-}
-
-#[derive(Deserialize)]
-struct CitedText {
-    #[serde(default)]
-    content: Vec<TextBlock>,
-}
-
-#[derive(Deserialize)]
-struct TextBlock {
-    text: Option<String>,
-}
-
-#[derive(Deserialize)]
-struct Image {
-    format: String,
-    source: ImageSource,
-}
-
-#[derive(Deserialize)]
-struct ImageSource {
-    bytes: Option<String>,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct BlockStart<'a> {
-    content_block_index: u64,
-    #[serde(borrow)]
-    start: Block<'a>,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct BlockDelta {
-    content_block_index: u64,
-    delta: Delta,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Delta {
-    text: Option<String>,
-    tool_use: Option<InputDelta>,
-    reasoning_content: Option<Reasoning>,
-}
-
-#[derive(Deserialize)]
-struct InputDelta {
-    input: String,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct MessageStop<'a> {
-    stop_reason: String,
-    #[serde(borrow)]
-    additional_model_response_fields: Option<&'a RawValue>,
-}
-
 /// Reads a complete response. `None` if it is none, or if the model's output was malformed.
 pub(crate) fn read_response(body: &[u8]) -> Option<Response> {
-    let body: Body<'_> = serde_json::from_slice(body).ok()?;
-    let blocks = body.output.message.content.into_iter();
-    let content: Vec<Content> = blocks.filter_map(Block::into_content).collect();
-    let has_calls = content
-        .iter()
-        .any(|content| matches!(content, Content::ToolCall(_)));
-    let fields = raw(body.additional_model_response_fields);
-    Some(Response {
-        // It is in a header, `x-amzn-requestid`.
-        id: String::new(),
-        parts: content.into_iter().map(Into::into).collect(),
-        stop: stop_reason(&body.stop_reason, fields, has_calls)?,
-        usage: with_reasoning(
-            read_usage(raw(body.usage)).unwrap_or_default(),
-            reasoning_tokens(fields),
-        ),
-    })
-}
-
-fn raw(value: Option<&RawValue>) -> &[u8] {
-    value.map_or(b"", |value| value.get().as_bytes())
+    let [output, reason, usage, fields] = Json::validated(body)?.pick([
+        "output",
+        "stopReason",
+        "usage",
+        "additionalModelResponseFields",
+    ]);
+    let blocks = output.at("message").at("content");
+    if !blocks.is_list() || !reason.is_set() {
+        return None;
+    }
+    // Its id is in a header, `x-amzn-requestid`.
+    let mut response = Response::default();
+    let (mut cited, mut has_calls) = (BlockCitations::default(), false);
+    for block in blocks.items() {
+        for content in contents(block, &mut cited) {
+            has_calls |= matches!(content, Content::ToolCall(_));
+            response.parts.push(content.into());
+        }
+        response.citations.extend(cited.end_block());
+    }
+    response.stop = stop_reason(reason.word(), fields.0, has_calls)?;
+    response.usage = with_reasoning(
+        read_usage(usage.0).unwrap_or_default(),
+        reasoning_tokens(fields.0),
+    );
+    Some(response)
 }
 
 /// Why the model stopped; `None` if its output was malformed. `fields` are those of the model's own
@@ -180,56 +62,53 @@ fn stop_reason(reason: &str, fields: &[u8], has_calls: bool) -> Option<StopReaso
     })
 }
 
-impl Block<'_> {
-    /// `None` for empty text and what only the provider uses.
-    fn into_content(self) -> Option<Content> {
-        if let Some(tool) = self.tool_use {
-            return tool.into_call().map(Content::ToolCall);
-        }
-        if let Some(reasoning) = self.reasoning_content {
-            return reasoning.into_content();
-        }
-        if let Some(image) = self.image {
-            return Some(Content::Media(Media {
-                kind: MediaKind::Image,
-                source: MediaSource::Inline {
-                    media_type: format!("image/{}", image.format),
-                    data: image.source.bytes?,
-                },
-                name: None,
-                detail: None,
-            }));
-        }
-        let cited = self.citations_content.map(|cited| {
-            let texts = cited.content.into_iter().filter_map(|block| block.text);
-            texts.collect()
-        });
-        let text = self.text.or(cited)?;
-        (!text.is_empty()).then_some(Content::Text(text))
-    }
+/// Reads a whole block. Each field is read by itself, so that an empty one hides no other.
+fn contents(block: Json<'_>, cited: &mut BlockCitations) -> Vec<Content> {
+    let [thought, text, quoted, image, tool] = block.pick([
+        "reasoningContent",
+        "text",
+        "citationsContent",
+        "image",
+        "toolUse",
+    ]);
+    let pieces = quoted
+        .at("content")
+        .items()
+        .filter_map(|it| it.at("text").text());
+    let text = text.text().unwrap_or_else(|| pieces.collect());
+    cited.add_text(&text);
+    cited.add(quoted.at("citations"));
+    let contents = [
+        whole_reasoning(thought).map(Content::Reasoning),
+        (!text.is_empty()).then_some(Content::Text(text)),
+        read_image(image).map(Content::Media),
+        client_call(tool).map(Content::ToolCall),
+    ];
+    contents.into_iter().flatten().collect()
 }
 
-impl ToolUse<'_> {
-    /// `None` if the provider runs the tool itself.
-    fn into_call(self) -> Option<ToolCall> {
-        let arguments = self.input.map_or("{}", RawValue::get).to_owned();
-        self.r#type.is_none().then_some(ToolCall {
-            id: self.tool_use_id,
-            name: self.name,
-            arguments,
-            is_custom: false,
-        })
-    }
+/// `None` if the provider runs the tool itself. A call of any other type is for the client.
+fn client_call(tool: Json<'_>) -> Option<ToolCall> {
+    let [kind, id, name, input] = tool.pick(["type", "toolUseId", "name", "input"]);
+    let name = name.text().filter(|_| kind.word() != "server_tool_use")?;
+    Some(ToolCall::function(id.text(), name, input.arguments()))
 }
 
-impl Reasoning {
-    fn into_content(self) -> Option<Content> {
-        let (text, signature) = match self.reasoning_text {
-            Some(signed) => (signed.text, signed.signature.map(signature)),
-            None => (String::new(), Some(redacted(self.redacted_content?))),
-        };
-        Some(Content::Reasoning(ReasoningText { text, signature }))
-    }
+fn read_image(image: Json<'_>) -> Option<Media> {
+    Some(Media::image(MediaSource::Inline {
+        data: image.at("source").at("bytes").text()?,
+        media_type: format!("image/{}", image.at("format").word()),
+    }))
+}
+
+fn whole_reasoning(reasoning: Json<'_>) -> Option<ReasoningText> {
+    let [text, signed] = reasoning.at("reasoningText").pick(["text", "signature"]);
+    let hidden = || reasoning.at("redactedContent").text().map(redacted);
+    let read = ReasoningText {
+        text: text.text().unwrap_or_default(),
+        signature: signed.text().map(signature).or_else(hidden),
+    };
+    (read != ReasoningText::default()).then_some(read)
 }
 
 fn signature(data: String) -> Signature {
@@ -260,7 +139,8 @@ enum Open {
 #[derive(Debug, Default)]
 pub(crate) struct Reader {
     /// The current block: its index and what it is.
-    open: Option<(u64, Open)>,
+    open: Option<(usize, Open)>,
+    cited: BlockCitations,
     /// The encrypted reasoning of the current block. Each of its pieces is encoded by itself.
     redacted: Vec<u8>,
     has_calls: bool,
@@ -276,15 +156,16 @@ impl StreamReader for Reader {
         if self.is_over {
             return;
         }
+        let data = Json(event.data.as_bytes());
         match event.name {
             "messageStart" => events.push(StreamEvent::Start {
                 id: String::new(),
                 usage: Usage::default(),
             }),
-            "contentBlockStart" => self.start(event.data, events),
-            "contentBlockDelta" => self.delta(event.data, events),
-            "contentBlockStop" => self.close(events),
-            "messageStop" => self.message_stop(event.data, events),
+            "contentBlockStart" => self.start(data, events),
+            "contentBlockDelta" => self.delta(data, events),
+            "contentBlockStop" => self.end_block(events),
+            "messageStop" => self.message_stop(data, events),
             "metadata" => {
                 let usage = view::field(event.data.as_bytes(), b"usage").unwrap_or_default();
                 self.usage = Some(read_usage(usage).unwrap_or_default());
@@ -306,51 +187,57 @@ impl StreamReader for Reader {
 }
 
 impl Reader {
-    fn start(&mut self, data: &str, events: &mut Vec<StreamEvent>) {
-        let Ok(block) = serde_json::from_str::<BlockStart<'_>>(data) else {
-            return;
-        };
-        self.close(events);
-        if let Some(mut call) = block.start.tool_use.and_then(ToolUse::into_call) {
-            call.arguments.clear();
-            events.push(StreamEvent::Begin(Content::ToolCall(call)));
-            self.open = Some((block.content_block_index, Open::ToolCall(false)));
+    fn start(&mut self, data: Json<'_>, events: &mut Vec<StreamEvent>) {
+        let [index, start] = data.pick(["contentBlockIndex", "start"]);
+        let index = index.index().unwrap_or(0);
+        self.end_block(events);
+        self.text(index, start.at("text"), events);
+        if let Some(mut call) = client_call(start.at("toolUse")) {
+            if call.arguments == "{}" {
+                call.arguments.clear();
+            }
+            self.open = Some((index, Open::ToolCall(!call.arguments.is_empty())));
             self.has_calls = true;
+            events.extend(Content::ToolCall(call).into_events());
         }
     }
 
-    fn delta(&mut self, data: &str, events: &mut Vec<StreamEvent>) {
-        let Ok(block) = serde_json::from_str::<BlockDelta>(data) else {
-            return;
-        };
-        let (index, delta) = (block.content_block_index, block.delta);
-        if let Some(tool) = delta.tool_use.filter(|tool| !tool.input.is_empty()) {
-            // Other indexes are those of tools that the provider runs itself.
-            if let Some((open, Open::ToolCall(has_arguments))) = &mut self.open
-                && *open == index
-            {
-                *has_arguments = true;
-                events.push(StreamEvent::Append(tool.input));
-            }
+    fn delta(&mut self, data: Json<'_>, events: &mut Vec<StreamEvent>) {
+        let [index, delta] = data.pick(["contentBlockIndex", "delta"]);
+        let index = index.index().unwrap_or(0);
+        let [tool, text, reasoning, citation] =
+            delta.pick(["toolUse", "text", "reasoningContent", "citation"]);
+        // Other indexes are those of tools that the provider runs itself.
+        if let Some(input) = tool.at("input").arguments()
+            && let Some((open, Open::ToolCall(has_arguments))) = &mut self.open
+            && *open == index
+        {
+            *has_arguments = true;
+            events.push(StreamEvent::Append(input));
         }
-        if let Some(text) = delta.text.filter(|text| !text.is_empty()) {
+        self.text(index, text, events);
+        self.reasoning(index, reasoning, events);
+        self.cited.add(citation);
+    }
+
+    fn text(&mut self, index: usize, piece: Json<'_>, events: &mut Vec<StreamEvent>) {
+        if let Some(text) = piece.text() {
             self.continue_with(index, Open::Text, events);
+            self.cited.add_text(&text);
             events.push(StreamEvent::Append(text));
         }
-        if let Some(reasoning) = delta.reasoning_content {
-            self.reasoning(index, reasoning, events);
-        }
     }
 
-    fn reasoning(&mut self, index: u64, piece: Reasoning, events: &mut Vec<StreamEvent>) {
-        if let Some(text) = piece.text.filter(|text| !text.is_empty()) {
+    fn reasoning(&mut self, index: usize, piece: Json<'_>, events: &mut Vec<StreamEvent>) {
+        let [text, signed, hidden] = piece.pick(["text", "signature", "redactedContent"]);
+        if let Some(text) = text.text() {
             self.continue_with(index, Open::Reasoning, events);
             events.push(StreamEvent::Append(text));
         }
-        if let Some(signed) = piece.signature.map(signature) {
+        if let Some(signed) = signed.text().map(signature) {
             self.continue_with(index, Open::Reasoning, events);
             events.push(StreamEvent::Sign(signed));
-        } else if let Some(Ok(bytes)) = piece.redacted_content.map(|it| STANDARD.decode(it)) {
+        } else if let Some(Ok(bytes)) = hidden.text().map(|it| STANDARD.decode(it)) {
             self.continue_with(index, Open::Reasoning, events);
             if self.redacted.len() <= REDACTED_MAX {
                 self.redacted.extend(bytes);
@@ -358,8 +245,14 @@ impl Reader {
         }
     }
 
+    /// Only now is the passage of a citation known, because that may arrive before its text.
+    fn end_block(&mut self, events: &mut Vec<StreamEvent>) {
+        self.close(events);
+        events.extend(self.cited.end_block().map(StreamEvent::Cite));
+    }
+
     /// Begins a block of text or reasoning unless it is the current one.
-    fn continue_with(&mut self, index: u64, kind: Open, events: &mut Vec<StreamEvent>) {
+    fn continue_with(&mut self, index: usize, kind: Open, events: &mut Vec<StreamEvent>) {
         if self.open == Some((index, kind)) {
             return;
         }
@@ -371,7 +264,7 @@ impl Reader {
         }));
     }
 
-    /// Ends the current block. A tool without arguments has no deltas.
+    /// Ends the current part. A tool without arguments has no deltas.
     fn close(&mut self, events: &mut Vec<StreamEvent>) {
         let bytes = std::mem::take(&mut self.redacted);
         if (1..=REDACTED_MAX).contains(&bytes.len()) {
@@ -382,20 +275,17 @@ impl Reader {
         }
     }
 
-    fn message_stop(&mut self, data: &str, events: &mut Vec<StreamEvent>) {
-        let Ok(message) = serde_json::from_str::<MessageStop<'_>>(data) else {
-            return;
-        };
-        self.close(events);
-        let fields = raw(message.additional_model_response_fields);
-        match stop_reason(&message.stop_reason, fields, self.has_calls) {
+    fn message_stop(&mut self, data: Json<'_>, events: &mut Vec<StreamEvent>) {
+        let [kind, Json(fields)] = data.pick(["stopReason", "additionalModelResponseFields"]);
+        self.end_block(events);
+        match stop_reason(kind.word(), fields, self.has_calls) {
             Some(stop) => {
                 self.stop = Some((stop, reasoning_tokens(fields)));
                 self.finish(events);
             }
             None => {
                 let reason = "the model's output was malformed".to_owned();
-                self.fail(&message.stop_reason, reason, events);
+                self.fail(kind.word(), reason, events);
             }
         }
     }

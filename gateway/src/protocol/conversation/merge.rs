@@ -82,10 +82,7 @@ pub(crate) fn relay_event(out: &mut String, name: &str, data: &str) {
     if !name.is_empty() {
         out.extend(["event: ", name, "\n"]);
     }
-    for line in data.lines() {
-        out.extend(["data: ", line, "\n"]);
-    }
-    out.push('\n');
+    super::sse::write_data(out, data);
 }
 
 /// Numbers the blocks or items that the client sees, through all rounds.

@@ -9,6 +9,7 @@
 
 mod cache;
 pub(crate) mod call_ids;
+mod citation;
 mod error;
 mod fields;
 mod history;
@@ -23,7 +24,10 @@ mod sse;
 mod stop_filter;
 mod tool_names;
 
+use std::hash::{BuildHasher, RandomState};
+
 pub(crate) use cache::place_breakpoints;
+pub(crate) use citation::{BlockCitations, CITATIONS_MAX, Citation, CitationsByPart, Source};
 pub(crate) use error::{Notes, TranslationError};
 pub(crate) use fields::{Fields, Items};
 pub(crate) use history::normalize_turns;
@@ -263,6 +267,18 @@ pub(crate) struct Media {
     pub(crate) detail: Option<String>,
 }
 
+impl Media {
+    /// An image that a model made.
+    pub(crate) fn image(source: MediaSource) -> Self {
+        Media {
+            kind: MediaKind::Image,
+            source,
+            name: None,
+            detail: None,
+        }
+    }
+}
+
 /// The kinds of media.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum MediaKind {
@@ -306,6 +322,24 @@ pub(crate) struct ToolCall {
     pub(crate) arguments: String,
     /// The tool takes any text, not JSON.
     pub(crate) is_custom: bool,
+}
+
+impl ToolCall {
+    /// A call of a function, with defaults for what the provider left out.
+    pub(crate) fn function(id: Option<String>, name: String, arguments: Option<String>) -> Self {
+        let arguments = arguments.filter(|it| !it.trim().is_empty());
+        ToolCall {
+            id: id.unwrap_or_else(Self::new_id),
+            name,
+            arguments: arguments.unwrap_or_else(|| "{}".to_owned()),
+            is_custom: false,
+        }
+    }
+
+    /// Returns an id that no other call of the conversation has.
+    pub(crate) fn new_id() -> String {
+        format!("call_{:016x}", RandomState::new().hash_one(()))
+    }
 }
 
 /// The result of a tool call.

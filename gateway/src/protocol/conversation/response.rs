@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use policy::Usage;
 
-use super::{Content, Event, Part, Signature, ToolCall, ToolNames};
+use super::{Citation, CitationsByPart, Content, Event, Part, Signature, ToolCall, ToolNames};
 use crate::protocol::JsonObject;
 
 /// A complete response.
@@ -14,6 +14,8 @@ pub(crate) struct Response {
     pub(crate) id: String,
     /// The message.
     pub(crate) parts: Vec<Part>,
+    /// The sources of its text.
+    pub(crate) citations: Vec<Citation>,
     /// Why the model stopped.
     pub(crate) stop: StopReason,
     /// What was used.
@@ -55,6 +57,8 @@ pub(crate) enum StreamEvent {
     Append(String),
     /// The signature of the current part, which is reasoning.
     Sign(Signature),
+    /// The source of text that came before. It does not end the current part.
+    Cite(Citation),
     /// The response is complete. Nothing follows.
     Finish {
         /// Why the model stopped.
@@ -151,15 +155,16 @@ impl Response {
             id: self.id,
             usage: self.usage,
         }];
+        let mut citations = CitationsByPart::new(self.citations);
         for part in self.parts {
-            let (begin, text, signature) = split(part.content);
-            events.push(StreamEvent::Begin(begin));
-            events.extend(
-                text.filter(|text| !text.is_empty())
-                    .map(StreamEvent::Append),
-            );
-            events.extend(signature.map(StreamEvent::Sign));
+            let cited = match &part.content {
+                Content::Text(text) => citations.take(text),
+                _ => Vec::new(),
+            };
+            events.extend(part.content.into_events());
+            events.extend(cited.into_iter().map(StreamEvent::Cite));
         }
+        events.extend(citations.left.into_iter().map(StreamEvent::Cite));
         events.push(StreamEvent::Finish {
             stop: self.stop,
             usage: self.usage,
@@ -181,6 +186,7 @@ impl Response {
                         it.signature = Some(signature);
                     }
                 }
+                StreamEvent::Cite(citation) => response.citations.push(citation),
                 StreamEvent::Finish { stop, usage } => {
                     (response.stop, response.usage) = (stop, usage);
                     is_complete = true;
@@ -189,6 +195,17 @@ impl Response {
             }
         }
         is_complete.then_some(response)
+    }
+}
+
+impl Content {
+    /// The events of a part, as far as it is known.
+    pub(crate) fn into_events(self) -> impl Iterator<Item = StreamEvent> {
+        let (begin, text, signature) = split(self);
+        let text = text.filter(|text| !text.is_empty());
+        std::iter::once(StreamEvent::Begin(begin))
+            .chain(text.map(StreamEvent::Append))
+            .chain(signature.map(StreamEvent::Sign))
     }
 }
 

@@ -50,6 +50,7 @@ impl StopFilter {
     /// Appends what the client gets of an event to `out`.
     pub(crate) fn push(&mut self, event: StreamEvent, out: &mut Vec<StreamEvent>) {
         match (event, &self.found) {
+            (citation @ StreamEvent::Cite(_), _) => out.push(citation),
             (event, _) if self.sequences.is_empty() => out.push(event),
             (StreamEvent::Finish { usage, .. }, Some(found)) => {
                 let stop = StopReason::StopSequence(Some(found.clone()));

@@ -128,9 +128,9 @@ fn arguments(call: &ToolCall) -> Box<RawValue> {
 }
 
 /// The text of a JSON value without blanks between its tokens.
-pub(super) fn compact(value: &RawValue) -> String {
+pub(super) fn compact(value: &str) -> String {
     let (mut is_text, mut is_escaped) = (false, false);
-    let kept = value.get().chars().filter(|letter| {
+    let kept = value.chars().filter(|letter| {
         let is_kept = is_text || !letter.is_ascii_whitespace();
         is_text ^= *letter == '"' && !is_escaped;
         is_escaped = *letter == '\\' && !is_escaped;
@@ -168,9 +168,8 @@ mod tests {
     #[test]
     fn blanks_in_text_stay() {
         let pretty = "{\n  \"a b\": [1, \"x \\\" y\\\\\" ],\n \"c\" : \"\u{a0} d\"\n}";
-        let value: Box<RawValue> = serde_json::from_str(pretty).unwrap();
         assert_eq!(
-            compact(&value),
+            compact(pretty),
             "{\"a b\":[1,\"x \\\" y\\\\\"],\"c\":\"\u{a0} d\"}"
         );
     }

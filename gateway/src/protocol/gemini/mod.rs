@@ -6,6 +6,7 @@ mod binary;
 mod capabilities;
 mod content;
 mod events;
+mod grounding;
 mod media;
 mod method;
 mod object;

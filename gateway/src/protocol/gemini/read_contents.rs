@@ -134,7 +134,7 @@ impl Conversation {
     ) -> Result<ToolCall, TranslationError> {
         let id = call.text("id")?.unwrap_or_else(|| self.new_id());
         let name = call.require("name")?;
-        let arguments = call.raw("args").map(content::compact);
+        let arguments = call.raw("args").map(|it| content::compact(it.get()));
         call.ignore_rest(notes);
         self.open.insert(id.clone());
         let calls = self.calls.entry(name.clone()).or_default();
@@ -238,7 +238,7 @@ fn output(response: &mut Object<'_>) -> (Option<String>, bool) {
 
 /// A text itself, and the JSON of other values.
 fn plain(value: &RawValue) -> String {
-    serde_json::from_str(value.get()).unwrap_or_else(|_| content::compact(value))
+    serde_json::from_str(value.get()).unwrap_or_else(|_| content::compact(value.get()))
 }
 
 /// Code that the provider ran and its output: other providers know it as text.

@@ -5,85 +5,19 @@ use std::collections::hash_map::RandomState;
 use std::hash::BuildHasher as _;
 
 use policy::Usage;
-use serde::Deserialize;
-use serde_json::value::RawValue;
 
 use crate::protocol::conversation::{
     Content, Event, ReasoningText, Response, Signature, SignatureOrigin, StopReason, StreamError,
     StreamEvent, StreamReader, ToolCall,
 };
+use crate::protocol::json_view::Json;
 
+use super::grounding::Grounding;
 use super::{binary, content, media, usage};
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Chunk<'a> {
-    response_id: Option<String>,
-    #[serde(borrow)]
-    candidates: Option<Vec<Candidate<'a>>>,
-    prompt_feedback: Option<Feedback>,
-    #[serde(borrow)]
-    usage_metadata: Option<&'a RawValue>,
-    error: Option<Failure>,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Candidate<'a> {
-    #[serde(borrow)]
-    content: Option<Parts<'a>>,
-    finish_reason: Option<String>,
-    finish_message: Option<String>,
-}
-
-#[derive(Deserialize)]
-struct Parts<'a> {
-    #[serde(borrow)]
-    parts: Option<Vec<Part<'a>>>,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Part<'a> {
-    text: Option<String>,
-    thought: Option<bool>,
-    thought_signature: Option<String>,
-    #[serde(borrow)]
-    function_call: Option<FunctionCall<'a>>,
-    inline_data: Option<InlineData>,
-}
-
-#[derive(Deserialize)]
-struct FunctionCall<'a> {
-    id: Option<String>,
-    name: String,
-    #[serde(borrow)]
-    args: Option<&'a RawValue>,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct InlineData {
-    mime_type: String,
-    data: String,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Feedback {
-    block_reason: Option<String>,
-    block_reason_message: Option<String>,
-}
-
-#[derive(Deserialize)]
-struct Failure {
-    message: Option<String>,
-    status: Option<String>,
-}
 
 /// Reads a whole response. `None` if it is not one.
 pub(crate) fn read_response(body: &[u8]) -> Option<Response> {
-    let data = std::str::from_utf8(body).ok()?;
+    let data = std::str::from_utf8(Json::validated(body)?.0).ok()?;
     let (mut reader, mut events) = (Reader::default(), Vec::new());
     reader.read(&Event { name: "", data }, &mut events);
     reader.end(&mut events);
@@ -100,6 +34,7 @@ pub(crate) struct Reader {
     /// Begins the ids of calls that have none.
     id: String,
     calls: usize,
+    grounding: Grounding,
     usage: Usage,
     stop: Option<StopReason>,
     state: State,
@@ -126,35 +61,32 @@ enum State {
 
 impl StreamReader for Reader {
     fn read(&mut self, event: &Event<'_>, events: &mut Vec<StreamEvent>) {
-        let Ok(chunk) = serde_json::from_str::<Chunk<'_>>(event.data) else {
-            return;
-        };
-        if self.state == State::Ended {
+        if self.state == State::Ended || !event.data.trim_start().starts_with('{') {
             return;
         }
-        if let Some(error) = chunk.error {
-            return self.fail(error.message, error.status, events);
+        let [id, candidates, feedback, usage, error] = Json(event.data.as_bytes()).pick([
+            "responseId",
+            "candidates",
+            "promptFeedback",
+            "usageMetadata",
+            "error",
+        ]);
+        if error.is_set() {
+            let message = error.at("message").text().or_else(|| error.text());
+            return self.fail(message, error.at("status").text(), events);
         }
-        let usage = chunk.usage_metadata;
-        let usage = usage.and_then(|metadata| usage::usage(metadata.get().as_bytes()));
-        self.usage = usage.unwrap_or(self.usage);
+        self.usage = usage::usage(usage.0).unwrap_or(self.usage);
         if self.state == State::New {
-            self.start(chunk.response_id, events);
+            self.start(id.text(), events);
         }
-        let mut candidates = chunk.candidates.unwrap_or_default().into_iter();
-        if let Some(candidate) = candidates.next() {
-            let parts = candidate.content.and_then(|content| content.parts);
-            for part in parts.unwrap_or_default() {
-                self.part(part, events);
-            }
-            if let Some(reason) = candidate.finish_reason {
-                self.stop(reason, candidate.finish_message, events);
-            }
+        if let Some(candidate) = candidates.items().next() {
+            self.candidate(candidate, events);
         }
-        if let Some(feedback) = chunk.prompt_feedback
-            && feedback.block_reason.is_some()
-        {
-            if let Some(message) = feedback.block_reason_message {
+        if !matches!(
+            feedback.at("blockReason").word(),
+            "" | "BLOCK_REASON_UNSPECIFIED"
+        ) {
+            if let Some(message) = feedback.at("blockReasonMessage").text() {
                 events.push(StreamEvent::Begin(Content::Refusal(String::new())));
                 events.push(StreamEvent::Append(message));
             }
@@ -166,6 +98,8 @@ impl StreamReader for Reader {
     fn end(&mut self, events: &mut Vec<StreamEvent>) {
         if let Some(stop) = self.stop.take() {
             self.state = State::Ended;
+            let citations = std::mem::take(&mut self.grounding).into_citations();
+            events.extend(citations.into_iter().map(StreamEvent::Cite));
             events.push(StreamEvent::Finish {
                 stop,
                 usage: self.usage,
@@ -223,51 +157,78 @@ impl Reader {
         self.part = CurrentPart::Signed;
     }
 
-    fn part(&mut self, part: Part<'_>, events: &mut Vec<StreamEvent>) {
-        let is_thought = part.thought == Some(true);
-        let mut text = part.text.filter(|text| !text.is_empty());
+    fn candidate(&mut self, candidate: Json<'_>, events: &mut Vec<StreamEvent>) {
+        let [content, grounding, recitations, reason] = candidate.pick([
+            "content",
+            "groundingMetadata",
+            "citationMetadata",
+            "finishReason",
+        ]);
+        for part in content.at("parts").one_or_many() {
+            self.part(part, events);
+        }
+        self.grounding.read(grounding);
+        self.grounding.read_recitations(recitations);
+        if let Some(reason) = reason.text() {
+            self.stop(reason, candidate.at("finishMessage").text(), events);
+        }
+    }
+
+    fn part(&mut self, part: Json<'_>, events: &mut Vec<StreamEvent>) {
+        let [text, thought, signature, call, inline] = part.pick([
+            "text",
+            "thought",
+            "thoughtSignature",
+            "functionCall",
+            "inlineData",
+        ]);
+        let is_thought = thought.0 == b"true";
+        let (mut text, name, data) = (
+            text.text(),
+            call.at("name").text(),
+            inline.at("data").text(),
+        );
         if is_thought && let Some(thought) = text.take() {
             self.begin_reasoning(events);
             events.push(StreamEvent::Append(thought));
         }
-        let field = part.thought_signature.filter(|field| !field.is_empty());
-        let signature = field.map(binary::from_field);
+        let signature = signature.text().map(binary::from_field);
         // The API signs a text at its end, where other protocols have no reasoning, and does not
         // need that signature again.
-        let is_text = !is_thought && part.function_call.is_none() && part.inline_data.is_none();
+        let is_text = !is_thought && name.is_none() && data.is_none();
         let is_of_text =
             |it: &Signature| is_text && self.has_answer && it.origin == SignatureOrigin::Gemini;
         if let Some(signature) = signature.filter(|it| !is_of_text(it)) {
             self.sign(signature, events);
         }
-        if is_thought {
-            return;
-        }
         if let Some(text) = text {
             self.begin(Content::Text(String::new()), CurrentPart::Text, events);
+            self.grounding.add_text(&text);
             events.push(StreamEvent::Append(text));
         }
-        if let Some(call) = part.function_call {
-            self.call(call, events);
+        if let Some(name) = name {
+            self.call(name, call, events);
         }
-        if let Some(InlineData { mime_type, data }) = part.inline_data {
-            let medium = media::inline(mime_type, data, None);
+        // An image in the reasoning is a draft.
+        if let Some(data) = data.filter(|_| !is_thought) {
+            let medium =
+                media::inline(inline.at("mimeType").text().unwrap_or_default(), data, None);
             self.begin(Content::Media(medium), CurrentPart::Other, events);
         }
     }
 
-    fn call(&mut self, call: FunctionCall<'_>, events: &mut Vec<StreamEvent>) {
+    fn call(&mut self, name: String, call: Json<'_>, events: &mut Vec<StreamEvent>) {
         self.calls += 1;
-        let id = call.id.filter(|id| !id.is_empty());
+        let id = call.at("id").text();
         let id = id.unwrap_or_else(|| format!("call_{}_{}", self.id, self.calls));
         let begin = ToolCall {
             id,
-            name: call.name,
+            name,
             arguments: String::new(),
             is_custom: false,
         };
         self.begin(Content::ToolCall(begin), CurrentPart::Other, events);
-        let arguments = call.args.map_or_else(|| "{}".to_owned(), content::compact);
+        let arguments = content::compact(call.at("args").arguments().as_deref().unwrap_or("{}"));
         events.push(StreamEvent::Append(arguments));
     }
 

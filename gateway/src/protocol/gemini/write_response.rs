@@ -10,6 +10,7 @@ use crate::protocol::conversation::{
 };
 
 use super::content::{Content, Part};
+use super::grounding::Grounding;
 use super::usage::Metadata;
 use super::{binary, media};
 
@@ -29,6 +30,8 @@ struct Candidate {
     content: Content,
     #[serde(skip_serializing_if = "Option::is_none")]
     finish_reason: Option<&'static str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    grounding_metadata: Option<serde_json::Value>,
     index: u32,
 }
 
@@ -73,6 +76,8 @@ pub(crate) struct Writer {
     call: Option<ToolCall>,
     /// The signature of the reasoning before the next part.
     signature: Option<String>,
+    /// The last chunk has all citations.
+    grounding: Grounding,
 }
 
 impl Writer {
@@ -84,6 +89,7 @@ impl Writer {
             is_reasoning: false,
             call: None,
             signature: None,
+            grounding: Grounding::default(),
         }
     }
 
@@ -97,6 +103,7 @@ impl Writer {
         let candidate = Candidate {
             content: Content { role, parts },
             finish_reason,
+            grounding_metadata: finish_reason.and_then(|_| self.grounding.write()),
             index: 0,
         };
         Chunk {
@@ -123,8 +130,15 @@ impl Writer {
                     Vec::new()
                 }
                 None if self.is_reasoning => vec![Part::thought(text)],
-                None => vec![Part::text(text).signed(self.signature.take())],
+                None => {
+                    self.grounding.add_text(&text);
+                    vec![Part::text(text).signed(self.signature.take())]
+                }
             },
+            StreamEvent::Cite(citation) => {
+                self.grounding.add(citation);
+                Vec::new()
+            }
             StreamEvent::Sign(signature) => {
                 self.signature = Some(binary::to_field(&signature));
                 Vec::new()

@@ -1,5 +1,6 @@
 //! The OpenAI protocol: errors, limit headers, models, credentials, paths and service tiers.
 
+mod annotations;
 pub(crate) mod azure;
 pub(crate) mod batch;
 pub(crate) mod chat;

@@ -10,7 +10,9 @@ impl StreamReader for CheckedReader {
     fn read(&mut self, event: &Event<'_>, out: &mut Vec<StreamEvent>) {
         // Other text is `[DONE]` or keeps the connection alive.
         let data = event.data.trim_ascii_start().as_bytes();
-        if !data.starts_with(b"{") || json_view::is_object(data) {
+        if !data.starts_with(b"{")
+            || json_view::is_object(data) && !json_view::has_unreadable_text(data)
+        {
             return self.0.read(event, out);
         }
         out.push(StreamEvent::Error(StreamError {

@@ -16,6 +16,8 @@ pub(super) struct CodeFenceFilter {
     position: Position,
     /// The end of the text, which may be a part of the fence.
     held: String,
+    /// The characters of opening fences, by which later passages move.
+    removed: usize,
 }
 
 /// Where in a part the stream is.
@@ -34,6 +36,12 @@ impl CodeFenceFilter {
     pub(super) fn filter(&mut self, events: Vec<StreamEvent>) -> Vec<StreamEvent> {
         let mut out = Vec::with_capacity(events.len());
         for event in events {
+            if let StreamEvent::Cite(citation) = event {
+                out.push(StreamEvent::Cite(
+                    citation.within(&(self.removed..usize::MAX)),
+                ));
+                continue;
+            }
             if let StreamEvent::Append(text) = &event
                 && self.position != Position::Unfenced
             {
@@ -62,7 +70,10 @@ impl CodeFenceFilter {
             let is_fence = text.starts_with(FENCE);
             let may_open = is_fence || FENCE.starts_with(text);
             match after_opening(text).filter(|_| is_fence) {
-                Some(rest) => (self.held, self.position) = (rest.to_owned(), Position::Inside),
+                Some(rest) => {
+                    self.removed += self.held.chars().count() - rest.chars().count();
+                    (self.held, self.position) = (rest.to_owned(), Position::Inside);
+                }
                 None if may_open && self.held.len() <= HELD_MAX => return 0,
                 None => self.position = Position::Unfenced,
             }

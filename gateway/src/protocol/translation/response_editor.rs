@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::ResponseTranslation;
+use super::citation_filter::CitationFilter;
 use super::code_fence::CodeFenceFilter;
 use crate::protocol::conversation::{
     Caller, Content, Signature, SignatureOrigin, StopFilter, StreamEvent, call_ids,
@@ -15,6 +16,7 @@ pub(super) struct ResponseEditor {
     past_calls: BTreeSet<String>,
     stop: StopFilter,
     fence: CodeFenceFilter,
+    citations: CitationFilter,
     /// The client is Gemini's, whose models refuse a message with calls and without a signature.
     needs_signature: bool,
     /// The client returns reasoning in a form that the providers of its protocol refuse without a
@@ -32,6 +34,7 @@ impl ResponseEditor {
             past_calls: translation.past_calls.clone(),
             stop: translation.stop.clone(),
             fence: CodeFenceFilter::default(),
+            citations: CitationFilter::default(),
             needs_signature: from != to && to == Endpoint::GenerateContent,
             marks_unsigned: from != to && matches!(to, Endpoint::Messages | Endpoint::Responses),
             unsigned: None,
@@ -67,10 +70,10 @@ impl ResponseEditor {
             }
             self.stop.push(event, &mut edited);
         }
-        match self.caller.wants_json {
+        self.citations.filter(match self.caller.wants_json {
             true => self.fence.filter(edited),
             false => edited,
-        }
+        })
     }
 
     fn ends_unsigned_reasoning(&mut self, event: &StreamEvent) -> bool {
@@ -78,6 +81,7 @@ impl ResponseEditor {
         self.unsigned = match event {
             StreamEvent::Begin(Content::Reasoning(_)) => Some(false),
             StreamEvent::Append(text) => before.map(|has_text| has_text || !text.is_empty()),
+            StreamEvent::Cite(_) => before,
             _ => None,
         };
         before == Some(true) && matches!(event, StreamEvent::Begin(_) | StreamEvent::Finish { .. })

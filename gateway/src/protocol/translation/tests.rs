@@ -2,12 +2,14 @@
 //!
 //! `UPDATE_EXPECT=1` writes the expected files anew.
 
+mod citations;
 mod limits;
 mod merge;
 mod model_rules;
 mod provider_rules;
 mod responses;
 mod signed_reasoning;
+mod unknown_fields;
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -82,6 +84,49 @@ fn events(text: &str) -> Vec<Event<'_>> {
         }
     });
     events.collect()
+}
+
+fn between(from: Endpoint, to: Endpoint) -> ResponseTranslation {
+    ResponseTranslation {
+        from,
+        to,
+        caller: Caller::default(),
+        past_calls: BTreeSet::new(),
+        stop: StopFilter::default(),
+        notes: Notes::default(),
+    }
+}
+
+/// Translates a response, or a list of events. An event of Converse has its name in `event`.
+fn sent_to_client(translation: &ResponseTranslation, sent: &Value) -> String {
+    // A `Value` cannot have half of a surrogate pair.
+    let text = |value: &Value| format!("{value:#}").replace('\u{fffd}', r"\ud83e");
+    let Some(sent) = sent.as_array() else {
+        return translation
+            .document(text(sent).as_bytes())
+            .expect("a response");
+    };
+    let (mut translator, mut out) = (StreamTranslator::new(translation), String::new());
+    for event in sent {
+        let (name, data) = (event["event"].as_str().unwrap_or_default(), &text(event));
+        translator.push(&Event { name, data }, &mut out);
+    }
+    translator.end(&mut out);
+    out
+}
+
+/// What the client reads of that.
+fn received(translation: &ResponseTranslation, sent: &Value) -> Response {
+    let text = sent_to_client(translation, sent);
+    if sent.is_object() {
+        return read_response(translation.to, text.as_bytes()).expect(&text);
+    }
+    let (mut reader, mut read) = (stream_reader(translation.to), Vec::new());
+    for event in events(&text) {
+        reader.read(&event, &mut read);
+    }
+    reader.end(&mut read);
+    Response::from_events(read).expect(&text)
 }
 
 /// What a pair of protocols makes of the conversation.

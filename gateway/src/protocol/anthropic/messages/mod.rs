@@ -1,5 +1,6 @@
 //! Translates Anthropic Messages.
 
+mod citations;
 mod merge;
 pub(in crate::protocol) mod output_schema;
 mod read_content;
@@ -12,6 +13,7 @@ mod write_content;
 mod write_request;
 mod write_response;
 
+pub(crate) use citations::without_foreign_citations;
 pub(crate) use merge::Merger;
 pub(crate) use read_request::read_request;
 pub(crate) use read_response::{Reader, read_response};

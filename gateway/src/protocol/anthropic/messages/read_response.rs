@@ -1,152 +1,64 @@
 //! Reads responses, complete and streamed.
 
-use serde::Deserialize;
-use serde_json::value::RawValue;
-
 use crate::protocol::anthropic::AnthropicUsage;
 use crate::protocol::conversation::{
-    Content, Event, ReasoningText, Response, Signature, SignatureOrigin, StopReason, StreamError,
-    StreamEvent, StreamReader, ToolCall,
+    BlockCitations, Content, Event, ReasoningText, Response, Signature, SignatureOrigin,
+    StopReason, StreamError, StreamEvent, StreamReader, ToolCall,
 };
-
-/// A message, complete or at the start of a stream.
-#[derive(Deserialize)]
-struct Message<'a> {
-    #[serde(default)]
-    id: String,
-    #[serde(borrow)]
-    content: Option<Vec<&'a RawValue>>,
-    #[serde(borrow)]
-    usage: Option<&'a RawValue>,
-}
-
-/// Why a message ended. These fields are in the message or in the event `message_delta`.
-#[derive(Default, Deserialize)]
-struct End {
-    stop_reason: Option<String>,
-    stop_sequence: Option<String>,
-    stop_details: Option<StopDetails>,
-}
-
-#[derive(Deserialize)]
-struct StopDetails {
-    explanation: Option<String>,
-}
-
-/// A content block of any type.
-#[derive(Deserialize)]
-struct Block<'a> {
-    #[serde(rename = "type")]
-    kind: String,
-    text: Option<String>,
-    thinking: Option<String>,
-    signature: Option<String>,
-    data: Option<String>,
-    id: Option<String>,
-    name: Option<String>,
-    #[serde(borrow)]
-    input: Option<&'a RawValue>,
-}
-
-/// An event of a stream.
-#[derive(Deserialize)]
-struct Data<'a> {
-    #[serde(rename = "type")]
-    kind: Option<String>,
-    #[serde(borrow)]
-    message: Option<Message<'a>>,
-    #[serde(borrow)]
-    content_block: Option<&'a RawValue>,
-    #[serde(borrow)]
-    delta: Option<&'a RawValue>,
-    #[serde(borrow)]
-    usage: Option<&'a RawValue>,
-    error: Option<Failure>,
-}
-
-#[derive(Deserialize)]
-struct Failure {
-    #[serde(default, rename = "type")]
-    kind: String,
-    #[serde(default)]
-    message: String,
-}
-
-#[derive(Deserialize)]
-struct Delta {
-    text: Option<String>,
-    thinking: Option<String>,
-    signature: Option<String>,
-    partial_json: Option<String>,
-}
-
-impl End {
-    /// The reason; `None` if the message has not ended.
-    fn reason(&self) -> Option<StopReason> {
-        Some(match self.stop_reason.as_deref()? {
-            "max_tokens" => StopReason::MaxTokens,
-            "model_context_window_exceeded" => StopReason::ContextWindow,
-            "tool_use" => StopReason::ToolCalls,
-            "stop_sequence" => StopReason::StopSequence(self.stop_sequence.clone()),
-            // An answer that does not match its schema must not be used either.
-            "refusal" | "schema_enforcement_failed" => StopReason::Refusal,
-            _ => StopReason::End,
-        })
-    }
-
-    /// Why the provider refuses.
-    fn explanation(&mut self) -> Option<String> {
-        self.stop_details.take()?.explanation
-    }
-}
-
-impl Block<'_> {
-    /// `None`: it belongs to a tool that runs at Anthropic.
-    fn content(self) -> Option<Content> {
-        let text = self.text.unwrap_or_default();
-        let signed = |data: Option<String>, origin| {
-            let data = data.filter(|data| !data.is_empty())?;
-            Some(Signature { origin, data })
-        };
-        Some(match &*self.kind {
-            "text" => Content::Text(text),
-            "thinking" => Content::Reasoning(ReasoningText {
-                text: self.thinking.unwrap_or_default(),
-                signature: signed(self.signature, SignatureOrigin::Thinking),
-            }),
-            "redacted_thinking" => Content::Reasoning(ReasoningText {
-                text: String::new(),
-                signature: signed(self.data, SignatureOrigin::RedactedThinking),
-            }),
-            "tool_use" => Content::ToolCall(ToolCall {
-                id: self.id?,
-                name: self.name?,
-                arguments: self.input.map_or("{}", RawValue::get).to_owned(),
-                is_custom: false,
-            }),
-            _ => return None,
-        })
-    }
-}
+use crate::protocol::json_view::Json;
 
 /// Reads the body of a response.
 pub(crate) fn read_response(body: &[u8]) -> Option<Response> {
-    let message: Message<'_> = serde_json::from_slice(body).ok()?;
-    let mut end: End = serde_json::from_slice(body).ok()?;
-    let mut usage = AnthropicUsage::default();
-    usage.merge(message.usage.map_or("", RawValue::get).as_bytes());
-    let blocks = message.content?;
-    let contents = blocks.iter().filter_map(|block| {
-        let block: Block<'_> = serde_json::from_str(block.get()).ok()?;
-        block.content()
-    });
-    let refusal = end.explanation().map(Content::Refusal);
-    Some(Response {
-        id: message.id,
-        parts: contents.chain(refusal).map(Into::into).collect(),
-        stop: end.reason().unwrap_or_default(),
-        usage: usage.buckets().unwrap_or_default(),
+    let message = Json::validated(body).filter(|it| it.at("content").is_list())?;
+    let (mut reader, mut events) = (Reader::default(), Vec::new());
+    reader.start(message, &mut events);
+    reader.finish(&mut events);
+    Response::from_events(events)
+}
+
+/// Reads why a message ended; `None` if it has not.
+fn stop_reason(reason: &str, sequence: Json<'_>) -> Option<StopReason> {
+    Some(match reason {
+        "" => return None,
+        "max_tokens" => StopReason::MaxTokens,
+        "model_context_window_exceeded" => StopReason::ContextWindow,
+        "tool_use" => StopReason::ToolCalls,
+        "stop_sequence" => StopReason::StopSequence(sequence.text()),
+        // An answer that does not match its schema must not be used either.
+        "refusal" | "schema_enforcement_failed" => StopReason::Refusal,
+        _ => StopReason::End,
     })
+}
+
+/// Reads a block. Its fields decide if its type is unknown. `None`: it has nothing for the client.
+fn content(block: Json<'_>) -> Option<Content> {
+    let [kind, text, id, name, input] = block.pick(["type", "text", "id", "name", "input"]);
+    let reasoning = |field, origin| {
+        Content::Reasoning(ReasoningText {
+            text: block.at("thinking").text().unwrap_or_default(),
+            signature: block
+                .at(field)
+                .text()
+                .map(|data| Signature { origin, data }),
+        })
+    };
+    match (kind.word(), name.text()) {
+        ("text", _) => Some(Content::Text(text.text().unwrap_or_default())),
+        ("thinking", _) => Some(reasoning("signature", SignatureOrigin::Thinking)),
+        ("redacted_thinking", _) => Some(reasoning("data", SignatureOrigin::RedactedThinking)),
+        (kind, _) if kind != "tool_use" && is_hosted(kind, id.word()) => None,
+        (kind, Some(name)) if kind == "tool_use" || input.is_set() => Some(Content::ToolCall(
+            ToolCall::function(id.text(), name, input.arguments()),
+        )),
+        _ => text.text().map(Content::Text),
+    }
+}
+
+/// Returns true for the call or the result of a tool that runs at the provider.
+fn is_hosted(kind: &str, id: &str) -> bool {
+    matches!(kind, "server_tool_use" | "mcp_tool_use")
+        || kind.ends_with("tool_result")
+        || id.starts_with("srvtoolu_")
 }
 
 /// Reads the events of a streamed message.
@@ -154,6 +66,7 @@ pub(crate) fn read_response(body: &[u8]) -> Option<Response> {
 pub(crate) struct Reader {
     usage: AnthropicUsage,
     block: OpenBlock,
+    cited: BlockCitations,
     stop: Option<StopReason>,
     is_done: bool,
 }
@@ -161,13 +74,14 @@ pub(crate) struct Reader {
 /// What the deltas belong to.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum OpenBlock {
-    /// No block, or one of a tool that runs at Anthropic.
+    /// No block, or one that has had nothing for the client.
     #[default]
     Skipped,
     Text,
-    Call {
-        has_arguments: bool,
-    },
+    Reasoning,
+    /// A call that has no arguments yet.
+    EmptyCall,
+    Call,
 }
 
 impl StreamReader for Reader {
@@ -175,51 +89,29 @@ impl StreamReader for Reader {
         if self.is_done {
             return;
         }
-        let Ok(data) = serde_json::from_str::<Data<'_>>(event.data) else {
-            return;
-        };
-        match data.kind.as_deref().unwrap_or(event.name) {
+        let data = Json(event.data.as_bytes());
+        let kind = Some(data.at("type").word()).filter(|kind| !kind.is_empty());
+        match kind.unwrap_or(event.name) {
             "message_start" => {
-                let Some(message) = data.message else { return };
-                self.count(message.usage);
-                events.push(StreamEvent::Start {
-                    id: message.id,
-                    usage: self.usage.buckets().unwrap_or_default(),
-                });
+                self.start(data.at("message"), events);
+                // A stream that breaks off is not complete, whatever its first event says.
+                self.stop = None;
             }
-            "content_block_start" => self.begin(data.content_block, events),
-            "content_block_delta" => self.append(data.delta, events),
-            "content_block_stop" => {
-                let block = std::mem::take(&mut self.block);
-                if block
-                    == (OpenBlock::Call {
-                        has_arguments: false,
-                    })
-                {
-                    events.push(StreamEvent::Append("{}".to_owned()));
-                }
-            }
+            "content_block_start" => self.begin(data.at("content_block"), events),
+            "content_block_delta" => self.append(data.at("delta"), events),
+            "content_block_stop" => self.close(events),
             "message_delta" => {
-                self.count(data.usage);
-                let delta = data.delta.map(RawValue::get);
-                let end = delta.and_then(|delta| serde_json::from_str::<End>(delta).ok());
-                let mut end = end.unwrap_or_default();
-                if let Some(text) = end.explanation() {
-                    let refusal = Content::Refusal(String::new());
-                    events.extend([StreamEvent::Begin(refusal), StreamEvent::Append(text)]);
-                }
-                self.stop = end.reason().or(self.stop.take());
+                self.usage.merge(data.at("usage").0);
+                self.read_end(data.at("delta"), events);
             }
-            "message_stop" => {
-                self.stop.get_or_insert_default();
-                self.end(events);
-            }
+            "message_stop" => self.finish(events),
             "error" => {
-                let error = data.error.map(|error| StreamError {
-                    message: error.message,
-                    kind: error.kind,
-                });
-                events.push(StreamEvent::Error(error.unwrap_or_default()));
+                let error = data.at("error");
+                let message = error.at("message").text().or_else(|| error.text());
+                events.push(StreamEvent::Error(StreamError {
+                    message: message.unwrap_or_default(),
+                    kind: error.at("type").word().to_owned(),
+                }));
                 self.is_done = true;
             }
             _ => {}
@@ -227,72 +119,100 @@ impl StreamReader for Reader {
     }
 
     fn end(&mut self, events: &mut Vec<StreamEvent>) {
-        if let Some(stop) = self.stop.take()
-            && !self.is_done
-        {
-            let usage = self.usage.buckets().unwrap_or_default();
-            events.push(StreamEvent::Finish { stop, usage });
-            self.is_done = true;
+        if self.stop.is_some() && !self.is_done {
+            self.finish(events);
         }
     }
 }
 
 impl Reader {
-    fn count(&mut self, usage: Option<&RawValue>) {
-        self.usage.merge(usage.map_or("", RawValue::get).as_bytes());
+    /// Reads a message. The one at the start of a stream may have whole blocks too.
+    fn start(&mut self, message: Json<'_>, events: &mut Vec<StreamEvent>) {
+        let [id, usage, blocks] = message.pick(["id", "usage", "content"]);
+        self.usage.merge(usage.0);
+        events.push(StreamEvent::Start {
+            id: id.text().unwrap_or_default(),
+            usage: self.usage.buckets().unwrap_or_default(),
+        });
+        blocks.items().for_each(|block| self.begin(block, events));
+        self.read_end(message, events);
     }
 
     /// Some providers send content with the start of a block.
-    fn begin(&mut self, block: Option<&RawValue>, events: &mut Vec<StreamEvent>) {
-        let block = block.map(RawValue::get).unwrap_or_default();
-        let block = serde_json::from_str::<Block<'_>>(block).ok();
-        let (empty, text, signature) = match block.and_then(Block::content) {
-            Some(Content::Text(text)) => (Content::Text(String::new()), text, None),
-            Some(Content::Reasoning(it)) => {
-                let empty = Content::Reasoning(ReasoningText::default());
-                (empty, it.text, it.signature)
-            }
-            Some(Content::ToolCall(mut call)) => {
-                let arguments = std::mem::take(&mut call.arguments);
-                let arguments = Some(arguments).filter(|it| it != "{}").unwrap_or_default();
-                (Content::ToolCall(call), arguments, None)
-            }
-            _ => {
-                self.block = OpenBlock::Skipped;
-                return;
-            }
+    fn begin(&mut self, block: Json<'_>, events: &mut Vec<StreamEvent>) {
+        self.close(events);
+        let Some(mut content) = content(block) else {
+            return;
         };
-        self.block = match empty {
-            Content::ToolCall(_) => OpenBlock::Call {
-                has_arguments: !text.is_empty(),
-            },
-            _ => OpenBlock::Text,
+        self.block = match &mut content {
+            Content::Text(text) => {
+                self.cited.add_text(text);
+                self.cited.add(block.at("citations"));
+                OpenBlock::Text
+            }
+            Content::ToolCall(call) if call.arguments == "{}" => {
+                call.arguments.clear();
+                OpenBlock::EmptyCall
+            }
+            Content::ToolCall(_) => OpenBlock::Call,
+            _ => OpenBlock::Reasoning,
         };
-        events.push(StreamEvent::Begin(empty));
-        if !text.is_empty() {
-            events.push(StreamEvent::Append(text));
-        }
-        events.extend(signature.map(StreamEvent::Sign));
+        events.extend(content.into_events());
     }
 
-    fn append(&mut self, delta: Option<&RawValue>, events: &mut Vec<StreamEvent>) {
-        let delta = delta.map(RawValue::get).unwrap_or_default();
-        let Ok(delta) = serde_json::from_str::<Delta>(delta) else {
-            return;
-        };
+    fn append(&mut self, delta: Json<'_>, events: &mut Vec<StreamEvent>) {
+        let [text, thinking, json, signature, citation] =
+            delta.pick(["text", "thinking", "partial_json", "signature", "citation"]);
+        self.cited.add(citation);
+        let text = text.text();
         if self.block == OpenBlock::Skipped {
-            return;
-        }
-        let text = delta.text.or(delta.thinking).or(delta.partial_json);
-        if let Some(text) = text.filter(|text| !text.is_empty()) {
-            if let OpenBlock::Call { has_arguments } = &mut self.block {
-                *has_arguments = true;
+            if text.is_none() {
+                return;
             }
-            events.push(StreamEvent::Append(text));
+            self.block = OpenBlock::Text;
+            events.push(StreamEvent::Begin(Content::Text(String::new())));
         }
-        if let Some(data) = delta.signature.filter(|data| !data.is_empty()) {
+        if let Some(piece) = text
+            .or_else(|| thinking.text())
+            .or_else(|| json.arguments())
+        {
+            match self.block {
+                OpenBlock::Text => self.cited.add_text(&piece),
+                OpenBlock::EmptyCall => self.block = OpenBlock::Call,
+                _ => {}
+            }
+            events.push(StreamEvent::Append(piece));
+        }
+        if let Some(data) = signature.text() {
             let origin = SignatureOrigin::Thinking;
             events.push(StreamEvent::Sign(Signature { origin, data }));
         }
+    }
+
+    fn close(&mut self, events: &mut Vec<StreamEvent>) {
+        if std::mem::take(&mut self.block) == OpenBlock::EmptyCall {
+            events.push(StreamEvent::Append("{}".to_owned()));
+        }
+        events.extend(self.cited.end_block().map(StreamEvent::Cite));
+    }
+
+    /// Reads why the message ended, from the message or from the delta of `message_delta`.
+    fn read_end(&mut self, end: Json<'_>, events: &mut Vec<StreamEvent>) {
+        let [reason, sequence, details] =
+            end.pick(["stop_reason", "stop_sequence", "stop_details"]);
+        if let Some(text) = details.at("explanation").text() {
+            self.close(events);
+            events.extend(Content::Refusal(text).into_events());
+        }
+        self.stop = stop_reason(reason.word(), sequence).or(self.stop.take());
+    }
+
+    fn finish(&mut self, events: &mut Vec<StreamEvent>) {
+        self.close(events);
+        events.push(StreamEvent::Finish {
+            stop: self.stop.take().unwrap_or_default(),
+            usage: self.usage.buckets().unwrap_or_default(),
+        });
+        self.is_done = true;
     }
 }

@@ -3,10 +3,11 @@
 use policy::Usage;
 use serde_json::{Value, json};
 
+use super::citations;
 use crate::protocol::anthropic::error_body;
 use crate::protocol::conversation::{
-    Caller, Content, Media, MediaSource, Response, SignatureOrigin, StopReason, StreamError,
-    StreamEvent, StreamWriter, ToolCall, write_event,
+    Caller, Citation, CitationsByPart, Content, Media, MediaSource, Response, SignatureOrigin,
+    StopReason, StreamError, StreamEvent, StreamWriter, ToolCall, write_event,
 };
 use crate::protocol::{ErrorBody, JsonObject};
 
@@ -14,11 +15,12 @@ use crate::protocol::{ErrorBody, JsonObject};
 pub(crate) fn write_response(response: Response, caller: &Caller) -> String {
     let mut has_calls = false;
     let mut content = Vec::new();
+    let mut cited = CitationsByPart::new(response.citations);
     for part in response.parts {
         match part.content {
             Content::Text(text) | Content::Refusal(text) => {
                 if !text.is_empty() {
-                    content.push(json!({"type": "text", "text": text}).to_string());
+                    content.push(text_block(&text, &cited.take(&text)).to_string());
                 }
             }
             Content::Reasoning(it) => {
@@ -49,6 +51,18 @@ pub(crate) fn write_response(response: Response, caller: &Caller) -> String {
     let (reason, sequence) = stop_words(response.stop, has_calls);
     let message = message(caller, Some((reason, sequence)), &response.usage);
     with_field(&message, "content", format!("[{}]", content.join(",")))
+}
+
+/// The text is not divided at its passages, because many clients read only the first block.
+fn text_block(text: &str, cited: &[Citation]) -> Value {
+    let mut block = json!({"type": "text", "text": text});
+    if !cited.is_empty() {
+        block["citations"] = cited
+            .iter()
+            .map(|it| citations::write(&it.source))
+            .collect();
+    }
+    block
 }
 
 /// Sets a field to JSON text. A `Value` would round large numbers in the arguments of a call.
@@ -146,6 +160,8 @@ pub(crate) struct Writer {
     /// The index of the current or next block.
     index: u64,
     block: Block,
+    /// The index of the last block of text.
+    text_index: Option<u64>,
     has_calls: bool,
 }
 
@@ -166,6 +182,7 @@ impl Writer {
             caller,
             index: 0,
             block: Block::None,
+            text_index: None,
             has_calls: false,
         }
     }
@@ -178,6 +195,9 @@ impl Writer {
         });
         write_event(out, Some("content_block_start"), &data);
         self.block = Block::Open(field);
+        if field == "text" {
+            self.text_index = Some(self.index);
+        }
     }
 
     /// Returns the field of the current block's deltas, after its start.
@@ -215,6 +235,17 @@ impl Writer {
         if let Block::Open(field) = self.block {
             self.delta(kind, field, text, out);
         }
+    }
+
+    /// The block may have ended: some providers name their sources after a call.
+    fn cite(&self, citation: &Citation, out: &mut String) {
+        let Some(index) = self.text_index else { return };
+        let data = json!({
+            "type": "content_block_delta",
+            "index": index,
+            "delta": {"type": "citations_delta", "citation": citations::write(&citation.source)},
+        });
+        write_event(out, Some("content_block_delta"), &data);
     }
 
     fn close(&mut self, out: &mut String) {
@@ -276,6 +307,7 @@ impl StreamWriter for Writer {
                     self.delta("signature_delta", "signature", &text, out);
                 }
             }
+            StreamEvent::Cite(citation) => self.cite(&citation, out),
             StreamEvent::Finish { stop, usage } => self.finish(stop, &usage, out),
             StreamEvent::Error(error) => {
                 let body = error_body(&ErrorBody {

@@ -1,5 +1,6 @@
 use super::*;
 use crate::protocol::conversation::Part;
+use crate::protocol::conversation::{MediaKind, Source};
 
 fn response(parts: Vec<Content>, stop: StopReason, usage: Usage) -> Response {
     Response {
@@ -7,6 +8,7 @@ fn response(parts: Vec<Content>, stop: StopReason, usage: Usage) -> Response {
         parts: parts.into_iter().map(Part::from).collect(),
         stop,
         usage,
+        citations: Vec::new(),
     }
 }
 
@@ -121,11 +123,16 @@ fn other_content() {
         name: None,
         detail: None,
     });
-    let expected = response(
+    let mut expected = response(
         vec![text("It is blue."), image],
         StopReason::End,
         Usage::default(),
     );
+    let source = Source {
+        title: "sky.pdf".to_owned(),
+        ..Source::default()
+    };
+    expected.citations.push(source.cited_for(0..11));
     assert_eq!(read_response(body), Some(expected));
 }
 

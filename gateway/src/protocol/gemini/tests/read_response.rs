@@ -130,6 +130,7 @@ fn a_whole_response() {
             output: 7,
             ..Usage::default()
         },
+        citations: Vec::new(),
     };
     assert_eq!(read_response(body), Some(expected));
 }

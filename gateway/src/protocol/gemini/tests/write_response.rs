@@ -33,6 +33,7 @@ fn response(parts: impl IntoIterator<Item = Content>, stop: StopReason) -> Respo
         parts: parts.into_iter().map(Into::into).collect(),
         stop,
         usage: usage(),
+        citations: Vec::new(),
     }
 }
 

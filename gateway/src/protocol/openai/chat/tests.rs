@@ -80,6 +80,7 @@ fn responses() -> Vec<Response> {
         parts: contents.into_iter().map(Part::from).collect(),
         stop,
         usage,
+        citations: Vec::new(),
     });
     all.collect()
 }

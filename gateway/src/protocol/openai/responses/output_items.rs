@@ -5,8 +5,10 @@ use serde_json::{Map, Value, json};
 
 use super::tool_name::ToolName;
 use crate::protocol::conversation::{
-    Caller, Media, MediaKind, MediaSource, Signature, SignatureOrigin, StopReason, ToolCall,
+    Caller, Citation, CitationsByPart, Media, MediaKind, MediaSource, Signature, SignatureOrigin,
+    StopReason, ToolCall,
 };
+use crate::protocol::openai::annotations;
 
 /// Whether an item is finished.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,6 +36,21 @@ pub(super) fn item_id(prefix: &str, caller: &Caller, index: usize) -> String {
 
 pub(super) fn text_part(text: &str) -> Value {
     json!({"type": "output_text", "text": text, "annotations": [], "logprobs": []})
+}
+
+/// Adds citations to the text parts of finished items.
+pub(super) fn annotate(output: &mut [Value], citations: Vec<Citation>) {
+    let mut citations = CitationsByPart::new(citations);
+    let messages = output
+        .iter_mut()
+        .filter_map(|it| it.get_mut("content")?.as_array_mut());
+    for part in messages.flatten() {
+        let cited = citations.take(part["text"].as_str().unwrap_or_default());
+        if let Some(Value::Array(list)) = part.get_mut("annotations") {
+            let cited = cited.into_iter().map(|it| it.within(&citations.part));
+            list.extend(cited.map(|it| annotations::for_responses(&it)));
+        }
+    }
 }
 
 pub(super) fn refusal_part(text: &str) -> Value {

@@ -1,13 +1,14 @@
 //! Reads complete responses.
 
-use serde::Deserialize;
-use serde_json::value::RawValue;
-
 use crate::protocol::conversation::{
-    Content, Part, ReasoningText, Response, Signature, SignatureOrigin, StopReason, ToolCall,
+    Citation, Content, Media, MediaSource, Part, ReasoningText, Response, Signature,
+    SignatureOrigin, StopReason, ToolCall,
 };
-use crate::protocol::json_view as view;
-use crate::protocol::openai::usage;
+use crate::protocol::json_view::{self as view, Json};
+use crate::protocol::openai::{annotations, usage};
+
+/// Words in the types of calls that the provider runs itself. These may have a name and arguments too.
+const HOSTED: [&str; 6] = ["search", "fetch", "mcp", "code", "image", "video"];
 
 /// Returns true for a response that has failed and reports no usage, so that repeating it costs nothing.
 pub(crate) fn has_failed_unbilled(body: &[u8]) -> bool {
@@ -15,200 +16,175 @@ pub(crate) fn has_failed_unbilled(body: &[u8]) -> bool {
         && view::field(body, b"usage").and_then(usage).is_none()
 }
 
-/// A response, as far as it is read.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-pub(super) struct Body<'a> {
-    pub(super) id: Option<String>,
-    status: Option<String>,
-    #[serde(borrow)]
-    output: Option<&'a RawValue>,
-    incomplete_details: Option<IncompleteDetails>,
-    #[serde(borrow)]
-    usage: Option<&'a RawValue>,
-    /// The request's settings for text.
-    #[serde(borrow)]
-    text: Option<&'a RawValue>,
-}
+/// A response.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Body<'a>(pub(super) Json<'a>);
 
-/// Why a response is not complete.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct IncompleteDetails {
-    reason: Option<String>,
-}
-
-/// An item of the output.
-#[derive(Debug, Deserialize)]
-#[serde(tag = "type", rename_all = "snake_case")]
-pub(super) enum Item {
-    Message {
-        #[serde(default)]
-        content: Option<Vec<TextPart>>,
-        #[serde(default)]
-        phase: Option<String>,
-    },
-    Reasoning {
-        #[serde(default)]
-        id: Option<String>,
-        #[serde(default)]
-        summary: Option<Vec<TextPart>>,
-        #[serde(default)]
-        content: Option<Vec<TextPart>>,
-        #[serde(default)]
-        encrypted_content: Option<String>,
-    },
-    FunctionCall {
-        call_id: String,
-        name: String,
-        #[serde(default)]
-        arguments: String,
-    },
-    CustomToolCall {
-        call_id: String,
-        name: String,
-        #[serde(default)]
-        input: String,
-    },
-    /// A call of a tool that the provider ran.
-    #[serde(other)]
-    Hosted,
-}
-
-/// A text of any kind.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-pub(super) struct TextPart {
-    text: Option<String>,
-    refusal: Option<String>,
+/// What one or more items of the output have for the client.
+#[derive(Debug, Default)]
+pub(super) struct Output {
+    pub(super) contents: Vec<Content>,
+    pub(super) citations: Vec<Citation>,
+    /// The characters of all text.
+    length: usize,
 }
 
 /// Reads a response. `None` if it is not a finished one.
 pub(crate) fn read_response(body: &[u8]) -> Option<Response> {
-    let body: Body<'_> = serde_json::from_slice(body).ok()?;
-    if !matches!(
-        body.status.as_deref(),
-        None | Some("completed" | "incomplete")
-    ) {
-        return None;
+    let body = Body(Json::validated(body)?);
+    let Output {
+        contents,
+        citations,
+        ..
+    } = body.output(body.is_json())?;
+    match body.0.at("status").word() {
+        "" | "completed" | "incomplete" => {}
+        "queued" | "in_progress" | "failed" | "cancelled" => return None,
+        _ if contents.is_empty() || body.0.at("error").is_set() => return None,
+        _ => {}
     }
-    let parts = body.parts()?;
-    let has = |is: fn(&Content) -> bool| parts.iter().any(|part| is(&part.content));
-    let has_refusal = has(|content| matches!(content, Content::Refusal(_)));
-    let has_call = has(|content| matches!(content, Content::ToolCall(_)));
+    let has_refusal = contents.iter().any(|it| matches!(it, Content::Refusal(_)));
+    let has_call = contents.iter().any(|it| matches!(it, Content::ToolCall(_)));
     Some(Response {
         stop: body.stop_reason(has_refusal, has_call),
         usage: body.usage(),
-        id: body.id.unwrap_or_default(),
-        parts,
+        id: body.id(),
+        parts: contents.into_iter().map(Part::from).collect(),
+        citations,
     })
 }
 
 impl Body<'_> {
-    /// The content of the output. `None` if it is absent or not valid.
-    pub(super) fn parts(&self) -> Option<Vec<Part>> {
-        let mut items: Vec<Item> = serde_json::from_str(self.output?.get()).ok()?;
-        items.retain(|item| !(item.is_commentary() && self.is_json()));
-        let contents = items.into_iter().flat_map(Item::into_parts);
-        Some(contents.map(Part::from).collect())
+    pub(super) fn id(self) -> String {
+        self.0.at("id").text().unwrap_or_default()
+    }
+
+    /// `None` if the output is absent or not valid.
+    pub(super) fn output(self, is_json: bool) -> Option<Output> {
+        let items = self.0.at("output");
+        Output::read(items, is_json).filter(|_| items.is_list())
     }
 
     /// Returns true if JSON was requested.
-    pub(super) fn is_json(&self) -> bool {
-        let kind = || {
-            view::field(
-                view::field(self.text?.get().as_bytes(), b"format")?,
-                b"type",
-            )
-        };
-        kind().is_some_and(|kind| kind.starts_with(b"\"json_"))
+    pub(super) fn is_json(self) -> bool {
+        self.0
+            .at("text")
+            .at("format")
+            .at("type")
+            .word()
+            .starts_with("json_")
     }
 
-    pub(super) fn usage(&self) -> policy::Usage {
-        let read = self.usage.and_then(|it| usage(it.get().as_bytes()));
-        read.unwrap_or_default()
+    pub(super) fn usage(self) -> policy::Usage {
+        usage(self.0.at("usage").0).unwrap_or_default()
     }
 
     /// Why the model stopped. The API only gives reasons for incomplete responses.
-    pub(super) fn stop_reason(&self, has_refusal: bool, has_call: bool) -> StopReason {
-        let details = self.incomplete_details.as_ref();
-        match details.and_then(|details| details.reason.as_deref()) {
-            Some("content_filter") => StopReason::Refusal,
-            Some(_) => StopReason::MaxTokens,
-            None if self.status.as_deref() == Some("incomplete") => StopReason::MaxTokens,
-            None if has_refusal => StopReason::Refusal,
-            None if has_call => StopReason::ToolCalls,
-            None => StopReason::End,
+    pub(super) fn stop_reason(self, has_refusal: bool, has_call: bool) -> StopReason {
+        match self.0.at("incomplete_details").at("reason").word() {
+            "content_filter" => StopReason::Refusal,
+            "" if self.0.at("status").word() == "incomplete" => StopReason::MaxTokens,
+            "" if has_refusal => StopReason::Refusal,
+            "" if has_call => StopReason::ToolCalls,
+            "" => StopReason::End,
+            _ => StopReason::MaxTokens,
         }
     }
 }
 
-impl Item {
-    /// Returns true for a message before the final answer. Other protocols cannot mark it, so it
-    /// would spoil an answer in JSON.
-    pub(super) fn is_commentary(&self) -> bool {
-        matches!(self, Item::Message { phase: Some(phase), .. } if phase == "commentary")
+/// Returns true for a message before the final answer. Other protocols cannot mark it, so it would
+/// spoil an answer in JSON.
+pub(super) fn is_commentary(item: Json<'_>) -> bool {
+    item.at("type").word() == "message" && item.at("phase").word() == "commentary"
+}
+
+impl Output {
+    /// Reads one item or a list. The fields of an item decide if its type is unknown. `None`: a call
+    /// has no name.
+    pub(super) fn read(items: Json<'_>, is_json: bool) -> Option<Self> {
+        let mut output = Output::default();
+        for item in items.one_or_many() {
+            let [kind, call_id, name] = item.pick(["type", "call_id", "name"]).map(Json::word);
+            match kind {
+                _ if is_json && is_commentary(item) => {}
+                "message" => output.message(item),
+                "reasoning" => output.contents.extend(reasoning(item)),
+                "function_call" | "custom_tool_call" => output.contents.push(call(item)?),
+                "image_generation_call" => output.contents.extend(image(item)),
+                "compaction" => {}
+                _ if kind.ends_with("_output")
+                    || kind.split('_').any(|it| HOSTED.contains(&it)) => {}
+                _ if !call_id.is_empty() && !name.is_empty() => output.contents.push(call(item)?),
+                _ => output.message(item),
+            }
+        }
+        Some(output)
     }
 
-    pub(super) fn into_parts(self) -> Vec<Content> {
-        match self {
-            Item::Message { content, .. } => {
-                let parts = content.into_iter().flatten();
-                let parts = parts.filter_map(|part| match part.refusal {
-                    Some(refusal) => Some(Content::Refusal(refusal)),
-                    None => part.text.map(Content::Text),
-                });
-                parts.collect()
+    fn message(&mut self, item: Json<'_>) {
+        let content = Some(item.at("content")).filter(|it| it.is_set());
+        for part in content.unwrap_or(item).one_or_many() {
+            let [text, refusal, cited] = part.pick(["text", "refusal", "annotations"]);
+            self.citations
+                .extend(annotations::read(cited).map(|it| it.after(self.length)));
+            if let Some(text) = text.text().or_else(|| part.text()) {
+                self.length += text.chars().count();
+                self.contents.push(Content::Text(text));
             }
-            Item::Reasoning {
-                id,
-                summary,
-                content,
-                encrypted_content,
-            } => {
-                let summary = summary.filter(|summary| !summary.is_empty());
-                let texts = summary.or(content).unwrap_or_default().into_iter();
-                let texts: Vec<String> = texts.filter_map(|part| part.text).collect();
-                let text = texts.join("\n\n");
-                let signature = signature(id.as_deref(), encrypted_content.as_deref());
-                if text.is_empty() && signature.is_none() {
-                    return Vec::new();
-                }
-                vec![Content::Reasoning(ReasoningText { text, signature })]
-            }
-            Item::FunctionCall {
-                call_id,
-                name,
-                arguments,
-            } => vec![Content::ToolCall(ToolCall {
-                id: call_id,
-                name,
-                arguments: match arguments.trim().is_empty() {
-                    true => "{}".to_owned(),
-                    false => arguments,
-                },
-                is_custom: false,
-            })],
-            Item::CustomToolCall {
-                call_id,
-                name,
-                input,
-            } => vec![Content::ToolCall(ToolCall {
-                id: call_id,
-                name,
-                arguments: input,
-                is_custom: true,
-            })],
-            Item::Hosted => Vec::new(),
+            self.contents.extend(refusal.text().map(Content::Refusal));
         }
     }
+}
+
+fn call(item: Json<'_>) -> Option<Content> {
+    let [kind, call_id, id, name, arguments, input] =
+        item.pick(["type", "call_id", "id", "name", "arguments", "input"]);
+    let (id, name) = (call_id.text().or_else(|| id.text()), name.text()?);
+    Some(Content::ToolCall(match kind.word() {
+        "custom_tool_call" => ToolCall {
+            arguments: input.arguments().unwrap_or_default(),
+            is_custom: true,
+            ..ToolCall::function(id, name, None)
+        },
+        _ => ToolCall::function(
+            id,
+            name,
+            arguments.arguments().or_else(|| input.arguments()),
+        ),
+    }))
+}
+
+fn image(item: Json<'_>) -> Option<Content> {
+    let [data, format] = item.pick(["result", "output_format"]).map(Json::text);
+    Some(Content::Media(Media::image(MediaSource::Inline {
+        media_type: format!("image/{}", format.as_deref().unwrap_or("png")),
+        data: data?,
+    })))
+}
+
+fn reasoning(item: Json<'_>) -> Option<Content> {
+    let [id, summary, content, encrypted] =
+        item.pick(["id", "summary", "content", "encrypted_content"]);
+    let joined = |parts: Json<'_>| {
+        let texts: Vec<_> = parts
+            .items()
+            .filter_map(|it| it.at("text").text())
+            .collect();
+        (!texts.is_empty()).then(|| texts.join("\n\n"))
+    };
+    let read = ReasoningText {
+        text: joined(summary)
+            .or_else(|| joined(content))
+            .unwrap_or_default(),
+        signature: signature(id.word(), encrypted.text()),
+    };
+    (read != ReasoningText::default()).then_some(Content::Reasoning(read))
 }
 
 /// What the provider needs to continue from its reasoning.
-fn signature(id: Option<&str>, encrypted: Option<&str>) -> Option<Signature> {
-    let encrypted = encrypted.filter(|data| !data.is_empty())?;
+fn signature(id: &str, encrypted: Option<String>) -> Option<Signature> {
     Some(Signature {
         origin: SignatureOrigin::Responses,
-        data: format!("{}:{encrypted}", id.unwrap_or_default()),
+        data: format!("{id}:{}", encrypted?),
     })
 }

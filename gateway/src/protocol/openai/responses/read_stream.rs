@@ -1,17 +1,15 @@
 //! Reads streamed responses.
 
-use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use policy::Usage;
-use serde::Deserialize;
-use serde_json::Value;
-use serde_json::value::RawValue;
 
-use super::read_response::{Body, Item};
+use super::read_response::{Body, Output, is_commentary};
 use crate::protocol::conversation::{
-    Content, Event, Part, ReasoningText, Response, StreamError, StreamEvent, StreamReader,
+    CITATIONS_MAX, Citation, Content, Event, ReasoningText, StreamError, StreamEvent, StreamReader,
 };
+use crate::protocol::json_view::{self as view, Json};
+use crate::protocol::openai::annotations;
 
 /// Reads the events of a stream.
 ///
@@ -23,7 +21,14 @@ pub(crate) struct Reader {
     has_content: bool,
     is_over: bool,
     has_refusal: bool,
-    has_call: bool,
+    has_cited: bool,
+    calls: usize,
+    /// The characters of all text so far, and of that before the item and the part that are read.
+    length: usize,
+    item_start: usize,
+    part_start: usize,
+    /// The citations of that item, in case it does not repeat them when it is done.
+    announced: Vec<Citation>,
     /// JSON was requested, so commentary is left out.
     is_json: bool,
     /// The `output_index` of the item that is read.
@@ -33,7 +38,7 @@ pub(crate) struct Reader {
     /// Items that began while that one was open, and commentary on JSON. Their pieces are not read.
     late: BTreeSet<u64>,
     /// Those of them that are done already.
-    waiting: Vec<Item>,
+    waiting: Vec<Output>,
 }
 
 /// The part that pieces are added to.
@@ -56,50 +61,62 @@ enum PartKind {
 }
 
 /// An event, as far as it is read.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
+#[derive(Debug, Default)]
 struct EventBody<'a> {
-    #[serde(borrow)]
-    r#type: Option<Cow<'a, str>>,
+    kind: &'a str,
     output_index: Option<u64>,
     content_index: Option<u64>,
     summary_index: Option<u64>,
-    #[serde(borrow)]
-    delta: Option<&'a RawValue>,
-    #[serde(borrow)]
-    item: Option<&'a RawValue>,
-    #[serde(borrow)]
-    response: Option<&'a RawValue>,
-    #[serde(borrow)]
-    error: Option<&'a RawValue>,
+    delta: Json<'a>,
+    item: Json<'a>,
+    annotation: Json<'a>,
+    response: Json<'a>,
 }
 
-impl EventBody<'_> {
-    /// The item of the event. One that is absent or not valid has no content.
-    fn item(&self) -> Item {
-        let item = self
-            .item
-            .and_then(|item| serde_json::from_str(item.get()).ok());
-        item.unwrap_or(Item::Hosted)
+impl<'a> EventBody<'a> {
+    fn new(event: &Event<'a>) -> Self {
+        let mut body = EventBody {
+            kind: event.name,
+            ..Self::default()
+        };
+        for (name, value) in view::fields(event.data.as_bytes()) {
+            match name {
+                b"type" if view::is_set(value) => body.kind = Json(value).word(),
+                b"output_index" => body.output_index = view::count(value),
+                b"content_index" => body.content_index = view::count(value),
+                b"summary_index" => body.summary_index = view::count(value),
+                b"delta" => body.delta = Json(value),
+                b"item" => body.item = Json(value),
+                b"annotation" => body.annotation = Json(value),
+                b"response" => body.response = Json(value),
+                _ => {}
+            }
+        }
+        body
     }
 }
 
 impl StreamReader for Reader {
     fn read(&mut self, event: &Event<'_>, events: &mut Vec<StreamEvent>) {
-        let Ok(body) = serde_json::from_str::<EventBody<'_>>(event.data) else {
-            return;
-        };
         if self.is_over {
             return;
         }
-        let kind = body.r#type.as_deref().unwrap_or(event.name);
-        match kind {
+        let body = EventBody::new(event);
+        match body.kind {
             "response.created" | "response.in_progress" | "response.queued" => {
                 self.start(body.response, events);
             }
             "response.output_item.added" => self.begin_item(&body, events),
             "response.output_item.done" => self.end_item(&body, events),
             "response.output_text.delta" => self.read_piece(PartKind::Text, &body, events),
+            "response.output_text.annotation.added"
+                if !self.is_other(&body) && !self.is_late(&body) =>
+            {
+                let cited = annotations::read(body.annotation);
+                self.announced
+                    .extend(cited.map(|it| it.after(self.part_start)));
+                self.announced.truncate(CITATIONS_MAX);
+            }
             "response.refusal.delta" => self.read_piece(PartKind::Refusal, &body, events),
             "response.reasoning_summary_text.delta" => {
                 self.read_piece(PartKind::Summary, &body, events);
@@ -113,7 +130,7 @@ impl StreamReader for Reader {
             "response.completed" | "response.incomplete" => self.finish(&body, events),
             "response.failed" | "response.cancelled" | "error" => {
                 self.is_over = true;
-                events.push(StreamEvent::Error(read_error(&body, event.data)));
+                events.push(StreamEvent::Error(read_error(Json(event.data.as_bytes()))));
             }
             _ => {}
         }
@@ -123,38 +140,30 @@ impl StreamReader for Reader {
 }
 
 impl Reader {
-    fn start(&mut self, response: Option<&RawValue>, events: &mut Vec<StreamEvent>) {
+    fn start(&mut self, response: Json<'_>, events: &mut Vec<StreamEvent>) {
         if !self.has_started {
             self.has_started = true;
-            let response = read_body(response);
+            let response = Body(response);
             self.is_json = response.is_json();
             events.push(StreamEvent::Start {
-                id: response.id.unwrap_or_default(),
+                id: response.id(),
                 usage: Usage::default(),
             });
         }
     }
 
     fn begin_item(&mut self, event: &EventBody<'_>, events: &mut Vec<StreamEvent>) {
-        let item = event.item();
-        if self.index.is_some() || self.is_left_out(&item) {
+        if self.index.is_some() || self.is_json && is_commentary(event.item) {
             self.late.extend(event.output_index);
             return;
         }
-        self.start(None, events);
+        self.start(Json::default(), events);
         self.index = event.output_index;
-        if !matches!(
-            item,
-            Item::FunctionCall { .. } | Item::CustomToolCall { .. }
-        ) {
-            // Texts begin with their first piece.
-            return;
-        }
-        for mut content in item.into_parts() {
-            if let Content::ToolCall(call) = &mut content {
-                call.arguments.clear();
-            }
-            self.begin(content, PartKind::EmptyCall, 0, events);
+        // Texts begin with their first piece.
+        let mut item = Output::read(event.item, self.is_json).unwrap_or_default();
+        if let Some(Content::ToolCall(mut call)) = item.contents.pop() {
+            call.arguments.clear();
+            self.begin(Content::ToolCall(call), PartKind::EmptyCall, 0, events);
         }
     }
 
@@ -166,6 +175,10 @@ impl Reader {
         events: &mut Vec<StreamEvent>,
     ) {
         self.note(&content);
+        if self.part.is_none() {
+            self.item_start = self.length;
+        }
+        self.part_start = self.length;
         self.part = Some(OpenPart { kind, index });
         events.push(StreamEvent::Begin(content));
     }
@@ -173,18 +186,18 @@ impl Reader {
     fn note(&mut self, content: &Content) {
         self.has_content = true;
         self.has_refusal |= matches!(content, Content::Refusal(_));
-        self.has_call |= matches!(content, Content::ToolCall(_));
+        self.calls += usize::from(matches!(content, Content::ToolCall(_)));
+        if let Content::Text(text) = content {
+            self.length += text.chars().count();
+        }
     }
 
     fn read_piece(&mut self, kind: PartKind, event: &EventBody<'_>, events: &mut Vec<StreamEvent>) {
-        let piece = event
-            .delta
-            .and_then(|delta| serde_json::from_str(delta.get()).ok());
-        let piece: String = piece.unwrap_or_default();
+        let piece = event.delta.text().unwrap_or_default();
         if piece.is_empty() || self.is_other(event) || self.is_late(event) {
             return;
         }
-        self.start(None, events);
+        self.start(Json::default(), events);
         self.index = self.index.or(event.output_index);
         let index = event.summary_index.or(event.content_index).unwrap_or(0);
         let open = self.part;
@@ -209,6 +222,9 @@ impl Reader {
             }
         }
         self.part = Some(OpenPart { kind, index });
+        if kind == PartKind::Text {
+            self.length += piece.chars().count();
+        }
         events.push(StreamEvent::Append(piece));
     }
 
@@ -218,10 +234,6 @@ impl Reader {
         indexes.is_some_and(|(open, index)| open != index)
     }
 
-    fn is_left_out(&self, item: &Item) -> bool {
-        self.is_json && item.is_commentary()
-    }
-
     fn is_late(&self, event: &EventBody<'_>) -> bool {
         event
             .output_index
@@ -229,108 +241,130 @@ impl Reader {
     }
 
     fn end_item(&mut self, event: &EventBody<'_>, events: &mut Vec<StreamEvent>) {
-        let item = event.item();
+        let item = Output::read(event.item, self.is_json);
+        let has_begun = self.part.is_some() && !self.is_other(event);
+        let Some(item) = item.or_else(|| has_begun.then(Output::default)) else {
+            self.is_over = true;
+            events.push(StreamEvent::Error(StreamError {
+                message: "a tool call of the provider has no name".to_owned(),
+                kind: String::new(),
+            }));
+            return;
+        };
         if self.is_other(event) {
             self.waiting.push(item);
-            return;
-        }
-        if self.is_late(event) {
+        } else if self.is_late(event) {
             self.read_whole(item, events);
-            return;
+        } else {
+            self.close_item(item, events);
         }
+    }
+
+    /// Ends the item that is read with what its pieces lacked, and adds those that waited for it.
+    fn close_item(&mut self, mut item: Output, events: &mut Vec<StreamEvent>) {
         self.index = None;
+        let announced = std::mem::take(&mut self.announced);
+        if item.citations.is_empty() {
+            self.cite(announced, 0, events);
+        }
         match self.part.take().map(|part| part.kind) {
             None => self.read_whole(item, events),
             Some(PartKind::EmptyCall) => {
-                for content in item.into_parts() {
-                    if let Content::ToolCall(call) = content {
-                        events.push(StreamEvent::Append(call.arguments));
-                    }
+                if let Some(Content::ToolCall(call)) = item.contents.pop() {
+                    events.push(StreamEvent::Append(call.arguments));
                 }
             }
             Some(PartKind::Summary | PartKind::Reasoning) => {
-                let signature = item
-                    .into_parts()
-                    .into_iter()
-                    .find_map(|content| match content {
-                        Content::Reasoning(reasoning) => reasoning.signature,
-                        _ => None,
-                    });
-                events.extend(signature.map(StreamEvent::Sign));
+                if let Some(Content::Reasoning(reasoning)) = item.contents.pop() {
+                    events.extend(reasoning.signature.map(StreamEvent::Sign));
+                }
             }
-            Some(PartKind::Text | PartKind::Refusal | PartKind::Call) => {}
+            Some(PartKind::Text) => {
+                let streamed = self.length - self.item_start;
+                self.read_contents(unread(item.contents, streamed, 0), events);
+                self.cite(item.citations, self.item_start, events);
+            }
+            Some(PartKind::Refusal | PartKind::Call) => {}
         }
         for item in std::mem::take(&mut self.waiting) {
             self.read_whole(item, events);
         }
     }
 
-    fn read_whole(&mut self, item: Item, events: &mut Vec<StreamEvent>) {
-        if self.is_left_out(&item) {
-            return;
+    fn read_whole(&mut self, item: Output, events: &mut Vec<StreamEvent>) {
+        let offset = self.length;
+        self.read_contents(item.contents, events);
+        self.cite(item.citations, offset, events);
+    }
+
+    fn read_contents(&mut self, contents: Vec<Content>, events: &mut Vec<StreamEvent>) {
+        self.start(Json::default(), events);
+        for content in contents {
+            self.note(&content);
+            events.extend(content.into_events());
         }
-        let parts = item.into_parts().into_iter().map(Part::from);
-        self.read_parts(parts.collect(), events);
     }
 
-    fn read_parts(&mut self, parts: Vec<Part>, events: &mut Vec<StreamEvent>) {
-        self.start(None, events);
-        parts.iter().for_each(|part| self.note(&part.content));
-        let response = Response {
-            parts,
-            ..Response::default()
-        };
-        let all = response.into_events().into_iter();
-        events.extend(all.filter(|event| {
-            !matches!(
-                event,
-                StreamEvent::Start { .. } | StreamEvent::Finish { .. }
-            )
-        }));
+    fn cite(&mut self, citations: Vec<Citation>, offset: usize, events: &mut Vec<StreamEvent>) {
+        self.has_cited |= !citations.is_empty();
+        events.extend(
+            citations
+                .into_iter()
+                .map(|it| StreamEvent::Cite(it.after(offset))),
+        );
     }
 
+    /// Some servers send the output, or the rest of it, only in the last event.
     fn finish(&mut self, event: &EventBody<'_>, events: &mut Vec<StreamEvent>) {
-        let response = read_body(event.response);
+        let response = Body(event.response);
         self.start(event.response, events);
-        for item in std::mem::take(&mut self.waiting) {
-            self.read_whole(item, events);
-        }
-        if !self.has_content {
-            // Some servers send the output only here.
-            self.read_parts(response.parts().unwrap_or_default(), events);
+        let mut items = (0..).zip(event.response.at("output").items());
+        let open = items.find(|(index, _)| Some(*index) == self.index);
+        let open = open.and_then(|(_, item)| Output::read(item, self.is_json));
+        self.close_item(open.unwrap_or_default(), events);
+        let output = response.output(self.is_json).unwrap_or_default();
+        let rest = match self.has_content {
+            true => unread(output.contents, self.length, self.calls),
+            false => output.contents,
+        };
+        self.read_contents(rest, events);
+        if !self.has_cited {
+            self.cite(output.citations, 0, events);
         }
         self.is_over = true;
         events.push(StreamEvent::Finish {
-            stop: response.stop_reason(self.has_refusal, self.has_call),
+            stop: response.stop_reason(self.has_refusal, self.calls > 0),
             usage: response.usage(),
         });
     }
 }
 
-fn read_body(response: Option<&RawValue>) -> Body<'_> {
-    let read = response.and_then(|response| serde_json::from_str(response.get()).ok());
-    read.unwrap_or_default()
+/// Returns the texts and calls that follow those which were streamed.
+fn unread(mut contents: Vec<Content>, mut characters: usize, mut calls: usize) -> Vec<Content> {
+    contents.retain(|content| {
+        let (left, size) = match content {
+            Content::Text(text) => (&mut characters, text.chars().count()),
+            Content::ToolCall(_) => (&mut calls, 1),
+            _ => return false,
+        };
+        let is_unread = *left == 0;
+        *left = left.saturating_sub(size);
+        is_unread
+    });
+    contents
 }
 
 /// Reads the error of a response or of an event, which may be the event itself.
-fn read_error(event: &EventBody<'_>, data: &str) -> StreamError {
-    let parse = |text: &str| serde_json::from_str::<Value>(text).unwrap_or_default();
-    let response = event.response.map(|response| parse(response.get()));
-    let error = match response {
-        Some(response) => response["error"].clone(),
-        None => event
-            .error
-            .map_or_else(|| parse(data), |error| parse(error.get())),
+fn read_error(event: Json<'_>) -> StreamError {
+    let error = match event.pick(["response", "error"]) {
+        [response, _] if response.is_set() => response.at("error"),
+        [_, error] if error.is_set() => error,
+        _ => event,
     };
-    let code = [&error["code"], &error["type"]]
-        .into_iter()
-        .find(|it| !it.is_null());
+    let [message, code, kind] = error.pick(["message", "code", "type"]);
+    let code = code.text().or_else(|| Some(code.index()?.to_string()));
     StreamError {
-        message: error["message"].as_str().unwrap_or_default().to_owned(),
-        kind: match code {
-            Some(Value::String(code)) => code.clone(),
-            Some(code) => code.to_string(),
-            None => String::new(),
-        },
+        message: message.text().unwrap_or_default(),
+        kind: code.or_else(|| kind.text()).unwrap_or_default(),
     }
 }

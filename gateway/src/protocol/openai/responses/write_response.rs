@@ -40,6 +40,7 @@ pub(crate) fn write_response(response: Response, caller: &Caller) -> Value {
         output.extend(item);
     }
     end_message(&mut message, caller, &mut output);
+    items::annotate(&mut output, response.citations);
     if let Some(status) = output.last_mut().and_then(|last| last.get_mut("status")) {
         *status = outcome.of_last_item().as_str().into();
     }

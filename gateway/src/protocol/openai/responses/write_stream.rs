@@ -7,8 +7,10 @@ use super::custom_input::CustomInput;
 use super::output_items::{self as items, Outcome, Status};
 use super::tool_name::ToolName;
 use crate::protocol::conversation::{
-    Caller, Content, Signature, StreamError, StreamEvent, StreamWriter, ToolCall, write_event,
+    Caller, Citation, Content, Signature, StreamError, StreamEvent, StreamWriter, ToolCall,
+    write_event,
 };
+use crate::protocol::openai::annotations;
 
 /// Writes the events of a stream.
 #[derive(Debug)]
@@ -21,6 +23,10 @@ pub(crate) struct Writer {
     item: Option<Item>,
     /// The id of `item`.
     id: String,
+    /// The characters of the text parts that are finished.
+    length: usize,
+    /// Citations wait for the end of their part. If that has ended, only the last event has them.
+    citations: Vec<Citation>,
     has_refusal: bool,
     is_over: bool,
 }
@@ -81,6 +87,8 @@ impl Writer {
             output: Vec::new(),
             item: None,
             id: String::new(),
+            length: 0,
+            citations: Vec::new(),
             has_refusal: false,
             is_over: false,
         }
@@ -261,7 +269,10 @@ impl Writer {
         };
         if !text.is_empty() {
             let index = content.len();
-            let part = text_part(&text, is_refusal);
+            let mut part = text_part(&text, is_refusal);
+            if !is_refusal {
+                part["annotations"] = self.annotate(index, &text, out).into();
+            }
             let (kind, data) = match is_refusal {
                 true => ("response.refusal.done", json!({"refusal": text})),
                 false => (
@@ -284,6 +295,24 @@ impl Writer {
             text: String::new(),
             is_refusal: next_is_refusal,
         });
+    }
+
+    /// Writes and returns the annotations of the text part that ends.
+    fn annotate(&mut self, index: usize, text: &str, out: &mut String) -> Vec<Value> {
+        let part = self.length..self.length + text.chars().count();
+        self.length = part.end;
+        let cited = self
+            .citations
+            .extract_if(.., |it| it.span.end == 0 || it.span.end > part.start);
+        let list: Vec<_> = cited
+            .map(|it| annotations::for_responses(&it.within(&part)))
+            .collect();
+        for (at, annotation) in list.iter().enumerate() {
+            let data =
+                json!({"content_index": index, "annotation_index": at, "annotation": annotation});
+            self.item_event(out, "response.output_text.annotation.added", data);
+        }
+        list
     }
 
     fn end_item(&mut self, status: Status, out: &mut String) {
@@ -381,7 +410,8 @@ impl Writer {
             Outcome::Incomplete(_) => "response.incomplete",
             Outcome::InProgress | Outcome::Failed(..) => "response.failed",
         };
-        let output = std::mem::take(&mut self.output);
+        let mut output = std::mem::take(&mut self.output);
+        items::annotate(&mut output, std::mem::take(&mut self.citations));
         let response = items::response(&self.caller, output, outcome, usage);
         self.event(out, kind, json!({"response": response}));
         self.is_over = true;
@@ -409,6 +439,7 @@ impl StreamWriter for Writer {
                     *signature = Some(new);
                 }
             }
+            StreamEvent::Cite(citation) => self.citations.push(citation),
             StreamEvent::Finish { stop, usage } => {
                 self.end_text(out, false);
                 let outcome = Outcome::of(&stop, self.has_refusal);

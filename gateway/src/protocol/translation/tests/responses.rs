@@ -107,3 +107,26 @@ fn a_stop_sequence_that_the_provider_would_refuse_ends_the_answer_too() {
         assert_eq!(parts[0].content, Content::Text("1".to_owned()), "{model}");
     }
 }
+
+#[test]
+fn generated_images_are_kept() {
+    let message = json!({"images": [{"image_url": {"url": "data:image/png;base64,iVBORw0K"}}]});
+    let item = json!({"type": "image_generation_call", "result": "iVBORw0K"});
+    let done = json!({"type": "response.output_item.done", "item": item});
+    for (from, sent) in [
+        (ChatCompletions, json!({"choices": [{"message": message}]})),
+        (ChatCompletions, json!([{"choices": [{"delta": message}]}])),
+        (Responses, json!({"output": [item]})),
+        (Responses, json!([done])),
+    ] {
+        for to in CALLERS {
+            let written = sent_to_client(&between(from, to), &sent);
+            let expected = if to == Messages {
+                "[image/png]"
+            } else {
+                "iVBORw0K"
+            };
+            assert!(written.contains(expected), "{written}");
+        }
+    }
+}

@@ -221,6 +221,7 @@ fn a_complete_response_is_read() {
         parts: message(Role::Assistant, contents).parts,
         stop: StopReason::StopSequence(Some("END".to_owned())),
         usage: usage(5, 0),
+        citations: Vec::new(),
     };
     assert_eq!(read_response(body.as_bytes()), Some(expected));
     for (word, stop) in [
@@ -403,6 +404,7 @@ fn a_complete_response_is_written() {
             parts: message(Role::Assistant, contents).parts,
             stop,
             usage: usage(40, 10),
+            citations: Vec::new(),
         };
         let written: Value = write_response(response, &caller()).parse().unwrap();
         assert_eq!(written["content"], expected);

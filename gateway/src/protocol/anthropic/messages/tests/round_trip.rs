@@ -89,6 +89,7 @@ fn responses_come_back() {
             web_search: 7,
             ..Usage::default()
         },
+        citations: Vec::new(),
     };
     let caller = Caller {
         request_id: "r1".to_owned(),

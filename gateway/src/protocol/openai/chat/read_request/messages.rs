@@ -99,7 +99,9 @@ impl Conversation {
             call.ignore_rest(notes);
         }
         if let Some(mut function) = message.object("function_call")? {
-            calls.push((read_function(&mut function)?, None));
+            // Some servers write an empty one into every response, and clients return it.
+            let call = read_function(&mut function)?;
+            calls.extend((!call.name.is_empty()).then_some((call, None)));
         }
         limits::check_calls("messages[].tool_calls", calls.len())?;
         // What belongs to a call stands directly before it.
@@ -191,13 +193,15 @@ fn is_result(part: Option<&Part>) -> bool {
 /// Reads an item of `tool_calls`, and Gemini's signature.
 fn read_call(call: &mut Fields<'_>) -> Result<(ToolCall, Option<Signature>), TranslationError> {
     let id: Option<String> = call.take("id")?;
-    for name in ["type", "index", "provider_specific_fields"] {
+    let is_custom = call.raw("type").is_some_and(|it| it.get() == r#""custom""#);
+    for name in ["index", "provider_specific_fields"] {
         call.raw(name);
     }
     let path = call.path("function");
     let mut read = match (call.object("function")?, call.object("custom")?) {
-        (Some(mut function), _) => read_function(&mut function)?,
-        (None, Some(mut custom)) => ToolCall {
+        (Some(mut function), Some(_)) if !is_custom => read_function(&mut function)?,
+        (Some(mut function), None) => read_function(&mut function)?,
+        (_, Some(mut custom)) => ToolCall {
             id: String::new(),
             name: custom.require("name")?,
             arguments: custom.take("input")?.unwrap_or_default(),

@@ -1,9 +1,7 @@
 //! The calls of tools in a response.
 
-use std::hash::{BuildHasher, RandomState};
-
-use crate::protocol::conversation::{Signature, SignatureOrigin};
-use crate::protocol::json_view as view;
+use crate::protocol::conversation::{Signature, SignatureOrigin, ToolCall};
+use crate::protocol::json_view::{self as view, Json};
 
 /// A call, or more of it, as the provider sends it.
 #[derive(Debug, Default)]
@@ -29,16 +27,18 @@ pub(super) fn call_deltas(calls: &[u8]) -> Vec<CallDelta> {
 }
 
 fn call_delta(call: &[u8]) -> CallDelta {
-    let mut delta = CallDelta::default();
+    // Some servers send every field, also the empty ones. So the first with content counts,
+    // beginning with the one that the type names.
+    let fields = Json(call);
+    let mut places = [fields.at("type").word(), "function", "custom"].into_iter();
+    let nested = places.find_map(|name| CallDelta::of_tool(fields.at(name), name == "custom"));
+    let mut delta = nested
+        .or_else(|| CallDelta::of_tool(fields, false))
+        .unwrap_or_default();
     for (name, value) in view::fields(call) {
         match name {
             b"index" => delta.index = view::count(value),
             b"id" => delta.id = view::owned_text(value),
-            b"function" => delta.read_tool(value, b"arguments"),
-            b"custom" if view::is_set(value) => {
-                delta.is_custom = true;
-                delta.read_tool(value, b"input");
-            }
             b"extra_content" => {
                 let google = view::field(value, b"google");
                 let text = google.and_then(|it| view::field(it, b"thought_signature"));
@@ -54,13 +54,11 @@ fn call_delta(call: &[u8]) -> CallDelta {
 
 impl CallDelta {
     /// Reads the old `function_call`, of which a message has only one.
-    pub(super) fn function(function: &[u8]) -> Self {
-        let mut delta = CallDelta {
+    pub(super) fn function(function: &[u8]) -> Option<Self> {
+        Some(CallDelta {
             index: Some(0),
-            ..CallDelta::default()
-        };
-        delta.read_tool(function, b"arguments");
-        delta
+            ..Self::of_tool(Json(function), false)?
+        })
     }
 
     /// Returns true if it has nothing but arguments, and the call lacks some.
@@ -75,18 +73,19 @@ impl CallDelta {
         }
     }
 
-    fn read_tool(&mut self, tool: &[u8], arguments: &[u8]) {
-        for (name, value) in view::fields(tool) {
-            match name {
-                b"name" => self.name = view::owned_text(value),
-                _ if name != arguments => {}
-                // Some servers send the object itself.
-                _ if value.starts_with(b"{") => {
-                    self.arguments = std::str::from_utf8(value).ok().map(str::to_owned);
-                }
-                _ => self.arguments = view::owned_text(value),
-            }
-        }
+    /// Reads a name and arguments. `None` if there are neither.
+    fn of_tool(tool: Json<'_>, is_custom: bool) -> Option<Self> {
+        let [name, arguments, input] = tool.pick(["name", "arguments", "input"]);
+        let (name, arguments) = (
+            name.text(),
+            arguments.arguments().or_else(|| input.arguments()),
+        );
+        (name.is_some() || arguments.is_some()).then(|| CallDelta {
+            name,
+            arguments,
+            is_custom,
+            ..CallDelta::default()
+        })
     }
 }
 
@@ -131,6 +130,7 @@ pub(super) fn find(calls: &mut Vec<Call>, delta: &mut CallDelta) -> usize {
     };
     if let Some(at) = known.filter(|at| !is_next(&calls[*at])) {
         let call = &mut calls[at];
+        call.is_custom |= call.name.is_none() && delta.is_custom;
         call.name = call.name.take().or(delta.name.take());
         call.signature = call.signature.take().or(delta.signature.take());
         return at;
@@ -138,7 +138,10 @@ pub(super) fn find(calls: &mut Vec<Call>, delta: &mut CallDelta) -> usize {
     let given = delta.id.take();
     // Some servers give parallel calls the same id.
     let is_unused = |id: &String| calls.iter().all(|call| call.id != *id);
-    let id = given.clone().filter(is_unused).unwrap_or_else(new_id);
+    let id = given
+        .clone()
+        .filter(is_unused)
+        .unwrap_or_else(ToolCall::new_id);
     calls.push(Call {
         index: delta.index,
         id,
@@ -172,11 +175,6 @@ impl CallNames {
     pub(crate) fn names(&self) -> Vec<Option<&str>> {
         self.0.iter().map(|call| call.name.as_deref()).collect()
     }
-}
-
-/// An id that no other call of the conversation has.
-fn new_id() -> String {
-    format!("call_{:016x}", RandomState::new().hash_one(()))
 }
 
 /// Finds the end of a JSON object that arrives in pieces.

@@ -1,25 +1,25 @@
 //! Reads responses of providers, complete or as a stream.
 
 mod calls;
+mod citations;
 mod sequence;
 
 use policy::Usage;
-use serde_json::value::RawValue;
 
 use crate::protocol::conversation::{
-    Event, Response, StopReason, StreamError, StreamEvent, StreamReader,
+    Event, Media, Response, StopReason, StreamError, StreamEvent, StreamReader,
 };
-use crate::protocol::json_view as view;
-use crate::protocol::openai::usage;
+use crate::protocol::json_view::{self as view, Json};
+use crate::protocol::openai::{media_source, usage};
 pub(super) use calls::CallNames;
 use calls::{CallDelta, call_deltas};
+use citations::Citations;
 use sequence::{Kind, Sequence};
 
 /// Reads a complete response. `None`: it is not one.
 pub(crate) fn read_response(body: &[u8]) -> Option<Response> {
     // Only the stream has to be read leniently.
-    let body: &RawValue = serde_json::from_slice(body).ok()?;
-    let body = body.get().as_bytes();
+    let Json(body) = Json::validated(body)?;
     let choice = view::items(view::field(body, b"choices")?).next()?;
     view::field(choice, b"message").filter(|message| message.starts_with(b"{"))?;
     let mut reader = Reader::default();
@@ -72,6 +72,7 @@ pub(crate) struct Reader {
     /// `Finish` or `Error` was sent.
     is_done: bool,
     parts: Sequence,
+    citations: Citations,
     stop: Option<StopReason>,
     usage: Usage,
 }
@@ -108,6 +109,7 @@ impl Reader {
                 // vLLM's older form of an error.
                 b"object" if value == b"\"error\"" => return self.fail(chunk, events),
                 b"id" => id = view::owned_text(value),
+                b"citations" | b"search_results" => self.citations.list(Json(value)),
                 b"choices" => choices = value,
                 b"usage" => used = usage(value).or(used),
                 // Groq's place for it.
@@ -157,6 +159,7 @@ impl Reader {
     fn message(&mut self, message: &[u8], events: &mut Vec<StreamEvent>) {
         let (mut reasoning, mut other, mut details) = (None, None, None);
         let (mut content, mut refusal, mut calls) = (None, None, Vec::new());
+        let (mut legacy_call, mut images) = (None, Json::default());
         for (name, value) in view::fields(message) {
             match name {
                 b"reasoning_content" => reasoning = view::owned_text(value),
@@ -165,14 +168,18 @@ impl Reader {
                 b"content" => content = Some(value),
                 b"refusal" => refusal = view::owned_text(value),
                 b"tool_calls" => calls = call_deltas(value),
-                b"function_call" if view::is_set(value) => calls.push(CallDelta::function(value)),
+                b"function_call" => legacy_call = CallDelta::function(value),
+                b"images" => images = Json(value),
+                b"annotations" => self.citations.annotate(Json(value)),
                 _ => {}
             }
         }
         // Some servers send the same text under several names.
         let reasoning = reasoning.or(other).or_else(|| {
-            let texts = view::items(details?).filter_map(|it| view::field(it, b"text"));
-            Some(texts.filter_map(view::owned_text).collect())
+            let texts = Json(details?)
+                .items()
+                .flat_map(|it| it.pick(["text", "summary"]));
+            Some(texts.filter_map(Json::text).collect())
         });
         if let Some(text) = reasoning {
             self.parts.add(Kind::Reasoning, &text, events);
@@ -184,6 +191,16 @@ impl Reader {
             self.has_refused = true;
             self.parts.add(Kind::Refusal, &text, events);
         }
+        // OpenRouter's place for them.
+        let urls = images
+            .items()
+            .filter_map(|it| it.at("image_url").at("url").text());
+        for source in urls.flat_map(media_source::from_url) {
+            self.parts.image(Media::image(source), events);
+        }
+        if calls.is_empty() {
+            calls.extend(legacy_call);
+        }
         for call in calls {
             self.parts.call(call, events);
         }
@@ -191,18 +208,17 @@ impl Reader {
 
     /// Reads the text, which Mistral divides into parts if the model reasons.
     fn content(&mut self, content: &[u8], events: &mut Vec<StreamEvent>) {
-        if let Some(text) = view::owned_text(content) {
-            self.parts.add(Kind::Text, &text, events);
-        }
-        for part in view::items(content) {
-            let field = |name| view::field(part, name);
-            if let Some(text) = field(b"text").and_then(view::owned_text) {
+        let text_of = |part: Json<'_>| part.text().or_else(|| part.at("text").text());
+        for part in Json(content).one_or_many() {
+            if let Some(text) = text_of(part) {
                 self.parts.add(Kind::Text, &text, events);
             }
-            for piece in field(b"thinking").into_iter().flat_map(view::items) {
-                let text = view::field(piece, b"text").and_then(view::owned_text);
-                let text = text.unwrap_or_default();
+            for text in part.at("thinking").one_or_many().filter_map(text_of) {
                 self.parts.add(Kind::Reasoning, &text, events);
+            }
+            if let Some(text) = part.at("refusal").text() {
+                self.has_refused = true;
+                self.parts.add(Kind::Refusal, &text, events);
             }
         }
     }
@@ -210,6 +226,8 @@ impl Reader {
     fn finish(&mut self, events: &mut Vec<StreamEvent>) {
         self.is_done = true;
         self.parts.end(events);
+        let citations = std::mem::take(&mut self.citations).into_list();
+        events.extend(citations.into_iter().map(StreamEvent::Cite));
         let stop = match self.stop.take().unwrap_or_default() {
             // Many servers say `stop` in these cases, too.
             StopReason::End if self.parts.has_calls() => StopReason::ToolCalls,

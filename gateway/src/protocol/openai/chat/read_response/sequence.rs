@@ -4,7 +4,7 @@
 //! others wait until its arguments are complete.
 
 use super::calls::{Call, CallDelta, find};
-use crate::protocol::conversation::{Content, ReasoningText, StreamEvent, ToolCall};
+use crate::protocol::conversation::{Content, Media, ReasoningText, StreamEvent, ToolCall};
 
 /// What a piece of text belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,6 +23,7 @@ pub(super) struct Sequence {
     calls: Vec<Call>,
     /// What arrived while another call was not complete.
     waiting: Vec<(Kind, String)>,
+    images: Vec<Media>,
     /// The response is complete, so nothing has to wait.
     has_ended: bool,
 }
@@ -47,6 +48,11 @@ impl Sequence {
         if !text.is_empty() {
             self.add_piece(kind, text, events);
         }
+    }
+
+    pub(super) fn image(&mut self, image: Media, events: &mut Vec<StreamEvent>) {
+        self.images.push(image);
+        self.release(events);
     }
 
     fn add_piece(&mut self, kind: Kind, text: &str, events: &mut Vec<StreamEvent>) {
@@ -81,6 +87,11 @@ impl Sequence {
     /// Adds what waits, as far as the current call allows.
     fn release(&mut self, events: &mut Vec<StreamEvent>) {
         while !self.is_busy() {
+            for image in std::mem::take(&mut self.images) {
+                self.close(events);
+                self.current = None;
+                events.push(StreamEvent::Begin(Content::Media(image)));
+            }
             let mut waiting = self.waiting.iter();
             let Some(at) = waiting.position(|(kind, _)| self.can_begin(*kind)) else {
                 return;

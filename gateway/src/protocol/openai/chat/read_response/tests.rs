@@ -397,6 +397,7 @@ fn whole_responses_are_read() {
             output: 2,
             ..Usage::default()
         },
+        citations: Vec::new(),
     };
     assert_eq!(read(&body), Some(expected));
     let bare = json!([{"function": {"name": "f"}}, {"function": {"name": "f"}}]);

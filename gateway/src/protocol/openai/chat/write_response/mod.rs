@@ -10,12 +10,20 @@ use super::reasoning::{Detail, ExtraContent};
 use crate::protocol::conversation::{
     Caller, Content, Media, MediaKind, MediaSource, Part, Response, StopReason, ToolCall,
 };
+use crate::protocol::openai::annotations;
 
 pub(crate) use stream::Writer;
 
 /// Writes a complete response.
 pub(crate) fn write_response(response: Response, caller: &Caller) -> Value {
-    let mut message = Message::default();
+    let mut message = Message {
+        annotations: response
+            .citations
+            .iter()
+            .filter_map(annotations::for_chat)
+            .collect(),
+        ..Message::default()
+    };
     let mut parts = response.parts.into_iter().peekable();
     while let Some(part) = parts.next() {
         message.add(part, parts.peek(), caller);
@@ -55,6 +63,7 @@ struct Message {
     /// Gemini's signature of the next call.
     extra_content: Option<ExtraContent>,
     images: Vec<Value>,
+    annotations: Vec<Value>,
 }
 
 impl Message {
@@ -119,6 +128,9 @@ impl Message {
                 false => Value::Array(self.calls),
             };
             set(calls_field(caller), calls);
+        }
+        if !self.annotations.is_empty() {
+            set("annotations", Value::Array(self.annotations));
         }
         if !self.images.is_empty() {
             set("images", Value::Array(self.images));

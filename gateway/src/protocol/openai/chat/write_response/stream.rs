@@ -8,6 +8,7 @@ use crate::protocol::conversation::{
     Caller, Content, Signature, StopReason, StreamError, StreamEvent, StreamWriter, ToolCall,
     write_event,
 };
+use crate::protocol::openai::annotations;
 use crate::protocol::openai::chat::reasoning::{Detail, ExtraContent};
 
 #[derive(Serialize)]
@@ -48,6 +49,8 @@ struct Delta<'a> {
     function_call: Option<Function<'a>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     images: Option<[Value; 1]>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    annotations: Option<&'a [Value]>,
 }
 
 #[derive(Default, Serialize)]
@@ -109,6 +112,8 @@ pub(crate) struct Writer {
     details: usize,
     calls: usize,
     images: usize,
+    /// These go into one chunk, because OpenAI's SDK cannot join lists whose items have no index.
+    annotations: Vec<Value>,
     has_refused: bool,
 }
 
@@ -126,6 +131,9 @@ impl StreamWriter for Writer {
             StreamEvent::Begin(content) => self.begin(content, out),
             StreamEvent::Append(text) => self.append(&text, out),
             StreamEvent::Sign(signature) => self.signature = Some(signature),
+            StreamEvent::Cite(citation) => {
+                self.annotations.extend(annotations::for_chat(&citation))
+            }
             StreamEvent::Finish { stop, usage } => {
                 self.close(None, out);
                 self.finish(&stop, out);
@@ -149,6 +157,7 @@ impl Writer {
             details: 0,
             calls: 0,
             images: 0,
+            annotations: Vec::new(),
             has_refused: false,
         }
     }
@@ -318,6 +327,13 @@ impl Writer {
     }
 
     fn finish(&self, stop: &StopReason, out: &mut String) {
+        if !self.annotations.is_empty() {
+            let delta = Delta {
+                annotations: Some(&self.annotations),
+                ..Delta::default()
+            };
+            self.delta(delta, out);
+        }
         let calls = (self.calls > 0).then(|| calls_field(&self.caller));
         let reason = finish_reason(stop, calls, self.has_refused);
         self.choice(Delta::default(), Some(reason), out);

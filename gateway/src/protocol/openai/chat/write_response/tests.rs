@@ -40,6 +40,7 @@ fn response(contents: Vec<Content>) -> Response {
         parts: contents.into_iter().map(Part::from).collect(),
         stop: StopReason::End,
         usage: Usage::default(),
+        citations: Vec::new(),
     }
 }
 

@@ -24,6 +24,7 @@ fn response(contents: Vec<Content>, stop: StopReason) -> Response {
         parts: contents.into_iter().map(Into::into).collect(),
         stop,
         usage: usage(),
+        citations: Vec::new(),
     }
 }
 

@@ -295,6 +295,7 @@ fn answer() -> Response {
         parts: contents.map(Into::into).into(),
         stop: StopReason::ToolCalls,
         usage: Usage::default(),
+        citations: Vec::new(),
     }
 }
 
