@@ -130,10 +130,7 @@ impl WatchTargets {
     }
 
     fn note_reload(&self, actor: &str) {
-        let actor = Actor {
-            name: actor.to_owned(),
-            peer: String::new(),
-        };
+        let actor = Actor::of_node(actor);
         if let Err(error) = self.entity_service.note("reload", &actor) {
             tracing::warn!(%error, "cannot write a reload to the audit log");
         }

@@ -51,6 +51,8 @@ struct EntityLogShared {
     last_good: LastGoodFile,
     key: Mutex<AuditKey>,
     loaded: Mutex<Vec<Entity>>,
+    /// The kinds and names of the tombstones at the start.
+    deleted: BTreeSet<(String, String)>,
     /// Locked while the store is written or read by revision, so that a poll recognizes the writes
     /// of this node.
     seen: Mutex<EntityReadProgress>,
@@ -137,7 +139,8 @@ impl EntityLog {
         seen: EntityReadProgress,
         revocations: Revocations,
     ) -> Self {
-        loaded.retain(|entity| entity.body.is_some());
+        let deleted = loaded.extract_if(.., |entity| entity.body.is_none());
+        let deleted = deleted.map(|entity| (entity.kind, entity.name)).collect();
         loaded.extend(revocations.entities());
         Self {
             shared: Arc::new(EntityLogShared {
@@ -145,6 +148,7 @@ impl EntityLog {
                 last_good,
                 key: Mutex::new(key),
                 loaded: Mutex::new(loaded),
+                deleted,
                 revision: AtomicU64::new(seen.revision),
                 peer_revision: AtomicU64::new(0),
                 seen: Mutex::new(seen),
@@ -159,6 +163,13 @@ impl EntityLog {
     /// Returns them once, because they may be many.
     pub fn loaded(&self) -> Vec<Entity> {
         std::mem::take(&mut *lock(&self.shared.loaded))
+    }
+
+    /// Returns true if this entity had existed and was deleted when the node started.
+    pub fn was_deleted_at_start(&self, kind: &str, name: &str) -> bool {
+        self.shared
+            .deleted
+            .contains(&(kind.to_owned(), name.to_owned()))
     }
 
     /// Writes all entities and the audit row of the change, or nothing. Returns the entities in the

@@ -13,7 +13,7 @@ use axum::extract::{ConnectInfo, Request, State};
 use axum::middleware::Next;
 use axum::response::Response;
 use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
-use policy::KeyHash;
+use policy::{KeyHash, Timestamp};
 use subtle::{Choice, ConditionallySelectable, ConstantTimeEq};
 
 use super::AdminContext;
@@ -40,6 +40,10 @@ pub(super) struct AdminCaller {
     pub(super) rights: Rights,
     /// Where the call comes from.
     pub(super) peer: IpAddr,
+    /// The accounts of the person, or the holders of the token, its owner first.
+    pub(super) accounts: Vec<String>,
+    /// When the token expires.
+    pub(super) expires_at: Option<Timestamp>,
 }
 
 impl AdminCaller {
@@ -62,6 +66,7 @@ impl AdminCaller {
         Actor {
             name: self.name.as_ref().to_owned(),
             peer: self.peer.to_string(),
+            accounts: self.accounts.clone(),
         }
     }
 }
@@ -111,7 +116,10 @@ fn authenticate(
 ) -> Result<AdminCaller, ApiError> {
     let session = match bearer(headers) {
         Some(token) => match session::of_bearer(shared, token) {
-            Some(session) => session,
+            Some((session, until)) if session.has_ended(shared, until) => {
+                return Err(unauthorized("this session has ended"));
+            }
+            Some((session, _)) => session,
             None => return identify(shared, &KeyHash::new(token), peer),
         },
         None => session::of_browser(shared, method, headers)
@@ -145,6 +153,8 @@ fn authenticate(
                 name: format!("{}/{}", issuer.name, person.name).into(),
                 rights: issuer.rights(&person.groups),
                 peer,
+                accounts: person.accounts(&issuer.name).into(),
+                expires_at: None,
             })
         }
     }
@@ -158,17 +168,27 @@ pub(super) fn identify(
 ) -> Result<AdminCaller, ApiError> {
     is_open(shared, peer)?;
     let live = shared.state.live.load();
-    let found = find(&live.admin.tokens, hash);
-    let caller = found.map(|token| AdminCaller {
+    let now = shared.state.clock.now();
+    let Some(token) = find(&live.admin.tokens, hash) else {
+        shared.throttle.failed(peer, now);
+        shared.state.metrics.admin_auth_failure();
+        tracing::warn!(target: "tyr::audit", %peer, "wrong admin token");
+        return Err(unauthorized("the admin token is wrong"));
+    };
+    let accounts = live.token_holders(token);
+    // A token that has ended is no guess, so it does not count as a failure.
+    if live.policy.is_revoked(hash) || live.is_locked_out(&accounts) {
+        return Err(unauthorized("the admin token is revoked"));
+    }
+    if token.expires_at.is_some_and(|end| end <= now) {
+        return Err(unauthorized("the admin token has expired"));
+    }
+    Ok(AdminCaller {
         name: Arc::clone(&token.name),
         rights: token.rights,
         peer,
-    });
-    caller.ok_or_else(|| {
-        shared.throttle.failed(peer, shared.state.clock.now());
-        shared.state.metrics.admin_auth_failure();
-        tracing::warn!(target: "tyr::audit", %peer, "wrong admin token");
-        unauthorized("the admin token is wrong")
+        accounts,
+        expires_at: token.expires_at,
     })
 }
 

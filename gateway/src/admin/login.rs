@@ -13,7 +13,6 @@ use http::{HeaderMap, Method, StatusCode};
 use policy::Timestamp;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use sha2::{Digest, Sha256};
 
 use super::AdminContext;
 use super::answer::ApiError;
@@ -23,12 +22,15 @@ use super::entities::EntityBackend;
 use super::session::{self, Session};
 use crate::config::entities::{Actor, EntityKind, EntityWriteError, WriteOutcome};
 use crate::config::file::TimestampText;
-use crate::sso::{Issuer, Person, challenge};
+use crate::sso::{Person, challenge, personal_key};
 
 const PURPOSE: &str = "login";
 
 /// How long a code is valid.
 const CODE_LIFE: Duration = Duration::from_secs(60);
+
+/// How long after a sign-in a person can get keys. Later, the issuer must confirm their groups again.
+const SIGN_IN_AGE_MAX: Duration = Duration::from_secs(600);
 
 /// How long a personal key is valid.
 const KEY_LIFE: Duration = Duration::from_secs(30 * 86_400);
@@ -55,6 +57,15 @@ struct Grant {
     device: String,
 }
 
+impl Grant {
+    fn session(&self) -> Session {
+        Session::Person {
+            issuer: self.issuer.clone(),
+            person: self.person.clone(),
+        }
+    }
+}
+
 /// `POST /session/login`: sends a code to the command.
 pub(super) async fn allow(
     State(shared): State<AdminContext>,
@@ -65,6 +76,8 @@ pub(super) async fn allow(
         return session::refused("form");
     };
     let session = session::of_browser(&shared, &Method::POST, &headers);
+    let now = shared.state.clock.now();
+    let session = session.filter(|(_, ends)| now.since(session::began(*ends)) <= SIGN_IN_AGE_MAX);
     let Some((Session::Person { issuer, person }, ends)) = session else {
         let query = serde_json::to_value(&form).unwrap_or_default();
         let query = query.as_object().into_iter().flatten();
@@ -79,7 +92,7 @@ pub(super) async fn allow(
         let next: String = form_urlencoded::byte_serialize(page.as_bytes()).collect();
         return Redirect::to(&format!("/sign-in?refused=account&next={next}")).into_response();
     };
-    let until = shared.state.clock.now().plus(CODE_LIFE);
+    let until = now.plus(CODE_LIFE);
     let grant = Grant {
         issuer,
         person,
@@ -112,6 +125,7 @@ pub(super) async fn key(
     let peer = session::address(peer);
     let grant: Option<Grant> = session::signer(&shared).verify(PURPOSE, &body.code, now);
     let grant = grant.filter(|grant| grant.challenge == challenge(&body.verifier));
+    let grant = grant.filter(|it| !it.session().has_ended(&shared, Timestamp(it.session_ends)));
     let live = shared.state.live.load_full();
     let issuer = grant.as_ref().and_then(|grant| {
         live.admin
@@ -138,7 +152,7 @@ pub(super) async fn key(
             all.map(|provider| provider.name.to_string()).collect()
         }
     };
-    let name = key_name(issuer, &grant);
+    let name = personal_key::name(&issuer.name, &grant.person, &grant.device);
     let expires_at = TimestampText::from_timestamp(now.plus(KEY_LIFE)).0;
     let grants: Vec<_> = providers.iter().map(|name| json!({"name": name})).collect();
     let entity =
@@ -148,18 +162,12 @@ pub(super) async fn key(
             "your key for this machine is not active: ask an administrator",
         ));
     }
-    let actor = Actor {
-        name: format!("{}/{}", grant.issuer, grant.person.name),
-        peer: peer.to_string(),
-    };
+    let session = grant.session();
+    let actor = session.actor(&shared, peer);
     let written = shared.change(move |entities| write_key(entities, &name, entity, &actor));
     let written = written.await??;
     let revision = PropagatedChange::Revision(written.shown.revision);
     let in_force = shared.wait_applied(revision).await;
-    let session = Session::Person {
-        issuer: grant.issuer,
-        person: grant.person,
-    };
     let body = json!({
         "name": written.shown.name,
         "value": written.value.as_ref().map(|value| value.expose()),
@@ -203,17 +211,4 @@ fn renewed(old: Value, mut new: Value) -> Value {
         }
     }
     new
-}
-
-/// Returns the name of a person's key for one machine. It ends with a part of a hash, because two
-/// accounts can have the same name.
-fn key_name(issuer: &Issuer, grant: &Grant) -> String {
-    let identity = [&*issuer.name, &grant.person.subject, &grant.device].join("\0");
-    let hash = hex::encode(&Sha256::digest(identity)[..4]);
-    let printable = |text: &str, most: usize| -> String {
-        let safe = |it: char| if it.is_ascii_graphic() { it } else { '_' };
-        text.chars().take(most).map(safe).collect()
-    };
-    let person = printable(&grant.person.name, 70);
-    format!("{person} {}-{hash}", printable(&grant.device, 40))
 }

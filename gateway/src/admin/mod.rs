@@ -20,6 +20,7 @@ mod entities;
 pub mod explain;
 mod health;
 mod limits;
+mod lockouts;
 mod login;
 mod mcp_health;
 mod oidc;

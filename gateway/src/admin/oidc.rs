@@ -97,6 +97,11 @@ pub(super) async fn callback(
         return session::refused("busy");
     };
     match issuer.finish(&attempt, &query.code, now).await {
+        Ok(person) if live.is_locked_out(&person.accounts(&issuer.name)) => {
+            tracing::warn!(target: "tyr::audit", issuer = %issuer.name, by = person.name,
+                "sign-in refused: the person is locked out");
+            refused_once(&shared, "locked")
+        }
         Ok(person) => {
             tracing::info!(target: "tyr::audit", issuer = %issuer.name, by = person.name, "signed in");
             let signed_in = Session::Person {

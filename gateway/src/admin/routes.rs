@@ -15,8 +15,8 @@ use super::answer::ApiErrorResponse;
 use super::auth::authorise;
 use super::entities::{self, EntityKind};
 use super::{
-    AdminContext, audit, cluster, configuration, explain, health, limits, mcp_health, openapi,
-    prices, provider_health, reconciliation, reports, usage,
+    AdminContext, audit, cluster, configuration, explain, health, limits, lockouts, mcp_health,
+    openapi, prices, provider_health, reconciliation, reports, usage,
 };
 use crate::rights::{AdminOperation, AdminResource};
 
@@ -214,6 +214,7 @@ pub(super) fn table() -> Vec<ApiRoute> {
         table.extend(entity_routes(kind));
     }
     table.extend(key_routes());
+    table.extend(lockout_routes());
     table.extend(limit_routes());
     table.extend(node_routes());
     table.extend(record_routes());
@@ -316,6 +317,28 @@ fn key_routes() -> [ApiRoute; 2] {
         .with_summary("Revokes a key, also one of the configuration file.")
         .with_response(200, schema_of::<entities::RevokeKeyResponse>)
         .with_errors(&[400, 404, 503]),
+    ]
+}
+
+fn lockout_routes() -> [ApiRoute; 3] {
+    use AdminOperation::{Create, Delete, Read};
+    let tokens = AdminResource::AdminTokens;
+    let (all, one) = ("/lockouts", "/lockouts/{*owner}");
+    [
+        ApiRoute::new(Method::GET, all, tokens, Read, lockouts::list)
+            .with_summary("Who is locked out, a page at a time.")
+            .with_parameters(&[&LIMIT, &AFTER])
+            .with_response(200, schema_of::<lockouts::LockoutPage>)
+            .with_errors(&[400]),
+        ApiRoute::new(Method::POST, all, tokens, Delete, lockouts::create)
+            .with_summary("Ends all access of a person. Also needs `virtual-keys:update`.")
+            .with_body(schema_of::<lockouts::LockoutRequest>)
+            .with_response(200, schema_of::<lockouts::LockoutResponse>)
+            .with_errors(&[400, 404, 409, 503]),
+        ApiRoute::new(Method::DELETE, one, tokens, Create, lockouts::delete)
+            .with_summary("Lets a person sign in again; their credentials stay revoked.")
+            .with_empty_response(204)
+            .with_errors(&[400, 404, 409, 503]),
     ]
 }
 

@@ -1,8 +1,8 @@
 //! Sessions of people who have signed in, with an admin token or an account of an issuer.
 //!
 //! A session is a signed text: a cookie of the browser, or the bearer token of `tyr login`. It is
-//! valid until its end, on every node with the same `encryption.keys`. It ends earlier if the token
-//! or the issuer is removed.
+//! valid until its end, on every node with the same `encryption.keys`. It ends earlier with its
+//! token or issuer, or if a record of its account says so.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};
@@ -21,7 +21,10 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::AdminContext;
+use super::answer::ApiError;
 use super::auth::{self, ClientIp};
+use super::cluster::PropagatedChange;
+use crate::config::entities::Actor;
 use crate::sso::Person;
 
 const COOKIE: &str = "tyr_session";
@@ -35,6 +38,9 @@ const PURPOSE: &str = "session";
 /// How long a person stays signed in.
 const LIFE: Duration = Duration::from_secs(12 * 3_600);
 
+/// How long a sign-out waits for the store.
+const STORE_PATIENCE: Duration = Duration::from_secs(2);
+
 /// Who is signed in.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Session {
@@ -47,6 +53,65 @@ pub(super) enum Session {
         /// The person.
         person: Person,
     },
+}
+
+impl Session {
+    /// Returns true if the session that expires at `until` has been ended.
+    pub(super) fn has_ended(&self, shared: &AdminContext, until: Timestamp) -> bool {
+        let live = shared.state.live.load();
+        let accounts = match self {
+            Session::Token(_) => vec![self.account()],
+            Session::Person { issuer, person } => person.accounts(issuer).into(),
+        };
+        live.is_locked_out(&accounts)
+            || accounts
+                .iter()
+                .any(|it| live.has_session_ended(it, began(until)))
+    }
+
+    /// Returns the account that records a sign-out. It does not change with a name.
+    fn account(&self) -> String {
+        match self {
+            // Hashed again, because the names of records may be logged.
+            Session::Token(hash) => hex::encode(KeyHash::new(hash.as_bytes()).0),
+            Session::Person { issuer, person } => {
+                let [_, by_subject] = person.accounts(issuer);
+                by_subject
+            }
+        }
+    }
+
+    /// Returns who is signed in, as the audit log records them.
+    pub(super) fn actor(&self, shared: &AdminContext, peer: IpAddr) -> Actor {
+        let (name, accounts) = match self {
+            Session::Token(hash) => {
+                let live = shared.state.live.load();
+                let token = live
+                    .admin
+                    .tokens
+                    .iter()
+                    .find(|it| hex::encode(it.hash.0) == *hash);
+                (
+                    token.map(|it| it.name.to_string()).unwrap_or_default(),
+                    Vec::new(),
+                )
+            }
+            Session::Person { issuer, person } => {
+                let accounts = person.accounts(issuer);
+                (accounts[0].clone(), accounts.into())
+            }
+        };
+        Actor {
+            name,
+            peer: peer.to_string(),
+            accounts,
+        }
+    }
+}
+
+/// Returns when the session that expires at `until` began.
+pub(super) fn began(until: Timestamp) -> Timestamp {
+    Timestamp(until.0.saturating_sub(LIFE.as_secs() * 1_000))
 }
 
 /// Signs sessions, and what a browser carries from one page to another.
@@ -115,12 +180,13 @@ pub(super) fn of_browser(
         return None;
     }
     verified(shared, cookie_of(headers, COOKIE)?)
+        .filter(|(session, until)| !session.has_ended(shared, *until))
 }
 
-/// The session in a bearer token.
-pub(super) fn of_bearer(shared: &AdminContext, token: &[u8]) -> Option<Session> {
+/// The session in a bearer token, and when it expires. It may have been ended.
+pub(super) fn of_bearer(shared: &AdminContext, token: &[u8]) -> Option<(Session, Timestamp)> {
     let text = std::str::from_utf8(token).ok()?;
-    verified(shared, text.strip_prefix(BEARER)?).map(|(session, _)| session)
+    verified(shared, text.strip_prefix(BEARER)?)
 }
 
 fn verified(shared: &AdminContext, text: &str) -> Option<(Session, Timestamp)> {
@@ -216,12 +282,47 @@ pub(super) fn address(peer: Option<Extension<ClientIp>>) -> IpAddr {
 }
 
 /// `POST /session/end`: the button of every page.
-pub(super) async fn sign_out(State(shared): State<AdminContext>, headers: HeaderMap) -> Response {
+pub(super) async fn sign_out(
+    State(shared): State<AdminContext>,
+    peer: Option<Extension<ClientIp>>,
+    headers: HeaderMap,
+) -> Response {
     if !is_same_origin(&headers) {
         return refused("origin");
     }
+    if let Some((session, until)) = of_browser(&shared, &Method::POST, &headers) {
+        // Completes even if the browser is closed.
+        let ending = tokio::spawn(end(shared.clone(), session, began(until), address(peer)));
+        if !matches!(ending.await, Ok(Ok(()))) {
+            return ApiError::internal().into_response();
+        }
+    }
     let cookie = cookie(&shared, COOKIE, "", Duration::ZERO);
     ([(header::SET_COOKIE, cookie)], Redirect::to("/sign-in")).into_response()
+}
+
+/// Ends a session on all nodes.
+async fn end(
+    shared: AdminContext,
+    session: Session,
+    began: Timestamp,
+    peer: IpAddr,
+) -> Result<(), ApiError> {
+    let (account, actor) = (session.account(), session.actor(&shared, peer));
+    let stored = shared.change({
+        let (account, actor) = (account.clone(), actor.clone());
+        move |entities| entities.end_session(&account, began, &actor)
+    });
+    let change = match tokio::time::timeout(STORE_PATIENCE, stored).await {
+        Ok(Ok(Ok(revision))) => PropagatedChange::Revision(revision),
+        _ => {
+            let revoked = shared
+                .without_store(move |entities| entities.revoke_session(&account, began, &actor));
+            PropagatedChange::Revoked(vec![revoked.await?])
+        }
+    };
+    shared.wait_applied(change).await;
+    Ok(())
 }
 
 /// A cookie that scripts cannot read and other sites cannot send with a form.

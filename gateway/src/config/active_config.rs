@@ -12,7 +12,7 @@ use arc_swap::ArcSwap;
 use policy::KeyHash;
 use tokio::sync::Notify;
 
-use super::entities::{ClusterNotifier, EntityStore, EntityTombstones, SideEffect};
+use super::entities::{ClusterNotifier, EntityStore, EntityTombstones, FileKeys, SideEffect};
 use super::load::Document;
 use super::resolve::{ResolveContext, StartupConfig};
 use super::watch::{ConfigEvent, ReloaderParts};
@@ -32,6 +32,8 @@ pub(super) struct ActiveConfig {
     pub(super) news: Arc<Notify>,
     /// Polls in progress, which may have read changes that are not active yet.
     polls: AtomicUsize,
+    /// Held during a poll, so that changes are applied in the order of their revisions.
+    poll_turn: Mutex<()>,
     state: Mutex<ActiveConfigState>,
     /// Hashes refused by calls that do not wait for `state`. Every
     /// configuration that is activated meanwhile refuses them too. Locked only
@@ -52,6 +54,8 @@ pub(super) struct ActiveConfigState {
     pub(super) ring: KeyRing,
     /// Recent deletions, so that late updates do not restore the entities.
     pub(super) tombstones: EntityTombstones,
+    /// The virtual keys of the document; unset until the node has its `data_dir`.
+    pub(super) file_keys: Option<FileKeys>,
     /// Files that references point to, in the last document that could be
     /// parsed.
     pub(super) referenced: BTreeSet<PathBuf>,
@@ -74,6 +78,7 @@ impl ActiveConfig {
             notifier: OnceLock::new(),
             news: Arc::default(),
             polls: AtomicUsize::new(0),
+            poll_turn: Mutex::default(),
             state: Mutex::new(state),
             refused: Mutex::default(),
         }
@@ -88,6 +93,10 @@ impl ActiveConfig {
     /// Runs `read`, which polls and applies changes of other processes, and
     /// counts it as a poll in progress.
     pub(super) fn polling<T>(&self, read: impl FnOnce() -> T) -> T {
+        let _turn = self
+            .poll_turn
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         self.polls.fetch_add(1, Ordering::SeqCst);
         let done = read();
         self.polls.fetch_sub(1, Ordering::SeqCst);
@@ -119,7 +128,8 @@ impl ActiveConfig {
     }
 
     /// Activates a configuration. The caller must hold the lock.
-    pub(super) fn swap(&self, state: &mut ActiveConfigState, live: LiveConfig) {
+    pub(super) fn swap(&self, state: &mut ActiveConfigState, mut live: LiveConfig) {
+        self.compare_file_keys(state, &mut live);
         state.revision = live.policy.revision();
         (self.parts.on_reload)(ConfigEvent::Reloaded(&live));
         self.run(live);

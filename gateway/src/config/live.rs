@@ -102,6 +102,10 @@ impl LiveConfig {
         arguments: Option<&Map<String, Value>>,
         now: Timestamp,
     ) -> bool {
+        // The approvals of a removed key are deleted when the store gets its removal.
+        if !self.entries.unsaved_key_events(call.0).is_empty() {
+            return false;
+        }
         let approvals = self.entries.all_stored(EntityKind::McpApproval);
         let approvals =
             approvals.map(|(_, stored)| serde_json::from_str::<McpApproval>(&stored.body));
@@ -256,6 +260,11 @@ pub struct AdminAccess {
 }
 
 impl AdminAccess {
+    /// The token with this name.
+    pub(crate) fn token(&self, name: &str) -> Option<&AdminToken> {
+        self.tokens.iter().find(|token| *token.name == *name)
+    }
+
     /// The issuer with this name.
     pub(crate) fn issuer(&self, name: &str) -> Option<&Arc<Issuer>> {
         self.issuers.iter().find(|issuer| *issuer.name == *name)
@@ -273,6 +282,10 @@ pub struct AdminToken {
     pub rights: Rights,
     /// SHA-256 of the token; the token itself is not kept.
     pub hash: KeyHash,
+    /// Its owner in the file. That of a token of the API is in a record.
+    pub owner: Option<String>,
+    /// Refused from this instant on.
+    pub expires_at: Option<Timestamp>,
 }
 
 impl fmt::Debug for AdminAccess {

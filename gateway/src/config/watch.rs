@@ -114,6 +114,7 @@ pub fn start(parts: ReloaderParts) -> Result<InitialConfig, Vec<Problem>> {
         document,
         ring: resolved.ring.clone(),
         tombstones: EntityTombstones::default(),
+        file_keys: None,
         referenced,
         seen,
         settling: None,

@@ -28,7 +28,8 @@ pub(super) async fn show(
         "state" => "This sign-in took too long, or was used before. Try again.",
         "sso" => "Signing in failed. If it fails again, ask an operator: the log of this node has the reason.",
         "group" => "Your account has no group that may sign in here. Ask an operator.",
-        "account" => "Sign in with your account, because a key belongs to a person.",
+        "account" => "Sign in with your account. A key belongs to a person, and needs a recent sign-in.",
+        "locked" => "Your account is locked out. Ask an administrator.",
         _ => "The form was incomplete.",
     });
     let live = state.live.load();

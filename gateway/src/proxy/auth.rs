@@ -90,6 +90,8 @@ const KEYS_RETRY: Duration = Duration::from_secs(1);
 #[derive(Clone, Debug)]
 pub(super) struct CallerIdentity {
     pub key: Arc<VirtualKey>,
+    /// The key's name and generation, if earlier keys have had that name.
+    pub qualified_name: Option<Arc<str>>,
     /// The hash of the value that the client sent. It may be a retiring one, which ends before its key.
     pub sent_hash: KeyHash,
     /// The end user, if the request names one.
@@ -98,6 +100,13 @@ pub(super) struct CallerIdentity {
     pub user_scope: Option<Arc<Scope>>,
     /// The labels of the request.
     pub tags: Tags,
+}
+
+impl CallerIdentity {
+    /// Returns the owner of the key's stored objects and MCP connections.
+    pub(super) fn owner(&self) -> &Arc<str> {
+        self.qualified_name.as_ref().unwrap_or(&self.key.name)
+    }
 }
 
 /// Returns the caller, or the refusal. A refusal never quotes the key that was
@@ -121,6 +130,7 @@ pub(super) fn identify(
         ErrorReply::new(ErrorReason::InvalidRequest, message)
     })?;
     Ok(CallerIdentity {
+        qualified_name: live.qualified_name(&key),
         key,
         sent_hash,
         user,
@@ -162,8 +172,10 @@ pub(super) fn renew(
     now: Timestamp,
 ) -> Result<CallerIdentity, ErrorReply> {
     let user = caller.user.as_deref();
+    let key = find_key(live, &caller.sent_hash, now)?;
     Ok(CallerIdentity {
-        key: find_key(live, &caller.sent_hash, now)?,
+        qualified_name: live.qualified_name(&key),
+        key,
         user_scope: user.and_then(|user| live.policy.users()?.scope(user, now)),
         ..caller.clone()
     })

@@ -262,7 +262,7 @@ async fn open_response(
     let mut facts = reader.facts(&body).map_err(invalid_body)?;
     let named = super::headers::image_models(headers);
     facts.add_image_models(named).map_err(invalid_body)?;
-    let holder = objects::holder(ctx, &caller.key.name, &facts.stored).await?;
+    let holder = objects::holder(ctx, caller.owner(), &facts.stored).await?;
     let head = session.req_header();
     let (client_headers, uri) = (head.headers.clone(), head.uri.clone());
     let request = AdmissionRequest {

@@ -437,6 +437,7 @@ fn start_node(
         .entity_service
         .open(Arc::new(entities), loaded, fleet);
     opened.map_err(|problems| anyhow::anyhow!(lines(&problems)))?;
+    started.entity_service.follow_file_keys();
     counters.set_limit_source(Box::new(LiveLimits(Arc::downgrade(&started.live))));
     Ok(node)
 }

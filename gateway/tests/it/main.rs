@@ -15,6 +15,7 @@
 mod charged_attempts;
 mod harness;
 
+mod access;
 mod adjust;
 mod admin;
 mod alerts;
@@ -54,6 +55,7 @@ mod gemini;
 mod handover;
 mod image_tool;
 mod import;
+mod key_names;
 mod keys_state;
 mod large_events;
 mod layers;

@@ -43,7 +43,10 @@ const ENTITIES: [(&str, May, May, May); 14] = [
 ];
 
 /// The other routes, and who may call them.
-const ROUTES: [(&str, &str, May); 17] = [
+const ROUTES: [(&str, &str, May); 20] = [
+    ("GET", "/api/lockouts", READ),
+    ("POST", "/api/lockouts", ADMINS),
+    ("DELETE", "/api/lockouts/x", ADMINS),
     ("POST", "/api/virtual-keys/x/rotate", CHANGE),
     ("POST", "/api/virtual-keys/x/revoke", CHANGE),
     ("GET", "/api/health/providers", READ),

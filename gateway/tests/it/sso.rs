@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Write};
+use std::net::SocketAddr;
 use std::process::{Command, Stdio};
 use std::sync::{Arc, Mutex};
 
@@ -52,15 +53,57 @@ fn issuer_with(keys: Value, token: Token, sends_iss: bool) -> Upstream {
 }
 
 fn node(issuer: &Upstream) -> Node {
+    Node::start(&conf(issuer.address))
+}
+
+pub fn conf(issuer: SocketAddr) -> Conf {
     // No request reaches these providers.
-    let mut conf = Conf::for_upstream(issuer.address);
+    let mut conf = Conf::for_upstream(issuer);
     conf.admin += &format!(
-        "  oidc:\n    - {{name: corp, issuer: 'http://{}', client_id: tyr, client_secret: s, \
-         allow_private_addresses: true, roles: {{sre: viewer}}, teams: {{devs: search}}}}\n",
-        issuer.address
+        "  oidc:\n    - {{name: corp, issuer: 'http://{issuer}', client_id: tyr, client_secret: s, \
+         allow_private_addresses: true, roles: {{sre: viewer, leads: admin}}, teams: {{devs: search}}}}\n"
     );
     conf.teams = "  - {name: search}\n".to_owned();
-    Node::start(&conf)
+    conf
+}
+
+/// An issuer at which everybody is an administrator and a developer.
+pub struct Accounts {
+    pub issuer: Upstream,
+    keys: Issuer,
+    token: Token,
+}
+
+impl Accounts {
+    pub fn start() -> Self {
+        let (keys, token) = (Issuer::new("k1"), Token::default());
+        let issuer = issuer(keys.set(), token.clone());
+        Accounts {
+            issuer,
+            keys,
+            token,
+        }
+    }
+
+    pub fn conf(&self) -> Conf {
+        conf(self.issuer.address)
+    }
+
+    pub fn sign_in(&self, node: &Node, name: &str) -> Answer {
+        let (attempt, query) = begin(node);
+        let discovery = self.issuer.seen().pop().expect("a request");
+        let url = format!("http://{}", discovery.header("host").expect("a host"));
+        let claims = json!({"iss": url, "aud": "tyr", "exp": FAR, "nonce": query["nonce"],
+            "sub": format!("id-of-{name}"), "email": format!("{name}@example.com"),
+            "groups": ["leads", "devs"]});
+        *self.token.lock().unwrap() = Some(self.keys.sign(&claims));
+        come_back(node, &attempt, &query["state"])
+    }
+
+    /// Returns the cookie of a new session.
+    pub fn session(&self, node: &Node, name: &str) -> String {
+        cookie(&self.sign_in(node, name))
+    }
 }
 
 /// A sign-in that has begun: the cookie, and the query that the issuer got.
@@ -72,7 +115,7 @@ fn begin(node: &Node) -> (String, BTreeMap<String, String>) {
     (cookie(&answer), query.collect())
 }
 
-fn cookie(answer: &Answer) -> String {
+pub fn cookie(answer: &Answer) -> String {
     let cookie = answer.header("set-cookie").expect("a cookie");
     cookie.split(';').next().expect("its value").to_owned()
 }
@@ -200,16 +243,25 @@ fn signed_in() -> (Node, String) {
 }
 
 /// The requests of `tyr login`.
-fn login(node: &Node, session: &str) -> Answer {
+pub fn login(node: &Node, session: &str) -> Answer {
+    redeem(node, &login_code(node, session, "d").expect("a code"))
+}
+
+pub fn login_code(node: &Node, session: &str, device: &str) -> Option<String> {
     // The example of RFC 7636, appendix B.
+    let challenge = "E9Melhoa2OwvFrEMTJguCHaoeK1t8URWbuGJSstw-cM";
+    let form = format!("port=1&state=s&device={device}&challenge={challenge}");
+    let request = Ask::form("/session/login", &form).header("cookie", session);
+    let page = ask(node.admin, &request).text();
+    page.split_once("code=")?
+        .1
+        .split('&')
+        .next()
+        .map(str::to_owned)
+}
+
+pub fn redeem(node: &Node, code: &str) -> Answer {
     let verifier = "dBjftJeZ4CVP-mB92K27uhbUJU1p1r_wW1gFWFOEjXk";
-    let form = "port=1&state=s&device=d&challenge=E9Melhoa2OwvFrEMTJguCHaoeK1t8URWbuGJSstw-cM";
-    let page = ask(
-        node.admin,
-        &Ask::form("/session/login", form).header("cookie", session),
-    )
-    .text();
-    let code = page.split_once("code=").expect(&page).1.split('&').next();
     ask(
         node.admin,
         &Ask::post("/session/key", &json!({"code": code, "verifier": verifier})),
@@ -218,7 +270,9 @@ fn login(node: &Node, session: &str) -> Answer {
 
 #[test]
 fn a_login_keeps_what_an_administrator_has_set() {
-    let (node, session) = signed_in();
+    let accounts = Accounts::start();
+    let node = Node::start(&accounts.conf());
+    let session = accounts.session(&node, "ann");
     let first = login(&node, &session).json();
     let path = format!(
         "/api/virtual-keys/{}",
@@ -230,6 +284,7 @@ fn a_login_keeps_what_an_administrator_has_set() {
     assert_eq!(node.call("PUT", &path, &key).status(), 200);
     assert_eq!(node.admin("POST", &format!("{path}/revoke")).status(), 200);
 
+    let session = accounts.session(&node, "ann");
     let second = login(&node, &session).json();
     let status = |login: &Value| {
         node.ask(&Ask::get("/v1/models").bearer(login["value"].as_str().unwrap()))

@@ -6,6 +6,7 @@
 //! of its role at each use, so a role that grows later cannot raise the token
 //! above its creator.
 
+use policy::Timestamp;
 use serde_json::{Value, json};
 
 use super::body::problem;
@@ -13,6 +14,7 @@ use super::{EntityBackend, EntityKind, EntityView};
 use crate::admin::AdminContext;
 use crate::admin::answer::ApiError;
 use crate::admin::auth::AdminCaller;
+use crate::config::file::TimestampText;
 use crate::rights::{RightError, Rights};
 
 /// The field of a token that holds the rights of its creator.
@@ -48,6 +50,7 @@ pub(super) fn check_privilege_escalation(
         });
         if kind == EntityKind::AdminToken {
             body[CEILING] = json!(caller.rights.to_short_strings());
+            limit_expiry(caller, found, body)?;
         }
     }
     let beyond = rights
@@ -60,6 +63,30 @@ pub(super) fn check_privilege_escalation(
     let beyond = beyond.to_short_strings().join(", ");
     let message = format!("this token or role has rights that the caller's token lacks: {beyond}");
     Err(ApiError::forbidden(message))
+}
+
+/// A token that expires cannot prolong its access, by itself or by another token.
+fn limit_expiry(
+    caller: &AdminCaller,
+    found: Option<&EntityView>,
+    body: &mut Value,
+) -> Result<(), ApiError> {
+    let Some(latest) = caller.expires_at else {
+        return Ok(());
+    };
+    let text = TimestampText::from_timestamp(latest).0;
+    if found.is_none() && body["expires_at"].is_null() {
+        body["expires_at"] = json!(text);
+    }
+    match body["expires_at"]
+        .as_str()
+        .and_then(Timestamp::from_rfc3339)
+    {
+        Some(wanted) if wanted <= latest => Ok(()),
+        _ => Err(ApiError::forbidden(format!(
+            "`expires_at` must be {text} or earlier, when the caller's token expires"
+        ))),
+    }
 }
 
 /// The rights that a role's body names.

@@ -4,11 +4,12 @@
 
 use std::time::Duration;
 
+use policy::Timestamp;
 use serde_json::Value;
 
 use crate::config::EntityService;
 use crate::config::entities::{
-    Actor, EntityKind, EntityView, EntityWriteError, Revoked, WriteOutcome,
+    Actor, EntityKind, EntityView, EntityWriteError, Holdings, Revoked, WriteOutcome,
 };
 
 /// The entities of the configuration file and of the store.
@@ -57,6 +58,23 @@ pub trait EntityBackend: Send + Sync {
     fn keep_refused(&self, hashes: &[String], name: &str, actor: &Actor);
     /// Revokes a virtual key permanently, also one of the configuration file.
     fn revoke(&self, name: &str, actor: &Actor) -> Result<Revoked, EntityWriteError>;
+    /// Ends one session. Returns the revision of the change.
+    fn end_session(
+        &self,
+        account: &str,
+        began: Timestamp,
+        actor: &Actor,
+    ) -> Result<u64, EntityWriteError>;
+    /// Ends one session without the store. Returns the revoked hash.
+    fn revoke_session(&self, account: &str, began: Timestamp, actor: &Actor) -> String;
+    /// Revokes the credentials of an account without the store.
+    fn revoke_holdings(&self, account: &str, actor: &Actor) -> Holdings;
+    /// Locks an account out. Returns the revision of the change.
+    fn lock_out(&self, account: &str, actor: &Actor) -> Result<u64, EntityWriteError>;
+    /// Ends the remaining credentials of a locked account. Returns all that it held.
+    fn finish_lockout(&self, account: &str, actor: &Actor) -> Result<Holdings, EntityWriteError>;
+    /// Lets an account sign in again. Returns the revision of the change.
+    fn lift_lockout(&self, account: &str, actor: &Actor) -> Result<u64, EntityWriteError>;
     /// Sets the count of a limit to zero. Returns the revision of the change.
     fn reset_limit(&self, id: &str, actor: &Actor) -> Result<u64, EntityWriteError>;
     /// Records an action on the node itself in the audit log.
@@ -122,6 +140,35 @@ impl EntityBackend for EntityService {
 
     fn revoke(&self, name: &str, actor: &Actor) -> Result<Revoked, EntityWriteError> {
         EntityService::revoke(self, name, actor)
+    }
+
+    fn end_session(
+        &self,
+        account: &str,
+        began: Timestamp,
+        actor: &Actor,
+    ) -> Result<u64, EntityWriteError> {
+        EntityService::end_session(self, account, began, actor)
+    }
+
+    fn revoke_session(&self, account: &str, began: Timestamp, actor: &Actor) -> String {
+        EntityService::revoke_session(self, account, began, actor)
+    }
+
+    fn revoke_holdings(&self, account: &str, actor: &Actor) -> Holdings {
+        EntityService::revoke_holdings(self, account, actor)
+    }
+
+    fn lock_out(&self, account: &str, actor: &Actor) -> Result<u64, EntityWriteError> {
+        EntityService::lock_out(self, account, actor)
+    }
+
+    fn finish_lockout(&self, account: &str, actor: &Actor) -> Result<Holdings, EntityWriteError> {
+        EntityService::finish_lockout(self, account, actor)
+    }
+
+    fn lift_lockout(&self, account: &str, actor: &Actor) -> Result<u64, EntityWriteError> {
+        EntityService::lift_lockout(self, account, actor)
     }
 
     fn reset_limit(&self, id: &str, actor: &Actor) -> Result<u64, EntityWriteError> {

@@ -296,6 +296,16 @@ fn is_unpriced(policy: &Snapshot, shown: &EntityView) -> bool {
 }
 
 impl AdminContext {
+    /// Runs a call that blocks only on the disk, without waiting for other changes.
+    pub(super) async fn without_store<T: Send + 'static>(
+        &self,
+        call: impl FnOnce(&dyn EntityBackend) -> T + Send + 'static,
+    ) -> Result<T, ApiError> {
+        let entities = Arc::clone(&self.state.entities);
+        let called = tokio::task::spawn_blocking(move || call(entities.as_ref()));
+        called.await.map_err(|_| ApiError::internal())
+    }
+
     /// Changes the configuration on a thread that may block. Changes run one
     /// after the other; those that wait hold no thread. A change completes even
     /// if the caller disconnects.

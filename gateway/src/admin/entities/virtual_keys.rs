@@ -91,11 +91,10 @@ pub(in crate::admin) async fn revoke(
         // No such key exists, unless the change that runs now creates it.
         Ok(None) | Err(_) if refused.is_empty() => return Err(busy()),
         Ok(None) | Err(_) => {
-            let (entities, hashes) = (Arc::clone(&shared.state.entities), refused.clone());
-            let keep = move || entities.keep_refused(&hashes, &name, &actor);
-            tokio::task::spawn_blocking(keep)
-                .await
-                .map_err(|_| ApiError::internal())?;
+            let hashes = refused.clone();
+            shared
+                .without_store(move |entities| entities.keep_refused(&hashes, &name, &actor))
+                .await?;
             Revoked {
                 persisted: false,
                 hashes: refused,

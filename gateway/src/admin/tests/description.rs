@@ -26,6 +26,7 @@ fn filled(path: &str) -> String {
 
 fn with_name(path: &str, name: &str) -> String {
     let path = path.replace("{name}", name).replace("{*name}", name);
+    let path = path.replace("{*owner}", "board");
     format!("/api{}", path.replace("{request_id}", "r1"))
 }
 
@@ -88,6 +89,7 @@ fn body_for(method: &Method, path: &str) -> Value {
     }
     match (method.as_str(), path) {
         ("POST", "/limits/reset") => json!({"limit": "virtual_key/demo/requests/1m/sliding"}),
+        ("POST", "/lockouts") => json!({"owner": "board"}),
         ("POST", "/explain") => json!({"key": "demo", "model": "fast"}),
         ("POST", "/virtual-keys/{name}/rotate") => json!({"grace": "1h"}),
         _ => Value::Null,
@@ -198,7 +200,7 @@ async fn every_body_refuses_unknown_fields() {
         check(&document, &route.method, &route.path, &answer);
         bodies += 1;
     }
-    assert_eq!(bodies, 2 * EntityKind::ALL.len() + 3);
+    assert_eq!(bodies, 2 * EntityKind::ALL.len() + 4);
 }
 
 #[tokio::test]

@@ -5,12 +5,13 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use policy::Timestamp;
 use serde_json::{Value, json};
 
 use crate::admin::EntityBackend;
 use crate::config::entities::{
-    Actor, EntityKind, EntitySource, EntityView, EntityWriteError, PointerProblem, Revoked,
-    WriteOutcome,
+    Actor, EntityKind, EntitySource, EntityView, EntityWriteError, Holdings, PointerProblem,
+    Revoked, WriteOutcome,
 };
 use crate::upstream::Secret;
 
@@ -211,6 +212,30 @@ impl EntityBackend for Ledger {
         let persisted = self.store().is_ok();
         let hashes = vec![format!("hash-of-{name}")];
         Ok(Revoked { persisted, hashes })
+    }
+
+    fn end_session(&self, _: &str, _: Timestamp, _: &Actor) -> Result<u64, EntityWriteError> {
+        Ok(self.next_revision())
+    }
+
+    fn revoke_session(&self, _: &str, _: Timestamp, _: &Actor) -> String {
+        String::new()
+    }
+
+    fn revoke_holdings(&self, _: &str, _: &Actor) -> Holdings {
+        Holdings::default()
+    }
+
+    fn lock_out(&self, _: &str, _: &Actor) -> Result<u64, EntityWriteError> {
+        Ok(self.next_revision())
+    }
+
+    fn finish_lockout(&self, _: &str, _: &Actor) -> Result<Holdings, EntityWriteError> {
+        Ok(Holdings::default())
+    }
+
+    fn lift_lockout(&self, _: &str, _: &Actor) -> Result<u64, EntityWriteError> {
+        Ok(self.next_revision())
     }
 
     fn reset_limit(&self, id: &str, actor: &Actor) -> Result<u64, EntityWriteError> {

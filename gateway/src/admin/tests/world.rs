@@ -316,6 +316,8 @@ pub(super) fn token(name: &str, rights: Rights, value: &str) -> AdminToken {
     AdminToken {
         name: name.into(),
         role: "some".into(),
+        owner: None,
+        expires_at: None,
         rights,
         hash: KeyHash::new(value.as_bytes()),
     }

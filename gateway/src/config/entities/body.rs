@@ -14,7 +14,7 @@ use super::kept_secrets::credential_redirect;
 use super::kind::EntityKind;
 use super::{EntityWriteError, PointerProblem, value};
 use crate::config::de::whole_float;
-use crate::config::file::{ProviderKey, ProviderKind};
+use crate::config::file::{AdminTokenEntry, ProviderKey, ProviderKind};
 use crate::config::problem::{Problem, api_place};
 use crate::config::tree::{ConfigField, ConfigNode, Value as Tree};
 use crate::config::validate::validate_entity;
@@ -34,6 +34,8 @@ pub(super) struct EntityDraft {
     pub(super) body: Value,
     /// A value that was made here.
     pub(super) value: Option<Secret>,
+    /// The `owner` of an admin token. It is stored beside the body, which earlier versions must read.
+    pub(super) owner: Option<String>,
 }
 
 /// Validates the form of a body. `stored` is the body that it replaces.
@@ -85,7 +87,24 @@ pub(super) fn validate(
     if let Err(error) = ring.seal_body(kind.store_word(), &name, &mut body) {
         return Err(not_sealed(&error));
     }
-    Ok(EntityDraft { name, body, value })
+    let owner = take_owner(kind, &mut body)?;
+    Ok(EntityDraft {
+        name,
+        body,
+        value,
+        owner,
+    })
+}
+
+fn take_owner(kind: EntityKind, body: &mut Value) -> Result<Option<String>, EntityWriteError> {
+    let fields = body
+        .as_object_mut()
+        .filter(|_| kind == EntityKind::AdminToken);
+    let Some(Value::String(owner)) = fields.and_then(|fields| fields.remove("owner")) else {
+        return Ok(None);
+    };
+    AdminTokenEntry::check_owner(&owner).map_err(|error| invalid("/owner", &error.to_string()))?;
+    Ok(Some(owner))
 }
 
 /// Adds what a provider has by its name, and removes a new field that says nothing. Nodes

@@ -13,6 +13,7 @@ use rpds::RedBlackTreeMapSync;
 use serde_json::Value;
 
 use super::kind::{EntityKind, RecordKind};
+use super::records::{KeyEvent, UnsavedKeyEvents};
 use crate::config::load::Document;
 use crate::config::problem::FieldPath;
 use crate::config::resolve::EntityNames;
@@ -67,6 +68,7 @@ pub struct EntityIndex {
     api: [Map; RecordKind::COUNT],
     /// The names in the running base that entities may refer to.
     names: Arc<EntityNames>,
+    unsaved_key_events: Arc<UnsavedKeyEvents>,
 }
 
 impl EntityIndex {
@@ -79,13 +81,21 @@ impl EntityIndex {
         self.names = names;
     }
 
+    /// Returns the changes of a key of the file that the store does not have yet.
+    pub(in crate::config) fn unsaved_key_events(&self, name: &str) -> &[KeyEvent] {
+        self.unsaved_key_events.get(name).map_or(&[], Vec::as_slice)
+    }
+
+    pub(super) fn set_unsaved_key_events(&mut self, events: &UnsavedKeyEvents) {
+        self.unsaved_key_events = Arc::new(events.clone());
+    }
+
     /// Returns an index with the same entities of the API and those of this
     /// file.
     pub(in crate::config) fn with_file(&self, document: &Document) -> Self {
         EntityIndex {
             file: Arc::new(FileEntities::of(document)),
-            api: self.api.clone(),
-            names: Arc::clone(&self.names),
+            ..self.clone()
         }
     }
 

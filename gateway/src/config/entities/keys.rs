@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cluster::{Change, Expect};
+use cluster::Change;
 use policy::{KeyHash, Timestamp};
 use serde_json::{Value, json};
 
@@ -43,7 +43,7 @@ impl EntityService {
         let step = PendingChange {
             class: EntityKind::VirtualKey.into(),
             name,
-            expect: Expect::Revision(stored.revision),
+            owner: None,
             body: Some(body.to_string()),
             action: "rotate",
             actor,
@@ -121,7 +121,23 @@ impl EntityService {
                 }
             }
         }
+        if persisted && let Err(error) = self.end_sessions_of_key(name, actor) {
+            tracing::error!(%error, key = name, "cannot end the sessions of a revoked key's owner");
+        }
         Ok(Revoked { persisted, hashes })
+    }
+
+    /// Refuses these hashes on all reachable nodes, which keep that until the store has it.
+    /// Blocks only on the disk.
+    pub(super) fn revoke_without_store(&self, hashes: &[KeyHash], change: &Change) {
+        self.running.refuse(hashes);
+        self.spread(hashes, change);
+        if let Some(entity_store) = self.running.entity_store.get() {
+            for hash in hashes {
+                entity_store.adopt_revocation(&hex::encode(hash.0), change);
+            }
+        }
+        self.running.news.notify_one();
     }
 
     /// Asks all nodes to refuse these hashes. Repeating it has no effect.
@@ -134,21 +150,12 @@ impl EntityService {
     }
 
     fn revocation(&self, name: &str, actor: &Actor) -> Change {
-        Change {
-            at: self.running.parts.clock.now(),
-            actor: actor.name.clone(),
-            peer: actor.peer.clone(),
-            action: "revoke".to_owned(),
-            kind: EntityKind::VirtualKey.store_word().to_owned(),
-            name: name.to_owned(),
-            before: None,
-            after: None,
-        }
+        self.audit_row(actor, "revoke", EntityKind::VirtualKey.into(), name)
     }
 }
 
 /// The hashes of a key's present and former values; none if there is no key.
-fn values(live: &LiveConfig, name: &str) -> Vec<KeyHash> {
+pub(super) fn values(live: &LiveConfig, name: &str) -> Vec<KeyHash> {
     let Some(key) = live.policy.key_named(name) else {
         return Vec::new();
     };

@@ -29,6 +29,8 @@ pub(in crate::config) enum RebuildScope {
     Limit,
     /// Nothing: a key's hash is refused.
     Refusal,
+    /// Nothing: it is read where it is needed.
+    Nothing,
 }
 
 /// What follows once a change runs.
@@ -157,18 +159,44 @@ fn to_json(entity: &impl Serialize) -> Value {
 }
 
 /// What callers never see, by position after the kinds.
-static HIDDEN: [StorageDescriptor; 2] = [
-    StorageDescriptor {
-        store_word: "limit_reset",
-        rebuilds: RebuildScope::Limit,
-        effects: &[],
-    },
-    StorageDescriptor {
-        store_word: cluster::REVOCATION_KIND,
-        rebuilds: RebuildScope::Refusal,
-        effects: &[],
-    },
+static HIDDEN: [(RecordKind, StorageDescriptor); 7] = [
+    (
+        RecordKind::LimitReset,
+        hidden("limit_reset", RebuildScope::Limit),
+    ),
+    (
+        RecordKind::Revocation,
+        hidden(cluster::REVOCATION_KIND, RebuildScope::Refusal),
+    ),
+    (
+        RecordKind::Holders,
+        hidden("holders", RebuildScope::Nothing),
+    ),
+    (
+        RecordKind::EndedSessions,
+        hidden("sessions", RebuildScope::Nothing),
+    ),
+    (
+        RecordKind::Lockout,
+        hidden("lockout", RebuildScope::Nothing),
+    ),
+    (
+        RecordKind::KeyGenerations,
+        hidden("key_generations", RebuildScope::Nothing),
+    ),
+    (
+        RecordKind::McpGrant,
+        hidden("mcp_grant", RebuildScope::Nothing),
+    ),
 ];
+
+const fn hidden(store_word: &'static str, rebuilds: RebuildScope) -> StorageDescriptor {
+    StorageDescriptor {
+        store_word,
+        rebuilds,
+        effects: &[],
+    }
+}
 
 impl EntityKind {
     fn descriptor(self) -> &'static KindDescriptor {
@@ -301,8 +329,18 @@ pub(in crate::config) enum RecordKind {
     Entity(EntityKind),
     /// How often a limit was reset, named as the limit.
     LimitReset,
-    /// A refused virtual key, named by its hash.
+    /// A refused virtual key, admin token or session, named by its hash.
     Revocation,
+    /// Who holds the value of an admin token or a virtual key.
+    Holders,
+    /// The ended sessions of an account.
+    EndedSessions,
+    /// An account that is locked out.
+    Lockout,
+    /// The virtual keys that have had a name.
+    KeyGenerations,
+    /// The OAuth tokens that descend from a refresh token of an MCP server.
+    McpGrant,
 }
 
 impl RecordKind {
@@ -312,15 +350,14 @@ impl RecordKind {
     /// All of them.
     pub(in crate::config) fn all() -> impl Iterator<Item = RecordKind> {
         let kinds = EntityKind::ALL.into_iter().map(RecordKind::Entity);
-        kinds.chain([RecordKind::LimitReset, RecordKind::Revocation])
+        kinds.chain(HIDDEN.iter().map(|(class, _)| *class))
     }
 
     /// How it is kept and applied.
     pub(in crate::config) fn storage(self) -> &'static StorageDescriptor {
         match self {
             RecordKind::Entity(kind) => &kind.descriptor().storage,
-            RecordKind::LimitReset => &HIDDEN[0],
-            RecordKind::Revocation => &HIDDEN[1],
+            _ => &HIDDEN[self.index() - EntityKind::ALL.len()].1,
         }
     }
 
@@ -339,6 +376,11 @@ impl RecordKind {
             RecordKind::Entity(kind) => kind as usize,
             RecordKind::LimitReset => EntityKind::ALL.len(),
             RecordKind::Revocation => EntityKind::ALL.len() + 1,
+            RecordKind::Holders => EntityKind::ALL.len() + 2,
+            RecordKind::EndedSessions => EntityKind::ALL.len() + 3,
+            RecordKind::Lockout => EntityKind::ALL.len() + 4,
+            RecordKind::KeyGenerations => EntityKind::ALL.len() + 5,
+            RecordKind::McpGrant => EntityKind::ALL.len() + 6,
         }
     }
 }

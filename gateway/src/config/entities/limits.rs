@@ -1,6 +1,5 @@
 //! Overrides and resets of limits.
 
-use cluster::Expect;
 use policy::{CounterId, Limit, Period, Timestamp, Unit};
 use serde_json::json;
 
@@ -28,15 +27,11 @@ impl EntityService {
             let message = "a `concurrent` limit has no count to reset, only requests in flight";
             return Err(invalid("", message));
         }
-        let stored = live.entries.stored(RecordKind::LimitReset, id);
         let generation = next_generation(limit.id.generation, now);
         let step = PendingChange {
             class: RecordKind::LimitReset,
             name: id,
-            expect: match stored {
-                Some(stored) => Expect::Revision(stored.revision),
-                None => Expect::Absent,
-            },
+            owner: None,
             body: Some(json!({ "generation": generation }).to_string()),
             action: "reset",
             actor,

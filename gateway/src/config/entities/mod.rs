@@ -14,7 +14,8 @@
 //! Read in this order: `kind`, `entity_index`, `body` (validation of a request
 //! body), `write` (the steps of a change), `keys` and `limits` (operations that
 //! only these have), `remote_changes` (changes of other processes),
-//! `many_keys` (many of them at once), `notifier` (notifications to other nodes).
+//! `many_keys` (many of them at once), `notifier` (notifications to other nodes),
+//! `records` (what Tyr stores for itself).
 
 mod body;
 mod entity_index;
@@ -26,6 +27,7 @@ mod many_keys;
 mod new_fields;
 mod notifier;
 mod prompts;
+mod records;
 mod remote_changes;
 mod store;
 mod tombstones;
@@ -42,6 +44,8 @@ pub(super) use entity_index::StoredEntity;
 pub use kind::EntityKind;
 pub(super) use kind::{RecordKind, SideEffect};
 pub use notifier::ClusterNotifier;
+pub(super) use records::FileKeys;
+pub use records::{Holdings, Lockout};
 pub use store::{EntityStore, audit_key};
 pub(super) use tombstones::EntityTombstones;
 pub use value::{admin_token as new_admin_token, virtual_key as new_virtual_key};
@@ -86,6 +90,19 @@ pub struct Actor {
     pub name: String,
     /// The caller's address.
     pub peer: String,
+    /// The accounts of the person, or the holders of the token, its owner first.
+    pub accounts: Vec<String>,
+}
+
+impl Actor {
+    /// The node itself, with the cause of the change as its name.
+    pub fn of_node(name: &str) -> Self {
+        Actor {
+            name: name.to_owned(),
+            peer: String::new(),
+            accounts: Vec::new(),
+        }
+    }
 }
 
 /// A write that was done.
@@ -198,12 +215,18 @@ impl EntityService {
 /// An entity of this configuration.
 fn shown(live: &LiveConfig, kind: EntityKind, name: &str) -> Option<EntityView> {
     if let Some(stored) = live.entries.stored(kind, name) {
+        let mut body = presentable(kind, stored);
+        if let (EntityKind::AdminToken, Some(fields)) = (kind, body.as_object_mut())
+            && let Some(owner) = live.holders(kind, name).into_iter().next()
+        {
+            fields.insert("owner".to_owned(), owner.into());
+        }
         return Some(EntityView {
             kind,
             name: name.to_owned(),
             source: EntitySource::Api,
             revision: stored.revision,
-            body: presentable(kind, stored),
+            body,
         });
     }
     let file_entity = live.entries.file_entity(kind, name)?;

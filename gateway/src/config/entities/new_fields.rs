@@ -47,6 +47,7 @@ fn added_in_0_3(kind: EntityKind) -> &'static [&'static str] {
             "budgets/timezone",
             "forward_identity_headers",
         ],
+        EntityKind::AdminToken => &["expires_at", "owner"],
         _ => &[],
     }
 }

@@ -88,8 +88,11 @@ impl EntityService {
         // Take the lock, so that a write of this node counts only once it is
         // active. Report even if the store is unavailable, as changes from
         // peers are applied without it.
-        let _state = self.running.lock();
+        let mut state = self.running.lock();
         self.running.announce_applied();
+        if is_all {
+            self.store_key_events(&mut state);
+        }
     }
 
     /// Applies all new changes. Returns false if the store failed before the
@@ -362,6 +365,7 @@ impl AffectedConfig {
                     None => self.base = true,
                 }
             }
+            RebuildScope::Nothing => {}
             RebuildScope::Refusal => {
                 let mut hash = [0; 32];
                 if hex::decode_to_slice(&**name, &mut hash).is_ok() {

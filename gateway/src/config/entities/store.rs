@@ -28,6 +28,9 @@ pub trait EntityStore: Send + Sync + Debug {
     /// this node wrote count as returned.
     fn revision(&self) -> u64;
 
+    /// Returns true if the store had a tombstone of this entity when the node started.
+    fn was_deleted_at_start(&self, kind: &str, name: &str) -> bool;
+
     /// Keeps the audit row of a change that wrote no entities.
     fn record(&self, change: &Change) -> Result<(), StoreError>;
 
@@ -52,6 +55,10 @@ impl EntityStore for EntityLog {
         if !EntityLog::adopt_revocation(self, hash, change) {
             tracing::error!(hash, "revocation of a peer not saved, lost on restart");
         }
+    }
+
+    fn was_deleted_at_start(&self, kind: &str, name: &str) -> bool {
+        EntityLog::was_deleted_at_start(self, kind, name)
     }
 
     fn revision(&self) -> u64 {

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use cluster::{Change, EntityWrite, Expect, WriteError};
+use cluster::Change;
 use policy::KeyHash;
 use serde_json::Value;
 
@@ -15,6 +15,7 @@ use super::body::{EntityDraft, invalid, validate};
 use super::entity_index::{EntityIndex, StoredEntity};
 use super::kind::{EntityKind, RecordKind};
 use super::new_fields::RELEASES;
+use super::records::RecordWrite;
 use super::{Actor, EntityService, EntityWriteError, PointerProblem, WriteOutcome, shown};
 use crate::config::active_config::{ActiveConfig, ActiveConfigState};
 use crate::config::file::{RoutingRule, RuleScope, VirtualKey};
@@ -26,7 +27,8 @@ use crate::config::resolve::{self, Tolerate};
 pub(super) struct PendingChange<'a> {
     pub(super) class: RecordKind,
     pub(super) name: &'a str,
-    pub(super) expect: Expect,
+    /// The owner that the caller gives an admin token.
+    pub(super) owner: Option<&'a str>,
     /// What is stored; `None` deletes.
     pub(super) body: Option<String>,
     /// The action in the audit trail.
@@ -43,6 +45,8 @@ impl EntityService {
         actor: &Actor,
     ) -> Result<WriteOutcome, EntityWriteError> {
         let mut state = self.running.lock();
+        // The file may just have given up the name of a key.
+        self.store_key_events(&mut state);
         let live = self.running.live.load_full();
         let draft = self.draft(&state, &live, kind, body, None)?;
         if let Some(there) = shown(&live, kind, &draft.name) {
@@ -50,7 +54,7 @@ impl EntityService {
                 source: there.source,
             });
         }
-        self.put(&mut state, &live, kind, draft, Expect::Absent, actor)
+        self.put(&mut state, &live, kind, draft, actor)
     }
 
     /// Replaces or creates an entity. With `if_match`, fails if the entity has
@@ -84,11 +88,7 @@ impl EntityService {
         if let (EntityKind::Prompt, Some(stored)) = (kind, &stored) {
             super::prompts::check_change(&live, stored, &draft.body)?;
         }
-        let expect = match there {
-            Ok(stored) => Expect::Revision(stored.revision),
-            Err(_) => Expect::Absent,
-        };
-        self.put(&mut state, &live, kind, draft, expect, actor)
+        self.put(&mut state, &live, kind, draft, actor)
     }
 
     /// Deletes an entity that no other refers to. Returns the revision of the
@@ -111,7 +111,7 @@ impl EntityService {
         let step = PendingChange {
             class: kind.into(),
             name,
-            expect: Expect::Revision(stored.revision),
+            owner: None,
             body: None,
             action: "delete",
             actor,
@@ -186,10 +186,9 @@ impl EntityService {
         live: &LiveConfig,
         kind: EntityKind,
         draft: EntityDraft,
-        expect: Expect,
         actor: &Actor,
     ) -> Result<WriteOutcome, EntityWriteError> {
-        let created = expect == Expect::Absent;
+        let created = live.entries.stored(kind, &draft.name).is_none();
         let action = match (kind, created) {
             (EntityKind::LimitOverride, _) => "override",
             (_, true) => "create",
@@ -198,7 +197,7 @@ impl EntityService {
         let step = PendingChange {
             class: kind.into(),
             name: &draft.name,
-            expect,
+            owner: draft.owner.as_deref(),
             body: Some(draft.body.to_string()),
             action,
             actor,
@@ -238,52 +237,23 @@ impl EntityService {
         mut next: LiveConfig,
         step: PendingChange<'_>,
     ) -> Result<u64, EntityWriteError> {
-        let entity_store = self.running.entity_store.get();
-        let entity_store =
-            entity_store.ok_or_else(|| EntityWriteError::Store("store not open yet".to_owned()))?;
-        let before = told(live, step.class, step.name);
-        let after = told(&next, step.class, step.name);
+        let records = self.records_of(state, live, &next, &step)?;
+        // The audit row shows the owner, which is in a record.
+        for record in &records {
+            record.apply(&mut next.entries, 0);
+        }
         let change = Change {
-            at: self.running.parts.clock.now(),
-            actor: step.actor.name.clone(),
-            peer: step.actor.peer.clone(),
-            action: step.action.to_owned(),
-            kind: step.class.store_word().to_owned(),
-            name: step.name.to_owned(),
-            before,
-            after,
+            before: told(live, step.class, step.name),
+            after: told(&next, step.class, step.name),
+            ..self.audit_row(step.actor, step.action, step.class, step.name)
         };
-        let write = EntityWrite {
-            kind: step.class.store_word().to_owned(),
+        let mut writes = vec![RecordWrite {
+            class: step.class,
             name: step.name.to_owned(),
-            expect: step.expect,
-            body: step.body.clone(),
-            changed_at: None,
-        };
-        let written = entity_store
-            .write(&[write], &change)
-            .map_err(|error| match error {
-                WriteError::Stale { found } => EntityWriteError::Stale { found },
-                WriteError::Store(error) => EntityWriteError::Store(error.to_string()),
-            })?;
-        let revision = written.first().map_or(0, |entity| entity.revision);
-        match step.body {
-            Some(body) => {
-                let body = body.into();
-                let stored = StoredEntity { revision, body };
-                next.entries.put(step.class, step.name, stored);
-            }
-            None => state.tombstones.note(step.class, step.name, revision),
-        }
-        self.running
-            .swap_written(state, next, step.class.storage().effects);
-        if let Some(notifier) = self.running.notifier.get() {
-            notifier.announce(written);
-            self.running.announce_applied();
-            // Other nodes may have written earlier revisions: poll them.
-            self.running.news.notify_one();
-        }
-        Ok(revision)
+            body: step.body,
+        }];
+        writes.extend(records);
+        self.store(state, live, next, &writes, &change)
     }
 }
 
@@ -291,7 +261,7 @@ impl EntityService {
 fn told(live: &LiveConfig, class: RecordKind, name: &str) -> Option<String> {
     match class {
         RecordKind::Entity(kind) => shown(live, kind, name).map(|shown| shown.body.to_string()),
-        RecordKind::LimitReset | RecordKind::Revocation => live
+        _ => live
             .entries
             .stored(class, name)
             .map(|stored| stored.body.to_string()),
@@ -429,7 +399,7 @@ fn rules_of_key(live: &LiveConfig, name: &str) -> Vec<String> {
 fn refused(class: RecordKind, name: &str, problems: Vec<Problem>) -> EntityWriteError {
     let own = match class {
         RecordKind::Entity(kind) => format!("{}/{name}", kind.path()),
-        RecordKind::LimitReset | RecordKind::Revocation => String::new(),
+        _ => String::new(),
     };
     let told = problems.into_iter().map(|problem| {
         if problem.entity() == Some(&own) {

@@ -7,7 +7,7 @@ use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::text::{AddressText, NAME, PROVIDER_NAME, SHA256, SecretText};
+use super::text::{AddressText, NAME, PROVIDER_NAME, SHA256, SecretText, TimestampText};
 use crate::rights::AdminResource;
 
 /// Access to the admin API.
@@ -90,6 +90,29 @@ pub struct AdminTokenEntry {
     /// role allows more; default: those of its role.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ceiling: Option<Vec<String>>,
+    /// Whose lock-out ends the token, such as `corp/ann@example.com`; default: its creator, and in the
+    /// file none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub owner: Option<String>,
+    /// End of validity, RFC 3339; default: that of the token that creates it, or never.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expires_at: Option<TimestampText>,
+}
+
+/// Maximum length of an owner in bytes: the name of an issuer, and an e-mail address or a subject.
+const OWNER_MAX: usize = 320;
+
+/// A text that cannot be an owner.
+#[derive(Clone, Copy, Debug, thiserror::Error)]
+#[error("must have 1 to {OWNER_MAX} bytes, no control character, and no space at either end")]
+pub(crate) struct InvalidOwner;
+
+impl AdminTokenEntry {
+    pub(crate) fn check_owner(owner: &str) -> Result<(), InvalidOwner> {
+        let is_plain = owner.trim() == owner && !owner.contains(char::is_control);
+        let is_valid = is_plain && (1..=OWNER_MAX).contains(&owner.len());
+        is_valid.then_some(()).ok_or(InvalidOwner)
+    }
 }
 
 /// A named set of permissions.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use policy::KeyHash;
 
-use super::key::from_hex;
+use super::key::{from_hex, moment};
 use super::names::EntityNames;
 use super::server::LEAST_TOKEN;
 use super::url::parse_url;
@@ -39,11 +39,16 @@ pub(super) fn admin(
             let message = format!("has the same value as admin token '{}'", twin.name);
             checks.problem(&at.key(field), message);
         }
+        if let Some(Err(error)) = entry.owner.as_deref().map(AdminTokenEntry::check_owner) {
+            checks.problem(&at.key("owner"), error.to_string());
+        }
         tokens.push(AdminToken {
             name: entry.name.as_str().into(),
             role: entry.role.as_str().into(),
             rights,
             hash,
+            owner: entry.owner.clone(),
+            expires_at: moment(checks, &at.key("expires_at"), entry.expires_at.as_ref()),
         });
     }
     let mut seen = BTreeMap::new();

@@ -182,7 +182,7 @@ fn tags(checks: &mut Checks<'_>, at: &FieldPath, key: &VirtualKey) -> Tags {
     tags
 }
 
-fn moment(
+pub(super) fn moment(
     checks: &mut Checks<'_>,
     at: &FieldPath,
     text: Option<&TimestampText>,

@@ -75,7 +75,7 @@ pub(super) async fn serve(
     };
     let charges = reserved.request.settle(&actual, now);
     let model = ctx.live.policy.model(reserved.model).name.to_string();
-    let owner = &*caller.key.name;
+    let owner = caller.owner();
     let id = id_of(&answer);
     let mut batch = account.object(request.kind, owner, id.as_deref().unwrap_or_default(), now);
     let record = UsageRecord {
@@ -153,7 +153,7 @@ async fn from_file(
     if let Some(field) = miscased_in(&String::from_utf8_lossy(&body), &["input_file_id"]) {
         return Err(invalid_body(RequestBodyError::LetterCase { field }));
     }
-    let file = objects::find(ctx, &caller.key.name, ObjectKind::File, &read.input_file_id).await;
+    let file = objects::find(ctx, caller.owner(), ObjectKind::File, &read.input_file_id).await;
     let file = file.map_err(|refusal| refusal.param(field))?;
     let estimate = StoredFile::read(&file).and_then(|file| file.batch);
     let estimate = estimate.ok_or_else(|| {

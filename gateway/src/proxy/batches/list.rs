@@ -84,7 +84,7 @@ pub(super) async fn serve(
         query: client.query.as_deref(),
     };
     let page = Page::read(request.kind, &input.all_params());
-    let (found, has_more) = read(ctx, &caller.key.name, request.kind, &page).await?;
+    let (found, has_more) = read(ctx, caller.owner(), request.kind, &page).await?;
     let mut data = Vec::with_capacity(found.len());
     for objects in found.chunks(ASKED_MAX) {
         let objects = objects.iter();

@@ -99,7 +99,7 @@ impl Planner {
 
     /// The name of the virtual key.
     pub(super) fn owner(&self) -> &str {
-        &self.caller.key.name
+        self.caller.owner()
     }
 
     /// Plans the batch with these requests, which are in `body`.

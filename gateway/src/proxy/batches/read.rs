@@ -30,7 +30,7 @@ pub(super) async fn serve(
 ) -> Result<(), RequestError> {
     let client = ClientHead::of(session);
     let body = body::read(session, ctx).await?;
-    let (owner, kind) = (&*caller.key.name, request.kind);
+    let (owner, kind) = (caller.owner(), request.kind);
     let id = request.id.as_deref().unwrap_or_default();
     let batch = objects::find(ctx, owner, kind, id).await?;
     let account = ObjectAccount::of(&ctx.live, &caller.key, &batch)?;

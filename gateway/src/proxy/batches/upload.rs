@@ -74,7 +74,7 @@ pub(super) async fn serve(
     let answer = until_disconnect(session, sending).await??;
     let status = answer.status();
     if let Some(id) = id_of(&answer) {
-        let owner = &caller.key.name;
+        let owner = caller.owner();
         let file = StoredObject {
             body: StoredFile::write(answer.body(), batch),
             ..account.object(ObjectKind::File, owner, &id, ctx.started_at)

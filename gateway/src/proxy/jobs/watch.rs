@@ -84,7 +84,11 @@ fn reserve(services: &Services, job: &Job) -> Reservation {
     let live = services.live.load_full();
     let (policy, now) = (&live.policy, services.clock.now());
     let record = &job.details.record;
-    let Some(key) = policy.key_named(&record.key) else {
+    // A later key of the same name does not pay for the job.
+    let key = policy
+        .key_named(&record.key)
+        .filter(|key| live.qualified_name(key).as_deref().unwrap_or(&key.name) == job.object.owner);
+    let Some(key) = key else {
         return Reservation::of_nothing(now);
     };
     let user = record.user.as_deref();

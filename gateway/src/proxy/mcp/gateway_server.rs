@@ -84,7 +84,7 @@ impl GatewayServer {
             }
         });
         McpCaller {
-            virtual_key: self.call.caller.key.name.clone(),
+            virtual_key: self.call.caller.owner().clone(),
             token: token.map(|token| Secret::new(token.to_owned())),
         }
     }

@@ -308,7 +308,7 @@ impl ServerCall {
         };
         context.services.recorder.record(record);
         context.services.tool_audit.add(AuditedCall {
-            virtual_key: context.caller.key.name.clone(),
+            virtual_key: context.caller.owner().clone(),
             client: context.origin.client,
             tool: self.name.clone(),
             at: context.services.clock.now(),

@@ -60,11 +60,11 @@ pub(super) async fn serve(
 ) -> Result<(), RequestError> {
     let body = body::read(session, ctx).await?;
     let object = match &request.id {
-        Some(id) => Some(find(ctx, &caller.key.name, request.kind, id).await?),
+        Some(id) => Some(find(ctx, caller.owner(), request.kind, id).await?),
         None => None,
     };
     let named = StoredState::from_object_body(&body).map_err(invalid_body)?;
-    let holder = holder(ctx, &caller.key.name, &named).await?;
+    let holder = holder(ctx, caller.owner(), &named).await?;
     let account = match object.as_ref().or(holder.as_ref().map(|it| &it.object)) {
         Some(object) => ObjectAccount::of(&ctx.live, &caller.key, object)?,
         None => ObjectAccount::for_new(&ctx.live, &caller.key, request.kind)?,
@@ -142,7 +142,7 @@ async fn exchange(
     let on_whole = |meter: &Meter| match (&object, meter.response_id()) {
         (Some(object), _) => jobs::on_answer(&ctx.services, object, meter),
         (None, Some(id)) => {
-            let new = account.object(request.kind, &caller.key.name, id, ctx.started_at);
+            let new = account.object(request.kind, caller.owner(), id, ctx.started_at);
             note(ctx, caller, vec![new], status);
         }
         (None, None) => {}

@@ -34,7 +34,7 @@ impl RequestAccount {
         Some(StoredObject {
             id: id.to_owned(),
             kind: kind.as_str().to_owned(),
-            owner: self.request.caller.key.name.to_string(),
+            owner: self.request.caller.owner().to_string(),
             provider: served.provider.to_string(),
             credential: served.credential.to_string(),
             endpoint: served.endpoint,

@@ -129,6 +129,7 @@ impl World {
         let request = AdmittedRequest {
             profile,
             caller: CallerIdentity {
+                qualified_name: None,
                 key: key.clone(),
                 sent_hash: key.hash,
                 user: Some("ann".into()),

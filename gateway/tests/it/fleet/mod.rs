@@ -5,6 +5,7 @@
 // Figures of a run at full length are read off its output.
 #![allow(clippy::print_stdout)]
 
+mod access;
 mod alerts;
 mod audit;
 mod broker;

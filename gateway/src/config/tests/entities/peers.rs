@@ -89,6 +89,15 @@ fn cases() -> Vec<Case> {
         of(RecordKind::Revocation, HASH, ["{}", r#"{"by":"another"}"#], |live| {
             live.policy.authenticate(&KeyHash([0x11; 32]), NOW).err() == Some(KeyRefusal::Revoked)
         }),
+        of(RecordKind::Holders, "virtual_key/k", [r#"["a"]"#, r#"["b"]"#],
+            |live| !live.holders(EntityKind::VirtualKey, "k").is_empty()),
+        of(RecordKind::EndedSessions, "a", [r#"{"listed":[5]}"#, r#"{"through":5}"#],
+            |live| live.has_session_ended("a", policy::Timestamp(5))),
+        of(RecordKind::Lockout, "a", [r#"{"by":"b"}"#, r#"{"by":"c"}"#], |live| live.is_locked_out(&["A"])),
+        of(RecordKind::KeyGenerations, "filed", [r#"{"current":1}"#, r#"{"current":2}"#],
+            |live| live.qualified_name(live.policy.key_named("filed").expect("a key")).is_some()),
+        of(RecordKind::McpGrant, "g", [r#"{"serial":1}"#, r#"{"serial":2}"#],
+            |live| live.entries.stored(RecordKind::McpGrant, "g").is_some()),
     ]
 }
 

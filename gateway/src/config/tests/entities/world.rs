@@ -203,6 +203,10 @@ impl EntityStore for Shelf {
         self.kept.lock().expect("no panic").revision
     }
 
+    fn was_deleted_at_start(&self, _kind: &str, _name: &str) -> bool {
+        false
+    }
+
     fn use_audit_key(&self, _key: AuditKey) {}
 }
 
@@ -293,6 +297,7 @@ impl World {
 
 pub(super) fn actor() -> Actor {
     Actor {
+        accounts: Vec::new(),
         name: "ops".to_owned(),
         peer: "127.0.0.1".to_owned(),
     }

@@ -3,6 +3,7 @@
 //! Nothing is kept between its two steps, because another node may do the second one: the browser
 //! brings the [`SignInAttempt`] back. The issuer's documents are read for each sign-in, which is rare.
 
+pub(crate) mod personal_key;
 #[cfg(test)]
 mod tests;
 
@@ -93,6 +94,14 @@ pub struct Person {
     pub name: String,
     /// Those groups that the configuration knows.
     pub groups: Vec<String>,
+}
+
+impl Person {
+    /// Returns the two accounts of a person at this issuer: by name, as in the audit log, and by
+    /// subject, which never changes.
+    pub(crate) fn accounts(&self, issuer: &str) -> [String; 2] {
+        [&self.name, &self.subject].map(|it| format!("{issuer}/{it}"))
+    }
 }
 
 /// Why someone could not sign in.

@@ -1,0 +1,162 @@
+//! A virtual key inherits nothing from an earlier key of the same name.
+
+use serde_json::json;
+
+use crate::access::value;
+use crate::harness::conf::{KEY, key};
+use crate::harness::database::Database;
+use crate::harness::{Ask, Conf, Node, Upstream, eventually, mcp};
+
+const VALUES: [&str; 4] = [
+    "sk-the-second-value",
+    "sk-the-third-value",
+    "sk-the-fourth-value",
+    "sk-the-fifth-value",
+];
+
+fn provider() -> Upstream {
+    Upstream::start(|exchange| {
+        let id = format!("conv_{}", exchange.number);
+        exchange.json(200, &json!({"id": id, "object": "conversation"}));
+    })
+}
+
+/// Returns the path of a new object.
+#[track_caller]
+fn create(node: &Node, key: &str) -> String {
+    let made = node.ask(&Ask::post("/v1/conversations", &json!({})).bearer(key));
+    format!(
+        "/v1/conversations/{}",
+        made.json()["id"].as_str().expect("an id")
+    )
+}
+
+fn read(node: &Node, object: &str, key: &str) -> u16 {
+    node.ask(&Ask::get(object).bearer(key)).status()
+}
+
+fn new_key(node: &Node, name: &str) -> String {
+    let mcp = json!({"tools": ["*"]});
+    node.made_key(&json!({"name": name, "providers": [{"name": "openai"}], "mcp": mcp}))
+}
+
+#[track_caller]
+fn delete(node: &Node) {
+    assert_eq!(node.admin("DELETE", "/api/virtual-keys/app").status(), 204);
+}
+
+#[test]
+fn objects_follow_a_rotation_but_not_a_name() {
+    let (provider, database) = (provider(), Database::start());
+    let conf = database.store_of(Conf::for_upstream(provider.address));
+    let node = Node::start(&conf);
+    let old = create(&node, &new_key(&node, "app"));
+    let legacy = create(&node, &new_key(&node, "legacy"));
+    eventually(
+        "first keys own objects by their names, as in earlier versions",
+        || {
+            let owners =
+                database.rows("SELECT string_agg(owner, ',' ORDER BY owner) FROM stored_object");
+            (owners == "app,legacy").then_some(())
+        },
+    );
+    delete(&node);
+    let own = create(&node, &new_key(&node, "app"));
+    let rotated = value(&node.admin("POST", "/api/virtual-keys/app/rotate"));
+    // A deletion by version 0.2.
+    database.rows("UPDATE entity SET body = NULL WHERE name = 'legacy'");
+    let other = Node::start(&conf);
+    for node in [&node, &other] {
+        assert_eq!([&old, &own].map(|it| read(node, it, &rotated)), [404, 200]);
+    }
+    assert_eq!(read(&other, &legacy, &new_key(&other, "legacy")), 404);
+}
+
+#[test]
+fn keys_of_the_file_are_told_apart_at_reloads_and_restarts() {
+    let provider = provider();
+    for restarts in [false, true] {
+        let mut conf = Conf::for_upstream(provider.address);
+        conf.teams = "  - {name: web}\n".to_owned();
+        let mut node = Node::start(&conf);
+        let mut run = |node: &mut Node, keys: String| {
+            conf.keys = keys;
+            if restarts {
+                node.process.kill();
+            }
+            node.write_conf(&conf);
+            match restarts {
+                true => node.start_again(),
+                false => assert_eq!(node.admin("POST", "/api/reload").status(), 200),
+            }
+        };
+        let first = create(&node, KEY);
+        node.records_exactly(1);
+        // Removed by mistake, restored, and rotated.
+        run(&mut node, String::new());
+        for value in [KEY, VALUES[0]] {
+            run(&mut node, key("demo", value, ""));
+            assert_eq!(read(&node, &first, value), 200);
+        }
+        run(&mut node, String::new());
+        run(&mut node, key("demo", VALUES[1], ""));
+        assert_eq!(read(&node, &first, VALUES[1]), 404);
+
+        let second = create(&node, VALUES[1]);
+        node.records_exactly(2);
+        run(&mut node, key("demo", VALUES[1], "team: web"));
+        assert_eq!(read(&node, &second, VALUES[1]), 200);
+        run(&mut node, key("demo", VALUES[2], ""));
+        assert_eq!(read(&node, &second, VALUES[2]), 404);
+
+        // The admin API takes a key over with its value.
+        let third = create(&node, VALUES[2]);
+        node.records_exactly(3);
+        run(&mut node, String::new());
+        for (value, status) in [(VALUES[3], 404), (VALUES[2], 200)] {
+            node.made(
+                "virtual-keys",
+                &json!({"name": "demo", "value": value, "providers": [{"name": "openai"}]}),
+            );
+            assert_eq!(read(&node, &third, value), status);
+            node.admin("DELETE", "/api/virtual-keys/demo");
+        }
+    }
+}
+
+#[test]
+fn mcp_approvals_and_connections_end_with_their_key() {
+    let server = mcp::server(&["write"], |_, _, _| Some("done".to_owned()));
+    let mut conf = Conf::for_upstream(server.address);
+    conf.more = format!(
+        "mcp_servers: [{{name: files, url: 'http://{}/mcp', approval: [write]}}]\n",
+        server.address
+    );
+    let node = Node::start(&conf);
+    eventually("the tools are known", || {
+        (node.metric("tyr_mcp_server_tools", "files") > 0.0).then_some(())
+    });
+    let connections = || {
+        let seen = server.seen().into_iter();
+        seen.filter(|it| it.method == "POST" && it.json()["method"] == "initialize")
+            .count()
+    };
+    for _ in 0..2 {
+        let (key, before) = (new_key(&node, "app"), connections());
+        let call =
+            mcp::request("2025-11-25", "tools/call", json!({"name": "files__write"})).bearer(&key);
+        assert_eq!(
+            node.ask(&call).json()["error"]["data"]["reason"],
+            "approval_required"
+        );
+        let approval = json!({"name": "a", "virtual_key": "app", "tool": "files/write",
+            "until": "2099-01-01T00:00:00Z"});
+        node.made("mcp-approvals", &approval);
+        assert_eq!(
+            node.ask(&call).json()["result"]["content"][0]["text"],
+            "done"
+        );
+        assert_eq!(connections(), before + 1);
+        delete(&node);
+    }
+}
