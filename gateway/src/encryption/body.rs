@@ -38,6 +38,8 @@ const SEALED: &[(&str, &[SecretPathStep])] = &[
     ("mcp_server", &[Field("headers"), Fields]),
     ("mcp_server", &[Field("auth"), Field("client_secret")]),
     ("mcp_server", &[Field("auth"), Field("refresh_token")]),
+    ("mcp_grant", &[Field("refresh_token")]),
+    ("mcp_grant", &[Field("access"), Field("token")]),
 ];
 
 /// Further fields that are never shown, by kind. They include values that are stored only as

@@ -13,7 +13,7 @@ use thiserror::Error;
 
 use super::config::{McpConnection, McpSignIn};
 use super::cookies::CookieJar;
-use super::oauth::{OauthCredential, OauthError};
+use super::oauth::{Grants, OauthCredential, OauthError};
 use crate::upstream::{
     AnswerBody, ClientPool, Endpoint, ResponseTimeout, Secret, SendError, Timeouts, UpstreamError,
 };
@@ -76,6 +76,7 @@ impl HttpClient {
         name: &str,
         connection: &McpConnection,
         clients: &Arc<ClientPool>,
+        grants: &Grants,
     ) -> Result<Option<Self>, UpstreamError> {
         let McpConnection::Http {
             url,
@@ -94,7 +95,9 @@ impl HttpClient {
             McpSignIn::None | McpSignIn::Caller => Authorization::None,
             McpSignIn::Oauth(client) => {
                 let clients = Arc::clone(clients);
-                let credential = OauthCredential::new(client.clone(), url, egress.clone(), clients);
+                let grant = grants.of(name, client);
+                let credential =
+                    OauthCredential::new(client.clone(), grant, url, egress.clone(), clients);
                 Authorization::Issued(Arc::new(credential))
             }
         };

@@ -36,6 +36,7 @@ pub use config::{
 };
 pub use error::McpError;
 pub use lists::ServerLists;
+pub use oauth::{GrantRecord, GrantStore, GrantStoreError};
 pub use pool::{McpCaller, McpServerPool};
 pub use program_guard::guard_programs;
 pub use status::{McpServerState, McpServerStatus};

@@ -19,6 +19,7 @@ use tokio::time::{Instant, sleep};
 
 use super::connection::{Answer, is_outdated};
 use super::http::HttpClient;
+use super::oauth::{GrantStore, Grants};
 use super::server::Server;
 use super::sessions::SessionTable;
 use super::stdio;
@@ -38,7 +39,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(20);
 /// Whom a call is made for. Callers do not share connections.
 #[derive(Clone, Debug)]
 pub struct McpCaller {
-    /// The name of the virtual key.
+    /// The name of the virtual key, with its generation if earlier keys have had that name.
     pub virtual_key: Arc<str>,
     /// The caller's own token for the server, without `Bearer`. Read only for servers with
     /// `auth: {type: caller}`.
@@ -53,6 +54,7 @@ pub struct McpServerPool {
     servers: Arc<ArcSwap<Servers>>,
     sessions: Arc<SessionTable>,
     clients: Arc<ClientPool>,
+    grants: Grants,
     revision: watch::Sender<u64>,
     runtime: Mutex<Option<Runtime>>,
 }
@@ -73,12 +75,13 @@ struct Wanted<T>(JoinHandle<T>);
 // === impl McpServerPool ===
 
 impl McpServerPool {
-    /// A pool without servers, until `apply` is called.
-    pub fn new() -> Arc<Self> {
+    /// A pool without servers, until `apply` is called. `store` keeps replaced refresh tokens.
+    pub fn new(store: Option<Arc<dyn GrantStore>>) -> Arc<Self> {
         Arc::new(McpServerPool {
             servers: Arc::default(),
             sessions: Arc::default(),
             clients: Arc::default(),
+            grants: Grants::new(store),
             revision: watch::Sender::new(0),
             runtime: Mutex::default(),
         })
@@ -130,7 +133,12 @@ impl McpServerPool {
         runtime: &Handle,
     ) -> RunningServer {
         // The resolved configuration has only valid URLs and certificates.
-        let http = HttpClient::new(&config.name, &config.connection, &self.clients);
+        let http = HttpClient::new(
+            &config.name,
+            &config.connection,
+            &self.clients,
+            &self.grants,
+        );
         let http = http.unwrap_or_else(|error| {
             tracing::error!(server = %config.name, %error, "an MCP server cannot be used");
             None

@@ -67,7 +67,7 @@ fn config(servers: impl IntoIterator<Item = McpServerConfig>) -> McpConfig {
 
 /// A pool with one server.
 fn pool(server: McpServerConfig) -> Arc<McpServerPool> {
-    let pool = McpServerPool::new();
+    let pool = McpServerPool::new(None);
     pool.apply(&config([server]));
     pool
 }

@@ -361,7 +361,7 @@ fn build(conf: &Path, upgrade: bool) -> anyhow::Result<NodeComponents> {
         queues: WaitQueues::default(),
         objects: ObjectDirectory::start(&node.stored_objects()).context("stored objects")?,
         jobs: PendingJobs::default(),
-        mcp: McpServerPool::new(),
+        mcp: McpServerPool::new(Some(started.entity_service.clone())),
         tool_audit: tool_audit(&started.entity_service).context("audit of tools")?,
         overload: Overload::default(),
         trusted_proxies: TrustedProxies::new(&startup.trusted_proxies),

@@ -64,6 +64,7 @@ mod limits;
 mod listed_models;
 mod many_connections;
 mod mcp_gateway;
+mod mcp_oauth;
 mod media;
 mod metering;
 mod mislabelled;

@@ -221,7 +221,7 @@ impl World {
             usage: Some(Arc::new(Records)),
             prices: Arc::default(),
             local_signer: SessionSigner::new(None),
-            mcp: McpServerPool::new(),
+            mcp: McpServerPool::new(None),
             has_tls: false,
         });
         World {

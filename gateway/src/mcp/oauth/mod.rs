@@ -3,6 +3,7 @@
 //! A token is renewed in the background well before it expires. Requests use the current one; the
 //! first of them waits for the first token.
 
+mod grant;
 mod metadata;
 
 use std::fmt;
@@ -12,18 +13,23 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use http::{HeaderValue, Request, StatusCode, Uri, header};
 use http_body_util::{BodyExt, Full, Limited};
+use policy::{Clock, Timestamp};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use thiserror::Error;
 
 use super::config::{OauthClient, OauthIssuer};
 use super::http::{bearer, timeouts};
-use crate::clock;
+use crate::clock::{self, SystemClock};
 use crate::upstream::{
     ClientPool, EgressRule, Renewal, Secret, SendError, UpstreamError, oauth_error_code,
     oauth_token_request, token_seconds,
 };
+use grant::{AccessToken, Grant, Turn};
 use metadata::TokenEndpoint;
+
+pub(super) use grant::Grants;
+pub use grant::{GrantRecord, GrantStore, GrantStoreError};
 
 /// Timeout of one request to an authorization server.
 const CALL_TIME: Duration = Duration::from_secs(10);
@@ -53,6 +59,8 @@ pub(super) enum OauthError {
     Url(String),
     #[error(transparent)]
     Client(#[from] UpstreamError),
+    #[error("cannot take the lease of the refresh token: {0}")]
+    Lease(#[from] GrantStoreError),
     #[error("{0}")]
     Waiting(Arc<str>),
 }
@@ -60,6 +68,8 @@ pub(super) enum OauthError {
 /// The current token of one MCP server.
 pub(super) struct OauthCredential {
     client: OauthClient,
+    /// `None` with client credentials.
+    grant: Option<Arc<Grant>>,
     /// The URL of the MCP server.
     resource: Uri,
     calls: DocumentClient,
@@ -71,8 +81,8 @@ pub(super) struct OauthCredential {
 struct TokenState {
     renewal: Renewal,
     current: Option<IssuedToken>,
-    /// The one in use, if the authorization server replaced that of the configuration.
-    refresh_token: Option<Secret>,
+    /// The last access token, even if it has expired or was refused.
+    last_token: Option<Secret>,
     last_error: Option<Arc<str>>,
 }
 
@@ -120,6 +130,7 @@ impl OauthError {
 impl OauthCredential {
     pub(super) fn new(
         client: OauthClient,
+        grant: Option<Arc<Grant>>,
         resource: &Uri,
         egress: EgressRule,
         clients: Arc<ClientPool>,
@@ -128,10 +139,11 @@ impl OauthCredential {
             state: Mutex::new(TokenState {
                 renewal: Renewal::starting(clock::monotonic()),
                 current: None,
-                refresh_token: client.refresh_token.clone(),
+                last_token: None,
                 last_error: None,
             }),
             client,
+            grant,
             resource: resource.clone(),
             calls: DocumentClient { clients, egress },
             fetching: tokio::sync::Mutex::default(),
@@ -139,10 +151,19 @@ impl OauthCredential {
     }
 
     /// Returns the header with the current token. Waits for it if there is none.
-    pub(super) async fn token(&self) -> Result<HeaderValue, OauthError> {
+    pub(super) async fn token(self: &Arc<Self>) -> Result<HeaderValue, OauthError> {
         if let Some(header) = self.current() {
             return Ok(header);
         }
+        // A caller that stops waiting must not drop the response with the next refresh token.
+        let credential = Arc::clone(self);
+        let waiting = tokio::spawn(async move { credential.wait_for_token().await });
+        waiting
+            .await
+            .map_err(|error| OauthError::Waiting(error.to_string().into()))?
+    }
+
+    async fn wait_for_token(&self) -> Result<HeaderValue, OauthError> {
         let endpoint = self.fetching.lock().await;
         if let Some(header) = self.current() {
             return Ok(header);
@@ -154,18 +175,21 @@ impl OauthCredential {
                 last.unwrap_or_else(|| "there is no token".into()),
             ));
         }
-        self.fetch(endpoint, now).await
+        self.fetch(endpoint).await
     }
 
     /// Requests another token if that is due.
     pub(super) async fn renew_if_due(&self) {
+        if let Some(grant) = &self.grant {
+            grant.save_if_due().await;
+        }
         let Ok(endpoint) = self.fetching.try_lock() else {
             return;
         };
         let now = clock::monotonic();
         if self.state().renewal.take_due(now, Duration::ZERO, || false) {
             // The error is kept for the next request.
-            let _ = self.fetch(endpoint, now).await;
+            let _ = self.fetch(endpoint).await;
         }
     }
 
@@ -194,27 +218,19 @@ impl OauthCredential {
     async fn fetch(
         &self,
         mut endpoint: tokio::sync::MutexGuard<'_, Option<TokenEndpoint>>,
-        now: Instant,
     ) -> Result<HeaderValue, OauthError> {
-        let fetched = self.request_token(&mut endpoint).await;
+        let fetched = self.obtain(&mut endpoint).await;
+        let now = clock::monotonic();
         let mut state = self.state();
         match fetched {
-            Ok((header, answer)) => {
-                let lifetime = token_seconds(&answer.expires_in);
-                let lifetime = lifetime.map(|seconds| {
-                    Duration::try_from_secs_f64(seconds).map_or(LONGEST, |it| it.min(LONGEST))
-                });
+            Ok((header, access)) => {
+                let lifetime = time_left(&access);
                 state.renewal.succeeded(now, lifetime);
                 state.current = Some(IssuedToken {
                     header: header.clone(),
                     valid_until: lifetime.map(|it| now + it.saturating_sub(MARGIN)),
                 });
-                // Client credentials outlast a refresh token that comes with their answer.
-                if let Some(next) = answer.refresh_token
-                    && state.refresh_token.is_some()
-                {
-                    state.refresh_token = Some(Secret::new(next));
-                }
+                state.last_token = Some(Secret::new(access.token));
                 state.last_error = None;
                 Ok(header)
             }
@@ -231,11 +247,11 @@ impl OauthCredential {
         }
     }
 
-    async fn request_token(
+    async fn obtain(
         &self,
         known: &mut Option<TokenEndpoint>,
-    ) -> Result<(HeaderValue, TokenAnswer), OauthError> {
-        let mut endpoint = match (&known, &self.client.issuer) {
+    ) -> Result<(HeaderValue, AccessToken), OauthError> {
+        let endpoint = match (&known, &self.client.issuer) {
             (Some(known), _) => known.clone(),
             (None, OauthIssuer::TokenUrl(url)) => TokenEndpoint::at(url.clone()),
             (None, OauthIssuer::Issuer(issuer)) => {
@@ -245,32 +261,89 @@ impl OauthCredential {
                 metadata::of_server(&self.calls, &self.resource).await?
             }
         };
-        *known = Some(endpoint.clone());
-        let mut answer = self.calls.document(self.token_request(&endpoint)).await;
+        let endpoint = known.insert(endpoint);
+        let access = match &self.grant {
+            Some(grant) => self.refresh(grant, endpoint).await?,
+            // Client credentials outlast a refresh token that comes with their response.
+            None => self.request_token(endpoint, None).await?.0,
+        };
+        let header = bearer(&Secret::new(access.token.clone()));
+        let (host, reason) = (host(&endpoint.url), "the token cannot be sent");
+        Ok((header.ok_or(OauthError::Answer { host, reason })?, access))
+    }
+
+    /// Returns the new access token of another node, or requests one for all nodes.
+    async fn refresh(
+        &self,
+        grant: &Arc<Grant>,
+        endpoint: &mut TokenEndpoint,
+    ) -> Result<AccessToken, OauthError> {
+        let (audience, last) = (self.audience(), self.state().last_token.clone());
+        let is_usable = move |access: &AccessToken| {
+            access.audience == audience
+                && last
+                    .as_ref()
+                    .is_none_or(|last| last.expose() != access.token)
+                && time_left(access).is_none_or(|left| left > 2 * MARGIN)
+        };
+        let _refreshing = grant.refreshing.lock().await;
+        let refresh_token = match grant.turn(is_usable).await? {
+            Turn::Use(access) => return Ok(access),
+            Turn::Refresh(token) => token,
+        };
+        let issued = self.request_token(endpoint, Some(&refresh_token)).await;
+        let access = issued.map(|(access, next)| {
+            grant.refreshed(access.clone(), next);
+            access
+        });
+        grant.finish().await;
+        access
+    }
+
+    fn audience(&self) -> String {
+        format!("{} {}", self.resource, self.client.scopes.join(" "))
+    }
+
+    /// Returns an access token, and the refresh token that came with it.
+    async fn request_token(
+        &self,
+        endpoint: &mut TokenEndpoint,
+        refresh_token: Option<&Secret>,
+    ) -> Result<(AccessToken, Option<String>), OauthError> {
+        let began = SystemClock.now();
+        let request = self.token_request(endpoint, refresh_token);
+        let mut answer = self.calls.document(request).await;
         // Metadata lists the methods of the server. Only a refusal shows that of this client.
         let has_header = endpoint.takes_basic && self.client.client_secret.is_some();
         if has_header && answer.as_ref().is_err_and(OauthError::is_about_client) {
             endpoint.takes_basic = false;
-            answer = self.calls.document(self.token_request(&endpoint)).await;
+            let request = self.token_request(endpoint, refresh_token);
+            answer = self.calls.document(request).await;
         }
         let answer: TokenAnswer = answer?;
-        *known = Some(endpoint.clone());
-        let host = host(&endpoint.url);
         let is_bearer = |kind: &String| kind.eq_ignore_ascii_case("bearer");
         if !answer.token_type.as_ref().is_none_or(is_bearer) {
-            let reason = "the token is not a bearer token";
+            let (host, reason) = (host(&endpoint.url), "the token is not a bearer token");
             return Err(OauthError::Answer { host, reason });
         }
-        let header = bearer(&Secret::new(answer.access_token.clone()));
-        let reason = "the token cannot be sent";
-        let header = header.ok_or(OauthError::Answer { host, reason })?;
-        Ok((header, answer))
+        let lifetime = token_seconds(&answer.expires_in).map(|seconds| {
+            Duration::try_from_secs_f64(seconds).map_or(LONGEST, |it| it.min(LONGEST))
+        });
+        let access = AccessToken {
+            token: answer.access_token,
+            audience: self.audience(),
+            expires_at: lifetime.map(|it| began.plus(it).0),
+        };
+        Ok((access, answer.refresh_token))
     }
 
-    fn token_request(&self, endpoint: &TokenEndpoint) -> Request<Full<Bytes>> {
+    fn token_request(
+        &self,
+        endpoint: &TokenEndpoint,
+        refresh_token: Option<&Secret>,
+    ) -> Request<Full<Bytes>> {
         let mut form = form_urlencoded::Serializer::new(String::new());
-        let refresh_token = self.state().refresh_token.clone();
-        match &refresh_token {
+        match refresh_token {
             Some(token) => form
                 .append_pair("grant_type", "refresh_token")
                 .append_pair("refresh_token", token.expose()),
@@ -359,6 +432,15 @@ impl DocumentClient {
         let body = body.map_err(|_| OauthError::Answer { host, reason })?;
         Ok((status, body.to_bytes()))
     }
+}
+
+/// Returns `None` for a token that does not expire.
+fn time_left(access: &AccessToken) -> Option<Duration> {
+    Some(
+        Timestamp(access.expires_at?)
+            .since(SystemClock.now())
+            .min(LONGEST),
+    )
 }
 
 fn host(uri: &Uri) -> String {

@@ -94,7 +94,7 @@ fn world_with(conf: &str, clock: Arc<dyn Clock>) -> World {
         queues: WaitQueues::default(),
         objects: ObjectDirectory::start(&node.stored_objects()).unwrap(),
         jobs: PendingJobs::default(),
-        mcp: McpServerPool::new(),
+        mcp: McpServerPool::new(None),
         tool_audit: ToolCallAudit::start(|_| Ok(())).unwrap(),
         overload: Overload::default(),
         exporter: None,

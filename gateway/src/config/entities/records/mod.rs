@@ -9,6 +9,7 @@ mod file_keys;
 mod holders;
 mod key_generations;
 mod lockouts;
+mod mcp_grants;
 mod sessions;
 
 use cluster::{Change, EntityWrite, Expect, WriteError};
