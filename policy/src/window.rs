@@ -130,7 +130,7 @@ impl Period {
 
     /// The length of a sliding window of this period. Calendar units use their
     /// longest form (a month has 31 days), so that the window covers every real
-    /// one.
+    /// one in UTC.
     #[must_use]
     pub fn longest(&self) -> Duration {
         match *self {

@@ -300,7 +300,10 @@ proptest! {
         prop_assert!(period.start(epoch) <= now);
         prop_assert!(now < period.end(epoch));
         prop_assert_eq!(period.epoch(period.end(epoch)), epoch + 1);
-        prop_assert!(period.end(epoch).since(period.start(epoch)) <= period.longest());
+        // The end of daylight saving time adds an hour.
+        let is_local = matches!(period, Period::Calendar(_, zone) if !zone.is_utc());
+        let longest = period.longest() + Duration::from_secs(3_600 * u64::from(is_local));
+        prop_assert!(period.end(epoch).since(period.start(epoch)) <= longest);
     }
 
     #[test]
