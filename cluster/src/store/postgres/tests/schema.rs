@@ -16,7 +16,7 @@ fn many_nodes_that_start_at_once_migrate_once() {
         &database,
         "SELECT version, works_with FROM tyr_schema ORDER BY 1",
     );
-    assert_eq!(rows, "1|1\n2|1\n3|1\n4|1\n5|1\n6|1\n7|1\n8|1\n9|1");
+    assert_eq!(rows, "1|1\n2|1\n3|1\n4|1\n5|1\n6|1\n7|1\n8|1\n9|1\n10|1");
     PostgresStore::open(&config).unwrap();
     let count = server.admin(&database, "SELECT count(*) FROM tyr_schema");
     assert_eq!(count, "10");
