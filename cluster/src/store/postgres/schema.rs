@@ -144,14 +144,14 @@ pub(super) fn names_after(version: usize) -> Vec<&'static str> {
     later.filter(|name| !earlier.contains(name)).collect()
 }
 
-/// A test compares the result with the catalog of a migrated database.
+/// Leaves out what may exist already. A test compares the result with a migrated database.
 fn created_names(migration: &Migration) -> impl Iterator<Item = &'static str> {
-    migration.sql.lines().filter_map(|line| {
+    let lines = migration.sql.lines();
+    let required = lines.filter(|line| !line.contains("IF NOT EXISTS"));
+    required.filter_map(|line| {
         let mut statements = ["CREATE TABLE ", "CREATE INDEX ", "CREATE UNIQUE INDEX "].into_iter();
-        statements
-            .find_map(|it| line.strip_prefix(it))?
-            .split(' ')
-            .next()
+        let rest = statements.find_map(|it| line.strip_prefix(it))?;
+        rest.split(' ').next()
     })
 }
 
