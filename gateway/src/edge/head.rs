@@ -7,7 +7,7 @@
 
 use memchr::memchr;
 
-use crate::protocol::{ClientProtocol, anthropic, gemini};
+use crate::protocol::{ClientProtocol, anthropic, strip_base_path};
 
 /// The connection preface of an HTTP/2 client.
 pub const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
@@ -407,19 +407,17 @@ pub fn client_protocol(bytes: &[u8]) -> ClientProtocol {
         .find(|line| !line.trim_ascii().is_empty())
         .unwrap_or_default();
     let target = first.split(|&b| b == b' ').nth(1).unwrap_or_default();
-    let is_under = |prefix: &str| {
-        let rest = target.strip_prefix(prefix.as_bytes());
-        rest.is_some_and(|rest| matches!(rest.first(), None | Some(b'/' | b'?' | b'\r')))
-    };
-    if is_under(gemini::PREFIX) {
-        return ClientProtocol::Gemini;
+    let target = String::from_utf8_lossy(target);
+    let (protocol, path) = strip_base_path(target.split(['?', '\r']).next().unwrap_or_default());
+    if protocol != ClientProtocol::OpenAi {
+        return protocol;
     }
     let named = |line: &[u8]| {
         let name = line.split(|&b| b == b':').next().unwrap_or_default();
         name.trim_ascii()
             .eq_ignore_ascii_case(anthropic::VERSION_HEADER.as_ref())
     };
-    match is_under(anthropic::PREFIX) || is_under("/v1/messages") || lines.any(named) {
+    match path == "/v1/messages" || path.starts_with("/v1/messages/") || lines.any(named) {
         true => ClientProtocol::Anthropic,
         false => ClientProtocol::OpenAi,
     }

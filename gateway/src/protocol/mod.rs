@@ -3,6 +3,7 @@
 //! All that is particular to one protocol is in its folder; this file chooses between them.
 
 pub(crate) mod anthropic;
+mod base_url;
 mod batch_state;
 pub(crate) mod bedrock;
 pub(crate) mod conversation;
@@ -29,6 +30,7 @@ use http::header::{HeaderMap, HeaderName, HeaderValue, InvalidHeaderValue};
 use policy::{BillingUnit, Dialect, Timestamp, VisibleModel};
 use serde_json::{Value, json};
 
+pub(crate) use base_url::strip_base_path;
 pub(crate) use batch_state::BatchState;
 pub(crate) use error_reason::ErrorReason;
 pub(crate) use json_object::{FIELDS_MAX, JsonObject, json_text};

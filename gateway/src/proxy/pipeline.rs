@@ -71,7 +71,7 @@ async fn run(session: &mut ServerSession, ctx: &mut RequestContext) -> Result<()
     }
     ctx.endpoint = match &target {
         RequestTarget::Upstream(endpoint) => Some(*endpoint),
-        RequestTarget::Mcp => Some(Endpoint::Mcp),
+        RequestTarget::Mcp(_) => Some(Endpoint::Mcp),
         RequestTarget::Object(request) => Some(request.kind.endpoint()),
         _ => None,
     };
@@ -104,7 +104,9 @@ async fn run(session: &mut ServerSession, ctx: &mut RequestContext) -> Result<()
             };
         }
         // Boxed: large beside what other requests need.
-        RequestTarget::Mcp => return Box::pin(mcp::serve(session, ctx, caller)).await,
+        RequestTarget::Mcp(server) => {
+            return Box::pin(mcp::serve(session, ctx, caller, server)).await;
+        }
         RequestTarget::Model(id) => models::one(policy, &caller.key, (protocol, now), &id)?,
         RequestTarget::Usage => usage::document(policy, &caller, now),
         RequestTarget::WebSocket => {

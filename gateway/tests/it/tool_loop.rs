@@ -347,3 +347,27 @@ fn the_cost_header_adds_up_the_rounds() {
     // 30 tokens of prompts and 12 of responses.
     assert_eq!(response.header("x-tyr-cost-usd"), Some("0.0000117"));
 }
+
+#[test]
+fn a_path_that_names_an_mcp_server_has_only_its_tools() {
+    let server = mcp::server(&["read"], |_, _, _| Some("text".to_owned()));
+    let mut conf = Conf::for_upstream(server.address).limited("mcp: {tools: ['*']}");
+    let url = format!("url: 'http://{}/mcp'", server.address);
+    conf.more = format!("mcp_servers: [{{name: files, {url}}}, {{name: wiki, {url}}}]\n");
+    let node = Node::start(&conf);
+    let list = |path: &str| {
+        let request = Ask::post(
+            path,
+            &json!({"jsonrpc": "2.0", "id": 1, "method": "tools/list"}),
+        );
+        node.ask(&request.header("accept", "application/json, text/event-stream"))
+    };
+    let shown =
+        |path: &str| ["files__read", "wiki__read"].map(|tool| list(path).text().contains(tool));
+    eventually("both servers are known", || {
+        (shown("/mcp") == [true, true]).then_some(())
+    });
+    assert_eq!(shown("/files/mcp"), [true, false]);
+    assert_eq!(shown("/mcp/wiki"), [false, true]);
+    assert_eq!(list("/mcp/other").status(), 404);
+}

@@ -18,9 +18,6 @@ pub(crate) use refusals::Refusals;
 pub(crate) use text::{prompt, response};
 pub(crate) use usage::AnthropicUsage;
 
-/// The path prefix under which requests are Anthropic's.
-pub(crate) const PREFIX: &str = "/anthropic";
-
 /// The header that every Anthropic client sends.
 pub(crate) const VERSION_HEADER: HeaderName = HeaderName::from_static("anthropic-version");
 

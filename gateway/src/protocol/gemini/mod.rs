@@ -47,9 +47,6 @@ pub(crate) use usage::usage;
 pub(crate) use write_request::write_request;
 pub(crate) use write_response::{Writer, write_response};
 
-/// The path prefix under which requests are Google's.
-pub(crate) const PREFIX: &str = "/genai";
-
 /// The version that a base URL without one means.
 const VERSION: &str = "/v1beta";
 

@@ -2,11 +2,15 @@
 
 use http::Uri;
 
+use crate::protocol::strip_base_path;
+
 /// Returns `/openai/v1/files` for `/openai/files?api-version=…`, and so on. `None` for any other
 /// address, and for those that name a deployment in the path.
 pub(crate) fn standard_uri(uri: &Uri) -> Option<Uri> {
-    let path = uri.path().strip_prefix("/openai/")?;
     let parameters = uri.query()?.split('&');
+    let (_, rest) = strip_base_path(uri.path());
+    let is_azure = uri.path().strip_suffix(rest)?.ends_with("/openai");
+    let path = rest.strip_prefix('/').filter(|_| is_azure)?;
     let is_version = |parameter: &str| parameter.starts_with("api-version=");
     let is_known = matches!(path.split('/').next(), Some("v1" | "v2" | "deployments"));
     if is_known || !parameters.clone().any(is_version) {
@@ -41,6 +45,10 @@ mod tests {
             (
                 "/openai/realtime?api-version=1&deployment=m",
                 Some("/openai/v1/realtime?model=m"),
+            ),
+            (
+                "/azure/openai/files?api-version=1",
+                Some("/openai/v1/files"),
             ),
             ("/openai/responses?a=1", None),
             ("/openai/v1/responses?api-version=preview", None),

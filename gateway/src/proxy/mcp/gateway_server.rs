@@ -32,6 +32,8 @@ pub(super) struct GatewayServer {
     call: CallContext,
     /// The client's headers, which may have its own tokens for servers.
     headers: Arc<HeaderMap>,
+    /// The only server that the client sees, if its path names one.
+    only: Option<Box<str>>,
 }
 
 /// A server with what it offers.
@@ -44,7 +46,16 @@ impl GatewayServer {
         GatewayServer {
             call,
             headers: Arc::new(headers),
+            only: None,
         }
+    }
+
+    pub(super) fn restricted_to(self, only: Option<Box<str>>) -> Self {
+        GatewayServer { only, ..self }
+    }
+
+    fn shows(&self, server: &str) -> bool {
+        self.only.as_deref().is_none_or(|only| only == server)
     }
 
     /// The same for a further request to a server. `None` if the virtual key is gone.
@@ -52,6 +63,7 @@ impl GatewayServer {
         Some(GatewayServer {
             call: self.call.as_new_request()?,
             headers: self.headers.clone(),
+            only: self.only.clone(),
         })
     }
 
@@ -91,19 +103,19 @@ impl GatewayServer {
 
     fn may_use(&self, server: &str, tool: &str) -> bool {
         let (policy, key) = (&self.call.live.policy, &self.call.caller.key);
-        policy.may_use_tool(key, server, tool)
+        self.shows(server) && policy.may_use_tool(key, server, tool)
     }
 
     fn may_use_all(&self, server: &str) -> bool {
         let (policy, key) = (&self.call.live.policy, &self.call.caller.key);
-        policy.may_use_tool_server(key, server)
+        self.shows(server) && policy.may_use_tool_server(key, server)
     }
 
     /// What the servers offer, by their names. Those that are away are left out.
     async fn offers(&self, wanted: impl Fn(&str) -> bool) -> Vec<Offer> {
         let pool = &self.call.services.mcp;
         let servers = self.call.live.policy.tool_servers();
-        let servers = servers.filter(|server| wanted(&server.name));
+        let servers = servers.filter(|server| self.shows(&server.name) && wanted(&server.name));
         let offers = servers.map(async |server| {
             let caller = self.caller(&server.name);
             let lists = pool.lists_for(&caller, &server.name).await;

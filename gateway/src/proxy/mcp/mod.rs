@@ -36,6 +36,7 @@ use super::answer::{self, ResponseRecipient};
 use super::auth::CallerIdentity;
 use super::body;
 use super::context::RequestContext;
+use super::error_reply::{ErrorReason, ErrorReply};
 use super::relay::cut_off;
 use super::request_error::{RequestError, client_disconnected};
 use crate::clock;
@@ -54,12 +55,20 @@ struct Message<'a> {
     method: Cow<'a, str>,
 }
 
-/// Serves a request to `/mcp`.
+/// Serves a request to `/mcp`. With `only`, the client sees this server alone.
 pub(super) async fn serve(
     session: &mut ServerSession,
     ctx: &mut RequestContext,
     caller: CallerIdentity,
+    only: Option<Box<str>>,
 ) -> Result<(), RequestError> {
+    if only
+        .as_ref()
+        .is_some_and(|name| ctx.live.policy.tool_server(name).is_none())
+    {
+        let message = "this MCP server does not exist; /mcp has the tools of all servers";
+        return Err(ErrorReply::new(ErrorReason::NotFound, message).into());
+    }
     if session.req_header().method == Method::GET {
         ctx.stop_counting();
         return changes::stream(session, ctx, &caller).await;
@@ -87,7 +96,7 @@ pub(super) async fn serve(
     };
     let request = request(session, body);
     let call = CallContext::new(ctx, caller.clone());
-    let server = GatewayServer::new(call, request.headers().clone());
+    let server = GatewayServer::new(call, request.headers().clone()).restricted_to(only);
     let service = StreamableHttpService::new(
         move || Ok(server.clone()),
         Arc::new(NeverSessionManager::default()),

@@ -5,7 +5,7 @@ use policy::Dialect;
 
 use super::rewrite::PathModel;
 use super::websocket::is_handshake;
-use crate::protocol::{ClientProtocol, Endpoint, anthropic, gemini};
+use crate::protocol::{ClientProtocol, Endpoint, anthropic, strip_base_path};
 
 mod model_path;
 mod nearest;
@@ -26,11 +26,11 @@ pub(super) enum RequestTarget {
     Model(String),
     /// `GET /v1/usage`
     Usage,
-    /// `POST /mcp` and `GET /mcp`
-    Mcp,
+    /// `POST /mcp` and `GET /mcp`, with the server if the path names one.
+    Mcp(Option<Box<str>>),
     /// A handshake for `GET /v1/responses`
     WebSocket,
-    /// `GET /`, `/openai` or `/anthropic`, which some clients probe first.
+    /// `GET /` or a base path, which some clients probe first.
     Root,
     /// The path exists, but does not support the method.
     WrongMethod {
@@ -59,18 +59,27 @@ const MESSAGE_BATCHES: &str = "/v1/messages/batches";
 /// Matches a request line. The path is compared as it was sent: one that would
 /// need normalising (`//`, `%2e`, `;`) matches nothing.
 pub(super) fn route(method: &Method, path: &str, headers: &HeaderMap) -> RouteMatch {
-    if let Some(found) = route_by_model(method, path) {
+    let (prefix, rest) = strip_base_path(path);
+    if let Some(found) = route_by_model(method, prefix, rest) {
         return found;
     }
-    let (prefix, rest) = if let Some(rest) = strip_segment(path, anthropic::PREFIX) {
-        (Some(ClientProtocol::Anthropic), rest)
-    } else if let Some(rest) = strip_segment(path, "/openai") {
-        (Some(ClientProtocol::OpenAi), rest)
-    } else {
-        (None, path)
-    };
     let mut target = target(method, rest);
     let mut meant = endpoint(rest);
+    if matches!(
+        target,
+        RequestTarget::Unknown { .. } | RequestTarget::Mcp(_)
+    ) && let Some(server) = mcp_server(path)
+    {
+        target = mcp(method, Some(server));
+    }
+    // The SDKs expect the version in the base URL, where other gateways do not need it.
+    if matches!(target, RequestTarget::Unknown { .. }) {
+        let versioned = format!("/v1{rest}");
+        match self::target(method, &versioned) {
+            RequestTarget::Unknown { .. } => {}
+            found => (target, meant) = (found, endpoint(&versioned)),
+        }
+    }
     if let RequestTarget::Unknown { nearest } = &mut target
         && let Some(known) = nearest
     {
@@ -79,7 +88,7 @@ pub(super) fn route(method: &Method, path: &str, headers: &HeaderMap) -> RouteMa
     }
     let protocol = match (&target, prefix) {
         (RequestTarget::Upstream(endpoint), _) => client_protocol(*endpoint),
-        (_, Some(ClientProtocol::Anthropic)) => ClientProtocol::Anthropic,
+        (_, ClientProtocol::Anthropic) => ClientProtocol::Anthropic,
         _ if headers.contains_key(anthropic::VERSION_HEADER) => ClientProtocol::Anthropic,
         _ => match meant {
             Some(endpoint) => client_protocol(endpoint),
@@ -98,16 +107,15 @@ pub(super) fn route(method: &Method, path: &str, headers: &HeaderMap) -> RouteMa
 }
 
 /// Matches the paths of Azure's and Google's SDKs, which name the model.
-fn route_by_model(method: &Method, path: &str) -> Option<RouteMatch> {
-    let google = strip_segment(path, gemini::PREFIX);
-    let (endpoint, protocol, named) = if let Some(rest) = strip_segment(path, "/openai")
-        && let Some((endpoint, named)) = model_path::deployment(rest)
+fn route_by_model(method: &Method, prefix: ClientProtocol, path: &str) -> Option<RouteMatch> {
+    let (endpoint, protocol, named) = if let Some((endpoint, named)) = model_path::deployment(path)
     {
         (endpoint, ClientProtocol::OpenAi, named)
-    } else if let Some((endpoint, named)) = model_path::google_method(google.unwrap_or(path)) {
+    } else if let Some((endpoint, named)) = model_path::google_method(path) {
         (endpoint, ClientProtocol::Gemini, named)
     } else {
-        return google.map(route_google);
+        let is_google = prefix == ClientProtocol::Gemini || path.starts_with("/v1beta/");
+        return is_google.then(|| route_google(path));
     };
     let target = match *method {
         Method::POST => RequestTarget::Upstream(endpoint),
@@ -137,10 +145,10 @@ fn route_google(path: &str) -> RouteMatch {
     }
 }
 
-/// The endpoint that a path names, with or without a protocol's prefix.
+/// The endpoint that a path names, with or without a base path and the version.
 pub(super) fn endpoint_at_path(path: &str) -> Option<Endpoint> {
-    let rest = strip_segment(path, anthropic::PREFIX).or_else(|| strip_segment(path, "/openai"));
-    endpoint(rest.unwrap_or(path))
+    let (_, rest) = strip_base_path(path);
+    endpoint(rest).or_else(|| endpoint(&format!("/v1{rest}")))
 }
 
 pub(super) fn client_protocol(endpoint: Endpoint) -> ClientProtocol {
@@ -151,9 +159,24 @@ pub(super) fn client_protocol(endpoint: Endpoint) -> ClientProtocol {
     }
 }
 
-fn strip_segment<'a>(path: &'a str, segment: &str) -> Option<&'a str> {
-    let rest = path.strip_prefix(segment)?;
-    (rest.is_empty() || rest.starts_with('/')).then_some(rest)
+/// The server in `/mcp/{server}` or `/{server}/mcp`, which are LiteLLM's paths.
+fn mcp_server(path: &str) -> Option<&str> {
+    let path = path.strip_suffix('/').unwrap_or(path);
+    match path.strip_prefix('/')?.split_once('/')? {
+        // Tyr's own base paths lead to all servers.
+        ("openai" | "anthropic" | "v1", _) => None,
+        ("mcp", server) | (server, "mcp") => {
+            Some(server).filter(|it| !it.is_empty() && !it.contains('/'))
+        }
+        _ => None,
+    }
+}
+
+fn mcp(method: &Method, server: Option<&str>) -> RequestTarget {
+    match *method {
+        Method::POST | Method::GET => RequestTarget::Mcp(server.map(Into::into)),
+        _ => RequestTarget::WrongMethod { allow: "GET, POST" },
+    }
 }
 
 fn endpoint(path: &str) -> Option<Endpoint> {
@@ -191,10 +214,7 @@ fn target(method: &Method, path: &str) -> RequestTarget {
     }
     // Many MCP servers have the slash, so people write it.
     if path == "/mcp" || path == "/mcp/" {
-        return match *method {
-            Method::POST | Method::GET => RequestTarget::Mcp,
-            _ => RequestTarget::WrongMethod { allow: "GET, POST" },
-        };
+        return mcp(method, None);
     }
     let read = *method == Method::GET || *method == Method::HEAD;
     let found = match path {

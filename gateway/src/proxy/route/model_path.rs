@@ -4,23 +4,31 @@ use super::percent_decoded;
 use crate::protocol::{Endpoint, gemini};
 use crate::proxy::rewrite::PathModel;
 
-/// `/deployments/{model}/chat/completions` and the like, as Azure's SDKs append them to `/openai`.
+/// What may follow the name of a deployment. The first match counts.
+const OPERATIONS: [(&str, Endpoint); 12] = [
+    ("/chat/completions", Endpoint::ChatCompletions),
+    ("/completions", Endpoint::Completions),
+    ("/embeddings", Endpoint::Embeddings),
+    ("/images/generations", Endpoint::ImageGenerations),
+    ("/images/edits", Endpoint::ImageEdits),
+    ("/images/variations", Endpoint::ImageVariations),
+    ("/audio/speech", Endpoint::Speech),
+    ("/audio/transcriptions", Endpoint::Transcriptions),
+    ("/audio/translations", Endpoint::Translations),
+    ("/moderations", Endpoint::Moderations),
+    ("/rerank", Endpoint::Rerank),
+    ("/responses", Endpoint::Responses),
+];
+
+/// `/deployments/{model}/chat/completions` and the like, as Azure's SDKs append them to `/openai`,
+/// and the older `/engines/{model}/…`. The name may contain slashes.
 pub(super) fn deployment(path: &str) -> Option<(Endpoint, PathModel)> {
-    let (name, rest) = path.strip_prefix("/deployments/")?.split_once('/')?;
-    let endpoint = match rest {
-        "chat/completions" => Endpoint::ChatCompletions,
-        "completions" => Endpoint::Completions,
-        "embeddings" => Endpoint::Embeddings,
-        "images/generations" => Endpoint::ImageGenerations,
-        "images/edits" => Endpoint::ImageEdits,
-        "images/variations" => Endpoint::ImageVariations,
-        "audio/speech" => Endpoint::Speech,
-        "audio/transcriptions" => Endpoint::Transcriptions,
-        "audio/translations" => Endpoint::Translations,
-        "moderations" => Endpoint::Moderations,
-        "rerank" => Endpoint::Rerank,
-        _ => return None,
-    };
+    let rest = path
+        .strip_prefix("/deployments/")
+        .or_else(|| path.strip_prefix("/engines/"))?;
+    let (name, endpoint) = OPERATIONS
+        .iter()
+        .find_map(|(end, endpoint)| Some((rest.strip_suffix(end)?, *endpoint)))?;
     let name = percent_decoded(name)?;
     Some((
         endpoint,
@@ -39,8 +47,18 @@ pub(super) fn google_method(path: &str) -> Option<(Endpoint, PathModel)> {
     Some((endpoint, PathModel { name, stream }))
 }
 
-/// Returns what follows `/v1beta/models` or that of another version.
+/// Returns what follows `/models` in a path of the Gemini API or of Vertex AI. The version is optional.
+/// Project and location are ignored: those of the provider apply.
 pub(super) fn below_version(path: &str) -> Option<&str> {
-    let versions = ["/v1beta/models", "/v1alpha/models", "/v1/models"];
-    versions.iter().find_map(|prefix| path.strip_prefix(prefix))
+    const PUBLISHER: &str = "/publishers/google";
+    let versions = ["/v1beta1", "/v1beta", "/v1alpha", "/v1"];
+    let path = versions
+        .iter()
+        .find_map(|version| path.strip_prefix(version))
+        .unwrap_or(path);
+    let path = match path.starts_with("/projects/") || path.starts_with(PUBLISHER) {
+        true => path.split_once(PUBLISHER)?.1,
+        false => path,
+    };
+    path.strip_prefix("/models")
 }

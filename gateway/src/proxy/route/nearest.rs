@@ -1,5 +1,5 @@
 //! Suggests the path that was probably meant by one that does not exist:
-//! without its version, with the version twice, below another gateway's prefix,
+//! with the version twice, below an unknown prefix,
 //! with a slash at its end, or misspelled.
 
 /// Endings of the existing paths, and what each stands for below `/v1/`.

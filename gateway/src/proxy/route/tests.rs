@@ -50,7 +50,7 @@ fn paths() {
     ] {
         check(post(), path, false, RequestTarget::Upstream(endpoint), OpenAi);
     }
-    check(post(), "/mcp/", false, RequestTarget::Mcp, OpenAi);
+    check(post(), "/mcp/", false, RequestTarget::Mcp(None), OpenAi);
     check(get(), "/v1/models", false, RequestTarget::Models, OpenAi);
     check(get(), "/v1/models", true, RequestTarget::Models, Anthropic);
     check(get(), "/anthropic/v1/models", false, RequestTarget::Models, Anthropic);
@@ -89,7 +89,7 @@ fn a_path_that_would_need_normalising_names_nothing() {
 fn an_unknown_path_gets_the_one_that_was_meant() {
     use ClientProtocol::{Anthropic, OpenAi};
     for (path, meant, protocol) in [
-        ("/chat/completions", "/v1/chat/completions", OpenAi),
+        ("/chat/completion", "/v1/chat/completions", OpenAi),
         ("/v1/chat/completions/", "/v1/chat/completions", OpenAi),
         ("//v1/chat/completions", "/v1/chat/completions", OpenAi),
         ("/api/v1/chat/completions", "/v1/chat/completions", OpenAi),
@@ -97,20 +97,20 @@ fn an_unknown_path_gets_the_one_that_was_meant() {
         ("/v1/chat/completion", "/v1/chat/completions", OpenAi),
         ("/v1/chat", "/v1/chat/completions", OpenAi),
         ("/V1/Completions", "/v1/completions", OpenAi),
-        ("/openai/responses", "/openai/v1/responses", OpenAi),
+        ("/openai/response", "/openai/v1/responses", OpenAi),
         ("/v1/embedding", "/v1/embeddings", OpenAi),
-        ("/models", "/v1/models", OpenAi),
+        ("/model", "/v1/models", OpenAi),
         ("/v1/models/", "/v1/models", OpenAi),
-        ("/models/gpt-4o", "/v1/models/{id}", OpenAi),
+        ("/api/models/gpt-4o", "/v1/models/{id}", OpenAi),
         ("/v1/message", "/v1/messages", Anthropic),
         ("/v1/v1/messages", "/v1/messages", Anthropic),
         (
-            "/messages/count_tokens",
+            "/api/messages/count_tokens",
             "/v1/messages/count_tokens",
             Anthropic,
         ),
         ("/v1/count-tokens", "/v1/messages/count_tokens", Anthropic),
-        ("/anthropic/messages", "/anthropic/v1/messages", Anthropic),
+        ("/anthropic/message", "/anthropic/v1/messages", Anthropic),
     ] {
         let nearest = Some(meant.to_owned());
         check(
@@ -193,5 +193,50 @@ fn azure_and_google_name_the_model_in_the_path() {
             (target, ClientProtocol::Gemini),
             "{path}"
         );
+    }
+}
+
+#[test]
+fn paths_of_other_gateways_mean_the_same_as_our_own() {
+    let (chat, messages) = ("/v1/chat/completions", "/v1/messages");
+    let azure = "/openai/deployments/a%2Fb/chat/completions";
+    let google = "/genai/v1beta/models/m:generateContent";
+    for (theirs, ours) in [
+        ("/chat/completions", chat),
+        ("/openai/chat/completions", chat),
+        ("/litellm/chat/completions", chat),
+        ("/cursor/chat/completions", chat),
+        ("/openai_passthrough/v1/chat/completions", chat),
+        ("/models", "/v1/models"),
+        ("/langchain/models/a/b", "/v1/models/a/b"),
+        ("/responses/resp_1/cancel", "/v1/responses/resp_1/cancel"),
+        ("/azure/v1/files", "/v1/files"),
+        ("/realtime", "/v1/realtime"),
+        ("/cohere/v2/rerank", "/v1/rerank"),
+        ("/pydanticai/v1/messages", messages),
+        ("/litellm/anthropic/v1/messages", messages),
+        ("/anthropic_passthrough/v1/models", "/anthropic/v1/models"),
+        ("/engines/a/b/chat/completions", azure),
+        ("/azure/openai/deployments/a/b/chat/completions", azure),
+        ("/models/m:generateContent", google),
+        ("/gemini/v1beta/models/m:generateContent", google),
+        ("/langchain/v1beta/models/m:generateContent", google),
+        (
+            "/vertex_ai/v1beta1/projects/p/locations/l/publishers/google/models/m:generateContent",
+            google,
+        ),
+        ("/v1beta/models", "/genai/v1beta/models"),
+        ("/openai/mcp", "/mcp"),
+        ("/files/mcp", "/mcp/files"),
+        ("/azure/mcp/", "/mcp/azure"),
+    ] {
+        for method in [Method::GET, Method::POST] {
+            let of = |path| route(&method, path, &HeaderMap::new());
+            assert_eq!(of(theirs), of(ours), "{method} {theirs}");
+            assert!(
+                !matches!(of(ours).target, RequestTarget::Unknown { .. }),
+                "{ours}"
+            );
+        }
     }
 }
