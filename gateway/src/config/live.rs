@@ -142,6 +142,13 @@ impl LiveConfig {
             .map(|listed| listed.price_at(self.pricing.applied_at))
     }
 
+    /// Returns true if the price list has this name, or has a model of this name for any provider.
+    pub(crate) fn is_listed(&self, name: &str) -> bool {
+        let mut providers = (0..=u16::MAX).take(self.policy.providers().len());
+        self.pricing.list.entry(name).is_some()
+            || providers.any(|id| self.listed(ProviderId(id), name).is_some())
+    }
+
     /// The name of a provider's vendor in price lists, if it is known.
     pub(crate) fn vendor(&self, provider: ProviderId) -> Option<&'static str> {
         *self.pricing.vendors.get(usize::from(provider.0))?

@@ -7,7 +7,10 @@
 //!
 //! A request is charged to the limits of one model. An additional model with
 //! limits of its own would escape them, so it is refused.
+//!
+//! The `model` of an unknown field counts only if it is configured or in the price list.
 
+use std::collections::HashSet;
 use std::sync::LazyLock;
 
 use policy::{
@@ -17,7 +20,7 @@ use policy::{
 
 use super::demand::RequestProfile;
 use super::error_reply::{ErrorReason, ErrorReply, truncated_name};
-use super::rewrite::{ANY_MODEL, DEFAULT_IMAGE_MODEL, NamedTerms};
+use super::rewrite::{ANY_MODEL, DEFAULT_IMAGE_MODEL, NamedTerms, RequestBodyError};
 use crate::config::live::LiveConfig;
 use crate::prices::{is_same_model, undated};
 
@@ -37,18 +40,45 @@ static ASSUMED_CHOICE: LazyLock<Price> = LazyLock::new(|| {
     })
 });
 
+/// Forgets the values of unknown fields that name no configured or listed model.
+///
+/// # Errors
+/// Too many are left.
+pub(super) fn drop_unknown(
+    live: &LiveConfig,
+    terms: &mut NamedTerms,
+) -> Result<(), RequestBodyError> {
+    if terms.mentioned.is_empty() {
+        return Ok(());
+    }
+    let models = live.policy.models().iter();
+    let configured: HashSet<&str> = models.flat_map(names_of).collect();
+    let is_known = |name: &str| configured.contains(undated(name)) || live.is_listed(name);
+    terms.retain_mentioned(|name| is_known(name) || is_known(without_provider(name)))
+}
+
+/// The names of a model for clients and for its provider, without dates.
+fn names_of(model: &Model) -> [&str; 2] {
+    [undated(&model.name), undated(&model.upstream_name)]
+}
+
+fn without_provider(name: &str) -> &str {
+    name.split_once('/').map_or(name, |(_, model)| model)
+}
+
 /// Returns the additional models that a provider runs for a request. One without a price for the
 /// default of the image tool is taken not to have it.
 fn at_provider<'a>(
     live: &LiveConfig,
     provider: ProviderId,
-    (named, terms): (&'a [Box<str>], &NamedTerms),
+    (named, terms): (&'a [Box<str>], &'a NamedTerms),
 ) -> impl Iterator<Item = &'a str> {
     let has_default = |names: &[Box<str>]| names.iter().any(|it| **it == *DEFAULT_IMAGE_MODEL);
     let adds_default = has_default(&terms.image_models)
         && !has_default(named)
         && live.price_of(provider, DEFAULT_IMAGE_MODEL).is_some();
-    let named = named.iter().map(|name| &**name);
+    let mentioned = terms.mentioned.iter().filter(|name| !named.contains(name));
+    let named = named.iter().chain(mentioned).map(|name| &**name);
     named.chain(adds_default.then_some(DEFAULT_IMAGE_MODEL))
 }
 
@@ -62,14 +92,19 @@ pub(super) fn keep_allowed(
     choices: &mut Vec<Choice>,
     (named, terms): (&[Box<str>], &NamedTerms),
 ) -> Result<(), ErrorReply> {
-    if named.is_empty() && terms.image_models.is_empty() {
+    if named.is_empty() && terms.image_models.is_empty() && terms.mentioned.is_empty() {
         return Ok(());
     }
     let refusal = |choice: &Choice| {
         let model = live.policy.model(choice.model);
         at_provider(live, model.provider, (named, terms)).find_map(|name| {
             let shown = truncated_name(name);
-            if !is_allowed(live, key, model.provider, name) {
+            let is_only_mentioned = terms.mentioned.contains(name) && !named.iter().any(|it| **it == *name);
+            let may_use = match is_only_mentioned && live.price_of(model.provider, name).is_none() {
+                true => is_allowed_elsewhere(live, key, model.provider, name),
+                false => is_allowed(live, key, model.provider, name),
+            };
+            if !may_use {
                 return Some(match name {
                     ANY_MODEL => format!("the provider would choose the additional model '{shown}', which needs a key for all its models; name the model instead"),
                     _ => format!("this key may not use the additional model '{shown}' that the request or a tool in it would run"),
@@ -131,7 +166,7 @@ pub(super) fn add_demand(
     demand: &mut Demand,
 ) {
     let has_tools = terms.searches > 0 || !terms.image_models.is_empty();
-    if named.is_empty() && !has_tools && !is_router(model) {
+    if named.is_empty() && terms.mentioned.is_empty() && !has_tools && !is_router(model) {
         return;
     }
     let searches = policy::Usage {
@@ -207,7 +242,28 @@ fn is_allowed(live: &LiveConfig, key: &VirtualKey, provider: ProviderId, name: &
     if let Some(known) = names.find_map(|name| policy.model_of(provider_name, name)) {
         return policy.grant_of(key, policy.model(known)).is_some();
     }
+    has_all_models(key, provider_name)
+        && (name == ANY_MODEL || live.price_of(provider, name).is_some())
+}
+
+/// Returns true if the key may use a model that `provider` is not known to have under this name.
+fn is_allowed_elsewhere(
+    live: &LiveConfig,
+    key: &VirtualKey,
+    provider: ProviderId,
+    name: &str,
+) -> bool {
+    let policy = &live.policy;
+    let wanted = [undated(name), undated(without_provider(name))];
+    let is_named = |model: &&Model| names_of(model).iter().any(|it| wanted.contains(it));
+    let mut known = policy.models().iter().filter(is_named).peekable();
+    match known.peek() {
+        Some(_) => known.any(|model| policy.grant_of(key, model).is_some()),
+        None => has_all_models(key, &policy.provider(provider).name),
+    }
+}
+
+fn has_all_models(key: &VirtualKey, provider: &str) -> bool {
     let mut grants = key.grants.iter();
-    let all = grants.any(|grant| grant.provider == *provider_name && grant.models.is_all());
-    all && (name == ANY_MODEL || live.price_of(provider, name).is_some())
+    grants.any(|grant| *grant.provider == *provider && grant.models.is_all())
 }

@@ -31,8 +31,8 @@ use super::rule_input::RuleInput;
 use super::settle::export_refused;
 use super::translate::ParsedRequest;
 use super::{
-    admit, answer, auth, batches, body, headers, mcp, models, objects, prompt, relay, tool_loop,
-    usage, websocket,
+    admit, answer, auth, batches, body, headers, mcp, models, named_models, objects, prompt, relay,
+    tool_loop, usage, websocket,
 };
 use crate::clock;
 use crate::edge::{HEADERS_MAX, URI_MAX};
@@ -264,6 +264,7 @@ async fn open_response(
     let mut facts = reader.facts(&body).map_err(invalid_body)?;
     let named = super::headers::image_models(headers);
     facts.add_image_models(named).map_err(invalid_body)?;
+    named_models::drop_unknown(&ctx.live, &mut facts.named_terms).map_err(invalid_body)?;
     let holder = objects::holder(ctx, caller.owner(), &facts.stored).await?;
     let head = session.req_header();
     let (client_headers, uri) = (head.headers.clone(), head.uri.clone());

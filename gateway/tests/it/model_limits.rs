@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::harness::{Conf, Node, Upstream};
+use crate::harness::{Ask, Conf, Node, Upstream};
 
 const HAIKU: &str = "claude-haiku-4-5";
 
@@ -56,4 +56,53 @@ fn a_model_with_a_budget_needs_a_batch_of_its_own() {
     assert_eq!(mixed.status(), 400, "{}", mixed.text());
     assert!(mixed.text().contains("separate batch"), "{}", mixed.text());
     assert_eq!(batch(["limited", "limited"]).status(), 200);
+}
+
+#[test]
+fn a_model_in_an_unknown_field_counts_only_if_it_is_one() {
+    let upstream = Upstream::chat();
+    let mut conf = Conf::for_upstream(upstream.address);
+    let narrow = "sk-tyr-test-of-one-model-001";
+    conf.keys += &format!(
+        "  - {{name: narrow, value: {narrow}, providers: [{{name: openai, models: [gpt-4o-mini]}}]}}\n"
+    );
+    let node = Node::start(&conf);
+    let mut devices: Vec<_> = (0..100)
+        .map(|it| json!({"model": format!("scanner-{it}")}))
+        .collect();
+    let harmless = json!(devices);
+    devices.push(json!({"model": "gpt-3.5-turbo-instruct"}));
+    // The status for the key with all models, and for the narrow one.
+    for (field, value, expected) in [
+        ("device", json!({"model": "scanner-7"}), [200, 200]),
+        (
+            "device",
+            json!({"models": ["default"], "fallbacks": "x"}),
+            [200, 200],
+        ),
+        (
+            "tools",
+            json!([{"type": "function", "model": "scanner-7"}]),
+            [200, 200],
+        ),
+        ("devices", harmless, [200, 200]),
+        ("trace", json!({"model": "openai/gpt-4o-mini"}), [200, 200]),
+        ("devices", json!(devices), [200, 403]),
+        ("judge", json!({"model": "gpt-6-luna"}), [200, 403]),
+        ("judge", json!({"model": "openai/gpt-6-luna"}), [200, 403]),
+        ("judge", json!({"model": "claude-haiku-4-5"}), [200, 403]),
+        ("models", json!(["unpriced"]), [403, 403]),
+        ("fallbacks", json!([{"model": "unpriced"}]), [403, 403]),
+        (
+            "tools",
+            json!([{"type": "advisor", "model": "unpriced"}]),
+            [403, 403],
+        ),
+    ] {
+        let mut body = json!({"model": "gpt-4o-mini", "messages": []});
+        body[field] = value;
+        let request = || Ask::post("/v1/chat/completions", &body);
+        let statuses = [request(), request().bearer(narrow)].map(|it| node.ask(&it).status());
+        assert_eq!(statuses, expected, "{body}");
+    }
 }

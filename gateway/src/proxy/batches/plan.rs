@@ -165,7 +165,9 @@ impl Planner {
             input: &input,
         };
         let mut routed = lookup.route(&group.model, group.endpoint(), false)?;
-        let named = (&group.named_models[..], &group.named_terms);
+        let mut terms = group.named_terms.clone();
+        named_models::drop_unknown(live, &mut terms).map_err(invalid_body)?;
+        let named = (&group.named_models[..], &terms);
         named_models::keep_allowed(live, &caller.key, &mut routed.choices, named)?;
         if let Some(holder) = &self.holder {
             holder.keep_account(live, &mut routed.choices)?;

@@ -1,11 +1,13 @@
 //! Finds the additional models that a request names, and the searches that it allows.
 //!
 //! Providers run more than one model for some requests: an advisor tool,
-//! fallbacks after a refusal, an image tool. Any part of the body that
-//! configures the request may name one, so all of it is searched. Content is
-//! not: messages, schemas and arguments may contain any word. Only the tools
-//! that messages add are searched.
+//! fallbacks after a refusal, an image tool. These fields always name a model.
+//! A `model` in an unknown field may be a new feature of a provider, or data of
+//! the application: it is collected separately, and its value decides. Content is
+//! not searched: messages, schemas and arguments may contain any word. Only the
+//! tools that messages add are searched.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use memchr::memmem;
@@ -18,6 +20,9 @@ use crate::protocol::{Endpoint, PriceTerms, json_view};
 
 /// Most additional models that a request may name.
 const NAMES_MAX: usize = 16;
+
+/// Most different values of `model` in unknown fields.
+const MENTIONS_MAX: usize = 1_024;
 
 /// Longest name of a model, in bytes. Of a longer one, only so much is checked.
 const NAME_MAX: usize = 256;
@@ -65,6 +70,29 @@ pub struct NamedTerms {
     pub searches: u64,
     /// The models that OpenAI's image tool may run: named ones, and its default.
     pub image_models: Vec<Box<str>>,
+    /// The values of `model` in fields that are not known to run one.
+    pub mentioned: BTreeSet<Box<str>>,
+}
+
+impl NamedTerms {
+    /// Keeps only the mentioned values that are names of models.
+    ///
+    /// # Errors
+    /// There are too many.
+    pub(crate) fn retain_mentioned(
+        &mut self,
+        is_model: impl Fn(&str) -> bool,
+    ) -> Result<(), RequestBodyError> {
+        self.mentioned.retain(|name| is_model(name));
+        check_count(self.mentioned.len(), NAMES_MAX)
+    }
+
+    /// Keeps one value more than allowed, for [`check_count`].
+    fn mention(&mut self, name: &str) {
+        if self.mentioned.len() <= MENTIONS_MAX {
+            self.mentioned.insert(cut(name).into());
+        }
+    }
 }
 
 /// The additional models of a request.
@@ -82,6 +110,8 @@ pub(super) struct NamedModels {
 #[derive(Debug, Default)]
 struct ToolFields {
     makes_images: bool,
+    /// The client runs it, not the provider.
+    is_of_client: bool,
     models: Vec<Box<str>>,
 }
 
@@ -111,7 +141,9 @@ fn may_have_image_tool(body: &[u8]) -> bool {
 /// Returns true if the `items` for a conversation add a tool that runs a model.
 pub(super) fn is_in_items(body: &str) -> Result<bool, RequestBodyError> {
     let found = search_from(body, FieldRole::Conversation)?;
-    Ok(!found.names.is_empty() || !found.terms.image_models.is_empty())
+    Ok(!found.names.is_empty()
+        || !found.terms.image_models.is_empty()
+        || !found.terms.mentioned.is_empty())
 }
 
 fn search(body: &str) -> Result<NamedModels, RequestBodyError> {
@@ -132,7 +164,8 @@ fn search_from(body: &str, place: FieldRole) -> Result<NamedModels, RequestBodyE
     if !found.has_search_tool {
         found.terms.searches = 0;
     }
-    check_count(&found.names).map(|()| found)
+    check_count(found.terms.mentioned.len(), MENTIONS_MAX)?;
+    check_count(found.names.len(), NAMES_MAX).map(|()| found)
 }
 
 impl RequestFacts<'_> {
@@ -151,7 +184,7 @@ impl RequestFacts<'_> {
             add_name(&mut self.named_models, name.as_ref());
             add_name(&mut self.named_terms.image_models, name.as_ref());
         }
-        check_count(&self.named_models)
+        check_count(self.named_models.len(), NAMES_MAX)
     }
 }
 
@@ -168,9 +201,9 @@ pub(super) fn add_name(names: &mut Vec<Box<str>>, name: &str) {
     }
 }
 
-fn check_count(names: &[Box<str>]) -> Result<(), RequestBodyError> {
-    match names.len() > NAMES_MAX {
-        true => Err(RequestBodyError::TooManyModels { limit: NAMES_MAX }),
+fn check_count(count: usize, limit: usize) -> Result<(), RequestBodyError> {
+    match count > limit {
+        true => Err(RequestBodyError::TooManyModels { limit }),
         false => Ok(()),
     }
 }
@@ -184,6 +217,10 @@ enum FieldRole {
     Conversation,
     /// The value of `model`, or an item of a list of models.
     Name,
+    /// The same in an unknown field.
+    Mention,
+    /// A part of a tool, whose `model` the provider runs.
+    ToolPart,
     /// The value of `max_tokens` below the top level.
     MaxTokens,
     /// The value of `speed` below the top level.
@@ -252,12 +289,16 @@ impl<'de> Visitor<'de> for Search<'_> {
                 self.found.has_search_tool |= text.starts_with("web_search");
                 self.found.tool.makes_images |=
                     self.place == FieldRole::ToolType && text == IMAGE_TOOL;
+                if self.place == FieldRole::ToolType {
+                    self.found.tool.is_of_client = matches!(text, "function" | "custom");
+                }
             }
-            FieldRole::Name | FieldRole::ToolModel => {
-                add_name(&mut self.found.names, text);
+            FieldRole::Name | FieldRole::ToolModel | FieldRole::Mention => {
                 self.found.last_name = Some(cut(text).into());
-                if self.place == FieldRole::ToolModel {
-                    add_name(&mut self.found.tool.models, text);
+                match self.place {
+                    FieldRole::Name => add_name(&mut self.found.names, text),
+                    FieldRole::ToolModel => add_name(&mut self.found.tool.models, text),
+                    _ => self.found.terms.mention(text),
                 }
             }
             _ => {}
@@ -301,6 +342,8 @@ impl<'de> Visitor<'de> for Search<'_> {
         let top = self.place == FieldRole::Top;
         let is_tool = self.place == FieldRole::Tool;
         let is_content = matches!(self.place, FieldRole::Message | FieldRole::Block);
+        let runs_models =
+            top || is_tool || matches!(self.place, FieldRole::Name | FieldRole::ToolPart);
         let (mut model, mut speed) = (None, None);
         while let Some(name) = fields.next_key::<std::borrow::Cow<'de, str>>()? {
             let place = match &*name {
@@ -310,7 +353,7 @@ impl<'de> Visitor<'de> for Search<'_> {
                 "input" | "messages" if top => Some(FieldRole::Message),
                 "content" if self.place == FieldRole::Message => Some(FieldRole::Block),
                 "tools" if top || is_content => Some(FieldRole::Tool),
-                "tool" | "tool_changes" if is_content => Some(FieldRole::Inside),
+                "tool" | "tool_changes" if is_content => Some(FieldRole::ToolPart),
                 _ if is_content => None,
                 "model" | "max_tokens" | "speed" if top => None,
                 "type" if is_tool => Some(FieldRole::ToolType),
@@ -319,7 +362,10 @@ impl<'de> Visitor<'de> for Search<'_> {
                 "speed" => Some(FieldRole::Speed),
                 "type" => Some(FieldRole::Type),
                 "max_uses" | "max_tool_calls" => Some(FieldRole::MaxCalls),
-                "model" | "models" | "fallbacks" => Some(FieldRole::Name),
+                "model" | "models" | "fallbacks" if runs_models => Some(FieldRole::Name),
+                "model" | "models" | "fallbacks" => Some(FieldRole::Mention),
+                "svg" if runs_models => Some(FieldRole::ToolPart),
+                "tool" | "tools" | "definition" if runs_models && !top => Some(FieldRole::ToolPart),
                 name if CONTENT.contains(&name) => None,
                 _ => Some(FieldRole::Inside),
             };
@@ -329,7 +375,7 @@ impl<'de> Visitor<'de> for Search<'_> {
                     searched.map_err(A::Error::custom)?;
                 }
                 Some(FieldRole::Speed) => speed = Some(fields.next_value::<&RawValue>()?),
-                Some(place @ (FieldRole::Name | FieldRole::ToolModel)) if name == "model" => {
+                Some(place) if name == "model" => {
                     self.found.last_name = None;
                     fields.next_value_seed(self.at(place))?;
                     model = self.found.last_name.take();
@@ -366,6 +412,13 @@ impl NamedModels {
 
     fn end_tool(&mut self) {
         let tool = std::mem::take(&mut self.tool);
+        for name in &tool.models {
+            // A list that was cut off must fail the count.
+            match tool.is_of_client && tool.models.len() <= NAMES_MAX {
+                true => self.terms.mention(name),
+                false => add_name(&mut self.names, name),
+            }
+        }
         if !tool.makes_images {
             return;
         }
@@ -384,8 +437,13 @@ mod tests {
 
     #[track_caller]
     fn check(body: &str, expected: &[&str]) {
-        let found = search(body).unwrap().names;
-        let found: Vec<&str> = found.iter().map(|name| &**name).collect();
+        let found = search(body).unwrap();
+        let found: Vec<&str> = found
+            .names
+            .iter()
+            .chain(&found.terms.mentioned)
+            .map(|name| &**name)
+            .collect();
         assert_eq!(found, expected, "{body}");
     }
 

@@ -118,6 +118,7 @@ impl RequestAccount {
         match self.request.profile.endpoint {
             Endpoint::ChatCompletions => named
                 .iter()
+                .chain(&self.request.named_terms.mentioned)
                 .any(|it| is_same_model(it, name))
                 .then_some(name),
             Endpoint::GenerateContent if !named.is_empty() => {
