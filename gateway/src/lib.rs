@@ -21,6 +21,7 @@ mod file_version;
 #[doc(hidden)]
 #[path = "../../fuzz/private/gateway.rs"]
 pub mod fuzzing;
+mod header_text;
 pub mod hot_upgrade;
 mod http2_frames;
 pub mod import;

@@ -7,6 +7,8 @@ use std::collections::BTreeMap;
 
 use http::{HeaderMap, HeaderName};
 
+use crate::header_text;
+
 /// `x-tyr-tags: project=search,env=prod`.
 pub const HEADER: HeaderName = HeaderName::from_static("x-tyr-tags");
 
@@ -39,16 +41,13 @@ pub enum TagError {
     /// Too many tags.
     #[error("a request has at most {MOST} tags")]
     TooMany,
-    /// Bytes that are no text.
-    #[error("tags must be UTF-8 text")]
-    NotText,
 }
 
 /// Returns the tags of a request. Those of its key replace others of the same name.
 pub fn of_request(headers: &HeaderMap, of_key: &Tags) -> Result<Tags, TagError> {
     let mut tags = Tags::new();
     for value in headers.get_all(HEADER) {
-        let text = std::str::from_utf8(value.as_bytes()).map_err(|_| TagError::NotText)?;
+        let text = header_text::decode(value.as_bytes());
         for tag in text.split(',').map(str::trim).filter(|tag| !tag.is_empty()) {
             let (name, value) = tag
                 .split_once('=')

@@ -215,7 +215,7 @@ pub(super) fn key_error_reply(refusal: KeyRefusal, unresolved: Option<&str>) -> 
     }
 }
 
-fn user_error_reply(problem: UserError) -> ErrorReply {
+pub(super) fn user_error_reply(problem: UserError) -> ErrorReply {
     let message = problem.to_string();
     match problem {
         UserError::Token(TokenError::KeysNotLoaded) => {
@@ -223,7 +223,7 @@ fn user_error_reply(problem: UserError) -> ErrorReply {
             refusal.retry_after = Some(KEYS_RETRY);
             refusal
         }
-        UserError::BadHeader(_) | UserError::Ambiguous => {
+        UserError::BadHeader(_) | UserError::BadField(_) | UserError::Ambiguous => {
             ErrorReply::new(ErrorReason::InvalidRequest, message)
         }
         UserError::Missing | UserError::Token(_) => ErrorReply::new(ErrorReason::NoUser, message),

@@ -24,6 +24,7 @@ mod auth;
 mod availability;
 mod batches;
 mod body;
+mod body_user;
 mod choice_queue;
 mod clamp;
 mod context;

@@ -31,8 +31,8 @@ use super::rule_input::RuleInput;
 use super::settle::export_refused;
 use super::translate::ParsedRequest;
 use super::{
-    admit, answer, auth, batches, body, headers, mcp, models, named_models, objects, prompt, relay,
-    tool_loop, usage, websocket,
+    admit, answer, auth, batches, body, body_user, headers, mcp, models, named_models, objects,
+    prompt, relay, tool_loop, usage, websocket,
 };
 use crate::clock;
 use crate::edge::{HEADERS_MAX, URI_MAX};
@@ -154,6 +154,7 @@ fn identify(
     let caller = auth::identify(&ctx.live, headers, peer, ctx.services.clock.now())?;
     ctx.key = Some(caller.key.clone());
     ctx.user.clone_from(&caller.user);
+    body_user::check_head(ctx)?;
     Ok(caller)
 }
 
@@ -218,10 +219,22 @@ async fn serve_model(
     if endpoint.takes_gateway_tools() && !ctx.is_round {
         let headers = &session.req_header().headers;
         if let Some(tools) = KeyTools::of(ctx, &caller, headers).await {
-            return Box::pin(tool_loop::serve(session, ctx, endpoint, &tools)).await;
+            return Box::pin(serve_with_tools(session, ctx, endpoint, tools)).await;
         }
     }
     forward_to_provider(session, ctx, (endpoint, named), caller).await
+}
+
+async fn serve_with_tools(
+    session: &mut ServerSession,
+    ctx: &mut RequestContext,
+    endpoint: Endpoint,
+    mut tools: KeyTools,
+) -> Result<(), RequestError> {
+    let body = body::read(session, ctx).await?;
+    // The calls of tools count for the same user as the rounds.
+    body_user::identify(session, ctx, tools.caller_mut(), &body)?;
+    tool_loop::serve(session, ctx, endpoint, body, &tools).await
 }
 
 /// Admits a request, sends it to a provider and relays the response.
@@ -251,6 +264,7 @@ async fn open_response(
     let before_body = ctx.started.elapsed();
     let body = body::read(session, ctx).await?;
     let received = clock::monotonic();
+    body_user::identify(session, ctx, &mut caller, &body)?;
     let headers = &session.req_header().headers;
     let body = prompt::apply(ctx, headers, endpoint, &mut caller, body)?;
     let form = body::is_form(headers).then(|| Separator::read(headers));

@@ -1,9 +1,10 @@
 //! Identifies the user of a request, in addition to its virtual key.
 //!
 //! A user name is accepted only from a trusted address or in a verified token.
-//! The header is ignored if it comes from any other address. A request with an
+//! Headers and bodies from any other address name no user. A request with an
 //! invalid token is refused, never served without a user.
 
+mod body;
 mod crypto;
 mod jwks;
 mod key_set;
@@ -18,6 +19,8 @@ use http::{HeaderMap, HeaderName, HeaderValue, header};
 use ipnet::IpNet;
 use policy::{CounterTable, Snapshot, Timestamp};
 
+use crate::header_text;
+pub(crate) use body::user_in_json;
 pub(crate) use jwks::refresh_if_due as refresh_keys;
 pub use jwks::{JwksCache, JwksFetchError};
 pub use key_set::{KeySet, KeySetError};
@@ -32,7 +35,9 @@ pub const NAME_MAX: usize = 128;
 /// Identifies users by the rules of `governance.users`.
 #[derive(Clone, Debug)]
 pub struct UserResolver {
-    header: HeaderName,
+    /// In order of precedence.
+    headers: Vec<HeaderName>,
+    from_body: bool,
     trusted_from: Vec<IpNet>,
     token: Option<TokenVerifier>,
     required: bool,
@@ -50,8 +55,8 @@ pub enum UserNameError {
     /// More than [`NAME_MAX`] characters.
     #[error("the name is longer than {NAME_MAX} characters")]
     TooLong,
-    /// Control characters, or invalid UTF-8.
-    #[error("the name contains control characters or invalid UTF-8")]
+    /// Control characters.
+    #[error("the name contains control characters")]
     Unprintable,
 }
 
@@ -64,6 +69,9 @@ pub enum UserError {
     /// The header of a trusted sender has an invalid name.
     #[error("invalid user header: {0}")]
     BadHeader(UserNameError),
+    /// The body of a trusted sender has an invalid name.
+    #[error("invalid user in the body: {0}")]
+    BadField(UserNameError),
     /// A trusted sender named two users, or a request carries two tokens.
     #[error("two different users or user tokens were sent; send one")]
     Ambiguous,
@@ -76,7 +84,8 @@ impl Default for UserResolver {
     /// Trusts no address and no token, so no request has a user.
     fn default() -> Self {
         UserResolver {
-            header: HeaderName::from_static(DEFAULT_HEADER),
+            headers: vec![HeaderName::from_static(DEFAULT_HEADER)],
+            from_body: false,
             trusted_from: Vec::new(),
             token: None,
             required: false,
@@ -95,10 +104,37 @@ impl UserResolver {
     ) -> Self {
         crypto::install();
         UserResolver {
-            header,
+            headers: vec![header],
+            from_body: false,
             trusted_from,
             token,
             required,
+        }
+    }
+
+    /// Adds further places in which trusted senders name the user.
+    #[must_use]
+    pub fn with_fallbacks(mut self, headers: &[HeaderName], from_body: bool) -> Self {
+        self.headers.extend_from_slice(headers);
+        self.from_body = from_body;
+        self
+    }
+
+    /// Returns true if the body of a request from `peer` may name its user.
+    pub fn reads_body(&self, peer: Option<IpAddr>) -> bool {
+        self.from_body && self.trusts(peer)
+    }
+
+    /// Completes [`identify`](Self::identify) for a request whose head names no user. `named` is
+    /// the name in its body.
+    ///
+    /// # Errors
+    /// The request must be refused.
+    pub fn identify_by_body(&self, named: Option<&str>) -> Result<Option<Arc<str>>, UserError> {
+        match named {
+            Some(name) => body::name(name).map(Some).map_err(UserError::BadField),
+            None if self.required => Err(UserError::Missing),
+            None => Ok(None),
         }
     }
 
@@ -111,7 +147,7 @@ impl UserResolver {
     /// provider.
     pub fn is_private(&self, name: &HeaderName) -> bool {
         let token = self.token.as_ref().map(|token| &token.header);
-        *name == self.header || token == Some(name)
+        self.headers.contains(name) || token == Some(name)
     }
 
     /// Returns the user of a request on a connection from `peer`. `own_key` is
@@ -132,7 +168,7 @@ impl UserResolver {
             None => None,
         };
         match user {
-            None if self.required => Err(UserError::Missing),
+            None if self.required && !self.reads_body(peer) => Err(UserError::Missing),
             user => Ok(user),
         }
     }
@@ -157,10 +193,12 @@ impl UserResolver {
     }
 
     fn of_header(&self, headers: &HeaderMap) -> Result<Option<Arc<str>>, UserError> {
-        match one(headers, &self.header, |value| value.as_bytes())? {
-            Some(value) => name(value).map(Some).map_err(UserError::BadHeader),
-            None => Ok(None),
+        for header in &self.headers {
+            if let Some(value) = one(headers, header, HeaderValue::as_bytes)? {
+                return name(value).map(Some).map_err(UserError::BadHeader);
+            }
         }
+        Ok(None)
     }
 
     fn trusts(&self, peer: Option<IpAddr>) -> bool {
@@ -217,7 +255,7 @@ fn token_of(value: &HeaderValue) -> &[u8] {
 
 /// Validates a user name.
 fn name(value: &[u8]) -> Result<Arc<str>, UserNameError> {
-    let text = std::str::from_utf8(value).map_err(|_| UserNameError::Unprintable)?;
+    let text = header_text::decode(value);
     let text = text.trim();
     if text.is_empty() {
         return Err(UserNameError::Empty);

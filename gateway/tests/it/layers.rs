@@ -45,7 +45,7 @@ const CLUSTER: &[&[&str]] = &[
 ];
 
 const GATEWAY: &[&[&str]] = &[
-    &["entity_kinds", "secret_detector"],
+    &["entity_kinds", "header_text", "secret_detector"],
     &[
         "clock",
         "file_version",

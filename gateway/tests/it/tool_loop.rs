@@ -109,6 +109,7 @@ fn world(chat: &str) -> World {
         "mcp_servers: [{{name: files, url: \"http://{}/mcp\", allow_private_addresses: true, price_usd_per_call: 0.001}}]\n",
         server.address
     );
+    conf.more += "governance: {users: {trusted_from: ['*'], from_body: true}}\n";
     let node = Node::start(&conf);
     eventually("the tools of the server are known", || {
         (node.metric("tyr_mcp_server_tools", "files") > 0.0).then_some(())
@@ -370,4 +371,15 @@ fn a_path_that_names_an_mcp_server_has_only_its_tools() {
     assert_eq!(shown("/files/mcp"), [true, false]);
     assert_eq!(shown("/mcp/wiki"), [false, true]);
     assert_eq!(list("/mcp/other").status(), 404);
+}
+
+#[test]
+fn rounds_and_calls_count_for_the_user_in_the_body() {
+    let world = world("");
+    let mut body = api::chat("gpt-4o-mini", 5);
+    body["user"] = "ann".into();
+    assert_eq!(world.node.post("/v1/chat/completions", &body).status(), 200);
+    for record in world.node.records_exactly(3) {
+        assert_eq!(record.user.as_deref(), Some("ann"), "{record:?}");
+    }
 }

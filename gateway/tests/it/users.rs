@@ -2,6 +2,8 @@
 //! a provider learns nothing of them.
 
 use std::fs;
+use std::io::Write;
+use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
@@ -239,5 +241,88 @@ fn the_access_log_names_the_user_of_refusals_and_stored_objects() {
         let ask = Ask::post(path, &json!({})).header("x-tyr-user", user);
         assert_eq!(node.ask(&ask).status(), status);
         node.await_log(&["tyr::access", user]);
+    }
+}
+
+fn with_field(field: &str, value: Value) -> Ask {
+    let mut body = body();
+    body[field] = value;
+    Ask::post(CHAT, &body)
+}
+
+#[test]
+fn every_way_to_name_a_user_counts_in_one_limit() {
+    let upstream = Upstream::chat();
+    let node = node(
+        &upstream,
+        "trusted_from: ['*'], from_body: true, additional_headers: [x-who], rate_limits: [{requests: 1, every: 1h}]",
+    );
+    let utf8 = String::from_utf8(chat().header("x-who", "Renée").wire()).unwrap();
+    let latin1: Vec<u8> = utf8.chars().map(|it| u8::try_from(it).unwrap()).collect();
+    let mut connection = TcpStream::connect(node.data).unwrap();
+    connection.write_all(&latin1).unwrap();
+    assert_eq!(node.records_exactly(1)[0].user.as_deref(), Some("Renée"));
+    assert_eq!(upstream.seen()[0].header("x-who"), None);
+    let part = |name, value| {
+        format!("--b\r\ncontent-disposition: form-data; name=\"{name}\"\r\n\r\n{value}\r\n")
+    };
+    let form = part("model", "gpt-4o-mini") + &part("user", "Renée") + "--b--\r\n";
+    let form = Ask::post_bytes("/v1/images/edits", form)
+        .bearer(KEY)
+        .without("content-type");
+    let long = |end| with_field("user", json!(format!("{}{end}", "x".repeat(200))));
+    for (request, status) in [
+        (chat().header("x-tyr-user", "Renée"), 429),
+        (with_field("user", json!("Renée")), 429),
+        (with_field("safety_identifier", json!("Renée")), 429),
+        (with_field("metadata", json!({"user_id": "Renée"})), 429),
+        (
+            with_field("litellm_metadata", json!({"user": "Renée"})),
+            429,
+        ),
+        (
+            form.header("content-type", "multipart/form-data; boundary=b"),
+            429,
+        ),
+        (
+            with_field("user", json!("bob")).header("x-who", "Renée"),
+            429,
+        ),
+        (with_field("user", json!(7)), 200),
+        (with_field("user", json!("7")), 429),
+        (with_field("user", json!(" ")), 200),
+        (with_field("user", Value::Null), 200),
+        (with_field("user", json!("a\nb")), 400),
+        (long(1), 200),
+        (long(2), 200),
+        (long(1), 429),
+    ] {
+        assert_eq!(
+            node.ask(&request).status(),
+            status,
+            "{}",
+            request.wire().escape_ascii()
+        );
+    }
+}
+
+#[test]
+fn a_body_names_the_required_user_only_where_that_is_allowed() {
+    let upstream = Upstream::chat();
+    for (users, status) in [
+        ("trusted_from: ['*'], from_body: true", 200),
+        ("trusted_from: ['*']", 401),
+        ("trusted_from: [10.0.0.0/8], from_body: true", 401),
+    ] {
+        let node = node(&upstream, &format!("required: true, {users}"));
+        for request in [
+            with_field("user", json!("ann")),
+            Ask::get("/v1/models").bearer(KEY),
+        ] {
+            assert_eq!(node.ask(&request).status(), status, "{users}");
+        }
+        for path in [CHAT, "/mcp", "/v1/batches", "/v1/messages/batches"] {
+            assert_eq!(node.post(path, &body()).status(), 401, "{users} {path}");
+        }
     }
 }

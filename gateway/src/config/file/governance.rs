@@ -56,7 +56,14 @@ pub struct Users {
     /// The header that names the user.
     #[schemars(regex(pattern = HEADER))]
     pub header: String,
-    /// Networks in CIDR form whose clients may set `header`: `["*"]` is all, `[]`
+    /// Further headers, which are read in this order if `header` is absent.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 16), inner(regex(pattern = HEADER)))]
+    pub additional_headers: Vec<String>,
+    /// If true, the body of a request to a model may name the user, in a field such as `user`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub from_body: bool,
+    /// Networks in CIDR form whose clients may name the user: `["*"]` is all, `[]`
     /// none.
     pub trusted_from: Vec<String>,
     /// If true, requests without a user are refused.
@@ -78,6 +85,8 @@ impl Default for Users {
     fn default() -> Self {
         Users {
             header: "x-tyr-user".to_owned(),
+            additional_headers: Vec::new(),
+            from_body: false,
             trusted_from: Vec::new(),
             required: false,
             max_tracked: 100_000,

@@ -137,7 +137,8 @@ fn user_rule(plan: Option<&UsersPlan>, into: &ResolveContext<'_>) -> Result<User
         plan.trusted_from.clone(),
         token,
         plan.required,
-    ))
+    )
+    .with_fallbacks(&plan.additional_headers, plan.from_body))
 }
 
 fn token_rule(

@@ -33,6 +33,8 @@ pub(super) struct GovernancePlan {
 /// How end users are identified, and the limits of each user.
 pub(super) struct UsersPlan {
     pub(super) header: HeaderName,
+    pub(super) additional_headers: Vec<HeaderName>,
+    pub(super) from_body: bool,
     pub(super) trusted_from: Vec<IpNet>,
     pub(super) required: bool,
     pub(super) max_tracked: usize,
@@ -121,10 +123,20 @@ fn users(checks: &mut Checks<'_>, at: &FieldPath, users: &Users) -> UsersPlan {
             true => checks.problem(at, message),
             false => checks.warning(at, message),
         }
+    } else if users.from_body && users.trusted_from.is_empty() {
+        checks.warning(&at.key("from_body"), "has no effect without `trusted_from`");
     }
+    let additional = at.key("additional_headers");
     let limits = (users.rate_limits.as_slice(), users.budgets.as_slice());
     UsersPlan {
         header: header(checks, &at.key("header"), &users.header),
+        additional_headers: users
+            .additional_headers
+            .iter()
+            .enumerate()
+            .map(|(index, name)| header(checks, &additional.index(index), name))
+            .collect(),
+        from_body: users.from_body,
         trusted_from: networks(checks, &at.key("trusted_from"), &users.trusted_from),
         required: users.required,
         max_tracked: users.max_tracked as usize,

@@ -29,7 +29,7 @@ use crate::upstream::Secret;
 /// See the module.
 #[derive(Clone, Debug)]
 pub(super) struct GatewayServer {
-    call: CallContext,
+    pub(super) call: CallContext,
     /// The client's headers, which may have its own tokens for servers.
     headers: Arc<HeaderMap>,
     /// The only server that the client sees, if its path names one.

@@ -55,6 +55,11 @@ impl KeyTools {
             tools,
         })
     }
+
+    /// The caller whom the calls are charged to.
+    pub(in crate::proxy) fn caller_mut(&mut self) -> &mut CallerIdentity {
+        &mut self.server.call.caller
+    }
 }
 
 impl ToolRunner for KeyTools {

@@ -71,6 +71,15 @@ impl Separator {
         [&self.0, head.as_bytes(), body].concat()
     }
 
+    /// Returns the text of the first field with this name; `None` if it is blank or the form is invalid.
+    pub(crate) fn text<'a>(&self, body: &'a [u8], name: &str) -> Option<&'a str> {
+        let mut fields = self.fields(body).ok()?.into_iter();
+        let field = fields.find(|field| field.name == name && !field.is_file)?;
+        std::str::from_utf8(&body[field.value])
+            .ok()
+            .filter(|text| !text.trim().is_empty())
+    }
+
     /// Returns the fields in their order.
     pub(super) fn fields<'a>(
         &self,

@@ -51,9 +51,9 @@ pub(super) async fn serve(
     session: &mut ServerSession,
     ctx: &mut RequestContext,
     endpoint: Endpoint,
+    body: Bytes,
     runner: &dyn ToolRunner,
 ) -> Result<(), RequestError> {
-    let body = body::read(session, ctx).await?;
     body::check_values(&body, &ctx.live.bounds)?;
     let text = std::str::from_utf8(&body).ok();
     let conversation = text.and_then(|text| Conversation::new(endpoint, text, runner.tools()));
