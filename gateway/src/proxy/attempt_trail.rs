@@ -11,6 +11,7 @@ use policy::NanoUsd;
 
 use super::settle::AttemptTarget;
 use crate::clock;
+use crate::header_text;
 use crate::otlp::Attempt;
 
 /// A request with this header gets a response with the same one, which lists the attempts.
@@ -111,7 +112,7 @@ impl AttemptTrail {
             // Writing to a string cannot fail.
             let _ = write!(text, "{separator}{provider}/{model} {outcome} {millis}ms");
         }
-        text
+        header_text::encode(text)
     }
 }
 

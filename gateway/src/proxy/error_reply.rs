@@ -11,6 +11,7 @@ use http::header::{self, HeaderName};
 use policy::{Enforcement, NodeRefusal, Rejection, RejectionKind, Timestamp, Unit};
 
 use super::limit_headers;
+use crate::header_text;
 use crate::protocol::{ClientProtocol, ErrorBody};
 
 pub(super) use crate::protocol::ErrorReason;
@@ -180,7 +181,7 @@ impl ErrorReply {
         let again = self.should_retry.unwrap_or_else(|| is_passing(self.reason));
         let mut headers = retry_headers(self.retry_after, again);
         if let Some(limit) = &self.limit {
-            headers.push((limit_headers::LIMIT, limit.clone()));
+            headers.push((limit_headers::LIMIT, header_text::encode(limit.clone())));
         }
         headers.extend(self.standing.iter().cloned());
         if self.reason == ErrorReason::UpgradeRefused {

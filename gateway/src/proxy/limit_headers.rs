@@ -10,6 +10,7 @@ use http::HeaderMap;
 use http::header::{HeaderName, HeaderValue};
 use policy::{LimitCheck, Rejection, Reservation, Standing, Timestamp, Unit};
 
+use crate::header_text;
 use crate::protocol::{ClientProtocol, LimitLevel, LimitUnit};
 
 /// Adds the headers of the tightest limit of requests and of tokens.
@@ -33,7 +34,7 @@ pub(super) fn insert(
     }
     let all = shown.into_iter().filter_map(|(_, standing)| standing);
     if let Some(standing) = tightest_of(all) {
-        head.insert(LIMIT, label(standing).try_into().ok()?);
+        head.insert(LIMIT, header_text::encode(label(standing)).try_into().ok()?);
     }
     Some(())
 }

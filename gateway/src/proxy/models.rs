@@ -4,7 +4,6 @@ use bytes::Bytes;
 use policy::{Snapshot, Timestamp, VirtualKey, VisibleModel};
 
 use super::error_reply::{ErrorReason, ErrorReply, truncated_name};
-use super::route::percent_decoded;
 use crate::protocol::ClientProtocol;
 
 /// Largest page that can be asked for; the same as Anthropic's.
@@ -67,9 +66,9 @@ struct ModelPage<'a> {
 /// `limit`.
 fn page<'a>(models: &'a [VisibleModel], query: &str, unasked: usize) -> ModelPage<'a> {
     let parameter = |names: [&str; 3]| {
-        let mut pairs = query.split('&').filter_map(|pair| pair.split_once('='));
-        let found = pairs.find(|(name, value)| names.contains(name) && !value.is_empty());
-        found.and_then(|(_, value)| percent_decoded(value))
+        let mut pairs = form_urlencoded::parse(query.as_bytes());
+        let found = pairs.find(|(name, value)| names.contains(&&**name) && !value.is_empty());
+        found.map(|(_, value)| value)
     };
     let limit =
         parameter(["limit", "pageSize", "page_size"]).and_then(|limit| limit.parse::<usize>().ok());

@@ -50,7 +50,9 @@ impl<'a> RuleInput<'a> {
     fn headers(&self) -> impl Iterator<Item = (&'a str, &'a str)> {
         let all = self.headers.iter();
         all.filter(|(name, _)| !is_key_header(name.as_str()))
-            .filter_map(|(name, value)| Some((name.as_str(), value.to_str().ok()?)))
+            .filter_map(|(name, value)| {
+                Some((name.as_str(), std::str::from_utf8(value.as_bytes()).ok()?))
+            })
     }
 }
 

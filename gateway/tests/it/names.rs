@@ -1,9 +1,12 @@
 //! Names that are awkward in paths, and references that lead nowhere on a node.
 
+use std::process::Command;
+
 use serde_json::{Value, json};
 
 use crate::harness::api::{ENCRYPTION, Store, chat};
-use crate::harness::{Ask, Conf, Node, Upstream};
+use crate::harness::conf::{self, ADMIN, KEY};
+use crate::harness::{Ask, Conf, Node, Upstream, tyr_binary};
 
 const CHAT: &str = "/v1/chat/completions";
 
@@ -19,6 +22,7 @@ pub(crate) fn encoded(name: &str) -> String {
 
 #[test]
 fn awkward_names_work_everywhere() {
+    let longest = "🚀".repeat(80);
     let names = [
         "a/b",
         "with space",
@@ -32,6 +36,9 @@ fn awkward_names_work_everywhere() {
         "a&b=c",
         "rotate",
         "*",
+        "Büro Süd",
+        "研发部",
+        &longest,
     ];
     let upstream = Upstream::chat();
     for store in [Store::Sqlite, Store::Postgres] {
@@ -137,4 +144,101 @@ fn a_key_whose_team_the_file_lost_is_refused_and_shown() {
     let reload = node.call("POST", "/api/reload", &Value::Null);
     assert_eq!(reload.status(), 200, "{}", reload.text());
     assert_eq!(status(&node, &lost).status(), 200, "it is there again");
+}
+
+#[test]
+fn names_in_any_script_work_from_the_file_to_the_reports() {
+    let (provider, model, team, key) = ("Azure Zürich", "通用 (EU)", "Büro", "ключ 1");
+    let upstream = Upstream::chat();
+    let node = Node::start(&Conf {
+        providers: conf::provider(provider, "openai", upstream.address, "a-secret", ""),
+        models: conf::model(model, provider, "{input: 1, output: 1}", 100)
+            + &conf::model("other", provider, "free", 100),
+        teams: format!("  - {{name: {team}, rate_limits: [{{requests: 5, every: 1h}}]}}\n"),
+        keys: format!(
+            "  - {{name: {key}, value: {KEY}, team: {team}, providers: [{{name: {provider}}}]}}\n"
+        ),
+        more: format!(
+            "routing_rules: [{{name: règle, when: \"headers['x-city'] == 'Köln'\", targets: [{{model: {model}}}]}}]\n"
+        ),
+        ..Conf::empty()
+    });
+    let (full, segment) = (format!("{provider}/{model}"), encoded(model));
+    let contents = json!({"contents": [{"parts": [{"text": "hi"}]}]});
+    let limit = Some("team/B%C3%BCro/requests/1h");
+    for request in [
+        Ask::post(CHAT, &chat(model, 5)),
+        Ask::post("/chat/completions", &chat(&full, 5)),
+        Ask::post(CHAT, &chat("other", 5)).header("x-city", "Köln"),
+        Ask::post(
+            &format!("/openai/deployments/{segment}/chat/completions"),
+            &chat(model, 5),
+        ),
+        Ask::post(
+            &format!("/gemini/v1beta/models/{segment}:generateContent"),
+            &contents,
+        ),
+    ] {
+        let response = node.ask(&request.header("x-tyr-attempts", "1"));
+        assert_eq!(response.status(), 200, "{}", response.text());
+        assert_eq!(response.header("x-tyr-limit"), limit);
+        let attempts = response.header("x-tyr-attempts").unwrap();
+        assert!(
+            attempts.starts_with("Azure Z%C3%BCrich/%E9%80%9A%E7%94%A8 (EU) "),
+            "{attempts}"
+        );
+    }
+    let refused = node.post(CHAT, &chat(model, 5));
+    assert_eq!(
+        (refused.status(), refused.header("x-tyr-limit")),
+        (429, limit)
+    );
+    let read = |path: String| node.ask(&Ask::get(&path).bearer(KEY)).json();
+    assert_eq!(read(format!("/v1/models/{segment}"))["id"], model);
+    let cursor = segment.replace("%20", "+");
+    assert_eq!(
+        read(format!("/v1/models?before={cursor}"))["data"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .find(|it| it["id"] == model),
+        None
+    );
+    node.records_exactly(5);
+    for path in [
+        "/metrics".to_owned(),
+        format!("/api/models/{}", encoded(&full)),
+        format!(
+            "/api/usage/summary?group_by=model&format=csv&team={}",
+            encoded(team)
+        ),
+        format!("/requests?key={}", encoded(key)),
+        format!("/config/models/one?name={}", encoded(&full)),
+    ] {
+        let page = node.admin("GET", &path);
+        assert!(
+            page.status() == 200 && page.text().contains(model),
+            "{path}: {}",
+            page.text()
+        );
+    }
+    let admin = format!("http://{}", node.admin);
+    let mut explain = Command::new(tyr_binary());
+    explain.args(["explain", "--admin", &admin, "--key", key, "--model", model]);
+    let output = explain.env("TYR_ADMIN_TOKEN", ADMIN).output().unwrap();
+    assert!(
+        String::from_utf8_lossy(&output.stdout).contains(team),
+        "{output:?}"
+    );
+    for name in [
+        " ü",
+        "ü\u{a0}",
+        "a\nb",
+        "a\u{202e}b",
+        "a\u{200b}b",
+        &"ü".repeat(81),
+    ] {
+        let refused = node.call("POST", "/api/teams", &json!({"name": name}));
+        assert_eq!(refused.status(), 400, "{name:?}");
+    }
 }

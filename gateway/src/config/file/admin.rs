@@ -7,7 +7,7 @@ use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::text::{AddressText, NAME, PROVIDER_NAME, SHA256, SecretText, TimestampText};
+use super::text::{AddressText, IDENTIFIER, NAME, SHA256, SecretText, TimestampText};
 use crate::rights::AdminResource;
 
 /// Access to the admin API.
@@ -33,7 +33,7 @@ pub struct Admin {
 #[serde(deny_unknown_fields)]
 pub struct OidcIssuer {
     /// Its name on the sign-in page and in the audit log.
-    #[schemars(regex(pattern = PROVIDER_NAME))]
+    #[schemars(regex(pattern = IDENTIFIER))]
     pub name: String,
     /// Its URL, without `/.well-known/openid-configuration`.
     pub issuer: AddressText,

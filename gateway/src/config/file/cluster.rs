@@ -4,7 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::server::Listen;
-use super::text::{AddressText, DurationText, NAME, SecretText};
+use super::text::{ASCII_NAME, AddressText, DurationText, SecretText};
 
 /// A cluster of nodes that share their limits.
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
@@ -16,18 +16,18 @@ pub struct Cluster {
     #[serde(rename = "type")]
     pub kind: ClusterType,
     /// The cluster's name. Nodes with another cluster name cannot join.
-    #[schemars(regex(pattern = NAME))]
+    #[schemars(regex(pattern = ASCII_NAME))]
     pub name: String,
     /// This node's name, unique in the cluster; default: the host name.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(regex(pattern = NAME))]
+    #[schemars(regex(pattern = ASCII_NAME))]
     pub node_id: Option<String>,
     /// The region that this node runs in.
-    #[schemars(regex(pattern = NAME))]
+    #[schemars(regex(pattern = ASCII_NAME))]
     pub region: String,
     /// The availability zone within the region.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(regex(pattern = NAME))]
+    #[schemars(regex(pattern = ASCII_NAME))]
     pub zone: Option<String>,
     /// A secret that all nodes share: 32 or more characters. It encrypts gossip,
     /// and the certificates between nodes are derived from it. Optional if every

@@ -7,14 +7,14 @@ use serde::{Deserialize, Serialize};
 use serde_json::Number;
 
 use super::one;
-use super::text::{PROMPT_LABEL, PROVIDER_NAME};
+use super::text::{IDENTIFIER, PROMPT_LABEL};
 
 /// A version of a prompt: messages and parameters that requests use by its name.
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Prompt {
     /// Its name, which all its versions share.
-    #[schemars(regex(pattern = PROVIDER_NAME))]
+    #[schemars(regex(pattern = IDENTIFIER))]
     pub name: String,
     /// The number of this version. Give each change a new one.
     #[schemars(range(min = 1, max = 1_000_000))]
@@ -127,7 +127,7 @@ pub struct PromptParameters {
 #[serde(deny_unknown_fields)]
 pub struct PromptDeployment {
     /// The name of the prompt.
-    #[schemars(regex(pattern = PROVIDER_NAME))]
+    #[schemars(regex(pattern = IDENTIFIER))]
     pub prompt: String,
     /// What requests call it, such as `production` or `staging`.
     #[schemars(regex(pattern = PROMPT_LABEL))]

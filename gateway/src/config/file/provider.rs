@@ -14,7 +14,9 @@ use super::access::{Budget, RateLimit};
 use super::auth::{AuthType, ProviderAuth};
 use super::price::PriceTable;
 use super::retry::Retries;
-use super::text::{AddressText, DurationText, MODEL_NAME, NAME, PROVIDER_NAME, SecretText};
+use super::text::{
+    ASCII_NAME, AddressText, DurationText, MODEL_NAME, NAME, PROVIDER_NAME, SecretText,
+};
 use super::{everything, one};
 
 /// An LLM provider, or a self-hosted server.
@@ -52,7 +54,7 @@ pub struct Provider {
     pub allow_private_addresses: bool,
     /// The provider's region. Nodes in the same region prefer this provider.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(regex(pattern = NAME))]
+    #[schemars(regex(pattern = ASCII_NAME))]
     pub region: Option<String>,
     /// Tyr's credentials for the provider.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -130,12 +132,12 @@ pub struct ProviderEndpoint {
     /// Its region; default: the provider's. Nodes in the same region prefer this
     /// endpoint.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(regex(pattern = NAME))]
+    #[schemars(regex(pattern = ASCII_NAME))]
     pub region: Option<String>,
     /// Its zone within the region. Nodes in the same zone prefer this endpoint to others of
     /// the region.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(regex(pattern = NAME))]
+    #[schemars(regex(pattern = ASCII_NAME))]
     pub zone: Option<String>,
     /// Endpoints with a higher number are used only while none with a lower one works.
     #[serde(default = "one")]

@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::text::{AddressText, DurationText, NAME, SecretText};
+use super::text::{ASCII_NAME, AddressText, DurationText, SecretText};
 
 /// The database for usage records and for entities of the admin API. Read at
 /// startup only.
@@ -145,7 +145,7 @@ pub struct Encryption {
 #[serde(deny_unknown_fields)]
 pub struct EncryptionKey {
     /// Its name, which is stored with each encrypted value.
-    #[schemars(regex(pattern = NAME))]
+    #[schemars(regex(pattern = ASCII_NAME))]
     pub id: String,
     /// The key: 32 or more characters.
     pub value: SecretText,

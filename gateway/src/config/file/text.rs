@@ -17,14 +17,39 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 pub(crate) const DURATION: &str = "^[0-9]{1,9}(ms|s|m|h|d)$";
 pub(crate) const SIZE: &str = "^[0-9]{1,9}(B|KiB|MiB|GiB)?$";
 pub(crate) const EVERY: &str = "^([1-9][0-9]{0,7}(s|m|h|d|w|M|Q|Y)|never)$";
-pub(crate) const NAME: &str = "^[!-~]([ -~]{0,126}[!-~])?$";
-pub(crate) const MODEL_NAME: &str = "^[!-~]{1,200}$";
-pub(crate) const PROVIDER_NAME: &str = "^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$";
+pub(crate) const ASCII_NAME: &str = "^[!-~]([ -~]{0,126}[!-~])?$";
+pub(crate) const IDENTIFIER: &str = "^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$";
 pub(crate) const PROMPT_LABEL: &str = "^[A-Za-z][A-Za-z0-9._-]{0,62}$";
 pub(crate) const MCP_NAME: &str = "^[A-Za-z0-9][A-Za-z0-9_-]{0,31}$";
 pub(crate) const SHA256: &str = "^[0-9a-fA-F]{64}$";
 pub(crate) const HEADER: &str = "^[A-Za-z0-9!#$%&'*+.^_`|~-]{1,64}$";
 pub(crate) const MOMENT: &str = "^[0-9]{4}-[0-9]{2}-[0-9]{2}[Tt ][0-9]{2}:[0-9]{2}:[0-9]{2}(\\.[0-9]{1,9})?([Zz]|[+-][0-9]{2}:[0-9]{2})$";
+
+/// A pattern for names that match `$ascii`, or have up to `$inner` + 2 characters of any script.
+///
+/// The latter have none of `$refused`, no space at either end, and no characters that hide or reorder
+/// text. They are shorter so that three of them fit the 1,024 bytes of a stored counter's id.
+macro_rules! name_pattern {
+    ($ascii:literal, $inner:literal, $refused:literal) => {
+        concat!(
+            "^(", $ascii, "|", name_pattern!(@end $refused),
+            "([^", name_pattern!(@hidden), $refused, "]{0,", $inner, "}",
+            name_pattern!(@end $refused), ")?)$"
+        )
+    };
+    (@end $refused:literal) => {
+        concat!(r"[^ \u00a0\u2000-\u200a\u202f\u3000", name_pattern!(@hidden), $refused, "]")
+    };
+    (@hidden) => {
+        r"\u0000-\u001f\u007f-\u009f\u200b\u2028-\u202e\u2060-\u2069\ufeff"
+    };
+}
+
+pub(crate) const NAME: &str = name_pattern!("[!-~][ -~]{0,126}[!-~]", 78, "");
+pub(crate) const MODEL_NAME: &str = name_pattern!("[!-~][ -~]{0,198}[!-~]", 78, "");
+// Other ASCII punctuation separates a provider from a model or a virtual key.
+pub(crate) const PROVIDER_NAME: &str =
+    name_pattern!("[A-Za-z0-9]", 61, r"!-'*-,/:-@\u005b-\u005e`\u007b-~");
 
 /// The type name under which money is deserialized. A format that keeps the text
 /// of numbers passes that text for this name, so no digit is lost.
@@ -36,11 +61,11 @@ pub(crate) fn expectation(pattern: &str) -> Option<&'static str> {
         DURATION => "a duration such as `250ms`, `30s`, `5m` or `1h`",
         SIZE => "a size such as `512KiB` or `32MiB`",
         EVERY => "a period such as `30s`, `1m`, `1h`, `1d`, `1w`, `1M`, `1Q`, `1Y` or `never`",
-        NAME => "1 to 128 printable ASCII characters without a space at either end",
-        MODEL_NAME => "1 to 200 printable ASCII characters without spaces",
-        PROVIDER_NAME => {
-            "1 to 63 letters, digits, `.`, `_` or `-`, starting with a letter or digit"
-        }
+        ASCII_NAME => "1 to 128 printable ASCII characters without a space at either end",
+        NAME => "1 to 80 printable characters (128 in ASCII) without a space at either end",
+        MODEL_NAME => "1 to 80 printable characters (200 in ASCII) without a space at either end",
+        PROVIDER_NAME => "1 to 63 letters, digits, inner spaces, parentheses, `.`, `_` or `-`",
+        IDENTIFIER => "1 to 63 letters, digits, `.`, `_` or `-`, starting with a letter or digit",
         PROMPT_LABEL => "1 to 63 letters, digits, `.`, `_` or `-`, starting with a letter",
         MCP_NAME => "1 to 32 letters, digits, `_` or `-`, starting with a letter or digit",
         SHA256 => "the SHA-256 of the key as 64 hexadecimal digits",

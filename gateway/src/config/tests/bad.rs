@@ -184,7 +184,7 @@ const FIELDS_AND_TYPES_CHANGED: &[[&str; 3]] = &[
     [
         "name: openai\n    kind: openai",
         "name: open/ai\n    kind: openai",
-        "t.yaml:3: providers[0].name: expected 1 to 63 letters, digits, `.`, `_` or `-`, starting with a letter or digit, found `open/ai`",
+        "t.yaml:3: providers[0].name: expected 1 to 63 letters, digits, inner spaces, parentheses, `.`, `_` or `-`, found `open/ai`",
     ],
     [
         "price: {input: 1, output: 2}",
