@@ -31,7 +31,7 @@ pub fn import_configuration(source: &ImportSource) -> ExitCode {
     };
     let imported = std::fs::read(file)
         .map_err(|error| error.to_string())
-        .and_then(|bytes| import(format, &bytes).map_err(|error| error.to_string()));
+        .and_then(|bytes| import(format, &bytes, file).map_err(|error| error.to_string()));
     let imported = match imported {
         Ok(imported) => imported,
         Err(error) => {
@@ -39,16 +39,21 @@ pub fn import_configuration(source: &ImportSource) -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
-    for note in &imported.notes {
-        print_error(&note.to_string());
+    for line in imported.report() {
+        print_error(&line);
     }
     let printed = print(&imported.yaml);
-    if imported.problems.is_empty() {
-        return printed;
+    if !imported.problems.is_empty() {
+        print_error("tyr: the result is not valid yet: correct these lines");
     }
-    print_error("tyr: the result is not valid yet: correct these lines");
     for problem in &imported.problems {
         print_error(&problem.to_string());
     }
-    ExitCode::FAILURE
+    if let Some(why) = imported.unusable {
+        print_error(&format!("tyr: the result can serve no request: {why}"));
+    }
+    match imported.problems.is_empty() && imported.unusable.is_none() {
+        true => printed,
+        false => ExitCode::FAILURE,
+    }
 }

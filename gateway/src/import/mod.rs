@@ -17,11 +17,13 @@ mod amount;
 mod bifrost;
 mod cloud;
 mod litellm;
+mod mcp;
 mod names;
 mod period;
 mod plan;
 mod price;
 mod reasons;
+mod report;
 mod secret;
 mod source;
 #[cfg(test)]
@@ -29,8 +31,7 @@ mod tests;
 mod vendor;
 mod yaml;
 
-use std::fmt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use crate::config::{self, Problem, References};
 use plan::ImportPlan;
@@ -57,12 +58,16 @@ pub struct Imported {
     pub notes: Vec<Note>,
     /// Problems that `tyr check` finds in the result.
     pub problems: Vec<Problem>,
+    /// Set if the result can serve no request.
+    pub unusable: Option<Unusable>,
 }
 
 /// Why a value of the source is not imported or is changed, or what the operator
 /// has to do.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Note {
+    /// The included file that has the value.
+    pub file: Option<String>,
     /// Path in the source, for example `providers.openai.keys[0].value`.
     pub path: String,
     /// Line number from 1; `None` for the whole file.
@@ -71,14 +76,24 @@ pub struct Note {
     pub why: String,
 }
 
-impl fmt::Display for Note {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.path)?;
-        if let Some(line) = self.line {
-            write!(f, " (line {line})")?;
-        }
-        write!(f, ": {}", self.why)
+impl Imported {
+    /// Returns the notes as lines for the operator. Equal notes share a line.
+    pub fn report(&self) -> Vec<String> {
+        report::lines(&self.notes)
     }
+}
+
+/// Why a configuration can serve no request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Unusable {
+    /// There is nothing to request.
+    #[error(
+        "it has no model; the notes say what was left out, and models in a database are not imported"
+    )]
+    NoModel,
+    /// Nobody may request anything.
+    #[error("no active virtual key may use a model that has a credential")]
+    NoAccess,
 }
 
 /// Why a file cannot be read as a configuration of the given format.
@@ -101,13 +116,27 @@ pub enum ImportError {
     /// The top level of the file is neither a mapping nor empty.
     #[error("expected a mapping at the top level of the file")]
     NoMapping,
+    /// The file cannot be read.
+    #[error(transparent)]
+    Io(#[from] std::io::Error),
+    /// A file in `include` cannot be used.
+    #[error("included file {file}: {error}")]
+    Included {
+        /// Its path.
+        file: String,
+        /// What is wrong with it.
+        error: Box<ImportError>,
+    },
+    /// `include` leads to too many files.
+    #[error("more than {0} files are included")]
+    TooManyFiles(usize),
 }
 
-/// Converts a configuration file of another gateway.
+/// Converts a configuration file of another gateway. Included files are relative to its `path`.
 ///
 /// # Errors
 /// If the file cannot be parsed.
-pub fn import(format: Format, file: &[u8]) -> Result<Imported, ImportError> {
+pub fn import(format: Format, file: &[u8], path: &Path) -> Result<Imported, ImportError> {
     let text = crate::config::encoding::decode(file.to_vec())?;
     let mut notes = Notes::default();
     let mut plan = match format {
@@ -118,7 +147,7 @@ pub fn import(format: Format, file: &[u8]) -> Result<Imported, ImportError> {
             plan
         }
         Format::LiteLlm => {
-            let mut root = source::yaml(&text)?;
+            let mut root = source::litellm_files(&text, path, &mut notes)?;
             litellm::resolve_variables(&mut root);
             let plan = litellm::plan(&root, &mut notes);
             notes.add_unread(&root, &litellm::reason);
@@ -134,6 +163,7 @@ pub fn import(format: Format, file: &[u8]) -> Result<Imported, ImportError> {
         yaml: plan.to_yaml(),
         notes: notes.in_order(),
         problems,
+        unusable: plan.unusable(),
     })
 }
 

@@ -1,8 +1,16 @@
 //! Valid and unique names for entities that the source names freely.
 
 use std::collections::BTreeSet;
+use std::sync::LazyLock;
+
+use regex::Regex;
 
 use super::source::{Notes, SourcePosition};
+use crate::config::file::text::{MCP_NAME, MODEL_NAME, NAME, PROVIDER_NAME};
+
+/// Why a name of a model is refused.
+pub(super) const INVALID_MODEL: &str =
+    "a model name has 1 to 80 printable characters, or up to 200 in ASCII";
 
 /// The names in use, for one kind of entity.
 #[derive(Debug, Default)]
@@ -11,10 +19,41 @@ pub(super) struct NameAllocator(BTreeSet<String>);
 /// The characters that a name may have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Alphabet {
-    /// Printable ASCII, spaces inside.
     Any,
-    /// Letters, digits, `.`, `_`, `-`.
+    Model,
     Provider,
+    McpServer,
+}
+
+impl Alphabet {
+    /// Returns true if the configuration accepts the name.
+    fn allows(self, name: &str) -> bool {
+        static PATTERNS: LazyLock<[Regex; 4]> = LazyLock::new(|| {
+            [NAME, MODEL_NAME, PROVIDER_NAME, MCP_NAME]
+                .map(|pattern| Regex::new(pattern).expect("the schema compiles the same patterns"))
+        });
+        let [any, model, provider, mcp_server] = &*PATTERNS;
+        let pattern = match self {
+            Alphabet::Any => any,
+            Alphabet::Model => model,
+            Alphabet::Provider => provider,
+            Alphabet::McpServer => mcp_server,
+        };
+        pattern.is_match(name)
+    }
+
+    /// Returns a valid name that is similar to `wanted` and has room for a number.
+    fn stem(self, wanted: &str) -> String {
+        let mut stem = String::new();
+        for letter in wanted.trim().chars() {
+            let fits = |it: &char| self.allows(&format!("{stem}{it}-99999"));
+            stem.extend([letter, '_'].into_iter().find(fits));
+        }
+        match stem.trim_end() {
+            "" => "unnamed".to_owned(),
+            stem => stem.to_owned(),
+        }
+    }
 }
 
 impl NameAllocator {
@@ -44,23 +83,11 @@ impl NameAllocator {
         alphabet: Alphabet,
         accepts: impl Fn(&str) -> bool,
     ) -> String {
-        let (fits, most): (fn(char) -> bool, usize) = match alphabet {
-            Alphabet::Any => (|c| c.is_ascii_graphic() || c == ' ', 120),
-            Alphabet::Provider => (|c| c.is_ascii_alphanumeric() || "._-".contains(c), 56),
+        let stem = alphabet.stem(wanted);
+        let mut name = match alphabet.allows(wanted) {
+            true => wanted.to_owned(),
+            false => stem.clone(),
         };
-        let word = |c: char| if fits(c) { c } else { '_' };
-        let stem: String = wanted.trim().chars().map(word).take(most).collect();
-        let stem = match stem.trim_end() {
-            "" => "unnamed",
-            stem => stem,
-        };
-        let stem = match alphabet == Alphabet::Provider
-            && !stem.starts_with(|c: char| c.is_ascii_alphanumeric())
-        {
-            true => format!("p{stem}"),
-            false => stem.to_owned(),
-        };
-        let mut name = stem.clone();
         let mut number = 1;
         while !accepts(&name) || !self.0.insert(name.clone()) {
             number += 1;
@@ -72,7 +99,5 @@ impl NameAllocator {
 
 /// Returns true if `name` is a valid model name in Tyr.
 pub(super) fn is_model(name: &str) -> bool {
-    (1..=200).contains(&name.len())
-        && name.chars().all(|c| c.is_ascii_graphic())
-        && !name.contains('*')
+    Alphabet::Model.allows(name) && !name.contains('*')
 }

@@ -50,13 +50,7 @@ pub(super) fn every(text: &str, usage: LimitKind) -> Option<ConvertedPeriod> {
         (LimitKind::Budget(PeriodStart::LiteLlm), 30, 'd') => (1, 'M'),
         other => (other.1, other.2),
     };
-    let days = match unit {
-        'd' => 1,
-        'w' => 7,
-        'M' => 30,
-        'Q' => 90,
-        _ => 365,
-    };
+    let days = days_of(unit);
     let seconds = count.saturating_mul(days * DAY);
     let exact = |note| ConvertedPeriod {
         text: format!("{count}{unit}"),
@@ -87,6 +81,24 @@ pub(super) fn every(text: &str, usage: LimitKind) -> Option<ConvertedPeriod> {
             every.note.get_or_insert(note);
             Some(every)
         }
+    }
+}
+
+/// Converts a period to days, rounded up.
+pub(super) fn days(text: &str) -> Option<u64> {
+    Some(match parse(text)? {
+        ParsedPeriod::Seconds(seconds) => seconds.div_ceil(DAY),
+        ParsedPeriod::Calendar(count, unit) => count.saturating_mul(days_of(unit)),
+    })
+}
+
+fn days_of(unit: char) -> u64 {
+    match unit {
+        'd' => 1,
+        'w' => 7,
+        'M' => 30,
+        'Q' => 90,
+        _ => 365,
     }
 }
 

@@ -36,6 +36,19 @@ impl Secrets {
         format!("env.{name}")
     }
 
+    /// Returns the fields of a mapping of headers or variables. Any of its values may be a secret.
+    pub(super) fn references(
+        &mut self,
+        notes: &mut Notes,
+        entries: &[(String, SourceNode)],
+        owner: &str,
+    ) -> Vec<(String, String)> {
+        let entries = entries.iter();
+        entries
+            .map(|(name, node)| (name.clone(), self.reference(notes, node, &[owner, name])))
+            .collect()
+    }
+
     /// Returns a reference to a new variable for a secret that the source lacks.
     pub(super) fn missing(
         &mut self,

@@ -3,7 +3,7 @@
 use std::fmt::Display;
 
 /// A YAML value.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub(super) enum YamlValue {
     /// Written without quotes: numbers, booleans, durations.
     Plain(String),
@@ -13,6 +13,8 @@ pub(super) enum YamlValue {
     Line(Vec<YamlValue>),
     /// On one line: `{a: b}`.
     Pairs(Vec<(&'static str, YamlValue)>),
+    /// The same with names from the source.
+    Map(Vec<(String, String)>),
     /// One item per line.
     Items(Vec<YamlValue>),
     Block(Block),
@@ -21,10 +23,10 @@ pub(super) enum YamlValue {
 }
 
 /// The fields of a mapping, one per line.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, PartialEq, Default)]
 pub(super) struct Block(Vec<Field>);
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 struct Field {
     key: &'static str,
     value: YamlValue,
@@ -71,6 +73,28 @@ impl Block {
             true => self,
             false => self.put(key, YamlValue::Items(items)),
         }
+    }
+
+    /// Adds a section unless it is empty.
+    pub(super) fn put_block(&mut self, key: &'static str, block: &Block) -> &mut Self {
+        self.put_some(
+            key,
+            (!block.0.is_empty()).then(|| YamlValue::Block(block.clone())),
+        )
+    }
+
+    /// Adds a list on one line unless it is empty.
+    pub(super) fn put_line(&mut self, key: &'static str, texts: &[impl AsRef<str>]) -> &mut Self {
+        let items = texts.iter().map(|it| text(it.as_ref())).collect();
+        self.put_some(key, (!texts.is_empty()).then_some(YamlValue::Line(items)))
+    }
+
+    /// Adds a mapping on one line unless it is empty.
+    pub(super) fn put_map(&mut self, key: &'static str, pairs: &[(String, String)]) -> &mut Self {
+        self.put_some(
+            key,
+            (!pairs.is_empty()).then(|| YamlValue::Map(pairs.to_vec())),
+        )
     }
 
     /// Adds a comment at the end of the last field's line.
@@ -158,6 +182,14 @@ fn on_one_line(value: &YamlValue) -> String {
                 .map(|(key, value)| format!("{key}: {}", on_one_line(value)))
                 .collect();
             format!("{{{}}}", pairs.join(", "))
+        }
+        YamlValue::Map(pairs) => {
+            let pair =
+                |(key, value): &(String, String)| format!("{}: {}", quoted(key), quoted(value));
+            format!(
+                "{{{}}}",
+                pairs.iter().map(pair).collect::<Vec<_>>().join(", ")
+            )
         }
         YamlValue::Noted(item, _) => on_one_line(item),
         YamlValue::Block(_) => "{}".to_owned(),

@@ -35,6 +35,8 @@ fn imported_files_are_accepted_by_check() {
         ("bifrost", "bifrost_start", "json"),
         ("bifrost", "bifrost_azure", "json"),
         ("bifrost", "bifrost_clouds", "json"),
+        ("bifrost", "bifrost_settings", "json"),
+        ("litellm", "litellm_settings", "yaml"),
         ("litellm", "litellm_router", "yaml"),
         ("litellm", "litellm_small", "yaml"),
         ("litellm", "litellm_wildcards", "yaml"),
@@ -206,5 +208,66 @@ fn any_unicode_encoding_is_read() {
         let output = tyr(&["import", "litellm"], &file);
         assert_eq!(text(&output.stdout), text(&expected.stdout), "{name}");
         assert_eq!(text(&output.stderr), text(&expected.stderr), "{name}");
+    }
+}
+
+#[test]
+fn models_are_found_in_included_files_and_helm_values() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let path = |name: &str| directory.path().join(name);
+    let models = |name: &str| {
+        format!(
+            "model_list: [{{model_name: {name}, litellm_params: {{model: gpt-6-luna, tags: [x]}}}}]"
+        )
+    };
+    fs::create_dir(path("sub")).unwrap();
+    fs::write(path("sub/a.yaml"), models("first") + "\ninclude: [b.yaml]").unwrap();
+    fs::write(
+        path("sub/b.yaml"),
+        models("second") + "\ninclude: [a.yaml, main.yaml]\nlitellm_settings: {}",
+    )
+    .unwrap();
+    for (source, count, says) in [
+        (
+            models("own") + "\ninclude: [sub/a.yaml]",
+            3,
+            "sub/b.yaml): not imported: this entry serves",
+        ),
+        (
+            "include: [sub/b.yaml]\nlitellm_settings: {cache: true}".to_owned(),
+            2,
+            "replaces this section",
+        ),
+        (
+            format!("proxy_config: {{{}}}", models("own")),
+            1,
+            "Helm chart",
+        ),
+        (
+            format!("litellm: {{proxy_config: {{{}}}}}", models("own")),
+            1,
+            "Helm chart",
+        ),
+        (
+            "include: [absent.yaml]".to_owned(),
+            0,
+            "absent.yaml: No such file",
+        ),
+        ("include: [sub]".to_owned(), 0, "not a regular file"),
+        (
+            "general_settings: {store_model_in_db: true}".to_owned(),
+            0,
+            "can serve no request: it has no model",
+        ),
+    ] {
+        fs::write(path("main.yaml"), &source).unwrap();
+        let output = tyr(&["import", "litellm"], &path("main.yaml"));
+        assert_eq!(output.status.success(), count > 0, "{source}: {output:?}");
+        assert_eq!(
+            text(&output.stdout).matches("upstream_name").count(),
+            count,
+            "{source}"
+        );
+        assert!(text(&output.stderr).contains(says), "{source}: {output:?}");
     }
 }

@@ -1,4 +1,4 @@
-//! `bedrock_key_config` and `vertex_key_config` of a key.
+//! How a key signs in to AWS, Google Cloud or Azure.
 
 use super::BifrostImport;
 use crate::import::cloud::{
@@ -105,6 +105,23 @@ impl<'a> BifrostImport<'a> {
             _ => None,
         }
     }
+}
+
+/// Returns the sign-in of a key at Azure that names an application or has no value.
+pub(super) fn entra(key: &SourceNode) -> Option<SignIn<'_>> {
+    let config = key.field("azure_key_config")?;
+    let is_given = |node: &&SourceNode| node.peek_text() != Some("");
+    let secret = config.field("client_secret").filter(is_given);
+    if secret.is_none() && key.field("value").filter(is_given).is_some() {
+        return None;
+    }
+    let mut sign_in = SignIn::new("azure");
+    for field in ["tenant_id", "client_id"] {
+        sign_in.name(field, config.field(field).filter(is_given));
+    }
+    sign_in.secret("client_secret", secret);
+    sign_in.name("scope", config.items("scopes").first());
+    Some(sign_in)
 }
 
 fn aws<'a>(config: &'a SourceNode, region: &str) -> SignIn<'a> {

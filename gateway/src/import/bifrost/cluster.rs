@@ -17,11 +17,15 @@ impl<'a> BifrostImport<'a> {
             self.notes.at(&enabled.at, why);
             block.beside("in the source: true");
         }
-        if let Some(field) = node.field("type")
-            && field.as_text() != Some("mesh")
-        {
-            let why = "not imported: see `cluster.type` and `cluster.broker`";
-            self.notes.add(field, why);
+        if let Some(kind) = node.text("type").filter(|kind| *kind != "mesh") {
+            let why = "32 or more characters, which encrypt what the broker carries";
+            let secret = self
+                .secrets
+                .missing(self.notes, node, &["cluster_secret"], why);
+            block.put("type", text(kind)).put("secret", text(secret));
+            if let Some(broker) = node.field("broker") {
+                block.put_block("broker", &self.broker(broker));
+            }
         }
         for name in ["node_id", "region"] {
             block.put_some(name, node.text(name).map(text));
@@ -55,6 +59,31 @@ impl<'a> BifrostImport<'a> {
             block.put("discovery", YamlValue::Block(imported_discovery(discovery)));
         }
         self.plan.cluster = Some(block);
+    }
+
+    fn broker(&mut self, node: &SourceNode) -> Block {
+        self.notes.at(
+            &node.at,
+            "run `tyr broker` at this address: Tyr cannot use Bifrost's broker",
+        );
+        let address = node
+            .field("address")
+            .and_then(|it| self.address(it, &["broker"]));
+        let token = match node.field("auth_token") {
+            Some(token) => self.secrets.reference(self.notes, token, &["broker_token"]),
+            None => self.secrets.missing(
+                self.notes,
+                node,
+                &["broker_token"],
+                "Tyr's broker needs a token",
+            ),
+        };
+        let mut ours = Block::default();
+        ours.put_some("address", address.map(text))
+            .put_some("tls", node.flag("tls").map(plain))
+            .put("auth_token", text(token))
+            .put_some("listen_port", node.whole("listen_port").map(plain));
+        ours
     }
 }
 

@@ -97,13 +97,35 @@ impl<'a> BifrostImport<'a> {
         self.plan.providers[*first].limits.append(limits);
     }
 
-    /// Imports limits of a model that apply to all clients, and those of a whole virtual key.
+    /// Adds limits to the virtual key in `scope_id`, or to one of its providers.
+    fn key_limits(&mut self, node: &'a SourceNode, providers: &[usize], limits: plan::Limits) {
+        let name = self.owner(node, "virtual_key", "scope_id");
+        let mut keys = self.plan.keys.iter_mut();
+        let Some(key) = keys.find(|key| Some(&key.name) == name.as_ref()) else {
+            return;
+        };
+        let Some(provider) = providers
+            .first()
+            .map(|index| &self.plan.providers[*index].name)
+        else {
+            return key.limits.append(limits);
+        };
+        match key.grants.iter_mut().find(|it| it.provider == *provider) {
+            Some(grant) => grant.limits.append(limits),
+            None => self.notes.add(
+                node,
+                "not imported: set these limits on a provider of the virtual key",
+            ),
+        }
+    }
+
+    /// Imports limits of a model that apply to all clients, and those of a virtual key on all models.
     fn model_config(&mut self, node: &'a SourceNode) {
         let scope = node.text("scope").unwrap_or("global");
         let Some(model) = node.text("model_name") else {
             return;
         };
-        let is_of_key = scope == "virtual_key" && model == "*" && node.peek("provider").is_none();
+        let is_of_key = scope == "virtual_key" && model == "*";
         if scope != "global" && !is_of_key {
             let why = "not imported: write these limits anew, on a virtual key, one of its providers, \
                        a team or a customer";
@@ -125,7 +147,12 @@ impl<'a> BifrostImport<'a> {
             aligned: node.flag("calendar_aligned").unwrap_or(false),
         };
         let limits = self.limits(owner);
+        if providers.len() > 1 {
+            let why = "the provider has several addresses; its limits apply only to the first";
+            self.notes.at(&node.at, why);
+        }
         match (providers.first(), model) {
+            _ if is_of_key => self.key_limits(node, &providers, limits),
             (Some(provider), "*") => self.plan.providers[*provider].limits.append(limits),
             (Some(provider), model) => {
                 let name = self.model(node, *provider, model, None);
@@ -135,13 +162,6 @@ impl<'a> BifrostImport<'a> {
                 };
                 if let Some(known) = self.plan.models.iter_mut().find(known) {
                     known.limits.append(limits);
-                }
-            }
-            (None, "*") if is_of_key => {
-                let name = self.owner(node, "virtual_key", "scope_id");
-                let mut keys = self.plan.keys.iter_mut();
-                if let Some(key) = keys.find(|key| Some(&key.name) == name.as_ref()) {
-                    key.limits.append(limits);
                 }
             }
             (None, "*") => self.plan.global.append(limits),

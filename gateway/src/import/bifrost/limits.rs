@@ -4,6 +4,7 @@ use super::BifrostImport;
 use crate::import::period::PeriodStart;
 use crate::import::plan::{BudgetNode, Limits};
 use crate::import::source::SourceNode;
+use crate::import::yaml::plain;
 
 /// The owner of limits.
 #[derive(Clone, Copy)]
@@ -52,7 +53,7 @@ impl<'a> BifrostImport<'a> {
             match limit {
                 Some(limit) => {
                     limit.mark_read(&["id"]);
-                    self.rates(&mut limits, limit);
+                    limits.append(self.rates(limit, owner.aligned));
                 }
                 None => self.notes.at(
                     &node.at,
@@ -62,7 +63,7 @@ impl<'a> BifrostImport<'a> {
         }
         if let Some(limit) = node.field("rate_limit") {
             limit.mark_read(&["id"]);
-            self.rates(&mut limits, limit);
+            limits.append(self.rates(limit, owner.aligned));
         }
         limits
     }
@@ -85,11 +86,13 @@ impl<'a> BifrostImport<'a> {
             fiscal_start: fiscal
                 .and_then(|fiscal| fiscal.whole("quarter_start_month"))
                 .filter(|month| (1..=12).contains(month)),
+            timezone: None,
         };
         limits.budget(self.notes, budget);
     }
 
-    fn rates(&mut self, limits: &mut Limits, node: &'a SourceNode) {
+    fn rates(&mut self, node: &'a SourceNode, aligned: bool) -> Limits {
+        let mut limits = Limits::default();
         let pairs = [
             ("requests", "request_max_limit", "request_reset_duration"),
             ("tokens", "token_max_limit", "token_reset_duration"),
@@ -104,5 +107,9 @@ impl<'a> BifrostImport<'a> {
                 (None, _) => {}
             }
         }
+        if node.flag("calendar_aligned") == Some(true) || aligned {
+            limits.set_option("window", &plain("fixed"));
+        }
+        limits
     }
 }

@@ -9,8 +9,11 @@ mod cloud;
 mod cluster;
 mod governance;
 mod limits;
+mod mcp;
+mod operations;
 mod price;
 mod provider;
+mod provider_options;
 mod reason;
 mod rights;
 mod rule;
@@ -20,10 +23,11 @@ mod virtual_key;
 use std::collections::BTreeMap;
 
 use super::amount::is_amount;
-use super::names::{NameAllocator, is_model};
+use super::names::{INVALID_MODEL, NameAllocator, is_model};
 use super::plan::{ImportPlan, Model};
 use super::secret::{Secrets, address};
 use super::source::{Notes, SourceNode};
+use super::yaml::plain;
 use rights::{ModelListOwner, Rights};
 use split::Split;
 
@@ -87,6 +91,7 @@ pub(super) fn plan(root: &SourceNode, notes: &mut Notes) -> ImportPlan {
     root.mark_read(&["$schema"]);
     import.head();
     import.server(root);
+    import.operations(root);
     let providers = root.entries("providers");
     import.sources = providers.iter().map(|(name, _)| name.as_str()).collect();
     for (name, provider) in providers {
@@ -100,6 +105,14 @@ pub(super) fn plan(root: &SourceNode, notes: &mut Notes) -> ImportPlan {
     }
     import.finish_rights();
     import.without_models(root);
+    import.mcp(root);
+    if import.plan.keys.is_empty() {
+        let key = import
+            .plan
+            .default_key(&mut import.secrets, import.notes, root);
+        import.plan.keys.push(key);
+    }
+    import.tools_in_chats(root);
     import.plan
 }
 
@@ -118,7 +131,9 @@ impl<'a> BifrostImport<'a> {
         if let Some(client) = root.field("client")
             && let Some(megabytes) = client.whole("max_request_body_size_mb")
         {
-            self.plan.max_body = Some(format!("{megabytes}MiB"));
+            self.plan
+                .server
+                .put("max_body", plain(format!("{megabytes}MiB")));
         }
         if let Some(key) = root.field("encryption_key") {
             let why = "must have 32 or more characters; Tyr does not read data that Bifrost \
@@ -170,8 +185,7 @@ impl<'a> BifrostImport<'a> {
             return None;
         }
         if !is_model(name) || !upstream.is_none_or(is_model) {
-            let why = "the model is not imported: a model name has 1 to 200 printable ASCII \
-                       characters and no spaces";
+            let why = format!("the model is not imported: {INVALID_MODEL}");
             self.notes.add(node, why);
             return None;
         }

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 
 use super::BifrostImport;
+use super::cloud::entra;
+use super::provider_options::overridden_url;
 use super::rights::ModelListOwner;
 use crate::import::address::{self, Layout, base_url, is_loopback, is_private};
 use crate::import::amount::shares;
@@ -57,7 +59,7 @@ impl<'a> BifrostImport<'a> {
             source: name,
             vendor,
             cloud,
-            given,
+            given: overridden_url(node, vendor.kind()).or(given),
             known: vendor.base_url.filter(|_| base.is_none()),
             allowed: network_node.and_then(|network| network.flag("allow_private_network")),
             network: network_node.map_or_else(Network::default, |node| self.network(node)),
@@ -72,6 +74,9 @@ impl<'a> BifrostImport<'a> {
         }
         let mut ours: Vec<usize> = addresses.into_values().collect();
         ours.sort_unstable();
+        for index in &ours {
+            self.provider_options(node, *index);
+        }
         if ours.len() > 1 {
             let why = format!(
                 "becomes several providers, and `{name}/MODEL` reaches only the first: let clients send \
@@ -156,6 +161,7 @@ impl<'a> BifrostImport<'a> {
             backoff_min: node.whole("retry_backoff_initial"),
             backoff_max: node.whole("retry_backoff_max"),
             ca: ca.and_then(|ca| self.address(ca, &["ca"])),
+            ..Network::default()
         }
     }
 
@@ -201,7 +207,7 @@ impl<'a> BifrostImport<'a> {
                 self.notes.at(&name.at, called);
             }
             if let Some(value) = node.field("value").filter(|it| it.as_text() != Some("")) {
-                let why = "not imported: `auth_credentials` takes precedence";
+                let why = "not imported: the credential of the cloud takes precedence";
                 self.notes.add(value, why);
             }
             self.plan.providers[provider].keys.push(Credential {
@@ -236,7 +242,7 @@ impl<'a> BifrostImport<'a> {
     ) -> Option<usize> {
         let (url, sign_in) = match (template.cloud, key_address(node)) {
             (Some(cloud), _) => self.in_cloud(cloud, template.given.as_deref(), node)?,
-            (None, Some(own)) => (self.url(own, &template.vendor)?, None),
+            (None, Some(own)) => (self.url(own, &template.vendor)?, entra(node)),
             (None, None) => {
                 let known = || template.known.map(str::to_owned);
                 (template.given.clone().or_else(known)?, None)
@@ -253,9 +259,8 @@ impl<'a> BifrostImport<'a> {
         let wanted = match addresses.is_empty() {
             true => template.source.to_owned(),
             // Providers at further addresses are named after the key.
-            false => format!("{}-{key}", template.source),
+            false => format!("{}-{key}", template.source).replace(' ', "-"),
         };
-        let wanted = wanted.replace(' ', "-");
         let name = self
             .provider_names
             .take(self.notes, &node.at, &wanted, Alphabet::Provider);

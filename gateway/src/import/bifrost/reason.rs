@@ -2,7 +2,6 @@
 
 use crate::import::reasons::{Reasons, of_field, of_section};
 
-const TOOLS: &str = "not imported: add these servers to `mcp_servers`";
 const COUNTS: &str = "not imported: usage is counted from zero";
 const ADMIN: &str = "not imported: the admin API accepts only bearer tokens";
 const OWN_KEY: &str = "not imported: every request needs a virtual key";
@@ -11,8 +10,18 @@ const LOGS: &str = "not imported: Tyr stores usage records but no contents; see 
 
 /// Notes by the path of the section.
 const SECTIONS: Reasons = &[
-    ("mcp", TOOLS),
-    ("plugins", "not imported: Tyr has no plugins"),
+    (
+        "client.prometheus_labels",
+        "not imported: clients label their requests with `x-tyr-tags`",
+    ),
+    (
+        "client.logging_headers",
+        "not imported: clients label their requests with `x-tyr-tags`",
+    ),
+    (
+        "plugins",
+        "not imported: Tyr has no plugins; of `otel`, it takes the collector, protocol and headers",
+    ),
     (
         "vector_store",
         "not imported: Tyr has no semantic cache; every request goes to a provider",
@@ -24,7 +33,7 @@ const SECTIONS: Reasons = &[
     ("logs_store", LOGS),
     (
         "framework",
-        "not imported: Tyr has its own price list; set `catalogue` to use another one",
+        "not imported: Tyr has its own price list; `catalogue` reads only LiteLLM's format",
     ),
     (
         "audit_logs",
@@ -40,7 +49,7 @@ const SECTIONS: Reasons = &[
     ),
     (
         "scim_config",
-        "not imported: create a virtual key for each user",
+        "not imported: Tyr has no SCIM; see `admin.oidc` for single sign-on",
     ),
     (
         "governance.complexity_analyzer_config",
@@ -71,7 +80,8 @@ const SECTIONS: Reasons = &[
     ),
     (
         "client.allow_direct_keys",
-        "not imported: clients cannot use their own provider keys",
+        "not imported: `client_credential: pass` of a provider forwards a client's key even without \
+         `x-bf-direct-key`; set it where that is safe",
     ),
     ("client.enforce_auth_on_inference", OWN_KEY),
     ("client.enforce_governance_header", OWN_KEY),
@@ -79,7 +89,7 @@ const SECTIONS: Reasons = &[
     ("client.disable_content_logging", LOGS),
     (
         "client.allowed_origins",
-        "not imported: add these origins to `server.cors.origins`",
+        "not imported: `server.cors.origins` has no wildcards; list the origin of each web page",
     ),
     (
         "client.drop_excess_requests",
@@ -94,6 +104,10 @@ const SECTIONS: Reasons = &[
 
 /// Notes by the name of the field.
 const FIELDS: Reasons = &[
+    (
+        "tools_to_auto_execute",
+        "not imported: see `mcp.chat` of a virtual key",
+    ),
     ("current_usage", COUNTS),
     ("token_current_usage", COUNTS),
     ("request_current_usage", COUNTS),
@@ -101,10 +115,6 @@ const FIELDS: Reasons = &[
     ("token_last_reset", COUNTS),
     ("request_last_reset", COUNTS),
     ("override_amount", "not imported: only `max_limit` applies"),
-    (
-        "calendar_aligned",
-        "not imported: rate limits use a sliding window",
-    ),
     (
         "use_for_batch_api",
         "not imported: the key serves all kinds of requests",
@@ -126,14 +136,6 @@ const FIELDS: Reasons = &[
         "not imported: Tyr always verifies certificates; set `tls.ca` of the provider",
     ),
     (
-        "allowed_requests",
-        "not imported: the provider serves every endpoint that Tyr supports",
-    ),
-    (
-        "request_path_overrides",
-        "not imported: Tyr uses OpenAI's paths; requests fail if the server has others",
-    ),
-    (
         "api_version",
         "not imported: Tyr uses an endpoint without versions",
     ),
@@ -152,7 +154,6 @@ const FIELDS: Reasons = &[
     ("send_back_raw_request", SHAPE),
     ("send_back_raw_response", SHAPE),
     ("store_raw_request_response", LOGS),
-    ("mcp_configs", TOOLS),
     (
         "business_unit_id",
         "not imported: Tyr has only customers and teams; this spending is not limited",
@@ -175,6 +176,25 @@ const FIELDS: Reasons = &[
     ),
 ];
 
+/// Notes for all values below a field, of which some may be imported.
+const PARENTS: Reasons = &[
+    (
+        "allowed_requests",
+        "not imported: the provider serves every endpoint that Tyr supports",
+    ),
+    (
+        "mcp_configs",
+        "not imported: no imported MCP server has this name",
+    ),
+    (
+        "request_path_overrides",
+        "not imported: Tyr appends the standard path to one `base_url`; these requests fail if the server has another",
+    ),
+];
+
 pub(in crate::import) fn reason(path: &str) -> Option<&'static str> {
-    of_field(FIELDS, path).or_else(|| of_section(SECTIONS, path))
+    let of_parent = || path.split('.').find_map(|field| of_field(PARENTS, field));
+    of_field(FIELDS, path)
+        .or_else(of_parent)
+        .or_else(|| of_section(SECTIONS, path))
 }

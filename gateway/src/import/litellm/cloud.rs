@@ -6,7 +6,7 @@ use crate::import::address::Layout;
 use crate::import::cloud::{
     BedrockModel, Cloud, SignIn, VertexEndpoint, bedrock_url, not_in_converse, text_or_reference,
 };
-use crate::import::names::is_model;
+use crate::import::names::{INVALID_MODEL, is_model};
 use crate::import::secret::variable;
 use crate::import::source::SourceNode;
 use crate::import::vendor::Vendor;
@@ -18,16 +18,30 @@ const LOCATION: &str = "VERTEXAI_LOCATION";
 const BEARER: &str = "AWS_BEARER_TOKEN_BEDROCK";
 
 /// Returns the application of Entra ID in whose name an entry of Azure signs in.
-pub(super) fn entra<'a>(entry: &ModelListEntry<'a>) -> Option<SignIn<'a>> {
+pub(super) fn entra<'a>(
+    entry: &ModelListEntry<'a>,
+    settings: Option<&SourceNode>,
+) -> Option<SignIn<'a>> {
     if entry.field("api_key").is_some() {
         return None;
     }
-    let (tenant, client) = (entry.field("tenant_id")?, entry.field("client_id")?);
-    let secret = entry.field("client_secret")?;
+    let [tenant, client, secret] =
+        ["tenant_id", "client_id", "client_secret"].map(|it| entry.field(it));
+    // Both gateways then look for a managed identity, or a credential in the environment.
+    let looks_up = settings.and_then(|it| it.flag("enable_azure_ad_token_refresh")) == Some(true);
+    if !looks_up && tenant.and(client).and(secret).is_none() {
+        return None;
+    }
     let mut sign_in = SignIn::new("azure");
-    sign_in.name("tenant_id", Some(tenant));
-    sign_in.name("client_id", Some(client));
-    sign_in.secret("client_secret", Some(secret));
+    sign_in.name("tenant_id", tenant);
+    sign_in.name("client_id", client);
+    sign_in.secret("client_secret", secret);
+    if let Some(scope) = entry
+        .field("azure_scope")
+        .filter(|it| variable(it).is_none())
+    {
+        sign_in.name("scope", Some(scope));
+    }
     Some(sign_in)
 }
 
@@ -47,10 +61,7 @@ impl<'a> LiteLlmImport<'a> {
         let is_named = |name: &str| is_model(name) || has_pattern(name);
         match is_named(entry.name) && is_named(&target.upstream) {
             true => Ok(target),
-            false => {
-                let why = "a model name has 1 to 200 printable ASCII characters and no spaces";
-                Err((entry.node, why.to_owned()))
-            }
+            false => Err((entry.node, INVALID_MODEL.to_owned())),
         }
     }
 

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use super::LiteLlmImport;
 use super::entry::{ModelListEntry, Target, is_well_known};
 use super::group::Member;
-use crate::import::amount::{seconds, whole as whole_number};
+use super::settings::budget;
+use crate::import::amount::whole as whole_number;
 use crate::import::cloud::SignIn;
 use crate::import::names::Alphabet;
-use crate::import::period::PeriodStart;
-use crate::import::plan::{BudgetNode, Credential, Model, Network, Provider, listed_part};
+use crate::import::plan::{Credential, Model, Network, Provider, listed_part};
 use crate::import::secret::variable;
 use crate::import::source::{SourceNode, Value};
 use crate::prices::builtin;
@@ -21,7 +21,8 @@ pub(super) struct ProviderOrigin {
     pub(super) source: String,
     kind: &'static str,
     url: String,
-    network: NetworkText,
+    /// Entries share a provider only if these are equal.
+    network: Network,
     /// The credentials in the source. They are only compared, never written.
     secrets: Vec<String>,
     /// The same for a cloud.
@@ -38,11 +39,8 @@ const RATES: [(&str, &str, &str); 4] = [
     ("tpd", "tokens", "1d"),
 ];
 
-/// Timeout and retries. Entries share a provider only if these are equal.
-type NetworkText = (Option<String>, Option<u64>);
-
 impl ProviderOrigin {
-    fn new(target: &Target<'_>, network: NetworkText) -> Self {
+    fn new(target: &Target<'_>, network: Network) -> Self {
         ProviderOrigin {
             source: target.source.clone(),
             kind: target.vendor.kind(),
@@ -82,12 +80,7 @@ impl<'a> LiteLlmImport<'a> {
         target: &Target<'a>,
         wanted: Option<&str>,
     ) -> usize {
-        let timeout = entry
-            .number("timeout")
-            .or_else(|| entry.number("request_timeout"));
-        let retries = ["max_retries", "num_retries"];
-        let retries = retries.iter().find_map(|name| whole(entry, name));
-        let network = (timeout.map(str::to_owned), retries.map(|most| most.min(10)));
+        let network = self.network_of(entry);
         let name = entry.name;
         let clash = |place: usize| {
             let provider = &self.plan.providers[place].name;
@@ -97,7 +90,7 @@ impl<'a> LiteLlmImport<'a> {
             upstream.is_some_and(|upstream| upstream != target.upstream)
                 || self.is_taken(provider, name)
         };
-        let origin = ProviderOrigin::new(target, network);
+        let origin = ProviderOrigin::new(target, network.clone());
         let is_wanted = |place: usize| {
             let name = &self.plan.providers[place].name;
             wanted.map_or_else(
@@ -123,13 +116,8 @@ impl<'a> LiteLlmImport<'a> {
             .fit(wanted, Alphabet::Provider, |provider| {
                 !groups.contains(format!("{provider}/{name}").as_str())
             });
-        let own = Network {
-            first_byte: timeout.and_then(seconds),
-            retries: origin.network.1,
-            ..Network::default()
-        };
         self.places.push(origin);
-        self.add_provider(ours, target, or_shared(own, &self.network))
+        self.add_provider(ours, target, network)
     }
 
     /// Returns true if the entries of a provider and this one keep their credentials and limits when
@@ -335,18 +323,13 @@ impl<'a> LiteLlmImport<'a> {
             limits.add_rate("concurrent", amount, None);
         }
         if let Some(amount) = entry.field("max_budget") {
-            let budget = BudgetNode {
-                amount,
-                period: entry.field("budget_duration"),
-                start: PeriodStart::LiteLlm,
-                fiscal_start: None,
-            };
+            let budget = budget(self.settings, amount, entry.field("budget_duration"));
             limits.budget(self.notes, budget);
         }
     }
 }
 
-fn whole(entry: &ModelListEntry<'_>, name: &str) -> Option<u64> {
+pub(super) fn whole(entry: &ModelListEntry<'_>, name: &str) -> Option<u64> {
     entry.number(name).and_then(whole_number)
 }
 
@@ -376,12 +359,4 @@ fn listed(entry: &ModelListEntry<'_>, target: &Target<'_>) -> Option<String> {
             .or(Some(of_client));
     }
     Some(format!("{vendor}/{model}"))
-}
-
-fn or_shared(own: Network, shared: &Network) -> Network {
-    Network {
-        first_byte: own.first_byte.or_else(|| shared.first_byte.clone()),
-        retries: own.retries.or(shared.retries),
-        ..own
-    }
 }

@@ -6,7 +6,7 @@ use super::LiteLlmImport;
 use super::cloud::entra;
 use crate::import::address::{self, Layout, base_url, is_azure, is_private};
 use crate::import::cloud::{Cloud, SignIn};
-use crate::import::names::is_model;
+use crate::import::names::{INVALID_MODEL, is_model};
 use crate::import::secret::variable;
 use crate::import::source::{SourceNode, Value};
 use crate::import::vendor::{Vendor, speaks_another_protocol, unlisted, vendor, vendor_at};
@@ -191,8 +191,7 @@ impl<'a> LiteLlmImport<'a> {
         let upstream = match upstream(&source, model) {
             name if has_pattern(public) || has_pattern(&name) => name.into_owned(),
             _ if !is_model(public) || !is_model(model) => {
-                let why = "a model name has 1 to 200 printable ASCII characters and no spaces";
-                return Err((node, why.to_owned()));
+                return Err((node, INVALID_MODEL.to_owned()));
             }
             name => entry
                 .address()
@@ -201,7 +200,7 @@ impl<'a> LiteLlmImport<'a> {
         };
         let is_azure = source.starts_with("azure");
         let target = Target {
-            sign_in: is_azure.then(|| entra(&entry)).flatten(),
+            sign_in: is_azure.then(|| entra(&entry, self.settings)).flatten(),
             source,
             vendor,
             upstream,

@@ -9,6 +9,15 @@ use crate::import::source::SourceNode;
 /// Priority after the rules for single models.
 const LAST: u64 = 1_000;
 
+/// Lists of fallbacks for a provider's refusal, each with the codes of that error.
+pub(super) const ON_REFUSAL: [(&str, &str); 2] = [
+    ("context_window_fallbacks", "context_length_exceeded"),
+    (
+        "content_policy_fallbacks",
+        "[content_filter, content_policy_violation]",
+    ),
+];
+
 /// Returns the rule for the fallbacks of a model that only a pattern serves.
 fn by_full_name(name: &str, full: &str, fallbacks: Vec<String>) -> Rule {
     let (provider, model) = full.split_once('/').unwrap_or_default();
@@ -86,11 +95,14 @@ impl<'a> LiteLlmImport<'a> {
             let own = own.iter().find(|(model, _)| *model == name);
             let fallbacks = own.map(|(_, node)| self.models_of(node));
             let has_own = fallbacks.as_ref().is_some_and(|own| !own.is_empty());
-            let Some(mut rule) = self.routes(name, fallbacks.unwrap_or_default()) else {
+            let mut fallbacks = fallbacks.unwrap_or_default();
+            self.add_on_refusal(root, name, &mut fallbacks);
+            let Some(mut rule) = self.routes(name, fallbacks) else {
                 continue;
             };
             if !has_own {
-                rule.fallbacks.clone_from(&everywhere);
+                rule.fallbacks.retain(|it| !everywhere.contains(it));
+                rule.fallbacks = [everywhere.clone(), rule.fallbacks].concat();
             }
             let at = own.map_or(&root.at, |(_, node)| &node.at).clone();
             self.plan.rules.push((at, rule));
@@ -118,6 +130,21 @@ impl<'a> LiteLlmImport<'a> {
                 ..Rule::default()
             };
             self.plan.rules.push((node.at.clone(), rule));
+        }
+    }
+
+    /// Adds the fallbacks that a model has for long prompts and refused content.
+    fn add_on_refusal(&mut self, root: &'a SourceNode, name: &str, fallbacks: &mut Vec<String>) {
+        let sections = SECTIONS.iter().filter_map(|section| root.field(section));
+        let items = sections
+            .flat_map(|section| ON_REFUSAL.iter().flat_map(|(list, _)| section.items(list)));
+        for targets in items.filter_map(|item| item.field(name)) {
+            let why = "a model has one list of fallbacks in Tyr, which also follows other failures; \
+                       `retries.rules` gets OpenAI's codes of this refusal, for all models";
+            self.notes.at(&targets.at, why);
+            let mut added = self.models_of(targets);
+            added.retain(|model| !fallbacks.contains(model));
+            fallbacks.append(&mut added);
         }
     }
 

@@ -14,6 +14,9 @@ mod deployment;
 mod entry;
 mod fallback;
 mod group;
+mod mcp;
+mod network;
+mod operations;
 mod price;
 mod reason;
 mod settings;
@@ -22,8 +25,8 @@ mod wildcard;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::names::NameAllocator;
-use super::plan::{Grant, ImportPlan, Limits, Network, VirtualKey};
+use super::names::{Alphabet, NameAllocator};
+use super::plan::{ImportPlan, Network};
 use super::secret::Secrets;
 use super::source::{Notes, SourceNode};
 use deployment::ProviderOrigin;
@@ -71,7 +74,9 @@ struct LiteLlmImport<'a> {
 }
 
 /// Fields with secrets whose names do not end in `key`.
-const SECRETS: [&str; 4] = [
+const SECRETS: [&str; 6] = [
+    "auth_value",
+    "database_url",
     "client_secret",
     "aws_access_key_id",
     "aws_session_token",
@@ -129,6 +134,8 @@ pub(super) fn plan(root: &SourceNode, notes: &mut Notes) -> ImportPlan {
     ];
     import.general(root);
     import.router(router);
+    import.operations(root);
+    import.mcp_servers(root);
     import.network = import.shared_network(root);
     import.collect_names(root);
     // Clients use the provider's name in a pattern, so it gets this name first.
@@ -145,6 +152,11 @@ pub(super) fn plan(root: &SourceNode, notes: &mut Notes) -> ImportPlan {
     import.provider_budgets(router);
     import.finish_aliases(root);
     import.fallbacks(root);
+    // The name of a model may be longer than that of its rule.
+    let mut names = NameAllocator::default();
+    for (_, rule) in &mut import.plan.rules {
+        rule.name = names.fit(&rule.name, Alphabet::Any, |_| true);
+    }
     import.default_key(root);
     import.plan
 }
@@ -167,24 +179,11 @@ impl<'a> LiteLlmImport<'a> {
 
     /// Adds a virtual key, because the file has none and Tyr requires one.
     fn default_key(&mut self, root: &SourceNode) {
-        let why = "the file has no virtual keys, so the import adds `default`; create one for each \
-                   client";
-        let value = self
-            .secrets
-            .missing(self.notes, root, &["default_key"], why);
-        let grant = |provider: &super::plan::Provider| Grant {
-            provider: provider.name.clone(),
-            models: None,
-            weight: 1,
-            limits: Limits::default(),
-        };
-        self.plan.keys.push(VirtualKey {
-            name: "default".to_owned(),
-            comment: "Shared by all clients. Replace it by one key for each client.".to_owned(),
-            value,
-            active: true,
-            grants: self.plan.providers.iter().map(grant).collect(),
-            ..VirtualKey::default()
-        });
+        let mut key = self.plan.default_key(&mut self.secrets, self.notes, root);
+        let general = root.field("general_settings");
+        if let Some(most) = general.and_then(|it| it.whole("max_parallel_requests")) {
+            key.limits.rate_of("concurrent", most, None);
+        }
+        self.plan.keys.push(key);
     }
 }

@@ -5,8 +5,7 @@ use crate::import::reasons::{Reasons, of_field, of_section};
 
 const USAGE: &str = "not imported: Tyr has no callbacks; use its metrics and usage records";
 const BODIES: &str = "not imported: Tyr forwards request bodies unchanged; set it in the client";
-const REFUSALS: &str =
-    "not imported: add a rule with `next_choice` for these errors to `retries.rules`";
+const REFUSALS: &str = "not imported: no entry of `model_list` has this name";
 const REDIS: &str = "not imported: Tyr's clusters do not need Redis";
 const CACHE: &str = "not imported: Tyr has no cache; every request goes to a provider";
 const TOOLS: &str = "not imported: add these servers to `mcp_servers`";
@@ -18,8 +17,49 @@ const AWS_KEY: &str = "not imported: the API key of the entry, or its role, take
 const SIGN_IN: &str = "not imported: the API key takes precedence, or a part of the credential is \
                        missing; see `auth` of the provider";
 
+const FACTS: &str = "not imported: the limits and capabilities of a model come from the price list";
+const HEALTH: &str = "not imported: Tyr sends no test prompts; set `health_check.path` of a provider that has such a path";
+const JWT: &str = "not imported: clients need virtual keys; `governance.users.jwt` verifies the tokens of end users";
+const LOGS: &str = "not imported: Tyr logs JSON lines without contents or keys";
+
 /// Notes by the path of the section.
 const SECTIONS: Reasons = &[
+    (
+        "general_settings.user_header_name",
+        "not imported: only the mapped headers of customers name an end user",
+    ),
+    (
+        "general_settings.user_header_mappings",
+        "not imported: only the mapped headers of customers name an end user",
+    ),
+    (
+        "litellm_settings.timezone",
+        "not imported: no budget has a calendar period",
+    ),
+    ("general_settings.background_health_checks", HEALTH),
+    ("general_settings.health_check_interval", HEALTH),
+    ("general_settings.enable_jwt_auth", JWT),
+    ("general_settings.litellm_jwtauth", JWT),
+    (
+        "general_settings.litellm_key_header_name",
+        "not imported: clients must send their key in a standard header or in `x-tyr-key`",
+    ),
+    (
+        "general_settings.database_connection_pool_limit",
+        "not imported: the file names no database; see `store.pool`",
+    ),
+    (
+        "general_settings.alert_types",
+        "not imported: see `alerts` for the types that Tyr has",
+    ),
+    (
+        "general_settings.alert_to_webhook_url",
+        "not imported: see `alerts` for the types that Tyr has",
+    ),
+    (
+        "router_settings.model_group_retry_policy",
+        "not imported: retries belong to a provider; see `retries.rules`",
+    ),
     (
         "environment_variables",
         "not imported: set this variable in the environment of Tyr",
@@ -28,7 +68,10 @@ const SECTIONS: Reasons = &[
         "guardrails",
         "not imported: Tyr has no guardrails; requests and responses are not checked",
     ),
-    ("mcp_servers", TOOLS),
+    (
+        "policies",
+        "not imported: policies select guardrails, which Tyr does not have",
+    ),
     ("mcp_tools", TOOLS),
     (
         "search_tools",
@@ -48,16 +91,8 @@ const SECTIONS: Reasons = &[
         "not imported: Tyr does not support fine-tuning",
     ),
     (
-        "include",
-        "not imported: copy the content of these files into this one, and import it again",
-    ),
-    (
         "credential_list",
         "not imported: no imported model uses this credential",
-    ),
-    (
-        "general_settings.database_url",
-        "not imported: Tyr has its own database; see `store`",
     ),
     (
         "general_settings.custom_auth",
@@ -74,14 +109,6 @@ const SECTIONS: Reasons = &[
     (
         "general_settings.store_model_in_db",
         "not imported: models in LiteLLM's database are not in this file",
-    ),
-    (
-        "general_settings.user_header_name",
-        "not imported: no end-user budget uses it",
-    ),
-    (
-        "general_settings.user_header_mappings",
-        "not imported: no end-user budget uses it",
     ),
     (
         "litellm_settings.num_retries",
@@ -121,10 +148,6 @@ const SECTIONS: Reasons = &[
     (
         "litellm_settings.tag_budget_config",
         "not imported: tags have no budgets; create a virtual key with a budget for each",
-    ),
-    (
-        "litellm_settings.timezone",
-        "not imported: budgets reset at midnight UTC",
     ),
     ("litellm_settings.cache", CACHE),
     ("litellm_settings.cache_params", CACHE),
@@ -167,6 +190,24 @@ const SECTIONS: Reasons = &[
 
 /// Notes by the name of the field.
 const FIELDS: Reasons = &[
+    ("max_input_tokens", FACTS),
+    ("json_logs", LOGS),
+    ("set_verbose", LOGS),
+    ("turn_off_message_logging", LOGS),
+    ("redact_user_api_key_info", LOGS),
+    (
+        "ssl_verify",
+        "not imported: Tyr always verifies certificates; set `tls.ca` of the provider",
+    ),
+    (
+        "region_name",
+        "not imported: no request is bound to a region; see `region` of the provider",
+    ),
+    ("stream", BODIES),
+    ("seed", BODIES),
+    ("extra_body", BODIES),
+    ("reasoning_effort", BODIES),
+    ("thinking", BODIES),
     (
         "tags",
         "not imported: this entry serves requests with any tags",
@@ -174,10 +215,6 @@ const FIELDS: Reasons = &[
     (
         "mode",
         "not imported: the model serves every endpoint of its provider",
-    ),
-    (
-        "stream_timeout",
-        "not imported: the provider's `timeouts` apply to streams too",
     ),
     (
         "api_version",
@@ -235,5 +272,6 @@ const FIELDS: Reasons = &[
 pub(in crate::import) fn reason(path: &str) -> Option<&'static str> {
     let known = of_field(FIELDS, path).or_else(|| of_section(SECTIONS, path));
     let last = path.rsplit('.').next().unwrap_or(path);
+    let known = known.or_else(|| last.starts_with("supports_").then_some(FACTS));
     known.or_else(|| is_price(last).then_some(PART))
 }

@@ -1,16 +1,17 @@
 //! `general_settings`, `router_settings`, `litellm_settings`.
 
 use super::LiteLlmImport;
-use crate::import::amount::{is_zero, seconds};
+use crate::import::amount::is_zero;
 use crate::import::period::PeriodStart;
-use crate::import::plan::{BudgetNode, Limits, Network, Users};
+use crate::import::plan::{BudgetNode, Limits, Users};
 use crate::import::source::{SourceNode, Value};
+use crate::import::yaml::plain;
 
 /// Sections that may contain the same settings. The first one takes precedence.
 pub(super) const SECTIONS: [&str; 2] = ["router_settings", "litellm_settings"];
 
-/// LiteLLM's default header for the end user.
-const USER_HEADER: &str = "x-litellm-customer-id";
+/// LiteLLM's own headers for the end user.
+const USER_HEADERS: [&str; 2] = ["x-litellm-customer-id", "x-litellm-end-user-id"];
 
 /// Returns the aliases of both sections with their targets.
 pub(super) fn alias_lists(root: &SourceNode) -> impl Iterator<Item = &(String, SourceNode)> {
@@ -28,16 +29,16 @@ impl<'a> LiteLlmImport<'a> {
         if let Some(general) = general {
             self.proxy(general);
         }
+        // LiteLLM records end users even if they have no budget.
+        let users = self.plan.users.insert(Users {
+            headers: user_headers(general),
+            required: general.and_then(|it| it.flag("enforce_user_param")) == Some(true),
+            limits: Limits::default(),
+        });
         let Some(settings) = self.settings else {
             return;
         };
-        let period = settings.field("budget_duration");
-        let budget = |amount| BudgetNode {
-            amount,
-            period,
-            start: PeriodStart::LiteLlm,
-            fiscal_start: None,
-        };
+        let budget = |amount| budget(Some(settings), amount, settings.field("budget_duration"));
         match settings.field("max_budget") {
             Some(node) if node.as_number().is_some_and(is_zero) => {
                 self.notes
@@ -47,15 +48,7 @@ impl<'a> LiteLlmImport<'a> {
             None => {}
         }
         if let Some(node) = settings.field("max_end_user_budget") {
-            let header = user_header(general);
-            let why = format!(
-                "applies to each end user, who is identified by the header `{header}` and not by \
-                 `user` in the body; requests without the header have no such budget"
-            );
-            self.notes.at(&node.at, why);
-            let mut limits = Limits::default();
-            limits.budget(self.notes, budget(node));
-            self.plan.users = Some(Users { header, limits });
+            users.limits.budget(self.notes, budget(node));
         }
     }
 
@@ -68,7 +61,9 @@ impl<'a> LiteLlmImport<'a> {
             self.plan.admin_tokens.push(("master".to_owned(), value));
         }
         if let Some(megabytes) = general.whole("max_request_size_mb") {
-            self.plan.max_body = Some(format!("{megabytes}MiB"));
+            self.plan
+                .server
+                .put("max_body", plain(format!("{megabytes}MiB")));
         }
         let most = general.whole("global_max_parallel_requests");
         if let Some(most) = most.filter(|most| *most > 0) {
@@ -126,44 +121,41 @@ impl<'a> LiteLlmImport<'a> {
                 }
             }
             for provider in own {
-                let budget = BudgetNode {
-                    amount,
-                    period,
-                    start: PeriodStart::LiteLlm,
-                    fiscal_start: None,
-                };
+                let budget = budget(self.settings, amount, period);
                 provider.limits.budget(self.notes, budget);
             }
         }
     }
+}
 
-    /// Returns the connection settings of all providers.
-    pub(super) fn shared_network(&mut self, root: &'a SourceNode) -> Network {
-        let first = |names: [&str; 2]| {
-            let sections = SECTIONS.iter().zip(names);
-            let mut found = sections.filter_map(|(section, name)| root.field(section)?.field(name));
-            found.next()
-        };
-        let timeout = first(["timeout", "request_timeout"]).and_then(SourceNode::as_number);
-        let retries = first(["num_retries", "num_retries"]).and_then(SourceNode::as_number);
-        Network {
-            first_byte: timeout.and_then(seconds),
-            retries: retries
-                .and_then(crate::import::amount::whole)
-                .map(|most| most.min(10)),
-            ..Network::default()
-        }
+/// Returns a budget that resets in the time zone of `litellm_settings`.
+pub(super) fn budget<'a>(
+    settings: Option<&'a SourceNode>,
+    amount: &'a SourceNode,
+    period: Option<&'a SourceNode>,
+) -> BudgetNode<'a> {
+    BudgetNode {
+        amount,
+        period,
+        start: PeriodStart::LiteLlm,
+        fiscal_start: None,
+        timezone: settings.and_then(|settings| settings.field("timezone")),
     }
 }
 
-/// Returns the header with the end user's name.
-fn user_header(general: Option<&SourceNode>) -> String {
+/// Returns the headers with the end user's name, in LiteLLM's order of precedence.
+fn user_headers(general: Option<&SourceNode>) -> Vec<String> {
     let mapped = general.map_or(&[][..], |general| general.items("user_header_mappings"));
-    let customer = mapped.iter().find(|mapping| {
-        let role = mapping.text("litellm_user_role");
-        role.is_some_and(|role| matches!(role, "customer" | "end_user"))
-    });
-    let named = customer.and_then(|mapping| mapping.text("header_name"));
-    let named = named.or_else(|| general?.text("user_header_name"));
-    named.unwrap_or(USER_HEADER).to_ascii_lowercase()
+    let customers = mapped
+        .iter()
+        .filter(|it| matches!(it.text("litellm_user_role"), Some("customer" | "end_user")));
+    let mut own: Vec<&str> = customers.filter_map(|it| it.text("header_name")).collect();
+    if own.is_empty() {
+        own.extend(general.and_then(|general| general.text("user_header_name")));
+    }
+    USER_HEADERS
+        .into_iter()
+        .chain(own)
+        .map(str::to_ascii_lowercase)
+        .collect()
 }

@@ -5,7 +5,7 @@
 use super::LiteLlmImport;
 use super::entry::{LeftOut, ModelListEntry, Target};
 use crate::import::address::is_private;
-use crate::import::names::is_model;
+use crate::import::names::{INVALID_MODEL, is_model};
 use crate::import::plan::vendor_of;
 use crate::prices::builtin;
 
@@ -26,8 +26,7 @@ impl<'a> LiteLlmImport<'a> {
     ) -> Result<(), LeftOut<'a>> {
         let pattern = target.upstream.as_str();
         if !is_model(&pattern.replace('*', "x")) {
-            let why = "a model name has printable ASCII characters and no spaces";
-            return Err((entry.node, why.to_owned()));
+            return Err((entry.node, INVALID_MODEL.to_owned()));
         }
         let Some(prefix) = prefix(entry.name, pattern) else {
             let why = "Tyr cannot give other names to models of a pattern; add an entry for each";

@@ -3,6 +3,7 @@
 use crate::import::amount::{dollars, is_zero, whole};
 use crate::import::period::{ConvertedPeriod, LimitKind, PeriodStart, every};
 use crate::import::source::{Notes, SourceNode};
+use crate::import::yaml::{YamlValue, plain, text};
 
 /// `rate_limits` and `budgets` of one entity.
 #[derive(Debug, Default)]
@@ -14,8 +15,8 @@ pub(super) struct Limit {
     pub(super) amount: String,
     pub(super) every: Option<String>,
     pub(super) strict: bool,
-    /// First month of the fiscal year.
-    pub(super) fiscal_start: Option<u64>,
+    /// Further fields, such as `fiscal_start`.
+    pub(super) options: Vec<(&'static str, YamlValue)>,
     pub(super) comment: &'static str,
 }
 
@@ -27,6 +28,7 @@ pub(in crate::import) struct BudgetNode<'a> {
     pub(in crate::import) period: Option<&'a SourceNode>,
     pub(in crate::import) start: PeriodStart,
     pub(in crate::import) fiscal_start: Option<u64>,
+    pub(in crate::import) timezone: Option<&'a SourceNode>,
 }
 
 const REFUSES_ALL: &str = "0 in the source: refuses every request";
@@ -46,6 +48,18 @@ impl Limits {
             return;
         };
         let zero = is_zero(number);
+        let mut options = Vec::new();
+        if matches!(every.as_str(), "1Q" | "1Y") {
+            options.extend(
+                budget
+                    .fiscal_start
+                    .map(|month| ("fiscal_start", plain(month))),
+            );
+        }
+        if every.ends_with(['d', 'w', 'M', 'Q', 'Y']) {
+            let zone = budget.timezone.and_then(SourceNode::as_text);
+            options.extend(zone.map(|zone| ("timezone", text(zone))));
+        }
         self.0.push(Limit {
             unit: "limit_usd",
             amount: if zero {
@@ -53,9 +67,7 @@ impl Limits {
             } else {
                 amount
             },
-            fiscal_start: budget
-                .fiscal_start
-                .filter(|_| matches!(every.as_str(), "1Q" | "1Y")),
+            options,
             every: Some(every),
             strict: zero,
             comment: if zero { REFUSES_ALL } else { "" },
@@ -103,7 +115,7 @@ impl Limits {
                 every
             },
             strict: zero,
-            fiscal_start: None,
+            options: Vec::new(),
             comment: if zero { REFUSES_ALL } else { "" },
         });
     }
@@ -131,6 +143,13 @@ impl Limits {
         }
     }
 
+    /// Adds a field to each of these limits.
+    pub(in crate::import) fn set_option(&mut self, name: &'static str, value: &YamlValue) {
+        for limit in &mut self.0 {
+            limit.options.push((name, value.clone()));
+        }
+    }
+
     pub(in crate::import) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -144,10 +163,7 @@ impl Limits {
 /// invalid.
 fn budget_period(notes: &mut Notes, budget: BudgetNode<'_>) -> Option<String> {
     let Some(node) = budget.period else {
-        let why =
-            "the source never resets this budget; Tyr resets it every year, its longest period";
-        notes.at(&budget.amount.at, why);
-        return Some("1Y".to_owned());
+        return Some("never".to_owned());
     };
     let period = node
         .as_text()

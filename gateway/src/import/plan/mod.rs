@@ -1,14 +1,16 @@
 //! The parts of Tyr's configuration that a source determines. `write` writes the
 //! file, `limits` converts rate limits and budgets, `price_lookup` finds prices.
 
+mod access;
 mod limits;
 mod price_lookup;
 mod write;
 
 use super::cloud::CloudAuth;
+use super::mcp::McpServer;
 use super::price::Prices;
-use super::source::SourcePosition;
-use super::yaml::Block;
+use super::source::{Notes, SourcePosition};
+use super::yaml::{Block, YamlValue, plain};
 pub(super) use limits::{BudgetNode, Limits};
 pub(super) use price_lookup::{find_listed, listed_mode, listed_models, listed_part, vendor_of};
 
@@ -17,7 +19,13 @@ pub(super) use price_lookup::{find_listed, listed_mode, listed_models, listed_pa
 pub(super) struct ImportPlan {
     /// Comment lines at the top of the file.
     pub(super) head: Vec<String>,
-    pub(super) max_body: Option<String>,
+    pub(super) server: Block,
+    pub(super) store: Block,
+    pub(super) retention: Block,
+    /// `telemetry.otlp`.
+    pub(super) otlp: Block,
+    pub(super) alerts: Vec<YamlValue>,
+    pub(super) mcp_servers: Vec<McpServer>,
     /// Name and secret reference of each token.
     pub(super) admin_tokens: Vec<(String, String)>,
     /// Secret references. The first key encrypts.
@@ -35,6 +43,18 @@ pub(super) struct ImportPlan {
     /// By model name without provider.
     pub(super) model_limits: Vec<(String, Limits)>,
     pub(super) cluster: Option<Block>,
+}
+
+impl ImportPlan {
+    /// Uses the source's Postgres, in a schema that keeps Tyr's tables apart. Returns `store`.
+    pub(super) fn share_postgres(&mut self, notes: &mut Notes, at: &SourcePosition) -> &mut Block {
+        let why = "Tyr creates its tables in the schema `tyr` of this database and reads no others; \
+                   remove `store` to use SQLite instead";
+        notes.at(at, why);
+        self.store
+            .put("type", plain("postgres"))
+            .put("schema", plain("tyr"))
+    }
 }
 
 #[derive(Debug, Default)]
@@ -56,10 +76,12 @@ pub(super) struct Provider {
 }
 
 /// Connection settings of a provider.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Network {
     /// Timeout for the first byte of the response.
     pub(super) first_byte: Option<String>,
+    /// The same for streams, if it differs.
+    pub(super) stream_first_byte: Option<String>,
     pub(super) idle: Option<String>,
     pub(super) retries: Option<u64>,
     /// In milliseconds.
@@ -67,6 +89,9 @@ pub(super) struct Network {
     pub(super) backoff_max: Option<u64>,
     /// CA certificates in PEM, or a reference to them.
     pub(super) ca: Option<String>,
+    pub(super) retry_rules: Vec<YamlValue>,
+    /// Further fields of the provider whose values are words, such as `http2`.
+    pub(super) options: Vec<(&'static str, &'static str)>,
 }
 
 #[derive(Clone, Debug)]
@@ -123,8 +148,9 @@ pub(super) enum Price {
 /// Limits that apply to each end user.
 #[derive(Debug, Default)]
 pub(super) struct Users {
-    /// The header with the user's name.
-    pub(super) header: String,
+    /// The headers with the user's name, in order of precedence.
+    pub(super) headers: Vec<String>,
+    pub(super) required: bool,
     pub(super) limits: Limits,
 }
 
@@ -147,6 +173,10 @@ pub(super) struct VirtualKey {
     pub(super) active: bool,
     pub(super) expires_at: Option<String>,
     pub(super) grants: Vec<Grant>,
+    /// `server/tool` or `server/*`.
+    pub(super) tools: Vec<String>,
+    /// Set if Tyr runs the tools in requests to models.
+    pub(super) tool_rounds: Option<u64>,
     pub(super) limits: Limits,
 }
 

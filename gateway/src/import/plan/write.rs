@@ -10,10 +10,11 @@ use super::{
     Credential, Grant, ImportPlan, Limits, Model, Network, Owner, Price, Provider, Rule, Target,
     VirtualKey,
 };
+use crate::import::mcp;
 use crate::known_providers;
 
 impl Limits {
-    fn write(&self, block: &mut Block) {
+    pub(in crate::import) fn write(&self, block: &mut Block) {
         let mut rates = Vec::new();
         let mut budgets = Vec::new();
         for (index, limit) in self.0.iter().enumerate() {
@@ -21,11 +22,7 @@ impl Limits {
             let twins = self.0.iter().take(index).filter(twin).count();
             let mut pairs = vec![(limit.unit, plain(&limit.amount))];
             pairs.extend(limit.every.as_ref().map(|every| ("every", plain(every))));
-            pairs.extend(
-                limit
-                    .fiscal_start
-                    .map(|month| ("fiscal_start", plain(month))),
-            );
+            pairs.extend(limit.options.iter().cloned());
             if limit.strict {
                 pairs.push(("enforcement", plain("strict")));
             }
@@ -55,11 +52,9 @@ impl ImportPlan {
         self.head.iter().for_each(|line| {
             root.above(line);
         });
-        if let Some(size) = &self.max_body {
-            let mut server = Block::default();
-            server.put("max_body", plain(size));
-            root.put("server", YamlValue::Block(server));
-        }
+        root.put_block("server", &self.server)
+            .put_block("store", &self.store)
+            .put_block("retention", &self.retention);
         self.write_admin(&mut root);
         let providers = self.providers.iter().map(Provider::write).collect();
         root.put_items("providers", providers);
@@ -83,6 +78,9 @@ impl ImportPlan {
         let rules = self.rules.iter().map(|(_, rule)| rule.write()).collect();
         root.put_items("routing_rules", rules);
         self.write_governance(&mut root);
+        mcp::write(&self.mcp_servers, &mut root);
+        root.put_block("telemetry", Block::default().put_block("otlp", &self.otlp));
+        root.put_items("alerts", self.alerts.clone());
         if let Some(cluster) = &self.cluster {
             root.put("cluster", YamlValue::Block(cluster.clone()));
         }
@@ -137,8 +135,14 @@ impl ImportPlan {
         governance.put_items("models", models);
         if let Some(users) = &self.users {
             let mut block = Block::default();
-            block.put("header", text(&users.header));
-            let all = "any client can set this header, as in the source";
+            if let Some((first, others)) = users.headers.split_first() {
+                block
+                    .put("header", text(first))
+                    .put_line("additional_headers", others);
+            }
+            block.put("from_body", plain(true));
+            block.put_some("required", users.required.then(|| plain(true)));
+            let all = "any client can name a user, as in the source";
             block
                 .put("trusted_from", line(&["*".to_owned()]))
                 .beside(all);
@@ -215,13 +219,25 @@ impl Provider {
 /// Tyr's defaults. `backoff_max` must not be less than `backoff_min`.
 const BACKOFF_MIN: u64 = 100;
 const BACKOFF_MAX: u64 = 2_000;
+const FIRST_BYTE_UNARY: &str = "600s";
 
 impl Network {
     fn write(&self, block: &mut Block) {
-        let lengths = [("first_byte", &self.first_byte), ("idle", &self.idle)];
+        let (stream, any) = (
+            self.stream_first_byte.as_deref(),
+            self.first_byte.as_deref(),
+        );
+        let lengths = [
+            ("first_byte", stream.or(any)),
+            (
+                "first_byte_unary",
+                stream.and(any.or(Some(FIRST_BYTE_UNARY))),
+            ),
+            ("idle", self.idle.as_deref()),
+        ];
         let timeouts: Vec<_> = lengths
             .into_iter()
-            .filter_map(|(name, length)| Some((name, plain(length.as_ref()?))))
+            .filter_map(|(name, length)| Some((name, plain(length?))))
             .collect();
         if !timeouts.is_empty() {
             block.put("timeouts", YamlValue::Pairs(timeouts));
@@ -234,11 +250,23 @@ impl Network {
             retries.push(("backoff_min", plain(format!("{first}ms"))));
             retries.push(("backoff_max", plain(format!("{}ms", longest.max(first)))));
         }
-        if !retries.is_empty() {
+        if !self.retry_rules.is_empty() {
+            let mut section = Block::default();
+            for (name, value) in retries {
+                section.put(name, value);
+            }
+            block.put_block(
+                "retries",
+                section.put_items("rules", self.retry_rules.clone()),
+            );
+        } else if !retries.is_empty() {
             block.put("retries", YamlValue::Pairs(retries));
         }
         if let Some(ca) = &self.ca {
             block.put("tls", YamlValue::Pairs(vec![("ca", text(ca))]));
+        }
+        for (name, word) in &self.options {
+            block.put(name, plain(word));
         }
     }
 }
@@ -302,6 +330,17 @@ impl VirtualKey {
         }
         block.put_some("expires_at", self.expires_at.as_ref().map(text));
         block.put_items("providers", self.grants.iter().map(Grant::write).collect());
+        if !self.tools.is_empty() {
+            let chat = |rounds| {
+                (
+                    "chat",
+                    YamlValue::Pairs(vec![("max_rounds", plain(rounds))]),
+                )
+            };
+            let mut fields = vec![("tools", line(&self.tools))];
+            fields.extend(self.tool_rounds.map(chat));
+            block.put("mcp", YamlValue::Pairs(fields));
+        }
         self.limits.write(&mut block);
         YamlValue::Block(block)
     }

@@ -3,14 +3,17 @@
 //! Invariant: a value counts as read only if it is read as its actual type. Every
 //! value that is not read gets a note.
 
+mod include;
 mod json;
 mod notes;
 mod yaml;
 
 use std::cell::Cell;
+use std::rc::Rc;
 
 use super::ImportError;
 use super::amount::whole;
+pub(super) use include::litellm_files;
 pub(super) use json::json;
 pub(super) use notes::Notes;
 pub(super) use yaml::yaml;
@@ -26,10 +29,12 @@ pub(super) struct SourceNode {
 /// The position of a value in the source.
 #[derive(Clone, Debug, Default)]
 pub(super) struct SourcePosition {
+    /// The included file, with its number from 1.
+    file: Option<(usize, Rc<str>)>,
     path: String,
     /// Line number from 1; 0 for the whole file.
     line: usize,
-    /// Index among all values, in source order.
+    /// Index among the values of its file, in source order.
     order: usize,
 }
 
@@ -99,7 +104,12 @@ impl SourceNode {
             }
         };
         SourceNode {
-            at: SourcePosition { path, line, order },
+            at: SourcePosition {
+                file: None,
+                path,
+                line,
+                order,
+            },
             value,
             seen: Cell::new(false),
         }
@@ -154,6 +164,11 @@ impl SourceNode {
     /// Returns the text of a field without marking it as read.
     pub(super) fn peek(&self, name: &str) -> Option<&str> {
         self.field(name)?.peek_text()
+    }
+
+    /// Returns the value at a path such as `client.allowed_origins`.
+    pub(super) fn find(&self, path: &str) -> Option<&SourceNode> {
+        path.split('.').try_fold(self, SourceNode::field)
     }
 
     /// Marks the fields and everything below them as read.

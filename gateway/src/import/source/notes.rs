@@ -4,9 +4,9 @@ use super::{SourceNode, SourcePosition};
 use crate::import::Note;
 use crate::import::secret::variable;
 
-/// Notes with the positions of their values.
+/// Notes with the numbers of their files and values.
 #[derive(Debug, Default)]
-pub(in crate::import) struct Notes(Vec<(usize, Note)>);
+pub(in crate::import) struct Notes(Vec<((Option<usize>, usize), Note)>);
 
 /// Note for a value without a specific reason.
 const NONE: &str = "not imported: Tyr has no such setting";
@@ -29,7 +29,20 @@ impl Notes {
         };
         let line = (at.line > 0).then_some(at.line);
         let why = why.into();
-        let note = (at.order, Note { path, line, why });
+        let (number, file) = at
+            .file
+            .as_ref()
+            .map(|(number, name)| (*number, name.to_string()))
+            .unzip();
+        let note = (
+            (number, at.order),
+            Note {
+                file,
+                path,
+                line,
+                why,
+            },
+        );
         if !self.0.contains(&note) {
             self.0.push(note);
         }

@@ -221,7 +221,7 @@ fn end_users_keep_their_budget() {
             "users:",
             "header: x-litellm-customer-id",
             "- {limit_usd: 0.5, every: 1d}",
-            "litellm_settings.max_end_user_budget (line 4): applies to each end user",
+            "from_body: true",
         ],
     );
 }

@@ -5,6 +5,7 @@
 mod bifrost;
 mod clouds;
 mod litellm;
+mod settings;
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
@@ -13,7 +14,7 @@ use proptest::prelude::*;
 use serde_json::Value as Json;
 
 use super::source::{self, SourceNode, Value};
-use super::{Format, Imported, import};
+use super::{Format, ImportError, Imported, report};
 
 const FILES: &[(Format, &str)] = &[
     (Format::Bifrost, "bifrost_governance.json"),
@@ -28,6 +29,8 @@ const FILES: &[(Format, &str)] = &[
     (Format::LiteLlm, "litellm_clouds.yaml"),
     (Format::LiteLlm, "litellm_local.yaml"),
     (Format::LiteLlm, "litellm_budgets.yaml"),
+    (Format::LiteLlm, "litellm_settings.yaml"),
+    (Format::Bifrost, "bifrost_settings.json"),
 ];
 
 fn golden(name: &str) -> PathBuf {
@@ -40,13 +43,18 @@ fn read(name: &str) -> String {
     std::fs::read_to_string(golden(name)).unwrap_or_else(|error| panic!("{name}: {error}"))
 }
 
+fn import(format: Format, file: &[u8]) -> Result<Imported, ImportError> {
+    super::import(format, file, &golden("source"))
+}
+
 fn imported(format: Format, text: &str) -> Imported {
     import(format, text.as_bytes()).unwrap_or_else(|error| panic!("{error}"))
 }
 
+/// Each note on a line of its own.
 fn notes(imported: &Imported) -> String {
     let mut lines = String::new();
-    for note in &imported.notes {
+    for note in imported.notes.chunks(1).flat_map(report::lines) {
         writeln!(lines, "{note}").expect("a text takes it");
     }
     lines
@@ -82,7 +90,10 @@ fn whole_files() {
             (&result.yaml, &result.notes),
             "{name}"
         );
-        for (end, found) in [("yaml", result.yaml.clone()), ("notes", notes(&result))] {
+        for (end, found) in [
+            ("yaml", result.yaml.clone()),
+            ("notes", result.report().join("\n") + "\n"),
+        ] {
             let stem = name.split('.').next().unwrap_or(name);
             let path = golden(&format!("expected/{stem}.{end}"));
             if std::env::var_os("UPDATE_EXPECT").is_some() {

@@ -4,6 +4,15 @@
 version: 1
 server:
   max_body: 100MiB
+store:
+  type: postgres
+  schema: tyr
+  host: db
+  user: bifrost
+  database: bifrost
+  port: 5432
+  password: env.TYR_DATABASE_PASSWORD
+  tls: {mode: require}
 admin:
   tokens:
     - {name: admin, role: admin, value: env.TYR_ADMIN_TOKEN}
@@ -23,6 +32,7 @@ providers:
     timeouts: {first_byte: 900s, idle: 120s}
     retries: {max: 3, backoff_min: 500ms, backoff_max: 5000ms}
     rate_limits:
+      - {concurrent: 1000, queue: {max: 5000, timeout: 60s}}
       - {requests: 100000, every: 720h}
   - name: anthropic
     keys:
@@ -46,6 +56,7 @@ providers:
       - name: house
         value: env.HOUSE_KEY
         models: [llama-3.3-70b]
+    responses_api: false
   - name: openai-openai-main
     kind: openai
     base_url: https://api.openai.com/v1
@@ -130,7 +141,7 @@ virtual_keys:
         models: ["*"]
         weight: 5
     rate_limits:
-      - {requests: 100, every: 1m}
+      - {requests: 100, every: 1m, window: fixed}
     budgets:
       - {limit_usd: 10, every: 1d}
   - name: batch
@@ -168,7 +179,7 @@ governance:
   models:
     - name: gpt-4o-mini
       rate_limits:
-        - {requests: 100, every: 1m}
+        - {requests: 100, every: 1m, window: fixed}
 cluster:
   enabled: false  # in the source: true
   node_id: n1

@@ -58,7 +58,7 @@ models:
     provider: vllm
     price: free  # not in the price list
 virtual_keys:
-  - name: "_quipe"
+  - name: "Équipe"
     value: env.TYR_KEY__QUIPE
     active: false
     providers:
@@ -79,5 +79,15 @@ virtual_keys:
     budgets:
       - {limit_usd: 1.5, every: 90m}
       - {limit_usd: 2.5, every: 90m, name: n2}
+  - name: app
+    value: env.APP_KEY
+    providers:
+      - name: openai
+        models: ["*"]
 cluster:
   enabled: false
+  type: broker
+  secret: env.TYR_CLUSTER_SECRET
+  broker:
+    address: broker:443
+    auth_token: env.TYR_BROKER_TOKEN

@@ -78,3 +78,9 @@ routing_rules:
       - {provider: azure, model: gpt-6-luna, weight: 2}
       - {provider: azure-2, model: gpt-6-luna, weight: 1}
     fallbacks: [openai/gpt-6-luna-openai]
+governance:
+  users:
+    header: x-litellm-customer-id
+    additional_headers: [x-litellm-end-user-id]
+    from_body: true
+    trusted_from: ["*"]  # any client can name a user, as in the source

@@ -65,6 +65,8 @@ virtual_keys:
 governance:
   users:
     header: x-litellm-customer-id
-    trusted_from: ["*"]  # any client can set this header, as in the source
+    additional_headers: [x-litellm-end-user-id]
+    from_body: true
+    trusted_from: ["*"]  # any client can name a user, as in the source
     budgets:
       - {limit_usd: 1, every: 24h}

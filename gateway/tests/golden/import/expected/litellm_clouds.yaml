@@ -106,3 +106,9 @@ virtual_keys:
         models: ["*"]
       - name: vertex_ai-openai
         models: ["*"]
+governance:
+  users:
+    header: x-litellm-customer-id
+    additional_headers: [x-litellm-end-user-id]
+    from_body: true
+    trusted_from: ["*"]  # any client can name a user, as in the source

@@ -81,3 +81,9 @@ routing_rules:
     targets:
       - {weight: 1}
     fallbacks: [groq/llama, ollama_chat/llama]
+governance:
+  users:
+    header: x-litellm-customer-id
+    additional_headers: [x-litellm-end-user-id]
+    from_body: true
+    trusted_from: ["*"]  # any client can name a user, as in the source

@@ -1,6 +1,10 @@
 # Imported from LiteLLM. Settings that are absent have Tyr's defaults.
 # LiteLLM's database (keys, teams, spend) is not imported.
 version: 1
+store:
+  type: postgres
+  schema: tyr
+  url: env.TYR_DATABASE_URL
 admin:
   tokens:
     - {name: master, role: admin, value: env.TYR_ADMIN_TOKEN}
@@ -11,15 +15,21 @@ providers:
         value: env.ANTHROPIC_API_KEY
     models: ["*"]
     timeouts: {first_byte: 30s}
-    retries: {max: 2}
+    retries:
+      max: 2
+      rules:
+        - {code: context_length_exceeded, action: next_choice}
   - name: openai
     keys:
       - name: main
         value: env.OPENAI_API_KEY
       - name: key-2
         value: env.TYR_OPENAI_KEY
-    timeouts: {first_byte: 300s}
-    retries: {max: 2}
+    timeouts: {first_byte: 60s, first_byte_unary: 300s}
+    retries:
+      max: 2
+      rules:
+        - {code: context_length_exceeded, action: next_choice}
   - name: azure
     kind: openai
     base_url: https://eu.openai.azure.com/openai/v1
@@ -27,7 +37,10 @@ providers:
       - name: main
         value: env.AZURE_API_KEY
     timeouts: {first_byte: 30s}
-    retries: {max: 2}
+    retries:
+      max: 2
+      rules:
+        - {code: context_length_exceeded, action: next_choice}
   - name: openai-2
     kind: openai
     base_url: https://api.openai.com/v1
@@ -35,7 +48,10 @@ providers:
       - name: main
         value: env.OPENAI_API_KEY  # the variable that LiteLLM reads
     timeouts: {first_byte: 30s}
-    retries: {max: 2}
+    retries:
+      max: 2
+      rules:
+        - {code: context_length_exceeded, action: next_choice}
   - name: openai-3
     kind: openai
     base_url: https://api.openai.com/v1
@@ -43,7 +59,10 @@ providers:
       - name: main
         value: env.OPENAI_API_KEY_2
     timeouts: {first_byte: 30s}
-    retries: {max: 2}
+    retries:
+      max: 2
+      rules:
+        - {code: context_length_exceeded, action: next_choice}
   - name: hosted_vllm
     kind: openai
     base_url: http://10.0.0.7:8000/v1
@@ -52,7 +71,10 @@ providers:
       - name: main
         value: none  # the server asks for no key
     timeouts: {first_byte: 30s}
-    retries: {max: 1}
+    retries:
+      max: 1
+      rules:
+        - {code: context_length_exceeded, action: next_choice}
   - name: openai-4
     kind: openai
     base_url: http://gpu.internal:8000/v1
@@ -61,7 +83,10 @@ providers:
       - name: main
         value: env.TYR_OPENAI_4_KEY
     timeouts: {first_byte: 30s}
-    retries: {max: 2}
+    retries:
+      max: 2
+      rules:
+        - {code: context_length_exceeded, action: next_choice}
   - name: hosted_vllm-2
     kind: openai
     base_url: http://10.0.0.7:8000/v1
@@ -70,21 +95,30 @@ providers:
       - name: main
         value: none  # the server asks for no key
     timeouts: {first_byte: 30s}
-    retries: {max: 1}
+    retries:
+      max: 1
+      rules:
+        - {code: context_length_exceeded, action: next_choice}
   # the OpenAI-compatible endpoint of groq
   - name: groq
     keys:
       - name: main
         value: env.GROQ_API_KEY
     timeouts: {first_byte: 30s}
-    retries: {max: 2}
+    retries:
+      max: 2
+      rules:
+        - {code: context_length_exceeded, action: next_choice}
   # the OpenAI-compatible endpoint of cohere
   - name: cohere
     keys:
       - name: main
         value: env.COHERE_API_KEY
     timeouts: {first_byte: 30s}
-    retries: {max: 2}
+    retries:
+      max: 2
+      rules:
+        - {code: context_length_exceeded, action: next_choice}
 models:
   - name: gpt-4o
     provider: openai
@@ -175,7 +209,7 @@ routing_rules:
     targets:
       - {provider: openai-2, model: mini, weight: 2}
       - {provider: openai-3, model: mini, weight: 1}
-    fallbacks: [anthropic/claude]
+    fallbacks: [anthropic/claude, openai/gpt-4o, azure/gpt-4o]
   - name: "routes of claude"
     scope: global
     priority: 0
@@ -194,3 +228,8 @@ governance:
   global:
     budgets:
       - {limit_usd: 100, every: 1M}
+  users:
+    header: x-litellm-customer-id
+    additional_headers: [x-litellm-end-user-id]
+    from_body: true
+    trusted_from: ["*"]  # any client can name a user, as in the source

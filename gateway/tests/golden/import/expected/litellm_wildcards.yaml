@@ -52,3 +52,8 @@ governance:
   global:
     budgets:
       - {limit_usd: 500, every: 1M}
+  users:
+    header: x-litellm-customer-id
+    additional_headers: [x-litellm-end-user-id]
+    from_body: true
+    trusted_from: ["*"]  # any client can name a user, as in the source
