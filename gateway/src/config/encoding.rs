@@ -33,6 +33,18 @@ pub(crate) fn decode(mut bytes: Vec<u8>) -> Result<String, EncodingError> {
     })
 }
 
+/// Describes a syntax error in `line`. Text copied from a web page often has no-break spaces, which
+/// look right and make the parser fail in the same line or the next.
+pub(crate) fn yaml_error(text: &str, line: usize, cause: &str) -> String {
+    let mut near = (1..=line).zip(text.lines()).skip(line.saturating_sub(2));
+    match near.find(|(_, content)| content.contains('\u{a0}')) {
+        Some((number, _)) => {
+            format!("not valid YAML: {cause}; line {number} has a no-break space (U+00A0)")
+        }
+        None => format!("not valid YAML: {cause}"),
+    }
+}
+
 fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, EncodingError> {
     let (pairs, rest) = bytes.as_chunks::<2>();
     let units: Vec<u16> = pairs.iter().map(|pair| unit(*pair)).collect();
@@ -43,6 +55,18 @@ fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, EncodingError
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_no_break_space_near_an_error_is_named() {
+        for (line, is_named) in [(1, false), (2, true), (3, true), (4, false)] {
+            let message = yaml_error("a: 1\nb:\u{a0}2\nc: 3\nd: 4", line, "wrong");
+            assert_eq!(
+                message.contains("line 2 has a no-break"),
+                is_named,
+                "{line}"
+            );
+        }
+    }
 
     #[test]
     fn encodings() {

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use saphyr::Scalar;
 use saphyr_parser::{Event, Marker, Parser, ScalarStyle, StrInput, Tag};
 
+use super::encoding::yaml_error;
 use super::problem::{FieldPath, PathSegment, Problem};
 
 /// Deepest nesting that is read; the format itself needs less than ten.
@@ -237,7 +238,7 @@ pub(crate) fn parse(file: &Arc<Path>, text: &str) -> Result<ConfigNode, Vec<Prob
             }
             Err(error) => {
                 let line = line_at(error.marker());
-                builder.report(line, format!("not valid YAML: {}", error.info()));
+                builder.report(line, yaml_error(text, error.marker().line(), error.info()));
                 break;
             }
         }

@@ -6,6 +6,7 @@ use saphyr::Scalar;
 use saphyr_parser::{Event, Parser, ScalarStyle, StrInput};
 
 use super::{Bare, SourceNode, Value};
+use crate::config::encoding::yaml_error;
 use crate::import::ImportError;
 
 /// Maximum nesting depth.
@@ -22,7 +23,7 @@ pub(in crate::import) fn yaml(text: &str) -> Result<SourceNode, ImportError> {
     while let Some(event) = parser.next_event() {
         let (event, span) = event.map_err(|error| ImportError::At {
             line: error.marker().line(),
-            message: format!("not valid YAML: {}", error.info()),
+            message: yaml_error(text, error.marker().line(), error.info()),
         })?;
         let line = span.start.line();
         let taken = builder.take(event, line);
