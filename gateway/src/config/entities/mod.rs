@@ -25,6 +25,7 @@ mod kind;
 mod limits;
 mod many_keys;
 mod new_fields;
+mod new_names;
 mod notifier;
 mod prompts;
 mod records;

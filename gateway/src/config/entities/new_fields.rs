@@ -7,6 +7,7 @@ use cluster::{CAP_ENTITIES_0_3, CAP_RIGHTS};
 use serde_json::Value;
 
 use super::kind::EntityKind;
+use super::new_names::first_new_name;
 
 /// A release that added fields.
 pub(super) struct Release {
@@ -15,6 +16,8 @@ pub(super) struct Release {
     pub(super) capability: u64,
     /// The added paths of a kind. A path continues in each element of a list, and `=` limits it to one value.
     paths: fn(EntityKind) -> &'static [&'static str],
+    /// Finds a value that the release first allowed in an older field.
+    first_new_value: fn(EntityKind, &Value) -> Option<String>,
 }
 
 /// Oldest first.
@@ -23,11 +26,13 @@ pub(super) const RELEASES: [Release; 2] = [
         version: "0.2",
         capability: CAP_RIGHTS,
         paths: added_in_0_2,
+        first_new_value: |_, _| None,
     },
     Release {
         version: "0.3",
         capability: CAP_ENTITIES_0_3,
         paths: added_in_0_3,
+        first_new_value: first_new_name,
     },
 ];
 
@@ -112,7 +117,10 @@ fn added_in_0_2(kind: EntityKind) -> &'static [&'static str] {
 impl Release {
     /// Returns the JSON pointer of the first field in a body that this release added.
     pub(super) fn first_new_field(&self, kind: EntityKind, body: &Value) -> Option<String> {
-        (self.paths)(kind).iter().find_map(|path| find(body, path))
+        (self.paths)(kind)
+            .iter()
+            .find_map(|path| find(body, path))
+            .or_else(|| (self.first_new_value)(kind, body))
     }
 }
 
