@@ -198,3 +198,18 @@ fn a_strict_budget_bounds_each_request_of_a_batch() {
         "{file}"
     );
 }
+
+#[test]
+fn a_batch_that_exceeds_the_budget_takes_a_free_choice() {
+    for (limit_usd, cost) in [("1", 40_000_000), ("0.01", 0)] {
+        let upstream = provider(PICTURES, None);
+        let budget =
+            format!("budgets: [{{limit_usd: {limit_usd}, every: 1Y, enforcement: strict}}]");
+        let mut conf = Conf::for_upstream(upstream.address).limited(&budget);
+        conf.models += &model("painter", "openai", "{image: 0.04}", 1);
+        conf.models += &model("own", "openai", "free", 1);
+        conf.models += "  - {name: any, choices: [openai/painter, openai/own]}\n";
+        let lines = line(PICTURES, &json!({"model": "any", "prompt": "a cat"}));
+        assert_eq!(run_batch(&Node::start(&conf), PICTURES, &lines), cost);
+    }
+}

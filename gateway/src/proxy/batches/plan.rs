@@ -5,7 +5,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use http::HeaderMap;
 use pingora_core::protocols::http::ServerSession;
-use policy::{Candidate, Choice, Demand, Enforcement, ModelId, NanoUsd, ProviderId, Unit};
+use policy::{
+    Candidate, Choice, Demand, Enforcement, LimitCheck, ModelId, NanoUsd, ProviderId, Unit,
+};
 use rand::RngExt;
 use serde::{Deserialize, Serialize};
 
@@ -113,7 +115,8 @@ impl Planner {
     ) -> Result<PlannedBatch, ErrorReply> {
         let routes = requests.groups.iter().map(|group| self.route(group));
         let routes = routes.collect::<Result<Vec<_>, _>>()?;
-        let (provider, credential, models) = self.choose(&routes).ok_or_else(|| {
+        let chosen = self.choose_within_budget(requests, routes);
+        let (provider, credential, models) = chosen.ok_or_else(|| {
             let message = "no provider serves all models of this batch; send a batch for each";
             ErrorReply::new(ErrorReason::UnsupportedEndpoint, message).param(Some("model"))
         })?;
@@ -142,12 +145,43 @@ impl Planner {
     }
 
     fn has_strict_budget(&self, model: ModelId) -> bool {
-        let (key, user) = (&self.caller.key, self.caller.user_scope.as_ref());
-        let (demand, now) = (Demand::default(), self.services.clock.now());
+        let budgets = self.budgets(model, Demand::default());
+        budgets
+            .iter()
+            .any(|it| it.standing.enforcement == Enforcement::Strict)
+    }
+
+    /// The budgets that can refuse a batch for this model.
+    fn budgets(&self, model: ModelId, demand: Demand) -> Vec<LimitCheck> {
+        let user = self.caller.user_scope.as_ref();
+        let now = self.services.clock.now();
         let candidate = Candidate { model, demand };
-        let checks = policy::check_limits(&self.live.policy, key, user, &candidate, now);
-        let mut limits = checks.iter().map(|check| &check.standing);
-        limits.any(|it| it.unit == Unit::Usd && it.enforcement == Enforcement::Strict && !it.shadow)
+        let mut checks =
+            policy::check_limits(&self.live.policy, &self.caller.key, user, &candidate, now);
+        checks.retain(|check| check.standing.unit == Unit::Usd && !check.shadow);
+        checks
+    }
+
+    /// Like `choose`, but takes free models if a budget has no room for the preferred ones.
+    fn choose_within_budget(
+        &self,
+        requests: &BatchRequests,
+        mut routes: Vec<Vec<Choice>>,
+    ) -> Option<(ProviderId, usize, Vec<ModelId>)> {
+        let preferred = self.choose(&routes)?;
+        for choices in &mut routes {
+            choices.retain(|choice| self.live.policy.model(choice.model).price.is_free());
+        }
+        let Some(free) = self.choose(&routes) else {
+            return Some(preferred);
+        };
+        let (_, _, models) = &preferred;
+        let demand = self.estimate(requests, models).demand();
+        let fits = models
+            .iter()
+            .flat_map(|id| self.budgets(*id, demand))
+            .all(|budget| budget.fits);
+        Some(if fits { preferred } else { free })
     }
 
     /// The upstream choices for one kind of requests.
