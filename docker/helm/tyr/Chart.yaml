@@ -2,8 +2,8 @@ apiVersion: v2
 name: tyr
 description: Gateway for LLM traffic, as one node or a cluster
 type: application
-version: 0.2.0
-appVersion: 0.2.0
+version: 0.3.0
+appVersion: 0.3.0
 kubeVersion: ">=1.27.0-0"
 home: https://github.com/tyr-gateway/tyr
 sources: [https://github.com/tyr-gateway/tyr]

@@ -289,7 +289,7 @@ def search(kind: str, **fields: object) -> Values:
 # fmt: off
 CHANGES = [
     Change("replicaCount", 5, "StatefulSet.spec.replicas"),
-    Change("image.repository", "registry.example/tyr", "Container.image", "registry.example/tyr:0.2.0"),
+    Change("image.repository", "registry.example/tyr", "Container.image", "registry.example/tyr:0.3.0"),
     Change("image.tag", "9.9.9", "Container.image", "tyr:9.9.9"),
     Change("image.pullPolicy", "Always", "Container.imagePullPolicy"),
     Change("imagePullSecrets", [{"name": "registry"}], "Pod.spec.imagePullSecrets"),
