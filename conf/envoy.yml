@@ -13,7 +13,7 @@ static_resources:
                 generate_request_id: false          # Tyr does
                 upgrade_configs: [{upgrade_type: websocket}]
                 request_headers_timeout: 10s
-                # Longer than the longest silence of an answer: Tyr ends a request after 10 minutes,
+                # Longer than the longest silence of a response: Tyr ends a request after 10 minutes,
                 # with an error that says why.
                 stream_idle_timeout: 660s
                 http_filters:
@@ -30,7 +30,7 @@ static_resources:
                         - match: {prefix: /}
                           route:
                             cluster: tyr
-                            timeout: 0s             # no limit for a whole answer; the default is 15 s
+                            timeout: 0s             # no limit for a whole response; the default is 15 s
                             retry_policy:           # a request that cannot be sent goes to another node
                               retry_on: connect-failure
                               num_retries: 2

@@ -13,7 +13,7 @@ revision: "2026-01"                   # your own label, shown by GET /api/config
 server:                               # most fields need a restart
   listen: 127.0.0.1:8080              # data plane; a list for several: [0.0.0.0:8080, "[::]:8080"]
   admin_listen: 127.0.0.1:9090        # /livez /readyz /metrics /api/…; keep it off the internet
-  data_dir: data                      # data of this node; relative to the working folder
+  data_dir: data                      # data of this node; relative to the working directory
   # health_listen: 0.0.0.0:9091       # /livez /readyz /metrics alone, for load balancers
   shutdown_delay: 10s                 # after SIGTERM: /readyz fails, requests are still accepted
   drain_grace: 60s                    # how long requests in flight may go on after SIGTERM
@@ -57,9 +57,9 @@ providers:
       - {name: main, value: env.OPENAI_API_KEY, weight: 3, models: ["*"]}
     timeouts:
       connect: 5s                     # name, TCP and TLS
-      idle: 300s                      # longest silence within the answer
-      # first_byte: 60s               # until the head of an answer; without it 60s for streams, 600s for others
-      # first_byte_unary: 600s        # the same for answers that are no streams
+      idle: 300s                      # longest silence within the response
+      # first_byte: 60s               # until the head of a response; without it 60s for streams, 600s for others
+      # first_byte_unary: 600s        # the same for responses that are no streams
       # total: 600s                   # the whole request; without it none for streams, 600s for others
     retries: {max: 2, backoff_min: 100ms, backoff_max: 2s}   # extra attempts per choice
     usage_in_stream: always           # never: do not ask for usage in streams on our own
@@ -68,7 +68,7 @@ providers:
     # on_disconnect: complete         # read a response to its end if its client leaves, to charge it exactly
     # models: ["*"]                   # serves the models of the price list without an entry below
     # region: us-east-1               # nodes with this cluster.region use it first
-    # tls: {ca: file.certs/private-ca.pem}                   # trusted in addition to the public authorities
+    # tls: {ca: file.certs/private-ca.pem}                   # trusted in addition to the public CAs
   - name: anthropic
     kind: anthropic
     base_url: https://api.anthropic.com

@@ -1,8 +1,8 @@
 # The image of Tyr, and that of the mock provider as the target "mock-llm". From the root of the repository:
 #   docker build -f docker/Dockerfile -t tyr .
 #
-# To pack programs that are already built, write their files with docker/image-files, and give their folder in place of
-# the stage "build", which then does not run: --build-context build=FOLDER
+# To pack programs that are already built, write their files with docker/image-files, and give their directory in place of
+# the stage "build", which then does not run: --build-context build=Directory
 FROM rust:1.95-bookworm AS build
 WORKDIR /src
 COPY . .
@@ -27,7 +27,7 @@ LABEL org.opencontainers.image.title="Tyr" \
       org.opencontainers.image.licenses="Apache-2.0"
 COPY --from=build /tyr /
 USER 65532:65532
-# Creates the folder for this user. A new volume takes its owner.
+# Creates the directory for this user. A new volume takes its owner.
 WORKDIR /var/lib/tyr
 VOLUME /var/lib/tyr
 # Clients, health and metrics, gossip (UDP and TCP), gRPC between nodes. The admin port stays inside the container.

@@ -9,11 +9,11 @@ const ADVICE: [(&str, &str); 4] = [
     ),
     (
         "CaUsedAsEndEntity",
-        "the certificate is that of an authority: issue it again with basicConstraints=CA:FALSE",
+        "the certificate is that of a CA: issue it again with basicConstraints=CA:FALSE",
     ),
     (
         "UnknownIssuer",
-        "if a private authority signed the certificate, configure it as trusted",
+        "if a private CA signed the certificate, configure it as trusted",
     ),
     (
         "HandshakeFailure",

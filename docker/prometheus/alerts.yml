@@ -87,7 +87,7 @@ groups:
         for: 5m
         labels: {severity: page}
         annotations:
-          summary: "{{ $value | humanizePercentage }} of the answers of {{ $labels.provider }} break off"
+          summary: "{{ $value | humanizePercentage }} of the responses of {{ $labels.provider }} break off"
           runbook_url: https://github.com/tyr-gateway/tyr/blob/main/docs/runbook.md#faults
       - alert: TyrProviderUnreachable
         expr: tyr_upstream_avoided{reason="unreachable"} == 1

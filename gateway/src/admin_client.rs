@@ -42,7 +42,7 @@ pub enum AdminClientError {
         reason: String,
     },
     /// The node returned an error.
-    #[error("the node answered {status}: {message}")]
+    #[error("the node returned {status}: {message}")]
     Refused {
         /// Its HTTP status.
         status: u16,

@@ -22,7 +22,7 @@ struct Cli {
 enum Command {
     /// Run a node.
     Serve {
-        /// One YAML file, or a folder whose `*.yaml` files are merged [default:
+        /// One YAML file, or a directory whose `*.yaml` files are merged [default:
         /// conf/tyr.yaml, tyr.yaml, or without them one for the providers whose keys
         /// are in the environment, such as OPENAI_API_KEY]
         #[arg(long)]
@@ -43,7 +43,7 @@ enum Command {
     },
     /// Validate the configuration; prints every error as `file:line: path: message`.
     Check {
-        /// One YAML file, or a folder whose `*.yaml` files are merged.
+        /// One YAML file, or a directory whose `*.yaml` files are merged.
         #[arg(long, default_value_os_t = commands::usual_configuration())]
         conf: PathBuf,
         /// Also resolve `env.` and `file.` references.
@@ -79,7 +79,7 @@ enum Command {
     RotateKeys(ConfArgs),
     /// Migrate the schema of the store, or copy a SQLite store to Postgres.
     Migrate {
-        /// One YAML file, or a folder whose `*.yaml` files are merged.
+        /// One YAML file, or a directory whose `*.yaml` files are merged.
         #[arg(long, default_value_os_t = commands::usual_configuration())]
         conf: PathBuf,
         /// Copy all data of this SQLite file to the Postgres database in the
@@ -100,7 +100,7 @@ enum AuditCommand {
 
 #[derive(Args)]
 struct ConfArgs {
-    /// One YAML file, or a folder whose `*.yaml` files are merged.
+    /// One YAML file, or a directory whose `*.yaml` files are merged.
     #[arg(long, default_value_os_t = commands::usual_configuration())]
     conf: PathBuf,
 }

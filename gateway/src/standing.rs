@@ -56,7 +56,7 @@ pub struct LimitStanding {
     /// The maximum overshoot: how much more than the limit all nodes together may
     /// admit. Null if it is not known yet.
     overshoot_bound: Option<Amount>,
-    /// True if an answer may use more than was reserved for it. Requests in
+    /// True if a response may use more than was reserved for it. Requests in
     /// flight can then exceed the limit by more than `overshoot_bound`.
     answers_may_exceed_hold: bool,
     /// True if an override replaces the limit's own amount.

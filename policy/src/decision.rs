@@ -193,7 +193,10 @@ impl Rejection {
         f: &mut fmt::Formatter<'_>,
     ) -> fmt::Result {
         let noun = self.noun();
-        write!(f, "this node has no rights left to the strict {noun}, and ")?;
+        write!(
+            f,
+            "this node has no allowance left for the strict {noun}, and "
+        )?;
         match &self.unreachable {
             Some(rights) => {
                 // The amounts of several nodes are upper bounds, and may overlap.
@@ -296,7 +299,7 @@ fn write_since(since: Option<Timestamp>, f: &mut fmt::Formatter<'_>) -> fmt::Res
 fn write_remedy(max_tokens_that_fits: Option<u64>, f: &mut fmt::Formatter<'_>) -> fmt::Result {
     match max_tokens_that_fits {
         Some(tokens) => write!(f, "; set max_tokens to at most {tokens}"),
-        None => f.write_str("; shorten the prompt: it leaves no room for an answer"),
+        None => f.write_str("; shorten the prompt: it leaves no room for a response"),
     }
 }
 

@@ -275,7 +275,7 @@ impl Broker for BrokerService {
         });
         self.relay.send(&target.cluster, &to, incoming)?;
         let taken = timeout(GREETING, taken).await.ok().and_then(Result::ok);
-        let stream = taken.ok_or_else(|| Status::deadline_exceeded("the node did not answer"))?;
+        let stream = taken.ok_or_else(|| Status::deadline_exceeded("the node did not respond"))?;
         Ok(Response::new(stream))
     }
 

@@ -35,9 +35,9 @@ pub(super) enum HttpError {
     Tls(#[from] rustls::Error),
     #[error("{host} cannot be reached: {reason}")]
     Unreachable { host: String, reason: String },
-    #[error("{host} did not answer within {0:?}", .after)]
+    #[error("{host} did not respond within {0:?}", .after)]
     Silent { host: String, after: Duration },
-    #[error("{host} answered {status}: {text}")]
+    #[error("{host} returned {status}: {text}")]
     Status {
         host: String,
         status: StatusCode,

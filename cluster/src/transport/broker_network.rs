@@ -109,7 +109,7 @@ enum AttachError {
     Roots(#[from] RootCertificatesError),
     #[error("TLS: {0}")]
     Tls(#[from] rustls::Error),
-    #[error("no broker answers there: {0}")]
+    #[error("no broker responds there: {0}")]
     Transport(#[from] tonic::transport::Error),
     #[error("{}", .0.message())]
     Refused(#[from] Status),

@@ -245,7 +245,7 @@ impl DerivedKeys {
         let mut id = [0; 4];
         expand("id", &mut id);
         let mut authority = Zeroizing::new([0; 32]);
-        expand("certificate authority", authority.as_mut_slice());
+        expand("CA", authority.as_mut_slice());
         let mut heartbeat = Zeroizing::new([0; 32]);
         expand("heartbeat", heartbeat.as_mut_slice());
         Self {

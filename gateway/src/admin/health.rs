@@ -25,13 +25,13 @@ pub(super) struct DrainResponse {
     in_flight: u64,
 }
 
-/// Answers while the process and this thread work. It checks nothing else: the
+/// Responds while the process and this thread work. It checks nothing else: the
 /// loss of a dependency must not restart the process.
 pub(super) async fn livez() -> &'static str {
     "ok"
 }
 
-/// Answers 200 while the node accepts traffic, even if it is degraded.
+/// Returns 200 while the node accepts traffic, even if it is degraded.
 pub(super) async fn readyz(State(shared): State<AdminContext>) -> Response {
     let readiness = &shared.state.readiness;
     shared.refresh();

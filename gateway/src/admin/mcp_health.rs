@@ -21,8 +21,8 @@ pub(super) struct McpServersHealthResponse {
 struct McpServerHealth {
     /// Its name.
     name: String,
-    /// `connected`; `connecting`: for the first time; `stale`: it is away, and its last lists are
-    /// offered; `unavailable`: it is away, and offers nothing; `per_caller`: only callers connect.
+    /// `connected`; `connecting`: for the first time; `stale`: it is unavailable, and its last lists are
+    /// offered; `unavailable`: it is unavailable, and offers nothing; `per_caller`: only callers connect.
     state: &'static str,
     /// Since when it has been in this state.
     since: String,

@@ -103,7 +103,7 @@ pub struct TokenTotals {
     pub input: u64,
     /// Tokens of prompts that the provider read from its cache; included in `input`.
     pub cached: u64,
-    /// All tokens of answers.
+    /// All tokens of responses.
     pub output: u64,
 }
 

@@ -32,10 +32,10 @@ pub(super) enum WebhookError {
     #[error("the webhook cannot be reached")]
     Send(#[from] SendError),
     /// The response took too long.
-    #[error("the webhook did not answer within {TIMEOUT:?}")]
+    #[error("the webhook did not respond within {TIMEOUT:?}")]
     TimedOut,
     /// Another status than success.
-    #[error("the webhook answered {0}")]
+    #[error("the webhook returned {0}")]
     Status(u16),
 }
 

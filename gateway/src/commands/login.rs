@@ -127,7 +127,7 @@ fn signed_in(arguments: &LoginArguments) -> Result<String, CommandError> {
     ))
 }
 
-/// Reads the browser's request and answers it. Returns the code if it is for this login.
+/// Reads the browser's request and responds to it. Returns the code if it is for this login.
 fn code_of(mut stream: &TcpStream, state: &str) -> Option<String> {
     stream.set_read_timeout(Some(PATIENCE)).ok()?;
     let mut line = String::new();

@@ -47,7 +47,7 @@ enum CommandError {
     #[error("store: {0}")]
     Settings(String),
     /// The command reads what a node stored, and there is nothing.
-    #[error("no database at {}: run this command in the folder in which tyr serve runs", .0.display())]
+    #[error("no database at {}: run this command in the directory in which tyr serve runs", .0.display())]
     NoDatabase(PathBuf),
     /// The store cannot be opened.
     #[error("{0}")]

@@ -99,7 +99,7 @@ impl fmt::Debug for Document {
 pub fn load(path: &Path) -> Result<Document, Vec<Problem>> {
     let files = sources(path).map_err(|error| vec![unreadable(path, &error)])?;
     if files.is_empty() {
-        let none = io::Error::other("the folder has no *.yaml file");
+        let none = io::Error::other("the directory has no *.yaml file");
         return Err(vec![unreadable(path, &none)]);
     }
     let ignored = ignored(path, &files);

@@ -187,7 +187,7 @@ fn limits(limits: &[Limit]) -> Markup {
         "Used",
         "Mode",
         "Maximum overshoot",
-        "Rights of nodes",
+        "Allowances of nodes",
     ];
     table("Limits near their end", &columns, &rows)
 }

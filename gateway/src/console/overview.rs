@@ -183,8 +183,8 @@ fn advice(reason: &str) -> &'static str {
         }
         "latency" => "it is slower than usual. Requests go elsewhere where they can",
         "health_check" => "it fails its health check. Check the address and the network",
-        "cooldown" => "requests avoid it for now. The log has the provider's answer",
-        _ => "many of its requests fail. The log has the provider's answers",
+        "cooldown" => "requests avoid it for now. The log has the provider's response",
+        _ => "many of its requests fail. The log has the provider's responses",
     }
 }
 

@@ -31,19 +31,19 @@ pub struct ExplainRequest {
     /// Query parameters that routing rules read.
     #[serde(default)]
     pub params: BTreeMap<String, String>,
-    /// The maximum length of an answer in tokens, as in the body of the request.
+    /// The maximum length of a response in tokens, as in the body of the request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_tokens: Option<u64>,
     /// The length of the prompt text in bytes; default: 0.
     #[serde(default)]
     pub prompt_bytes: u64,
-    /// The number of answers (`n`); default: 1.
+    /// The number of responses (`n`); default: 1.
     #[serde(default = "one")]
     pub answers: u64,
     /// The end user.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
-    /// True if the answer would be streamed.
+    /// True if the response would be streamed.
     #[serde(default)]
     pub stream: bool,
 }

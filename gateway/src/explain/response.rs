@@ -40,7 +40,7 @@ pub struct ExplainResponse {
     pub chosen: Option<String>,
     /// Limits that apply to every destination.
     pub limits: Vec<ExplainedLimit>,
-    /// The maximum length of the answer that limits would set, in tokens.
+    /// The maximum length of the response that limits would set, in tokens.
     pub clamped_to: Option<u64>,
     /// The error that the client would get.
     pub refusal: Option<ExplainedRefusal>,

@@ -329,7 +329,7 @@ fn not_connected(error: &ClientInitializeError) -> McpError {
         ClientInitializeError::NoCompatibleProtocolVersion { .. } => {
             "it speaks no protocol version that Tyr speaks".to_owned()
         }
-        _ => "its answer is not one of this protocol".to_owned(),
+        _ => "its response is not one of this protocol".to_owned(),
     };
     McpError::Unavailable(text.into())
 }

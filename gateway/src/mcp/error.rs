@@ -27,7 +27,7 @@ pub enum McpError {
         challenge: Option<Arc<str>>,
     },
     /// The server did not answer in time. It may have done what it was asked.
-    #[error("the MCP server did not answer within {} ms", .0.as_millis())]
+    #[error("the MCP server did not respond within {} ms", .0.as_millis())]
     TimedOut(Duration),
     /// The result is larger than `max_result`.
     #[error("the result of the MCP server is larger than `max_result` allows")]
@@ -36,10 +36,10 @@ pub enum McpError {
     #[error("the connection to the MCP server ended during the call")]
     Closed,
     /// The server answered with an error of the protocol, which is passed on.
-    #[error("the MCP server answered with an error: {}", .0.message)]
+    #[error("the MCP server returned an error: {}", .0.message)]
     Refused(ErrorData),
     /// The answer is not one of this protocol.
-    #[error("the answer of the MCP server is invalid: {0}")]
+    #[error("the response of the MCP server is invalid: {0}")]
     Invalid(Arc<str>),
     /// Too many callers have connections to the server.
     #[error("the gateway has too many connections to MCP servers")]

@@ -50,9 +50,9 @@ pub(super) enum HttpError {
     Oauth(#[from] OauthError),
     #[error("it redirects to another address, which is not followed")]
     Redirect,
-    #[error("it answered with status {0}")]
+    #[error("it returned status {0}")]
     Status(StatusCode),
-    #[error("its answer is not valid")]
+    #[error("its response is not valid")]
     Answer,
 }
 

@@ -258,7 +258,7 @@ impl ProviderError {
                 let said = short(body.as_deref());
                 let colon = if said.is_empty() { "" } else { ": " };
                 let status = self.status.as_u16();
-                let message = format!("provider '{provider}' answered {status}{colon}{said}");
+                let message = format!("provider '{provider}' returned {status}{colon}{said}");
                 let mut reply = ErrorReply::new(reason_of(self.status), message);
                 reply.status = Some(status);
                 reply
@@ -285,7 +285,7 @@ impl ProviderError {
                     ErrorReason::ContextTooLong if !self.said.mentions(&[TOO_LONG]) => {
                         format!("{TOO_LONG}: {said}")
                     }
-                    _ if said.is_empty() => format!("provider '{provider}' answered {status}"),
+                    _ if said.is_empty() => format!("provider '{provider}' returned {status}"),
                     _ => said.clone(),
                 };
                 let mut reply = ErrorReply::new(reason, message);
@@ -303,7 +303,7 @@ impl ProviderError {
         match self.category {
             ErrorCategory::Credential => Some(not_available(provider)),
             ErrorCategory::Address => Some(format!(
-                "provider '{provider}' answered with a redirect ({}), which the gateway does not \
+                "provider '{provider}' returned a redirect ({}), which the gateway does not \
                  follow; its base_url must be the final address",
                 self.status.as_u16()
             )),

@@ -84,7 +84,7 @@ fn check_capabilities(request: &Request, model: &Model) -> Result<(), Translatio
     for media in request.media() {
         let reason = match media.kind {
             MediaKind::Image if lacks(Capability::Vision) => "it reads no images",
-            MediaKind::Audio if lacks(Capability::AudioInput) => "it takes no sound",
+            MediaKind::Audio if lacks(Capability::AudioInput) => "it takes no audio",
             _ => continue,
         };
         return Err(TranslationError::unsupported("messages", reason));

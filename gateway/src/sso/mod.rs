@@ -126,7 +126,7 @@ pub enum SsoError {
     #[error("no complete response of {0}")]
     Incomplete(String),
     /// The issuer refused a call.
-    #[error("{url} answered {status}: {code}")]
+    #[error("{url} returned {status}: {code}")]
     Status {
         /// The URL.
         url: String,

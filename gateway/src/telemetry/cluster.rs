@@ -104,7 +104,7 @@ impl ClusterMetrics {
             overshoot_bound: make.real_gauges("tyr_cluster_overshoot_bound", "Maximum overshoot of a limit, from measured rates and delays.", &["limit"]),
             overshoot_observed: make.real_gauges("tyr_cluster_overshoot_observed", "Observed overshoot of a limit in its current window.", &["limit"]),
             free_rights: make.real_gauges("tyr_cluster_free_rights", "What this node may still use of a strict limit.", &["limit"]),
-            runway: make.real_gauges("tyr_cluster_rights_runway_seconds", "How long the free rights of this node last at the present rate.", &["limit"]),
+            runway: make.real_gauges("tyr_cluster_rights_runway_seconds", "How long the free allowance of this node lasts at the present rate.", &["limit"]),
         }
     }
 

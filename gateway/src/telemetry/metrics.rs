@@ -226,7 +226,7 @@ impl Metrics {
             usage_waiting: make.gauge("tyr_usage_waiting_bytes", "Bytes of usage files that are not in the store yet."),
             store_up: make.gauge("tyr_store_up", "1 when the last request to the store succeeded, else 0."),
             journal_up: make.gauge("tyr_usage_file_up", "1 when the last write to the usage file succeeded, else 0."),
-            ready: make.gauge("tyr_ready", "1 when /readyz answers 200, else 0."),
+            ready: make.gauge("tyr_ready", "1 when /readyz returns 200, else 0."),
             degraded: make.gauges("tyr_degraded", "1 while the node is degraded for this reason, else 0.", &["reason"]),
             admin_auth_failures: make.counter("tyr_admin_auth_failures_total", "Requests to the admin API with an invalid token."),
             certificates: make.real_gauges("tyr_certificate_expiry_timestamp_seconds", "Unix time at which a certificate of this node expires.", &["file"]),

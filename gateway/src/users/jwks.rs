@@ -38,7 +38,7 @@ pub enum JwksFetchError {
     #[error("no complete response within {FETCH_TIME:?}")]
     TimedOut,
     /// The status is not a success.
-    #[error("the server answered with status {0}")]
+    #[error("the server returned status {0}")]
     Status(u16),
     /// The response is incomplete or too large.
     #[error("the response is incomplete or larger than {SET_MAX} bytes")]

@@ -206,11 +206,11 @@ fn who_does_not_answer_is_told(nodes: &[Node]) {
     nodes[2].process.signal("CONT");
     assert!(!well, "{text}");
     for (channel, verdict) in [
-        ("udp", "FAIL n3 udp: no answer to 3 datagrams to "),
-        ("tcp", "FAIL n3 tcp: no answer from "),
+        ("udp", "FAIL n3 udp: no response to 3 datagrams to "),
+        ("tcp", "FAIL n3 tcp: no response from "),
         (
             "grpc",
-            "FAIL n3 grpc: no answer over the gRPC connection in 2 s",
+            "FAIL n3 grpc: no response over the gRPC connection in 2 s",
         ),
     ] {
         assert!(text.contains(verdict), "{text}");

@@ -109,11 +109,11 @@ impl PendingPing {
         let Self { addr, sent, .. } = self;
         match self.channel {
             Channel::Udp => format!(
-                "no answer to {} datagrams to {addr} in {within} s",
+                "no response to {} datagrams to {addr} in {within} s",
                 sent.len()
             ),
-            Channel::Tcp => format!("no answer from {addr} in {within} s"),
-            Channel::Grpc => format!("no answer over the gRPC connection in {within} s"),
+            Channel::Tcp => format!("no response from {addr} in {within} s"),
+            Channel::Grpc => format!("no response over the gRPC connection in {within} s"),
         }
     }
 }

@@ -62,9 +62,9 @@ fn who_does_not_answer_is_told_after_two_seconds_and_the_others_before() {
     let since = asked(&mut fleet, 1);
     fleet.pass(3_000);
     for (channel, detail) in [
-        ("udp", "no answer to 3 datagrams"),
-        ("tcp", "no answer from"),
-        ("grpc", "no answer over the gRPC connection"),
+        ("udp", "no response to 3 datagrams"),
+        ("tcp", "no response from"),
+        ("grpc", "no response over the gRPC connection"),
     ] {
         let (after, found) = way(&fleet, 1, since, "n2", channel);
         assert!(!found.ok && found.took.is_none(), "{found:?}");

@@ -175,7 +175,7 @@ pub struct ClusterLimitResponse {
     pub rights: Vec<LimitRightsResponse>,
 }
 
-/// The rights of one node to a strict limit.
+/// The allowance of one node for a strict limit.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "LimitRights")]
 pub struct LimitRightsResponse {
@@ -186,7 +186,7 @@ pub struct LimitRightsResponse {
     /// How long that lasts at the present rate, in seconds; null if the node
     /// does not use the limit.
     pub runway_s: Option<f64>,
-    /// False if it cannot give rights to this node now.
+    /// False if it cannot give allowances to this node now.
     pub reachable: bool,
 }
 

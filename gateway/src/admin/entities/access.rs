@@ -61,7 +61,8 @@ pub(super) fn check_privilege_escalation(
         return Ok(());
     }
     let beyond = beyond.to_short_strings().join(", ");
-    let message = format!("this token or role has rights that the caller's token lacks: {beyond}");
+    let message =
+        format!("this token or role has permissions that the caller's token lacks: {beyond}");
     Err(ApiError::forbidden(message))
 }
 

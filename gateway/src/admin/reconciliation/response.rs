@@ -53,7 +53,7 @@ pub struct AuditedLimit {
     pub explained: bool,
     /// The differences between these amounts, and what is known of them.
     pub differences: Vec<AuditedDifference>,
-    /// The rights that nodes have given each other to a strict limit.
+    /// The allowances that nodes have given each other to a strict limit.
     pub rights: Vec<RightsTransfer>,
 }
 
@@ -70,7 +70,7 @@ pub struct AuditedDifference {
     pub message: String,
 }
 
-/// Rights that one node has given to another.
+/// Allowances that one node has given to another.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct RightsTransfer {
     /// The node that gave them.

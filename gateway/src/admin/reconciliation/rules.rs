@@ -221,7 +221,7 @@ impl Reason {
             }
             Self::NodeGone => {
                 "counted by a node that is not running. Its usage records are in its data_dir, and \
-                 are stored if it starts with that folder. Those that a restored backup lacks are lost"
+                 are stored if it starts with that directory. Those that a restored backup lacks are lost"
             }
             Self::RecordsRemoved => "usage records older than retention.usage were removed",
             Self::RecordsUnread => {

@@ -31,7 +31,7 @@ pub enum PromptsCommand {
         /// Address of the node's admin port.
         #[arg(long, default_value = "http://127.0.0.1:9090")]
         admin: String,
-        /// Write a file for each prompt to this folder instead of stdout.
+        /// Write a file for each prompt to this directory instead of stdout.
         #[arg(long)]
         dir: Option<PathBuf>,
     },
@@ -40,7 +40,7 @@ pub enum PromptsCommand {
         /// Address of the node's admin port.
         #[arg(long, default_value = "http://127.0.0.1:9090")]
         admin: String,
-        /// YAML files, or folders of `*.yaml` files.
+        /// YAML files, or directories of `*.yaml` files.
         #[arg(required = true)]
         files: Vec<PathBuf>,
     },

@@ -48,7 +48,7 @@ pub struct OidcIssuer {
     /// The claim with a person's groups; `a.b` is `b` in the object `a`.
     #[serde(default = "groups")]
     pub groups_claim: String,
-    /// The role on the admin API, by group. A person has the rights of all their groups.
+    /// The role on the admin API, by group. A person has the permissions of all their groups.
     #[serde(default)]
     pub roles: BTreeMap<String, String>,
     /// The team of personal virtual keys, by group.

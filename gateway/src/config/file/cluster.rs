@@ -198,7 +198,7 @@ impl Default for Grpc {
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ClusterTls {
-    /// The authority that signs node certificates: `file.PATH` or a path.
+    /// The CA that signs node certificates: `file.PATH` or a path.
     pub ca: AddressText,
     /// This node's certificate: `file.PATH` or a path.
     pub cert: AddressText,
@@ -252,7 +252,7 @@ pub struct Discovery {
     /// etcd: the password.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub etcd_password: Option<SecretText>,
-    /// Consul and etcd: the authority for `https` as PEM, `file.PATH`; default: public
+    /// Consul and etcd: the CA for `https` as PEM, `file.PATH`; default: public
     /// ones.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ca: Option<AddressText>,
@@ -293,7 +293,7 @@ pub struct Broker {
     pub address: Listen,
     /// If true, nodes connect to the brokers with TLS.
     pub tls: bool,
-    /// The authority for this TLS as PEM, `file.PATH`; default: public ones.
+    /// The CA for this TLS as PEM, `file.PATH`; default: public ones.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ca: Option<AddressText>,
     /// The token that nodes authenticate with: 32 or more characters.

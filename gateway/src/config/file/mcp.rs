@@ -68,7 +68,7 @@ pub struct McpServer {
     /// the file that names a loopback address itself.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub allow_private_addresses: Option<bool>,
-    /// Certificate authorities to trust in addition to the public ones.
+    /// CAs to trust in addition to the public ones.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<ProviderTls>,
     /// What a call of a tool costs, in US dollars; default: nothing.

@@ -9,7 +9,7 @@ use super::Money;
 
 /// Prices in US dollars per million tokens. Prices that a service tier or a long
 /// prompt leaves out are taken from the rest of the table. Models that are sold by the
-/// picture, minute, character or search need neither `input` nor `output`.
+/// image, minute, character or search need neither `input` nor `output`.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct PriceTable {
@@ -55,13 +55,13 @@ pub struct PriceTable {
     /// US dollars per 1,000 searches of the provider's web search; default: 0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub web_search: Option<Money>,
-    /// US dollars per picture, where the provider reports no tokens.
+    /// US dollars per image, where the provider reports no tokens.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub image: Option<Money>,
-    /// US dollars per picture by quality, size or both, such as `high/1024x1024`.
+    /// US dollars per image by quality, size or both, such as `high/1024x1024`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub images: BTreeMap<String, Money>,
-    /// US dollars per minute of sound that is transcribed.
+    /// US dollars per minute of audio that is transcribed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub audio_minute: Option<Money>,
     /// US dollars per million characters that are spoken.

@@ -89,14 +89,14 @@ pub struct Provider {
     /// identify the end user.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub forward_identity_headers: bool,
-    /// Certificate authorities to trust in addition to the public ones.
+    /// CAs to trust in addition to the public ones.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<ProviderTls>,
     /// The HTTP version to use; `auto` negotiates it through TLS.
     #[serde(default)]
     pub http2: Http2,
     /// Models of the price list that the provider serves without an entry in `models`;
-    /// `*` stands for any text. `["*"]` is all that answer chats, responses, completions
+    /// `*` stands for any text. `["*"]` is all that serve chats, responses, completions
     /// or embeddings and are not retired.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 1_000), inner(regex(pattern = MODEL_NAME)))]
@@ -154,7 +154,7 @@ pub struct HealthCheck {
     /// The time between two checks.
     #[serde(default = "HealthCheck::every")]
     pub every: DurationText,
-    /// How long an answer may take.
+    /// How long a response may take.
     #[serde(default = "HealthCheck::timeout")]
     pub timeout: DurationText,
 }
@@ -341,7 +341,7 @@ pub enum ClientCredential {
     Pass,
 }
 
-/// Certificate authorities to trust in addition to the public ones.
+/// CAs to trust in addition to the public ones.
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ProviderTls {

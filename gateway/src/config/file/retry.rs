@@ -20,7 +20,7 @@ pub struct Retries {
     pub backoff_min: DurationText,
     /// Longest delay between two attempts.
     pub backoff_max: DurationText,
-    /// If true, a request that was sent but not answered in time is retried. The
+    /// If true, a request that was sent but got no response in time is retried. The
     /// provider may bill each attempt.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub after_timeout: bool,

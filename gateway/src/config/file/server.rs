@@ -49,7 +49,7 @@ pub struct Server {
     /// server allows; default: all private ones.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub private_networks: Option<Vec<String>>,
-    /// Folder of the write-ahead log of usage records and of the node's lock,
+    /// Directory of the write-ahead log of usage records and of the node's lock,
     /// relative to the working directory. Read at startup only.
     pub data_dir: AddressText,
     /// Unix socket over which a new process takes over the listeners; default:
@@ -215,7 +215,7 @@ pub struct ServerTls {
     pub cert: AddressText,
     /// Its private key: `file.PATH` or a path.
     pub key: AddressText,
-    /// Certificate authorities of clients: `file.PATH` or a path. With it, a connection
+    /// CAs of clients: `file.PATH` or a path. With it, a connection
     /// needs a certificate that one of them has issued. Read at startup only.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub client_ca: Option<AddressText>,

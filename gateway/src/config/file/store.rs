@@ -93,7 +93,7 @@ pub struct StoreTls {
     /// `disable` on the same machine.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mode: Option<StoreTlsMode>,
-    /// Authorities that may sign the server's certificate, PEM: `file.PATH`,
+    /// CAs that may sign the server's certificate, PEM: `file.PATH`,
     /// `env.NAME` or the text itself; default: the public ones.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ca: Option<AddressText>,
@@ -110,7 +110,7 @@ pub enum StoreTlsMode {
     Prefer,
     /// Encrypted; the server's certificate is not verified.
     Require,
-    /// Encrypted; the certificate must be signed by a trusted authority.
+    /// Encrypted; the certificate must be signed by a trusted CA.
     VerifyCa,
     /// Encrypted; the certificate must be signed and must name the host.
     VerifyFull,
@@ -126,7 +126,7 @@ pub struct Retention {
     /// Rows of the audit log; default: forever. The remaining rows stay verifiable.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub audit: Option<DurationText>,
-    /// A folder for what is removed, as JSON Lines; default: nothing is kept.
+    /// A directory for what is removed, as JSON Lines; default: nothing is kept.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub archive: Option<AddressText>,
 }

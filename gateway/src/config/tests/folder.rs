@@ -94,7 +94,7 @@ fn what_cannot_be_read() {
     let problems = load(folder.path()).expect_err("it is empty");
     assert_eq!(
         super::lines(&problems),
-        format!("{shown}:0: document: cannot be read: the folder has no *.yaml file")
+        format!("{shown}:0: document: cannot be read: the directory has no *.yaml file")
     );
     let absent = folder.path().join("absent.yaml");
     let problems = load(&absent).expect_err("it is absent");

@@ -45,13 +45,13 @@ const LONGEST: Duration = Duration::from_secs(365 * 86_400);
 pub(super) enum OauthError {
     #[error("cannot reach {host}: {source}")]
     Send { host: String, source: SendError },
-    #[error("{host} answered with status {status}")]
+    #[error("{host} returned status {status}")]
     Status { host: String, status: StatusCode },
     #[error("{host} refused to issue a token: {code}")]
     Refused { host: String, code: String },
-    #[error("the answer of {host} is not valid: {reason}")]
+    #[error("the response of {host} is not valid: {reason}")]
     Answer { host: String, reason: &'static str },
-    #[error("{host} did not answer in time")]
+    #[error("{host} did not respond in time")]
     TimedOut { host: String },
     #[error("the server does not name an authorization server: set `auth.issuer`")]
     NoIssuer,

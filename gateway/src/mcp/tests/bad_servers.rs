@@ -242,7 +242,7 @@ async fn a_bad_list_is_bounded() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_server_that_does_not_connect_is_unavailable() {
     let cases: [(&str, Fault); 6] = [
-        ("did not answer within", |_, _| {
+        ("did not respond within", |_, _| {
             let hanging = Body::from_stream(stream::pending::<Result<Bytes, Infallible>>());
             Some(events(hanging))
         }),

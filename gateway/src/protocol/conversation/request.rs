@@ -100,7 +100,7 @@ pub(crate) struct AllowedTools {
     pub(crate) required: bool,
 }
 
-/// How much the model reasons before it answers.
+/// How much the model reasons before it responds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Reasoning {
     /// In words; `None`: as the provider does by default.

@@ -4,7 +4,7 @@
 use crate::protocol::JsonObject;
 use crate::protocol::conversation::{Notes, OutputFormat, Request, schema};
 
-/// Changes the schemas of the tools and of the answer to what the provider of `model` accepts.
+/// Changes the schemas of the tools and of the response to what the provider of `model` accepts.
 pub(crate) fn adapt_schemas(request: &mut Request, model: &str, notes: &mut Notes) {
     remove_foreign_patterns(request, notes);
     let is_kimi = model.to_ascii_lowercase().contains("kimi");

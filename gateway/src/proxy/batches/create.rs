@@ -236,7 +236,7 @@ fn refusal(ctx: &RequestContext, rejection: &Rejection) -> ErrorReply {
         RejectionKind::TooLargeForLimit { .. } => ErrorReply {
             message: format!(
                 "this batch may cost {}, more than the whole budget {}; send fewer requests, or \
-                 set the most tokens of each answer",
+                 set the most tokens of each response",
                 NanoUsd(rejection.requested),
                 rejection.limit_label(),
             ),

@@ -54,13 +54,13 @@ pub(super) async fn exchange(
     let idle = account.upstream.config.timeouts.idle;
     loop {
         let frame = tokio::time::timeout(idle, body.frame()).await;
-        let Some(frame) = frame.map_err(|_| lost("the answer stalled"))? else {
+        let Some(frame) = frame.map_err(|_| lost("the response stalled"))? else {
             break;
         };
-        let frame = frame.map_err(|()| lost("the answer broke off"))?;
+        let frame = frame.map_err(|()| lost("the response broke off"))?;
         document.extend_from_slice(&frame.into_data().unwrap_or_default());
         if document.len() > DOCUMENT_MAX {
-            return Err(lost("the answer is too long"));
+            return Err(lost("the response is too long"));
         }
     }
     let coding = parts.headers.remove(header::CONTENT_ENCODING);
@@ -68,7 +68,7 @@ pub(super) async fn exchange(
     let decoded = coding.map(|coding| coding.decode(&document.freeze(), DOCUMENT_MAX as u64));
     match decoded {
         Some(Ok(document)) => Ok(Response::from_parts(parts, document)),
-        _ => Err(lost("the answer cannot be decoded")),
+        _ => Err(lost("the response cannot be decoded")),
     }
 }
 

@@ -126,7 +126,7 @@ fn callers_get_the_providers_own_body() {
     let (status, retry, text) = told(error(503, &[("content-type", "text/plain")], "try later"));
     assert_eq!((status, retry.as_str()), (503, "true"));
     assert!(
-        text.contains("provider 'acme' answered 503: try later"),
+        text.contains("provider 'acme' returned 503: try later"),
         "{text}"
     );
 }

@@ -488,7 +488,7 @@ impl ResponseRelay<'_> {
         tracing::warn!(
             request_id = self.request_id,
             why,
-            "an upstream answer was lost"
+            "an upstream response was lost"
         );
         self.account.end = lost.end;
         RequestError::Abort

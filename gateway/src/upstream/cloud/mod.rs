@@ -118,7 +118,7 @@ enum CloudError {
     Source(String),
     #[error("found none in the environment, in files or on the machine")]
     Missing,
-    #[error("{who} answered {status}: {said}")]
+    #[error("{who} returned {status}: {said}")]
     Refused {
         who: &'static str,
         status: u16,

@@ -94,7 +94,7 @@ fn a_strict_limit_names_this_nodes_part() {
     assert_eq!(rejection.retry_after, Duration::from_secs(1));
     assert_eq!(
         rejection.to_string(),
-        "virtual key 'demo': this node has no rights left to the strict limit of 3 requests per 1h, \
+        "virtual key 'demo': this node has no allowance left for the strict limit of 3 requests per 1h, \
          and other nodes, which hold the rest, are unreachable since 2026-11-22T20:42:20Z; retry on \
          another node (0 used, 1 reserved), resets at 2026-11-22T21:44:00Z"
     );
@@ -115,7 +115,7 @@ fn a_strict_limit_names_this_nodes_part() {
     assert!(text.contains("up to 3 requests of the rest"), "{text}");
     assert_eq!(
         second("3 requests/1h strict", named(2)).to_string(),
-        "virtual key 'demo': this node has no rights left to the strict limit of 3 requests per 1h, \
+        "virtual key 'demo': this node has no allowance left for the strict limit of 3 requests per 1h, \
          and cannot reach eu-2, eu-3 (with up to 2 requests of the rest) since \
          2026-11-22T20:42:20Z; that returns by 2026-11-22T21:42:20Z; retry on another node \
          (0 used, 1 reserved), resets at 2026-11-22T21:44:00Z"

@@ -47,7 +47,7 @@ pub(crate) fn read_request(body: &[u8], notes: &mut Notes) -> Result<Request, Tr
         ..Request::default()
     };
     if request.max_output_tokens == Some(0) {
-        let reason = "the cache cannot be filled without an answer";
+        let reason = "the cache cannot be filled without a response";
         return Err(TranslationError::unsupported("max_tokens", reason));
     }
     check_place(&mut fields)?;

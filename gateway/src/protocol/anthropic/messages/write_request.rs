@@ -299,7 +299,7 @@ fn past_tools<'a>(messages: &[Turn<'_>]) -> Vec<ToolBody<'a>> {
     tools.collect()
 }
 
-/// Writes the format of the answer. What the API cannot guarantee becomes an instruction.
+/// Writes the format of the response. What the API cannot guarantee becomes an instruction.
 fn write_format(
     format: &OutputFormat,
     model: Model,
@@ -376,7 +376,7 @@ fn write_thinking(
 }
 
 /// Returns the tokens for thinking: the client's `own` number if it fits, else one that leaves a quarter
-/// of `max_tokens` for the answer. `None` if there is no room to think.
+/// of `max_tokens` for the response. `None` if there is no room to think.
 pub(in crate::protocol) fn thinking_budget(
     own: Option<u64>,
     effort: Effort,

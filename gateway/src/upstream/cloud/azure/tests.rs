@@ -57,17 +57,17 @@ async fn tokens_of_entra_id() {
         (
             "tenant",
             password("wrong"),
-            Err("Entra ID answered 401: invalid_client: AADSTS7000215: Invalid client secret."),
+            Err("Entra ID returned 401: invalid_client: AADSTS7000215: Invalid client secret."),
         ),
         (
             "tenant",
             file("other", "other"),
-            Err("Entra ID answered 401: invalid_client: AADSTS7000215: Invalid client secret."),
+            Err("Entra ID returned 401: invalid_client: AADSTS7000215: Invalid client secret."),
         ),
         (
             "other",
             password("right"),
-            Err("Entra ID answered 401: invalid_request: AADSTS90002: Tenant not found."),
+            Err("Entra ID returned 401: invalid_request: AADSTS90002: Tenant not found."),
         ),
     ] {
         let application = EntraApplication {
@@ -164,13 +164,13 @@ async fn tokens_of_a_managed_identity() {
             "/app",
             Some("other"),
             None,
-            Err("the managed identity answered 400: invalid_request: "),
+            Err("the managed identity returned 400: invalid_request: "),
         ),
         (
             "/app",
             Some("proof"),
             Some("none"),
-            Err("the managed identity answered 400: invalid_request: Identity not found"),
+            Err("the managed identity returned 400: invalid_request: Identity not found"),
         ),
     ] {
         let identity = ManagedIdentity {

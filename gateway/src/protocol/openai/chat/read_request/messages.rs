@@ -81,7 +81,7 @@ impl Conversation {
         notes: &mut Notes,
     ) -> Result<Vec<Part>, TranslationError> {
         if message.raw("audio").is_some() {
-            let reason = "it has no access to sound that another model made";
+            let reason = "it has no access to audio that another model made";
             return Err(TranslationError::unsupported(message.path("audio"), reason));
         }
         // Clients return the whole response, with what only informs them.

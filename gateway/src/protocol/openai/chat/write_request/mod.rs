@@ -197,7 +197,7 @@ fn user(id: &str) -> Cow<'_, str> {
     }
 }
 
-/// Returns the format of the answer, and the instruction that it needs.
+/// Returns the format of the response, and the instruction that it needs.
 fn format<'a>(
     request: &'a Request,
     takes_schemas: bool,

@@ -146,7 +146,7 @@ fn media_content(media: &Media, provider: Provider) -> Result<Content<'_>, Trans
             let format = match media_type.rsplit('/').next().unwrap_or_default() {
                 "mp3" | "mpeg" => "mp3",
                 "wav" | "wave" | "x-wav" => "wav",
-                _ => return refuse("it takes sound as MP3 and WAV only"),
+                _ => return refuse("it takes audio as MP3 and WAV only"),
             };
             let input_audio = Sound { data, format };
             Ok(Content::InputAudio { input_audio })
