@@ -56,7 +56,7 @@ pub enum StoreConfig {
     /// One SQLite file; its folder is created if needed.
     Sqlite { path: PathBuf },
     /// One Postgres database, for any number of nodes.
-    Postgres(PostgresConfig),
+    Postgres(Box<PostgresConfig>),
 }
 
 /// A started node.

@@ -14,9 +14,10 @@ pub(crate) fn store_config(
 ) -> anyhow::Result<StoreConfig> {
     match settings {
         StoreSettings::Sqlite { path } => Ok(StoreConfig::Sqlite { path: path.clone() }),
-        StoreSettings::Postgres(settings) => {
-            Ok(StoreConfig::Postgres(postgres(settings, environment)?))
-        }
+        StoreSettings::Postgres(settings) => Ok(StoreConfig::Postgres(Box::new(postgres(
+            settings,
+            environment,
+        )?))),
     }
 }
 

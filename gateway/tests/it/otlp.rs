@@ -292,14 +292,14 @@ fn a_response_without_trailers_does_not_stop_the_export_of_metrics() {
     let listener = runtime.block_on(tokio::net::TcpListener::bind("127.0.0.1:0"));
     let listener = listener.expect("a port");
     let address = listener.local_addr().expect("an address");
-    let (exported, exports) = std::sync::mpsc::channel();
+    let (exported, exports) = std::sync::mpsc::sync_channel(2);
     runtime.spawn(async move {
         let (socket, _) = listener.accept().await.expect("a connection");
         let mut connection = h2::server::handshake(socket).await.expect("HTTP/2");
         while let Some(Ok((request, mut respond))) = connection.accept().await {
             let head = http::Response::builder().header("content-type", "application/grpc");
             let body = respond.send_response(head.body(()).expect("a head"), false);
-            exported.send((request, body)).ok();
+            exported.try_send((request, body)).ok();
         }
     });
     let good = Upstream::chat();

@@ -31,7 +31,7 @@ fn free() -> SocketAddr {
 fn member(dir: &Path, server: &Postgres, database: &str) -> NodeConfig {
     let postgres = PostgresConfig::from_url(&server.url(database)).unwrap();
     NodeConfig {
-        store: StoreConfig::Postgres(postgres),
+        store: StoreConfig::Postgres(Box::new(postgres)),
         cluster: Some(cluster_config("one", free(), free())),
         counters: Arc::new(CounterTable::tracking()),
         ..config(dir)
@@ -228,7 +228,7 @@ fn a_member_hears_of_what_others_write_and_revocations_reach_the_store() {
     let handle = node.cluster().unwrap();
     let incoming = handle.incoming().unwrap();
     let postgres = PostgresConfig::from_url(&server.url(&database)).unwrap();
-    let store = StoreConfig::Postgres(postgres);
+    let store = StoreConfig::Postgres(Box::new(postgres));
     let other = open_store(&store).unwrap();
     let key = AuditKey::keyless();
     let made = other

@@ -28,7 +28,7 @@ impl Bench {
     fn start_as(&self, take_over: bool) -> Result<Node, StartError> {
         let postgres = PostgresConfig::from_url(&self.server.url(&self.database)).unwrap();
         let config = NodeConfig {
-            store: StoreConfig::Postgres(postgres),
+            store: StoreConfig::Postgres(Box::new(postgres)),
             take_over,
             ..config(self.dir.path())
         };
