@@ -5,6 +5,7 @@
 //! and providers for virtual keys that are restricted to some credentials (`split`), are
 //! therefore written last.
 
+mod admin;
 mod cloud;
 mod cluster;
 mod governance;
@@ -92,6 +93,7 @@ pub(super) fn plan(root: &SourceNode, notes: &mut Notes) -> ImportPlan {
     import.head();
     import.server(root);
     import.operations(root);
+    import.admin(root);
     let providers = root.entries("providers");
     import.sources = providers.iter().map(|(name, _)| name.as_str()).collect();
     for (name, provider) in providers {

@@ -1,4 +1,4 @@
-//! Allowed origins, the database, retention and traces.
+//! Allowed origins, the database, retention, the price list and traces.
 
 use super::BifrostImport;
 use crate::import::secret::variable;
@@ -9,6 +9,9 @@ impl<'a> BifrostImport<'a> {
     pub(super) fn operations(&mut self, root: &'a SourceNode) {
         if let Some(client) = root.field("client") {
             self.origins(client);
+        }
+        if let Some(pricing) = root.find("framework.pricing") {
+            self.price_list(pricing);
         }
         let days = |section, field| {
             let days = root.field(section)?.whole(field).filter(|days| *days > 0)?;
@@ -30,6 +33,30 @@ impl<'a> BifrostImport<'a> {
         if let Some(config) = plugins.find_map(|it| enabled_config(it, "name", "otel")) {
             self.traces(config.items("profiles").first().unwrap_or(config));
         }
+    }
+
+    fn price_list(&mut self, pricing: &SourceNode) {
+        // Tyr's built-in list takes the place of Bifrost's own.
+        let is_custom = |node: &&SourceNode| {
+            node.peek_text()
+                .is_some_and(|url| !url.is_empty() && !url.contains("getbifrost.ai/"))
+        };
+        let Some(node) = pricing.field("pricing_url").filter(is_custom) else {
+            return;
+        };
+        let path = node.as_text().and_then(|url| url.strip_prefix("file://"));
+        let Some(source) = path
+            .map(str::to_owned)
+            .or_else(|| self.address(node, &["pricing_url"]))
+        else {
+            return;
+        };
+        let seconds = pricing.whole("pricing_sync_interval").filter(|it| *it > 0);
+        self.notes.at(&node.at, "this list must have LiteLLM's format; a private address needs `catalogue.allow_private_addresses`");
+        self.plan
+            .catalogue
+            .put("source", text(source))
+            .put_some("every", seconds.map(|it| plain(format!("{it}s"))));
     }
 
     fn origins(&mut self, client: &SourceNode) {

@@ -49,7 +49,7 @@ const SECTIONS: Reasons = &[
     ),
     (
         "scim_config",
-        "not imported: Tyr has no SCIM; see `admin.oidc` for single sign-on",
+        "not imported: Tyr has no SCIM; `admin.oidc` takes an issuer, a literal client id and the roles of one claim",
     ),
     (
         "governance.complexity_analyzer_config",
@@ -63,7 +63,10 @@ const SECTIONS: Reasons = &[
         "governance.projects",
         "not imported: Tyr has no projects; this spending is not limited",
     ),
-    ("governance.roles", "not imported: define `admin.roles`"),
+    (
+        "governance.roles",
+        "not imported: Tyr has no such permission, and no roles that are restricted to some data",
+    ),
     ("governance.auth_config", ADMIN),
     (
         "governance.budgets",

@@ -22,6 +22,9 @@ pub(super) struct ImportPlan {
     pub(super) server: Block,
     pub(super) store: Block,
     pub(super) retention: Block,
+    pub(super) catalogue: Block,
+    /// `admin` without its tokens.
+    pub(super) admin: Block,
     /// `telemetry.otlp`.
     pub(super) otlp: Block,
     pub(super) alerts: Vec<YamlValue>,

@@ -54,7 +54,8 @@ impl ImportPlan {
         });
         root.put_block("server", &self.server)
             .put_block("store", &self.store)
-            .put_block("retention", &self.retention);
+            .put_block("retention", &self.retention)
+            .put_block("catalogue", &self.catalogue);
         self.write_admin(&mut root);
         let providers = self.providers.iter().map(Provider::write).collect();
         root.put_items("providers", providers);
@@ -95,11 +96,9 @@ impl ImportPlan {
                 ("value", text(value)),
             ])
         };
-        if !self.admin_tokens.is_empty() {
-            let mut admin = Block::default();
-            admin.put_items("tokens", self.admin_tokens.iter().map(token).collect());
-            root.put("admin", YamlValue::Block(admin));
-        }
+        let mut admin = self.admin.clone();
+        admin.put_items("tokens", self.admin_tokens.iter().map(token).collect());
+        root.put_block("admin", &admin);
         if !self.encryption_keys.is_empty() {
             let keys = self
                 .encryption_keys

@@ -77,3 +77,49 @@ fn a_result_is_usable_if_a_key_and_a_credential_have_the_same_model() {
         );
     }
 }
+
+#[test]
+fn roles_and_single_sign_on_grant_no_more_than_the_source() {
+    let permissions = json!([{"resource": "Logs", "operation": "View"}, {"resource": "VirtualKeys", "operation": "Reveal"}]);
+    let mapping = |claim: &str, group: &str, role: &str| json!({"attribute": claim, "value": group, "role": role});
+    let source = json!({
+        "governance": {"roles": [
+            {"name": "operator", "permissions": permissions},
+            {"name": "Viewer", "dac": "team-data", "permissions": permissions},
+        ]},
+        "scim_config": {"enabled": true, "provider": "entra", "config": {
+            "tenantId": "t1", "clientId": "tyr", "clientSecret": "env.SECRET",
+            "attributeRoleMappings": [
+                mapping("groups", "sre", "Admin"),
+                mapping("groups", "finance", "operator"),
+                mapping("groups", "web", "viewer"),
+                mapping("title", "cto", "admin"),
+            ],
+        }},
+    });
+    let expected = [
+        "issuer: https://login.microsoftonline.com/t1/v2.0",
+        "client_secret: env.SECRET",
+        "roles: {finance: operator-2, sre: admin}",
+        "{resource: usage, operations: [read]}",
+        "!{resource: virtual-keys, operations: [read]}",
+        "!name: Viewer",
+    ];
+    check(Format::Bifrost, &source.to_string(), &expected);
+}
+
+#[test]
+fn a_custom_price_list_becomes_the_catalogue() {
+    for (url, expected) in [
+        (
+            "https://a.example/prices.json",
+            "source: https://a.example/prices.json",
+        ),
+        ("file:///etc/prices.json", "every: 3600s"),
+        ("https://getbifrost.ai/datasheet", "!catalogue:"),
+    ] {
+        let pricing = json!({"pricing_url": url, "pricing_sync_interval": 3600});
+        let source = json!({"framework": {"pricing": pricing}});
+        check(Format::Bifrost, &source.to_string(), &[expected]);
+    }
+}
