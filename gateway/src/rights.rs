@@ -108,7 +108,7 @@ pub struct Rights(u128);
 /// A text that names no right.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "'{0}' is not a right: expected resource:operation such as virtual-keys:read, \
+    "'{0}' is not a permission: expected resource:operation such as virtual-keys:read, \
      with * for every resource or operation"
 )]
 pub struct RightError(String);

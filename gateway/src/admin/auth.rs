@@ -57,7 +57,7 @@ impl AdminCaller {
             return Ok(());
         }
         let (resource, operation) = (resource.as_str(), operation.as_str());
-        let message = format!("this token or account lacks the right {resource}:{operation}");
+        let message = format!("this token or account lacks the permission {resource}:{operation}");
         Err(ApiError::forbidden(message))
     }
 
