@@ -247,7 +247,7 @@ impl Case {
         let ask = Ask::post(self.protocol.path, &self.body(model)).bearer(KEY);
         let answer = Connection::open(node.data).try_exchange(&ask.header("x-tyr-attempts", "yes"));
         let Some(answer) = answer else {
-            return "no answer";
+            return "no response";
         };
         let attempts = answer.header("x-tyr-attempts").unwrap_or_default();
         let is_next = attempts.split(", ").count() == 2;
@@ -256,7 +256,7 @@ impl Case {
         match (answer.status(), is_next, has_error) {
             _ if !answer.complete => "closed connection",
             (200, true, false) => "next choice",
-            (200, false, false) => "complete answer",
+            (200, false, false) => "complete response",
             (200, false, true) => "error event",
             _ => "error",
         }
@@ -316,7 +316,7 @@ fn page() -> PathBuf {
 /// `UPDATE_EXPECT=1` writes the table anew.
 #[test]
 fn the_manual_says_what_follows_each_fault() {
-    const BEGIN: &str = "| fault | whole answer | stream |\n|---|---|---|\n";
+    const BEGIN: &str = "| fault | whole response | stream |\n|---|---|---|\n";
     let mut cases = Vec::new();
     for (row, fault) in ROWS {
         for protocol in &PROTOCOLS {

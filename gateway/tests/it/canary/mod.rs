@@ -117,7 +117,7 @@ fn writes(node: &Node, upstream: SocketAddr) -> Vec<String> {
     assert_eq!(model.status(), 201, "{}", model.text());
     for wrong in [
         provider_body("made", &url, REFUSED),
-        provider_body("bad name", &url, REFUSED),
+        provider_body("bad/name", &url, REFUSED),
         provider_body("worse", "ftp://nowhere", REFUSED),
         json!({"name": "list", "kind": "openai", "base_url": url, "keys": [{"name": "main", "value": [REFUSED]}]}),
         json!({"name": "spaces", "kind": "openai", "base_url": url, "keys": [{"name": "main", "value": format!(" {REFUSED} ")}]}),
