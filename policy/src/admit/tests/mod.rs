@@ -69,7 +69,7 @@ fn refusals_name_the_limit() {
         &["100 tokens/1m strict"],
         0,
         "virtual key 'demo': this request may use 500 tokens, more than the whole limit of \
-         100 tokens per 1m; shorten the prompt: it leaves no room for an answer",
+         100 tokens per 1m; shorten the prompt: it leaves no room for a response",
         "virtual_key/demo/tokens/1m",
         0,
     );
