@@ -9,6 +9,10 @@ mod response;
 mod response_editor;
 pub(crate) mod tool_choice;
 
+use std::sync::LazyLock;
+
+use memchr::memmem::Finder;
+
 use super::conversation::merge::{HiddenTools, ResponseMerger};
 use super::conversation::{
     Caller, Notes, Request, Response, Signature, StreamReader, StreamWriter, Target,
@@ -39,16 +43,17 @@ pub(crate) fn read_request(
 
 /// Returns true if the body of a request has signatures of a provider with another protocol.
 pub(crate) fn has_foreign_signature(endpoint: Endpoint, body: &[u8]) -> bool {
-    let (start, is_marked): (&[u8], fn(_) -> _) = match endpoint {
+    static PLAIN: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(b"\"tyr."));
+    static BASE64: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(b"\"dHlyL"));
+    let (start, is_marked): (&Finder<'_>, fn(_) -> _) = match endpoint {
         Endpoint::Messages | Endpoint::ChatCompletions | Endpoint::Responses => {
-            (b"\"tyr.", Signature::is_marked)
+            (&*PLAIN, Signature::is_marked)
         }
-        // The same in base64.
-        Endpoint::GenerateContent => (b"\"dHlyL", gemini::is_marked),
+        Endpoint::GenerateContent => (&*BASE64, gemini::is_marked),
         _ => return false,
     };
     // An escaped quote is inside a text.
-    let mut quotes = memchr::memmem::find_iter(body, start);
+    let mut quotes = start.find_iter(body);
     quotes.any(|at| !body[..at].ends_with(b"\\") && is_marked(&body[at + 1..]))
 }
 

@@ -73,7 +73,9 @@ pub(super) struct SentKey<'a>(Option<&'a [u8]>);
 
 impl<'a> SentKey<'a> {
     pub(super) fn new(headers: &'a HeaderMap) -> Self {
-        SentKey(credential(headers).ok())
+        // The first one is enough, because a request with different keys is refused.
+        let own = present(headers, TYR_KEY_HEADER, HeaderValue::as_bytes).next();
+        SentKey(own.or_else(|| standard_keys(headers).next()))
     }
 
     /// Returns true if `value` contains the key.

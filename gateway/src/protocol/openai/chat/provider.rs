@@ -124,8 +124,10 @@ pub(super) fn has_word(name: &str, word: &str) -> bool {
     if name.len() <= word.len() {
         return name.eq_ignore_ascii_case(word);
     }
-    let mut words = name.split(|it: char| !it.is_alphanumeric());
-    words.any(|it| it.eq_ignore_ascii_case(word))
+    let mut words = name
+        .as_bytes()
+        .split(|it| it.is_ascii() && !it.is_ascii_alphanumeric());
+    words.any(|it| it.eq_ignore_ascii_case(word.as_bytes()))
 }
 
 /// Returns the name that says which rules apply to a model at a provider: its name in the
