@@ -232,6 +232,7 @@ impl KeyRing {
 
 impl DerivedKeys {
     fn from_secret(secret: &[u8]) -> Self {
+        // The salt and the labels are part of the cluster protocol.
         let hkdf = Hkdf::<Sha256>::new(Some(b"tyr cluster 1"), secret);
         let expand = |label: &str, bytes: &mut [u8]| {
             hkdf.expand(label.as_bytes(), bytes)
@@ -245,7 +246,7 @@ impl DerivedKeys {
         let mut id = [0; 4];
         expand("id", &mut id);
         let mut authority = Zeroizing::new([0; 32]);
-        expand("CA", authority.as_mut_slice());
+        expand("certificate authority", authority.as_mut_slice());
         let mut heartbeat = Zeroizing::new([0; 32]);
         expand("heartbeat", heartbeat.as_mut_slice());
         Self {
@@ -277,5 +278,19 @@ impl DerivedKeys {
 impl fmt::Debug for KeyRing {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_list().entries(self.ids()).finish()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Nodes with other keys cannot connect to those of a released version.
+    #[test]
+    fn derived_keys_are_those_of_released_versions() {
+        let keys = DerivedKeys::from_secret(b"0123456789abcdef");
+        assert_eq!(keys.id.0, 0xce72bfac_u32.to_be_bytes());
+        assert_eq!(keys.authority[..4], 0xff7fd7d2_u32.to_be_bytes());
+        assert_eq!(keys.heartbeat[..4], 0xd54ce7f9_u32.to_be_bytes());
     }
 }
