@@ -179,7 +179,7 @@ const FIELDS: Reasons = &[
     ),
 ];
 
-/// Notes for all values below a field, of which some may be imported.
+/// Notes for all values below a field. Some of these values may be imported.
 const PARENTS: Reasons = &[
     (
         "allowed_requests",

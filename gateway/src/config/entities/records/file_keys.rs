@@ -1,4 +1,4 @@
-//! Notices when virtual keys leave the configuration file, also while the node is stopped.
+//! Notices when virtual keys leave the configuration file, even while the node is stopped.
 //!
 //! Each node compares its file with the one that it ran before. A shared list would change back and
 //! forth while the files of nodes differ. An event applies on this node at once, and waits in
