@@ -55,7 +55,7 @@ k6: ## load scenarios that fail on a broken promise (loadtest/README.md)
 fuzz: ## fuzzes the parsers, each target for FUZZ_SECONDS (default: 60); installs cargo-fuzz when missing
 	@exec scripts/fuzz
 
-prove-limits: ## proves with real nodes and faults that strict limits hold, in five minutes (docs/strict-limits.md)
+prove-limits: ## proves with real nodes and faults that strict limits hold, in five minutes (docs/strict-limits-proof.md)
 	@exec scripts/prove-limits
 
 soak: ## the tests of outages and fleets at full length, hours (result: loadtest/results/soak.md)

@@ -65,4 +65,5 @@ cluster:
   grpc: {port: 10102}                 # TCP, between nodes only
   sync_interval: 100ms
   partition: available                # while nodes are unreachable: each side may use what was left of a limit; share: each node has a quota
+  strict_fallback: refuse             # or eventual: what strict limits do on a node that gets no lease
   forget_after: 10m                   # when an unreachable node is declared dead

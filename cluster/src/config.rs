@@ -11,10 +11,6 @@ pub use self::discovery::{
     KubernetesResource,
 };
 
-/// How long a node that reaches neither the store nor the others may use its share of strict limits
-/// in new windows.
-pub(crate) const SHARE_LEASE: Duration = Duration::from_secs(600);
-
 /// Settings of one member.
 #[derive(Clone)]
 pub struct ClusterConfig {
@@ -45,7 +41,7 @@ pub struct ClusterConfig {
     pub brokers: Option<BrokerAccess>,
     /// How long a silent member stays suspect before it is declared down. Default 10 s.
     pub suspicion: Duration,
-    /// Number of other members that probe a silent member before it is suspected. Default 3.
+    /// Number of failed probes after which a member is suspected. Default 3.
     pub failure_threshold: u32,
     /// Timeout for opening a link. Default 10 s.
     pub dial_timeout: Duration,
@@ -53,6 +49,7 @@ pub struct ClusterConfig {
     pub sync_interval: Duration,
     /// How limits apply while nodes are unreachable.
     pub partition: PartitionPolicy,
+    pub leases: LeaseConfig,
     /// After this time a missing member is declared dead, and its quotas go to the others. Default
     /// 10 min.
     pub forget_after: Duration,
@@ -80,6 +77,24 @@ pub enum PartitionPolicy {
     Available,
 }
 
+/// Settings of the leases of strict limits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LeaseConfig {
+    /// Longest wait of a request for its leases.
+    pub timeout: Duration,
+    pub fallback: StrictFallback,
+}
+
+/// What strict limits do on a node that cannot get leases.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum StrictFallback {
+    /// Requests are refused once the open leases are used. The limit holds.
+    #[default]
+    Refuse,
+    /// Requests are admitted by the known usage. The limit can be exceeded.
+    Eventual,
+}
+
 /// PEM files, read again when they change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TlsFiles {
@@ -104,6 +119,17 @@ pub enum TaskScope {
     Cluster,
     /// Once in each region.
     Region,
+}
+
+// === impl LeaseConfig ===
+
+impl Default for LeaseConfig {
+    fn default() -> Self {
+        Self {
+            timeout: Duration::from_secs(1),
+            fallback: StrictFallback::default(),
+        }
+    }
 }
 
 // === impl ClusterConfig ===

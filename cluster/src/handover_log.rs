@@ -2,7 +2,7 @@
 //!
 //! It appends them to `handover-BOOT.log` in `data_dir`. Unlike a socket, the file also reaches a
 //! later process if the new one is killed. It is not synced: after a power cut the usage files and
-//! the rights log have what it lacks.
+//! the cell log have what it lacks.
 
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};

@@ -12,6 +12,8 @@
 //! - `tyr-cluster` does periodic work on its own runtime and never waits for a disk. In a cluster
 //!   it also communicates with the other nodes.
 //! - `tyr-cluster-store`, only in a cluster, executes the store requests of `tyr-cluster`.
+//! - `tyr-leases`, only in a cluster, does the same for the leases of strict limits, which requests
+//!   may wait for.
 //! - `tyr-postgres`, only with Postgres, serves the connections to the database.
 //!
 //! Any number of nodes share one Postgres database. A node that has run before can start without
@@ -32,6 +34,7 @@ mod archive;
 pub mod audit;
 mod broker;
 mod cell;
+mod cell_log;
 mod codec;
 mod config;
 mod core;
@@ -53,6 +56,8 @@ mod heartbeat;
 mod journal;
 mod key_id;
 mod leader_election;
+mod lease;
+mod lease_message;
 mod log_throttle;
 mod membership;
 mod message;
@@ -62,7 +67,6 @@ mod reachability;
 mod record;
 mod replication;
 mod retention;
-mod rights_log;
 mod root_certificates;
 #[cfg(test)]
 mod simulation;
@@ -71,6 +75,7 @@ mod store;
 mod stored_objects;
 #[cfg(test)]
 mod testing;
+mod time;
 mod tls_advice;
 mod transport;
 mod usage_log;
@@ -82,14 +87,16 @@ pub use archive::Archive;
 pub use broker::{BrokerConfig, BrokerError, serve_broker};
 pub use config::{
     BrokerAccess, ClusterConfig, ConsulConfig, DiscoveryConfig, DiscoveryMethod, EtcdConfig,
-    KubernetesConfig, KubernetesResource, PartitionPolicy, Task, TaskScope, TlsFiles,
+    KubernetesConfig, KubernetesResource, LeaseConfig, PartitionPolicy, StrictFallback, Task,
+    TaskScope, TlsFiles,
 };
-pub use driver::{ClusterEventReceiver, ClusterHandle, RecvError};
+pub use driver::{ClusterEventReceiver, ClusterHandle, LeaseClient, LeaseTicket, RecvError};
 pub use entity::{Change, Entity, EntityWrite, Expect, REVOCATION_KIND};
 pub use entity_log::{EntityLog, Persisted};
 pub use error::{ClusterError, FlushError, StartError, StoreError, WriteError};
 pub use journal::{COMMIT_INTERVAL, Recorder};
 pub use key_id::KeyId;
+pub use lease::STRANDED_AFTER;
 pub use message::{
     CAP_ENTITIES_0_3, CAP_RIGHTS, ConfigurationMark, NOTICE_BYTES, Notice, OUTCOME_BYTES, Outcome,
     PROTOCOL_MAX,
@@ -114,4 +121,7 @@ pub use tls_advice::with_tls_advice;
 pub use transport::keys::{KeyError, MOST_SECRETS, SHORTEST_SECRET};
 pub use transport::tls::TlsError;
 pub use usage_log::{DailyTokens, DailyUsage, TokenCounts, UsageLog};
-pub use view::{AppliedOn, ClusterView, DegradedReason, LimitView, MemberView, RightsView};
+pub use view::{
+    AppliedOn, ClusterView, DegradedReason, ForgottenLeases, LeaseView, LimitView, MemberView,
+    StrandedLease,
+};

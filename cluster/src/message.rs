@@ -11,6 +11,7 @@ use policy::Timestamp;
 use sha2::{Digest, Sha256};
 
 use crate::entity::{Change, Entity};
+use crate::lease_message::LeaseMessage;
 use crate::origin::Origin;
 
 /// The oldest protocol that this build supports: cells without reservations.
@@ -23,11 +24,15 @@ pub const PROTOCOL_MAX: u8 = 2;
 /// takes effect only once all live members have it.
 pub(crate) const CAP_HOLDS: u64 = 1;
 
-/// The node gives and receives rights of strict limits.
+/// The node divides strict limits as version 0.2 does. Later versions must not set it, or such nodes
+/// would give them parts of limits and wait for their confirmations.
 pub const CAP_RIGHTS: u64 = 2;
 
 /// The node reads the entity fields that version 0.3 added.
 pub const CAP_ENTITIES_0_3: u64 = 4;
+
+/// The node leases strict limits.
+pub(crate) const CAP_LEASES: u64 = 8;
 
 /// Most cells in one batch.
 pub(crate) const BATCH_CELLS: usize = 2_000;
@@ -106,6 +111,7 @@ pub(crate) enum Frame {
     },
     Configuration(ConfigurationMark),
     Notice(Notice),
+    Lease(LeaseMessage),
 }
 
 /// What a node tells the others of its region at once. It is neither stored nor repeated.

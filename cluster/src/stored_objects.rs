@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use crate::error::StoreError;
 use crate::origin::NodeKey;
-use crate::record::StoredObject;
-use crate::store::{JOB_LEASE, ObjectQuery, Store};
+use crate::record::{JOB_LEASE, StoredObject};
+use crate::store::{ObjectQuery, Store};
 
 /// Reads objects from the store. Calls block: not for threads that serve requests.
 #[derive(Clone, Debug)]
@@ -22,7 +22,7 @@ pub struct StoredObjects {
 
 impl StoredObjects {
     /// Nodes claim their jobs again after this time, before the lease of the jobs ends.
-    pub const CLAIM_EVERY: Duration = Duration::from_secs(20);
+    pub const CLAIM_EVERY: Duration = crate::record::CLAIM_JOBS_EVERY;
 
     pub(crate) fn new(store: Arc<dyn Store>, node: NodeKey) -> Self {
         Self { store, node }

@@ -23,6 +23,7 @@ use crate::config::{ClusterConfig, PartitionPolicy};
 use crate::entity::{Change, Entity, EntityWrite, Expect};
 use crate::error::{StoreError, WriteError};
 use crate::heartbeat::HeartbeatRow;
+use crate::lease_message::{Claim, LeaseRequest};
 use crate::message::{Outcome, WireCell};
 use crate::origin::{NodeKey, Origin};
 use crate::record::AttemptDetails;
@@ -64,6 +65,7 @@ pub(crate) fn cluster_config(name: &str, gossip: SocketAddr, grpc: SocketAddr) -
         dial_timeout: Duration::from_secs(10),
         sync_interval: Duration::from_millis(100),
         partition: PartitionPolicy::Share,
+        leases: crate::config::LeaseConfig::default(),
         forget_after: Duration::from_secs(600),
         tls: None,
         protocol_max: 2,
@@ -517,5 +519,30 @@ pub(crate) fn entity_write(name: &str, expect: Expect, body: Option<&str>) -> En
         expect,
         body: body.map(str::to_owned),
         changed_at: None,
+    }
+}
+
+/// The request of a node that needs `amount` of a limit of 100.
+pub(crate) fn lease_request(node: u128, amount: u64) -> LeaseRequest {
+    LeaseRequest {
+        claim: Claim {
+            counter: "team/a/requests/1d/calendar".into(),
+            holder: origin(node, 7),
+            node: format!("node-{node}").into(),
+            version: 1,
+            period: 0,
+            settled: Vec::new(),
+            leased: amount,
+            held: 0,
+            last_epoch: 0,
+            expires_at: EXPIRY,
+            ttl: None,
+        },
+        kept: 0,
+        needed: amount,
+        least: 0,
+        room: 100,
+        nodes: 3,
+        epochs: 0..=0,
     }
 }

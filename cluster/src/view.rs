@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use policy::{CounterId, LimitMode};
@@ -32,9 +33,10 @@ pub struct ClusterView {
     pub waiting: Vec<WaitingFeature>,
     /// The newest protocol that all live members speak.
     pub protocol: u8,
-    /// Number of nodes that share strict limits. `None`: their usage is unknown, so this node has
-    /// no share of them.
+    /// Number of nodes that share strict limits. `None`: this node cannot get leases.
     pub divided_among: Option<u64>,
+    /// At most 10,000, those of the longest windows first.
+    pub stranded: Arc<[StrandedLease]>,
     pub leaders: LeadersView,
     /// Terms that this node holds for leader tasks.
     pub terms: Vec<TermView>,
@@ -103,27 +105,55 @@ pub struct LimitView {
     pub overshoot_bound: Option<u64>,
     /// Largest overshoot that this node has seen.
     pub overshoot_observed: u64,
-    /// Who may use the rest of a strict limit; empty for others.
-    pub rights: Vec<RightsView>,
+    /// The leases of a strict limit; those of other nodes as of this node's last refill.
+    pub leases: Vec<LeaseView>,
 }
 
-/// The rights of one node to a strict limit.
+/// A lease of a failed process. It counts as used, because the process may have used it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StrandedLease {
+    pub node: String,
+    pub counter: CounterId,
+    /// In the limit's unit.
+    pub amount: u64,
+}
+
+/// The result of forgetting a node, in numbers of leases.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ForgottenLeases {
+    pub released: u64,
+    /// These were renewed so recently that a process may still use them.
+    pub active: u64,
+}
+
+/// Counters of leases since the process started.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct LeaseStats {
+    /// How often requests have waited for a lease.
+    pub waits: u64,
+    /// Waits that ended because neither the store nor the peers responded.
+    pub failures: u64,
+    /// Transactions in the store, including those for peers.
+    pub calls: u64,
+}
+
+/// The lease of one node on a strict limit.
 #[derive(Clone, Debug, PartialEq)]
-pub struct RightsView {
+pub struct LeaseView {
     pub node: String,
     pub is_self: bool,
     /// What it may still use.
     pub free: u64,
     /// What it uses per second.
     pub rate: f64,
-    /// False if it cannot give rights to this node now.
+    /// False if this node cannot recall the lease now.
     pub reachable: bool,
 }
 
-// === impl RightsView ===
+// === impl LeaseView ===
 
-impl RightsView {
-    /// Returns how long the rights last at the present rate; `None` if the node does not use the
+impl LeaseView {
+    /// Returns how long the lease lasts at the present rate; `None` if the node does not use the
     /// limit.
     #[must_use]
     pub fn runway(&self) -> Option<Duration> {
@@ -197,6 +227,7 @@ pub struct AppliedOn {
 /// Counters since the process started, and gauges, for metrics.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ClusterStats {
+    pub leases: LeaseStats,
     pub cells_sent: u64,
     pub cells_received: u64,
     /// Received cells that were known already or had expired.

@@ -1,10 +1,14 @@
 """Three nodes with a Postgres, and a provider that records what it served."""
 
 import json
+import re
+import shutil
 import signal
 import time
 import urllib.request
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
+from contextlib import closing
+from http.client import HTTPConnection
 from pathlib import Path
 from typing import Any
 
@@ -18,6 +22,7 @@ PATH = "/v1/chat/completions"
 # Dollars per million tokens of input and output.
 MODELS = {"small": (0.15, 0.6), "medium": (3, 15), "large": (15, 75)}
 OUTPUT_TOKENS = 20
+JSON = {"content-type": "application/json"}
 
 CONFIGURATION = """version: 1
 server: {{listen: "{address}:{data}", admin_listen: "{address}:{admin}", data_dir: {folder}/data, shutdown_delay: 0s}}
@@ -41,6 +46,12 @@ cluster:
   gossip: {{bind: {address}, port: {gossip}}}
   grpc: {{port: {grpc}}}
 """
+
+
+def body(model: str) -> bytes:
+    messages = [{"role": "user", "content": "hi"}]
+    request = {"model": model, "max_tokens": OUTPUT_TOKENS, "messages": messages}
+    return json.dumps(request).encode()
 
 
 def cost(model: str) -> int:
@@ -134,6 +145,22 @@ class Cluster:
         self.nodes[node] = self.start(node)
         self.await_whole()
 
+    def replace(self, nodes: Iterable[int], how: signal.Signals) -> None:
+        """Ends these nodes, and starts others with new names and empty data directories."""
+        nodes = list(nodes)
+        for node in nodes:
+            self.nodes[node].child.send_signal(how)
+        for node in nodes:
+            self.nodes[node].child.wait(60)
+        for node in nodes:
+            folder = self.folder / f"n{node + 1}"
+            shutil.rmtree(folder / "data")
+            name = f"node_id: pod-{len(self.processes.all)}"
+            text = (folder / "tyr.yaml").read_text()
+            (folder / "tyr.yaml").write_text(re.sub(r"node_id: \S+", name, text))
+            self.nodes[node] = self.start(node)
+        self.await_whole()
+
     def signal(self, process: harness.Process, number: signal.Signals) -> None:
         process.child.send_signal(number)
         if number in {signal.SIGKILL, signal.SIGQUIT}:
@@ -166,6 +193,16 @@ class Cluster:
         with urllib.request.urlopen(request, timeout=10) as answer:
             body: bytes = answer.read()
         return body.decode()
+
+    def ask(self, node: int, key: str = KEY, mock: str = "ttft=0") -> int:
+        """Sends one request on a connection of its own, and returns its status."""
+        connection = HTTPConnection(self.network.nodes[node], self.data, timeout=30)
+        headers = {"authorization": f"Bearer {key}", "x-mock": mock}
+        with closing(connection):
+            connection.request("POST", PATH, body("small"), JSON | headers)
+            answer = connection.getresponse()
+            answer.read()
+            return answer.status
 
     def stats(self) -> dict[str, Any]:
         """What the provider recorded. It counts a request when it arrives."""

@@ -1,19 +1,19 @@
 """One scenario: clients use a limit up while something happens to the cluster."""
 
 import itertools
-import json
 import threading
 import time
 from collections import Counter
 from collections.abc import Iterable
+from concurrent.futures import ThreadPoolExecutor
 from http.client import HTTPConnection, HTTPException
 
 from judge import USABLE
-from nodes import KEY, MODELS, OUTPUT_TOKENS, PATH, Cluster, cost, eventually, within
+from nodes import KEY, MODELS, PATH, Cluster, body, cost, eventually, within
 
 # Seconds from one request of a client to the next, after an answer and after a refusal.
 PACE, PACE_REFUSED = 0.01, 0.05
-# After so many refusals in a row, two seconds or more, nodes had the time to give each other their rights.
+# After so many refusals in a row, two seconds or more, a node has nothing left to serve.
 REFUSALS = 40
 
 
@@ -23,16 +23,7 @@ class Client(threading.Thread):
     def __init__(self, address: str, port: int, node: int, models: list[str]) -> None:
         super().__init__(daemon=True)
         self.address, self.port, self.node = address, port, node
-        self.bodies = itertools.cycle(
-            json.dumps(
-                {
-                    "model": model,
-                    "max_tokens": OUTPUT_TOKENS,
-                    "messages": [{"role": "user", "content": "hi"}],
-                }
-            )
-            for model in models
-        )
+        self.bodies = itertools.cycle(map(body, models))
         self.last = threading.Event()
         # Status 0 is a request without an answer.
         self.answers = list[tuple[float, int]]()
@@ -81,6 +72,16 @@ class Trial:
         for node in [*nodes] * clients:
             address = self.cluster.network.nodes[node]
             self.clients.append(Client(address, self.cluster.data, node, models))
+
+    def burst(self, nodes: list[int], count: int) -> None:
+        """Sends requests at once to these nodes in turn. None is repeated."""
+        targets = itertools.islice(itertools.cycle(nodes), count)
+        with ThreadPoolExecutor(count) as pool:
+            statuses = Counter(
+                pool.map(lambda node: self.cluster.ask(node, mock="ttft=200"), targets)
+            )
+        self.note(f"a burst of {count}, {statuses[200]} served")
+        self.served()
 
     def note(self, event: str) -> None:
         self.events.append((time.monotonic(), event))

@@ -4,10 +4,11 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::admit::LeaseShortfall;
 use crate::counter::CounterId;
 use crate::limit::{Enforcement, OnTight};
 use crate::money::NanoUsd;
-use crate::node_refusal::{NodeRefusal, UnreachableRights};
+use crate::node_refusal::NodeRefusal;
 use crate::reservation::Reservation;
 use crate::scope::{ScopeKind, Unit};
 use crate::time::Timestamp;
@@ -76,8 +77,8 @@ pub struct Rejection {
     pub max_tokens_left: Option<u64>,
     /// Why this node refuses although the limit as a whole has room.
     pub node_refusal: Option<NodeRefusal>,
-    /// Which nodes hold the rest of a strict limit that this node cannot get.
-    pub unreachable: Option<Arc<UnreachableRights>>,
+    /// The leases with which the request may still be admitted. `None`: the rejection is final.
+    pub shortfall: Option<Box<LeaseShortfall>>,
     /// The limit in its unit (nano-dollars for money).
     pub limit: u64,
     /// What this node may still admit.
@@ -92,6 +93,21 @@ pub struct Rejection {
     pub retry_after: Duration,
     /// When the whole limit is available again, if no other request arrives.
     pub resets_at: Timestamp,
+}
+
+// === impl AdmissionDecision ===
+
+impl AdmissionDecision {
+    /// Returns the admitted request.
+    ///
+    /// # Errors
+    /// A limit has refused it.
+    pub fn into_result(self) -> Result<Admitted, Box<Rejection>> {
+        match self {
+            Self::Admit(admitted) => Ok(admitted),
+            Self::Reject(rejection) => Err(Box::new(rejection)),
+        }
+    }
 }
 
 // === impl Rejection ===
@@ -186,35 +202,6 @@ impl Rejection {
         Ok(())
     }
 
-    /// Writes which nodes hold the rest of a strict limit and are unreachable.
-    fn write_unreachable(
-        &self,
-        since: Option<Timestamp>,
-        f: &mut fmt::Formatter<'_>,
-    ) -> fmt::Result {
-        let noun = self.noun();
-        write!(
-            f,
-            "this node has no allowance left for the strict {noun}, and "
-        )?;
-        match &self.unreachable {
-            Some(rights) => {
-                // The amounts of several nodes are upper bounds, and may overlap.
-                let rest = self.limit.saturating_sub(self.used);
-                let (nodes, amount) = (&rights.nodes, self.amount(rights.amount.min(rest)));
-                write!(f, "cannot reach {nodes} (with up to {amount} of the rest)")?;
-            }
-            None => f.write_str("other nodes, which hold the rest, are unreachable")?,
-        }
-        write_since(since, f)?;
-        match self.unreachable.as_ref().map(|rights| rights.until) {
-            Some(Some(until)) => write!(f, "; that returns by {until}")?,
-            Some(None) => f.write_str("; that returns when the nodes reach each other")?,
-            None => {}
-        }
-        f.write_str("; retry on another node")
-    }
-
     /// Writes why this node refuses although the limit has room, and what to
     /// do about it.
     fn explain(&self, node_refusal: NodeRefusal, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -235,54 +222,21 @@ impl Rejection {
                     "; retry on another node, because this node has used its quota of the {noun}"
                 )?;
             }
-            NodeRefusal::MissingRights { since: None } => {
-                write!(
-                    f,
-                    "other nodes hold the rest of the strict {noun} and give some of it to this \
-                     node; retry in a second"
-                )?;
-            }
-            NodeRefusal::MissingRights { since } => self.write_unreachable(since, f)?,
-            NodeRefusal::BlockedRights => write!(
+            NodeRefusal::NoLease => write!(
+                f,
+                "this node cannot get a lease of the strict {noun}, because neither the store nor \
+                 all other nodes respond; retry on another node"
+            )?,
+            NodeRefusal::LeasedElsewhere => write!(
+                f,
+                "the rest of the strict {noun} is leased to a node that does not respond; retry on \
+                 another node"
+            )?,
+            NodeRefusal::Stranded => write!(
                 f,
                 "the rest of the strict {noun} is blocked, because a node may have used it \
-                 before it failed"
+                 before it failed; an operator can release it with `tyr cluster forget`"
             )?,
-            NodeRefusal::Handover => write!(
-                f,
-                "the rest of the strict {noun} is reserved while a node hands over to a new \
-                 process; retry in a second"
-            )?,
-            NodeRefusal::StrictShare { part, nodes } => {
-                let part = self.amount(part);
-                if let RejectionKind::TooLargeForLimit {
-                    max_tokens_that_fits,
-                } = self.kind
-                {
-                    let requested = self.amount(self.requested);
-                    write!(
-                        f,
-                        "this request may use {requested}, more than the {part} that this node \
-                         may use of the strict {noun}, which is divided among {nodes} nodes"
-                    )?;
-                    return write_remedy(max_tokens_that_fits, f);
-                }
-                write!(
-                    f,
-                    "this node has used its part ({part}) of the strict {noun}, \
-                     which is divided among {nodes} nodes"
-                )?;
-            }
-            NodeRefusal::UnknownUsage { since } => {
-                write!(
-                    f,
-                    "this node does not know how much of the strict {noun} it may use, \
-                     because it reaches no node that knows it and the store has not responded"
-                )?;
-                write_since(since, f)?;
-                return f
-                    .write_str("; it refuses requests until the store or such a node responds");
-            }
         }
         self.write_level(f)
     }

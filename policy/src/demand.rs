@@ -3,6 +3,7 @@
 
 use crate::money::{NanoUsd, Tokens};
 use crate::price::PerMillion;
+use crate::scope::Unit;
 
 /// What a request will use, as far as known before it is sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -76,6 +77,16 @@ impl Demand {
             prompt_cost: self.prompt_cost.max(other.prompt_cost),
             output_price: PerMillion(self.output_price.0.max(other.output_price.0)),
             choices: self.choices.max(other.choices),
+        }
+    }
+
+    /// The largest `max_tokens` with which the request needs at most `amount` of a limit; `None` if
+    /// no value makes it fit.
+    pub(crate) fn answer_within(&self, unit: Unit, amount: u64) -> Option<u64> {
+        match unit {
+            Unit::Tokens => self.answer_within_tokens(amount),
+            Unit::Usd => self.answer_within_cost(amount),
+            Unit::Requests | Unit::Concurrent => None,
         }
     }
 

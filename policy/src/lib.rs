@@ -45,15 +45,14 @@ mod virtual_key;
 mod window;
 
 pub use admit::{
-    AdmissionPreview, Candidate, LimitCheck, admit, check_limits, is_near_strict_limit, preview,
-    readmit,
+    AdmissionPreview, Candidate, LeaseDenial, LeaseDenials, LeaseNeed, LeaseShortfall, LimitCheck,
+    admit, admit_after, check_limits, is_near_strict_limit, preview, readmit,
 };
 pub use applicable_scopes::scopes_of_key;
 pub use capability::{Capabilities, Capability};
 pub use counter::{
-    Cell, Charge, Counter, CounterId, CounterIdError, CounterTable, EvenShares, Handover,
-    LimitMode, LimitSource, NodeAllowance, OwnCell, ReceivedRights, ReservedShare, StrictDivision,
-    unannounced_usage,
+    Cell, Charge, Counter, CounterId, CounterIdError, CounterTable, Lease, LimitMode, LimitSource,
+    NodeAllowance, OwnCell,
 };
 pub use decision::{AdmissionDecision, Admitted, Rejection, RejectionKind};
 pub use demand::{ActualUsage, Demand};
@@ -62,7 +61,7 @@ pub use limit::{Enforcement, Limit, LimitCounter, LimitQueue, OnTight, Override}
 pub use model::{CredentialRef, Dialect, Model, ModelId, Provider, ProviderId};
 pub use money::{MoneyError, NanoUsd, Tokens};
 pub use name_pattern::name_matches;
-pub use node_refusal::{NodeRefusal, UnreachableRights};
+pub use node_refusal::NodeRefusal;
 pub use predictor::OutputLengthPredictor;
 pub use price::{
     BillingUnit, Buckets, PartialPrice, PartialRateTable, PartialRates, PerMillion, Price,

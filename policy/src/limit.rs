@@ -147,14 +147,18 @@ impl Limit {
     /// The highest value that the counter may reach: the amount at `now`, or
     /// less if the counter has a lower ceiling.
     pub(crate) fn ceiling(&self, now: Timestamp) -> u64 {
-        self.seen_counter().ceiling(self.bound(now), now)
+        self.seen_counter().ceiling(self.bound(now))
     }
 
     /// The amount at `now` and its enforcement, for the counter.
     pub(crate) fn bound(&self, now: Timestamp) -> Bound {
         Bound {
             amount: self.amount_at(now),
-            enforcement: self.enforcement,
+            // A shadow limit must not make a request wait for a lease.
+            enforcement: match self.shadow {
+                true => Enforcement::Eventual,
+                false => self.enforcement,
+            },
         }
     }
 
@@ -163,7 +167,6 @@ impl Limit {
         counter
             .own_ceiling(self.bound(now), now)
             .saturating_sub(level.own)
-            .saturating_sub(counter.given_rights(now))
     }
 
     /// What `demand` needs of this limit; 0 = the limit does not apply.

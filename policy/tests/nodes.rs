@@ -8,9 +8,8 @@ use std::sync::Arc;
 
 use policy::{
     ActualUsage, AdmissionDecision, Admitted, Candidate, CounterTable, Demand, Enforcement, Limit,
-    LimitCounter, LimitMode, ModelId, NodeAllowance, NodeRefusal, OnTight, Rejection,
-    RejectionKind, Scope, ScopeKind, Snapshot, Standing, StrictDivision, Timestamp, Tokens, Unit,
-    VirtualKey, WindowKind, admit,
+    LimitCounter, LimitMode, ModelId, NodeAllowance, OnTight, Rejection, Scope, ScopeKind,
+    Snapshot, Standing, Timestamp, Tokens, Unit, VirtualKey, WindowKind, admit,
 };
 
 const NOW: Timestamp = Timestamp(1_795_380_200_000);
@@ -170,45 +169,6 @@ fn requests_in_flight_elsewhere_count() {
     assert!(two.ask(1).is_err());
     drop((held, mine));
     assert_eq!(two.standings()[0].remaining, 1);
-}
-
-#[test]
-fn a_strict_limit_of_three_nodes_is_held_in_three_parts() {
-    let limits = [(Unit::Tokens, 100, Enforcement::Strict)];
-    let nodes: Vec<Node> = (0..3).map(|_| Node::new(&limits)).collect();
-    for (rank, node) in (0..).zip(&nodes) {
-        node.table.divide(StrictDivision::even(3, rank));
-        // The others know that it may use all of its part.
-        for limit in node.key.scope.iter().flat_map(|scope| &scope.limits) {
-            let counter = limit.counter();
-            counter.set_announced_usage(100, 100, Timestamp(u64::MAX));
-        }
-    }
-    let [standing] = <[Standing; 1]>::try_from(nodes[0].standings()).expect("one limit");
-    assert_eq!(standing.mode, LimitMode::Divided);
-    assert_eq!((standing.limit, standing.remaining), (100, 34));
-    let rejection = nodes[1].ask(34).expect_err("its part is 33");
-    assert!(matches!(rejection.kind, RejectionKind::RateLimit));
-    // The others can give it the rest.
-    assert_eq!(
-        rejection.node_refusal,
-        Some(NodeRefusal::MissingRights { since: None })
-    );
-    let rejection = nodes[1].ask(101).expect_err("more than the whole limit");
-    assert!(matches!(
-        rejection.kind,
-        RejectionKind::TooLargeForLimit {
-            max_tokens_that_fits: Some(100)
-        }
-    ));
-    assert!(nodes[1].run(30));
-    let rejection = nodes[1].ask(4).expect_err("three are left");
-    assert_eq!(rejection.max_tokens_left, Some(3));
-    let spent: u64 = nodes
-        .iter()
-        .map(|node| (0..50).filter(|_| node.run(1)).count() as u64)
-        .sum();
-    assert_eq!(spent + 30, 100);
 }
 
 #[test]

@@ -102,15 +102,6 @@ impl CellStore {
         self.origins.iter().map(|(origin, cells)| (*origin, cells))
     }
 
-    /// Returns the next process of the same node that has cells.
-    pub(crate) fn next_run(&self, process: Origin) -> Option<Origin> {
-        let mut later = self
-            .origins
-            .range((Bound::Excluded(process), Bound::Unbounded));
-        let (next, _) = later.next()?;
-        (next.node == process.node).then_some(*next)
-    }
-
     /// The version up to which this node has all cells of an origin.
     pub(crate) fn seen(&self, origin: Origin) -> u64 {
         self.origins.get(&origin).map_or(0, OriginCells::seen)

@@ -36,6 +36,20 @@ pub(super) struct Swept {
     pub(super) stopped: Option<CellKey>,
 }
 
+// === impl Amounts ===
+
+impl Amounts {
+    pub(crate) fn total(self) -> u64 {
+        self.used.saturating_add(self.held)
+    }
+
+    /// Leaves the reservations out unless `holds` is true.
+    pub(crate) fn counted(self, holds: bool) -> Self {
+        let held = if holds { self.held } else { 0 };
+        Self { held, ..self }
+    }
+}
+
 // === impl CellState ===
 
 impl CellState {

@@ -8,6 +8,7 @@
 //! close.
 
 mod cells;
+mod leases;
 mod values;
 
 use std::time::Duration;
@@ -83,6 +84,10 @@ pub(crate) fn weight(frame: &wire::Frame) -> usize {
         Some(Body::Cells(batch)) => batch.cells.len(),
         Some(Body::Entities(batch)) => batch.entities.len(),
         Some(Body::Revocations(batch)) => 2 * batch.revocations.len(),
+        Some(Body::LeasePoll(poll)) => poll.counters.len() + poll.claims.len(),
+        Some(Body::LeasePollReply(reply)) => reply.claims.len(),
+        Some(Body::LeaseCall(call)) => call.reports.len() + call.requests.len(),
+        Some(Body::LeaseCallReply(reply)) => reply.grants.len(),
         _ => 0,
     };
     frame.encoded_len() + items * ITEM_BYTES
@@ -168,6 +173,7 @@ fn body_of(frame: Frame) -> Result<Body, CellBatch> {
             about: Some(origin_to(about)),
             gone,
         }),
+        Frame::Lease(message) => leases::body_of(message),
         Frame::Drain => Body::Drain(wire::Drain {}),
         Frame::StoreAway { away } => Body::StoreAway(wire::StoreAway { away }),
         Frame::Configuration(mark) => Body::Configuration(mark_to(mark)),
@@ -275,6 +281,10 @@ impl FrameDecoder {
                 about: origin_from(about)?,
                 gone,
             },
+            Body::LeasePoll(poll) => Frame::Lease(leases::poll_from(poll)?),
+            Body::LeasePollReply(reply) => Frame::Lease(leases::poll_reply_from(reply)?),
+            Body::LeaseCall(call) => Frame::Lease(leases::call_from(call)?),
+            Body::LeaseCallReply(reply) => Frame::Lease(leases::call_reply_from(reply)?),
             Body::Drain(wire::Drain {}) => Frame::Drain,
             Body::StoreAway(wire::StoreAway { away }) => Frame::StoreAway { away },
             Body::Configuration(mark) => Frame::Configuration(mark_from(mark)?),

@@ -11,8 +11,8 @@ use std::time::Duration;
 use policy::Timestamp;
 
 use crate::core::Now;
-use crate::core::counter_sync::cell_expiry::CLOCK_TOLERANCE_MS;
 use crate::core::peer_links::peer::signed;
+use crate::time::CLOCK_TOLERANCE_MS;
 
 /// Smallest difference between wall clock and monotonic clock that is a step and not drift.
 pub(crate) const STEP_MS: i64 = 250;

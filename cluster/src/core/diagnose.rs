@@ -22,6 +22,7 @@ impl Core {
                 format!("offset from cluster time: {} ms", -self.clock.offset_ms()),
             ),
         ];
+        self.diagnose_strangers(now, &mut findings);
         let members = self.membership.members();
         let members = members.filter(|member| member.state != MemberState::Left);
         let mut asked = Vec::new();
@@ -37,6 +38,24 @@ impl Core {
             self.effects.push(Effect::Diagnosed { id, diagnosis });
         }
         self.begin_round_trips(id, asked, now);
+    }
+
+    /// Reports the nodes that use the store and are no members.
+    fn diagnose_strangers(&self, now: Now, findings: &mut Vec<Diagnosis>) {
+        let foreign = self.heartbeats.foreign().map(|name| {
+            (
+                name.as_str(),
+                "uses this database with another cluster.secret or cluster.type",
+            )
+        });
+        let missing = self.non_members().filter(|(key, it)| {
+            it.is_missing(now.mono) && self.heartbeats.is_fresh(it.origin(*key), now.mono)
+        });
+        let missing = missing.map(|(_, it)| (it.name(), "uses this database but has not joined"));
+        findings.extend(foreign.chain(missing).map(|(node, detail)| Diagnosis {
+            node: node.to_owned(),
+            ..self.finding_of_me("gossip", false, detail.to_owned())
+        }));
     }
 
     /// Reports what this node already knows about a member.

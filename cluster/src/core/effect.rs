@@ -3,8 +3,9 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use super::{AssignmentCopy, StoreReply};
+use super::StoreReply;
 use crate::entity::{Change, Entity};
+use crate::lease::LeaseEffect;
 use crate::message::{Frame, Notice, Outcome, WireCell};
 use crate::origin::{NodeKey, Origin};
 
@@ -44,14 +45,10 @@ pub(crate) enum Effect {
         addr: SocketAddr,
     },
     Store(StoreRequest),
-    /// Append cells of this node to the rights log and sync it; answered by
-    /// `Input::RightsLogged` with the same version.
-    LogRights {
-        cells: Vec<(Origin, WireCell)>,
-        version: u64,
-    },
-    /// Replace the copy of the assignment of shares in the data folder.
-    CopyAssignment(AssignmentCopy),
+    /// Append cells to the cell log and sync it; answered by `Input::CellsLogged`.
+    LogCells(Vec<(Origin, WireCell)>),
+    /// Never `LeaseEffect::Send`, which becomes a frame.
+    Lease(LeaseEffect),
     /// Offer entities from a peer to the entity log (`EntityLog::offer`).
     Offer {
         after: u64,

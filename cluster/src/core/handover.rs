@@ -1,18 +1,17 @@
 //! A handover: a new process takes the place of one that finishes its requests.
 //!
 //! The old process leaves the cluster, but keeps publishing its cells. They reach the new process
-//! through a file, and the other nodes through the new one. It gives no rights any
-//! more and uses only what it has announced, so the new process has all other rights of the node.
+//! through a file, and the other nodes through the new one. Each process has its own leases.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use policy::{Counter, Handover};
+use policy::Counter;
 
 use crate::cell::Slot;
 use crate::core::peer_links::peer::Peer;
 use crate::core::{Core, Now};
-use crate::membership::Member;
+use crate::lease::LeaseInput;
 use crate::message::HandoverBatch;
 use crate::origin::Origin;
 
@@ -57,7 +56,8 @@ impl Core {
     /// Publishes and stores that the last request has ended.
     pub(crate) fn end_after_handover(&mut self, now: Now) {
         self.publish_all(now);
-        self.announce_end(now);
+        self.tick_leases(now);
+        self.on_lease_input(LeaseInput::Close, now);
         self.flush_last(now.mono);
     }
 }
@@ -81,15 +81,11 @@ impl Core {
         for batch in batches {
             self.merge_handover_batch(batch, now);
         }
-        let has_ended = |process: &mut Origin| is_last || self.counter_sync.has_shut_down(*process);
-        let has_ended = self.handover.predecessor.take_if(has_ended).is_some();
+        let has_ended = self.handover.predecessor.take_if(|_| is_last).is_some();
         let is_first = std::mem::take(&mut self.handover.awaits_log);
         if is_first || has_ended || !batches.is_empty() {
             self.count_requests_of_predecessor(now);
         }
-        let is_running = self.handover.predecessor.is_some();
-        self.counter_sync.publish_handover(is_running, now.wall);
-        self.update_handover();
     }
 
     fn merge_handover_batch(&mut self, batch: &HandoverBatch, now: Now) {
@@ -102,8 +98,7 @@ impl Core {
         }
     }
 
-    /// The reservations of a process that has left count nowhere, and its announcements cover them
-    /// only for limits with a window.
+    /// The reservations of a process that has left would otherwise count nowhere.
     fn count_requests_of_predecessor(&mut self, now: Now) {
         let predecessor = self.handover.predecessor.into_iter();
         let open = predecessor.flat_map(|process| self.counter_sync.requests_in_flight(process));
@@ -111,22 +106,10 @@ impl Core {
         let mut before = std::mem::replace(&mut self.handover.in_flight, open);
         for (slot, (counter, amount)) in &self.handover.in_flight {
             let counted = before.remove(slot).map_or(0, |(_, counted)| counted);
-            counter.change_previous_run(0, counted, *amount, now.wall);
+            counter.change_remote(0, counted, *amount, now.wall);
         }
         for (counter, counted) in before.into_values() {
-            counter.change_previous_run(0, counted, 0, now.wall);
+            counter.change_remote(0, counted, 0, now.wall);
         }
-    }
-
-    /// Sets on the counters if this node or another one hands over.
-    pub(super) fn update_handover(&self) {
-        let mut peers = self.live_peers().map(Member::origin);
-        let handover = match self.handover.predecessor {
-            _ if self.left => return,
-            Some(_) => Handover::New,
-            None if peers.any(|peer| self.counter_sync.is_taking_over(peer)) => Handover::Elsewhere,
-            None => Handover::None,
-        };
-        self.counter_sync.table().set_handover(handover);
     }
 }

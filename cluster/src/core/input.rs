@@ -1,26 +1,16 @@
 //! The inputs of the core.
 
 use std::net::SocketAddr;
-use std::time::Duration;
 
 use bytes::Bytes;
-use policy::Timestamp;
 
 use crate::entity::{Change, Entity};
 use crate::heartbeat::HeartbeatRow;
+use crate::lease::LeaseInput;
 use crate::message::{ConfigurationMark, Frame, HandoverBatch, Hello, Notice, Outcome, WireCell};
 use crate::origin::{NodeKey, Origin};
 
 use crate::reachability::{ExchangeFailure, ProbeOutcome};
-
-/// The time of a call.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Now {
-    /// Since the process started; never steps.
-    pub(crate) mono: Duration,
-    /// Cluster time: the wall clock plus `Core::offset` as of the previous call.
-    pub(crate) wall: Timestamp,
-}
 
 /// An event for the core.
 #[derive(Debug)]
@@ -61,9 +51,9 @@ pub(crate) enum Input {
         outcome: ProbeOutcome,
     },
     Store(StoreReply),
-    /// The result of `Effect::LogRights`. Success includes the cells of writes that failed before.
-    RightsLogged {
-        version: u64,
+    Lease(LeaseInput),
+    /// The result of `Effect::LogCells`. Success includes the cells of writes that failed before.
+    CellsLogged {
         ok: bool,
     },
     /// What earlier processes of this node have published after their handover, since the last such

@@ -5,6 +5,7 @@
 //! members, their cells, terms, revocations and clocks. The counts of this process stay in the
 //! `CounterTable`. Failures are shown in the view, and the operation is retried.
 
+mod cell_log_sync;
 mod clock;
 mod counter_sync;
 mod diagnose;
@@ -14,8 +15,7 @@ mod handover;
 mod heartbeats;
 mod input;
 mod leader_task;
-mod limit_rights;
-mod limit_shares;
+mod lease_sync;
 mod limits;
 mod partition;
 mod peer_links;
@@ -33,27 +33,25 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use policy::{CounterTable, Handover};
+use policy::CounterTable;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 pub(crate) use self::clock::STEP_MS;
 pub(crate) use self::counter_sync::cell_expiry::is_ahead;
-pub(crate) use self::counter_sync::settled::settled_cell;
 pub use self::effect::{ClusterEvent, Diagnosis};
 pub(crate) use self::effect::{Effect, StoreRequest};
 pub use self::input::Command;
-pub(crate) use self::input::{Input, Now, StoreReply};
-pub(crate) use self::limit_shares::AssignmentCopy;
+pub(crate) use self::input::{Input, StoreReply};
+pub(crate) use crate::time::Now;
 
+use self::cell_log_sync::CellLogSync;
 use self::clock::{ClockSync, LEAP_MS};
 use self::counter_sync::state::CounterSync;
 use self::entity_sync::state::EntitySync;
 use self::handover::HandoverState;
 use self::heartbeats::state::HeartbeatTable;
 use self::leader_task::state::LeaderTasks;
-use self::limit_rights::log_sync::LogSync;
-use self::limit_shares::LimitShares;
 use self::limits::state::LimitEvaluator;
 use self::partition::state::PartitionState;
 use self::peer_links::peer::Peer;
@@ -62,8 +60,9 @@ use self::revocation_sync::state::RevocationSync;
 use self::round_trips::state::RoundTrips;
 use self::store_sync::state::StoreSync;
 
-use crate::config::{PartitionPolicy, Task};
+use crate::config::{LeaseConfig, PartitionPolicy, Task};
 use crate::leader_election::LeaderElection;
+use crate::lease::{LeaseInput, Leases};
 use crate::membership::{Identity, Membership, MembershipConfig};
 use crate::message::{CAP_HOLDS, Frame, Hello, PROTOCOL_MIN};
 use crate::origin::{NodeKey, Origin};
@@ -92,14 +91,13 @@ pub(crate) struct CoreConfig {
     pub(crate) failure_threshold: u32,
     pub(crate) sync_interval: Duration,
     pub(crate) partition: PartitionPolicy,
+    pub(crate) leases: LeaseConfig,
     pub(crate) forget_after: Duration,
     pub(crate) tasks: Vec<Task>,
     /// True if other nodes are expected. Otherwise the node does not wait for any.
     pub(crate) seeds_expected: bool,
     /// Number of nodes in the configuration, this one included.
     pub(crate) configured_nodes: u64,
-    /// How long a node without any connection may use its share of strict limits in new windows.
-    pub(crate) share_lease: Duration,
 }
 
 /// Interval between two calls of [`Core::maintain`].
@@ -107,6 +105,9 @@ const MAINTENANCE_INTERVAL: Duration = Duration::from_millis(50);
 
 /// After a gap this long between two ticks, membership is informed that this node did not run.
 const LATE: Duration = Duration::from_millis(250);
+
+/// After a gap this long, the usage of other nodes is read from the store: they may be paused now.
+const PAUSED: Duration = Duration::from_secs(1);
 
 /// The state machine of one member.
 #[derive(Debug)]
@@ -117,11 +118,11 @@ pub(crate) struct Core {
     clock: ClockSync,
     counter_sync: CounterSync,
     limit_evaluator: LimitEvaluator,
-    limit_shares: LimitShares,
     evaluate_all_limits: bool,
-    /// Cells about rights were published since the last tick.
-    rights_published: bool,
-    rights_log: LogSync,
+    leases: Leases,
+    /// When the leases were last told about the members.
+    fleet_at: Option<Duration>,
+    cell_log: CellLogSync,
     handover: HandoverState,
     peers: BTreeMap<NodeKey, Peer>,
     partition: PartitionState,
@@ -170,12 +171,17 @@ impl Core {
         Self {
             membership,
             clock: ClockSync::new(),
+            leases: Leases::new(
+                config.leases,
+                config.me,
+                &config.name,
+                Arc::clone(&counters),
+            ),
+            fleet_at: None,
             counter_sync: CounterSync::new(config.me, counters, mono),
             limit_evaluator: LimitEvaluator::new(),
-            limit_shares: LimitShares::default(),
             evaluate_all_limits: false,
-            rights_published: false,
-            rights_log: LogSync::default(),
+            cell_log: CellLogSync::default(),
             handover: HandoverState::default(),
             peers: BTreeMap::new(),
             partition: PartitionState::default(),
@@ -222,9 +228,8 @@ impl Core {
                 self.membership.on_link_probed(node, outcome, now.mono);
             }
             Input::Store(reply) => self.on_store_reply(reply, now),
-            Input::RightsLogged { version, ok } => {
-                self.rights_log.on_written(version, ok, now.mono);
-            }
+            Input::CellsLogged { ok } => self.cell_log.on_written(ok, now.mono),
+            Input::Lease(input) => self.on_lease_input(input, now),
             Input::HandoverLog { batches, is_last } => self.on_handover_log(&batches, is_last, now),
             Input::EntitiesRead { revision } => self.entities_read(revision),
             Input::Command(command) => self.run_command(command, now),
@@ -249,7 +254,7 @@ impl Core {
             Command::Applied { revision } => self.on_applied(revision),
             Command::Configuration(mark) => self.set_configuration(mark),
             Command::Notify(notice) => self.send_region(&Frame::Notice(notice)),
-            Command::Drain => self.drain(),
+            Command::Drain => self.drain(now),
             Command::Leave => self.leave(now),
             Command::Diagnose { id } => self.diagnose(id, now),
             Command::TaskDone(outcome) => self.task_done(outcome, now),
@@ -269,10 +274,16 @@ impl Core {
             let links = self.peers.values_mut().filter_map(Peer::link_mut);
             links.for_each(|link| link.excuse_silence(passed, now.mono));
         }
+        if passed >= PAUSED {
+            self.store_sync.note_pause(now.mono);
+            self.evaluate_all_limits = true;
+        }
         self.membership.tick(now.mono);
         self.apply_membership_effects(now);
         if self.left {
-            return;
+            // After a handover, the process still serves the connections that it has.
+            self.counter_sync.collect(now.wall);
+            return self.tick_leases(now);
         }
         if self.clock.slew(passed) >= LEAP_MS && self.ready.knows_clock() {
             self.resync_all(now);
@@ -284,17 +295,15 @@ impl Core {
         }
         self.sync_cells(now);
         self.evaluate_limits(now);
-        self.poll_rights_log(now);
-        if std::mem::take(&mut self.rights_published) {
-            self.pump(now);
-        }
+        self.poll_cell_log(now);
+        self.tick_leases(now);
     }
 
     fn maintain(&mut self, now: Now) {
         self.update_partition(now);
         self.trust_own_clock();
         self.update_clock_readiness(now);
-        self.watch_predecessors(&[], now);
+        self.watch_predecessors(&[]);
         self.update_readiness(now);
         self.maintain_quota_record(now);
         let holds = self.lacking(CAP_HOLDS).is_empty();
@@ -302,8 +311,6 @@ impl Core {
         self.maintain_links(now);
         self.request_missing_entities(now);
         self.run_leader_tasks(now);
-        self.maintain_shares(now);
-        self.update_handover();
         self.verify_outcomes(now);
         self.poll_store(now);
         self.forget_peers();
@@ -362,11 +369,12 @@ impl Core {
         now
     }
 
-    fn drain(&mut self) {
+    fn drain(&mut self, now: Now) {
         if !std::mem::replace(&mut self.draining, true) {
             self.membership.announce_drain();
             self.send_all(&crate::message::Frame::Drain, None);
             self.release_terms();
+            self.on_lease_input(LeaseInput::Drain, now);
             self.members_changed = true;
         }
     }
@@ -374,24 +382,15 @@ impl Core {
     fn leave(&mut self, now: Now) {
         // The latest counts come first, so that a node that knows of the end has them.
         self.publish_all(now);
-        // Without a drain before, another process of this node takes over, rights included.
-        let departs = self.may_depart();
-        match self.draining {
-            true if departs => self.end_use_of_rights(now),
-            true => tracing::warn!(
-                "shutting down before recovery from the last crash is complete: the other nodes \
-                 treat this as a crash, and cannot use this node's share of strict limits yet; \
-                 start it again, or wait about ten minutes until they remove it"
-            ),
-            false => self.counter_sync.table().set_handover(Handover::Old),
+        // Without a drain before, another process of this node takes over, and this one goes on serving.
+        if self.draining {
+            self.tick_leases(now);
+            self.on_lease_input(LeaseInput::Close, now);
         }
-        self.complete_rights_log(now);
-        self.drain();
-        self.publish_all(now);
+        self.write_cell_log(now);
+        self.drain(now);
         self.flush_last(now.mono);
-        if departs {
-            self.request_store(StoreRequest::FinalHeartbeat);
-        }
+        self.request_store(StoreRequest::FinalHeartbeat);
         self.flush_all_again(now.mono);
         self.end_round_trips();
         self.membership.leave(now.mono);

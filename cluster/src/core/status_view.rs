@@ -3,9 +3,10 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use policy::{Counter, Enforcement};
+
 use super::{Core, Now};
-use crate::core::counter_sync::tracked_counter::TrackedCounter;
-use crate::core::limit_rights::state::CounterRights;
+use crate::core::limits::limit_state::LimitState;
 use crate::core::peer_links::peer::Peer;
 use crate::membership::{Identity, Member};
 use crate::message::{CAP_HOLDS, ConfigurationMark};
@@ -14,7 +15,7 @@ use crate::origin::NodeKey;
 use crate::origin::Origin;
 use crate::reachability::MemberState;
 use crate::view::{
-    ClusterStats, ClusterView, DegradedReason, LeadersView, LimitView, MemberView, RightsView,
+    ClusterStats, ClusterView, DegradedReason, LeadersView, LeaseView, LimitView, MemberView,
     TermView, VIEW_LIMITS, WaitingFeature,
 };
 
@@ -41,11 +42,15 @@ impl Core {
             cluster: self.config.cluster.clone(),
             node: self.config.name.clone(),
             members: self.member_views(now),
-            caught_up: self.ready.is_caught_up() && !self.awaits_share(now.mono),
+            caught_up: self.ready.is_caught_up(),
             degraded: self.degraded(),
             waiting: self.waiting_features(),
             protocol: self.common_protocol(),
-            divided_among: self.limit_shares.divided_among(),
+            divided_among: self
+                .leases
+                .is_available(now)
+                .then_some(live.len() as u64 + 1),
+            stranded: self.leases.stranded(),
             leaders: LeadersView {
                 cluster: leaders.cluster.clone(),
                 regions: leaders.by_region.clone(),
@@ -326,7 +331,7 @@ impl Core {
                     rate: limited.rate(now.mono),
                     overshoot_bound: fleet.overshoot_bound,
                     overshoot_observed: counter.overshoot_observed(),
-                    rights: self.rights_view(tracked),
+                    leases: self.lease_views(counter, limited, now),
                 })
             })
             .collect();
@@ -340,35 +345,37 @@ impl Core {
         views
     }
 
-    fn rights_view(&self, tracked: &TrackedCounter) -> Vec<RightsView> {
-        let name_of = |node: NodeKey| {
-            let mut members = self.membership.members();
-            let member = members.find(|member| member.identity.node == node);
-            member.map_or_else(|| node.to_string(), |member| member.identity.name.clone())
+    fn lease_views(&self, counter: &Counter, limited: &LimitState, now: Now) -> Vec<LeaseView> {
+        if !matches!(counter.last_limit(), Some((_, Enforcement::Strict))) {
+            return Vec::new();
+        }
+        let (free, others) = self.leases.of(counter.text(), now);
+        let own = LeaseView {
+            node: self.config.name.clone(),
+            is_self: true,
+            free,
+            rate: limited.rate_of(None, now.mono),
+            reachable: true,
         };
-        let me = self.config.me.node;
-        let holders = tracked
-            .rights()
-            .into_iter()
-            .flat_map(CounterRights::holders);
-        holders
-            .map(|holder| RightsView {
-                node: match holder.node == me {
-                    true => self.config.name.clone(),
-                    false => name_of(holder.node),
-                },
-                is_self: holder.node == me,
-                free: holder.free,
-                rate: holder.rate,
-                reachable: holder.reachable,
-            })
-            .collect()
+        let others = others.iter().filter(|it| !it.is_stranded).map(|lease| {
+            let key = lease.holder.node;
+            let member = self.membership.by_node(key);
+            LeaseView {
+                node: member.map_or_else(|| key.to_string(), |it| it.identity.name.clone()),
+                is_self: false,
+                free: lease.unused,
+                rate: limited.rate_of(Some(key), now.mono),
+                reachable: self.reports_directly(lease.holder, now),
+            }
+        });
+        std::iter::once(own).chain(others).collect()
     }
 
     fn figures_now(&self, now: Now) -> ClusterStats {
         let timing = self.timing(now.mono);
         let gossip = self.membership.stats();
         ClusterStats {
+            leases: self.leases.stats(),
             leader_changes: self.leaders.changes(),
             cells: self.counter_sync.cells().len() as u64,
             origins: self.counter_sync.cells().origins().count() as u64,

@@ -15,7 +15,7 @@ use policy::Clock;
 use tokio::sync::mpsc;
 
 use crate::core::{ClusterEvent, Command, Diagnosis};
-use crate::driver::{ClusterClock, ClusterEventQueue, ClusterEventReceiver};
+use crate::driver::{ClusterClock, ClusterEventQueue, ClusterEventReceiver, LeaseClient};
 use crate::entity::{Change, Entity};
 use crate::message::{ConfigurationMark, NOTICE_BYTES, Notice, Outcome};
 use crate::reachability::MemberState;
@@ -49,6 +49,7 @@ struct HandleInner {
     clock: Arc<ClusterClock>,
     keys: ClusterKeys,
     credentials: TlsCredentials,
+    leases: LeaseClient,
 }
 
 /// A request to the driver.
@@ -89,6 +90,7 @@ impl ClusterHandle {
         clock: Arc<ClusterClock>,
         keys: ClusterKeys,
         credentials: TlsCredentials,
+        leases: LeaseClient,
     ) -> (Self, mpsc::Receiver<DriverRequest>) {
         let (requests, taken) = mpsc::channel(MAX_QUEUED_REQUESTS);
         let shared = Arc::new(HandleInner {
@@ -98,6 +100,7 @@ impl ClusterHandle {
             clock,
             keys,
             credentials,
+            leases,
         });
         (Self { shared }, taken)
     }
@@ -225,6 +228,12 @@ impl ClusterHandle {
     #[must_use]
     pub fn incoming(&self) -> Option<ClusterEventReceiver> {
         self.shared.event_queue.receiver()
+    }
+
+    /// The leases of strict limits.
+    #[must_use]
+    pub fn leases(&self) -> LeaseClient {
+        self.shared.leases.clone()
     }
 
     /// The clock that all members agree on.

@@ -12,6 +12,8 @@
 mod clock;
 mod event_queue;
 mod handle;
+mod lease_client;
+mod lease_driver;
 mod mesh;
 mod store_worker;
 
@@ -31,6 +33,8 @@ pub(crate) use self::event_queue::ClusterEventQueue;
 pub use self::event_queue::{ClusterEventReceiver, RecvError};
 pub use self::handle::ClusterHandle;
 pub(crate) use self::handle::{DriverRequest, ViewPublisher};
+pub use self::lease_client::{LeaseClient, LeaseTicket};
+pub(crate) use self::lease_driver::LeaseDriver;
 pub(crate) use self::mesh::{Mesh, MeshParts, keys_of};
 pub(crate) use self::store_worker::{StoreWorker, StoreWorkerConfig};
 use crate::entity_log::EntityLog;

@@ -87,7 +87,7 @@ struct StoreWorkerThread {
 
 /// Logs failed requests. They are repeated every second, for example while the store's disk is full.
 #[derive(Debug, Default)]
-struct FailureLog(LogThrottle);
+pub(super) struct FailureLog(LogThrottle);
 
 // === impl StoreWorker ===
 
@@ -347,7 +347,7 @@ impl StoreWorkerConfig {
 
 impl FailureLog {
     /// Logs the error and removes it from the result.
-    fn note<T>(&mut self, result: Result<T, StoreError>) -> Result<T, ()> {
+    pub(super) fn note<T>(&mut self, result: Result<T, StoreError>) -> Result<T, ()> {
         result.map_err(|error| match error {
             // The store itself logs this once.
             StoreError::Unavailable { .. } => {

@@ -11,7 +11,7 @@ mod tests;
 
 use std::time::Duration;
 
-pub(crate) use self::rate::{Average, Peak, Rate};
+pub(crate) use self::rate::{Peak, Rate};
 
 use crate::origin::NodeKey;
 

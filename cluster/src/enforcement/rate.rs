@@ -10,9 +10,6 @@ const FALL: f64 = 2.0;
 /// Time constant with which the peak decays, in seconds.
 const PEAK: f64 = 10.0;
 
-/// Time constant of the average, in seconds.
-const AVERAGE: f64 = 30.0;
-
 /// Shortest interval over which a rate is measured.
 const SHORTEST: Duration = Duration::from_millis(50);
 
@@ -33,28 +30,6 @@ pub(crate) struct Rate {
 pub(crate) struct Peak {
     per_second: f64,
     at: Duration,
-}
-
-/// An amount per second, over about half a minute.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Average {
-    per_second: f64,
-    at: Duration,
-}
-
-// === impl Average ===
-
-impl Average {
-    /// Adds a growth by `amount`.
-    pub(crate) fn add(&mut self, amount: u64, now: Duration) {
-        self.per_second = self.at_time(now) + amount as f64 / AVERAGE;
-        self.at = now;
-    }
-
-    pub(crate) fn at_time(&self, now: Duration) -> f64 {
-        let seconds = now.saturating_sub(self.at).as_secs_f64();
-        self.per_second * (-seconds / AVERAGE).exp()
-    }
 }
 
 // === impl Rate ===

@@ -10,7 +10,7 @@ use crate::origin::{NodeKey, Origin};
 pub(crate) struct MembershipConfig {
     /// How long a silent member stays suspect before it is declared down. 10 s.
     pub(crate) suspicion: Duration,
-    /// Number of other members that probe a silent member before it is suspected. 3.
+    /// Number of failed probes after which a member is suspected. 3.
     pub(crate) failure_threshold: u32,
     /// Addresses of the nodes to join.
     pub(crate) seeds: Vec<SocketAddr>,

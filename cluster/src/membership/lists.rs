@@ -89,20 +89,6 @@ impl Membership {
         self.refresh(now);
     }
 
-    /// Returns the processes that were dead before this node learnt of them, and are not known to have
-    /// shut down.
-    pub(crate) fn lost_before_start(&self) -> impl Iterator<Item = &Identity> {
-        let dead = self.swim.states().filter(|it| it.state() == State::Down);
-        dead.map(foca::Member::id).filter(|identity| {
-            let said = |intent| {
-                self.early_notices
-                    .contains(&Notice::new(identity.origin(), intent))
-            };
-            let is_listed = self.members.contains_key(&identity.node);
-            !(is_listed || said(Intent::Drain) || said(Intent::Leave))
-        })
-    }
-
     /// Requests the member list of `to` and sends this node's own.
     pub(super) fn exchange_lists_with(&mut self, to: SocketAddr, now: Duration) {
         let lists = Exchange::Lists(self.lists());

@@ -14,7 +14,7 @@ use tokio::sync::mpsc;
 use super::startup::LocalCells;
 use crate::config::ClusterConfig;
 use crate::driver::ClusterHandle;
-use crate::driver::{ClusterClock, Mesh, MeshParts, keys_of};
+use crate::driver::{ClusterClock, LeaseDriver, Mesh, MeshParts, keys_of};
 use crate::driver::{StoreWorker, StoreWorkerConfig};
 use crate::entity_log::EntityLog;
 use crate::error::StartError;
@@ -86,7 +86,15 @@ impl ClusterJoin {
             local_cells: local_cells.cells(),
             fatal: self.config.fatal,
         };
+        let (leases, lease_client) = LeaseDriver::start(
+            store.clone(),
+            clock.clone(),
+            &data_dir,
+            self.config.leases.timeout,
+        )?;
         let (mesh, handle) = Mesh::open(MeshParts {
+            leases,
+            lease_client,
             config: self.config,
             me,
             keys,
@@ -102,17 +110,22 @@ impl ClusterJoin {
             ahead_of_store,
             least_offset_ms,
         })?;
-        let told = handle.clone();
-        store.listen(EntityChangeNotifier::new(move || {
-            told.notify_entities_changed()
-        }));
-        let told = handle.clone();
-        entities.on_revocation_stored(move |hash| told.revocation_persisted(hash));
-        // Revocations of an earlier run. They are in force once the entities are loaded.
-        for (hash, change) in entities.pending_revocations() {
-            handle.revoke(&hash, &change);
-        }
+        connect(&handle, &*store, &entities);
         Ok((mesh, handle))
+    }
+}
+
+/// Tells the cluster about changes of entities and about revocations.
+fn connect(handle: &ClusterHandle, store: &dyn Store, entities: &EntityLog) {
+    let told = handle.clone();
+    store.listen(EntityChangeNotifier::new(move || {
+        told.notify_entities_changed()
+    }));
+    let told = handle.clone();
+    entities.on_revocation_stored(move |hash| told.revocation_persisted(hash));
+    // Revocations of an earlier run. They are in force once the entities are loaded.
+    for (hash, change) in entities.pending_revocations() {
+        handle.revoke(&hash, &change);
     }
 }
 

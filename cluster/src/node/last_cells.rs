@@ -8,7 +8,6 @@ use std::time::{Duration, Instant};
 
 use policy::{CounterTable, Timestamp};
 
-use crate::core::settled_cell;
 use crate::error::StoreError;
 use crate::message::{BATCH_CELLS, WireCell};
 use crate::origin::Origin;
@@ -17,13 +16,11 @@ use crate::store::Store;
 /// No further batch is begun after this time.
 const STORED_WITHIN: Duration = Duration::from_secs(5);
 
-/// Returns the usage of this process. The last cell says that it is complete, unless a reservation
-/// is open.
+/// Returns the usage of this process.
 pub(crate) fn collect(counters: &CounterTable, now: Timestamp) -> Vec<WireCell> {
-    let (mut cells, mut has_reserved) = (Vec::new(), false);
+    let mut cells = Vec::new();
     for (_, counter) in counters.counters() {
         counter.visit_own_cells(now, |cell| {
-            has_reserved |= cell.held > 0;
             cells.extend((cell.used > 0).then(|| WireCell {
                 counter: Arc::clone(counter.text()),
                 epoch: cell.epoch,
@@ -34,11 +31,10 @@ pub(crate) fn collect(counters: &CounterTable, now: Timestamp) -> Vec<WireCell> 
             }));
         });
     }
-    cells.extend((!has_reserved).then(|| settled_cell(now)));
     cells
 }
 
-/// Writes these cells in their order.
+/// Writes these cells.
 pub(super) fn store(
     store: &dyn Store,
     me: Origin,

@@ -19,7 +19,7 @@ use self::send_progress::SendProgress;
 
 use crate::cell::{CellKey, CellState, CellStore};
 use crate::message::{BATCH_CELLS, CellBatch, WireCell};
-use crate::origin::{NodeKey, Origin};
+use crate::origin::Origin;
 
 /// Most unacknowledged batches of one origin.
 const WINDOW: usize = 8;
@@ -52,8 +52,6 @@ pub(crate) struct BatchReceipt {
 pub(crate) struct LinkSync {
     me: Origin,
     peer: Origin,
-    /// The keys in this node's rights log. After a restore of the store, no other node has their cells.
-    logged_keys: BTreeSet<NodeKey>,
     out: BTreeMap<Origin, SendProgress>,
     /// The version up to which batches arrived without a gap. It may be ahead of the store's
     /// version.
@@ -79,7 +77,6 @@ impl LinkSync {
         Self {
             me,
             peer,
-            logged_keys: BTreeSet::new(),
             out: BTreeMap::new(),
             chained: BTreeMap::new(),
             declined: BTreeMap::new(),
@@ -91,11 +88,6 @@ impl LinkSync {
             told_caught_up: false,
             lag: WindowMax::default(),
         }
-    }
-
-    /// Sets the keys whose processes count as earlier ones of this node, beside its present key.
-    pub(crate) fn set_logged_keys(&mut self, keys: BTreeSet<NodeKey>) {
-        self.logged_keys = keys;
     }
 
     /// Returns true if the peer's first digest has arrived, so that cells may be sent.
@@ -189,12 +181,10 @@ impl LinkSync {
     }
 
     fn is_predecessor(&self, origin: Origin) -> bool {
-        let is_former = self.logged_keys.contains(&origin.node) && origin.node != self.peer.node;
-        (origin.node == self.me.node || is_former) && origin != self.me
+        origin.node == self.me.node && origin != self.me
     }
 
-    /// Returns the batches to send now. This node's own come last, because they may pass on rights
-    /// that it has received in the others.
+    /// Returns the batches to send now. This node's own come last.
     pub(crate) fn pump(
         &mut self,
         store: &CellStore,

@@ -367,31 +367,3 @@ proptest! {
         prop_assert_eq!(left.sync.unacked(left.store.seen(left.me)), 0);
     }
 }
-
-/// Both have read cells of a former key of the first node, which has more of them in its rights log.
-#[test]
-fn cells_of_a_former_key_are_sent_although_the_peer_knows_that_process() {
-    let former = origin(9);
-    for (is_logged, expected) in [(true, 2), (false, 1)] {
-        let (mut first, mut second) = (Side::new(1, 2), Side::new(2, 1));
-        for (side, counters) in [(&mut first, 2), (&mut second, 1)] {
-            for counter in 0..counters {
-                let key = (side.slot(counter), 0);
-                let state = CellState {
-                    ver: 0,
-                    used: 5,
-                    held: 0,
-                    expires_at: LATER,
-                };
-                side.store.merge(former, key, state, NOW);
-            }
-        }
-        let keys = is_logged.then_some(former.node);
-        first.sync.set_logged_keys(keys.into_iter().collect());
-        first.sync.digest(&second.digest(), &first.store);
-        for batch in first.pump(Duration::ZERO) {
-            second.take(&batch);
-        }
-        assert_eq!(second.known(former).len(), expected);
-    }
-}

@@ -12,23 +12,29 @@ use policy::Timestamp;
 
 use super::clock::true_time;
 use super::entity_replica::EntityMap;
+use super::lease_table::LeaseTable;
 use super::scenario::InjectedBug;
 use crate::core::{StoreReply, StoreRequest};
 use crate::entity::Entity;
 use crate::heartbeat::{DEPARTED_NAME, HeartbeatRow};
+use crate::lease::escrow::LeaseState;
+use crate::lease_message::{LeaseCall, LeaseGrants, StrandedClaim};
 use crate::message::{Outcome, WireCell};
 use crate::origin::{NodeKey, Origin};
 
 /// How long a term lasts unless it is renewed.
 const LEASE: Duration = Duration::from_secs(20);
 
-/// The task that assigns the shares of strict limits.
-pub(super) const SHARES_TASK: &str = "strict-shares";
+type Cells = BTreeMap<(Origin, Arc<str>, i64), Stored>;
 
 /// The rows.
 #[derive(Debug, Default)]
 pub(super) struct Database {
-    cells: BTreeMap<(Origin, Arc<str>, i64), Stored>,
+    cells: Cells,
+    pub(super) leases: LeaseTable,
+    /// The cells and leases that a restore brings back.
+    backup: (Cells, LeaseTable),
+    restores: u64,
     heartbeats: BTreeMap<NodeKey, Heartbeat>,
     terms: BTreeMap<(String, String), TermRow>,
     outcomes: BTreeMap<(String, String), Outcome>,
@@ -58,13 +64,6 @@ struct TermRow {
     term: u64,
     holder: Origin,
     until: Duration,
-}
-
-/// The rows of the assignment of shares.
-#[derive(Debug, Default)]
-pub(super) struct SharesBackup {
-    term: Option<TermRow>,
-    pub(super) outcome: Option<Outcome>,
 }
 
 /// Who asks.
@@ -156,20 +155,45 @@ impl Database {
         }
     }
 
-    pub(super) fn back_up_shares(&self) -> SharesBackup {
-        let key = ("cluster".to_owned(), SHARES_TASK.to_owned());
-        SharesBackup {
-            term: self.terms.get(&key).cloned(),
-            outcome: self.outcomes.get(&key).cloned(),
+    pub(super) fn back_up(&mut self) {
+        self.backup = (self.cells.clone(), self.leases.clone());
+    }
+
+    pub(super) fn restore(&mut self) {
+        (self.cells, self.leases) = self.backup.clone();
+        self.restores += 1;
+    }
+
+    pub(super) fn lease(&mut self, mut call: LeaseCall, now: Duration) -> LeaseGrants {
+        if self.injected_bug == Some(InjectedBug::IgnoreReturns) {
+            call.reports.clear();
+        }
+        let usage = |counter: &str, epochs: &std::ops::RangeInclusive<i64>| {
+            let mut totals = BTreeMap::new();
+            for ((origin, name, epoch), stored) in &self.cells {
+                if epochs.contains(epoch) && **name == *counter {
+                    *totals.entry(*origin).or_default() += stored.used;
+                }
+            }
+            totals
+        };
+        LeaseGrants {
+            store_id: self.restores,
+            grants: self.leases.call(&call, usage, now),
         }
     }
 
-    pub(super) fn restore_shares(&mut self, backup: SharesBackup) {
-        let key = ("cluster".to_owned(), SHARES_TASK.to_owned());
-        self.terms.remove(&key);
-        self.outcomes.remove(&key);
-        (self.terms).extend(backup.term.map(|row| (key.clone(), row)));
-        (self.outcomes).extend(backup.outcome.map(|outcome| (key, outcome)));
+    pub(super) fn stranded(&self, now: Duration) -> Vec<StrandedClaim> {
+        let open = self.leases.all(now).filter(|(claim, state)| {
+            *state == LeaseState::Stranded
+                && claim.can_strand()
+                && claim.expires_at > true_time(now)
+        });
+        let stranded = open.map(|(claim, _)| StrandedClaim {
+            claim: claim.clone(),
+            amount: claim.leased,
+        });
+        stranded.collect()
     }
 
     fn read_term(&self, scope: String, task: String) -> StoreReply {

@@ -154,18 +154,14 @@ impl LimitAccount {
             .retain(|(node, epoch), _| *node != of || counts(*epoch));
     }
 
-    /// Forgets the windows that begin after `wall`, because all clocks were set back.
-    pub(super) fn forget_future(&mut self, wall: Timestamp) {
-        let current = self.id.epoch(wall);
-        self.counted.retain(|epoch, _| *epoch <= current);
-        self.by_node.retain(|(_, epoch), _| *epoch <= current);
-    }
-
-    /// What counts of a strict limit, of each node by the clock that it counts by.
-    pub(super) fn total_by(&self, wall: impl Fn(usize) -> Timestamp) -> u64 {
+    /// What counts of a strict limit at `now`, unless it has expired by the clock of its own node.
+    pub(super) fn total_by(&self, now: Timestamp, wall: impl Fn(usize) -> Timestamp) -> u64 {
         let counted = self.by_node.iter();
         counted
-            .filter(|((node, epoch), _)| self.counts(*epoch, wall(*node)))
+            .filter(|((node, epoch), _)| match self.id.slides() {
+                true => self.counts(*epoch, now.max(wall(*node))),
+                false => *epoch == self.id.epoch(now),
+            })
             .map(|(_, amount)| amount)
             .sum()
     }

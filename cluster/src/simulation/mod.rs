@@ -11,13 +11,15 @@
 //! except what crashed processes had told nobody; I4 no holds remain of requests that have ended;
 //! I5 nodes agree soon after the last change, on entities too, of which none lacks what it says it
 //! has; I6 a revoked key is refused soon; I7 a term has one holder; I8 who serves has caught up; I9
-//! queues are bounded; I10 nothing panics; I11 the rights of strict limits are conserved.
+//! queues are bounded; I10 nothing panics; I11 a strict limit with room refuses nothing while
+//! the network and the database work; I12 only killed processes strand leases, and small ones.
 
 mod clock;
 mod database;
 mod entity_replica;
 mod event_queue;
 mod figures;
+pub(crate) mod lease_table;
 mod ledger;
 mod links;
 mod load;

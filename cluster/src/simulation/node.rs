@@ -14,10 +14,11 @@ use super::ledger::LedgerReservation;
 use super::links::ProcessId;
 use super::load::{Gateway, Load, Request};
 use super::rng::SimRng;
-use super::world::SimEvent;
-use crate::config::{PartitionPolicy, SHARE_LEASE, Task, TaskScope};
+use super::world::{Admission, SimEvent};
+use crate::config::{LeaseConfig, PartitionPolicy, Task, TaskScope};
 use crate::core::{Core, CoreConfig, Now, StoreRequest};
-use crate::message::{CAP_HOLDS, CAP_RIGHTS, PROTOCOL_MAX, WireCell};
+use crate::lease_message::SavedLeases;
+use crate::message::{CAP_HOLDS, CAP_LEASES, PROTOCOL_MAX, WireCell};
 use crate::origin::{NodeKey, Origin};
 
 /// How long a change of a counter waits to be sent at most, near its limit.
@@ -42,7 +43,7 @@ pub(super) struct SimNode {
     pub(super) clock: NodeClock,
     pub(super) old: bool,
     pub(super) partition: PartitionPolicy,
-    pub(super) share_lease: Duration,
+    pub(super) leases: LeaseConfig,
     /// True while it does not reach the database.
     pub(super) without_store: bool,
     /// Whether nothing answers for it, not even its kernel.
@@ -53,9 +54,9 @@ pub(super) struct SimNode {
     pub(super) last_offset: i64,
     /// The entities that its last process kept on its disk, and up to which revision.
     pub(super) kept: (EntityMap, u64),
-    /// What its processes have written to the rights log.
-    pub(super) rights_log: Vec<(Origin, WireCell)>,
-    pub(super) assignment_copy: Option<crate::core::AssignmentCopy>,
+    /// What its processes have written to the cell log.
+    pub(super) cell_log: Vec<(Origin, WireCell)>,
+    pub(super) saved_leases: SavedLeases,
     pub(super) disk_rng: SimRng,
     pub(super) process: Option<Process>,
 }
@@ -70,6 +71,10 @@ pub(super) struct Process {
     pub(super) table: Arc<CounterTable>,
     pub(super) gateway: Gateway,
     pub(super) open: BTreeMap<u64, OpenRequest>,
+    /// Requests that wait for a lease or in a queue.
+    pub(super) admissions: BTreeMap<u64, Admission>,
+    /// Requests that have ended or were refused a moment ago, and when.
+    pub(super) ended: VecDeque<(Duration, Request)>,
     /// Takes no new requests.
     pub(super) draining: bool,
     /// How far it has come with leaving.
@@ -106,6 +111,7 @@ pub(super) struct OpenRequest {
     pub(super) reservation: Reservation,
     pub(super) held: Vec<LedgerReservation>,
     pub(super) request: Request,
+    pub(super) admitted_at: Duration,
 }
 
 // === impl SimNode ===
@@ -114,7 +120,7 @@ impl SimNode {
     pub(super) fn new(number: usize, clock: NodeClock, old: bool, key: NodeKey) -> Self {
         Self {
             partition: PartitionPolicy::default(),
-            share_lease: SHARE_LEASE,
+            leases: LeaseConfig::default(),
             without_store: false,
             key,
             name: format!("node-{number:03}"),
@@ -127,8 +133,8 @@ impl SimNode {
             last_boot: 0,
             last_offset: 0,
             kept: Default::default(),
-            rights_log: Vec::new(),
-            assignment_copy: None,
+            cell_log: Vec::new(),
+            saved_leases: SavedLeases::default(),
             disk_rng: SimRng::new(key.0 as u64),
             process: None,
         }
@@ -162,8 +168,8 @@ impl SimNode {
             seed,
             begin,
         );
-        core.restore_rights(self.rights_log.clone());
-        core.restore_assignment(self.assignment_copy.clone());
+        core.restore_cells(self.cell_log.clone(), begin);
+        core.restore_leases(self.saved_leases.clone(), begin);
         self.process.insert(Process {
             process_id: self.last_process_id,
             origin,
@@ -172,6 +178,8 @@ impl SimNode {
             table,
             gateway,
             open: BTreeMap::new(),
+            admissions: BTreeMap::new(),
+            ended: VecDeque::new(),
             draining: false,
             leaving: 0,
             ready_at: None,
@@ -206,7 +214,11 @@ impl SimNode {
             } else {
                 PROTOCOL_MAX
             },
-            caps: if self.old { 0 } else { CAP_HOLDS | CAP_RIGHTS },
+            caps: if self.old {
+                CAP_LEASES
+            } else {
+                CAP_HOLDS | CAP_LEASES
+            },
             suspicion: Duration::from_secs(10),
             failure_threshold: 3,
             sync_interval: SYNC,
@@ -218,7 +230,7 @@ impl SimNode {
             ],
             seeds_expected: true,
             configured_nodes: nodes as u64,
-            share_lease: self.share_lease,
+            leases: self.leases,
         }
     }
 

@@ -42,7 +42,7 @@ pub(super) fn run(scenario: Scenario) -> Result<Report, String> {
 pub(super) fn finish(mut world: World) -> Result<Report, String> {
     world.heal();
     world.run_until(world.scenario.idle_at);
-    await_rights(&mut world);
+    await_returned_leases(&mut world);
     let mut report = match world.scenario.judges_recovery {
         true => recover(&mut world),
         false => Report::default(),
@@ -59,16 +59,14 @@ pub(super) fn finish(mut world: World) -> Result<Report, String> {
     }
 }
 
-/// Waits until no rights of strict limits are in transit or blocked without a reason.
-fn await_rights(world: &mut World) {
+/// Waits until the processes have returned their idle leases.
+fn await_returned_leases(world: &mut World) {
     let deadline = world.scenario.idle_at + RECOVERY;
-    while let (None, Some(what)) = (&world.violation, world.rights_missing()) {
+    while let (None, Some(what)) = (&world.violation, world.unreturned_lease()) {
         if world.now() >= deadline {
             world.violate(what);
         }
-        // A node that was still shutting down when the faults ended keeps some rights.
-        world.start_stopped_nodes();
-        world.run_until(world.now() + LOOK);
+        world.run_until(world.now() + LOOK * 10);
     }
 }
 

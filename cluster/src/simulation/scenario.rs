@@ -4,12 +4,12 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use policy::Enforcement;
+use policy::{Enforcement, OnTight};
 
 use super::load::{LimitOwner, LimitSpec, Load};
 use super::network_conditions::NetworkConditions;
 use super::rng::SimRng;
-use crate::config::{PartitionPolicy, SHARE_LEASE};
+use crate::config::{LeaseConfig, PartitionPolicy};
 
 /// One run.
 #[derive(Clone, Debug)]
@@ -30,11 +30,16 @@ pub(super) struct Scenario {
     pub(super) judges_recovery: bool,
     /// What limits give while nodes are unreachable.
     pub(super) partition: PartitionPolicy,
-    /// How long a node that is cut off keeps its share of strict limits.
-    pub(super) share_lease: Duration,
+    pub(super) leases: LeaseConfig,
+    /// What every limit does near its end.
+    pub(super) on_tight: OnTight,
+    /// True if the network and the database always work, so that I11 and all of I12 apply.
+    pub(super) judges_refusals: bool,
     pub(super) load: Load,
     /// If there are any, requests come only in these times, and go to these nodes.
     pub(super) bursts: Vec<(Range<Duration>, usize)>,
+    /// So many requests come to a node at the same moment.
+    pub(super) together: u32,
     /// By time.
     pub(super) operations: Vec<(Duration, Operation)>,
     /// When the network is whole again, nothing is paused and the database is well.
@@ -64,8 +69,8 @@ pub(super) enum InjectedBug {
     TellNothing,
     /// Each node has the whole of every strict limit.
     PassStrict,
-    /// The disk says that it has the rights log, and has not.
-    ForgetRights,
+    /// The database ignores leases that are recalled, or returned at a shutdown.
+    IgnoreReturns,
 }
 
 /// One thing that happens to the cluster.
@@ -81,13 +86,8 @@ pub(super) enum Operation {
         node: usize,
         keeps_key: bool,
     },
-    /// A node that is stopped gets a new name, or exchanges its name with another stopped one.
-    Rename {
-        node: usize,
-        exchanges: bool,
-    },
-    /// A node that is stopped gets the newest version.
-    Upgrade {
+    /// A pod with a new name and an empty disk is started if there is no process.
+    Replace {
         node: usize,
     },
     /// It tells the others, serves what it has, and goes.
@@ -116,6 +116,13 @@ pub(super) enum Operation {
     CutOff {
         node: usize,
     },
+    /// A node does not reach the database.
+    LoseStore {
+        node: usize,
+    },
+    BackUp,
+    /// The database has the cells and leases of the last backup.
+    Restore,
     /// Each node reaches its two neighbours only.
     Ring,
     /// Every path works again; the weather stays.
@@ -173,7 +180,7 @@ impl Scenario {
             random_operations(&mut rng, nodes, faults, heal_at, network_conditions);
         operations.extend(random_writes(seed, nodes, heal_at));
         operations.sort_by_key(|(at, _)| *at);
-        let mut scenario = Self {
+        Self {
             seed,
             clocks: (0..nodes).map(|_| random_clock(&mut rng)).collect(),
             distances: random_distances(&mut rng, nodes),
@@ -186,27 +193,16 @@ impl Scenario {
             },
             is_busy: false,
             judges_recovery: true,
-            share_lease: SHARE_LEASE,
+            leases: LeaseConfig::default(),
+            on_tight: OnTight::Refuse,
+            judges_refusals: false,
             load: Load::random(&mut rng, nodes),
             operations,
             heal_at,
             idle_at: heal_at + Duration::from_secs(4),
             bursts: Vec::new(),
+            together: 1,
             injected_bug: None,
-        };
-        // Beside earlier versions there is no list of nodes, so a lost data folder can hide usage.
-        let mut limits = scenario.load.limits.iter();
-        if scenario.old.contains(&true) && limits.any(|it| it.enforcement == Enforcement::Strict) {
-            scenario.keep_data_folders();
-        }
-        scenario
-    }
-
-    pub(super) fn keep_data_folders(&mut self) {
-        for (_, operation) in &mut self.operations {
-            if let Operation::Start { keeps_key, .. } = operation {
-                *keeps_key = true;
-            }
         }
     }
 
@@ -275,19 +271,17 @@ impl Scenario {
         scenario
     }
 
-    /// Makes the limits daily ones. Nodes keep their disks, because a lost one can hide usage of long
-    /// windows.
+    /// Makes the limits daily ones.
     pub(super) fn use_long_windows(&mut self, rng: &mut SimRng) {
         self.load = Load::strict_long(rng, self.clocks.len());
-        self.keep_data_folders();
         // The day's limits are used up within the run.
         for limit in &mut self.load.limits[..2] {
             limit.amount /= 3;
         }
     }
 
-    /// Bursts on changing nodes over several terms of a sliding window, with pauses in which rights
-    /// are not renewed. Every second run has faults.
+    /// Bursts on changing nodes over several sliding windows, with pauses in which leases
+    /// are returned. Every second run has faults.
     pub(super) fn bursts(seed: u64) -> Self {
         let mut rng = SimRng::new(seed ^ 0xb075);
         let mut scenario = Self::strict(seed ^ (1 << 41));
@@ -314,7 +308,7 @@ impl Scenario {
         scenario
     }
 
-    /// Some nodes are away for longer than the lease of their share, and return.
+    /// Some nodes are away for longer than their leases last, and return.
     pub(super) fn lost_nodes(seed: u64) -> Self {
         let mut rng = SimRng::new(seed ^ 0x105e);
         let nodes = 3 + (seed % 2) as usize;
@@ -347,7 +341,6 @@ impl Scenario {
             clocks: (0..nodes).map(|_| random_clock(&mut rng)).collect(),
             network_conditions,
             is_busy: !seed.is_multiple_of(4),
-            share_lease: Duration::from_secs(8),
             operations,
             idle_at: heal_at + Duration::from_secs(4),
             ..Self::without_faults(seed, nodes, load, heal_at)
@@ -366,12 +359,15 @@ impl Scenario {
             partition: PartitionPolicy::Share,
             is_busy: false,
             judges_recovery: true,
-            share_lease: SHARE_LEASE,
+            leases: LeaseConfig::default(),
+            on_tight: OnTight::Refuse,
+            judges_refusals: false,
             load,
             operations: Vec::new(),
             heal_at: lasts,
             idle_at: lasts,
             bursts: Vec::new(),
+            together: 1,
             injected_bug: None,
         }
     }

@@ -14,8 +14,10 @@ use policy::{Cell, CounterId, Timestamp, WindowKind};
 
 use crate::error::StoreError;
 use crate::heartbeat::HeartbeatRow;
+use crate::lease_message::{LeaseCall, LeaseGrants, StrandedClaim};
 use crate::message::{Outcome, WireCell};
 use crate::origin::Origin;
+use crate::view::ForgottenLeases;
 
 /// The task whose lease is required to seal windows.
 pub(crate) const SEAL_TASK: &str = "seal";
@@ -60,6 +62,24 @@ pub(crate) trait ClusterStore {
         region: &str,
         tag: &[u8],
     ) -> Result<(), StoreError>;
+
+    /// Stores claims to strict limits and decides requests for leases, in one transaction.
+    fn lease_limits(&self, _call: &LeaseCall) -> Result<LeaseGrants, StoreError> {
+        Err(StoreError::failed(
+            "lease strict limits",
+            "this needs Postgres",
+        ))
+    }
+
+    /// Reads the leases of strict limits that count at `now` and are no longer renewed.
+    fn stranded_leases(&self, _now: Timestamp) -> Result<Vec<StrandedClaim>, StoreError> {
+        Ok(Vec::new())
+    }
+
+    /// Releases the stranded leases of all processes of the node with this name.
+    fn forget_leases(&self, _node: &str, _now: Timestamp) -> Result<ForgottenLeases, StoreError> {
+        Ok(ForgottenLeases::default())
+    }
 
     /// Reads the times of the database server. `None`: the store runs in this process.
     fn server_time(&self) -> Result<Option<ServerTime>, StoreError> {

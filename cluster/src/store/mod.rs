@@ -76,9 +76,6 @@ pub(crate) struct LoadedCells {
 /// Maximum number of old records or rows removed in one transaction.
 pub(crate) const PURGE_BATCH: u32 = 1_000;
 
-/// How long the node that stored a job watches it before another one may. Nodes renew it.
-pub(crate) const JOB_LEASE: Duration = Duration::from_secs(60);
-
 /// How far the revision is raised at least above the one that a node has seen, if the store has a
 /// smaller one. The step is so large that every node notices it and no revision is used twice.
 pub(crate) const REVISION_GAP: u64 = 1 << 20;

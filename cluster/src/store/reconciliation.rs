@@ -36,8 +36,8 @@ const LEAVES_SOON: Duration = Duration::from_secs(15);
 /// Longest counter name that every store keeps in full, in bytes.
 const COUNTER_BYTES: usize = 1_024;
 
-/// Prefix of cells in which a node reports the rights that it gave to another one. Their names are
-/// those of `core::limit_rights`.
+/// Prefix of cells in which a node reports the rights that it gave to another one. Only version 0.2
+/// writes them.
 const GIVEN: &str = "rights/given/";
 
 /// The same for what it took back, because the other one was lost.

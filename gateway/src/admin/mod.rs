@@ -64,8 +64,8 @@ use throttle::Throttle;
 pub use crate::readiness::{Degraded, Readiness};
 pub use audit::{AuditReader, AuditUnavailable, AuditedChange};
 pub use cluster::{
-    ClusterBackend, ClusterResponse, DegradedResponse, DiagnosisLine, Finding, LimitRightsResponse,
-    MemberResponse,
+    ClusterBackend, ClusterResponse, DegradedResponse, DiagnosisLine, Finding, ForgetResponse,
+    LimitRightsResponse, MemberResponse,
 };
 pub use configuration::ReloadProblem;
 pub use entities::EntityBackend;

@@ -419,7 +419,7 @@ fn node_routes() -> [ApiRoute; 8] {
     ]
 }
 
-fn cluster_routes() -> [ApiRoute; 3] {
+fn cluster_routes() -> [ApiRoute; 4] {
     let resource = AdminResource::Cluster;
     [
         ApiRoute::new(
@@ -453,6 +453,16 @@ fn cluster_routes() -> [ApiRoute; 3] {
         .with_response(200, schema_of::<cluster::DiagnosisLine>)
         .with_response_type("application/x-ndjson")
         .with_errors(&[409]),
+        ApiRoute::new(
+            Method::POST,
+            "/cluster/nodes/{name}/forget",
+            resource,
+            AdminOperation::Run,
+            cluster::forget,
+        )
+        .with_summary("Returns the stranded leases of a failed node to their strict limits.")
+        .with_response(200, schema_of::<cluster::ForgetResponse>)
+        .with_errors(&[503]),
     ]
 }
 

@@ -17,7 +17,15 @@ struct Cluster {
     members: Vec<Member>,
     detail: Vec<Detail>,
     limits: Vec<Limit>,
+    stranded: Vec<Stranded>,
     sync_lag_ms: f64,
+}
+
+#[derive(Deserialize)]
+struct Stranded {
+    node: String,
+    id: String,
+    amount: Amount,
 }
 
 #[derive(Deserialize)]
@@ -85,6 +93,7 @@ pub(super) async fn show(api: Api) -> Result<Page, ApiRefusal> {
             (topology(&cluster))
             (links(&cluster))
             (limits(&cluster.limits))
+            @if !cluster.stranded.is_empty() { (stranded(&cluster.stranded)) }
         }))
         form method="post" { button { "Test every connection" } }
     };
@@ -187,9 +196,24 @@ fn limits(limits: &[Limit]) -> Markup {
         "Used",
         "Mode",
         "Maximum overshoot",
-        "Allowances of nodes",
+        "Leases of nodes",
     ];
     table("Limits near their end", &columns, &rows)
+}
+
+fn stranded(leases: &[Stranded]) -> Markup {
+    let row = |lease: &Stranded| {
+        vec![
+            html! { code { (lease.id) } },
+            html! { (lease.node) },
+            html! { (amount(&lease.amount)) },
+        ]
+    };
+    let rows: Vec<Vec<Markup>> = leases.iter().take(100).map(row).collect();
+    html! {
+        (table("Stranded leases", &["Limit", "Failed node", "Amount"], &rows))
+        p { "These amounts count as used. " code { "tyr cluster forget NODE" } " returns them." }
+    }
 }
 
 /// Tests every connection.

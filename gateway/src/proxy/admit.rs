@@ -13,7 +13,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use pingora_core::protocols::http::ServerSession;
 use policy::{
-    AdmissionDecision, Admitted, Candidate, Choice, Dialect, OnTight, Rejection, RouteDecision,
+    AdmissionDecision, Admitted, Candidate, Choice, Dialect, LeaseDenials, OnTight, Rejection,
+    RouteDecision,
 };
 
 use super::auth::{self, CallerIdentity};
@@ -21,6 +22,7 @@ use super::clamp::{self, Clamp};
 use super::context::RequestContext;
 use super::demand::{self, RequestProfile};
 use super::error_reply::{ErrorReply, truncated_name};
+use super::lease_wait::LeaseWait;
 use super::limit_headers;
 use super::message_thread;
 use super::named_models;
@@ -142,12 +144,15 @@ async fn decide(
     admission.raise_tiny_bound(request);
     admission.candidates = admission.estimate_demand();
     admission.count_if_tight(request).await;
+    let mut leases = LeaseWait::new(&ctx.services);
     let admitted = loop {
-        let rejection = match admission.reserve(request) {
+        let mut rejection = match admission.reserve(request, leases.denials()) {
             Ok(admitted) => break admitted,
             Err(rejection) => rejection,
         };
-        if let Err(error) = waiter.wait(&caller.key.name, &rejection).await {
+        if !leases.wait(&mut rejection).await
+            && let Err(error) = waiter.wait(&caller.key.name, &rejection).await
+        {
             return Err(error.add_to(admission.refusal(&rejection)));
         }
         if !admission.is_current() {
@@ -343,7 +348,11 @@ impl Admission<'_> {
     /// Reserves what the request needs. Lowers its output bound for limits with
     /// `on_tight: clamp`, but never below what the provider accepts. If a budget
     /// still refuses, only the free choices are kept.
-    fn reserve(&mut self, request: &AdmissionRequest<'_>) -> Result<Admitted, Box<Rejection>> {
+    fn reserve(
+        &mut self,
+        request: &AdmissionRequest<'_>,
+        denials: &LeaseDenials,
+    ) -> Result<Admitted, Box<Rejection>> {
         let least_of_body = LazyCell::new(|| {
             let stated = request.facts.max_output_tokens;
             rewrite::min_output_tokens(request.endpoint, request.body, stated)
@@ -352,10 +361,14 @@ impl Admission<'_> {
             let now = self.ctx.services.clock.now();
             let (key, user) = (&self.caller.key, self.caller.user_scope.as_ref());
             let policy = &self.live.policy;
-            let rejection = match policy::admit(policy, key, user, &self.candidates, now) {
-                AdmissionDecision::Admit(admitted) => return Ok(admitted),
-                AdmissionDecision::Reject(rejection) => Box::new(rejection),
-            };
+            let rejection =
+                match policy::admit_after(denials, policy, key, user, &self.candidates, now) {
+                    AdmissionDecision::Admit(admitted) => return Ok(admitted),
+                    AdmissionDecision::Reject(rejection) => Box::new(rejection),
+                };
+            if rejection.shortfall.is_some() {
+                return Err(rejection);
+            }
             let clamps = rejection.on_tight == OnTight::Clamp;
             let least = clamps.then(|| self.least_of_choices(request).max(*least_of_body));
             if !least.is_some_and(|least| self.profile.lower_bound(&rejection, least))

@@ -162,7 +162,7 @@ pub(super) async fn send_with_failover(
         // The reservation moves along; a choice whose limits are used up is
         // skipped.
         if reserved != Some(index) {
-            reserved = move_reservation(ctx, index).then_some(index);
+            reserved = move_reservation(ctx, index).await.then_some(index);
             if reserved.is_none() {
                 continue;
             }
@@ -203,9 +203,18 @@ pub(super) async fn send_with_failover(
     }
 }
 
-fn move_reservation(ctx: &mut RequestContext, choice: usize) -> bool {
-    let account = ctx.account.as_mut();
-    account.is_some_and(|account| account.move_to(choice))
+async fn move_reservation(ctx: &mut RequestContext, choice: usize) -> bool {
+    match &mut ctx.account {
+        Some(account) => account.move_to(choice).await,
+        None => false,
+    }
+}
+
+async fn reserve_attempt(ctx: &mut RequestContext) -> bool {
+    match &mut ctx.account {
+        Some(account) => account.reserve_attempt().await,
+        None => false,
+    }
 }
 
 /// Makes all attempts at one choice.
@@ -253,7 +262,7 @@ async fn try_choice(
                 break;
             };
             wait(session, delay).await?;
-            if !(ctx.account.as_mut()).is_some_and(RequestAccount::reserve_attempt) {
+            if !reserve_attempt(ctx).await {
                 break;
             }
         }

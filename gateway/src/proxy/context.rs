@@ -57,6 +57,8 @@ pub struct Services {
     pub held_bytes: AtomicU64,
     /// Requests that wait for a limit.
     pub queues: WaitQueues,
+    /// The leases of strict limits, in a cluster.
+    pub leases: Option<cluster::LeaseClient>,
     /// The objects that providers keep for virtual keys.
     pub objects: ObjectDirectory,
     /// What providers still work on.

@@ -114,20 +114,10 @@ impl ErrorReply {
             (
                 _,
                 Some(
-                    NodeRefusal::Quota { .. }
-                    | NodeRefusal::StrictShare { part: 0, .. }
-                    | NodeRefusal::UnknownUsage { .. }
-                    | NodeRefusal::MissingRights { since: Some(_) },
+                    NodeRefusal::Quota { .. } | NodeRefusal::NoLease | NodeRefusal::LeasedElsewhere,
                 ),
             ) => (ErrorReason::NodeQuotaUsed, Some(true)),
-            (
-                _,
-                Some(
-                    NodeRefusal::GuardBand
-                    | NodeRefusal::Handover
-                    | NodeRefusal::MissingRights { since: None },
-                ),
-            ) => (ErrorReason::RateLimited, Some(true)),
+            (_, Some(NodeRefusal::GuardBand)) => (ErrorReason::RateLimited, Some(true)),
             (RejectionKind::TooLargeForLimit { .. }, _) if budget => {
                 (ErrorReason::BudgetSpent, Some(false))
             }

@@ -38,6 +38,7 @@ mod final_error;
 mod headers;
 mod held_bytes;
 mod jobs;
+mod lease_wait;
 mod limit_headers;
 mod mcp;
 mod message_thread;

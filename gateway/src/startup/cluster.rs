@@ -53,6 +53,7 @@ pub(super) fn cluster_config(
             file::Partition::Share => PartitionPolicy::Share,
             file::Partition::Available => PartitionPolicy::Available,
         },
+        leases: settings.leases,
         forget_after: settings.forget_after,
         tls: settings.tls.as_ref().map(|tls| TlsFiles {
             ca: tls.ca.clone(),

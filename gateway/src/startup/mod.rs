@@ -358,6 +358,7 @@ fn build(conf: &Path, upgrade: bool) -> anyhow::Result<NodeComponents> {
         predictor: Arc::new(OutputLengthPredictor::new()),
         tokens: TokenCounter::start().context("cannot start the token counter")?,
         held_bytes: AtomicU64::new(0),
+        leases: node.cluster().map(|cluster| cluster.leases()),
         queues: WaitQueues::default(),
         objects: ObjectDirectory::start(&node.stored_objects()).context("stored objects")?,
         jobs: PendingJobs::default(),

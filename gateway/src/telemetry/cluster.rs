@@ -61,6 +61,10 @@ pub(super) struct ClusterMetrics {
     overshoot_observed: GaugeVec,
     free_rights: GaugeVec,
     runway: GaugeVec,
+    stranded: GaugeVec,
+    lease_waits: IntCounter,
+    lease_failures: IntCounter,
+    lease_transactions: IntCounter,
 }
 
 impl ClusterMetrics {
@@ -103,8 +107,12 @@ impl ClusterMetrics {
             sync_lag: make.real_gauge("tyr_cluster_sync_lag_seconds", "Time until all nodes know of an admission, highest measured value."),
             overshoot_bound: make.real_gauges("tyr_cluster_overshoot_bound", "Maximum overshoot of a limit, from measured rates and delays.", &["limit"]),
             overshoot_observed: make.real_gauges("tyr_cluster_overshoot_observed", "Observed overshoot of a limit in its current window.", &["limit"]),
-            free_rights: make.real_gauges("tyr_cluster_free_rights", "What this node may still use of a strict limit.", &["limit"]),
-            runway: make.real_gauges("tyr_cluster_rights_runway_seconds", "How long the free allowance of this node lasts at the present rate.", &["limit"]),
+            free_rights: make.real_gauges("tyr_cluster_free_rights", "What this node has left of its lease of a strict limit.", &["limit"]),
+            runway: make.real_gauges("tyr_cluster_rights_runway_seconds", "How long the lease of this node lasts at the present rate.", &["limit"]),
+            stranded: make.real_gauges("tyr_cluster_stranded_leases", "Amount of a strict limit that counts as used because failed nodes had leased it.", &["limit"]),
+            lease_waits: make.counter("tyr_cluster_lease_waits_total", "Times that a request has waited for a lease."),
+            lease_failures: make.counter("tyr_cluster_lease_failures_total", "Waits for a lease that ended without a response from the store or the other nodes."),
+            lease_transactions: make.counter("tyr_cluster_lease_transactions_total", "Transactions in the store that take, renew or return leases."),
         }
     }
 
@@ -128,6 +136,7 @@ impl ClusterMetrics {
         }
         self.observe_peers(view);
         self.observe_limits(&view.limits);
+        self.observe_leases(view);
         let differs = |reason: &DegradedReason| {
             matches!(reason, DegradedReason::ConfigurationMismatch { .. })
         };
@@ -177,7 +186,7 @@ impl ClusterMetrics {
             }
             let observed = self.overshoot_observed.with_label_values(&label);
             observed.set(limit.overshoot_observed as f64);
-            if let Some(own) = limit.rights.iter().find(|rights| rights.is_self) {
+            if let Some(own) = limit.leases.iter().find(|lease| lease.is_self) {
                 let free = self.free_rights.with_label_values(&label);
                 free.set(own.free as f64);
                 if let Some(runway) = own.runway() {
@@ -185,6 +194,23 @@ impl ClusterMetrics {
                     gauge.set(runway.as_secs_f64());
                 }
             }
+        }
+    }
+
+    fn observe_leases(&self, view: &ClusterView) {
+        let stats = view.figures.leases;
+        advance_to(&self.lease_waits, stats.waits);
+        advance_to(&self.lease_failures, stats.failures);
+        advance_to(&self.lease_transactions, stats.calls);
+        self.stranded.reset();
+        let of_limits = view
+            .stranded
+            .chunk_by(|one, other| one.counter == other.counter);
+        for lease in of_limits.take(cluster::view::VIEW_LIMITS).flatten() {
+            let name = lease.counter.without_generation().to_string();
+            self.stranded
+                .with_label_values(&[name])
+                .add(lease.amount as f64);
         }
     }
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use cluster::view::{ClusterStats, MemberState, TermView};
-use cluster::{ClusterView, DegradedReason, LimitView, MemberView, NodeKey, RightsView};
+use cluster::{ClusterView, DegradedReason, LeaseView, LimitView, MemberView, NodeKey};
 use policy::{CounterTable, LimitMode, NanoUsd, ScopeKind, Timestamp, Unit, Usage};
 
 use super::McpServerSample;
@@ -121,7 +121,7 @@ fn view(peer: &str) -> ClusterView {
         rate: 1.5,
         overshoot_bound: Some(3),
         overshoot_observed: 2,
-        rights: vec![RightsView {
+        leases: vec![LeaseView {
             node: "n1".to_owned(),
             is_self: true,
             free: 4,
@@ -142,6 +142,12 @@ fn view(peer: &str) -> ClusterView {
             parts: vec!["teams".to_owned()],
         }],
         terms: vec![term],
+        stranded: [cluster::StrandedLease {
+            node: "n3".to_owned(),
+            counter: limit.counter.clone(),
+            amount: 1,
+        }]
+        .into(),
         limits: vec![limit],
         figures: ClusterStats {
             gossip_bytes_sent: 100,

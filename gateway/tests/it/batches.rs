@@ -63,8 +63,7 @@ fn cost_of_file(endpoint: &'static str, lines: &str, results: Option<Value>) -> 
     run_batch(&Node::start(&conf), endpoint, lines)
 }
 
-/// Returns the cost of the batch.
-fn run_batch(node: &Node, endpoint: &str, lines: &str) -> u64 {
+fn submit(node: &Node, endpoint: &str, lines: &str) {
     let form = format!(
         "--b\r\ncontent-disposition: form-data; name=\"purpose\"\r\n\r\nbatch\r\n\
          --b\r\ncontent-disposition: form-data; name=\"file\"; filename=\"a.jsonl\"\r\n\r\n{lines}\r\n--b--\r\n"
@@ -78,6 +77,11 @@ fn run_batch(node: &Node, endpoint: &str, lines: &str) -> u64 {
         json!({"input_file_id": "file-in", "endpoint": endpoint, "completion_window": "24h"});
     let batch = node.post("/v1/batches", &batch);
     assert_eq!(batch.status(), 200, "{}", batch.text());
+}
+
+/// Returns the cost of the batch.
+fn run_batch(node: &Node, endpoint: &str, lines: &str) -> u64 {
+    submit(node, endpoint, lines);
     assert_eq!(
         node.ask(&Ask::get("/v1/batches/batch_1").bearer(KEY))
             .status(),
@@ -212,4 +216,16 @@ fn a_batch_that_exceeds_the_budget_takes_a_free_choice() {
         let lines = line(PICTURES, &json!({"model": "any", "prompt": "a cat"}));
         assert_eq!(run_batch(&Node::start(&conf), PICTURES, &lines), cost);
     }
+}
+
+#[test]
+fn a_batch_waits_for_its_leases_in_a_cluster() {
+    let path = "/v1/chat/completions";
+    let upstream = provider(path, Some(chat_completion("pong", 1, 1)));
+    let limits = "budgets: [{limit_usd: 1, every: 1Y, enforcement: strict}]\n\
+        rate_limits: [{requests: 9, every: 1h, enforcement: strict}]";
+    let few =
+        crate::cluster::Few::with(1, |_| Conf::for_upstream(upstream.address).limited(limits));
+    let lines = line(path, &json!({"model": "gpt-4o-mini"}));
+    submit(&few.nodes[0], path, &lines);
 }

@@ -45,10 +45,15 @@ fn member_of(mut conf: Conf, index: usize, places: &[SocketAddr]) -> Conf {
 
 impl Few {
     pub(crate) fn start(count: u8, limits: &str) -> Self {
+        Self::with(count, |mock| Conf::for_upstream(mock).limited(limits))
+    }
+
+    /// `conf` gets the address of the provider.
+    pub(crate) fn with(count: u8, conf: impl FnOnce(SocketAddr) -> Conf) -> Self {
         let database = Database::start();
         let mock = Mock::with(&["--no-record"]);
         let places = places(count);
-        let conf = database.store_of(Conf::for_upstream(mock.address).limited(limits));
+        let conf = database.store_of(conf(mock.address));
         let nodes = (0..usize::from(count))
             .map(|index| Node::launch(&member_of(conf.clone(), index, &places)));
         let few = Few {

@@ -8,7 +8,7 @@ use crate::harness::conf::ADMIN;
 use crate::harness::{Ask, Conf, Node};
 
 /// Returns the cookie of a new session.
-fn sign_in(node: &Node) -> String {
+pub fn sign_in(node: &Node) -> String {
     let answer = ask(
         node.admin,
         &Ask::form("/session", &format!("token={ADMIN}")),

@@ -97,7 +97,7 @@ fn a_new_process_admits_nothing_of_a_limit_that_is_spent() {
     assert_eq!(few.mock.stats()["requests"], served, "nothing was admitted");
 }
 
-/// Postgres is lost before the open request ends, so its usage can only come from the old process.
+/// Postgres is lost before the open request ends, so only the disk learns that its lease is returned.
 #[test]
 fn a_handover_releases_what_open_requests_did_not_use() {
     let limits = "rate_limits: [{tokens: 3000, every: 1h, enforcement: strict}, \
@@ -123,16 +123,16 @@ fn a_handover_releases_what_open_requests_did_not_use() {
         old.signal("QUIT");
         let serves = || few.nodes[0].process.log().contains("has caught up");
         within(WHOLE, || serves().then_some(())).expect("the new process serves");
-        // It would fit beside the reservation, but not beside the announcement.
-        let refusal = within(WHOLE, || {
-            let text = few.nodes[1].ask(&ask(1900, "tokens=2")).text();
-            text.contains("while a node hands over").then_some(())
-        });
-        refusal.expect("the other node names the reason");
+        for (max_tokens, status) in [(1900, 200), (2400, 429)] {
+            let answer = few.nodes[1].ask(&ask(max_tokens, "tokens=2"));
+            assert_eq!(answer.status(), status, "{}", answer.text());
+        }
         few.database.server.crash();
         assert!(old.wait(WHOLE).expect("the old process ends").success());
     });
-    // It fits only without the reservation, and with the rights of both nodes.
+    few.database.server.resume();
+    few.nodes[1].await_log(&["the store was restarted or replaced"]);
+    // It fits only without the reservation.
     let large = ask(2400, "tokens=2");
     for node in &few.nodes {
         let served = within(WHOLE, || (node.ask(&large).status() == 200).then_some(()));
@@ -176,18 +176,18 @@ fn a_strict_limit_of_concurrent_requests_holds_during_a_handover() {
     let slow = slow.header("connection", "close");
     let pressure = Pressure::start(&[few.nodes[0].data; 12], &slow, Duration::from_millis(100));
     let in_flight = || few.mock.stats()["in_flight"].as_u64().expect("a number");
-    eventually("the node uses its part", || {
-        (in_flight() == 4).then_some(())
+    eventually("the node uses all slots", || {
+        (in_flight() == 8).then_some(())
     });
     let new = few.nodes[0].successor(&["--upgrade"]);
     let mut old = std::mem::replace(&mut few.nodes[0].process, new);
     old.signal("QUIT");
     let exited = within(WHOLE, || {
-        assert!(in_flight() <= 4);
+        assert!(in_flight() <= 8);
         old.wait(Duration::ZERO)
     });
     assert!(exited.expect("the old process ends").success());
-    let whole = within(WHOLE, || (in_flight() == 4).then_some(()));
-    whole.expect("the new process has the whole part");
+    let whole = within(WHOLE, || (in_flight() == 8).then_some(()));
+    whole.expect("the new process has all slots");
     drop(pressure.stop());
 }

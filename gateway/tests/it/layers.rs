@@ -7,13 +7,14 @@ use crate::tidy::{none, product_files};
 
 /// From the lowest layer to the highest. Modules of one layer do not use each other.
 const CLUSTER: &[&[&str]] = &[
+    &["origin", "time"],
     &[
         "config",
         "entity",
         "frame",
         "key_id",
         "leader_election",
-        "origin",
+        "lease_message",
         "reachability",
         "record",
         "root_certificates",
@@ -30,14 +31,14 @@ const CLUSTER: &[&[&str]] = &[
         "message",
         "view",
     ],
-    &["codec", "replication"],
+    &["codec", "lease", "replication"],
     &["core", "transport"],
     &["broker", "discovery"],
     &["error"],
     &["audit", "data_dir"],
     &["archive"],
     &["store"],
-    &["counter_log", "entity_log", "handover_log", "rights_log"],
+    &["cell_log", "counter_log", "entity_log", "handover_log"],
     &["retention"],
     &["journal", "stored_objects", "usage_log"],
     &["driver"],

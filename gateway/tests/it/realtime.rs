@@ -338,3 +338,19 @@ fn a_new_limit_of_users_applies_to_open_sessions() {
         "rate_limit_exceeded"
     );
 }
+
+#[test]
+fn responses_wait_for_their_leases_in_a_cluster() {
+    let few = crate::cluster::Few::start(
+        2,
+        "rate_limits: [{requests: 2, every: 1h, enforcement: strict}]",
+    );
+    let mut client = Client::open_with(&few.nodes[0], &handshake());
+    for _ in 0..2 {
+        respond(&mut client, "[[mock tokens=1 input=1]]");
+        await_event(&mut client, "response.done");
+    }
+    assert_eq!(few.nodes[1].ask(&handshake()).status(), 429);
+    respond(&mut client, "[[mock tokens=500 token_ms=20 input=3]]");
+    await_event(&mut client, "error");
+}

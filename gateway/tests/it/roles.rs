@@ -43,7 +43,7 @@ const ENTITIES: [(&str, May, May, May); 14] = [
 ];
 
 /// The other routes, and who may call them.
-const ROUTES: [(&str, &str, May); 20] = [
+const ROUTES: [(&str, &str, May); 21] = [
     ("GET", "/api/lockouts", READ),
     ("POST", "/api/lockouts", ADMINS),
     ("DELETE", "/api/lockouts/x", ADMINS),
@@ -64,6 +64,7 @@ const ROUTES: [(&str, &str, May); 20] = [
     ("POST", "/api/drain", CHANGE),
     ("GET", "/api/cluster", READ),
     ("POST", "/api/cluster/diagnose", CHANGE),
+    ("POST", "/api/cluster/nodes/x/forget", CHANGE),
 ];
 
 /// Method and path, and who may.

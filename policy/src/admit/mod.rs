@@ -4,6 +4,7 @@
 //! reservations. The scopes that do not depend on the upstream choice come
 //! first, then those of the first choice that has room.
 
+mod lease;
 mod preview;
 mod take;
 
@@ -20,6 +21,7 @@ use crate::snapshot::Snapshot;
 use crate::standing::Standing;
 use crate::time::Timestamp;
 use crate::virtual_key::VirtualKey;
+pub use lease::{LeaseDenial, LeaseDenials, LeaseNeed, LeaseShortfall};
 pub use preview::{AdmissionPreview, preview};
 use take::{force_limits, refusal_kind};
 pub(crate) use take::{reserve_limits, top_up_rejection};
@@ -72,12 +74,44 @@ pub fn admit(
     candidates: &[Candidate],
     now: Timestamp,
 ) -> AdmissionDecision {
+    admit_after(
+        &LeaseDenials::default(),
+        snapshot,
+        key,
+        user,
+        candidates,
+        now,
+    )
+}
+
+/// Like [`admit`], after the cluster has denied some leases. A candidate that lacks a lease is passed
+/// over only if that was denied.
+pub fn admit_after(
+    denials: &LeaseDenials,
+    snapshot: &Snapshot,
+    key: &VirtualKey,
+    user: Option<&Arc<Scope>>,
+    candidates: &[Candidate],
+    now: Timestamp,
+) -> AdmissionDecision {
     let largest = largest(candidates);
+    let review = |mut rejection: Rejection, candidate: Option<&Candidate>| {
+        denials.apply(&mut rejection);
+        if let Some(shortfall) = &mut rejection.shortfall {
+            let common = applicable_scopes::for_request(snapshot, key, user);
+            shortfall.add_scopes(common, &largest, now);
+            if let Some(Candidate { model, demand }) = candidate {
+                let own = applicable_scopes::for_model(snapshot, key, *model);
+                shortfall.add_scopes(own, demand, now);
+            }
+        }
+        rejection
+    };
     let mut shadowed = Vec::new();
     let scopes = applicable_scopes::for_request(snapshot, key, user);
     let common = match reserve_limits(scopes, &largest, now, &mut shadowed) {
         Ok(reservations) => reservations,
-        Err(rejection) => return AdmissionDecision::Reject(rejection),
+        Err(rejection) => return AdmissionDecision::Reject(review(rejection, candidates.first())),
     };
     let mut first_refusal: Option<Rejection> = None;
     for (chosen, candidate) in candidates.iter().enumerate() {
@@ -95,6 +129,11 @@ pub fn admit(
                 });
             }
             Err(rejection) => {
+                let rejection = review(rejection, Some(candidate));
+                if rejection.shortfall.is_some() {
+                    first_refusal = Some(rejection);
+                    break;
+                }
                 first_refusal.get_or_insert(rejection);
             }
         }

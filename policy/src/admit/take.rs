@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::lease::LeaseShortfall;
 use crate::counter::CounterReservation;
 use crate::decision::{Rejection, RejectionKind};
 use crate::demand::Demand;
@@ -13,7 +14,7 @@ use crate::scope::{Scope, Unit};
 use crate::time::Timestamp;
 
 /// The retry delay after a refusal whose reason is this node, not the limit.
-const TEMPORARY_RETRY: Duration = Duration::from_secs(1);
+pub(super) const TEMPORARY_RETRY: Duration = Duration::from_secs(1);
 
 /// Reserves `demand` on every limit of `scopes`, or nothing.
 ///
@@ -37,8 +38,10 @@ pub(crate) fn reserve_limits<'a>(
             match reserve_limit(limit, demand, now) {
                 Ok(reservation) => reservations.push(scope, index, reservation),
                 Err(kind) => {
-                    let rejection = reject(limit, demand, kind, now);
+                    let mut rejection = reject(limit, demand, kind, now);
                     if !limit.shadow {
+                        let amount = limit.requested(demand);
+                        ask_for_lease(&mut rejection, limit, amount, Some(*demand), now);
                         reservations.release(now);
                         return Err(rejection);
                     }
@@ -61,6 +64,7 @@ pub(super) fn force_limits<'a>(
     let mut reservations = ReservationSet::empty(now);
     for scope in scopes {
         for (index, limit) in scope.limits.iter().enumerate() {
+            limit.counter().record_bound(limit.bound(now));
             let reservation = limit.counter().force_reserve(limit.requested(demand), now);
             reservations.push(scope, index, reservation);
         }
@@ -106,7 +110,7 @@ fn hold_amount(limit: &Limit, demand: &Demand, now: Timestamp) -> Result<u64, Re
     }
     if limit.enforcement == Enforcement::Strict && limit.id.unit.is_estimated() {
         return Err(RejectionKind::TooLargeForLimit {
-            max_tokens_that_fits: answer_within(limit, demand, ceiling),
+            max_tokens_that_fits: demand.answer_within(limit.id.unit, ceiling),
         });
     }
     Ok(ceiling.max(1))
@@ -120,16 +124,6 @@ fn no_room(limit: &Limit) -> RejectionKind {
     }
 }
 
-/// The largest `max_tokens` with which `demand` needs at most `amount` of
-/// `limit`; `None` if no value makes it fit.
-fn answer_within(limit: &Limit, demand: &Demand, amount: u64) -> Option<u64> {
-    match limit.id.unit {
-        Unit::Tokens => demand.answer_within_tokens(amount),
-        Unit::Usd => demand.answer_within_cost(amount),
-        Unit::Requests | Unit::Concurrent => None,
-    }
-}
-
 /// The refusal of `demand` by `limit`, as it stands.
 pub(super) fn reject(
     limit: &Limit,
@@ -140,15 +134,49 @@ pub(super) fn reject(
     let mut rejection = refusal(limit, limit.requested(demand), kind, now);
     if limit.enforcement == Enforcement::Strict {
         let left = limit.left(limit.counter(), &limit.counter().level(now), now);
-        rejection.max_tokens_left = answer_within(limit, demand, left);
+        rejection.max_tokens_left = demand.answer_within(limit.id.unit, left);
     }
     rejection
 }
 
 /// The refusal to raise a reservation on `limit` to `total`, with the current
 /// usage.
-pub(crate) fn top_up_rejection(limit: &Limit, total: u64, now: Timestamp) -> Rejection {
-    refusal(limit, total, no_room(limit), now)
+pub(crate) fn top_up_rejection(
+    limit: &Limit,
+    reservation: &CounterReservation,
+    total: u64,
+    now: Timestamp,
+) -> Rejection {
+    let mut rejection = refusal(limit, total, no_room(limit), now);
+    if !limit.counter().has_ended(reservation, now) {
+        let more = total.saturating_sub(limit.counter().current_amount(reservation, now));
+        ask_for_lease(&mut rejection, limit, more, None, now);
+    }
+    rejection
+}
+
+/// Makes a rejection provisional if a lease of `amount` may still be granted.
+fn ask_for_lease(
+    rejection: &mut Rejection,
+    limit: &Limit,
+    amount: u64,
+    demand: Option<Demand>,
+    now: Timestamp,
+) {
+    let (counter, bound) = (limit.counter(), limit.bound(now));
+    if !counter.is_leased(bound) {
+        return;
+    }
+    let left = counter
+        .leasable(bound, now)
+        .saturating_sub(counter.own_total(now));
+    if amount <= left {
+        rejection.node_refusal = Some(NodeRefusal::NoLease);
+        rejection.shortfall = Some(Box::new(LeaseShortfall::new(limit, amount, demand)));
+        rejection.max_tokens_left = None;
+    } else {
+        rejection.max_tokens_left = demand.and_then(|it| it.answer_within(limit.id.unit, left));
+    }
 }
 
 fn refusal(limit: &Limit, requested: u64, kind: RejectionKind, now: Timestamp) -> Rejection {
@@ -164,9 +192,8 @@ fn refusal(limit: &Limit, requested: u64, kind: RejectionKind, now: Timestamp) -
         Enforcement::Strict => requested.max(1),
     };
     let spare = amount.checked_sub(taken.saturating_add(needed));
-    let node_refusal =
-        spare.and_then(|spare| limit.counter().node_refusal(limit.bound(now), spare, now));
-    let retry_after = match node_refusal.is_some_and(NodeRefusal::is_temporary) {
+    let node_refusal = spare.and_then(|_| limit.counter().node_refusal(limit.bound(now)));
+    let retry_after = match node_refusal.is_some() {
         true => TEMPORARY_RETRY,
         false => {
             let wanted = requested.min(limit.ceiling(now)).max(1);
@@ -184,12 +211,7 @@ fn refusal(limit: &Limit, requested: u64, kind: RejectionKind, now: Timestamp) -
         enforcement: limit.enforcement,
         on_tight: limit.on_tight,
         max_tokens_left: None,
-        unreachable: match node_refusal {
-            Some(NodeRefusal::MissingRights { since: Some(_) }) => {
-                limit.counter().unreachable_rights()
-            }
-            _ => None,
-        },
+        shortfall: None,
         node_refusal,
         limit: amount,
         remaining: limit.left(limit.counter(), &level, now),

@@ -17,7 +17,7 @@ use loom::sync::atomic::{AtomicBool, Ordering};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::Counter;
-use super::cluster::{Division, QuotaPart};
+use super::cluster::QuotaPart;
 use crate::time::Timestamp;
 
 /// True if a counter has changed since the flag was last cleared.
@@ -34,7 +34,8 @@ pub(super) struct ChangeTracker {
     urgent: Flag,
     /// True if the table was dropped, so that the queue is no longer read.
     closed: Flag,
-    pub(super) division: Division,
+    /// True while strict limits admit requests without a lease.
+    leases_suspended: Flag,
     pub(super) quota_part: QuotaPart,
     /// Since when other nodes are unreachable, in milliseconds since 1970; 0 =
     /// they are not.
@@ -127,6 +128,14 @@ impl ChangeTracker {
     pub(super) fn unreachable_since(&self) -> Option<Timestamp> {
         let since = self.unreachable_since.load(Ordering::Relaxed);
         (since != 0).then_some(Timestamp(since))
+    }
+
+    pub(super) fn suspend_leases(&self, suspended: bool) {
+        self.leases_suspended.store(suspended, Ordering::Relaxed);
+    }
+
+    pub(super) fn requires_leases(&self) -> bool {
+        !self.leases_suspended.load(Ordering::Relaxed)
     }
 
     pub(super) fn set_urgent(&self) {

@@ -76,13 +76,12 @@ impl CounterId {
         })
     }
 
-    /// When the window that counts at `now` began. Requests in flight count only now.
+    /// The oldest epoch that counts at `now`.
     #[must_use]
-    pub fn window_began(&self, now: Timestamp) -> Timestamp {
-        let ended = |epoch| self.expires_at(epoch).unwrap_or_default();
-        match self.slides() {
-            false => ended(self.epoch(now).saturating_sub(1)),
-            true => Timestamp(now.0.saturating_sub(ended(0).0)),
+    pub fn oldest_epoch(&self, now: Timestamp) -> i64 {
+        match self.length().is_some() && self.slides() {
+            true => self.epoch(now) - sliding::PREVIOUS,
+            false => self.epoch(now),
         }
     }
 
@@ -93,8 +92,7 @@ impl CounterId {
             || matches!(self.window, WindowKind::Sliding | WindowKind::Smooth)
     }
 
-    /// Returns true if the window lasts a day or longer. What a node that is lost has
-    /// not used of such a limit returns before the window ends.
+    /// Returns true if the window lasts a day or longer.
     #[must_use]
     pub fn is_long(&self) -> bool {
         let length = self.length();

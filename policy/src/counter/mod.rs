@@ -20,10 +20,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-pub use cluster::{
-    EvenShares, Handover, LimitMode, NodeAllowance, OwnCell, ReceivedRights, ReservedShare,
-    StrictDivision, unannounced_usage,
-};
+pub use cluster::{Lease, LimitMode, NodeAllowance, OwnCell};
 pub use id::{CounterId, CounterIdError};
 pub use limit_source::LimitSource;
 pub use table::CounterTable;
@@ -251,7 +248,7 @@ impl Counter {
     ) -> Option<CounterReservation> {
         let bound = limit.into();
         self.record_bound(bound);
-        let mut own = self.own_ceiling(bound, now);
+        let mut own = self.reservable(bound, now);
         let reservation = loop {
             let taken = match &self.count {
                 Count::Sliding(sliding) => sliding
@@ -266,16 +263,14 @@ impl Counter {
             };
             match taken {
                 Some(reservation) => break reservation,
-                None => match self.swept_ceiling(bound, own, now) {
-                    Some(swept) => own = swept,
-                    None => {
-                        self.note_refusal(bound, amount);
-                        return None;
-                    }
-                },
+                None => own = self.swept_ceiling(bound, own, now)?,
             }
         };
         if amount > 0 {
+            if self.exceeds_lease(bound, now) {
+                self.release(reservation, now);
+                return None;
+            }
             self.changed(amount);
         }
         Some(reservation)
@@ -302,7 +297,7 @@ impl Counter {
         reservation
     }
 
-    /// Returns true if `reserve` would succeed.
+    /// Returns true if `reserve` would succeed, given a lease.
     pub(crate) fn fits(&self, amount: u64, limit: impl Into<Bound>, now: Timestamp) -> bool {
         let own = self.own_ceiling(limit.into(), now);
         amount == 0
@@ -342,13 +337,26 @@ impl Counter {
         now: Timestamp,
     ) -> bool {
         let bound = limit.into();
-        self.record_bound(bound);
-        let fits = to <= self.current_amount(reservation, now)
-            || self.resize(reservation, to, self.own_ceiling(bound, now), now);
-        if !fits {
-            self.note_refusal(bound, to);
+        let before = self.current_amount(reservation, now);
+        if to <= before {
+            return true;
         }
-        fits
+        self.record_bound(bound);
+        if self.is_leased(bound) && self.has_ended(reservation, now)
+            || !self.resize(reservation, to, self.reservable(bound, now), now)
+        {
+            return false;
+        }
+        let is_covered = !self.exceeds_lease(bound, now);
+        if !is_covered {
+            self.lower(reservation, before, now);
+        }
+        is_covered
+    }
+
+    /// Returns true if a reservation belongs to a period that has ended, of which there are no leases.
+    pub(crate) fn has_ended(&self, reservation: &CounterReservation, now: Timestamp) -> bool {
+        matches!(reservation, CounterReservation::Period(count, _) if count.epoch() < self.period(now))
     }
 
     /// Lowers a reservation to `to`.
@@ -465,16 +473,8 @@ impl Counter {
         let bound = limit.into();
         let fits_at = match &self.count {
             Count::Sliding(sliding) => {
-                let fits_at = |ceiling, others| sliding.fits_at(amount, ceiling, others, now);
-                let cluster = self.cluster.get();
-                let together = fits_at(
-                    self.shared_ceiling(bound).saturating_add(sliding.given()),
-                    cluster.and_then(|cluster| cluster.others()),
-                );
-                let share = self
-                    .share(bound, now)
-                    .map_or(now, |share| fits_at(self.own_share(share, now), None));
-                together.max(share)
+                let others = self.cluster.get().and_then(|cluster| cluster.others());
+                sliding.fits_at(amount, self.shared_ceiling(bound), others, now)
             }
             Count::Period(periodic) => periodic.fits_at(amount, self.own_ceiling(bound, now), now),
             Count::Gauge(_) => return CONCURRENT_RETRY,

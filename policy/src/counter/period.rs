@@ -31,8 +31,6 @@ pub(crate) struct PeriodCount {
     /// The settled part, for the store. It is updated after `total` and never
     /// exceeds it.
     settled: AtomicU64,
-    /// The part of `total` that this node has given to others.
-    given: AtomicU64,
 }
 
 // === impl Periodic ===
@@ -128,29 +126,6 @@ impl Periodic {
         self.enter(self.period.epoch(now)).used_and_held()
     }
 
-    /// What this node has given to others in the period of `now`.
-    pub(super) fn given(&self, now: Timestamp) -> u64 {
-        let count = self.enter(self.period.epoch(now));
-        count.given.load(Ordering::Acquire)
-    }
-
-    /// Gives `amount` to other nodes, unless the total would pass `ceiling`.
-    pub(super) fn give(&self, amount: u64, ceiling: u64, now: Timestamp) -> bool {
-        let count = self.enter(self.period.epoch(now));
-        let fits = count.take(amount, ceiling);
-        if fits {
-            count.given.fetch_add(amount, Ordering::AcqRel);
-        }
-        fits
-    }
-
-    /// Sets what this node has given to others, whatever the total becomes.
-    pub(super) fn set_given(&self, amount: u64, now: Timestamp) {
-        let count = self.enter(self.period.epoch(now));
-        let before = count.given.swap(amount, Ordering::AcqRel);
-        count.change(before, amount);
-    }
-
     /// The period that counts at `now`.
     pub(super) fn present(&self, now: Timestamp) -> i64 {
         self.enter(self.period.epoch(now)).epoch
@@ -189,7 +164,6 @@ impl PeriodCount {
             total: AtomicU64::new(0),
             held: AtomicU64::new(0),
             settled: AtomicU64::new(0),
-            given: AtomicU64::new(0),
         }
     }
 
@@ -216,10 +190,8 @@ impl PeriodCount {
             .is_ok()
     }
 
-    /// The total without what was given to other nodes.
     fn used_and_held(&self) -> u64 {
-        let given = self.given.load(Ordering::Acquire);
-        self.total.load(Ordering::Acquire).saturating_sub(given)
+        self.total.load(Ordering::Acquire)
     }
 
     /// Changes a reservation to `to`. Returns false and changes nothing if the

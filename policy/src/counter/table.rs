@@ -9,7 +9,7 @@ use std::hash::{Hash, Hasher};
 use std::sync::{Arc, OnceLock};
 
 use crate::counter::change_tracker::ChangeTracker;
-use crate::counter::{Bound, Cell, Counter, CounterId, Handover, LimitSource, StrictDivision};
+use crate::counter::{Bound, Cell, Counter, CounterId, LimitSource};
 use crate::limit::Enforcement;
 use crate::time::Timestamp;
 
@@ -58,7 +58,7 @@ impl CounterTable {
         Self::default()
     }
 
-    /// A table without counters that remembers which of them change.
+    /// A table without counters that remembers which of them change. Its strict limits need leases.
     #[must_use]
     pub fn tracking() -> Self {
         Self {
@@ -84,42 +84,11 @@ impl CounterTable {
         tracker.is_some_and(|tracker| tracker.take_urgent())
     }
 
-    /// Divides strict limits among the nodes of a cluster. Has no effect on a table
-    /// that does not track changes.
-    pub fn divide(&self, division: StrictDivision) {
+    /// While leases are suspended, strict limits admit requests by the known usage of all nodes, as
+    /// eventual limits do.
+    pub fn suspend_leases(&self, suspended: bool) {
         if let Some(tracker) = &self.tracker {
-            tracker.division.set(division);
-        }
-    }
-
-    /// Sets until when this node may count on its share of strict limits. It has
-    /// none in windows that begin later, because other nodes may have it by then.
-    pub fn set_shares_valid_until(&self, until: Timestamp) {
-        if let Some(tracker) = &self.tracker {
-            tracker.division.set_valid_until(until);
-        }
-    }
-
-    /// Sets since when this node knows its own usage of strict limits. It has no share of
-    /// them in windows that began earlier.
-    pub fn set_usage_known_since(&self, since: Timestamp) {
-        if let Some(tracker) = &self.tracker {
-            tracker.division.set_known_since(since);
-        }
-    }
-
-    /// Makes this node refuse requests on strict limits until it has announced their
-    /// usage, in short windows that began before `until`.
-    pub fn set_announce_first_until(&self, until: Timestamp) {
-        if let Some(tracker) = &self.tracker {
-            tracker.division.set_announce_first_until(until);
-        }
-    }
-
-    /// Sets the part of this process in a handover.
-    pub fn set_handover(&self, handover: Handover) {
-        if let Some(tracker) = &self.tracker {
-            tracker.division.set_handover(handover);
+            tracker.suspend_leases(suspended);
         }
     }
 
@@ -192,13 +161,18 @@ impl CounterTable {
 
     /// The counter of this identity. If there is none, one at zero that the table does not keep.
     pub(crate) fn seen_counter(&self, id: &CounterId) -> Arc<Counter> {
+        self.find(id)
+            .unwrap_or_else(|| Counter::with_tracker(id, self.tracker.as_ref()))
+    }
+
+    /// The counter of this identity, if there is one.
+    #[must_use]
+    pub fn find(&self, id: &CounterId) -> Option<Arc<Counter>> {
         let counters = self.counters.pin();
         let found = counters
             .get_key_value(id)
             .map(|(found, ())| Arc::clone(&found.0));
-        found
-            .filter(|found| found.keep_alive())
-            .unwrap_or_else(|| Counter::with_tracker(id, self.tracker.as_ref()))
+        found.filter(|found| found.keep_alive())
     }
 
     /// Returns true if there is a counter with this identity that is not at zero.

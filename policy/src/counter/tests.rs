@@ -171,7 +171,7 @@ fn other_nodes_lower_what_is_left() {
             ..NodeAllowance::default()
         };
         counter.set_allowance(ceiling(3));
-        assert_eq!(counter.ceiling(10.into(), Timestamp(0)), 3);
+        assert_eq!(counter.ceiling(10.into()), 3);
         assert!(counter.reserve(4, 10, Timestamp(0)).is_none(), "{kind}");
         counter.set_allowance(ceiling(u64::MAX));
         assert!(counter.reserve(10, 10, Timestamp(0)).is_some(), "{kind}");
@@ -182,13 +182,10 @@ fn other_nodes_lower_what_is_left() {
 fn sliding_limits_are_capped_to_what_a_slot_holds() {
     let [sliding, .., budget, _] = kinds();
     assert_eq!(
-        Counter::new(&sliding).ceiling(u64::MAX.into(), Timestamp(0)),
+        Counter::new(&sliding).ceiling(u64::MAX.into()),
         (1 << 40) - 1
     );
-    assert_eq!(
-        Counter::new(&budget).ceiling(u64::MAX.into(), Timestamp(0)),
-        u64::MAX
-    );
+    assert_eq!(Counter::new(&budget).ceiling(u64::MAX.into()), u64::MAX);
 }
 
 // === a plain model of the counters ===

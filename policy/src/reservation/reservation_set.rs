@@ -127,7 +127,7 @@ impl ReservationSet {
                 .counter()
                 .top_up_within(&mut held.reservation, total, bound, now)
             {
-                let rejection = top_up_rejection(limit, total, now);
+                let rejection = top_up_rejection(limit, &held.reservation, total, now);
                 self.restore(undo, now);
                 return Err(rejection);
             }

@@ -3,7 +3,7 @@
 pub struct Frame {
     #[prost(
         oneof = "frame::Body",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24"
     )]
     pub body: ::core::option::Option<frame::Body>,
 }
@@ -51,6 +51,14 @@ pub mod frame {
         Notice(super::Notice),
         #[prost(message, tag = "20")]
         Relay(super::Relay),
+        #[prost(message, tag = "21")]
+        LeasePoll(super::LeasePoll),
+        #[prost(message, tag = "22")]
+        LeasePollReply(super::LeasePollReply),
+        #[prost(message, tag = "23")]
+        LeaseCall(super::LeaseCall),
+        #[prost(message, tag = "24")]
+        LeaseCallReply(super::LeaseCallReply),
     }
 }
 /// One process of one node.
@@ -316,6 +324,129 @@ pub struct ConfigurationPart {
     /// 32 bytes
     #[prost(bytes = "vec", tag = "2")]
     pub hash: ::prost::alloc::vec::Vec<u8>,
+}
+/// The most that one process may have taken of a strict limit. The larger version replaces the smaller.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Claim {
+    #[prost(string, tag = "1")]
+    pub counter: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub holder: ::core::option::Option<Origin>,
+    #[prost(string, tag = "3")]
+    pub node: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "4")]
+    pub version: u64,
+    #[prost(sint64, tag = "5")]
+    pub period: i64,
+    #[prost(sint64, repeated, tag = "6")]
+    pub epochs: ::prost::alloc::vec::Vec<i64>,
+    /// one for each epoch
+    #[prost(uint64, repeated, tag = "7")]
+    pub settled: ::prost::alloc::vec::Vec<u64>,
+    #[prost(uint64, tag = "8")]
+    pub leased: u64,
+    #[prost(uint64, tag = "9")]
+    pub held: u64,
+    #[prost(sint64, tag = "10")]
+    pub last_epoch: i64,
+    #[prost(uint64, tag = "11")]
+    pub expires_at: u64,
+    #[prost(uint32, optional, tag = "12")]
+    pub ttl_seconds: ::core::option::Option<u32>,
+}
+/// Asks for the claims to some limits.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct LeasePoll {
+    #[prost(uint64, tag = "1")]
+    pub round: u64,
+    #[prost(string, repeated, tag = "2")]
+    pub counters: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// the receiver gives up what it does not use of these
+    #[prost(string, repeated, tag = "3")]
+    pub recalled: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(message, repeated, tag = "4")]
+    pub asked: ::prost::alloc::vec::Vec<Origin>,
+    /// the receiver writes them to the store before its next lease
+    #[prost(message, repeated, tag = "5")]
+    pub claims: ::prost::alloc::vec::Vec<Claim>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct LeasePollReply {
+    #[prost(uint64, tag = "1")]
+    pub round: u64,
+    #[prost(message, repeated, tag = "2")]
+    pub claims: ::prost::alloc::vec::Vec<Claim>,
+    /// the nodes that may be alive; empty if the sender does not know
+    #[prost(string, repeated, tag = "3")]
+    pub members: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// A statement that the receiver runs in the store for the sender.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct LeaseCall {
+    #[prost(uint64, tag = "1")]
+    pub round: u64,
+    #[prost(message, repeated, tag = "2")]
+    pub reports: ::prost::alloc::vec::Vec<Claim>,
+    #[prost(message, repeated, tag = "3")]
+    pub requests: ::prost::alloc::vec::Vec<LeaseRequest>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LeaseRequest {
+    #[prost(message, optional, tag = "1")]
+    pub claim: ::core::option::Option<Claim>,
+    #[prost(uint64, tag = "2")]
+    pub kept: u64,
+    #[prost(uint64, tag = "3")]
+    pub needed: u64,
+    #[prost(uint64, tag = "4")]
+    pub room: u64,
+    #[prost(uint64, tag = "5")]
+    pub nodes: u64,
+    #[prost(sint64, tag = "6")]
+    pub from_epoch: i64,
+    #[prost(sint64, tag = "7")]
+    pub to_epoch: i64,
+    #[prost(uint64, tag = "8")]
+    pub least: u64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct LeaseCallReply {
+    #[prost(uint64, tag = "1")]
+    pub round: u64,
+    /// absent if the call has failed
+    #[prost(fixed64, optional, tag = "2")]
+    pub store_id: ::core::option::Option<u64>,
+    /// one for each request
+    #[prost(message, repeated, tag = "3")]
+    pub grants: ::prost::alloc::vec::Vec<LeaseGrant>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct LeaseGrant {
+    #[prost(uint64, tag = "1")]
+    pub amount: u64,
+    #[prost(uint64, tag = "2")]
+    pub taken: u64,
+    #[prost(message, repeated, tag = "3")]
+    pub others: ::prost::alloc::vec::Vec<OpenLease>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct OpenLease {
+    #[prost(message, optional, tag = "1")]
+    pub holder: ::core::option::Option<Origin>,
+    #[prost(uint64, tag = "2")]
+    pub amount: u64,
+    #[prost(uint64, tag = "3")]
+    pub unused: u64,
+    #[prost(bool, tag = "4")]
+    pub is_stranded: bool,
+}
+/// What a process leaves in its data directory for a start without the store.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SavedLeases {
+    #[prost(message, repeated, tag = "1")]
+    pub claims: ::prost::alloc::vec::Vec<Claim>,
+    #[prost(string, repeated, tag = "2")]
+    pub members: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// Generated client implementations.
 pub mod peer_client {

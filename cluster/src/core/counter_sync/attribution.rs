@@ -1,103 +1,28 @@
 //! Decides how the cells of a process count. Reservations of a process that is gone do not count.
-//! Usage of earlier processes of this node also counts against its own part of strict limits.
+//! Usage of earlier processes of this node also counts against its quotas.
 //!
 //! A node is identified by its name. If it loses its disk, it returns with a new key, but its
-//! earlier usage remains its own: otherwise each loss would give it a fresh part.
+//! earlier usage remains its own: otherwise each loss would give it a fresh quota.
 
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
 
-use policy::Timestamp;
+use policy::{Counter, Timestamp, Unit};
 
-use crate::cell::Slot;
-use crate::core::counter_sync::state::{CounterSync, counted};
-use crate::core::{Core, Now};
+use crate::cell::{Amounts, Slot};
+use crate::core::Core;
+use crate::core::counter_sync::state::CounterSync;
 use crate::heartbeat::HeartbeatRow;
+use crate::lease::KnownUsage;
 use crate::membership::Member;
-use crate::message::WireCell;
 use crate::origin::{NodeKey, Origin};
-use crate::replication::CellEncoder;
 
 impl CounterSync {
     /// Returns true if the process was an earlier run of this node.
     pub(in crate::core) fn is_past(&self, origin: Origin) -> bool {
         let is_earlier = |last: &Origin| last.node == origin.node && last.boot >= origin.boot;
         origin.node == self.me.node || self.predecessors.iter().any(is_earlier)
-    }
-
-    /// Records the last runs of this node with other keys, and counts the usage of all runs with these
-    /// keys as its own.
-    pub(in crate::core) fn add_predecessors(
-        &mut self,
-        origins: impl Iterator<Item = Origin>,
-        now: Timestamp,
-    ) {
-        for origin in origins {
-            if origin == self.me || self.is_past(origin) {
-                continue;
-            }
-            let runs = self.store.origins().map(|(run, _)| run);
-            let runs = runs.filter(|run| run.node == origin.node && run.boot <= origin.boot);
-            let runs: Vec<Origin> = runs.filter(|run| !self.is_past(*run)).collect();
-            self.predecessors.insert(origin);
-            for run in runs {
-                self.attribute(run, true, now);
-            }
-        }
-    }
-
-    /// Stops counting the runs with this key as this node's own.
-    fn remove_predecessor(&mut self, key: NodeKey, now: Timestamp) {
-        let runs = self.store.origins().map(|(run, _)| run);
-        let runs: Vec<Origin> = runs
-            .filter(|run| run.node == key && self.is_past(*run))
-            .collect();
-        self.predecessors.retain(|run| run.node != key);
-        for run in runs {
-            self.attribute(run, false, now);
-        }
-    }
-
-    /// Moves the usage of a run from the other nodes to this one, or back.
-    fn attribute(&mut self, origin: Origin, is_own: bool, now: Timestamp) {
-        let counts = self.holds_count(origin);
-        let Some(cells) = self.store.origin(origin) else {
-            return;
-        };
-        let mut slots = BTreeSet::new();
-        for ((slot, epoch), state) in cells.iter() {
-            slots.insert(slot);
-            let amount = counted(state.amounts(), counts);
-            if let Some(tracked) = self.counters.at_mut(slot) {
-                tracked.update_remote(!is_own, epoch, amount, 0, now);
-                tracked.update_remote(is_own, epoch, 0, amount, now);
-                self.stale.insert(slot);
-            }
-        }
-        self.block_given_rights(&slots, now);
-    }
-
-    /// Returns true if this node has lost a data folder.
-    pub(in crate::core) fn had_other_keys(&self) -> bool {
-        self.predecessors.iter().any(|run| run.node != self.me.node)
-    }
-
-    /// Returns the earlier run of this node that started last.
-    pub(in crate::core) fn last_earlier_run(&self) -> Option<Origin> {
-        let runs = self.store.origins().map(|(run, _)| run);
-        let earlier = runs.filter(|run| *run != self.me && self.is_past(*run));
-        earlier.max_by_key(|run| run.boot)
-    }
-
-    /// Returns the cells of all runs of this node that belong in its rights log.
-    pub(in crate::core) fn cells_to_log(&self) -> impl Iterator<Item = (Origin, WireCell)> {
-        let runs = self.store.origins().filter(|(run, _)| self.is_past(*run));
-        runs.flat_map(move |(run, cells)| {
-            cells.iter().filter_map(move |(key, state)| {
-                let about = self.counters.at(key.0)?.about.as_ref();
-                about.filter(|about| about.kind.is_logged())?;
-                Some((run, self.counters.encode(key, state)?))
-            })
-        })
     }
 
     /// Returns the usage of these nodes, in the epochs for which `counts` is true.
@@ -112,9 +37,23 @@ impl CounterSync {
         let amounts = theirs.flat_map(|(origin, cells)| {
             let holds = self.holds_count(origin);
             let live = cells.of(slot).filter(|(epoch, _)| counts(*epoch));
-            live.map(move |(_, state)| counted(state.amounts(), holds))
+            live.map(move |(_, state)| state.amounts().counted(holds).total())
         });
         amounts.fold(0, u64::saturating_add)
+    }
+
+    /// Returns the `concurrent` limits on which a process has requests in flight, and their number.
+    pub(in crate::core) fn requests_in_flight(
+        &self,
+        process: Origin,
+    ) -> impl Iterator<Item = (Slot, (Arc<Counter>, u64))> {
+        let cells = self.store.origin(process).into_iter();
+        let held = cells.flat_map(|cells| cells.iter().filter(|(_, state)| state.held > 0));
+        held.filter_map(|((slot, _), state)| {
+            let counter = self.counters.at(slot)?.counter()?;
+            let is_concurrent = counter.id().unit == Unit::Concurrent;
+            is_concurrent.then(|| (slot, (Arc::clone(counter), state.held)))
+        })
     }
 
     pub(in crate::core) fn holds_count(&self, origin: Origin) -> bool {
@@ -123,7 +62,6 @@ impl CounterSync {
 
     /// Includes or excludes the reservations of a process.
     fn switch_holds(&mut self, origin: Origin, on: bool, now: Timestamp) {
-        let past = self.is_past(origin);
         let Some(cells) = self.store.origin(origin) else {
             return;
         };
@@ -131,11 +69,8 @@ impl CounterSync {
             let Some(tracked) = self.counters.at_mut(slot) else {
                 continue;
             };
-            let (with, without) = (counted(state.amounts(), true), state.used);
-            let (from, to) = if on { (without, with) } else { (with, without) };
-            tracked.update_remote(past, epoch, from, to, now);
-            let (from, to) = if on { (0, state.held) } else { (state.held, 0) };
-            tracked.update_remote_held(from, to);
+            let (from, to) = (state.amounts().counted(!on), state.amounts().counted(on));
+            tracked.replace_remote(epoch, from, to, now);
             self.stale.insert(slot);
         }
     }
@@ -176,24 +111,33 @@ impl CounterSync {
     }
 }
 
+impl KnownUsage for CounterSync {
+    fn by_process(&self, counter: &str, epochs: &RangeInclusive<i64>) -> Vec<(Origin, Amounts)> {
+        let Some(slot) = self.counters.find(counter) else {
+            return Vec::new();
+        };
+        let totals = self.store.origins().map(|(origin, cells)| {
+            let counted = cells.of(slot).filter(|(epoch, _)| epochs.contains(epoch));
+            let total = counted.fold(Amounts::default(), |sum, (_, state)| Amounts {
+                used: sum.used.saturating_add(state.used),
+                held: sum.held.saturating_add(state.held),
+            });
+            (origin, total.counted(self.holds_count(origin)))
+        });
+        totals.filter(|(_, amounts)| amounts.total() > 0).collect()
+    }
+}
+
 impl Core {
     /// Finds earlier runs of this node in the member list and in the heartbeats.
-    pub(in crate::core) fn watch_predecessors(&mut self, rows: &[HeartbeatRow], now: Now) {
+    pub(in crate::core) fn watch_predecessors(&mut self, rows: &[HeartbeatRow]) {
         let name = &self.config.name;
         let rows = rows.iter().filter(|row| row.name == *name);
         let members = self.membership.members();
         let members = members.filter(|member| member.identity.name == *name && !member.is_live());
-        let origins: BTreeSet<Origin> = rows
+        let origins = rows
             .map(|row| row.origin)
-            .chain(members.map(Member::origin))
-            .filter(|run| !self.is_key_of_other(run.node))
-            .collect();
-        self.counter_sync
-            .add_predecessors(origins.into_iter(), now.wall);
-        for key in self.counter_sync.own_keys() {
-            if self.is_key_of_other(key) {
-                self.counter_sync.remove_predecessor(key, now.wall);
-            }
-        }
+            .chain(members.map(Member::origin));
+        self.counter_sync.predecessors.extend(origins);
     }
 }

@@ -6,9 +6,7 @@
 
 use policy::{CounterId, Timestamp};
 
-/// Largest accepted difference between the clocks of nodes, in milliseconds. A cell whose window
-/// begins later comes from a wrong clock: it would count in every window until its own.
-pub(in crate::core) const CLOCK_TOLERANCE_MS: u64 = 60_000;
+use crate::time::CLOCK_TOLERANCE_MS;
 
 /// How long a cell of requests in flight is kept after its last change, in milliseconds. It has no
 /// window that ends, and a killed process does not report the end of its requests.

@@ -2,15 +2,10 @@
 
 mod attribution;
 pub(super) mod cell_expiry;
-mod handover;
-mod killed_runs;
 pub(super) mod quota_usage;
-pub(super) mod rights;
-pub(super) mod settled;
 pub(super) mod state;
 pub(super) mod tracked_counter;
 
-use self::settled::SETTLED;
 use crate::cell::{MOST_CELLS, Merged, Slot};
 use crate::core::limits::limit_state::LimitState;
 use crate::core::peer_links::peer::Peer;
@@ -95,6 +90,9 @@ impl Core {
         let Some(published_at) = tracked.published_at else {
             return true;
         };
+        if tracked.frees_last_slot(now.wall) {
+            return true;
+        }
         let limit = tracked.limit_state().map(LimitState::limit);
         let total = counter.total(now.wall);
         let base = self.config.sync_interval;
@@ -111,7 +109,8 @@ impl Core {
 
     /// Sends as many cells as each link accepts.
     pub(super) fn pump(&mut self, now: Now) {
-        let knows = self.ready.is_caught_up() || !self.ready.has_no_counts();
+        let knows =
+            self.ready.is_caught_up() || !self.ready.has_no_counts() && !self.is_locked_out();
         for peer in self.peers.values_mut() {
             let Some(link) = peer.link_mut() else {
                 continue;
@@ -204,8 +203,6 @@ impl Core {
             .is_some_and(|link| link.origin() == origin && link.is_caught_up());
         for cell in &batch.cells {
             match self.counter_sync.merge(origin, cell, now.wall) {
-                // The store has the last usage of that process.
-                Ok(Some(_)) if *cell.counter == *SETTLED => self.store_sync.reload_at(now.mono),
                 Ok(Some((slot, grown))) if first_hand && grown > 0 => {
                     if let Some(tracked) = self.counter_sync.counters.at_mut(slot)
                         && let Some(limited) = tracked.limited()
@@ -262,17 +259,14 @@ impl Core {
     /// Merges the cells of the store.
     pub(super) fn on_stored_cells(&mut self, cells: &[(Origin, WireCell)], now: Now) {
         let me = self.config.me;
-        let mut own_keys = self.counter_sync.logged_keys();
-        own_keys.insert(me.node);
         let mut grown = BTreeSet::new();
         for (origin, cell) in cells.iter().filter(|(origin, _)| *origin != me) {
             match self.counter_sync.merge(*origin, cell, now.wall) {
                 Err(refused @ (Merged::Refused | Merged::Ahead)) => self.cell_refused(refused),
-                Ok(Some(_)) if own_keys.contains(&origin.node) => drop(grown.insert(*origin)),
+                Ok(Some(_)) if origin.node == me.node => drop(grown.insert(*origin)),
                 _ => {}
             }
         }
-        self.counter_sync.note_settled(cells);
         let links = self.peers.values_mut();
         for link in links.filter_map(Peer::link_mut) {
             for origin in &grown {

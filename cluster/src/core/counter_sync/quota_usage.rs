@@ -2,11 +2,10 @@
 //! gets only the rest.
 //!
 //! Their amounts are in `held`, which the store does not keep. They reach the next process through the
-//! rights log or another node.
+//! cell log or another node.
 
 use policy::Timestamp;
 
-use super::rights::fact_epoch;
 use super::state::CounterSync;
 use crate::cell::{Amounts, CellKey, OriginCells, Slot};
 use crate::message::WireCell;
@@ -18,6 +17,9 @@ const NODES: &str = "quota/nodes";
 
 /// The prefix of the cells with the usage of a quota. The counter's name follows.
 const USED: &str = "quota/used/";
+
+/// How long a `quota/nodes` cell lasts at least, in milliseconds. Its epoch is that time.
+const RECORD_MS: u64 = 30 * 24 * 3_600 * 1_000;
 
 /// The newest `quota/nodes` cell of any process of this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -43,13 +45,30 @@ impl CounterSync {
 
     /// Publishes that quotas begin among so many nodes, or with 0 that they end.
     pub(in crate::core) fn publish_quota_record(&mut self, nodes: u64, now: Timestamp) -> CellKey {
-        let (epoch, expires_at) = fact_epoch(now);
+        let epoch = now.0 / RECORD_MS;
+        let expires_at = Timestamp((epoch + 2) * RECORD_MS);
         // A cell without amounts is not published, and the end may be this process's first record.
         let amounts = Amounts {
             used: 1,
             held: nodes,
         };
-        self.publish_cell(NODES, epoch, amounts, expires_at)
+        self.publish_cell(NODES, epoch.cast_signed(), amounts, expires_at)
+    }
+
+    fn publish_cell(
+        &mut self,
+        name: &str,
+        epoch: i64,
+        amounts: Amounts,
+        expires_at: Timestamp,
+    ) -> CellKey {
+        let key = (self.slot(&name.into()), epoch);
+        let cells = self.store.len();
+        self.store.publish(self.me, key, amounts, expires_at);
+        if let Some(tracked) = self.counters.at_mut(key.0) {
+            tracked.cells += self.store.len() - cells;
+        }
+        key
     }
 
     /// Publishes what this process has used beyond the baseline in the cells that changed.

@@ -6,14 +6,13 @@ use crate::cell::{
 use crate::core::Now;
 use crate::core::counter_sync::cell_expiry::{ENDED_KEPT_MS, is_ahead, kept_until};
 use crate::core::counter_sync::tracked_counter::TrackedCounter;
-use crate::core::limit_rights::cell_name::RightsCell;
 use crate::core::limits::limit_state::LimitState;
 use crate::core::partition::usage::Baseline;
 
 use crate::message::WireCell;
 use crate::origin::Origin;
 use crate::replication::CellEncoder;
-use policy::{Counter, CounterId, CounterTable, Timestamp};
+use policy::{Counter, CounterId, CounterTable, Enforcement, Timestamp};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,6 +24,9 @@ const TAKE_MOST: usize = 65_536;
 
 /// Cells checked by one step of the sweep.
 const SWEEP: usize = 2_000;
+
+/// Usage that counts for less than this is not worth keeping for the next process.
+const LOGGED_FROM: Duration = Duration::from_secs(70);
 
 /// The cells and their counters.
 #[derive(Debug)]
@@ -39,19 +41,19 @@ pub(crate) struct CounterSync {
     pub(super) stale: BTreeSet<Slot>,
     /// Processes whose reservations no longer count.
     pub(super) gone: BTreeSet<Origin>,
-    /// Processes that have exited with all of their usage in the store, which this node has loaded.
-    pub(super) settled: BTreeSet<Origin>,
     /// Earlier processes with this node's name and another key, from before its disk was lost.
     pub(super) predecessors: BTreeSet<Origin>,
-    /// Earlier processes of this node that have written to its rights log.
-    pub(super) logged_runs: BTreeSet<Origin>,
+    /// Cells of other processes whose usage the cell log lacks.
+    unlogged: BTreeSet<(Origin, CellKey)>,
+    /// Counters of strict limits that changed on this node, for their leases.
+    changed_strict: Vec<Arc<Counter>>,
     /// True if all live members publish their reservations.
     pub(super) holds: bool,
     pub(super) next_sync: Duration,
     pub(super) last_published: Option<Duration>,
     pub(super) next_nothing: Duration,
     pub(super) refused: bool,
-    /// True if a counter changed for the first time.
+    /// True if a change must be sent without waiting for its trigger.
     pub(super) first: bool,
 }
 
@@ -67,9 +69,9 @@ impl CounterSync {
             dirty: BTreeSet::new(),
             stale: BTreeSet::new(),
             gone: BTreeSet::new(),
-            settled: BTreeSet::new(),
             predecessors: BTreeSet::new(),
-            logged_runs: BTreeSet::new(),
+            unlogged: BTreeSet::new(),
+            changed_strict: Vec::new(),
             holds: true,
             next_sync: now,
             last_published: None,
@@ -119,6 +121,29 @@ impl CounterSync {
         self.counters.encode(key, state)
     }
 
+    /// Returns the version of this process's newest cell.
+    pub(crate) fn published_version(&self) -> u64 {
+        self.store.seen(self.me)
+    }
+
+    pub(crate) fn take_changed_strict(&mut self) -> Vec<Arc<Counter>> {
+        std::mem::take(&mut self.changed_strict)
+    }
+
+    pub(crate) fn has_unlogged(&self) -> bool {
+        !self.unlogged.is_empty()
+    }
+
+    /// Takes the usage of other processes that the cell log lacks, as the store would return it.
+    pub(crate) fn take_unlogged(&mut self) -> Vec<(Origin, WireCell)> {
+        let unlogged = std::mem::take(&mut self.unlogged).into_iter();
+        let cells = unlogged.filter_map(|(origin, key)| {
+            let (cell, ver, held) = (self.stored_form(origin, key)?, 0, 0);
+            Some((origin, WireCell { ver, held, ..cell }))
+        });
+        cells.collect()
+    }
+
     /// Returns some counters from `first` on, and the one after them.
     pub(crate) fn some_from(&self, first: Slot, most: usize) -> (Vec<Slot>, Option<Slot>) {
         self.counters.some_from(first, most)
@@ -132,11 +157,6 @@ impl CounterSync {
             self.stale.remove(slot);
         }
         due
-    }
-
-    /// Evaluates a counter in the next tick.
-    pub(crate) fn evaluate_again(&mut self, slot: Slot) {
-        self.stale.insert(slot);
     }
 
     /// Sends all cells of this node again over new links.
@@ -185,9 +205,6 @@ impl CounterSync {
     pub(super) fn slot(&mut self, text: &Arc<str>) -> Slot {
         let table = &self.table;
         self.counters.find_or_insert(text, || {
-            if let Some(rights) = RightsCell::parse(text) {
-                return TrackedCounter::about(rights);
-            }
             let id = text.parse::<CounterId>().ok();
             TrackedCounter::new(id.map(|id| table.counter(&id)))
         })
@@ -227,21 +244,17 @@ impl CounterSync {
             .is_none_or(|cells| cells.state((slot, cell.epoch)).is_none());
         match self.store.merge(origin, (slot, cell.epoch), state, now) {
             Merged::Changed { before, after } => {
-                let (counts, past) = (self.holds_count(origin), self.is_past(origin));
+                let counts = self.holds_count(origin);
                 if let Some(tracked) = self.counters.at_mut(slot) {
                     tracked.cells += usize::from(new);
-                    if let Some(rights) = tracked.about.clone() {
-                        let change = (before, after);
-                        self.rights_changed(&rights, origin, cell.epoch, new, change, now);
-                        return Ok(Some((slot, 0)));
-                    }
-                    let (from, to) = (counted(before, counts), counted(after, counts));
-                    tracked.update_remote(past, cell.epoch, from, to, now);
-                    if counts {
-                        tracked.update_remote_held(before.held, after.held);
+                    let (from, to) = (before.counted(counts), after.counted(counts));
+                    tracked.replace_remote(cell.epoch, from, to, now);
+                    let lasts = state.expires_at.since(now) >= LOGGED_FROM;
+                    if lasts && to.used > from.used && tracked.counter.is_some() {
+                        self.unlogged.insert((origin, (slot, cell.epoch)));
                     }
                     self.stale.insert(slot);
-                    return Ok(Some((slot, to.saturating_sub(from))));
+                    return Ok(Some((slot, to.total().saturating_sub(from.total()))));
                 }
                 Ok(None)
             }
@@ -264,22 +277,18 @@ impl CounterSync {
         );
         for cell in removed {
             let counts = self.holds_count(cell.origin);
-            let past = self.is_past(cell.origin);
             let (slot, epoch) = cell.key;
             let Some(tracked) = self.counters.at_mut(slot) else {
                 continue;
             };
             tracked.cells = tracked.cells.saturating_sub(1);
-            if let Some(rights) = tracked.about.clone() {
-                self.rights_expired(&rights, cell.origin, epoch, cell.amounts);
-                continue;
-            }
-            if cell.origin == me {
-                continue;
-            }
-            tracked.update_remote(past, epoch, counted(cell.amounts, counts), 0, now);
-            if counts {
-                tracked.update_remote_held(cell.amounts.held, 0);
+            if cell.origin != me {
+                tracked.replace_remote(
+                    epoch,
+                    cell.amounts.counted(counts),
+                    Amounts::default(),
+                    now,
+                );
             }
         }
         self.refused &= self.store.len() >= MOST_CELLS;
@@ -299,10 +308,13 @@ impl CounterSync {
                 };
                 tracked.dirty = true;
                 // The first change is sent at once, because no trigger is set yet.
-                self.first |= tracked.published_at.is_none();
+                self.first |= tracked.published_at.is_none() || tracked.frees_last_slot(now);
                 self.dirty.insert(slot);
-                if tracked.limited.is_none() || counter.needs_announcement(now) {
+                if tracked.limited.is_none() {
                     self.stale.insert(slot);
+                }
+                if matches!(counter.last_limit(), Some((_, Enforcement::Strict))) {
+                    self.changed_strict.push(Arc::clone(counter));
                 }
             }
             if last {
@@ -337,7 +349,7 @@ impl CounterSync {
             };
             let key = (slot, cell.epoch);
             if let Some(before) = store.publish(me, key, amounts, cell.expires_at) {
-                let growth = counted(amounts, true).saturating_sub(counted(before, true));
+                let growth = amounts.total().saturating_sub(before.total());
                 grown = grown.saturating_add(growth);
                 keys.push(key);
             }
@@ -431,12 +443,5 @@ impl CellEncoder for Slots<TrackedCounter> {
             held: state.held,
             expires_at: state.expires_at,
         })
-    }
-}
-
-pub(crate) fn counted(amounts: Amounts, holds: bool) -> u64 {
-    match holds {
-        true => amounts.used.saturating_add(amounts.held),
-        false => amounts.used,
     }
 }

@@ -4,10 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use policy::{Counter, CounterId, Timestamp};
+use policy::{Counter, CounterId, Timestamp, Unit};
 
-use crate::core::limit_rights::cell_name::RightsCell;
-use crate::core::limit_rights::state::CounterRights;
+use crate::cell::Amounts;
 use crate::core::limits::limit_state::LimitState;
 use crate::core::partition::usage::Baseline;
 
@@ -30,10 +29,6 @@ pub(crate) struct TrackedCounter {
     /// The totals that all members are known to have.
     pub(super) baseline: Baseline,
     pub(super) limited: Option<Box<LimitState>>,
-    /// Rights of its strict limit that nodes have given each other.
-    pub(super) rights: Option<Box<CounterRights>>,
-    /// This is no counter: its cells are about the rights of another one.
-    pub(super) about: Option<RightsCell>,
 }
 
 // === impl TrackedCounter ===
@@ -50,21 +45,7 @@ impl TrackedCounter {
             published: 0,
             baseline: Baseline::default(),
             limited: None,
-            rights: None,
-            about: None,
         }
-    }
-
-    /// Creates an entry for cells about the rights of another counter.
-    pub(super) fn about(rights: RightsCell) -> Self {
-        Self {
-            about: Some(rights),
-            ..Self::new(None)
-        }
-    }
-
-    pub(crate) fn rights(&self) -> Option<&CounterRights> {
-        self.rights.as_deref()
     }
 
     pub(crate) fn counter(&self) -> Option<&Arc<Counter>> {
@@ -85,16 +66,8 @@ impl TrackedCounter {
         &self.baseline
     }
 
-    /// Updates the usage of other nodes in an epoch. `past`: it belongs to an earlier run of this
-    /// node.
-    pub(crate) fn update_remote(
-        &mut self,
-        past: bool,
-        epoch: i64,
-        from: u64,
-        to: u64,
-        now: Timestamp,
-    ) {
+    /// Updates the usage of other nodes in an epoch.
+    pub(crate) fn update_remote(&mut self, epoch: i64, from: u64, to: u64, now: Timestamp) {
         let remote_usage = self.remote_usage.entry(epoch).or_default();
         let before = clamped(*remote_usage);
         *remote_usage = (*remote_usage + u128::from(to)).saturating_sub(u128::from(from));
@@ -102,13 +75,38 @@ impl TrackedCounter {
         if *remote_usage == 0 {
             self.remote_usage.remove(&epoch);
         }
-        match &self.counter {
-            Some(counter) if past => counter.change_previous_run(epoch, before, after, now),
-            Some(counter) if before != after => {
-                counter.change_remote(epoch, before, after, now);
-            }
-            _ => {}
+        if let Some(counter) = self.counter.as_ref().filter(|_| before != after) {
+            counter.change_remote(epoch, before, after, now);
         }
+    }
+
+    /// Replaces what one cell of another node adds to the counter.
+    pub(crate) fn replace_remote(
+        &mut self,
+        epoch: i64,
+        from: Amounts,
+        to: Amounts,
+        now: Timestamp,
+    ) {
+        // In this order, admission never takes a reservation for settled usage.
+        let most = from.held.max(to.held);
+        self.update_remote_held(from.held, most);
+        self.update_remote(epoch, from.total(), to.total(), now);
+        self.update_remote_held(most, to.held);
+    }
+
+    /// Returns true if requests have ended on a `concurrent` limit that other nodes take to be full.
+    pub(super) fn frees_last_slot(&self, now: Timestamp) -> bool {
+        let slots = self
+            .counter
+            .as_ref()
+            .filter(|it| it.id().unit == Unit::Concurrent);
+        slots
+            .zip(self.limit_state())
+            .is_some_and(|(counter, limited)| {
+                let ended = self.published.saturating_sub(counter.own_total(now));
+                ended > 0 && counter.total(now).saturating_add(ended) >= limited.limit()
+            })
     }
 
     /// Updates the reservations of other nodes.

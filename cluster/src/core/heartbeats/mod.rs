@@ -6,8 +6,8 @@
 //! later, and considers its row stale [`MARGIN`] earlier.
 //!
 //! A row that is not authenticated with the cluster secret is reported and otherwise ignored,
-//! unless gossip knows its process: older builds do not authenticate their rows. For that reason it
-//! also delays the first assignment of shares if configured nodes are missing. While the store is
+//! unless gossip knows its process: older builds do not authenticate their rows. It only keeps a
+//! node from becoming ready that started later and has joined no other. While the store is
 //! unreachable, the rows that were read last remain in effect.
 
 pub(super) mod state;
@@ -47,11 +47,11 @@ impl Core {
         let (ours, foreign): (Vec<_>, Vec<_>) = rows
             .into_iter()
             .partition(|row| row.is_authentic || is_known(row));
-        let young = foreign.into_iter().filter(|row| row.stale_for < STALE);
-        let names = young
-            .map(|row| row.name)
-            .filter(|name| name != DEPARTED_NAME);
-        let unknown = names.take(MOST).collect();
+        let running = foreign.iter();
+        let running = running.filter(|row| row.stale_for < STALE && row.name != DEPARTED_NAME);
+        let is_older = |row: &HeartbeatRow| row.origin.boot < self.config.me.boot;
+        self.heartbeats.has_older_foreign = running.clone().any(is_older);
+        let unknown = running.map(|row| row.name.clone()).take(MOST).collect();
         // Gossip may not know a process of an older build yet when its row is first read.
         let before = std::mem::replace(&mut self.heartbeats.unknown, unknown);
         let names = &before & &self.heartbeats.unknown;
@@ -66,6 +66,12 @@ impl Core {
             self.heartbeats.foreign = names;
         }
         ours
+    }
+
+    /// Returns true if nodes with another secret used the store first, and this node has joined none. If
+    /// it served, each side would spend the whole of every eventual limit.
+    pub(super) fn is_locked_out(&self) -> bool {
+        self.config.seeds_expected && self.heartbeats.has_older_foreign && !self.ready.has_merged()
     }
 
     /// Updates which processes with a row are no members.

@@ -42,14 +42,14 @@ pub(crate) struct HeartbeatTable {
     pub(super) unknown: BTreeSet<String>,
     /// Those of them that were unknown at the read before, too.
     pub(super) foreign: BTreeSet<String>,
+    /// True if one of the unknown processes started before this one.
+    pub(super) has_older_foreign: bool,
 }
 
 /// One row.
 #[derive(Clone, Copy, Debug)]
 struct HeartbeatEntry {
     boot: u64,
-    /// The process has shut down.
-    departed: bool,
     /// The age of the row, and when it was read.
     age: Duration,
     told: Duration,
@@ -110,13 +110,7 @@ impl HeartbeatTable {
         let kept = others().map(|row| {
             let boot = row.origin.boot;
             let (age, told) = (age(row), now);
-            let departed = row.name == DEPARTED_NAME;
-            let entry = HeartbeatEntry {
-                boot,
-                departed,
-                age,
-                told,
-            };
+            let entry = HeartbeatEntry { boot, age, told };
             (row.origin.node, entry)
         });
         self.rows = Some(kept.collect());
@@ -151,11 +145,6 @@ impl HeartbeatTable {
         self.rows.is_some()
     }
 
-    /// Returns true unless all fresh rows were authentic or of members when they were last read.
-    pub(crate) fn may_have_unknown_rows(&self) -> bool {
-        !self.were_read() || !self.unknown.is_empty()
-    }
-
     /// Removes live processes from the stale ones, whatever their rows say. While the store is
     /// unreachable, an old row thus does not count against a process that disappears later.
     pub(crate) fn mark_alive(&mut self, live: &BTreeSet<Origin>) {
@@ -171,14 +160,6 @@ impl HeartbeatTable {
         self.row(origin.node).is_some_and(|row| {
             row.boot == origin.boot && row.age + now.saturating_sub(row.told) < STALE
         })
-    }
-
-    /// Returns the age of a node's row, and whether its last process has shut down. `None` if it has
-    /// no row, or if the rows were not read lately.
-    pub(crate) fn age(&self, node: NodeKey, now: Duration) -> Option<(Duration, bool)> {
-        let row = self.row(node)?;
-        let passed = now.saturating_sub(row.told);
-        (passed < STALE).then_some((row.age + passed, row.departed))
     }
 
     /// Returns true if a later process of its node has a row.

@@ -10,7 +10,7 @@ pub(super) mod state;
 
 use crate::config::TaskScope;
 use crate::core::leader_task::outcome_tracker::OutcomeStatus;
-use crate::core::leader_task::state::{CLUSTER, LeaderTask, SEAL, SEAL_EVERY, SHARES};
+use crate::core::leader_task::state::{CLUSTER, LeaderTask, SEAL, SEAL_EVERY};
 use crate::core::{ClusterEvent, Core, Effect, Now, StoreRequest};
 use crate::leader_election::{LeaderCandidate, elect_leaders};
 use crate::message::{Frame, OUTCOME_BYTES, Outcome};
@@ -43,7 +43,7 @@ impl Core {
             self.evaluate_leaders(now);
         }
         for at in 0..self.leader_tasks.list.len() {
-            let leads = self.may_run(&self.leader_tasks.list[at]) && self.ready.is_caught_up();
+            let leads = self.leads(&self.leader_tasks.list[at]) && self.ready.is_caught_up();
             if leads {
                 self.renew_term(at, now);
                 self.start_task(at, now);
@@ -106,13 +106,6 @@ impl Core {
         }
     }
 
-    /// Returns true if this node may request the term of a task.
-    fn may_run(&self, leader_task: &LeaderTask) -> bool {
-        // A new cluster has no leader for seconds, but needs the first assignment at once.
-        let is_first = leader_task.task.name == SHARES && self.needs_first_assignment();
-        is_first || self.leads(leader_task)
-    }
-
     fn leads(&self, leader_task: &LeaderTask) -> bool {
         let leaders = self.leaders.current();
         let leader = match leader_task.task.scope {
@@ -159,7 +152,7 @@ impl Core {
         else {
             return;
         };
-        let leads = self.may_run(&self.leader_tasks.list[at]);
+        let leads = self.leads(&self.leader_tasks.list[at]);
         let leader_task = &mut self.leader_tasks.list[at];
         // The lease began between the request and its answer.
         let asked = leader_task.asked.take().unwrap_or(now.mono);
@@ -185,8 +178,7 @@ impl Core {
 
     fn start_task(&mut self, at: usize, now: Now) {
         let leader_task = &self.leader_tasks.list[at];
-        let is_shares = leader_task.task.name == SHARES;
-        if is_shares || now.mono < leader_task.next_run || leader_task.runs(now.mono) {
+        if now.mono < leader_task.next_run || leader_task.runs(now.mono) {
             return;
         }
         let key = (leader_task.task.name.clone(), leader_task.scope.clone());
@@ -294,9 +286,6 @@ impl Core {
         term: u64,
         result: Result<bool, ()>,
     ) {
-        if task == SHARES {
-            self.assignment_stored(result == Ok(true));
-        }
         if result == Ok(false)
             && let Some(leader_task) = self.leader_tasks.find(task, scope)
         {

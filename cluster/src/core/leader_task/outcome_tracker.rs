@@ -1,6 +1,5 @@
 //! Outcomes of leader tasks, and the fencing terms that decide which one is valid.
 
-use crate::core::leader_task::state::SHARES;
 use crate::message::Outcome;
 use crate::origin::NodeKey;
 use std::collections::{BTreeMap, BTreeSet};
@@ -49,8 +48,8 @@ impl OutcomeTracker {
     pub(crate) fn keep(&mut self, outcome: &Outcome) -> OutcomeStatus {
         let key = key_of(outcome);
         match self.newest.get(&key) {
-            Some(known) if term_of(known) > term_of(outcome) => OutcomeStatus::Stale,
-            Some(known) if (term_of(known), known.at) >= (term_of(outcome), outcome.at) => {
+            Some(known) if known.term > outcome.term => OutcomeStatus::Stale,
+            Some(known) if (known.term, known.at) >= (outcome.term, outcome.at) => {
                 OutcomeStatus::Known
             }
             None if self.newest.len() >= MOST_OUTCOMES => {
@@ -68,18 +67,13 @@ impl OutcomeTracker {
     pub(crate) fn is_given(&self, outcome: &Outcome) -> bool {
         // Idempotent tasks may run without a term; their outcomes then have term 0.
         let row = self.rows.get(&key_of(outcome)).copied().unwrap_or(0);
-        term_of(outcome) <= row
-    }
-
-    /// Returns true if no outcome waits for a check.
-    pub(crate) fn awaits_none(&self) -> bool {
-        self.waiting.is_empty()
+        outcome.term <= row
     }
 
     /// Returns true if the known outcome has a larger term, which may be false.
     pub(crate) fn is_less(&self, outcome: &Outcome) -> bool {
         let known = self.newest.get(&key_of(outcome));
-        known.is_some_and(|known| term_of(known) > term_of(outcome))
+        known.is_some_and(|known| known.term > outcome.term)
     }
 
     pub(crate) fn may_ask(&self, key: &Key, now: Duration) -> bool {
@@ -104,15 +98,4 @@ impl OutcomeTracker {
 
 pub(crate) fn key_of(outcome: &Outcome) -> Key {
     (outcome.task.clone(), outcome.scope.clone())
-}
-
-/// Returns the term by which nodes order and check an outcome.
-///
-/// An assignment of shares has none. The store has checked its term before any node learns of it, and
-/// its time is later than that of the one before. So it outlasts a restore, after which terms repeat.
-pub(super) fn term_of(outcome: &Outcome) -> u64 {
-    match outcome.task == SHARES {
-        true => 0,
-        false => outcome.term,
-    }
 }

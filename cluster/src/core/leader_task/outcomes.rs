@@ -4,13 +4,13 @@
 //! outcome with a larger term than any known is therefore checked with the store first. While the
 //! store is unreachable, such an outcome is accepted and checked later: if the store never granted
 //! its term, it is dropped and the outcome in the store applies. No member can stop a task with a
-//! false term. The assignment of shares is the exception: see `term_of`.
+//! false term.
 //!
 //! The number of outcomes is bounded. An outcome that cannot be checked now is sent again with the
 //! next link.
 
 use crate::core::leader_task::outcome_tracker::{
-    ASK_EVERY, Key, MOST_OUTCOMES, OutcomeStatus, key_of, term_of,
+    ASK_EVERY, Key, MOST_OUTCOMES, OutcomeStatus, key_of,
 };
 use crate::core::{ClusterEvent, Core, Effect, Now, StoreRequest};
 use crate::message::{Frame, OUTCOME_BYTES, Outcome};
@@ -57,8 +57,6 @@ impl Core {
 
     /// Handles outcomes from the store, which has granted all of their terms.
     pub(in crate::core) fn outcomes_loaded(&mut self, outcomes: Vec<Outcome>) {
-        self.leader_tasks.loaded = true;
-        self.compare_assignments(&outcomes);
         for outcome in outcomes.iter().filter(|outcome| is_valid(outcome)) {
             self.figures.outcomes_received += 1;
             let row = self
@@ -136,7 +134,7 @@ impl Core {
             outcomes.rows.insert(key.clone(), row);
         }
         let known = outcomes.newest.get(key);
-        if known.is_some_and(|known| term_of(known) > row)
+        if known.is_some_and(|known| known.term > row)
             && let Some(lie) = outcomes.newest.remove(key)
         {
             self.outcome_refused(&lie, "the store never granted its term");

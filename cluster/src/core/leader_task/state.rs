@@ -19,9 +19,6 @@ pub(crate) const SEAL_EVERY: Duration = Duration::from_secs(60);
 /// How long no period is sealed after the time has jumped ahead.
 const SEAL_AFTER_LEAP: Duration = Duration::from_secs(24 * 3_600);
 
-/// The task that assigns the shares of strict limits. The core runs it whenever nodes come and go.
-pub(crate) const SHARES: &str = "strict-shares";
-
 /// The state of one task on this node.
 #[derive(Debug)]
 pub(crate) struct LeaderTask {
@@ -44,21 +41,18 @@ pub(crate) struct LeaderTasks {
     /// This node has not reached the store for longer than a term lasts.
     pub(super) store_away: bool,
     pub(in crate::core) outcomes: OutcomeTracker,
-    /// The outcomes in the store were read.
-    pub(in crate::core) loaded: bool,
 }
 
 // === impl LeaderTasks ===
 
 impl LeaderTasks {
     pub(crate) fn new(tasks: &[Task], region: &str) -> Self {
-        let own = [(SEAL, SEAL_EVERY), (SHARES, Duration::MAX)];
-        let own = own.map(|(name, every)| Task {
-            name: name.to_owned(),
-            every,
+        let own = [Task {
+            name: SEAL.to_owned(),
+            every: SEAL_EVERY,
             scope: TaskScope::Cluster,
             idempotent: false,
-        });
+        }];
         let list = tasks
             .iter()
             .chain(&own)
@@ -68,7 +62,6 @@ impl LeaderTasks {
             list,
             store_away: false,
             outcomes: OutcomeTracker::default(),
-            loaded: false,
         }
     }
 
@@ -130,12 +123,6 @@ impl LeaderTask {
         self.held
             .filter(|(_, until)| now < *until)
             .map(|(term, _)| term)
-    }
-
-    /// Returns true while the term is being renewed. Each renewal gives it a new number, with which
-    /// the store refuses outcomes of the number before.
-    pub(in crate::core) fn is_renewing(&self) -> bool {
-        self.asked.is_some()
     }
 
     pub(crate) fn runs(&self, now: Duration) -> bool {

@@ -86,6 +86,12 @@ impl LimitState {
         self.others.entry(node).or_default().add(grown, now);
     }
 
+    /// Returns the usage per second of another node, or of this one.
+    pub(crate) fn rate_of(&self, node: Option<NodeKey>, now: Duration) -> f64 {
+        let rate = node.map_or(Some(&self.own), |node| self.others.get(&node));
+        rate.map_or(0.0, |rate| rate.at_time(now))
+    }
+
     /// Returns the usage of all nodes per second.
     pub(crate) fn rate(&self, now: Duration) -> f64 {
         let others: f64 = self.others.values().map(|rate| rate.at_time(now)).sum();

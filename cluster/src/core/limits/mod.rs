@@ -4,6 +4,7 @@ pub(super) mod limit_state;
 pub(super) mod state;
 
 use crate::cell::{Slot, in_turn};
+use crate::config::StrictFallback;
 use crate::core::limits::limit_state::LimitState;
 use crate::core::limits::state::{LimitDecision, PeerReachability};
 use crate::core::peer_links::peer::Peer;
@@ -11,7 +12,7 @@ use crate::core::{Core, Now, TICK};
 use crate::enforcement::{self, ClusterTiming};
 use crate::origin::NodeKey;
 use crate::view::VIEW_LIMITS;
-use policy::{Counter, Enforcement, LimitMode, NodeAllowance};
+use policy::{Counter, Enforcement, LimitMode, NodeAllowance, Unit};
 use std::time::Duration;
 
 /// Most counters that one tick evaluates in the periodic round, and as many that changed.
@@ -124,7 +125,6 @@ impl Core {
         if self.limit_evaluator.near.contains(&slot) {
             self.counter_sync.table().refresh_limit(&counter, now.wall);
         }
-        self.balance_rights(slot, peers, now);
         // Also for counters without requests on this node: their quota depends on what the others
         // left.
         self.update_baseline(slot, now);
@@ -196,13 +196,6 @@ impl Core {
             .retain(|node, _| peers.live.binary_search(node).is_ok());
         let mut bound =
             enforcement::overshoot_bound(limit, peak, limited.largest_overrun(), timing);
-        if limited.enforcement == Enforcement::Strict {
-            let mut decision = LimitDecision::open(limited.largest_overrun());
-            if timing.nodes > 1 {
-                decision.mode = LimitMode::Divided;
-            }
-            return decision;
-        }
         let id = counter.id();
         let until = id.expires_at(id.epoch(now.wall));
         let overshoot = quota.map(|quota| quota.overshoot(peak, detection_delay));
@@ -210,7 +203,15 @@ impl Core {
         limited
             .partition_overshoot
             .update(overshoot, of_dead, deaths, until, now.wall);
-        bound = bound.saturating_add(limited.partition_overshoot.at_time(now.wall));
+        let apart = limited
+            .partition_overshoot
+            .current(seen.saturating_sub(limit), now.wall);
+        bound = bound.saturating_add(apart);
+        if limited.enforcement == Enforcement::Strict {
+            // A node that is unreachable may have fallen back.
+            let falls_back = self.config.leases.fallback == StrictFallback::Eventual && apart > 0;
+            return LimitDecision::strict(limited, bound, falls_back || self.leases.are_bypassed());
+        }
         if let Some(quota) = quota {
             limited.round = None;
             let mut decision = LimitDecision::open(bound);
@@ -306,7 +307,6 @@ impl Core {
     fn end_round(&mut self) {
         self.shorten_found();
         let found = std::mem::take(&mut self.limit_evaluator.found);
-        self.limit_evaluator.rounds += 1;
         self.limit_evaluator.nearest = found.into_iter().map(|(_, slot)| slot).collect();
     }
 }
@@ -331,7 +331,8 @@ fn guard(
         None => enforcement::band(limited.rate(now), timing),
         Some(_) => enforcement::band(limited.rate(now), timing).saturating_mul(LEAVE_PARTS),
     };
-    if timing.nodes <= 1 || rest >= band {
+    // Slots return, so dividing the last ones would only refuse requests on a limit that has room.
+    if timing.nodes <= 1 || rest >= band || counter.id().unit == Unit::Concurrent {
         limited.round = None;
         return None;
     }

@@ -1,6 +1,7 @@
 //! The schedule by which limits are evaluated, and the decision about each.
 
 use crate::cell::Slot;
+use crate::core::limits::limit_state::LimitState;
 use crate::core::partition::quota::QuotaFraction;
 
 use crate::origin::NodeKey;
@@ -22,8 +23,6 @@ pub(crate) struct LimitEvaluator {
     /// The counters closest to exhaustion, of the previous round and of the current one so far.
     pub(super) nearest: Vec<Slot>,
     pub(super) found: Vec<(u64, Slot)>,
-    /// How many rounds have ended.
-    pub(super) rounds: u64,
     /// This node's part of limits that have no quota of their own.
     pub(super) quota_part: QuotaFraction,
     /// Since when other nodes are unreachable, or the use of limits is unknown.
@@ -53,14 +52,6 @@ pub(crate) struct PeerReachability {
     pub(super) silent: Vec<(NodeKey, Duration, Duration)>,
 }
 
-// === impl PeerReachability ===
-
-impl PeerReachability {
-    pub(crate) fn is_reachable(&self, node: NodeKey) -> bool {
-        self.reachable.binary_search(&node).is_ok()
-    }
-}
-
 // === impl LimitEvaluator ===
 
 impl LimitEvaluator {
@@ -73,19 +64,9 @@ impl LimitEvaluator {
             next_stale: Slot::FIRST,
             nearest: Vec::new(),
             found: Vec::new(),
-            rounds: 0,
             quota_part: QuotaFraction::WHOLE,
             cut_off_since: None,
         }
-    }
-
-    /// Returns how many rounds over all counters have ended.
-    pub(crate) fn rounds(&self) -> u64 {
-        self.rounds
-    }
-
-    pub(crate) fn round_began(&self) -> Duration {
-        self.round_began
     }
 
     /// Returns true if the part changed.
@@ -117,6 +98,17 @@ impl LimitEvaluator {
 // === impl LimitDecision ===
 
 impl LimitDecision {
+    /// Leases enforce a strict limit. `eventual_bound` applies while some node does without them.
+    pub(super) fn strict(limited: &LimitState, eventual_bound: u64, is_bypassed: bool) -> Self {
+        match is_bypassed {
+            true => Self::open(eventual_bound),
+            false => Self {
+                mode: LimitMode::Divided,
+                ..Self::open(limited.largest_overrun())
+            },
+        }
+    }
+
     pub(crate) fn open(bound: u64) -> Self {
         Self {
             ceiling: u64::MAX,

@@ -88,6 +88,10 @@ impl Core {
     fn free_sides(&self, now: Now) -> u64 {
         let unreachable = self.partition.unreachable.len() as u64;
         match self.config.partition {
+            // The others have served while this process was paused.
+            _ if unreachable == 0 && self.store_sync.is_resuming(now.mono) => {
+                self.live_peers().count() as u64
+            }
             PartitionPolicy::Share => 0,
             PartitionPolicy::Available if unreachable == 0 && self.knows_of_nobody(now.mono) => {
                 self.config.configured_nodes.saturating_sub(1)

@@ -257,7 +257,7 @@ impl Core {
     }
 
     /// Returns true if an unreachable member is certainly no longer part of the cluster.
-    fn is_gone(&self, member: &Member) -> bool {
+    pub(super) fn is_gone(&self, member: &Member) -> bool {
         use crate::reachability::MemberState::{Down, Left};
         let identity = &member.identity;
         match member.state {

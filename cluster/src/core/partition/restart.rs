@@ -45,7 +45,7 @@ impl Core {
         if has_quotas != self.counter_sync.quota_record().is_some() {
             let nodes = if has_quotas { self.quota_nodes() } else { 0 };
             let key = self.counter_sync.publish_quota_record(nodes, now.wall);
-            self.rights_log.mark_dirty(key);
+            self.cell_log.mark_dirty(key);
         }
     }
 
@@ -78,7 +78,7 @@ impl Core {
     pub(in crate::core) fn record_quota_usage(&mut self, changed: &[CellKey]) {
         if self.has_quotas() {
             for key in self.counter_sync.publish_quota_usage(changed) {
-                self.rights_log.mark_dirty(key);
+                self.cell_log.mark_dirty(key);
             }
         }
     }

@@ -40,12 +40,7 @@ pub(crate) struct PartitionState {
 // === impl PartitionState ===
 
 impl PartitionState {
-    /// Returns the missing members.
-    pub(crate) fn missing(&self) -> impl Iterator<Item = NodeKey> {
-        self.missing.keys().copied()
-    }
-
-    /// Returns their names.
+    /// Returns the names of the missing members.
     pub(crate) fn missing_names(&self) -> impl Iterator<Item = &String> {
         self.missing.values()
     }
@@ -79,6 +74,11 @@ impl PartitionState {
     /// longer.
     pub(crate) fn deaths(&self) -> u64 {
         self.deaths
+    }
+
+    /// Returns true if nodes may be serving that this one does not hear.
+    pub(crate) fn has_silent_nodes(&self) -> bool {
+        !self.unreachable.is_empty() || self.recently_dead > 0
     }
 
     /// Returns true if no member is missing.

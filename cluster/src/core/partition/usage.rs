@@ -7,6 +7,9 @@ use policy::Timestamp;
 /// Assumed duration of requests in flight, in milliseconds.
 const IN_FLIGHT_MS: u64 = 60_000;
 
+/// How long after a partition every node knows what the other sides have used.
+const CONVERGED_AFTER: Duration = Duration::from_secs(10);
+
 /// What unreachable nodes have used.
 #[derive(Debug, Default)]
 pub(crate) struct UnreachableUsage {
@@ -20,6 +23,8 @@ pub(crate) struct UnreachableUsage {
 pub(crate) struct PartitionOvershoot {
     amount: u64,
     until: Timestamp,
+    /// When nodes were last unreachable.
+    apart_at: Timestamp,
     /// Is added to `amount` if unreachable nodes are declared dead.
     taken: u64,
     /// `PartitionState::deaths` at the last update.
@@ -124,6 +129,7 @@ impl PartitionOvershoot {
             self.amount = self.amount.max(of_dead.saturating_add(of_others));
         }
         if partition.is_some() || of_dead.is_some() || was_taken {
+            self.apart_at = now;
             self.until = until.unwrap_or(Timestamp(now.0.saturating_add(IN_FLIGHT_MS)));
         }
         if partition.is_none() || was_taken {
@@ -131,9 +137,14 @@ impl PartitionOvershoot {
         }
     }
 
-    pub(crate) fn at_time(&mut self, now: Timestamp) -> u64 {
+    /// Returns what partitions add to the bound. Once they are over, that is no more than `excess`, by
+    /// which the total exceeds the limit.
+    pub(crate) fn current(&mut self, excess: u64, now: Timestamp) -> u64 {
         if self.until <= now {
             self.amount = 0;
+        }
+        if now.since(self.apart_at) >= CONVERGED_AFTER {
+            return self.amount.min(excess);
         }
         self.amount
     }

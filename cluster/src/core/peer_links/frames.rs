@@ -7,6 +7,7 @@ use policy::Timestamp;
 use crate::core::partition::silence_timeout;
 use crate::core::peer_links::peer::Peer;
 use crate::core::{ClusterEvent, Core, Effect, Now};
+use crate::lease::LeaseInput;
 use crate::message::Frame;
 use crate::origin::{NodeKey, Origin};
 
@@ -40,9 +41,6 @@ impl Core {
                 if let Some(link) = self.link_mut(node) {
                     link.note_caught_up();
                 }
-                if let Some(peer) = self.peers.get_mut(&node) {
-                    peer.caught_up_with = Some(origin);
-                }
                 self.ready.note_merged();
             }
             Frame::Cells(batch) => self.on_cells(node, &batch, now),
@@ -69,6 +67,10 @@ impl Core {
             }
             Frame::Verdict { about, gone } => {
                 self.membership.on_peer_verdict(about, node, gone, now.mono);
+            }
+            Frame::Lease(message) => {
+                let from = origin;
+                self.on_lease_input(LeaseInput::Message { from, message }, now);
             }
             other => self.on_state_frame(node, other, now),
         }

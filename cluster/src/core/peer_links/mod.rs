@@ -68,12 +68,6 @@ impl Core {
         self.peers.get_mut(&node)?.link_mut()
     }
 
-    /// Returns true if a process has sent this one all that it knew, or is this one.
-    pub(super) fn has_caught_up_with(&self, process: Origin) -> bool {
-        let peer = self.peers.get(&process.node);
-        process == self.config.me || peer.is_some_and(|peer| peer.caught_up_with == Some(process))
-    }
-
     /// Sends a frame to a node, if there is a link.
     pub(super) fn send(&mut self, node: NodeKey, frame: Frame) {
         if let Some(link) = self.link_mut(node) {
@@ -145,8 +139,7 @@ impl Core {
         peer.dial = Default::default();
         peer.entities.on_link_up();
         peer.store_away = false;
-        let mut link = PeerLink::new(id, me, hello, protocol, now.mono);
-        link.sync.set_logged_keys(self.counter_sync.logged_keys());
+        let link = PeerLink::new(id, me, hello, protocol, now.mono);
         peer.set_link(link);
         self.membership.on_link_up(origin, now.mono);
         self.send_initial_state(node, now);
@@ -271,8 +264,6 @@ impl Core {
     }
 
     /// Asks all peers for the cells of members that are alive but have no link to this node.
-    /// Otherwise it would see what a peer passes on to others, but not what it has received from
-    /// those members, and would give it more and more rights.
     fn request_relays(&mut self, now: Now) {
         if now.mono < self.next_relay_request {
             return;

@@ -19,8 +19,6 @@ const PATIENCE_MOST: Duration = Duration::from_secs(3);
 /// One other node.
 #[derive(Debug, Default)]
 pub(crate) struct Peer {
-    /// The last process of the node that has sent all that it knows, also if the link is gone.
-    pub(super) caught_up_with: Option<Origin>,
     link: Option<PeerLink>,
     pub(super) dial: Dial,
     /// Version of its build; empty until its first link.
@@ -65,8 +63,6 @@ pub(crate) struct PeerLink {
     pub(super) protocol: u8,
     pub(super) next_ping: Duration,
     pub(super) pings: u64,
-    /// When the last ping was sent that the peer has answered.
-    answered: Option<Duration>,
     pub(super) samples: Samples,
 }
 
@@ -144,9 +140,12 @@ impl PeerLink {
             protocol,
             next_ping: now,
             pings: 0,
-            answered: None,
             samples: Samples::default(),
         }
+    }
+
+    pub(crate) fn hello(&self) -> &Hello {
+        &self.hello
     }
 
     pub(crate) fn id(&self) -> u64 {
@@ -222,14 +221,7 @@ impl PeerLink {
     /// Records the answer to a ping from the time `sent`: everything that the peer sent before its
     /// answer has arrived.
     pub(crate) fn note_echo(&mut self, sent: Duration) {
-        self.answered = self.answered.max(Some(sent));
         self.resumed = self.resumed.filter(|resumed| sent < *resumed);
-    }
-
-    /// Returns a time after which the peer has certainly heard this node: when the last ping was sent
-    /// that it has answered. Data that is read after a pause may be old.
-    pub(crate) fn answered(&self) -> Option<Duration> {
-        self.answered
     }
 
     /// Returns true if everything has arrived that the peer sent before the link was up or during a

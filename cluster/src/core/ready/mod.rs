@@ -8,10 +8,10 @@
 
 pub(super) mod state;
 
-use crate::core::counter_sync::cell_expiry::CLOCK_TOLERANCE_MS;
 use crate::core::peer_links::peer::Peer;
 use crate::core::peer_links::peer::PeerLink;
 use crate::core::{Core, Now};
+use crate::time::CLOCK_TOLERANCE_MS;
 use std::time::Duration;
 
 /// Longest wait for the first measurement of another clock.
@@ -110,7 +110,7 @@ impl Core {
     }
 
     /// Returns true if a reachable node has yet to send all that it knows. Only one node may know
-    /// which rights an earlier run of this node gave away last.
+    /// what an earlier run of this node used last.
     fn awaits_counts(&self) -> bool {
         let nodes = self.live_peers().map(|member| member.identity.node);
         let mut reachable = nodes.filter(|node| !self.partition.is_unreachable(*node));
@@ -118,7 +118,7 @@ impl Core {
     }
 
     pub(super) fn update_readiness(&mut self, now: Now) {
-        if self.ready.caught_up {
+        if self.ready.caught_up || self.is_locked_out() {
             return;
         }
         let alone = self.is_alone() && self.knows_non_members(now);

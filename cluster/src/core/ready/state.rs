@@ -83,11 +83,6 @@ impl StartupState {
         !self.loaded && !self.merged
     }
 
-    /// Returns true if this node has caught up, and not merely waited in vain.
-    pub(crate) fn knows_counts(&self) -> bool {
-        self.caught_up && !self.has_no_counts()
-    }
-
     pub(crate) fn runs_for(&self, now: Duration) -> Duration {
         now.saturating_sub(self.began)
     }

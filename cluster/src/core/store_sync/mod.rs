@@ -33,6 +33,11 @@ impl Core {
         // Each request is answered, however late. Repeating one would only slow the store down.
         let mono = now.mono;
         let may_load = self.ready.knows_clock() && self.store_sync.asked_load.is_none();
+        // Nodes that this one does not hear may still reach the store.
+        let is_uninformed = self.partition.has_silent_nodes();
+        if may_load && is_uninformed && self.store_sync.ok && mono >= self.store_sync.next_refresh {
+            self.store_sync.reload_at(mono);
+        }
         if may_load && self.store_sync.next_load.is_some_and(|at| mono >= at) {
             self.store_sync.asked_load = Some(mono);
             if !self.ready.has_loaded() {
@@ -114,9 +119,6 @@ impl Core {
     fn flushed(&mut self, cells: &[(Origin, WireCell)], ok: bool, now: Now) {
         self.store_sync.flushing = false;
         if ok {
-            for (_, cell) in cells.iter().filter(|(origin, _)| *origin == self.config.me) {
-                self.counter_sync.note_stored(cell);
-            }
             let store_sync = &mut self.store_sync;
             let left = !store_sync.dirty.is_empty();
             store_sync.dirty_since = store_sync.then_since.filter(|_| left);
@@ -204,7 +206,8 @@ impl Core {
     }
 
     pub(super) fn on_store_reply(&mut self, reply: StoreReply, now: Now) {
-        if let StoreReply::KeptCells(cells) = reply {
+        if let StoreReply::KeptCells(mut cells) = reply {
+            cells.append(&mut self.cell_log.restored_usage);
             match self.ready.knows_clock() {
                 true => self.on_stored_cells(&cells, now),
                 false => self.store_sync.keep(cells),
@@ -226,7 +229,7 @@ impl Core {
                 self.heartbeats.finish_read();
                 let Ok(rows) = result else { return };
                 let rows = self.authentic_rows(rows);
-                self.watch_predecessors(&rows, now);
+                self.watch_predecessors(&rows);
                 self.heartbeats
                     .update_rows(self.config.me.node, &rows, now.mono);
             }
@@ -268,7 +271,8 @@ impl Core {
         }
         match result {
             Ok(cells) => {
-                self.store_sync.loaded();
+                self.store_sync.loaded(now.mono);
+                self.cell_log.restored_usage = Vec::new();
                 self.on_stored_cells(cells, now);
                 if self.ready.note_load(true) {
                     self.store_sync.next_outcomes = Some(now.mono);

@@ -2,14 +2,17 @@
 
 use crate::cell::CellKey;
 
-use crate::message::{BATCH_CELLS, WireCell};
+use crate::message::WireCell;
 use crate::origin::Origin;
 use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::time::Duration;
 
-/// Wait before a write that does not wait for its turn.
-const HURRIED: Duration = Duration::from_millis(50);
+/// Shortest interval between two loads that replace the reports of silent nodes.
+const REFRESH_EVERY: Duration = Duration::from_secs(1);
+
+/// The interval is at least so many times as long as a load takes, to spare a large store.
+const REFRESH_FACTOR: u32 = 20;
 
 /// The state of the synchronization with the store.
 #[derive(Debug, Default)]
@@ -33,8 +36,10 @@ pub(crate) struct StoreSync {
     /// The latest load that was scheduled, if it is not the next one.
     pub(super) last_load: Option<Duration>,
     pub(super) asked_load: Option<Duration>,
-    /// When the last successful load was requested.
-    pub(super) loaded_at: Option<Duration>,
+    /// When the cells may be loaded again because nodes are silent.
+    pub(super) next_refresh: Duration,
+    /// When this process continued after its last pause.
+    resumed_at: Option<Duration>,
     pub(super) next_outcomes: Option<Duration>,
     /// The cells from this node's disk, until cluster time is known.
     kept: Vec<(Origin, WireCell)>,
@@ -77,25 +82,31 @@ impl StoreSync {
         self.last_load = self.last_load.max(Some(at));
     }
 
+    /// Records that this process has not run for a while, and loads what the others have used.
+    pub(crate) fn note_pause(&mut self, now: Duration) {
+        self.resumed_at = Some(now);
+        // A load that stalls this thread must not cause the next one at once.
+        self.reload_at(now.max(self.next_refresh));
+    }
+
+    /// Returns true if this process has just continued after a pause, so that its counts may be old.
+    pub(crate) fn is_resuming(&self, now: Duration) -> bool {
+        self.resumed_at.is_some_and(|at| now < at + REFRESH_EVERY)
+    }
+
     /// Records a successful load. Loads that were scheduled for after its request remain.
-    pub(crate) fn loaded(&mut self) {
+    pub(crate) fn loaded(&mut self, now: Duration) {
         let asked = self.asked_load.take();
-        self.loaded_at = asked.or(self.loaded_at);
+        let took = now.saturating_sub(
+            asked
+                .max(self.resumed_at)
+                .filter(|_| asked.is_some())
+                .unwrap_or(now),
+        );
+        self.next_refresh = now + REFRESH_EVERY.max(took * REFRESH_FACTOR);
         let is_open = |at: &Duration| asked.is_none_or(|asked| *at > asked);
         self.last_load = self.last_load.filter(is_open);
         self.next_load = self.next_load.filter(is_open).or(self.last_load);
-    }
-
-    /// Writes the queued cells soon, because a node waits for it, unless they are many.
-    pub(crate) fn hurry(&mut self, now: Duration) {
-        if self.dirty.len() <= BATCH_CELLS {
-            self.next_flush = self.next_flush.min(now + HURRIED);
-        }
-    }
-
-    /// Returns true if a load has succeeded that was requested at this time or later.
-    pub(crate) fn has_loaded_since(&self, at: Duration) -> bool {
-        self.loaded_at.is_some_and(|loaded| loaded >= at)
     }
 
     /// Returns true if the last request succeeded.

@@ -391,27 +391,6 @@ fn what_tasks_found_is_asked_for_until_the_store_tells() {
 }
 
 #[test]
-fn parts_of_a_strict_limit_are_never_more_than_the_limit() {
-    use policy::Enforcement;
-
-    use super::super::Command;
-    use super::limited::Limited;
-    const TEXT: &str = "virtual_key/b/requests/1h/sliding";
-    // They never hear each other, so each sees only itself.
-    let mut fleet = Fleet::begun(3, |_| {});
-    fleet.side = vec![0, 1, 2];
-    for node in 0..3 {
-        let nodes = 3;
-        fleet.nodes[node].order(Command::SetConfigured { nodes });
-        let table = &fleet.nodes[node].table;
-        fleet.limits[node] = Limited::new(table, TEXT, 10, Enforcement::Strict);
-    }
-    fleet.pass(12_000);
-    let admitted = fleet.admitted(12);
-    assert!(admitted.iter().sum::<u64>() <= 10, "{admitted:?}");
-}
-
-#[test]
 fn who_said_goodbye_is_missed_by_nobody() {
     let mut fleet = Fleet::whole(3);
     fleet.pass(4_000);

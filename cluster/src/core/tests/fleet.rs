@@ -232,8 +232,8 @@ impl Fleet {
                     };
                     self.on_way.push_back((node, Input::Store(reply)));
                 }
-                Effect::LogRights { version, .. } => {
-                    let input = Input::RightsLogged { version, ok: true };
+                Effect::LogCells(_) => {
+                    let input = Input::CellsLogged { ok: true };
                     self.on_way.push_back((node, input));
                 }
                 Effect::Diagnosed { id, diagnosis } => {

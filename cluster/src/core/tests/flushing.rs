@@ -116,7 +116,7 @@ fn assert_written_again_after(replies: impl IntoIterator<Item = StoreReply>) {
     };
     let (me, gone) = (origin(1, 10), origin(2, 5));
     bench.tell(Input::Store(StoreReply::LoadCells(Ok(vec![(gone, cell)]))));
-    bench.core.counter_sync.confirm_generation(2, now);
+    bench.core.counter_sync.publish_quota_record(2, now);
     let written = |bench: &mut Bench| {
         let mut origins = Vec::new();
         for effect in bench.pass(1_500) {

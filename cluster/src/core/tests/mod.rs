@@ -100,7 +100,7 @@ impl Bench {
             tasks: vec![task()],
             seeds_expected: false,
             configured_nodes: 1,
-            share_lease: Duration::from_secs(600),
+            leases: crate::config::LeaseConfig::default(),
         };
         change(&mut config);
         let now = Now {

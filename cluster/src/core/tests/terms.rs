@@ -89,8 +89,7 @@ fn a_smaller_term_that_follows_a_check_closely_is_checked_later() {
     assert!(!asks_for_the_row(&told(&mut bench, outcome(5, 10))));
     assert!(asks_for_the_row(&bench.pass(6_000)));
     bench.tell(row(Ok(Some(6))));
-    // While one waits, a node does not rely on its share of strict limits.
-    assert!(bench.core.leader_tasks.outcomes.awaits_none());
+    assert!(!asks_for_the_row(&bench.pass(6_000)));
 }
 
 #[test]

@@ -4,18 +4,17 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use super::MeshParts;
-use super::assignment_file::AssignmentFile;
 use super::endpoints::Endpoints;
 use crate::config::ClusterConfig;
 use crate::core::{Core, CoreConfig};
-use crate::message::{CAP_ENTITIES_0_3, CAP_HOLDS, CAP_RIGHTS, WireCell};
+use crate::message::{CAP_ENTITIES_0_3, CAP_HOLDS, CAP_LEASES, WireCell};
 use crate::origin::Origin;
 
-/// `rights`: the cells of the rights log.
+/// `logged`: the cells of the cell log.
 pub(super) fn new_core(
     parts: &MeshParts,
     endpoints: &Endpoints,
-    rights: Vec<(Origin, WireCell)>,
+    logged: Vec<(Origin, WireCell)>,
 ) -> Core {
     let config = core_config(
         &parts.config,
@@ -25,8 +24,8 @@ pub(super) fn new_core(
     );
     let counters = Arc::clone(&parts.counters);
     let mut core = Core::new(config, counters, rand::random(), parts.clock.read());
-    core.restore_rights(rights);
-    core.restore_assignment(AssignmentFile::new(&parts.data_dir).read());
+    core.restore_leases(parts.leases.load(), parts.clock.read());
+    core.restore_cells(logged, parts.clock.read());
     core.expect_handover_log(parts.predecessor);
     core.compare_clock_with_store(parts.ahead_of_store);
     if let Some(offset_ms) = parts.least_offset_ms {
@@ -55,9 +54,9 @@ fn core_config(
         build: config.build.clone(),
         proto_max: config.protocol_max,
         caps: if config.protocol_max >= 2 {
-            CAP_HOLDS | CAP_RIGHTS | CAP_ENTITIES_0_3
+            CAP_HOLDS | CAP_ENTITIES_0_3 | CAP_LEASES
         } else {
-            0
+            CAP_LEASES
         },
         suspicion: config.suspicion,
         failure_threshold: config.failure_threshold,
@@ -67,7 +66,7 @@ fn core_config(
         tasks: config.tasks.clone(),
         seeds_expected: configured_nodes(config) > 1,
         configured_nodes: configured_nodes(config),
-        share_lease: crate::config::SHARE_LEASE,
+        leases: config.leases,
     }
 }
 

@@ -10,24 +10,24 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 
-use super::assignment_file::AssignmentFile;
+use super::cell_log_writer::CellLogWriter;
 use super::core_setup::new_core;
 use super::endpoints::Endpoints;
-use super::handover::{HandoverReader, HandoverWriter};
+use super::handover::{HandoverReader, HandoverWriter, finish_leases};
 use super::links::OpenLinks;
-use super::rights_writer::RightsWriter;
 use super::seeds::{OwnAddresses, Seeds};
 use super::sources::{BackgroundResult, DriverEvent, DriverInputs, EventSources};
 use super::{DriverOutputs, Mesh};
+use crate::cell_log::CellLog;
 use crate::core::{ClusterEvent, Command, Core, Diagnosis, Effect, Input, Now};
 use crate::driver::DriverRequest;
-use crate::driver::{ClusterClock, StoreWorker};
+use crate::driver::{ClusterClock, LeaseDriver, StoreWorker};
 use crate::entity_log::EntityLog;
 use crate::handover_log::HandoverLog;
+use crate::lease::LeaseInput;
 use crate::message::{Frame, WireCell};
 use crate::origin::{NodeKey, Origin};
 use crate::reachability::{ExchangeFailure, ProbeOutcome};
-use crate::rights_log::RightsLog;
 use crate::transport::grpc::{FRAMES, LinkContext, LinkEvent, ReceiveBudget, dial, probe};
 use crate::transport::network::Network;
 use crate::transport::seal::Sealer;
@@ -54,8 +54,8 @@ pub(super) struct EventLoop {
     clock: Arc<ClusterClock>,
     outputs: DriverOutputs,
     store_worker: StoreWorker,
-    rights_writer: Arc<RightsWriter>,
-    assignment_file: Arc<AssignmentFile>,
+    cell_log_writer: Arc<CellLogWriter>,
+    leases: LeaseDriver,
     handover_log: HandoverLog,
     /// `None` during a read, and after the last one.
     handover_reader: Option<HandoverReader>,
@@ -88,8 +88,8 @@ pub(super) async fn begin(
 ) -> io::Result<(EventLoop, EventSources)> {
     let (parts, sealer) = (mesh.parts, mesh.sealer);
     // Not earlier: a previous process writes its log until it has released the sockets.
-    let (rights_writer, rights) =
-        RightsWriter::open(RightsLog::new(&parts.data_dir, parts.me)).await;
+    let (cell_log_writer, logged) =
+        CellLogWriter::open(CellLog::new(&parts.data_dir, parts.me)).await;
     let (config, traffic) = (&parts.config, TrafficCounters::default());
     let endpoints = match sockets {
         Some(sockets) => Endpoints::direct(config, sockets, parts.me, &sealer, &traffic)?,
@@ -97,7 +97,7 @@ pub(super) async fn begin(
             .ok_or_else(|| io::Error::other("no socket is bound"))?,
     };
     let (advertised, grpc_port) = (endpoints.advertised, endpoints.grpc_port);
-    let core = new_core(&parts, &endpoints, rights);
+    let core = new_core(&parts, &endpoints, logged);
     let (link_events, received_events) = mpsc::channel(FRAMES);
     let network = endpoints.network.clone();
     let link_context = LinkContext {
@@ -124,8 +124,8 @@ pub(super) async fn begin(
         clock: parts.clock,
         outputs: mesh.outputs,
         store_worker: parts.store_worker,
-        rights_writer,
-        assignment_file: Arc::new(AssignmentFile::new(&parts.data_dir)),
+        cell_log_writer,
+        leases: parts.leases,
         handover_reader: Some(HandoverReader::new(handover_log.clone(), parts.status)),
         handover_log,
         entities: parts.entities,
@@ -170,6 +170,9 @@ impl EventLoop {
                 }
             }
         };
+        if hands_over {
+            self.leases.hand_over();
+        }
         self.apply_input(Input::Command(Command::Leave));
         self.execute_effects(&sources);
         let until = tokio::time::Instant::now() + GOODBYE;
@@ -180,6 +183,7 @@ impl EventLoop {
         self.publish(&sources);
         tracing::info!("left the cluster");
         if !hands_over {
+            finish_leases(&mut self.core, &self.clock, &mut self.leases).await;
             return Ok(self.store_worker);
         }
         let (mut writer, store_worker) = self.into_handover_writer();
@@ -191,7 +195,7 @@ impl EventLoop {
 
     /// Closes the links and the outputs.
     fn into_handover_writer(self) -> (HandoverWriter, StoreWorker) {
-        let writer = HandoverWriter::new(self.core, self.clock, self.handover_log);
+        let writer = HandoverWriter::new(self.core, self.clock, self.handover_log, self.leases);
         (writer, self.store_worker)
     }
 
@@ -208,6 +212,7 @@ impl EventLoop {
                 event => self.handle_event(event, sources),
             },
             Some(event) = self.link_events.recv() => self.on_link_event(event),
+            input = self.leases.next() => self.apply_input_quietly(Input::Lease(input)),
         }
         self.execute_effects(sources);
         Ok(true)
@@ -375,13 +380,21 @@ impl EventLoop {
                 self.seeds.take(found);
                 self.update_seeds();
             }
-            BackgroundResult::RightsLogged { version, ok } => {
-                self.apply_input_quietly(Input::RightsLogged { version, ok });
+            BackgroundResult::CellsLogged { ok } => {
+                self.apply_input_quietly(Input::CellsLogged { ok });
             }
             BackgroundResult::HandoverLogRead(read) => {
                 let (input, reader) = *read;
+                if reader.is_none() {
+                    let read = self.leases.predecessor_reader();
+                    self.background_tasks
+                        .spawn_blocking(|| BackgroundResult::LeasesReturned(read()));
+                }
                 self.handover_reader = reader;
                 self.apply_input_quietly(input);
+            }
+            BackgroundResult::LeasesReturned(saved) => {
+                self.apply_input_quietly(Input::Lease(LeaseInput::Returned(saved)));
             }
             BackgroundResult::Done => {}
         }
@@ -428,11 +441,8 @@ impl EventLoop {
                         self.pending.push_back(Input::Store(*refused));
                     }
                 }
-                Effect::LogRights { cells, version } => self.log_rights(cells, version),
-                Effect::CopyAssignment(copy) => {
-                    let file = Arc::clone(&self.assignment_file);
-                    tokio::task::spawn_blocking(move || file.write(&copy));
-                }
+                Effect::LogCells(cells) => self.log_cells(cells),
+                Effect::Lease(effect) => self.leases.execute(effect),
                 Effect::Offer { after, entities } => {
                     if self.entities.offer(after, entities) {
                         self.outputs.event_queue.push(ClusterEvent::EntitiesChanged);
@@ -463,11 +473,11 @@ impl EventLoop {
         }
     }
 
-    fn log_rights(&mut self, cells: Vec<(Origin, WireCell)>, version: u64) {
-        let (writer, now) = (Arc::clone(&self.rights_writer), self.now().wall);
+    fn log_cells(&mut self, cells: Vec<(Origin, WireCell)>) {
+        let (writer, now) = (Arc::clone(&self.cell_log_writer), self.now().wall);
         self.background_tasks.spawn_blocking(move || {
             let ok = writer.append(&cells, now);
-            BackgroundResult::RightsLogged { version, ok }
+            BackgroundResult::CellsLogged { ok }
         });
     }
 
@@ -505,6 +515,7 @@ fn is_quiet(frame: &Frame) -> bool {
     matches!(
         frame,
         Frame::Cells(_)
+            | Frame::Lease(_)
             | Frame::Ack(_)
             | Frame::Digest(_)
             | Frame::Relay(_)

@@ -7,18 +7,23 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_blocking;
 use tokio::time::{MissedTickBehavior, interval};
 
-use crate::core::{Core, Effect, Input, StoreReply, StoreRequest};
-use crate::driver::{ClusterClock, StoreWorker};
+use crate::core::{Core, Effect, Input, StoreReply, StoreRequest, TICK};
+use crate::driver::{ClusterClock, LeaseDriver, StoreWorker};
 use crate::handover_log::HandoverLog;
+use crate::lease::LeaseInput;
 use crate::status::NodeStatus;
 
 /// Interval between two writes, and between two reads.
 const EVERY: Duration = Duration::from_millis(100);
 
+/// Longest wait for the store to take back the leases of a process that ends.
+const RETURNED_WITHIN: Duration = Duration::from_secs(4);
+
 /// What remains of the event loop in a process that has handed over.
 pub(super) struct HandoverWriter {
     core: Core,
     clock: Arc<ClusterClock>,
+    leases: LeaseDriver,
     log: Arc<HandoverLog>,
     /// The log has the cells up to this version.
     version: u64,
@@ -34,12 +39,57 @@ pub(super) struct HandoverReader {
     has_failed: bool,
 }
 
+/// Passes an input or a tick to a core that has left the cluster, and executes what concerns leases.
+fn step(
+    core: &mut Core,
+    clock: &ClusterClock,
+    leases: &mut LeaseDriver,
+    input: Option<LeaseInput>,
+) {
+    clock.drive(|now| {
+        match input {
+            Some(input) => core.handle(Input::Lease(input), now),
+            None => core.tick(now),
+        }
+        core.offset()
+    });
+    for effect in core.take_effects() {
+        if let Effect::Lease(effect) = effect {
+            leases.execute(effect);
+        }
+    }
+}
+
+/// Waits until the store has the returned leases of this process, or else the disk.
+pub(super) async fn finish_leases(core: &mut Core, clock: &ClusterClock, leases: &mut LeaseDriver) {
+    let returned = async {
+        leases.saved().await;
+        while leases.is_busy() {
+            let input = leases.next().await;
+            step(core, clock, leases, Some(input));
+        }
+        leases.saved().await;
+    };
+    if tokio::time::timeout(RETURNED_WITHIN, returned)
+        .await
+        .is_err()
+    {
+        tracing::warn!("the store has not confirmed the return of this node's leases");
+    }
+}
+
 // === impl HandoverWriter ===
 
 impl HandoverWriter {
-    pub(super) fn new(core: Core, clock: Arc<ClusterClock>, log: HandoverLog) -> Self {
+    pub(super) fn new(
+        core: Core,
+        clock: Arc<ClusterClock>,
+        log: HandoverLog,
+        leases: LeaseDriver,
+    ) -> Self {
         Self {
             core,
+            leases,
             clock,
             log: Arc::new(log),
             version: 0,
@@ -56,8 +106,14 @@ impl HandoverWriter {
     ) {
         let mut ticks = interval(EVERY);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut lease_ticks = interval(TICK);
+        lease_ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             tokio::select! {
+                _ = lease_ticks.tick() => step(&mut self.core, &self.clock, &mut self.leases, None),
+                input = self.leases.next() => {
+                    step(&mut self.core, &self.clock, &mut self.leases, Some(input));
+                }
                 _ = ticks.tick() => self.write().await,
                 // The worker stops writing soon after its replies have no receiver.
                 Some(_) = replies.recv() => {}
@@ -66,12 +122,17 @@ impl HandoverWriter {
         }
         self.core.end_after_handover(self.clock.read());
         for effect in self.core.take_effects() {
-            if let Effect::Store(request @ StoreRequest::FlushCells(_)) = effect {
-                // If the queue is full, the other nodes store these cells.
-                let _ = store_worker.send(request);
+            match effect {
+                Effect::Store(request @ StoreRequest::FlushCells(_)) => {
+                    // If the queue is full, the other nodes store these cells.
+                    let _ = store_worker.send(request);
+                }
+                Effect::Lease(effect) => self.leases.execute(effect),
+                _ => {}
             }
         }
         self.write().await;
+        finish_leases(&mut self.core, &self.clock, &mut self.leases).await;
     }
 
     /// Writes the cells that the log lacks.

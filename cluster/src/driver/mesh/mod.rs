@@ -8,13 +8,12 @@
 //! A link that cannot accept a frame is closed and reconnected. If an address is in use, the start
 //! fails, except when this process replaces another one: then it retries until the address is free.
 
-mod assignment_file;
+mod cell_log_writer;
 mod core_setup;
 mod endpoints;
 mod event_loop;
 mod handover;
 mod links;
-mod rights_writer;
 mod seeds;
 mod sources;
 
@@ -27,7 +26,7 @@ use std::time::Duration;
 use policy::CounterTable;
 use tokio::sync::{mpsc, oneshot};
 
-use super::{ClusterClock, ClusterEventQueue};
+use super::{ClusterClock, ClusterEventQueue, LeaseClient, LeaseDriver};
 use crate::config::ClusterConfig;
 use crate::core::StoreReply;
 use crate::driver::StoreWorker;
@@ -56,6 +55,8 @@ pub(crate) struct MeshParts {
     pub(crate) entities: EntityLog,
     pub(crate) data_dir: PathBuf,
     pub(crate) store_worker: StoreWorker,
+    pub(crate) leases: LeaseDriver,
+    pub(crate) lease_client: LeaseClient,
     pub(crate) replies: mpsc::Receiver<StoreReply>,
     pub(crate) status: Arc<NodeStatus>,
     /// The process that this one replaces. It may still use the addresses.
@@ -144,6 +145,7 @@ impl Mesh {
             Arc::clone(&parts.clock),
             keys.clone(),
             credentials.clone(),
+            parts.lease_client.clone(),
         );
         let mesh = Self {
             sealer: Sealer::new(keys, parts.me),

@@ -13,6 +13,7 @@ use super::handover::HandoverReader;
 use super::seeds::LookupResults;
 use crate::core::{Input, StoreReply, TICK};
 use crate::driver::DriverRequest;
+use crate::lease_message::SavedLeases;
 use crate::origin::{NodeKey, Origin};
 use crate::reachability::{ExchangeFailure, ProbeOutcome};
 use crate::transport::grpc::{LinkContext, serve as serve_links};
@@ -77,11 +78,11 @@ pub(super) enum BackgroundResult {
         outcome: ProbeOutcome,
     },
     Seeds(LookupResults),
-    RightsLogged {
-        version: u64,
+    CellsLogged {
         ok: bool,
     },
     HandoverLogRead(Box<(Input, Option<HandoverReader>)>),
+    LeasesReturned(SavedLeases),
     /// The task has no result for the loop.
     Done,
 }

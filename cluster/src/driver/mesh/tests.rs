@@ -56,6 +56,13 @@ pub(in crate::driver) fn parts(
     let entities = EntityLog::open(Arc::clone(&store), AuditKey::keyless(), dir.path()).unwrap();
     let (replies, answers) = mpsc::channel(64);
     let keys = keys_of(&config).unwrap();
+    let started = LeaseDriver::start(
+        store.clone(),
+        clock.clone(),
+        dir.path(),
+        config.leases.timeout,
+    );
+    let (leases, lease_client) = started.unwrap();
     let store_worker = StoreWorkerConfig {
         store,
         entities: entities.clone(),
@@ -69,6 +76,8 @@ pub(in crate::driver) fn parts(
         fatal: config.fatal,
     };
     let parts = MeshParts {
+        leases,
+        lease_client,
         config,
         me,
         keys,

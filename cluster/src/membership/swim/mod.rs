@@ -7,6 +7,7 @@
 //! foca returns an error, its state is unchanged.
 
 mod path;
+mod probe;
 mod rejoin;
 mod timers;
 
@@ -24,6 +25,7 @@ use rand::rngs::StdRng;
 use tracing::{debug, info};
 
 use self::path::{PacketTransport, PeerTransports};
+use self::probe::{FIRST_PROBES, Probe};
 use self::rejoin::RejoinBackoff;
 pub(super) use self::timers::LATE;
 use self::timers::Timers;
@@ -50,17 +52,6 @@ pub(super) struct PacketSender {
     pub(super) lists_us: bool,
 }
 
-/// The current probe of foca, which runs one at a time.
-#[derive(Debug)]
-struct Probe {
-    to: Identity,
-    number: foca::ProbeNumber,
-    packet: Vec<u8>,
-    by_udp: bool,
-    answered: bool,
-    answered_by_udp: bool,
-}
-
 pub(super) struct Swim {
     foca: Foca<Identity, WireCodec, StdRng, NoticeHandler>,
     inbox: Receiver<Notice>,
@@ -77,7 +68,7 @@ pub(super) struct Swim {
     answers_by_udp: Option<SocketAddr>,
     effects: Vec<MembershipEffect>,
     suspicion: Duration,
-    indirect_probes: NonZeroUsize,
+    failure_threshold: u32,
     /// Offset of the ping numbers that were reserved last.
     pings: u8,
     /// The input of foca's configuration: the cluster size, rounded up to a power of two, and
@@ -89,14 +80,10 @@ pub(super) struct Swim {
 impl Swim {
     pub(super) fn new(me: Identity, config: &MembershipConfig, seed: u64) -> Self {
         let (board, inbox) = NoticeHandler::new();
-        let indirect_probes = usize::try_from(config.failure_threshold.clamp(1, 8))
-            .ok()
-            .and_then(NonZeroUsize::new)
-            .unwrap_or(NonZeroUsize::MIN);
         let made_for = (2, true);
         let foca = Foca::with_custom_broadcast(
             me,
-            foca_config(made_for, config.suspicion, indirect_probes),
+            foca_config(made_for, config.suspicion),
             StdRng::seed_from_u64(seed),
             WireCodec,
             board,
@@ -114,7 +101,7 @@ impl Swim {
             answers_by_udp: None,
             effects: Vec::new(),
             suspicion: config.suspicion,
-            indirect_probes,
+            failure_threshold: config.failure_threshold,
             pings: 0,
             made_for,
             stats: GossipStats::default(),
@@ -192,6 +179,10 @@ impl Swim {
         while let Some(timer) = self.timers.next(now) {
             match &timer {
                 Timer::SendIndirectProbe { probed_id, .. } => self.probe_by_tcp(probed_id),
+                Timer::ProbeRandomMember(_) if self.repeat_probe() => {
+                    self.timers.schedule(timers::PROBE_PERIOD, timer, now);
+                    continue;
+                }
                 // foca would notify the member that it is down even if it has refuted the suspicion
                 // meanwhile, and the member would take a new identity.
                 Timer::ChangeSuspectToDown {
@@ -215,16 +206,6 @@ impl Swim {
                 && member.incarnation() == incarnation
                 && member.state() == State::Suspect
         })
-    }
-
-    /// Repeats a direct probe without an answer over TCP, while other members probe indirectly.
-    fn probe_by_tcp(&mut self, probed: &Identity) {
-        let Some(probe) = &self.probe else { return };
-        if probe.answered || probe.to != *probed || !probe.by_udp {
-            return;
-        }
-        self.paths.missed(probed.addr);
-        push(&mut self.wraps, probed.addr, probe.packet.clone());
     }
 
     /// Handles a packet. Returns `None` if it is malformed or ignored.
@@ -331,6 +312,12 @@ impl Swim {
                 self.stats.probes_answered += 1;
             }
             probe.answered = true;
+        }
+        if let (Message::ForwardedAck { origin, .. }, Some(probe)) =
+            (&header.message, &mut self.probe)
+            && probe.to == *origin
+        {
+            probe.repeats = 0;
         }
         self.stats.probes_lost += u64::from(self.paths.heard(from, by_tcp, now));
     }
@@ -469,6 +456,7 @@ impl Swim {
                 by_udp: transport != PacketTransport::Tcp,
                 answered: false,
                 answered_by_udp: false,
+                repeats: self.failure_threshold.saturating_sub(FIRST_PROBES),
             });
         }
         if let Some((captured, packets)) = &mut self.captured
@@ -501,7 +489,7 @@ impl Swim {
         }
         if fit != self.made_for {
             self.made_for = fit;
-            let config = foca_config(fit, self.suspicion, self.indirect_probes);
+            let config = foca_config(fit, self.suspicion);
             if let Err(error) = self.foca.set_config(config) {
                 debug!(%error, "gossip configuration rejected");
             }
@@ -524,10 +512,9 @@ fn push(wraps: &mut BTreeMap<SocketAddr, Vec<Vec<u8>>>, to: SocketAddr, packet: 
     }
 }
 
-fn foca_config((members, lossy): (u32, bool), suspicion: Duration, probes: NonZeroUsize) -> Config {
+fn foca_config((members, lossy): (u32, bool), suspicion: Duration) -> Config {
     let mut config = Config::new_lan(NonZeroU32::new(members).unwrap_or(NonZeroU32::MIN));
     config.max_packet_size = NonZeroUsize::new(DATAGRAM_BYTES).unwrap_or(NonZeroUsize::MIN);
-    config.num_indirect_probes = probes;
     let told = config.max_transmissions.get().max(TRANSMISSIONS);
     let told = if lossy { told.saturating_mul(2) } else { told };
     config.max_transmissions = NonZeroU8::new(told).unwrap_or(NonZeroU8::MIN);

@@ -31,6 +31,23 @@ fn a_crash_is_detected_by_gossip_alone() {
 }
 
 #[test]
+fn a_member_is_suspected_after_as_many_failed_probes_as_configured() {
+    let suspected_after = |threshold| {
+        let mut net = Net::new(20);
+        (net.linking, net.failure_threshold) = (false, threshold);
+        for n in 0..2 {
+            net.start(identity(n, 1), vec![addr(0)]);
+        }
+        net.run(60);
+        net.set(1, Host::Silent);
+        net.run_until(30, "a suspicion", |net| {
+            net.state(0, 1) == Some(MemberState::Suspect)
+        })
+    };
+    assert_eq!((suspected_after(10) - suspected_after(3)).as_secs(), 7);
+}
+
+#[test]
 fn a_refused_port_is_fast_evidence() {
     for (seed, n) in [(30, 2), (31, 3), (32, 5), (33, 10)] {
         let mut net = Net::joined(seed, n);

@@ -73,6 +73,7 @@ pub(super) struct Net {
     pub(super) nodes: BTreeMap<SocketAddr, Node>,
     /// Fraction of datagrams that are lost.
     pub(super) loss: f64,
+    pub(super) failure_threshold: u32,
     pub(super) udp: bool,
     pub(super) tcp: bool,
     /// True if exchanges carry datagrams, false if they carry only member lists.
@@ -128,6 +129,7 @@ impl Net {
         Self {
             now: Duration::from_secs(1),
             nodes: BTreeMap::new(),
+            failure_threshold: 3,
             loss: 0.0,
             udp: true,
             tcp: true,
@@ -159,7 +161,11 @@ impl Net {
 
     pub(super) fn start(&mut self, me: Identity, seeds: Vec<SocketAddr>) {
         let at = me.addr;
-        let membership = Membership::new(me, config(seeds), self.rng.random(), self.now);
+        let config = MembershipConfig {
+            failure_threshold: self.failure_threshold,
+            ..config(seeds)
+        };
+        let membership = Membership::new(me, config, self.rng.random(), self.now);
         let host = Host::Running;
         self.nodes.insert(at, Node { membership, host });
     }

@@ -1,17 +1,16 @@
 //! The runs: many seeds, those that once failed, and one of the caller's choice.
 
 mod apart;
+mod churn;
+mod differential;
+mod eventual;
 mod hostile;
-mod lost_nodes;
 mod outage;
 mod parts;
 mod quotas;
-mod renames;
 mod replacements;
-mod restores;
 mod strict;
-mod strict_service;
-mod upgrades;
+mod without_store;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Mutex;

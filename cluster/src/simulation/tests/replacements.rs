@@ -1,11 +1,10 @@
-//! A node shuts down soon after a fault, and a new one takes its share.
+//! A node shuts down soon after a fault, and a new one takes its place.
 
 use std::time::Duration;
 
 use super::super::rng::SimRng;
 use super::super::scenario::{Operation, Scenario};
 use super::check_seeds;
-use super::strict::check_cases;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -52,11 +51,4 @@ fn replacement(seed: u64) -> Scenario {
 #[test]
 fn simulation_of_replaced_nodes() {
     check_seeds("REPLACE", 40, replacement);
-}
-
-#[test]
-fn simulation_of_rare_replacements() {
-    let case = "the others lack usage of the node when they take its share";
-    let seeds = [17, 301, 517, 592, 748, 814, 962, 974];
-    check_cases(&[(case, &seeds)], replacement);
 }

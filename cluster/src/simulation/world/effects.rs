@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use policy::StrictDivision;
 
 use super::super::node::at_address;
 use super::super::scenario::InjectedBug;
@@ -23,7 +22,7 @@ impl World {
         };
         process.core.tick(now);
         if self.scenario.injected_bug == Some(InjectedBug::PassStrict) {
-            process.table.divide(StrictDivision::even(1, 0));
+            process.table.suspend_leases(true);
         }
         self.carry_out(node);
     }
@@ -65,10 +64,8 @@ impl World {
                 Effect::Frame { link, frame } => self.send_frame(link, node, frame),
                 Effect::ProbeLink { node: key, addr } => self.probe(node, key, addr),
                 Effect::Store(request) => self.ask_store(node, request),
-                Effect::LogRights { cells, version } => {
-                    self.write_to_disk(node, process_id, cells, version);
-                }
-                Effect::CopyAssignment(copy) => self.nodes[node].assignment_copy = Some(copy),
+                Effect::LogCells(cells) => self.write_to_disk(node, process_id, cells),
+                Effect::Lease(effect) => self.on_lease_effect(node, process_id, effect),
                 Effect::Offer { after, entities } => self.offered(node, after, entities),
                 // The simulated database never loses entities.
                 Effect::PeerAhead { .. } => {}
@@ -231,8 +228,7 @@ impl World {
         let newest = process.terms.entry(key).or_default();
         let older = outcome.term < *newest;
         *newest = outcome.term.max(*newest);
-        // Assignments are ordered by their time.
-        if older && outcome.task != super::super::database::SHARES_TASK {
+        if older {
             let (name, term) = (&self.nodes[node].name, outcome.term);
             let what = format!("I7: {name} was told an outcome of term {term} after a newer one");
             self.violate(what);

@@ -7,10 +7,10 @@ mod bounds;
 mod disk;
 mod effects;
 mod entities;
+mod leases;
 mod network;
 mod operations;
 mod requests;
-mod rights;
 mod store;
 mod watch;
 
@@ -21,6 +21,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+pub(super) use self::requests::Admission;
 use super::clock::NodeClock;
 use super::database::Database;
 use super::event_queue::EventQueue;
@@ -34,6 +35,7 @@ use super::scenario::{DatabaseHealth, Scenario};
 use super::traffic::Traffic;
 use crate::core::{Input, Now, StoreReply, StoreRequest, TICK};
 use crate::entity::Entity;
+use crate::lease::LeaseEffect;
 use crate::message::{Outcome, WireCell};
 use crate::origin::{NodeKey, Origin};
 use crate::reachability::ExchangeFailure;
@@ -104,12 +106,11 @@ pub(super) enum SimEvent {
         process_id: ProcessId,
         reply: StoreReply,
     },
-    /// A write of the rights log is on disk.
+    /// A write of the cell log is on disk.
     Synced {
         node: usize,
         process_id: ProcessId,
         cells: Vec<(Origin, WireCell)>,
-        version: u64,
     },
     /// A request comes to the cluster, and the one after it is drawn.
     NextRequest,
@@ -117,6 +118,18 @@ pub(super) enum SimEvent {
     Arrival {
         node: usize,
         request: Request,
+    },
+    /// A request that has waited tries again.
+    Readmit {
+        node: usize,
+        process_id: ProcessId,
+        number: u64,
+    },
+    /// The database runs a statement about leases.
+    ServeLeases {
+        node: usize,
+        process_id: ProcessId,
+        effect: LeaseEffect,
     },
     /// A request ends.
     Finish {
@@ -209,7 +222,7 @@ impl World {
                 let clock = NodeClock::new(*drift, *ahead);
                 let mut node = SimNode::new(number, clock, *old, random_key(&mut rng));
                 node.partition = scenario.partition;
-                node.share_lease = scenario.share_lease;
+                node.leases = scenario.leases;
                 node
             })
             .collect();
@@ -353,13 +366,9 @@ impl World {
                 process_id,
                 reply,
             } => self.store_replied(node, process_id, reply),
-            SimEvent::Synced {
-                node,
-                cells,
-                version,
-                ..
-            } => self.synced(node, cells, version),
+            SimEvent::Synced { node, cells, .. } => self.synced(node, cells),
             SimEvent::Arrival { node, request } => self.arrive(node, request),
+            SimEvent::Readmit { node, number, .. } => self.readmit(node, number),
             SimEvent::Finish { node, number, .. } => self.finish(node, number),
             SimEvent::LeaderTaskDone { node, outcome, .. } => self.leader_task_done(node, outcome),
             SimEvent::RevocationInForce { node, hash, .. } => self.revocation_in_force(node, hash),
@@ -402,6 +411,11 @@ impl World {
                 process_id,
                 request,
             } => self.serve(node, process_id, request),
+            SimEvent::ServeLeases {
+                node,
+                process_id,
+                effect,
+            } => self.serve_leases(node, process_id, effect),
             SimEvent::PollServed { node, process_id } => self.poll_served(node, process_id),
             SimEvent::NextRequest => self.next_request(),
             SimEvent::RevocationDue { hash, reachable } => self.revocation_due(&hash, &reachable),
@@ -458,6 +472,9 @@ impl SimEvent {
             | Self::Synced {
                 node, process_id, ..
             }
+            | Self::Readmit {
+                node, process_id, ..
+            }
             | Self::Finish {
                 node, process_id, ..
             }
@@ -512,7 +529,9 @@ impl SimEvent {
             Self::Poll { node, .. } => (21, *node, 0),
             Self::PollDue { node, .. } => (22, *node, 0),
             Self::PollServed { node, .. } => (23, *node, 0),
-            Self::Synced { node, version, .. } => (25, *node, *version),
+            Self::Synced { node, cells, .. } => (25, *node, cells.len() as u64),
+            Self::ServeLeases { node, .. } => (26, *node, 0),
+            Self::Readmit { node, number, .. } => (27, *node, *number),
             Self::Polled { node, result, .. } => (
                 24,
                 *node,

@@ -18,15 +18,19 @@ impl World {
     pub(in super::super) fn apply_operation(&mut self, operation: Operation) {
         match operation {
             Operation::Crash { node, with_host } => {
-                let killed = self.nodes[node].process.as_ref().map(|it| it.origin);
-                self.observations.killed.extend(killed);
+                self.note_killed(node);
                 self.crash(node, with_host);
             }
             Operation::Start { node, keeps_key } => self.start(node, keeps_key),
-            Operation::Rename { node, exchanges } => self.rename(node, exchanges),
-            Operation::Upgrade { node } => {
-                self.nodes[node].old &= self.nodes[node].process.is_some()
+            Operation::Replace { node } => {
+                if self.nodes[node].process.is_none() {
+                    self.nodes[node].name = format!("pod-{:x}", self.rng.next());
+                    self.start(node, false);
+                }
             }
+            Operation::LoseStore { node } => self.nodes[node].without_store = true,
+            Operation::BackUp => self.database.back_up(),
+            Operation::Restore => self.restore_database(),
             Operation::Leave { node } => self.leave(node),
             Operation::Pause { node, lasts } => self.pause(node, lasts),
             Operation::StepClock { node, by_ms } => {
@@ -73,12 +77,6 @@ impl World {
         }
     }
 
-    pub(in super::super) fn start_stopped_nodes(&mut self) {
-        for node in 0..self.nodes.len() {
-            self.start(node, true);
-        }
-    }
-
     fn set_health(&mut self, health: DatabaseHealth) {
         if std::mem::replace(&mut self.health, health) != health {
             self.observations.health_since = self.now();
@@ -100,19 +98,6 @@ impl World {
         self.paths.set_network_conditions(network_conditions);
     }
 
-    fn rename(&mut self, node: usize, exchanges: bool) {
-        let is_stopped = |node: &usize| self.nodes[*node].process.is_none();
-        let mut others = (0..self.nodes.len()).filter(|other| *other != node);
-        match others.find(is_stopped).filter(|_| exchanges) {
-            _ if !is_stopped(&node) => {}
-            Some(other) => {
-                let name = self.nodes[other].name.clone();
-                self.nodes[other].name = std::mem::replace(&mut self.nodes[node].name, name);
-            }
-            None => self.nodes[node].name = format!("node-{:x}", self.rng.next()),
-        }
-    }
-
     fn start(&mut self, node: usize, keeps_key: bool) {
         if self.nodes[node].process.is_some() {
             return;
@@ -120,8 +105,8 @@ impl World {
         if !keeps_key {
             self.nodes[node].key = random_key(&mut self.rng);
             self.nodes[node].kept = Default::default();
-            self.nodes[node].rights_log.clear();
-            self.nodes[node].assignment_copy = None;
+            self.nodes[node].cell_log.clear();
+            self.nodes[node].saved_leases = Default::default();
         }
         let seed = self.rng.next();
         let now = self.event_queue.now();
@@ -197,8 +182,12 @@ impl World {
                 process.leaving = 1;
                 self.command(node, Command::Drain);
             }
-            1 if process.open.is_empty() => {
+            1 if process.open.is_empty() && process.admissions.is_empty() => {
                 process.leaving = 2;
+                if self.health != DatabaseHealth::Well || self.nodes[node].without_store {
+                    // Only its disk and the nodes that it reaches learn that it returns its leases.
+                    self.note_killed(node);
+                }
                 self.command(node, Command::Leave);
             }
             1 => {}

@@ -1,13 +1,33 @@
 //! The requests that nodes serve, judged by the real limits and booked by the onlooker.
 
 use policy::{
-    ActualUsage, AdmissionDecision, Candidate, Demand, ModelId, NanoUsd, Reservation, Tokens, admit,
+    ActualUsage, AdmissionDecision, Candidate, CounterId, Demand, LeaseDenials, ModelId, NanoUsd,
+    OnTight, PerMillion, Reservation, Tokens, admit_after,
 };
 
 use super::super::load::{Request, TOKEN_COST};
 use super::super::node::OpenRequest;
 use super::{SimEvent, World};
+use crate::core::Input;
+use crate::lease::LeaseInput;
 use std::time::Duration;
+
+/// How often a request in a queue tries again.
+const QUEUE_TURN: Duration = Duration::from_millis(50);
+
+/// A request before its admission.
+#[derive(Debug)]
+pub(in super::super) struct Admission {
+    pub(super) request: Request,
+    arrived_at: Duration,
+    /// When it began to wait for leases.
+    asked_at: Duration,
+    pub(super) denials: LeaseDenials,
+    /// The limit whose lease it waits for.
+    pub(super) missing: Option<CounterId>,
+    /// True if its limits have had room for it ever since its arrival.
+    pub(super) had_room: bool,
+}
 
 impl World {
     /// A request comes, and the time of the one after it is drawn.
@@ -17,7 +37,8 @@ impl World {
         }
         let request = self.scenario.load.request(&mut self.rng);
         let node = self.scenario.load.node(self.nodes.len(), &mut self.rng);
-        let mean = Duration::from_secs_f64(1.0 / self.scenario.load.rate);
+        let mean =
+            Duration::from_secs_f64(f64::from(self.scenario.together) / self.scenario.load.rate);
         let gap = self.rng.exponential(mean);
         self.event_queue.after(gap, SimEvent::NextRequest);
         let bursts = &self.scenario.bursts;
@@ -26,7 +47,9 @@ impl World {
             None if bursts.is_empty() => node,
             None => return,
         };
-        self.dispatch(SimEvent::Arrival { node, request });
+        for _ in 0..self.scenario.together {
+            self.dispatch(SimEvent::Arrival { node, request });
+        }
     }
 
     pub(in super::super) fn arrive(&mut self, node: usize, request: Request) {
@@ -37,39 +60,109 @@ impl World {
                     .offer(account, spec.requested(request.predicted), now);
             }
         }
-        let wall = self.read_clock(node).wall;
+        let process = self.nodes[node].process.as_ref();
+        if process.is_some_and(|process| process.ready_at.is_some() && !process.draining) {
+            let admission = Admission {
+                request,
+                arrived_at: now,
+                asked_at: now,
+                denials: LeaseDenials::default(),
+                missing: None,
+                had_room: self.has_room(&request),
+            };
+            self.admit(node, admission);
+        }
+    }
+
+    pub(super) fn readmit(&mut self, node: usize, id: u64) {
+        let process = self.nodes[node].process.as_mut();
+        if let Some(admission) = process.and_then(|process| process.admissions.remove(&id)) {
+            self.admit(node, admission);
+            self.send_input(node, Input::Lease(LeaseInput::Done { id }));
+        }
+    }
+
+    /// Admits or refuses a request, or lets it wait, as the gateway does.
+    fn admit(&mut self, node: usize, mut admission: Admission) {
+        let (now, wall) = (self.now(), self.read_clock(node).wall);
         let Some(process) = self.nodes[node].process.as_mut() else {
             return;
         };
-        if process.ready_at.is_none() || process.draining {
-            return;
-        }
-        let candidate = Candidate {
+        let (request, process_id) = (admission.request, process.process_id);
+        let candidate = [Candidate {
             model: ModelId(0),
             demand: demand(&request),
+        }];
+        let (snapshot, key) = (
+            &process.gateway.snapshot,
+            &process.gateway.keys[request.key],
+        );
+        let rejection = match admit_after(&admission.denials, snapshot, key, None, &candidate, wall)
+        {
+            AdmissionDecision::Admit(it) => return self.open(node, request, it.reservation, wall),
+            AdmissionDecision::Reject(rejection) => rejection,
         };
-        let gateway = &process.gateway;
-        let key = &gateway.keys[request.key];
-        let verdict = admit(&gateway.snapshot, key, None, &[candidate], wall);
-        let AdmissionDecision::Admit(admitted) = verdict else {
-            self.observations.refused += 1;
-            self.observations.refused_with_room += u64::from(self.has_room(&request, wall));
-            return;
-        };
+        self.request += 1;
+        let id = self.request;
+        let timeout = (admission.asked_at + self.scenario.leases.timeout).saturating_sub(now);
+        match (
+            &rejection.shortfall,
+            self.scenario.on_tight,
+            rejection.max_tokens_left,
+        ) {
+            (Some(shortfall), ..) if !timeout.is_zero() => {
+                admission.missing = Some(shortfall.missing.counter.clone());
+                process.admissions.insert(id, admission);
+                let needs = shortfall.needs().cloned().collect();
+                self.send_input(node, Input::Lease(LeaseInput::Wait { id, needs, timeout }));
+            }
+            (None, OnTight::Clamp, Some(most)) if most < request.most => {
+                (admission.request.most, admission.request.used) = (most, request.used.min(most));
+                self.admit(node, admission);
+            }
+            (_, OnTight::Queue(queue), _) if now < admission.arrived_at + queue.timeout => {
+                (admission.denials, admission.asked_at) =
+                    (LeaseDenials::default(), now + QUEUE_TURN);
+                process.admissions.insert(id, admission);
+                let turn = SimEvent::Readmit {
+                    node,
+                    process_id,
+                    number: id,
+                };
+                self.event_queue.after(QUEUE_TURN, turn);
+            }
+            _ => {
+                self.observations.refused += 1;
+                self.note_ended(node, request);
+                self.judge_refusal(node, &admission, &rejection);
+            }
+        }
+    }
+
+    fn open(
+        &mut self,
+        node: usize,
+        request: Request,
+        reservation: Reservation,
+        wall: policy::Timestamp,
+    ) {
         self.observations.admitted += 1;
-        let held = self.book(node, &request, &admitted.reservation, wall);
+        self.observations.time_served += request.open_for;
+        let held = self.book(node, &request, &reservation, wall);
+        self.note_lack_of_room();
+        let admitted_at = self.now();
         self.request += 1;
         let number = self.request;
         let Some(process) = self.nodes[node].process.as_mut() else {
             return;
         };
         let (process_id, open_for) = (process.process_id, request.open_for);
-        let reservation = admitted.reservation;
         process.open.insert(
             number,
             OpenRequest {
                 reservation,
                 held,
+                admitted_at,
                 request,
             },
         );
@@ -81,13 +174,6 @@ impl World {
                 number,
             },
         );
-    }
-
-    /// Whether every limit has room for a request, all nodes together.
-    fn has_room(&self, request: &Request, wall: policy::Timestamp) -> bool {
-        let limits = self.scenario.load.limits.iter().zip(&self.ledger.accounts);
-        let mut concerned = limits.filter(|(spec, _)| spec.concerns(request.key));
-        concerned.all(|(spec, books)| books.total(wall) + spec.held(request) <= books.limit)
     }
 
     /// Writes down what was admitted, and compares it with the limits.
@@ -159,6 +245,7 @@ impl World {
             }
         }
         self.observations.changed_at = now;
+        self.note_ended(node, open.request);
     }
 }
 
@@ -168,6 +255,7 @@ fn demand(request: &Request) -> Demand {
         cost: NanoUsd(request.predicted * TOKEN_COST),
         strict_tokens: Tokens(request.most),
         strict_cost: NanoUsd(request.most * TOKEN_COST),
+        output_price: PerMillion(TOKEN_COST * 1_000_000),
         ..Demand::default()
     }
 }

@@ -28,9 +28,9 @@ const SLOWEST: Duration = Duration::from_secs(8);
 #[derive(Debug)]
 pub(in super::super) struct Observations {
     pub(in super::super) admitted: u64,
+    /// The total duration of these requests.
+    pub(in super::super) time_served: Duration,
     pub(in super::super) refused: u64,
-    /// Of those, the requests for which every limit had room.
-    pub(in super::super) refused_with_room: u64,
     pub(super) leader_tasks: u64,
     /// When the health of the database last changed.
     pub(super) health_since: Duration,
@@ -50,10 +50,10 @@ pub(in super::super) struct Observations {
     flushed_at: Vec<Duration>,
     crashed_at: Vec<Duration>,
     /// The processes that did not finish a shutdown.
-    pub(super) killed: Vec<Origin>,
+    pub(super) killed: BTreeMap<Origin, super::leases::KilledProcess>,
     /// The latest time that each node's process has counted by. What has left a window then does not
     /// return when the clock steps back.
-    newest: Vec<Timestamp>,
+    pub(super) newest: Vec<Timestamp>,
     /// By account.
     pub(in super::super) reported: Vec<ReportedBounds>,
 }
@@ -62,8 +62,8 @@ impl Observations {
     pub(super) fn new(nodes: usize, accounts: usize) -> Self {
         Self {
             admitted: 0,
+            time_served: Duration::ZERO,
             refused: 0,
-            refused_with_room: 0,
             leader_tasks: 0,
             health_since: Duration::ZERO,
             most_asked: 0,
@@ -76,7 +76,7 @@ impl Observations {
             went_alone: false,
             flushed_at: vec![Duration::ZERO; nodes],
             crashed_at: Vec::new(),
-            killed: Vec::new(),
+            killed: BTreeMap::new(),
             newest: vec![Timestamp::default(); nodes],
             reported: (0..accounts).map(|_| ReportedBounds::default()).collect(),
         }
@@ -139,7 +139,6 @@ impl World {
         }
         self.watch_clocks();
         self.watch_bounds();
-        self.watch_rights();
         self.watch_entities();
     }
 
@@ -245,55 +244,6 @@ impl World {
         if let (Some(least), Some(most)) = (ahead.iter().min(), ahead.iter().max()) {
             self.observations.skew_ms = self.observations.skew_ms.max(least.abs_diff(*most));
         }
-    }
-
-    /// I1: what all nodes have admitted of a strict limit is within it, to the unit. Each node's part
-    /// is what it counts by its own clock: windows of one limit begin at different moments where
-    /// clocks differ, and no node knows another's better than that.
-    pub(super) fn check_strict(&mut self, node: usize, account: usize) {
-        for other in 0..self.nodes.len() {
-            self.read_clock(other);
-        }
-        let books = &self.ledger.accounts[account];
-        let total = books.total_by(|node| self.observations.newest[node]);
-        if total > books.limit {
-            let what = format!(
-                "I1: with what {} admitted there are {total} of {} on {}, which is strict: {}",
-                self.nodes[node].name,
-                books.limit,
-                books.text,
-                self.rights_of_all(account)
-            );
-            self.violate(what);
-        }
-    }
-
-    /// What each node has used, given and may use of a strict limit, for the message of a failure.
-    fn rights_of_all(&self, account: usize) -> String {
-        let limit = self.ledger.accounts[account].limit;
-        let admitted = self.ledger.accounts[account].admitted_by_node();
-        let clocks = &self.observations.newest;
-        let mut text = format!("{admitted:?} by {clocks:?}; ");
-        for node in &self.nodes {
-            let wall = node.time(self.now()).wall;
-            let Some(process) = &node.process else {
-                text.push_str("down; ");
-                continue;
-            };
-            let counter = &process.gateway.counters[account];
-            let rights = counter.rights(limit, wall);
-            let (used, given) = (counter.own_total(wall), counter.given_rights(wall));
-            let free = counter.unused_rights(limit, wall);
-            text.push_str(&format!(
-                "{} since {:?} used {used}, gave {given} of {rights:?}, has {free}, knows {}; ",
-                process.origin,
-                process.ready_at,
-                process
-                    .core
-                    .known_rights(&self.ledger.accounts[account].text)
-            ));
-        }
-        text
     }
 
     /// A limit was passed by an admission of this node: was it by more than its delay explains?

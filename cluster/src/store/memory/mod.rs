@@ -11,9 +11,9 @@ use policy::Timestamp;
 
 use self::fleet::Term;
 use super::{
-    ALL_ORIGINS, AddedCells, CellCursor, CellLoadOptions, CellSums, JOB_LEASE, LoadedCells,
-    ObjectQuery, ReconciliationQuery, RecordPosition, Store, StoredUsage, SummaryQuery,
-    UNKNOWN_NODE, UsageGroup, UsagePage, UsageQuery, UsageSummary, UsageTotals, WrittenEntities,
+    ALL_ORIGINS, AddedCells, CellCursor, CellLoadOptions, CellSums, LoadedCells, ObjectQuery,
+    ReconciliationQuery, RecordPosition, Store, StoredUsage, SummaryQuery, UNKNOWN_NODE,
+    UsageGroup, UsagePage, UsageQuery, UsageSummary, UsageTotals, WrittenEntities,
     check_expectation, sums,
 };
 use crate::audit::{self, AuditHead, AuditKey, AuditRow};
@@ -22,7 +22,7 @@ use crate::error::{StoreError, WriteError};
 use crate::heartbeat::HeartbeatRow;
 use crate::message::Outcome;
 use crate::origin::{NodeKey, Origin};
-use crate::record::{EndReason, StoredObject, UsageRecord, append_charges};
+use crate::record::{EndReason, JOB_LEASE, StoredObject, UsageRecord, append_charges};
 use crate::store::reconciliation::{CellRow, RecordRow};
 
 /// A store that keeps everything in maps.

@@ -292,7 +292,7 @@ impl<'a> ReportedCells<'a> {
 
 /// Truncates a name that is too long for an index. The counter then restarts with the process,
 /// because it is not found under that name, but no batch fails.
-fn counter_name(counter: &str) -> Cow<'_, str> {
+pub(super) fn counter_name(counter: &str) -> Cow<'_, str> {
     match counter.len() > COUNTER_BYTES {
         true => {
             tracing::warn!(

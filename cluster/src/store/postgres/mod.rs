@@ -12,6 +12,7 @@ mod config;
 mod connect;
 mod entities;
 mod fleet;
+mod leases;
 mod link;
 mod listener;
 mod load;
@@ -58,9 +59,11 @@ use crate::audit::{AuditHead, AuditKey, AuditRow, AuditStart};
 use crate::entity::{Change, Entity, EntityWrite};
 use crate::error::{StoreError, WriteError};
 use crate::heartbeat::HeartbeatRow;
+use crate::lease_message::{LeaseCall, LeaseGrants, StrandedClaim};
 use crate::message::{self, WireCell};
 use crate::origin::{NodeKey, Origin};
 use crate::record::{StoredObject, UsageRecord};
+use crate::view::ForgottenLeases;
 
 const THREAD: &str = "tyr-postgres";
 
@@ -373,6 +376,7 @@ impl ClusterStore for PostgresStore {
     fn expire_windows(&self, now: Timestamp) -> Result<u64, StoreError> {
         self.call("remove expired counters", async |client| {
             fleet::forget_beats(client).await?;
+            leases::expire(client, now).await?;
             cells::expire(client, now, Old::Rest).await
         })
     }
@@ -386,6 +390,24 @@ impl ClusterStore for PostgresStore {
     ) -> Result<(), StoreError> {
         self.call("store a heartbeat", async |client| {
             fleet::beat(client, origin, name, region, tag).await
+        })
+    }
+
+    fn lease_limits(&self, call: &LeaseCall) -> Result<LeaseGrants, StoreError> {
+        self.call("lease strict limits", async |client| {
+            leases::lease(client, call).await
+        })
+    }
+
+    fn stranded_leases(&self, now: Timestamp) -> Result<Vec<StrandedClaim>, StoreError> {
+        self.call("read stranded leases", async |client| {
+            leases::stranded(client, now).await
+        })
+    }
+
+    fn forget_leases(&self, node: &str, now: Timestamp) -> Result<ForgottenLeases, StoreError> {
+        self.call("release stranded leases", async |client| {
+            leases::forget(client, node, now).await
         })
     }
 

@@ -9,10 +9,10 @@ use tokio_postgres::types::ToSql;
 
 use super::query::{Client, QueryResult, Transaction, clean, signed, unsigned};
 use crate::origin::NodeKey;
-use crate::record::{StoredObject, UsageRecord};
+use crate::record::{JOB_LEASE, StoredObject, UsageRecord};
 use crate::store::fleet::millis;
 use crate::store::objects::{OWNERS_MAX, last_states};
-use crate::store::{JOB_LEASE, ObjectQuery, PURGE_BATCH};
+use crate::store::{ObjectQuery, PURGE_BATCH};
 
 const WRITE: &str = "
     INSERT INTO stored_object (id, owner, kind, provider, credential, body, job, endpoint,

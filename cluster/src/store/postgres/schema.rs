@@ -22,7 +22,7 @@ struct Migration {
 }
 
 /// In order; the first is version 1.
-const MIGRATIONS: [Migration; 10] = [
+const MIGRATIONS: [Migration; 11] = [
     Migration {
         works_with: 1,
         sql: include_str!("../migrations/postgres/0001_usage_and_cells.sql"),
@@ -62,6 +62,10 @@ const MIGRATIONS: [Migration; 10] = [
     Migration {
         works_with: 1,
         sql: include_str!("../migrations/postgres/0010_usage_by_start.sql"),
+    },
+    Migration {
+        works_with: 1,
+        sql: include_str!("../migrations/postgres/0011_limit_lease.sql"),
     },
 ];
 

@@ -8,10 +8,10 @@ use rusqlite::{Connection, Row, Transaction, params};
 use super::fleet::now;
 use super::{bytes, signed, unsigned};
 use crate::origin::NodeKey;
-use crate::record::{StoredObject, UsageRecord};
+use crate::record::{JOB_LEASE, StoredObject, UsageRecord};
 use crate::store::fleet::millis;
 use crate::store::objects::{OWNERS_MAX, last_states};
-use crate::store::{JOB_LEASE, ObjectQuery, PURGE_BATCH};
+use crate::store::{ObjectQuery, PURGE_BATCH};
 
 const WRITE: &str = concat!(
     "INSERT OR REPLACE INTO stored_object (id, owner, kind, provider, credential, endpoint,

@@ -3,6 +3,7 @@
 //! The view is that of this node and comes from memory. A diagnosis is streamed
 //! while it runs. A node without a cluster reports itself as the only member.
 
+mod forget;
 mod propagation;
 mod response;
 
@@ -16,7 +17,7 @@ use axum::body::{Body, Bytes};
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use cluster::view::AppliedOn;
-use cluster::{ClusterHandle, ClusterView, Diagnosis};
+use cluster::{ClusterHandle, ClusterView, Diagnosis, ForgottenLeases, StoreError};
 use futures_util::stream;
 use http::{StatusCode, header};
 use serde_json::json;
@@ -25,6 +26,8 @@ use tokio::sync::mpsc;
 use super::AdminContext;
 use super::answer::ApiError;
 
+pub use forget::ForgetResponse;
+pub(super) use forget::forget;
 pub(super) use propagation::{AppliedCount, PropagatedChange, WAITERS};
 use response::cluster_response;
 pub use response::{
@@ -48,6 +51,11 @@ pub trait ClusterBackend: Send + Sync {
     fn wait_revoked(&self, hash: &str, at_most: Duration) -> AppliedOn;
     /// Tests the connections to every member.
     fn diagnose(&self) -> Receiver<Diagnosis>;
+    /// Returns the stranded leases of a node to their limits. Blocks.
+    ///
+    /// # Errors
+    /// The store is unavailable.
+    fn forget(&self, node: &str) -> Result<ForgottenLeases, StoreError>;
     /// Announces to the other nodes that this one is draining.
     fn drain(&self);
     /// Returns true if the cluster thread does not respond, so that the view is
@@ -70,6 +78,10 @@ impl ClusterBackend for ClusterHandle {
 
     fn diagnose(&self) -> Receiver<Diagnosis> {
         ClusterHandle::diagnose(self)
+    }
+
+    fn forget(&self, node: &str) -> Result<ForgottenLeases, StoreError> {
+        self.leases().forget(node)
     }
 
     fn drain(&self) {

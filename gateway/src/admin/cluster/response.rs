@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use cluster::view::{LeadersView, LimitView};
-use cluster::{ClusterView, DegradedReason, Diagnosis, MemberView};
+use cluster::{ClusterView, DegradedReason, Diagnosis, MemberView, StrandedLease};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -38,9 +38,8 @@ pub struct ClusterResponse {
     pub waiting: Vec<PendingFeatureResponse>,
     /// The protocol version that all live members use.
     pub protocol: u8,
-    /// The number of nodes among which strict limits are divided. Null if they
-    /// are not divided, or if this node has no part yet because it does not know
-    /// what was used.
+    /// The number of nodes that share strict limits. Null if this node is the
+    /// only one, or cannot get leases.
     #[serde(default)]
     pub divided_among: Option<u64>,
     /// What this node adds to its clock.
@@ -51,6 +50,21 @@ pub struct ClusterResponse {
     pub flush_lag_ms: f64,
     /// The limits that are closest to their end, at most 200.
     pub limits: Vec<ClusterLimitResponse>,
+    /// The leases of failed nodes, at most 10,000.
+    #[serde(default)]
+    pub stranded: Vec<StrandedLeaseResponse>,
+}
+
+/// A part of a strict limit that counts as used, because a failed node may have used it.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "StrandedLease")]
+pub struct StrandedLeaseResponse {
+    /// The node.
+    pub node: String,
+    /// The limit's id.
+    pub id: String,
+    /// What forgetting the node would return.
+    pub amount: Amount,
 }
 
 /// One member.
@@ -170,12 +184,12 @@ pub struct ClusterLimitResponse {
     pub overshoot_bound: Option<Amount>,
     /// The largest overshoot that this node has seen.
     pub overshoot_observed: Amount,
-    /// Which nodes may use the rest of a strict limit; empty for others.
+    /// The leases of a strict limit; those of other nodes as of this node's last refill.
     #[serde(default)]
     pub rights: Vec<LimitRightsResponse>,
 }
 
-/// The allowance of one node for a strict limit.
+/// The lease of one node on a strict limit.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "LimitRights")]
 pub struct LimitRightsResponse {
@@ -186,7 +200,7 @@ pub struct LimitRightsResponse {
     /// How long that lasts at the present rate, in seconds; null if the node
     /// does not use the limit.
     pub runway_s: Option<f64>,
-    /// False if it cannot give allowances to this node now.
+    /// False if this node cannot recall the lease now.
     pub reachable: bool,
 }
 
@@ -302,6 +316,7 @@ pub(in crate::admin) fn cluster_response(view: &ClusterView) -> ClusterResponse 
         sync_lag_ms: millis(view.figures.sync_lag),
         flush_lag_ms: millis(view.figures.flush_lag),
         limits: view.limits.iter().map(of_limit).collect(),
+        stranded: view.stranded.iter().map(of_stranded).collect(),
     }
 }
 
@@ -366,7 +381,7 @@ fn of_limit(limit: &LimitView) -> ClusterLimitResponse {
         overshoot_bound: limit.overshoot_bound.map(|bound| amount(unit, bound)),
         overshoot_observed: amount(unit, limit.overshoot_observed),
         rights: limit
-            .rights
+            .leases
             .iter()
             .map(|rights| LimitRightsResponse {
                 node: rights.node.clone(),
@@ -375,6 +390,14 @@ fn of_limit(limit: &LimitView) -> ClusterLimitResponse {
                 reachable: rights.reachable,
             })
             .collect(),
+    }
+}
+
+fn of_stranded(lease: &StrandedLease) -> StrandedLeaseResponse {
+    StrandedLeaseResponse {
+        node: lease.node.clone(),
+        id: lease.counter.without_generation().to_string(),
+        amount: amount(lease.counter.unit, lease.amount),
     }
 }
 

@@ -222,7 +222,7 @@ fn expected(kind: EntityKind, condition: &Precondition, found: Option<&EntityVie
     }
 }
 
-fn named(name: Result<Path<String>, PathRejection>) -> Result<String, ApiError> {
+pub(super) fn named(name: Result<Path<String>, PathRejection>) -> Result<String, ApiError> {
     name.map(|Path(name)| name)
         .map_err(|rejection| ApiError::invalid(rejection.body_text()))
 }

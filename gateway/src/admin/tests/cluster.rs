@@ -90,6 +90,10 @@ impl Fleet {
 }
 
 impl ClusterBackend for Fleet {
+    fn forget(&self, _: &str) -> Result<cluster::ForgottenLeases, cluster::StoreError> {
+        Ok(cluster::ForgottenLeases::default())
+    }
+
     fn view(&self) -> Arc<ClusterView> {
         Arc::new(self.view.lock().expect("no panic holds it").clone())
     }

@@ -128,7 +128,8 @@ async fn every_route_answers_as_it_is_described() {
             let errors = validator(&document, schema).iter_errors(&body).count();
             assert_eq!(errors, 0, "{path}");
         }
-        if route.path.contains("name}") {
+        // Forgetting a node is idempotent, so any name succeeds.
+        if route.path.contains("name}") && !route.path.ends_with("/forget") {
             let answer = call(&with_name(&route.path, "none")).await;
             assert!(answer.status.is_client_error(), "{shown}");
             check(&document, &route.method, &route.path, &answer);

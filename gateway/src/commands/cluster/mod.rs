@@ -1,4 +1,4 @@
-//! `tyr cluster status`, `diagnose` and `audit`: the cluster as one node sees it, as
+//! `tyr cluster status`, `diagnose`, `audit` and `forget`: the cluster as one node sees it, as
 //! text or, with `--json`, as the JSON of the admin API.
 //!
 //! `diagnose` prints each finding at once. Its exit code is 0 only if every check
@@ -10,12 +10,14 @@ mod text;
 use std::io::Write;
 use std::process::ExitCode;
 
+use cluster::STRANDED_AFTER;
 use http::Method;
 
 use self::audit::{AuditArgs, Audited};
 use super::{CommandError, print, print_error, print_outcome};
-use crate::admin::{ClusterResponse, DiagnosisLine};
+use crate::admin::{ClusterResponse, DiagnosisLine, ForgetResponse};
 use crate::admin_client::{AdminClient, AdminClientError};
+use crate::protocol::percent_encoded;
 
 /// The commands about a cluster.
 #[derive(Debug, clap::Subcommand)]
@@ -27,6 +29,15 @@ pub enum ClusterCommand {
     /// Compare usage records, totals and counts of limits, and explain each
     /// difference. Fails if one is unexplained.
     Audit(AuditArgs),
+    /// Return the stranded leases of a failed node to their strict limits. Its last
+    /// requests then do not count.
+    Forget {
+        /// The name of the node, as `tyr cluster status` shows it.
+        node: String,
+        /// The node to call, and the output format.
+        #[command(flatten)]
+        arguments: ClusterArgs,
+    },
 }
 
 /// The node to call, and the output format.
@@ -44,6 +55,7 @@ pub struct ClusterArgs {
 pub fn run(command: &ClusterCommand, token: Option<String>) -> ExitCode {
     match command {
         ClusterCommand::Status(arguments) => print_outcome(status(arguments, token)),
+        ClusterCommand::Forget { node, arguments } => print_outcome(forget(node, arguments, token)),
         ClusterCommand::Diagnose(arguments) => match diagnose(arguments, token) {
             Ok(()) => ExitCode::SUCCESS,
             Err(error) => {
@@ -70,6 +82,41 @@ fn status(arguments: &ClusterArgs, token: Option<String>) -> Result<String, Comm
     let shown: ClusterResponse =
         serde_json::from_value(answer).map_err(AdminClientError::Unreadable)?;
     Ok(text::format_cluster(&shown))
+}
+
+fn forget(
+    node: &str,
+    arguments: &ClusterArgs,
+    token: Option<String>,
+) -> Result<String, CommandError> {
+    let client = AdminClient::new(&arguments.admin, token)?;
+    let path = format!("/api/cluster/nodes/{}/forget", percent_encoded(node));
+    let send = || -> Result<ForgetResponse, AdminClientError> {
+        serde_json::from_value(client.send(Method::POST, &path, None)?)
+            .map_err(AdminClientError::Unreadable)
+    };
+    let ForgetResponse {
+        mut released,
+        mut active,
+    } = send()?;
+    if active > 0 {
+        let seconds = STRANDED_AFTER.as_secs();
+        print_error(&format!(
+            "waiting {seconds} s to see if '{node}' still renews its leases"
+        ));
+        std::thread::sleep(STRANDED_AFTER);
+        let later = send()?;
+        (released, active) = (released + later.released, later.active);
+    }
+    Ok(match (released, active) {
+        _ if arguments.json => format!(
+            "{:#}\n",
+            serde_json::json!(ForgetResponse { released, active })
+        ),
+        (0, 0) => format!("no node named '{node}' has stranded leases\n"),
+        (_, 0) => format!("leases of '{node}': {released} returned\n"),
+        _ => format!("leases of '{node}': {released} returned, {active} still in use\n"),
+    })
 }
 
 fn diagnose(arguments: &ClusterArgs, token: Option<String>) -> Result<(), CommandError> {

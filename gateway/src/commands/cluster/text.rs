@@ -62,6 +62,20 @@ fn write(text: &mut String, shown: &ClusterResponse) -> std::fmt::Result {
             false => writeln!(text, "degraded {reason}: {nodes}: {message}")?,
         }
     }
+    write_limits(text, shown)
+}
+
+fn write_limits(text: &mut String, shown: &ClusterResponse) -> std::fmt::Result {
+    for lease in &shown.stranded {
+        let (id, amount, node) = (&lease.id, &lease.amount, &lease.node);
+        writeln!(text, "stranded {id}: {amount} on {node}")?;
+    }
+    if !shown.stranded.is_empty() {
+        writeln!(
+            text,
+            "         `tyr cluster forget NODE` returns these amounts"
+        )?;
+    }
     for limit in &shown.limits {
         let (id, total, of, mode) = (&limit.id, &limit.total, &limit.limit, &limit.mode);
         write!(text, "limit    {id}: {total} of {of}, {mode}")?;

@@ -12,7 +12,7 @@ use super::new_names::first_new_name;
 /// A release that added fields.
 pub(super) struct Release {
     pub(super) version: &'static str,
-    /// The capability that nodes announce from this release on.
+    /// Nodes announce one of these capabilities from this release on.
     pub(super) capability: u64,
     /// The added paths of a kind. A path continues in each element of a list, and `=` limits it to one value.
     paths: fn(EntityKind) -> &'static [&'static str],
@@ -24,7 +24,7 @@ pub(super) struct Release {
 pub(super) const RELEASES: [Release; 2] = [
     Release {
         version: "0.2",
-        capability: CAP_RIGHTS,
+        capability: CAP_RIGHTS | CAP_ENTITIES_0_3,
         paths: added_in_0_2,
         first_new_value: |_, _| None,
     },

@@ -24,7 +24,7 @@ pub trait ClusterNotifier: Send + Sync + Debug {
     /// Sets the hashes of the file, which the nodes compare.
     fn set_configuration(&self, mark: ConfigurationMark);
 
-    /// Returns the names of the live nodes without this capability.
+    /// Returns the names of the live nodes that have none of these capabilities.
     fn nodes_lacking(&self, _capability: u64) -> Vec<String> {
         Vec::new()
     }

@@ -50,6 +50,10 @@ pub struct Cluster {
     pub sync_interval: DurationText,
     /// How much `eventual` limits allow while nodes are unreachable.
     pub partition: Partition,
+    /// How long a request may wait for the leases of its `strict` limits.
+    pub lease_timeout: DurationText,
+    /// What `strict` limits do on a node that cannot get leases.
+    pub strict_fallback: StrictFallback,
     /// A node that is unreachable for this long is declared dead, and its quota
     /// goes to the others. This happens sooner if the store shows that the node
     /// has gone.
@@ -85,6 +89,8 @@ impl Default for Cluster {
             grpc: Grpc::default(),
             sync_interval: DurationText::millis(100),
             partition: Partition::Available,
+            lease_timeout: DurationText::seconds(1),
+            strict_fallback: StrictFallback::Refuse,
             forget_after: DurationText::seconds(600),
             protocol_max: None,
             tls: None,
@@ -114,6 +120,17 @@ pub enum Partition {
     Share,
     /// Each side of the partition may use all that was left.
     Available,
+}
+
+/// What `strict` limits do on a node that cannot get leases.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+#[schemars(inline)]
+pub enum StrictFallback {
+    /// Requests get 503 once the node has used its open leases.
+    Refuse,
+    /// The limits work like `eventual` ones, and can be exceeded.
+    Eventual,
 }
 
 /// Membership and failure detection.
@@ -154,7 +171,8 @@ pub struct GossipTiming {
     /// Has no effect; accepted for compatibility.
     #[schemars(range(min = 1, max = 100))]
     pub success_threshold: u32,
-    /// Number of failed probes after which a node is suspected.
+    /// Number of failed probes after which a node is suspected. The first three are always made,
+    /// within a second; each further one takes another second.
     #[schemars(range(min = 1, max = 100))]
     pub failure_threshold: u32,
 }

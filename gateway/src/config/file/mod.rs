@@ -41,7 +41,7 @@ pub use auth::{AuthType, ProviderAuth};
 pub use catalogue::PriceCatalogue;
 pub use cluster::{
     Broker, Cluster, ClusterTls, ClusterType, Discovery, DiscoveryType, Gossip, GossipTiming, Grpc,
-    Partition,
+    Partition, StrictFallback,
 };
 pub use governance::{Governance, Jwt, Limits, ModelLimits, Users};
 pub use mcp::{Mcp, McpAuth, McpAuthType, McpServer, McpToolGroup, McpTransport};

@@ -7,13 +7,13 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use ::cluster::{BrokerAccess, DiscoveryConfig};
+use ::cluster::{BrokerAccess, DiscoveryConfig, LeaseConfig};
 
 use super::Checks;
 use super::broker::access;
 use super::discovery::discovery;
 use super::server::{LEAST_KEY, named_file};
-use crate::config::file::{Cluster, ClusterTls, Partition, SecretText, StoreType};
+use crate::config::file::{Cluster, ClusterTls, Partition, SecretText, StoreType, StrictFallback};
 use crate::config::load::Document;
 use crate::config::problem::FieldPath;
 use crate::config::reference::References;
@@ -22,6 +22,10 @@ use crate::config::reference::References;
 /// longer ones let limits be exceeded.
 const SYNC_INTERVALS: std::ops::RangeInclusive<Duration> =
     Duration::from_millis(10)..=Duration::from_secs(10);
+
+/// Allowed waits for a lease. A shorter one would refuse requests in a healthy cluster.
+const LEASE_TIMEOUTS: std::ops::RangeInclusive<Duration> =
+    Duration::from_millis(100)..=Duration::from_secs(30);
 
 /// Minimum of `forget_after`, so that a restarting node is not declared dead.
 const LEAST_FORGET: Duration = Duration::from_secs(10);
@@ -51,6 +55,8 @@ pub struct ClusterSettings {
     pub sync_interval: Duration,
     /// How much `eventual` limits allow during a network partition.
     pub partition: Partition,
+    /// How requests get the leases of strict limits.
+    pub leases: LeaseConfig,
     /// An unreachable node is declared dead after this time.
     pub forget_after: Duration,
     /// The highest protocol version to use; `None`: the highest supported.
@@ -176,6 +182,7 @@ fn settings(checks: &mut Checks<'_>, at: &FieldPath, cluster: &Cluster) -> Clust
         failure_threshold: gossip.config.failure_threshold,
         sync_interval: cluster.sync_interval.get(),
         partition: cluster.partition,
+        leases: leases(cluster, at, checks),
         forget_after: cluster.forget_after.get(),
         protocol_max: cluster.protocol_max,
         tls: tls.map(|tls| tls_files(checks, &at.key("tls"), tls)),
@@ -303,4 +310,16 @@ fn tls_files(checks: &mut Checks<'_>, at: &FieldPath, tls: &ClusterTls) -> Clust
         cert: named_file(checks, &at.key("cert"), &tls.cert),
         key: named_file(checks, &at.key("key"), &tls.key),
     }
+}
+
+fn leases(cluster: &Cluster, at: &FieldPath, checks: &mut Checks<'_>) -> LeaseConfig {
+    let timeout = cluster.lease_timeout.get();
+    if !LEASE_TIMEOUTS.contains(&timeout) {
+        checks.problem(&at.key("lease_timeout"), "must be between 100ms and 30s");
+    }
+    let fallback = match cluster.strict_fallback {
+        StrictFallback::Refuse => ::cluster::StrictFallback::Refuse,
+        StrictFallback::Eventual => ::cluster::StrictFallback::Eventual,
+    };
+    LeaseConfig { timeout, fallback }
 }

@@ -38,6 +38,10 @@ const REFUSED: &[[&str; 2]] = &[
         "t.yaml:13: cluster.sync_interval: must be between 10ms and 10s",
     ],
     [
+        "lease_timeout: 5ms",
+        "t.yaml:13: cluster.lease_timeout: must be between 100ms and 30s",
+    ],
+    [
         "forget_after: 1s",
         "t.yaml:13: cluster.forget_after: must be 10s or more, so that a restarting node is not declared dead",
     ],

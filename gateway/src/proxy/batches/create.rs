@@ -6,8 +6,7 @@ use bytes::Bytes;
 use cluster::UsageRecord;
 use pingora_core::protocols::http::ServerSession;
 use policy::{
-    ActualUsage, AdmissionDecision, Candidate, Demand, ModelId, NanoUsd, Rejection, RejectionKind,
-    Reservation, Unit,
+    ActualUsage, Candidate, Demand, ModelId, NanoUsd, Rejection, RejectionKind, Reservation, Unit,
 };
 use serde::Deserialize;
 
@@ -20,6 +19,7 @@ use crate::proxy::body;
 use crate::proxy::context::RequestContext;
 use crate::proxy::error_reply::{ErrorReason, ErrorReply};
 use crate::proxy::jobs::{Job, JobDetails};
+use crate::proxy::lease_wait::with_leases;
 use crate::proxy::named_models::has_own_limit;
 use crate::proxy::objects::{self, ObjectAccount};
 use crate::proxy::pipeline::invalid_body;
@@ -64,7 +64,7 @@ pub(super) async fn serve(
         body,
         estimate,
     } = planned;
-    let reserved = reserve(ctx, caller, &account, &estimate)?;
+    let reserved = reserve(ctx, caller, &account, &estimate).await?;
     // Also if the client leaves, because the provider may have started the batch.
     let answer = exchange(ctx, &account, &client, request, body).await?;
     let status = answer.status().as_u16();
@@ -178,7 +178,7 @@ async fn from_file(
 }
 
 /// Reserves one request, and the estimated cost of the batch.
-fn reserve(
+async fn reserve(
     ctx: &RequestContext,
     caller: &CallerIdentity,
     account: &ObjectAccount,
@@ -202,16 +202,20 @@ fn reserve(
             format!("the model '{name}' has a budget of its own; send a separate batch for it");
         return Err(ErrorReply::new(ErrorReason::InvalidRequest, message).param(Some("model")));
     }
-    let now = ctx.services.clock.now();
     let admit = |demand| {
-        let candidate = Candidate { model, demand };
-        let user = caller.user_scope.as_ref();
-        match policy::admit(policy, &caller.key, user, &[candidate], now) {
-            AdmissionDecision::Admit(admitted) => Ok(admitted),
-            AdmissionDecision::Reject(rejection) => Err(refusal(ctx, &rejection)),
-        }
+        let (user, now) = (caller.user_scope.as_ref(), ctx.services.clock.now());
+        policy::admit(
+            policy,
+            &caller.key,
+            user,
+            &[Candidate { model, demand }],
+            now,
+        )
+        .into_result()
     };
-    let (request, cost) = (admit(Demand::default())?, admit(estimate.demand())?);
+    let both = || Ok((admit(Demand::default())?, admit(estimate.demand())?));
+    let admitted = with_leases(&ctx.services, both).await;
+    let (request, cost) = admitted.map_err(|rejection| refusal(ctx, &rejection))?;
     // A budget sees only the cost, and other limits only the request.
     let of_request = request.shadowed.iter().filter(|it| it.unit != Unit::Usd);
     for would in of_request.chain(cost.shadowed.iter().filter(|it| it.unit == Unit::Usd)) {

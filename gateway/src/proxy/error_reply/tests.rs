@@ -101,7 +101,7 @@ fn rejection(enforcement: Enforcement, unit: Unit, used: u64, resets_in: u64) ->
         on_tight: policy::OnTight::Refuse,
         max_tokens_left: None,
         node_refusal: None,
-        unreachable: None,
+        shortfall: None,
         limit: 100,
         remaining: 0,
         used,
@@ -137,17 +137,18 @@ fn a_strict_limit_that_is_only_reserved_asks_for_a_retry_soon() {
 }
 
 #[test]
-fn a_node_without_a_part_of_a_limit_sends_clients_to_another_one() {
-    for (part, reason) in [
-        (0, ErrorReason::NodeQuotaUsed),
-        (1, ErrorReason::RateLimited),
+fn a_node_without_a_lease_sends_clients_to_another_one() {
+    for (cause, reason) in [
+        (NodeRefusal::NoLease, ErrorReason::NodeQuotaUsed),
+        (NodeRefusal::LeasedElsewhere, ErrorReason::NodeQuotaUsed),
+        (NodeRefusal::Stranded, ErrorReason::RateLimited),
     ] {
         let rejection = Rejection {
-            node_refusal: Some(NodeRefusal::StrictShare { part, nodes: 4 }),
+            node_refusal: Some(cause),
             ..rejection(Enforcement::Strict, Unit::Concurrent, 0, 1)
         };
         let protocol = ClientProtocol::OpenAi;
         let reply = ErrorReply::from_rejection(&rejection, None, protocol, Timestamp(0));
-        assert_eq!(reply.reason, reason, "{part}");
+        assert_eq!(reply.reason, reason, "{cause:?}");
     }
 }

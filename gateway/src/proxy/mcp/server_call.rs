@@ -8,9 +8,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use cluster::{Basis, EndReason, UsageRecord};
-use policy::{
-    ActualUsage, AdmissionDecision, Admitted, NanoUsd, Rejection, Reservation, Timestamp, Usage,
-};
+use policy::{ActualUsage, Admitted, NanoUsd, Rejection, Reservation, Timestamp, Usage};
 use rmcp::ErrorData;
 use rmcp::model::{CallToolResponse, CallToolResult};
 use serde::Serialize;
@@ -24,6 +22,7 @@ use crate::protocol::{ClientProtocol, Endpoint};
 use crate::proxy::auth::{self, CallerIdentity};
 use crate::proxy::context::{RequestContext, Services};
 use crate::proxy::error_reply::{ErrorReason, ErrorReply, truncated_name};
+use crate::proxy::lease_wait::with_leases;
 use crate::proxy::origin::{Origin, new_record_id};
 use crate::proxy::record::empty_record;
 use crate::proxy::wait_queue::Waiter;
@@ -157,10 +156,7 @@ impl CallContext {
         let scope = policy.tool_server(server).and_then(|it| it.scope.as_ref());
         let (key, user) = (&self.caller.key, self.caller.user_scope.as_ref());
         let now = self.services.clock.now();
-        match policy::admit_tool_call(policy, key, user, (scope, price), now) {
-            AdmissionDecision::Admit(admitted) => Ok(admitted),
-            AdmissionDecision::Reject(rejection) => Err(Box::new(rejection)),
-        }
+        policy::admit_tool_call(policy, key, user, (scope, price), now).into_result()
     }
 }
 
@@ -186,7 +182,7 @@ impl ServerCall {
             let renewed = arrived.renewed();
             let context = renewed.map_err(|reply| arrived.refuse(&name, &reply))?;
             let price = authorize(&context)?;
-            let rejection = match context.reserve(server, price) {
+            let rejection = match with_leases(services, || context.reserve(server, price)).await {
                 Ok(admitted) => break (context, price, admitted),
                 Err(rejection) => rejection,
             };

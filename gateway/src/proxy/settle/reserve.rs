@@ -1,8 +1,9 @@
 //! Keeps the reservation of a request in step with its attempts and its output.
 
-use policy::{Candidate, Unit};
+use policy::{Candidate, Reservation, Unit};
 
 use super::RequestAccount;
+use crate::proxy::lease_wait::with_leases;
 
 /// Output tokens of a stream between two checks of its reservation.
 pub(super) const TOP_UP_EVERY: u64 = 256;
@@ -29,6 +30,11 @@ impl RequestAccount {
             .is_some_and(|it| it.has_strict_limit(unit))
     }
 
+    /// Releases the reservation, and goes on with another one.
+    pub(in crate::proxy) fn replace_reservation(&mut self, reservation: Reservation) {
+        self.reservation = Some(reservation);
+    }
+
     /// Returns true if the current choice costs money.
     pub(in crate::proxy) fn is_paid(&self) -> bool {
         let candidate = self.request.candidates.get(self.choice);
@@ -38,17 +44,22 @@ impl RequestAccount {
     /// Moves the reservation to the limits of another upstream choice. Returns
     /// false if one of them has no room. The request then reserves nothing of
     /// any choice's own limits, and may try the next choice.
-    pub(in crate::proxy) fn move_to(&mut self, choice: usize) -> bool {
+    pub(in crate::proxy) async fn move_to(&mut self, choice: usize) -> bool {
         let Some(candidate) = self.request.candidates.get(choice) else {
             return false;
         };
         let Some(reservation) = &mut self.reservation else {
             return false;
         };
-        let now = self.services.clock.now();
         let key = &self.request.caller.key;
-        let reached = std::mem::take(&mut self.reach.here);
-        let moved = reservation.move_to(&self.live.policy, key, candidate, reached, now);
+        let moved = with_leases(&self.services, || {
+            let (reached, now) = (
+                std::mem::take(&mut self.reach.here),
+                self.services.clock.now(),
+            );
+            Ok(reservation.move_to(&self.live.policy, key, candidate, reached, now)?)
+        });
+        let moved = Box::pin(moved).await;
         let governance = self.services.metrics.governance();
         for would in reservation.take_shadowed() {
             governance.shadow_refused(would.scope, would.unit);
@@ -60,17 +71,20 @@ impl RequestAccount {
         }
         self.choice = choice;
         self.estimate_prompt();
-        self.reserve_attempt()
+        self.reserve_attempt().await
     }
 
     /// Reserves another attempt at the current choice. Returns false if a strict limit has no room
     /// for it beside what earlier attempts have cost.
-    pub(in crate::proxy) fn reserve_attempt(&mut self) -> bool {
+    pub(in crate::proxy) async fn reserve_attempt(&mut self) -> bool {
         let candidate = self.request.candidates.get(self.choice);
         let (Some(candidate), Some(reservation)) = (candidate, &mut self.reservation) else {
             return false;
         };
-        let reserved = reservation.reserve_attempt(&candidate.demand, self.services.clock.now());
+        let reserved = with_leases(&self.services, || {
+            Ok(reservation.reserve_attempt(&candidate.demand, self.services.clock.now())?)
+        });
+        let reserved = Box::pin(reserved).await;
         if let Err(rejection) = &reserved {
             tracing::warn!(request_id = %self.origin.request_id, limit = %rejection.limit_label(),
                 "a strict limit has no room for another attempt");

@@ -91,6 +91,7 @@ fn world_with(conf: &str, clock: Arc<dyn Clock>) -> World {
         predictor: Arc::new(OutputLengthPredictor::new()),
         tokens: TokenCounter::start().unwrap(),
         held_bytes: AtomicU64::new(0),
+        leases: None,
         queues: WaitQueues::default(),
         objects: ObjectDirectory::start(&node.stored_objects()).unwrap(),
         jobs: PendingJobs::default(),

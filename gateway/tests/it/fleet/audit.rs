@@ -40,7 +40,6 @@ fn an_audit_explains_everything_but_changed_records() {
         {tokens: 100000000, every: 1h}]\nbudgets: [{limit_usd: 100, every: 1M}]";
     let mut fleet = Fleet::start(3, Plan::limited(limits));
     let to = [0, 1, 2].map(|node| fleet.nodes[node].data);
-    // One node gets most requests, so that it needs rights of the others.
     let clients = [to[0], to[0], to[0], to[1], to[2]];
     let load = Pressure::start(&clients, &chat(20), Duration::from_millis(10));
     assert_explained(&fleet.nodes[0], &[]);

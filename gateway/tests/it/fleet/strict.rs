@@ -12,63 +12,37 @@ use crate::harness::pressure::{Pressure, count};
 use crate::harness::wait::{SOON, within};
 use crate::harness::{Fleet, Node, eventually};
 
-/// One client on one of three nodes. Meanwhile another node is killed and Postgres goes away.
+/// One client on one of three nodes. Meanwhile Postgres goes away.
 #[test]
 fn one_node_can_use_the_whole_strict_limit() {
-    let check = Check::begin("strict");
-    const LIMIT: u64 = 600;
-    let limit = format!("rate_limits: [{{requests: {LIMIT}, every: 1d, enforcement: strict}}]");
-    let mut fleet = Fleet::start(3, Plan::limited(&limit));
-    let ask = |fleet: &Fleet, requests: u64| {
-        let answers = (0..requests).map(|_| fleet.nodes[0].ask(&chat(2)).status());
-        answers.filter(|status| *status == 200).count() as u64
-    };
-    // More than a third of the limit, which was this node's part at first.
-    let mut good = ask(&fleet, LIMIT / 2);
-    assert!(good * 100 >= LIMIT / 2 * 99, "{good} of {}", LIMIT / 2);
-    fleet.nodes[2].process.kill();
+    let _check = Check::begin("strict");
+    let limit = "rate_limits: [{requests: 400, every: 1d, enforcement: strict}]";
+    let mut fleet = Fleet::start(3, Plan::limited(limit));
+    let ask = |fleet: &Fleet, requests| (0..requests).map(|_| ask_once(fleet, 0)).sum::<u64>();
+    assert_eq!(ask(&fleet, 199) + ask_once(&fleet, 1), 200);
     fleet.database.server.crash();
-    eventually("the limit is used up", || {
-        let more = ask(&fleet, 20);
-        good += more;
-        (more == 0).then_some(())
-    });
-    let other = ask_once(&fleet, 1);
+    assert_eq!(ask(&fleet, 210) + ask_once(&fleet, 1), 200);
     fleet.database.server.resume();
-    check.measured(
-        format!(
-            "strict, one client on one node, another node killed, Postgres away: {good} admitted"
-        ),
-        format!("{} to {LIMIT}", LIMIT * 97 / 100),
-    );
-    assert!(good + other <= LIMIT, "{good} and {other}");
-    assert!(good * 100 >= LIMIT * 97, "{good}");
 }
 
 #[test]
-fn a_node_reports_where_the_rights_are_and_how_long_they_last() {
-    const LIMIT: u32 = 6_000;
-    const USED: u32 = 30;
-    let limit = format!("rate_limits: [{{requests: {LIMIT}, every: 1d, enforcement: strict}}]");
-    let fleet = Fleet::start(3, Plan::limited(&limit));
-    let mut used = 0;
-    eventually("the first node has served its requests", || {
-        used += ask_once(&fleet, 0);
-        (used == u64::from(USED)).then_some(())
-    });
+fn a_node_reports_its_lease_and_how_long_it_lasts() {
+    let limit = "rate_limits: [{requests: 6000, every: 1d, enforcement: strict}]";
+    let fleet = Fleet::start(3, Plan::limited(limit));
+    assert!((0..30).all(|_| ask_once(&fleet, 0) == 1));
     let node = &fleet.nodes[0];
-    eventually("the rights add up, and only this node uses its own", || {
+    eventually("only this node has a lease, of at most 2 %", || {
         let cluster = node.admin("GET", "/api/cluster").json();
         let limits = cluster["limits"].as_array()?.iter();
-        let rights = limits.filter_map(|limit| limit["rights"].as_array());
-        let rights: Vec<_> = rights.flatten().collect();
-        let free: f64 = rights.iter().map(|it| number(&it["free"])).sum();
-        let mut lasting = rights.iter().filter(|it| it["runway_s"].is_number());
-        let own = number(&lasting.next()?["free"]);
-        let is_whole = (free - f64::from(LIMIT - USED)).abs() < 0.5;
-        let is_exported = (node.metric("tyr_cluster_free_rights", "") - own).abs() < 0.5
+        let leases = limits.filter_map(|limit| limit["rights"].as_array());
+        let [lease] = leases.flatten().collect::<Vec<_>>()[..] else {
+            return None;
+        };
+        let free = number(&lease["free"]);
+        let is_exported = (node.metric("tyr_cluster_free_rights", "") - free).abs() < 0.5
             && node.metric("tyr_cluster_rights_runway_seconds", "") > 0.0;
-        (rights.len() == 3 && is_whole && is_exported && lasting.next().is_none()).then_some(())
+        ((1.0..=120.0).contains(&free) && lease["runway_s"].is_number() && is_exported)
+            .then_some(())
     });
 }
 
@@ -83,7 +57,7 @@ fn ask_once(fleet: &Fleet, node: usize) -> u64 {
     u64::from(fleet.nodes[node].ask(&chat(2)).status() == 200)
 }
 
-/// A partition does not let the nodes exceed the limit, and each side can use its part.
+/// A partition does not let the nodes exceed the limit, and both sides lease from Postgres.
 #[test]
 fn a_strict_limit_is_never_passed() {
     let check = Check::begin("R5");
@@ -112,33 +86,11 @@ fn a_strict_limit_is_never_passed() {
             "strict, two and one: {good:?}, {} after the healing",
             count(&late, 200)
         ),
-        format!("{} and {}", LIMIT / 3 * 2, LIMIT / 3),
+        format!("{LIMIT} in total"),
     );
-    assert_eq!(good[0] + good[1], LIMIT / 3 * 2, "{good:?}");
-    assert_eq!(good[2], LIMIT / 3, "{good:?}");
+    assert_eq!(good.iter().sum::<u64>(), LIMIT, "{good:?}");
+    assert!(good[2] > 0 && good[2] < LIMIT, "{good:?}");
     assert_eq!(agreed.on.requests, LIMIT);
-}
-
-/// The refusal says who has the rest.
-#[test]
-fn a_node_that_is_cut_off_names_the_nodes_with_the_rest() {
-    let limit = "rate_limits: [{requests: 90, every: 12h, enforcement: strict}]";
-    let fleet = Fleet::start(3, Plan::limited(limit));
-    // Both have rights once the limit is in use.
-    assert_eq!(ask_once(&fleet, 1), 1);
-    fleet.network.cut(&[0]);
-    let text = eventually("the node refuses and knows why", || {
-        let answer = fleet.nodes[0].ask(&chat(2));
-        (answer.status() == 503 && answer.text().contains("with up to")).then(|| answer.text())
-    });
-    // Either of them may have given its rights to the other.
-    let named = ["reach n2", "reach n3"]
-        .iter()
-        .any(|name| text.contains(name));
-    assert!(named, "{text}");
-    assert!(text.contains(" of the rest) since"), "{text}");
-    // They still reach Postgres, so they keep their shares of a sliding window.
-    assert!(text.contains("when the nodes reach each other"), "{text}");
 }
 
 /// The same for money, judged by what the provider served: requests of three prices, all at once.
@@ -187,10 +139,10 @@ fn a_strict_budget_is_never_passed() {
     assert!(refused > 0);
 }
 
-/// A node is killed under load. When it starts again, it knows what it may have used, also for
-/// requests that it never counted: the provider has served them.
+/// A node is killed under load. Its lease covers the requests that it never counted: the provider has
+/// served them.
 #[test]
-fn a_killed_node_does_not_use_its_rights_twice() {
+fn a_killed_node_does_not_use_its_lease_twice() {
     let check = Check::begin("strict");
     const LIMIT: u64 = 600;
     let limit = format!("rate_limits: [{{requests: {LIMIT}, every: 1d, enforcement: strict}}]");
@@ -219,27 +171,6 @@ fn a_killed_node_does_not_use_its_rights_twice() {
         format!("{} to {LIMIT}", LIMIT * 9 / 10),
     );
     assert!((LIMIT * 9 / 10..=LIMIT).contains(&served), "{served}");
-}
-
-/// It has given nearly all of its rights away, and blocks the rest for its killed process.
-#[test]
-fn an_idle_node_gets_rights_after_it_was_killed() {
-    let _check = Check::begin("strict");
-    let limit = |every| format!("{{requests: 200, every: {every}, enforcement: strict}}");
-    let limits = format!("rate_limits: [{}, {}]", limit("1d"), limit("6h"));
-    let mut fleet = Fleet::start(3, Plan::limited(&limits));
-    let serve = |fleet: &Fleet, node: usize, requests: usize| {
-        for _ in 0..requests {
-            eventually("the node has rights", || {
-                (fleet.nodes[node].ask(&chat(2)).status() == 200).then_some(())
-            });
-        }
-    };
-    serve(&fleet, 0, 90);
-    fleet.nodes[2].process.kill();
-    fleet.nodes[2] = fleet.launch(2);
-    fleet.await_whole();
-    serve(&fleet, 2, 90);
 }
 
 /// No node knows how many there are: a fourth one joins while the limit is in use, and the first one
@@ -272,10 +203,7 @@ fn nodes_join_and_leave_while_a_strict_limit_is_in_use() {
     assert!(ask(&fleet, 1, LIMIT / 3) > 0);
     fleet.nodes.push(fleet.launch(3));
     await_ready(&fleet);
-    assert!(
-        ask(&fleet, 3, 20) > 0,
-        "a new node has a share when it is ready"
-    );
+    assert_eq!(ask(&fleet, 3, 20), 20, "a new node serves when it is ready");
     fleet.nodes[0].process.signal("TERM");
     eventually("the limit is used up", || {
         (ask(&fleet, 3, 20) + ask(&fleet, 2, 20) == 0).then_some(())
@@ -342,29 +270,9 @@ fn a_strict_limit_changes_while_it_is_in_use() {
     assert!(all <= 1_600, "{all}");
 }
 
-#[test]
-fn nodes_that_all_start_without_postgres_say_why_they_refuse() {
-    let limit = "rate_limits: [{requests: 600, every: 1d, enforcement: strict}]";
-    let mut fleet = Fleet::start(2, Plan::limited(limit));
-    let is_served = |fleet: &Fleet| (ask_once(fleet, 0) == 1).then_some(());
-    eventually("a request is served", || is_served(&fleet));
-    fleet.database.server.crash();
-    for node in &mut fleet.nodes {
-        node.process.kill();
-    }
-    fleet.nodes.iter_mut().for_each(Node::launch_again);
-    await_ready(&fleet);
-    let answer = fleet.nodes[0].ask(&chat(2));
-    let text = answer.text();
-    assert_eq!(answer.status(), 503, "{text}");
-    assert!(text.contains("the store has not responded"), "{text}");
-    fleet.database.server.resume();
-    eventually("requests are served again", || is_served(&fleet));
-}
-
 /// Only a request shows the limit to a counter. Node 1 has had one before the changes, node 2 none.
 #[test]
-fn idle_nodes_give_their_rights_to_a_limit_that_has_changed() {
+fn idle_nodes_hold_nothing_of_a_limit_that_has_changed() {
     let fleet = Fleet::start(3, Plan::limited(""));
     let body = |requests: u64| {
         let limit = json!({"requests": requests, "every": "1d", "window": "fixed", "enforcement": "strict"});

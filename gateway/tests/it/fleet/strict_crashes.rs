@@ -1,125 +1,134 @@
-//! Strict limits when no other node knows what a node has used.
+//! Strict limits when nodes are killed, and when Postgres fails too.
 
-use std::net::SocketAddr;
+use std::process::Command;
 use std::time::Duration;
 
-use serde_json::json;
-
 use super::Check;
-use crate::harness::conf::KEY;
-use crate::harness::fleet::{Plan, chat, up_in};
+use crate::harness::conf::ADMIN;
+use crate::harness::fleet::{Plan, WHOLE, chat};
 use crate::harness::pressure::Pressure;
-use crate::harness::{Ask, Fleet, api, eventually};
+use crate::harness::wait::within;
+use crate::harness::{Ask, Fleet, Node, client, eventually, tyr_binary};
 
-const LIMIT: u64 = 90;
-const IN_FLIGHT: u64 = 20;
-const PACE: Duration = Duration::from_millis(10);
+/// So small that nodes lease nothing ahead of need.
+const LIMIT: &str = "rate_limits: [{requests: 40, every: 12h, enforcement: strict}]";
 
-fn start() -> Fleet {
-    let limit = format!("rate_limits: [{{requests: {LIMIT}, every: 12h, enforcement: strict}}]");
-    Fleet::start(3, Plan::limited(&limit))
+fn served(node: &Node, requests: usize) -> usize {
+    let statuses = (0..requests).map(|_| node.ask(&chat(2)).status());
+    statuses.filter(|status| *status == 200).count()
 }
 
-fn cut_off_last_node(fleet: &Fleet) {
-    fleet.network.cut(&[2]);
-    eventually("the node has lost the others", || {
-        (up_in(&fleet.nodes[2]).len() == 1).then_some(())
-    });
+#[track_caller]
+fn cluster_command(node: &Node, arguments: &[&str]) -> String {
+    let output = Command::new(tyr_binary())
+        .arg("cluster")
+        .args(arguments)
+        .args(["--admin", &format!("http://{}", node.admin)])
+        .env("TYR_ADMIN_TOKEN", ADMIN)
+        .output()
+        .expect("tyr runs");
+    assert!(output.status.success(), "{output:?}");
+    String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
-/// Kills a node that is cut off while the provider works on its requests, so they have no record.
-fn kill_with_requests_in_flight(fleet: &mut Fleet) {
-    cut_off_last_node(fleet);
-    let mut body = api::chat("gpt-4o-mini", 2);
-    body["metadata"] = json!({"mock": "ttft=120000"});
-    let slow = Ask::post("/v1/chat/completions", &body).bearer(KEY);
-    let to = [fleet.nodes[2].data; IN_FLIGHT as usize];
-    let pressure = Pressure::start(&to, &slow, PACE);
-    eventually("the provider has the requests", || {
-        (fleet.mock.requests() >= IN_FLIGHT).then_some(())
-    });
-    fleet.nodes[2].process.kill();
+/// No other node hears of the requests, and they get no record.
+#[test]
+fn requests_in_flight_of_a_killed_node_count_until_it_is_forgotten() {
+    let _check = Check::begin("strict");
+    let mut fleet = Fleet::start(2, Plan::limited(LIMIT));
+    fleet.network.cut(&[1]);
+    let slow = chat(2).header("x-mock", "ttft=120000");
+    let pressure = Pressure::start(&[fleet.nodes[1].data; 10], &slow, Duration::from_millis(10));
+    eventually(
+        "the provider has the requests, and the lease no more",
+        || {
+            let unused = fleet.nodes[1]
+                .metrics()
+                .lines()
+                .any(|line| line.starts_with("tyr_cluster_free_rights{") && line.ends_with(" 0"));
+            (fleet.mock.requests() == 10 && unused).then_some(())
+        },
+    );
+    fleet.nodes[1].process.kill();
     drop(pressure.stop());
     fleet.network.heal();
-}
-
-/// Asks all nodes for more than the limit. The killed one may have used all of its share.
-fn use_up(fleet: &Fleet, check: &Check, what: &str) {
-    let least = LIMIT / 3 * 2 + IN_FLIGHT;
+    fleet.nodes[1].launch_again();
     fleet.await_whole();
-    let to: Vec<SocketAddr> = fleet.nodes.iter().map(|node| node.data).collect();
-    let pressure = Pressure::start(&to, &chat(2), PACE);
-    eventually("the shares of the others are used", || {
-        (fleet.mock.requests() >= least).then_some(())
-    });
-    drop(pressure.for_a(Duration::from_secs(2)));
-    let served = fleet.mock.requests();
-    check.measured(
-        format!("strict, a node cut off and killed, {what}: {served} served"),
-        format!("{least} to {LIMIT}"),
+    let node = &fleet.nodes[0];
+    assert_eq!(served(&fleet.nodes[1], 15) + served(node, 20), 30);
+
+    let is_stranded = || node.metric("tyr_cluster_stranded_leases", "demo") > 9.0;
+    within(WHOLE, || is_stranded().then_some(())).expect("the lease is reported");
+    let status = cluster_command(node, &["status"]);
+    assert!(
+        status.contains("stranded virtual_key/demo/requests/12h/sliding: 10 on n2"),
+        "{status}"
     );
-    assert!(served <= LIMIT, "{served}");
-}
+    let page = Ask::get("/cluster").header("cookie", &crate::console::sign_in(node));
+    let page = client::ask(node.admin, &page);
+    assert!(page.text().contains("Stranded leases"), "{}", page.text());
+    let refusal = node.ask(&chat(2));
+    assert_eq!(refusal.status(), 429);
+    assert!(
+        refusal.text().contains("tyr cluster forget"),
+        "{}",
+        refusal.text()
+    );
 
-/// The requests in flight have no record, so the limit seems to have room.
-fn await_blocked_rest(fleet: &Fleet) {
-    for node in &fleet.nodes {
-        eventually("refusals name the blocked rights", || {
-            let text = node.ask(&chat(2)).text();
-            text.contains("is blocked, because a node may have used it")
-                .then_some(())
-        });
-    }
-}
-
-#[test]
-fn a_node_that_was_killed_while_it_was_cut_off_counts_its_requests_in_flight() {
-    let check = Check::begin("strict");
-    let mut fleet = start();
-    kill_with_requests_in_flight(&mut fleet);
-    fleet.nodes[2].launch_again();
-    use_up(&fleet, &check, "back with its folder");
-    await_blocked_rest(&fleet);
-}
-
-#[test]
-fn a_killed_node_without_its_folder_forfeits_its_rights() {
-    let check = Check::begin("strict");
-    let mut fleet = start();
-    kill_with_requests_in_flight(&mut fleet);
-    fleet.nodes[2] = fleet.launch(2);
-    use_up(&fleet, &check, "back without its folder");
-    await_blocked_rest(&fleet);
-}
-
-#[test]
-fn a_node_whose_disk_fails_announces_to_the_others_or_stops() {
-    let _check = Check::begin("strict");
-    let limit = "rate_limits: [{requests: 9000, every: 12h, enforcement: strict}]";
-    let mut fleet = Fleet::prepare(3, Plan::limited(limit));
-    // A node writes its log as soon as it has met another one.
-    let last = fleet.launch(2);
-    let data = last.folder().join("data");
-    let boot = eventually("the node has started", || {
-        last.readyz()?;
-        std::fs::read_to_string(data.join("boot")).ok()
+    assert!(cluster_command(node, &["forget", "n 3/'"]).starts_with("no node named"));
+    assert_eq!(
+        cluster_command(node, &["forget", "n2"]),
+        "leases of 'n2': 1 returned\n"
+    );
+    assert_eq!(served(node, 15), 10);
+    eventually("the lease is no longer reported", || {
+        (!is_stranded()).then_some(())
     });
-    let obstacle = data.join(format!("rights-{}.log.new", boot.trim()));
-    std::fs::create_dir(&obstacle).unwrap();
-    fleet.nodes = vec![fleet.launch(0), fleet.launch(1), last];
-    fleet.await_whole();
-    let node = &fleet.nodes[2];
-    let is_served = || (node.ask(&chat(2)).status() == 200).then_some(());
-    // More than it may use without an announcement.
-    for _ in 0..200 {
-        eventually("the node serves", is_served);
+}
+
+#[test]
+fn without_postgres_and_a_node_the_fallback_decides() {
+    let _check = Check::begin("strict");
+    let own = vec![String::new(), "strict_fallback: eventual".into()];
+    let mut fleet = Fleet::start(
+        3,
+        Plan {
+            own,
+            ..Plan::limited(LIMIT)
+        },
+    );
+    fleet.database.server.crash();
+    fleet.nodes[2].process.kill();
+    let refusal = fleet.nodes[0].ask(&chat(2));
+    assert_eq!(refusal.status(), 503);
+    assert!(
+        refusal.text().contains("cannot get a lease"),
+        "{}",
+        refusal.text()
+    );
+    eventually("the other node falls back", || {
+        (served(&fleet.nodes[1], 1) == 1).then_some(())
+    });
+    assert_eq!(served(&fleet.nodes[1], 9), 9);
+    fleet.database.server.resume();
+    eventually("requests are served again", || {
+        (served(&fleet.nodes[0], 1) == 1).then_some(())
+    });
+    assert_eq!(served(&fleet.nodes[0], 40), 29);
+}
+
+#[test]
+fn nodes_that_all_restart_without_postgres_lease_from_each_other() {
+    let _check = Check::begin("strict");
+    let mut fleet = Fleet::start(2, Plan::limited(LIMIT));
+    assert_eq!(served(&fleet.nodes[0], 5) + served(&fleet.nodes[1], 5), 10);
+    fleet.database.server.crash();
+    for node in &mut fleet.nodes {
+        node.process.signal("TERM");
+        node.process.wait(WHOLE).expect("it ends");
     }
-    let log = node.process.log();
-    assert_eq!(log.matches("cannot write the log of strict").count(), 1);
-    cut_off_last_node(&fleet);
-    while is_served().is_some() {}
-    let served = fleet.mock.requests();
-    assert!(served < 2_000, "{served} of its share of 3000");
-    std::fs::remove_dir(&obstacle).unwrap();
-    eventually("the node serves again", is_served);
+    fleet.nodes.iter_mut().for_each(Node::launch_again);
+    fleet.await_whole();
+    assert_eq!(served(&fleet.nodes[0], 40), 30);
+    fleet.database.server.resume();
 }

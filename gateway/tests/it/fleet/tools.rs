@@ -21,7 +21,9 @@ fn call(node: &Node, key: &str) -> bool {
 }
 
 fn key(tools: &Value) -> Value {
-    json!({"name": "agent", "mcp": {"tools": tools}})
+    // Calls wait for their leases, like other requests.
+    let limit = json!({"concurrent": 20, "enforcement": "strict"});
+    json!({"name": "agent", "mcp": {"tools": tools}, "rate_limits": [limit]})
 }
 
 #[test]

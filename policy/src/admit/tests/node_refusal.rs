@@ -1,8 +1,8 @@
 //! Refusals of a node of a cluster while the limit as a whole has room.
 
 use super::*;
-use crate::counter::{CounterTable, LimitMode, NodeAllowance, StrictDivision};
-use crate::node_refusal::{NodeRefusal, UnreachableRights};
+use crate::counter::{CounterTable, LimitMode, NodeAllowance};
+use crate::node_refusal::NodeRefusal;
 
 /// Since when other nodes are unreachable.
 const SINCE: Timestamp = Timestamp(NOW.0 - 60_000);
@@ -83,135 +83,79 @@ fn the_last_part_of_a_limit_is_named() {
     );
 }
 
-#[test]
-fn a_strict_limit_names_this_nodes_part() {
-    let divided = |table: &CounterTable, _: &World| table.divide(StrictDivision::even(3, 0));
-    let rejection = second("3 requests/1h strict", divided);
-    assert_eq!(
-        rejection.node_refusal,
-        Some(NodeRefusal::MissingRights { since: Some(SINCE) })
-    );
-    assert_eq!(rejection.retry_after, Duration::from_secs(1));
-    assert_eq!(
-        rejection.to_string(),
-        "virtual key 'demo': this node has no allowance left for the strict limit of 3 requests per 1h, \
-         and other nodes, which hold the rest, are unreachable since 2026-11-22T20:42:20Z; retry on \
-         another node (0 used, 1 reserved), resets at 2026-11-22T21:44:00Z"
-    );
-    let named = |amount| {
-        move |table: &CounterTable, world: &World| {
-            divided(table, world);
-            let counter = "virtual_key/demo/requests/1h/sliding";
-            let counter = table.counter(&counter.parse().expect("a counter"));
-            counter.set_unreachable_rights(Some(UnreachableRights {
-                nodes: "eu-2, eu-3".to_owned(),
-                amount,
-                most_since: None,
-                until: Some(Timestamp(SINCE.0 + 3_600_000)),
-            }));
-        }
-    };
-    let text = second("3 requests/1h strict", named(7)).to_string();
-    assert!(text.contains("up to 3 requests of the rest"), "{text}");
-    assert_eq!(
-        second("3 requests/1h strict", named(2)).to_string(),
-        "virtual key 'demo': this node has no allowance left for the strict limit of 3 requests per 1h, \
-         and cannot reach eu-2, eu-3 (with up to 2 requests of the rest) since \
-         2026-11-22T20:42:20Z; that returns by 2026-11-22T21:42:20Z; retry on another node \
-         (0 used, 1 reserved), resets at 2026-11-22T21:44:00Z"
-    );
-    let rejection = second("3 concurrent strict", divided);
-    assert_eq!(
-        rejection.node_refusal,
-        Some(NodeRefusal::StrictShare { part: 1, nodes: 3 })
-    );
-    let table = Arc::new(CounterTable::tracking());
-    let world = World::with(&table, &[("key", &["900 tokens/1h strict"])], |_| {});
-    table.divide(StrictDivision::even(3, 0));
-    assert_eq!(
-        rejected(world.ask(&demand())).to_string(),
-        "virtual key 'demo': other nodes hold the rest of the strict limit of 900 tokens per 1h and \
-         give some of it to this node; retry in a second (0 used), \
-         resets at 2026-11-22T20:43:20Z"
-    );
+fn leasing(limits: &[(&'static str, &[&str])]) -> World {
+    World::with(&Arc::new(CounterTable::tracking()), limits, |_| {})
 }
 
 #[test]
-fn a_strict_limit_whose_use_is_unknown_names_what_ends_that() {
-    for limit in ["3 requests/1h strict", "9000 tokens/1h strict"] {
-        let table = Arc::new(CounterTable::tracking());
-        let world = World::with(&table, &[("key", &[limit])], |_| {});
-        table.divide(StrictDivision::Unknown);
-        table.set_unreachable_since(Some(SINCE));
-        let rejection = rejected(world.ask(&demand()));
-        assert_eq!(
-            rejection.node_refusal,
-            Some(NodeRefusal::UnknownUsage { since: Some(SINCE) })
-        );
-        assert_eq!(rejection.retry_after, Duration::from_secs(1));
-        let text = rejection.to_string();
-        assert!(
-            text.ends_with(
-                "it may use, because it reaches no node that knows it and the store has not \
-                 responded since 2026-11-22T20:42:20Z; it refuses requests until the store or \
-                 such a node responds"
-            ),
-            "{text}"
-        );
-    }
+fn a_request_without_leases_asks_for_all_of_them_at_once() {
+    let world = leasing(&[
+        ("team", &["3 requests/1h strict", "9 requests/1m"]),
+        ("key", &["900 tokens/1h strict"]),
+    ]);
+    let shortfall = rejected(world.ask(&demand()))
+        .shortfall
+        .expect("it may wait");
+    let mut amounts: Vec<u64> = shortfall.needs().map(|need| need.amount).collect();
+    amounts.sort_unstable();
+    assert_eq!(amounts, [1, demand().strict_tokens.0]);
 }
 
 #[test]
-fn a_node_whose_share_has_expired_is_not_promised_rights_in_a_second() {
-    let table = Arc::new(CounterTable::tracking());
-    let world = World::with(&table, &[("key", &["3 requests/1h strict"])], |_| {});
-    table.divide(StrictDivision::even(3, 0));
-    table.set_shares_valid_until(NOW);
-    let refusal = rejected(world.ask(&demand())).node_refusal;
-    assert_eq!(refusal, Some(NodeRefusal::UnknownUsage { since: None }));
+fn only_settled_usage_of_other_nodes_refuses_without_asking() {
+    let world = leasing(&[("key", &["900 tokens/1h strict"])]);
+    let limit = world.limits().next().expect("one limit");
+    limit
+        .counter()
+        .change_remote(limit.id.epoch(NOW), 0, 900, NOW);
+    assert_eq!(rejected(world.ask(&demand())).shortfall, None);
+    limit.counter().set_remote_held(900);
+    assert!(rejected(world.ask(&demand())).shortfall.is_some());
 }
 
 #[test]
-fn a_dead_node_that_holds_most_of_the_rest_is_unreachable() {
-    let table = Arc::new(CounterTable::tracking());
-    let world = World::with(&table, &[("key", &["3 requests/1h strict"])], |_| {});
-    table.divide(StrictDivision::even(3, 0));
-    let _held = admitted(world.ask(&demand()));
-    let id = "virtual_key/demo/requests/1h/sliding".parse().unwrap();
-    for (most_since, since) in [
-        (None, None),
-        (Some(SINCE), Some(SINCE)),
-        (Some(NOW), Some(SINCE)),
-        (None, None),
+fn a_denied_lease_makes_the_rejection_final_and_names_the_cause() {
+    let world = leasing(&[("key", &["900 tokens/1h strict"])]);
+    let left = demand().prompt_tokens.0 + 7;
+    for (cause, max_tokens, words) in [
+        (None, Some(7), "left and this request needs"),
+        (Some(NodeRefusal::Stranded), Some(7), "`tyr cluster forget`"),
+        (
+            Some(NodeRefusal::LeasedElsewhere),
+            None,
+            "a node that does not respond",
+        ),
+        (Some(NodeRefusal::NoLease), None, "cannot get a lease"),
     ] {
-        let rights = UnreachableRights {
-            nodes: "eu-3".to_owned(),
-            amount: 2,
-            until: Some(NOW),
-            most_since,
-        };
-        table.counter(&id).set_unreachable_rights(Some(rights));
-        let refusal = rejected(world.ask(&demand())).node_refusal;
-        assert_eq!(refusal, Some(NodeRefusal::MissingRights { since }));
+        let mut denials = LeaseDenials::default();
+        let limit = world.limits().next().expect("one limit");
+        denials.add(limit.id.clone(), LeaseDenial { left, cause });
+        let mut rejection = rejected(world.ask(&demand()));
+        denials.apply(&mut rejection);
+        assert!(rejection.to_string().contains(words), "{rejection}");
+        assert_eq!(
+            (rejection.shortfall, rejection.max_tokens_left),
+            (None, max_tokens)
+        );
+        let strict_tokens = crate::money::Tokens(left);
+        let mut clamped = rejected(world.ask(&Demand {
+            strict_tokens,
+            ..demand()
+        }));
+        denials.apply(&mut clamped);
+        assert!(
+            clamped.shortfall.is_some(),
+            "a request that fits the rest asks again"
+        );
     }
 }
 
 #[test]
-fn a_rest_that_a_killed_node_may_have_used_is_not_promised_in_a_second() {
+fn a_shadow_limit_needs_no_lease() {
     let table = Arc::new(CounterTable::tracking());
-    let world = World::with(&table, &[("key", &["3 requests/1h strict"])], |_| {});
-    table.divide(StrictDivision::even(3, 0));
-    let _held = admitted(world.ask(&demand()));
-    let counter = table.counter(&"virtual_key/demo/requests/1h/sliding".parse().unwrap());
-
-    counter.set_blocked_rights(1);
-    let refusal = rejected(world.ask(&demand())).node_refusal;
-    assert_eq!(refusal, Some(NodeRefusal::MissingRights { since: None }));
-
-    counter.set_blocked_rights(2);
-    let rejection = rejected(world.ask(&demand()));
-    assert_eq!(rejection.node_refusal, Some(NodeRefusal::BlockedRights));
-    assert!(rejection.retry_after.as_secs() >= 3_600, "{rejection:?}");
-    let text = rejection.to_string();
-    assert!(text.contains("may have used it before it failed"), "{text}");
+    let world = World::with(&table, &[("key", &["3 requests/1h strict"])], |it| {
+        it.shadow = true
+    });
+    let admitted = world.ask(&demand()).into_result().expect("admitted");
+    assert_eq!(admitted.shadowed, []);
 }

@@ -8,24 +8,20 @@
 //! A quota belongs to this node alone: other nodes' usage does not reduce it, as
 //! long as the limit as a whole has room.
 
-mod division;
+mod lease;
 mod reach;
-mod rights;
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 
-use arc_swap::{ArcSwap, ArcSwapOption};
+use arc_swap::ArcSwapOption;
 
-pub(super) use self::division::Division;
-pub use self::division::{EvenShares, Handover, ReservedShare, StrictDivision};
-pub use self::rights::{ReceivedRights, unannounced_usage};
+pub use self::lease::Lease;
 use super::change_tracker::TrackerHandle;
 use super::remote::RemoteUsage;
 use super::sliding::RemoteWindow;
 use super::{Bound, Count, Counter};
 use crate::limit::Enforcement;
-use crate::node_refusal::UnreachableRights;
 use crate::time::Timestamp;
 
 /// How the nodes of a cluster share a limit.
@@ -40,7 +36,7 @@ pub enum LimitMode {
     GuardBand,
     /// Nodes are unreachable: each node has a quota of the rest.
     Share,
-    /// The limit is strict: each node has rights to a part of it.
+    /// The limit is strict: nodes lease parts of it.
     Divided,
 }
 
@@ -87,9 +83,7 @@ pub(super) struct QuotaPart(AtomicU64);
 #[derive(Debug)]
 pub(super) struct ClusterState {
     remote: OnceLock<RemoteUsage>,
-    /// The part of `remote` from earlier runs of this node.
-    previous_run: OnceLock<RemoteUsage>,
-    /// The reserved part of `remote`, only for reports.
+    /// The reserved part of `remote`.
     held: AtomicU64,
     ceiling: AtomicU64,
     /// `u64::MAX` = none.
@@ -100,23 +94,8 @@ pub(super) struct ClusterState {
     trigger: AtomicU64,
     /// The growth of the counter that other nodes have not received yet.
     unpublished: AtomicU64,
-    /// Rights of a strict limit that other nodes have given to this one.
-    received: ArcSwap<Vec<ReceivedRights>>,
-    /// The highest usage of this node that it has announced to the others; `u64::MAX`
-    /// = not needed.
-    announced: AtomicU64,
-    /// When the window ends for which it was announced, in milliseconds since 1970.
-    announced_until: AtomicU64,
-    /// The usage from which it should announce more.
-    announce_at: AtomicU64,
-    /// The largest amount that the counter has grown by at once.
-    largest: AtomicU64,
-    /// The largest amount that was refused for lack of rights.
-    refused: AtomicU64,
-    /// What nodes hold that this one cannot reach, only for refusals.
-    unreachable: ArcSwapOption<UnreachableRights>,
-    /// What killed nodes may have used without a record, only for refusals.
-    blocked: AtomicU64,
+    /// What this process may use of a strict limit.
+    lease: ArcSwapOption<Lease>,
     /// The largest observed overshoot.
     overshoot: AtomicU64,
     /// When that overshoot has left the window, in milliseconds since 1970.
@@ -193,7 +172,6 @@ impl Default for ClusterState {
     fn default() -> Self {
         Self {
             remote: OnceLock::new(),
-            previous_run: OnceLock::new(),
             held: AtomicU64::new(0),
             ceiling: AtomicU64::new(UNSET),
             quota: AtomicU64::new(UNSET),
@@ -201,14 +179,7 @@ impl Default for ClusterState {
             overshoot_bound: AtomicU64::new(u64::MAX),
             trigger: AtomicU64::new(u64::MAX),
             unpublished: AtomicU64::new(0),
-            received: ArcSwap::default(),
-            announced: AtomicU64::new(UNSET),
-            announced_until: AtomicU64::new(0),
-            announce_at: AtomicU64::new(UNSET),
-            largest: AtomicU64::new(0),
-            refused: AtomicU64::new(0),
-            unreachable: ArcSwapOption::empty(),
-            blocked: AtomicU64::new(0),
+            lease: ArcSwapOption::empty(),
             overshoot: AtomicU64::new(0),
             overshoot_until: AtomicU64::new(0),
         }
@@ -235,10 +206,6 @@ impl ClusterState {
     /// Adds to the unpublished growth. Returns true if the other nodes should be
     /// notified now.
     fn weighs(&self, more: u64) -> bool {
-        // Most often it is not the largest one, and a read costs less than a write.
-        if more > self.largest.load(Ordering::Relaxed) {
-            self.largest.fetch_max(more, Ordering::Relaxed);
-        }
         let before = self.unpublished.fetch_add(more, Ordering::AcqRel);
         more > 0 && before.saturating_add(more) >= self.trigger.load(Ordering::Acquire)
     }
@@ -302,32 +269,12 @@ impl Counter {
     /// epoch 0 and do not expire.
     pub fn change_remote(&self, epoch: i64, from: u64, to: u64, now: Timestamp) {
         let cluster = self.cluster_state();
-        self.change_in(&cluster.remote, epoch, from, to, now);
+        let remote = cluster.remote.get_or_init(|| RemoteUsage::new(&self.id));
+        remote.change(epoch, from, to, self.period(now), now);
         self.note_total(cluster, self.total(now), now);
     }
 
-    /// Like `change_remote`, for the usage from an earlier run of this node. It
-    /// counts like other nodes' usage, and also against this node's share of a
-    /// divided limit.
-    pub fn change_previous_run(&self, epoch: i64, from: u64, to: u64, now: Timestamp) {
-        self.change_remote(epoch, from, to, now);
-        self.change_in(&self.cluster_state().previous_run, epoch, from, to, now);
-    }
-
-    fn change_in(
-        &self,
-        place: &OnceLock<RemoteUsage>,
-        epoch: i64,
-        from: u64,
-        to: u64,
-        now: Timestamp,
-    ) {
-        let remote = place.get_or_init(|| RemoteUsage::new(&self.id));
-        remote.change(epoch, from, to, self.present(now), now);
-    }
-
-    /// Sets how much of other nodes' usage is reserved by requests in flight. Only
-    /// for reports.
+    /// Sets how much of other nodes' usage is reserved by requests in flight.
     pub fn set_remote_held(&self, held: u64) {
         if held > 0 || self.cluster.get().is_some() {
             self.cluster_state().held.store(held, Ordering::Release);
@@ -411,7 +358,7 @@ impl Counter {
     }
 
     #[inline]
-    pub(super) fn record_bound(&self, bound: Bound) {
+    pub(crate) fn record_bound(&self, bound: Bound) {
         if self.tracker_handle.is_some() {
             self.last_bound.set(bound);
         }
@@ -429,10 +376,7 @@ impl Counter {
     #[inline(never)]
     fn tell_change(&self, tracker_handle: &TrackerHandle, more: u64) {
         tracker_handle.changed();
-        // The size of the first request matters for the rights to a strict limit.
-        let is_strict = || matches!(self.last_limit(), Some((_, Enforcement::Strict)));
-        let cluster = self.cluster.get().map(Box::as_ref);
-        let cluster = cluster.or_else(|| is_strict().then(|| self.cluster_state()));
+        let cluster = self.cluster.get();
         if cluster.is_some_and(|cluster| cluster.weighs(more)) {
             tracker_handle.tracker.set_urgent();
         }
@@ -440,14 +384,6 @@ impl Counter {
 
     fn cluster_state(&self) -> &ClusterState {
         self.cluster.get_or_init(Box::default)
-    }
-
-    /// The newest epoch of a counter of periods.
-    fn present(&self, now: Timestamp) -> i64 {
-        match &self.count {
-            Count::Period(periodic) => periodic.present(now),
-            Count::Sliding(_) | Count::Gauge(_) => 0,
-        }
     }
 }
 

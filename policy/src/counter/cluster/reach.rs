@@ -3,7 +3,7 @@
 
 use std::sync::atomic::Ordering;
 
-use super::{ClusterState, Handover, LimitMode};
+use super::{ClusterState, LimitMode};
 use crate::counter::remote::RemoteUsage;
 use crate::counter::{Bound, Count, Counter, Level};
 use crate::limit::Enforcement;
@@ -23,7 +23,7 @@ impl Counter {
     /// Other nodes' usage at `now`.
     pub(in crate::counter) fn remote_total(&self, now: Timestamp) -> u64 {
         let remote = self.cluster.get().and_then(|cluster| cluster.remote.get());
-        remote.map_or(0, |remote| remote.total(self.present(now), now))
+        remote.map_or(0, |remote| remote.total(self.period(now), now))
     }
 
     /// Adds other nodes' usage to `level`.
@@ -60,29 +60,19 @@ impl Counter {
 
     #[inline(never)]
     fn own_ceiling_among_nodes(&self, bound: Bound, now: Timestamp) -> u64 {
-        let own = self.rights_ceiling(bound, now);
-        match self.is_divided(bound) {
-            true => own.min(
-                self.announced_usage(bound.amount, now)
-                    .saturating_add(self.given_rights(now)),
-            ),
-            false => own,
-        }
-    }
-
-    /// Like `own_ceiling`, also for what this node has yet to announce.
-    pub(super) fn rights_ceiling(&self, bound: Bound, now: Timestamp) -> u64 {
         let together = self.shared_ceiling(bound);
         let left = together.saturating_sub(self.remote_total(now));
-        if let Some(quota) = self.quota(bound) {
-            return left.min(quota);
-        }
-        match self.share(bound, now) {
-            // What others use of the rights given to them is in their usage.
-            Some(share) => left
-                .saturating_add(self.given_rights(now))
-                .min(self.own_share(share, now)),
-            None => left,
+        self.quota(bound).map_or(left, |quota| left.min(quota))
+    }
+
+    /// Like `own_ceiling`, without waiting for a lease.
+    #[inline]
+    pub(in crate::counter) fn reservable(&self, bound: Bound, now: Timestamp) -> u64 {
+        match self.is_leased(bound) {
+            true => self
+                .lease_ceiling(bound.amount, now)
+                .min(self.leasable(bound, now)),
+            false => self.own_ceiling(bound, now),
         }
     }
 
@@ -97,14 +87,14 @@ impl Counter {
         now: Timestamp,
     ) -> Option<u64> {
         self.cluster.get()?.sweep();
-        let swept = self.own_ceiling(bound, now);
+        let swept = self.reservable(bound, now);
         (swept > own).then_some(swept)
     }
 
     /// The highest value that the usage of all nodes may reach.
     pub(in crate::counter) fn shared_ceiling(&self, bound: Bound) -> u64 {
         let limit = bound.amount.min(self.countable());
-        if self.is_divided(bound) {
+        if self.is_leased(bound) {
             return limit;
         }
         let ceiling = self.cluster.get().and_then(|cluster| cluster.ceiling());
@@ -129,112 +119,37 @@ impl Counter {
     }
 
     /// Why this node refuses although the limit as a whole has room; `None` if the
-    /// limit itself is the reason. `spare`: the room that the request would leave.
-    pub(crate) fn node_refusal(
-        &self,
-        bound: Bound,
-        spare: u64,
-        now: Timestamp,
-    ) -> Option<NodeRefusal> {
-        let tracker = self
-            .tracker_handle
-            .as_ref()
-            .map(|tracker_handle| &tracker_handle.tracker);
-        let since = tracker.and_then(|tracker| tracker.unreachable_since());
-        if let Some(part) = self.share(bound, now) {
-            let nodes = tracker.and_then(|tracker| tracker.division.nodes());
-            let has_expired = tracker.is_some_and(|it| it.division.has_expired(&self.id, now));
-            return Some(match nodes {
-                None => NodeRefusal::UnknownUsage { since },
-                Some(_) if self.is_reserved_for_handover(spare) => NodeRefusal::Handover,
-                Some(nodes) if !self.can_move_rights() => NodeRefusal::StrictShare { part, nodes },
-                Some(_) if has_expired => NodeRefusal::UnknownUsage { since },
-                Some(_) if since.is_none() && self.blocked_rights() > spare => {
-                    NodeRefusal::BlockedRights
-                }
-                // A node that is declared dead keeps its rights for a while.
-                Some(_) => NodeRefusal::MissingRights {
-                    since: since.or_else(|| self.unreachable_rights()?.most_since),
-                },
-            });
-        }
+    /// limit itself is the reason.
+    pub(crate) fn node_refusal(&self, bound: Bound) -> Option<NodeRefusal> {
         if self.quota(bound).is_some() {
+            let handle = self.tracker_handle.as_ref();
+            let since = handle.and_then(|handle| handle.tracker.unreachable_since());
             return Some(NodeRefusal::Quota { since });
         }
-        (self.ceiling(bound, now) < bound.amount).then_some(NodeRefusal::GuardBand)
-    }
-
-    /// Returns true if the old process of a handover holds what this one lacks.
-    fn is_reserved_for_handover(&self, spare: u64) -> bool {
-        match self.handover() {
-            Handover::None => false,
-            Handover::Old | Handover::New if !self.can_move_rights() => true,
-            _ => self.blocked_rights() > spare,
-        }
-    }
-
-    fn handover(&self) -> Handover {
-        let handle = self.tracker_handle.as_ref();
-        handle.map_or(Handover::None, |handle| handle.tracker.division.handover())
-    }
-
-    /// This node's part of a limit that is divided.
-    pub(in crate::counter) fn share(&self, bound: Bound, now: Timestamp) -> Option<u64> {
-        let tracker_handle = self.tracker_handle.as_ref()?;
-        if bound.enforcement != Enforcement::Strict {
-            return None;
-        }
-        let limit = bound.amount.min(self.countable());
-        tracker_handle.tracker.division.share(limit, &self.id, now)
-    }
-
-    pub(in crate::counter) fn is_divided(&self, bound: Bound) -> bool {
-        let tracker_handle = self.tracker_handle.as_ref();
-        bound.enforcement == Enforcement::Strict
-            && tracker_handle.is_some_and(|handle| handle.tracker.division.is_divided())
-    }
-
-    /// What this node may use of its share and of the rights that it received,
-    /// after the usage of its earlier runs.
-    pub(in crate::counter) fn own_share(&self, share: u64, now: Timestamp) -> u64 {
-        let earlier = self.previous_run_total(now);
-        if !self.can_move_rights() {
-            return self.handover().part_of(share, earlier);
-        }
-        let rights = share.saturating_add(self.received_at(now));
-        rights.saturating_sub(earlier)
-    }
-
-    /// What earlier runs of this node have used in the window.
-    pub(super) fn previous_run_total(&self, now: Timestamp) -> u64 {
-        let cluster = self.cluster.get();
-        let previous_run = cluster.and_then(|cluster| cluster.previous_run.get());
-        previous_run.map_or(0, |run| run.total(self.present(now), now))
+        (self.ceiling(bound) < bound.amount).then_some(NodeRefusal::GuardBand)
     }
 
     /// What a limit may reach here.
     #[inline]
-    pub(crate) fn ceiling(&self, bound: Bound, now: Timestamp) -> u64 {
+    pub(crate) fn ceiling(&self, bound: Bound) -> u64 {
         if self.is_alone() {
             return bound.amount.min(self.countable());
         }
-        self.ceiling_among_nodes(bound, now)
+        self.ceiling_among_nodes(bound)
     }
 
     #[inline(never)]
-    fn ceiling_among_nodes(&self, bound: Bound, now: Timestamp) -> u64 {
+    fn ceiling_among_nodes(&self, bound: Bound) -> u64 {
         let together = self.shared_ceiling(bound);
-        self.share(bound, now)
-            .filter(|_| !self.can_move_rights())
-            .or_else(|| self.quota(bound))
-            .map_or(together, |share| share.min(together))
+        self.quota(bound)
+            .map_or(together, |quota| quota.min(together))
     }
 
     /// How the nodes share a limit, and the maximum overshoot.
     pub(crate) fn mode(&self, bound: Bound) -> (LimitMode, Option<u64>) {
         let cluster = self.cluster.get();
         let overshoot_bound = cluster.and_then(|cluster| cluster.overshoot_bound());
-        if self.is_divided(bound) {
+        if self.is_leased(bound) {
             return (LimitMode::Divided, overshoot_bound);
         }
         (
@@ -252,7 +167,7 @@ impl Counter {
             // Amounts in future epochs are not overshoot: on the node that used
             // them, older amounts have already left the window.
             let remote = cluster.remote.get();
-            let ahead = remote.map_or(0, |remote| remote.ahead(self.present(now)));
+            let ahead = remote.map_or(0, |remote| remote.ahead(self.period(now)));
             total.saturating_sub(ahead).saturating_sub(bound.amount)
         } else {
             0

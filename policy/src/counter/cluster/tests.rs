@@ -285,52 +285,6 @@ fn what_is_too_far_ahead_counts_now_and_can_be_taken_back() {
 }
 
 #[test]
-fn a_restart_gives_no_second_share() {
-    for id in kinds() {
-        let node = Node::new(&id);
-        let now = Timestamp(100_000);
-        let epoch = id.epoch(now);
-        node.table.divide(StrictDivision::even(3, 0));
-        node.counter.change_previous_run(epoch, 0, 4, now);
-        // Others have used nothing, and still it has only its part.
-        assert!(node.counter.reserve(7, strict(30), now).is_none(), "{id}");
-        let reservation = node.counter.reserve(6, strict(30), now).unwrap();
-        assert!(node.counter.reserve(1, strict(30), now).is_none(), "{id}");
-        assert_eq!(node.counter.total(now), 10);
-        let _ = node.counter.settle(reservation, 0, now);
-        // If all nodes together have used up the limit, every node refuses.
-        node.counter.change_remote(epoch, 0, 24, now);
-        assert!(node.counter.reserve(3, strict(30), now).is_none(), "{id}");
-        assert!(node.counter.reserve(2, strict(30), now).is_some(), "{id}");
-        assert!(node.counter.reserve(2, 60, now).is_some(), "not divided");
-    }
-}
-
-#[test]
-fn a_division_that_was_lifted_or_never_made() {
-    let node = Node::new(&id(Unit::Usd, "1d", WindowKind::Calendar));
-    for (nodes, rank, share) in [
-        (1, 0, 11),
-        (0, 0, 11),
-        (2, 0, 6),
-        (2, 1, 5),
-        (4, 2, 3),
-        (4, 3, 2),
-        (100, 11, 0),
-        (1, 0, 11),
-    ] {
-        node.table.divide(StrictDivision::even(nodes, rank));
-        let now = Timestamp(100_000);
-        assert_eq!(
-            node.counter.own_ceiling(strict(11), now),
-            share,
-            "{nodes} {rank}"
-        );
-        assert_eq!(node.counter.ceiling(strict(11), now), 11, "rights move");
-    }
-}
-
-#[test]
 fn a_counter_without_a_quota_of_its_own_has_the_common_part() {
     let node = Node::new(&id(Unit::Usd, "1d", WindowKind::Calendar));
     let set = |ceiling| {
@@ -343,7 +297,7 @@ fn a_counter_without_a_quota_of_its_own_has_the_common_part() {
         });
     };
     let now = Timestamp(100_000);
-    let reach = |limit: u64| node.counter.ceiling(limit.into(), now);
+    let reach = |limit: u64| node.counter.ceiling(limit.into());
     for (visible, nodes, part) in [(3, 3, 11), (2, 3, 8), (1, 3, 4), (0, 1, 0), (4, 0, 11)] {
         node.table.set_quota(visible, nodes);
         assert_eq!(reach(11), part, "{visible} of {nodes}");

@@ -18,8 +18,8 @@ use loom::sync::atomic::{AtomicU64, Ordering};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::time::Timestamp;
-pub(super) use ring::{MAX_VALUE, index_of, leaves_at, sub_window_ms};
-use ring::{PREVIOUS, Ring, amount_in, amount_of, pack, position, tag, tag_of};
+pub(super) use ring::{MAX_VALUE, PREVIOUS, index_of, leaves_at, sub_window_ms};
+use ring::{Ring, amount_in, amount_of, pack, position, tag, tag_of};
 
 /// Slots: the current, the previous ones, and one to spare.
 const SLOTS: usize = 32;
@@ -38,9 +38,6 @@ pub(super) struct Sliding {
     /// The settled part of each slot, in the same format. It is updated after the
     /// slot and never exceeds it.
     settled: [AtomicU64; SLOTS],
-    /// The part of the ring's total that this node has given to others. It is in
-    /// no slot, so it does not expire.
-    given: AtomicU64,
 }
 
 /// An amount in the sub-window it was booked in.
@@ -58,34 +55,18 @@ impl Sliding {
             ring: Ring::new(length, smooth),
             held: AtomicU64::new(0),
             settled: std::array::from_fn(|_| AtomicU64::new(0)),
-            given: AtomicU64::new(0),
         }
     }
 
-    /// What this node has given to others.
-    pub(super) fn given(&self) -> u64 {
-        self.given.load(Ordering::Acquire)
-    }
-
-    /// Gives `amount` to other nodes, unless the window would exceed `ceiling`.
-    pub(super) fn give(&self, amount: u64, ceiling: u64, now: Timestamp) -> bool {
-        self.ring.advance(now);
-        let fits = self.ring.take(amount, ceiling, now);
-        if fits {
-            self.given.fetch_add(amount, Ordering::AcqRel);
-        }
-        fits
-    }
-
-    /// Sets what this node has given to others, whatever the total becomes.
-    pub(super) fn set_given(&self, amount: u64) {
-        let amount = amount.min(MAX_VALUE);
-        let before = self.given.swap(amount, Ordering::AcqRel);
-        if amount >= before {
-            self.ring.total.fetch_add(amount - before, Ordering::AcqRel);
-        } else {
-            self.ring.total.fetch_sub(before - amount, Ordering::AcqRel);
-        }
+    /// The part of these amounts, which are by sub-window, that counts at `now`.
+    pub(super) fn in_window(&self, amounts: &[(i64, u64)], now: Timestamp) -> u64 {
+        let newest = self.ring.advance(now);
+        let counted = amounts.iter().map(|(index, amount)| match newest - index {
+            ..PREVIOUS => *amount,
+            PREVIOUS => amount - self.ring.passed_part_of(*amount, newest, now),
+            _ => 0,
+        });
+        counted.fold(0, u64::saturating_add)
     }
 
     /// Reserves `amount` unless the window would exceed `ceiling`. An amount of 0
@@ -195,14 +176,14 @@ impl Sliding {
     pub(super) fn level(&self, now: Timestamp) -> (u64, u64, Timestamp) {
         self.ring.advance(now);
         self.ring.sweep();
-        let counted = self.ring.counted(now).saturating_sub(self.given());
+        let counted = self.ring.counted(now);
         let held = self.held.load(Ordering::Acquire).min(counted);
         (counted - held, held, self.ring.resets_at(now))
     }
 
     /// The settled and reserved amounts at `now`.
     pub(super) fn total(&self, now: Timestamp) -> u64 {
-        self.ring.total(now).saturating_sub(self.given())
+        self.ring.total(now)
     }
 
     /// When `amount` fits, if no other request arrives. The oldest sub-windows

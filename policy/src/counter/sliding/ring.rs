@@ -28,7 +28,7 @@ use super::Booked;
 use crate::time::Timestamp;
 
 /// Previous sub-windows that still count.
-pub(super) const PREVIOUS: i64 = 30;
+pub(in crate::counter) const PREVIOUS: i64 = 30;
 const VALUE_BITS: u32 = 40;
 /// The largest amount of one sub-window, and the largest ceiling.
 pub(in crate::counter) const MAX_VALUE: u64 = (1 << VALUE_BITS) - 1;
@@ -223,12 +223,25 @@ impl<const SLOTS: usize> Ring<SLOTS> {
             return 0;
         }
         let newest = self.newest.load(Ordering::Acquire);
+        self.passed_part_of(self.amount_at(newest - PREVIOUS), newest, now)
+    }
+
+    /// Like `passed_part`, after advancing the window.
+    pub(in crate::counter) fn faded(&self, now: Timestamp) -> u64 {
+        self.advance(now);
+        self.passed_part(now)
+    }
+
+    /// Like `passed_part`, of any amount in the oldest sub-window.
+    pub(super) fn passed_part_of(&self, amount: u64, newest: i64, now: Timestamp) -> u64 {
+        if !self.smooth {
+            return 0;
+        }
         let start = u64::try_from(newest)
             .unwrap_or(0)
             .saturating_mul(self.sub_window_ms);
         let passed = now.0.saturating_sub(start).min(self.sub_window_ms);
-        let part = u128::from(self.amount_at(newest - PREVIOUS)) * u128::from(passed)
-            / u128::from(self.sub_window_ms);
+        let part = u128::from(amount) * u128::from(passed) / u128::from(self.sub_window_ms);
         u64::try_from(part).unwrap_or(u64::MAX)
     }
 

@@ -1,6 +1,7 @@
 //! The store suite with Postgres, and tests specific to Postgres.
 
 mod fleet;
+mod leases;
 mod moving;
 mod outage;
 mod restored;

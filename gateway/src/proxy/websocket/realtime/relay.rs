@@ -27,7 +27,7 @@ use super::super::{
     CLOSE_WAIT, LIFE_MAX, PING_EVERY, PING_FLOOD, SILENCE_MAX, discard_rest, is_sent, is_true,
     open, reason_to_close,
 };
-use super::responses::Responses;
+use super::responses::{RequestedResponses, Responses};
 use crate::protocol::ClientProtocol;
 use crate::protocol::openai::realtime::error_event;
 use crate::proxy::context::Services;
@@ -115,20 +115,13 @@ impl Relay {
                 (&mut client.reader, sent),
                 (&mut provider.writer, taken),
                 stall,
-                |event| {
-                    requested.on_event(event.as_bytes());
-                    Ok(event)
-                },
+                Sender::Client(&requested),
             );
             let down = pass_on(
                 (&mut provider.reader, taken),
                 (&mut client.writer, sent),
                 stall,
-                |event| match responses.on_event(event.as_bytes()) {
-                    Some(refusal) => Err(refusal),
-                    None if event.contains("\"error\"") => Ok(masked(&upstream, event)),
-                    None => Ok(event),
-                },
+                Sender::Provider(responses, &upstream),
             );
             tokio::select! {
                 stop = up => Ending::of_client(stop),
@@ -186,6 +179,33 @@ async fn cancel(
     }
 }
 
+/// The side whose events are passed on, and what reads them.
+enum Sender<'a> {
+    Client(&'a RequestedResponses),
+    Provider(&'a mut Responses, &'a Upstream),
+}
+
+impl Sender<'_> {
+    /// Returns the event as the other side gets it, or the refusal that ends the session.
+    async fn inspect(&mut self, event: Utf8Bytes) -> Result<Utf8Bytes, Box<ErrorReply>> {
+        let (responses, upstream) = match self {
+            Self::Client(requested) => {
+                requested.on_event(event.as_bytes());
+                return Ok(event);
+            }
+            Self::Provider(responses, upstream) => (responses, upstream),
+        };
+        if let Some(refusal) = responses.on_event(event.as_bytes()) {
+            return Err(refusal);
+        }
+        match responses.await_lease().await {
+            Some(refusal) => Err(refusal),
+            None if event.contains("\"error\"") => Ok(masked(upstream, event)),
+            None => Ok(event),
+        }
+    }
+}
+
 /// Returns when the session is too old or the gateway shuts down, and no response runs.
 async fn expiry(services: &Services, mut idle: watch::Receiver<bool>) -> Ending {
     let (mut leaving, mut cut) = (services.leaving.clone(), services.cut.clone());
@@ -207,7 +227,7 @@ async fn pass_on<F, T>(
     (reader, read): (&mut Reader<F>, &Traffic),
     (writer, written): (&mut Writer<T>, &Traffic),
     stall: Duration,
-    mut inspect: impl FnMut(Utf8Bytes) -> Result<Utf8Bytes, Box<ErrorReply>>,
+    mut sender: Sender<'_>,
 ) -> Stop
 where
     F: AsyncRead + AsyncWrite + Unpin,
@@ -237,7 +257,7 @@ where
             Ok(None) | Err(_) => return Stop::Lost(None),
         };
         let message = match message {
-            Message::Text(event) => match inspect(event) {
+            Message::Text(event) => match sender.inspect(event).await {
                 Ok(event) => Message::Text(event),
                 Err(refusal) => return Stop::Refused(refusal),
             },

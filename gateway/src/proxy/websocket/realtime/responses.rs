@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use cluster::{Basis, EndReason};
 use http::{HeaderMap, StatusCode};
-use policy::{AdmissionDecision, Candidate, Demand, Model, ModelId, Reservation, Usage};
+use policy::{Candidate, Demand, Model, ModelId, Rejection, Reservation, Usage};
 use tokio::sync::watch;
 
 use super::transcripts::{Transcript, Transcripts};
@@ -22,6 +22,7 @@ use crate::proxy::auth::{self, CallerIdentity};
 use crate::proxy::context::{RequestContext, Services};
 use crate::proxy::demand::{self, RequestProfile};
 use crate::proxy::error_reply::{ErrorReason, ErrorReply};
+use crate::proxy::lease_wait::with_leases;
 use crate::proxy::meter::Meter;
 use crate::proxy::origin::{Origin, new_record_id};
 use crate::proxy::rewrite::{NamedTerms, StoredState};
@@ -61,6 +62,29 @@ struct RunningResponse {
     id: String,
     account: RequestAccount,
     is_cancelled: bool,
+    /// It has reserved nothing yet.
+    lacks_lease: bool,
+}
+
+/// The result of the admission of a response.
+enum Verdict {
+    Admitted,
+    LacksLease,
+    Refused(Box<ErrorReply>),
+}
+
+impl Verdict {
+    fn refusal(self) -> Option<Box<ErrorReply>> {
+        match self {
+            Self::Refused(refusal) => Some(refusal),
+            Self::Admitted | Self::LacksLease => None,
+        }
+    }
+}
+
+fn note_refusal(account: &mut RequestAccount, refusal: &ErrorReply) {
+    account.note_refusal(refusal.reason.label(), refusal.limit.as_deref());
+    account.status = refusal.status(ClientProtocol::OpenAi).as_u16();
 }
 
 /// The responses of one session.
@@ -156,14 +180,15 @@ impl Responses {
             Some(place) => place,
             None if stage == ResponseStage::Continues => return None,
             None => {
-                let (account, refused) = self.open_account(self.profile.clone());
-                refusal = refused;
+                let (account, verdict) = self.open_account(self.profile.clone());
                 self.requested.count_begun();
                 self.running.push(RunningResponse {
                     id: String::from_utf8_lossy(id).into_owned(),
                     account,
                     is_cancelled: false,
+                    lacks_lease: matches!(verdict, Verdict::LacksLease),
                 });
+                refusal = verdict.refusal();
                 self.idle.send_replace(false);
                 self.running.len() - 1
             }
@@ -202,10 +227,11 @@ impl Responses {
             transcript.bytes.max(1),
         );
         // The work is done, so the least reservation is enough to find a limit without room.
-        let (mut account, refusal) = self.open_account(RequestProfile {
+        let (mut account, verdict) = self.open_account(RequestProfile {
             max_output_tokens: Some(0),
             ..RequestProfile::for_text(Endpoint::Realtime, BYTES_PER_TOKEN)
         });
+        let refusal = verdict.refusal();
         account.meter = Some(Meter::for_transcript(name, usage, basis == Basis::Reported));
         account.settle(match refusal {
             Some(_) => EndReason::Refused,
@@ -234,17 +260,14 @@ impl Responses {
     }
 
     /// Opens the account of a response, also if it is refused: the provider has begun, and bills it.
-    fn open_account(
-        &mut self,
-        profile: RequestProfile,
-    ) -> (RequestAccount, Option<Box<ErrorReply>>) {
+    fn open_account(&mut self, profile: RequestProfile) -> (RequestAccount, Verdict) {
         let mut refusal = self.refresh().err();
         if self.running.len() >= RUNNING_MAX {
             let message = "too many responses run at the same time";
             refusal.get_or_insert(ErrorReply::new(ErrorReason::Overloaded, message));
         }
-        let (reservation, candidates, rejection) = self.reserve(&profile);
-        let refusal = refusal.or(rejection);
+        let (reservation, candidates, verdict) = self.reserve(&profile);
+        let verdict = refusal.map_or(verdict, |refusal| Verdict::Refused(refusal.into()));
         let request = AdmittedRequest {
             profile,
             caller: self.caller.clone(),
@@ -268,18 +291,14 @@ impl Responses {
         account.end_attempt("answered");
         account.meter = Some(Meter::for_stream(Endpoint::Realtime, false));
         account.status = StatusCode::OK.as_u16();
-        if let Some(refusal) = &refusal {
-            account.note_refusal(refusal.reason.label(), refusal.limit.as_deref());
-            account.status = refusal.status(ClientProtocol::OpenAi).as_u16();
+        if let Verdict::Refused(refusal) = &verdict {
+            note_refusal(&mut account, refusal);
         }
-        (account, refusal.map(Box::new))
+        (account, verdict)
     }
 
-    /// Reserves what the next response probably needs, or nothing if a limit has no room.
-    fn reserve(
-        &self,
-        profile: &RequestProfile,
-    ) -> (Reservation, Vec<Candidate>, Option<ErrorReply>) {
+    /// Reserves what the next response probably needs, or nothing if a limit has no room or no lease.
+    fn reserve(&self, profile: &RequestProfile) -> (Reservation, Vec<Candidate>, Verdict) {
         let now = self.services.clock.now();
         let (live, model) = (&self.served.live, self.served.model);
         let (key, user) = (&self.caller.key, self.caller.user_scope.as_ref());
@@ -289,25 +308,50 @@ impl Responses {
         for candidate in &mut candidates {
             candidate.demand.is_part = true;
         }
-        let governance = self.services.metrics.governance();
-        let rejection = match policy::admit(&live.policy, key, user, &candidates, now) {
-            AdmissionDecision::Admit(admitted) => {
-                for would in &admitted.shadowed {
-                    governance.shadow_refused(would.scope, would.unit);
-                }
-                return (admitted.reservation, candidates, None);
-            }
-            AdmissionDecision::Reject(rejection) => rejection,
+        let verdict = match self.admit(&candidates) {
+            Ok(reservation) => return (reservation, candidates, Verdict::Admitted),
+            Err(rejection) if rejection.shortfall.is_some() => Verdict::LacksLease,
+            Err(rejection) => Verdict::Refused(self.refusal(&rejection).into()),
         };
-        governance.limit_refused(rejection.scope, rejection.unit);
-        let (status, protocol) = (live.budget_status, ClientProtocol::OpenAi);
-        let refusal = ErrorReply::from_rejection(&rejection, status, protocol, now);
         let nothing = Demand {
             requests: 0,
             ..Demand::default()
         };
         let reservation = policy::readmit(&live.policy, key, user, Some(model), &nothing, now);
-        (reservation, candidates, Some(refusal))
+        (reservation, candidates, verdict)
+    }
+
+    fn admit(&self, candidates: &[Candidate]) -> Result<Reservation, Box<Rejection>> {
+        let (key, user) = (&self.caller.key, self.caller.user_scope.as_ref());
+        let (policy, now) = (&self.served.live.policy, self.services.clock.now());
+        let admitted = policy::admit(policy, key, user, candidates, now).into_result()?;
+        for would in &admitted.shadowed {
+            let governance = self.services.metrics.governance();
+            governance.shadow_refused(would.scope, would.unit);
+        }
+        Ok(admitted.reservation)
+    }
+
+    fn refusal(&self, rejection: &Rejection) -> ErrorReply {
+        let governance = self.services.metrics.governance();
+        governance.limit_refused(rejection.scope, rejection.unit);
+        let (status, now) = (self.served.live.budget_status, self.services.clock.now());
+        ErrorReply::from_rejection(rejection, status, ClientProtocol::OpenAi, now)
+    }
+
+    /// Completes the admission of a response that has begun without a lease, or returns its refusal.
+    /// The response is charged even if this is cancelled.
+    pub(super) async fn await_lease(&mut self) -> Option<Box<ErrorReply>> {
+        let place = self.running.iter().position(|it| it.lacks_lease)?;
+        let candidates = &self.running[place].account.request.candidates;
+        let admitted = with_leases(&self.services, || self.admit(candidates)).await;
+        let admitted = admitted.map_err(|rejection| Box::new(self.refusal(&rejection)));
+        let response = &mut self.running[place];
+        response.lacks_lease = false;
+        let account = &mut response.account;
+        let refusal = admitted.map(|it| account.replace_reservation(it)).err()?;
+        note_refusal(account, &refusal);
+        Some(refusal)
     }
 
     /// Takes over the present configuration. The key and the model must still be in it.

@@ -1,0 +1,84 @@
+//! How requests wait for the leases of strict limits, and how operators release stranded ones.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use policy::{Clock, LeaseDenial, LeaseNeed};
+use tokio::sync::{mpsc, oneshot};
+
+use crate::error::StoreError;
+use crate::lease::LeaseInput;
+use crate::store::Store;
+use crate::view::ForgottenLeases;
+
+/// The cluster thread ends each wait with its cause. A request gives up this much later if it hangs.
+const GRACE: Duration = Duration::from_millis(100);
+
+/// Takes the result of a wait.
+pub(super) type Waker = oneshot::Sender<Result<(), LeaseDenial>>;
+
+/// A handle to the leases of this process. Clones refer to the same ones.
+#[derive(Clone, Debug)]
+pub struct LeaseClient {
+    pub(super) inputs: mpsc::Sender<(LeaseInput, Option<Waker>)>,
+    pub(super) last_id: Arc<AtomicU64>,
+    pub(super) timeout: Duration,
+    /// Weak, because the store keeps a handle to the cluster for its notifications.
+    pub(super) store: Weak<dyn Store>,
+    pub(super) clock: Arc<dyn Clock>,
+}
+
+/// Keeps other nodes from recalling the leases of a request. Drop it right after the next admission.
+#[derive(Debug)]
+pub struct LeaseTicket<'a> {
+    client: &'a LeaseClient,
+    id: u64,
+}
+
+impl LeaseClient {
+    /// The longest time that one admission may wait in total.
+    #[must_use]
+    pub fn timeout(&self) -> Duration {
+        self.timeout
+    }
+
+    /// Asks for leases, and waits until that of the first need has room for it. Cancel safe.
+    pub async fn wait(
+        &self,
+        needs: Vec<LeaseNeed>,
+        timeout: Duration,
+    ) -> Result<LeaseTicket<'_>, LeaseDenial> {
+        let id = self.last_id.fetch_add(1, Ordering::Relaxed);
+        let (waker, woken) = oneshot::channel();
+        let sent = self
+            .inputs
+            .try_send((LeaseInput::Wait { id, needs, timeout }, Some(waker)));
+        sent.map_err(|_| LeaseDenial::UNAVAILABLE)?;
+        let ticket = LeaseTicket { client: self, id };
+        match tokio::time::timeout(timeout + GRACE, woken).await {
+            Ok(Ok(result)) => result.map(|()| ticket),
+            _ => Err(LeaseDenial::UNAVAILABLE),
+        }
+    }
+
+    /// Releases the stranded leases of the node with this name. Blocks on the store.
+    pub fn forget(&self, node: &str) -> Result<ForgottenLeases, StoreError> {
+        let closed = || StoreError::failed("release stranded leases", "the node has stopped");
+        let store = self.store.upgrade().ok_or_else(closed)?;
+        let forgotten = store.forget_leases(node, self.clock.now())?;
+        // With a full queue, the status follows some seconds later.
+        let _ = self.inputs.try_send((LeaseInput::Forgotten, None));
+        Ok(forgotten)
+    }
+}
+
+impl Drop for LeaseTicket<'_> {
+    fn drop(&mut self) {
+        // With a full queue, the wait ends by time.
+        let _ = self
+            .client
+            .inputs
+            .try_send((LeaseInput::Done { id: self.id }, None));
+    }
+}

@@ -1,0 +1,273 @@
+//! The lease of this process on one limit: how large it should be, and when it has to change.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use policy::{Counter, Lease, Timestamp, Unit};
+
+use super::waiters::WaitList;
+use super::{RENEW_EVERY, STRANDED_AFTER, VALID_FOR};
+use crate::lease_message::{Claim, LeaseGrant, LeaseRequest, OpenLease};
+use crate::origin::Origin;
+use crate::time::{CLOCK_TOLERANCE_MS, Now};
+
+/// The unused part of a lease is at most the limit divided by this: 2 %.
+const SPARE_DIVISOR: u64 = 50;
+
+/// Within that, a lease has room for so many requests at least.
+const SPARE_REQUESTS: u64 = 8;
+
+/// A lease without requests for this long is returned.
+const IDLE_AFTER: Duration = Duration::from_secs(10);
+
+/// How long a node leases nothing ahead of need after any node has lacked a lease.
+const CONTENDED_FOR: Duration = Duration::from_secs(1);
+
+/// This process, as the author of claims.
+#[derive(Debug)]
+pub(super) struct Holder {
+    pub(super) origin: Origin,
+    pub(super) node: Arc<str>,
+    /// The version of the last claim to any limit.
+    pub(super) version: u64,
+    /// True if the process is about to end, so that it leases nothing ahead of need.
+    pub(super) is_draining: bool,
+}
+
+/// A request whose result is not known yet.
+#[derive(Debug)]
+pub(super) struct PendingLease {
+    pub(super) request: LeaseRequest,
+    limit: u64,
+    until: Timestamp,
+}
+
+#[derive(Debug)]
+pub(super) struct OwnLease {
+    pub(super) counter: Arc<Counter>,
+    /// What admission goes by. It never exceeds a claim that others may take for the newest.
+    lease: Lease,
+    pub(super) pending: Option<PendingLease>,
+    pub(super) waiters: WaitList,
+    /// The amount that others may take to be leased.
+    claimed: u64,
+    /// False if the store lacks the result of the last request.
+    pub(super) is_stored: bool,
+    /// The lease is refilled when no more than this is unused.
+    refill_at: Option<u64>,
+    /// The leases of other processes, as of the last request.
+    pub(super) others: Vec<OpenLease>,
+    pub(super) active_at: Duration,
+    renewed_at: Duration,
+    contended_until: Duration,
+}
+
+impl OwnLease {
+    pub(super) fn new(counter: Arc<Counter>, now: Duration) -> Self {
+        Self {
+            counter,
+            lease: Lease::default(),
+            pending: None,
+            waiters: WaitList::default(),
+            claimed: 0,
+            is_stored: true,
+            refill_at: None,
+            others: Vec::new(),
+            active_at: now,
+            renewed_at: now,
+            contended_until: Duration::ZERO,
+        }
+    }
+
+    fn limit(&self) -> u64 {
+        self.counter.last_limit().map_or(0, |(limit, _)| limit)
+    }
+
+    /// What the lease has left for further requests.
+    pub(super) fn unused(&self, now: Now) -> u64 {
+        self.counter.unused_lease(self.limit(), now.wall)
+    }
+
+    /// What requests have used and reserved of the lease.
+    pub(super) fn in_use(&self, now: Now) -> u64 {
+        self.counter.usage_beyond(&self.lease.settled, now.wall)
+    }
+
+    pub(super) fn is_contended(&self, now: Now) -> bool {
+        now.mono < self.contended_until
+    }
+
+    pub(super) fn note_contention(&mut self, now: Now) {
+        self.contended_until = now.mono + CONTENDED_FOR;
+        self.refill_at = None;
+    }
+
+    /// Returns true if the lease is running out, or is larger or smaller than it may be.
+    pub(super) fn needs_resizing(&self, holder: &Holder, now: Now) -> bool {
+        let (unused, in_use) = (self.unused(now), self.in_use(now));
+        let most = self.max_spare(in_use, holder, now);
+        in_use > self.claimed
+            || self.refill_at.is_some_and(|low| unused <= low)
+            || unused > most.saturating_add(self.waiters.total())
+            || self.has_unreported_usage(unused, now)
+    }
+
+    /// Usage leaves a sliding window earlier than the lease that it came from. So the store has to learn
+    /// of it soon, or a crash would strand it beside the unused part.
+    fn has_unreported_usage(&self, unused: u64, now: Now) -> bool {
+        let counter = &self.counter;
+        counter.id().slides() && {
+            let settled = counter.in_window(&counter.settled_by_epoch(now.wall), now.wall);
+            let used = settled.saturating_sub(counter.in_window(&self.lease.settled, now.wall));
+            used > 0 && used.saturating_add(unused) > self.limit() / SPARE_DIVISOR
+        }
+    }
+
+    /// Returns true if the lease has to be renewed, or returned because it has become idle.
+    pub(super) fn needs_renewal(&self, now: Now) -> bool {
+        let idle_at = self.active_at + IDLE_AFTER;
+        let has_become_idle = self.renewed_at < idle_at && idle_at <= now.mono;
+        self.claimed > 0 && (has_become_idle || now.mono >= self.renewed_at + RENEW_EVERY)
+    }
+
+    /// Returns true if the store knows that nothing is leased, and no request needs anything.
+    pub(super) fn is_returned(&self, now: Now) -> bool {
+        let is_settled = self.claimed == 0 && self.is_stored && self.pending.is_none();
+        is_settled && self.waiters.is_empty() && now.mono >= self.active_at + IDLE_AFTER
+    }
+
+    /// The most that may be leased beyond what requests need. A crash strands it.
+    fn max_spare(&self, held: u64, holder: &Holder, now: Now) -> u64 {
+        let most = self.limit() / SPARE_DIVISOR;
+        match self.counter.id().unit {
+            _ if holder.is_draining || now.mono >= self.active_at + IDLE_AFTER => 0,
+            // Slots expire soon after a crash, and their number varies with the load.
+            Unit::Concurrent => most.max(held),
+            _ if most < self.waiters.last_amount() => 0,
+            _ => most,
+        }
+    }
+
+    /// Lowers the lease until at most `unused` is left of it, and returns the claim that covers it.
+    pub(super) fn shrink(&mut self, unused: u64, holder: &mut Holder, now: Now) -> Claim {
+        let counter = &*self.counter;
+        let settled = counter.settled_by_epoch(now.wall);
+        let period = counter.period(now.wall);
+        let before = &self.lease;
+        let is_valid = before.period == period && before.limit <= self.limit();
+        let used = counter.in_window(&settled, now.wall);
+        let used = used.saturating_sub(counter.in_window(&before.settled, now.wall));
+        let left = match is_valid && now.wall < before.until {
+            true => before.amount.saturating_sub(used),
+            false => 0,
+        };
+        let wanted = counter.usage_beyond(&settled, now.wall);
+        self.lease = Lease {
+            period,
+            settled,
+            amount: left.min(wanted.saturating_add(unused)),
+            ..*before
+        };
+        counter.set_lease(Some(self.lease.clone()));
+        self.pending = None;
+        // Requests may have been admitted until the line above.
+        let in_use = self.in_use(now);
+        let leased = self.lease.amount.max(in_use);
+        self.claimed = self.claimed.max(leased);
+        holder.version += 1;
+        let mut claim = Claim {
+            counter: Arc::clone(counter.text()),
+            holder: holder.origin,
+            node: Arc::clone(&holder.node),
+            version: holder.version,
+            period,
+            settled: self.lease.settled.clone(),
+            leased,
+            held: in_use.saturating_add(self.waiters.woken()).min(leased),
+            last_epoch: period,
+            expires_at: now.wall.plus(STRANDED_AFTER),
+            ttl: (counter.id().unit == Unit::Concurrent).then_some(STRANDED_AFTER),
+        };
+        self.extend(&mut claim, self.lease.until.max(now.wall));
+        claim
+    }
+
+    /// Makes a claim count for as long as usage at `until` would.
+    fn extend(&self, claim: &mut Claim, until: Timestamp) {
+        let id = self.counter.id();
+        if id.slides() {
+            claim.last_epoch = id.epoch(until);
+        }
+        claim.expires_at = id.expires_at(claim.last_epoch).unwrap_or(claim.expires_at);
+    }
+
+    /// Returns the request for the next lease.
+    pub(super) fn request(&mut self, holder: &mut Holder, nodes: u64, now: Now) -> LeaseRequest {
+        let (in_use, waiting) = (self.in_use(now), self.waiters.total());
+        let most = self.max_spare(in_use, holder, now);
+        // Requests that end add to the unused part, which should not make it too large at once.
+        let most = most - most / 4;
+        let unused = match self.is_contended(now) {
+            // Otherwise each of two nodes could keep a part of what either of them needs.
+            true => self.waiters.woken(),
+            false => most.saturating_add(waiting),
+        };
+        let mut claim = self.shrink(unused, holder, now);
+        let (kept, held) = (claim.leased, self.in_use(now));
+        let seconds = now.mono.saturating_sub(self.renewed_at).as_secs().max(1);
+        let until_renewal = in_use
+            .saturating_sub(held)
+            .saturating_mul(RENEW_EVERY.as_secs());
+        let least = self.waiters.last_amount().saturating_mul(SPARE_REQUESTS);
+        let needed = held.saturating_add(waiting);
+        let spare = match self.is_contended(now) {
+            true => 0,
+            false => (until_renewal / seconds).saturating_add(needed.max(least)),
+        };
+        claim.leased = needed.saturating_add(spare.min(most)).max(kept);
+        let (limit, until) = (self.limit(), now.wall.plus(VALID_FOR));
+        self.extend(&mut claim, until);
+        let (counter, id) = (&self.counter, self.counter.id());
+        let latest = now.wall.plus(Duration::from_millis(CLOCK_TOLERANCE_MS));
+        let request = LeaseRequest {
+            kept,
+            needed,
+            least: held.saturating_add(self.waiters.least()),
+            room: limit
+                .saturating_add(counter.faded_remote_usage(now.wall))
+                .saturating_sub(counter.in_window(&claim.settled, now.wall)),
+            nodes,
+            epochs: match id.slides() {
+                true => id.oldest_epoch(now.wall)..=id.epoch(latest),
+                false => claim.period..=claim.period,
+            },
+            claim,
+        };
+        self.claimed = self.claimed.max(request.claim.leased);
+        self.pending = Some(PendingLease {
+            request: request.clone(),
+            limit,
+            until,
+        });
+        request
+    }
+
+    /// Lets requests use what was granted. `claimed` is what the grantor has recorded.
+    pub(super) fn accept(
+        &mut self,
+        pending: &PendingLease,
+        grant: &LeaseGrant,
+        claimed: u64,
+        now: Now,
+    ) {
+        let request = &pending.request;
+        self.lease.amount = grant.amount.min(request.claim.leased);
+        (self.lease.limit, self.lease.until) = (pending.limit, pending.until);
+        self.counter.set_lease(Some(self.lease.clone()));
+        self.claimed = claimed.max(request.kept);
+        let spare = self.lease.amount.saturating_sub(request.needed);
+        self.refill_at = (spare > 0).then_some(spare / 2);
+        self.renewed_at = now.mono;
+        self.others.clone_from(&grant.others);
+    }
+}

@@ -1,0 +1,356 @@
+//! One round changes a batch of leases. A process runs one at a time.
+//!
+//! Usually a round is one call to the store. It polls the peers first if it recalls their leases, or
+//! if the store may lack their claims. Without the store, the poll alone decides.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::escrow::{LeaseState, sum};
+use super::router::Route;
+use super::{Caller, KnownUsage, LONGEST_POLL, LeaseEffect, Leases};
+use crate::cell::Amounts;
+use crate::lease_message::{
+    Claim, LeaseCall, LeaseGrant, LeaseGrants, LeaseMessage, LeasePoll, LeaseRequest,
+};
+use crate::origin::Origin;
+use crate::time::Now;
+
+/// Most leases in one round.
+pub(super) const BATCH: usize = 500;
+
+/// Most claims that one poll collects from all peers.
+const POLLED_CLAIMS: usize = 2_000;
+
+/// Mean interval between rounds: at most 17 transactions a second.
+const INTERVAL: Duration = Duration::from_millis(60);
+
+/// The same while requests wait, on a node with fewer than [`MANY_LEASES`].
+const URGENT_INTERVAL: Duration = Duration::from_millis(5);
+const MANY_LEASES: usize = 2_000;
+
+/// So many rounds for waiting requests may follow each other without a pause.
+const BURST: u32 = 8;
+
+#[derive(Debug)]
+pub(super) struct Round {
+    pub(super) route: Route,
+    /// `asked` is empty if there was no poll.
+    poll: LeasePoll,
+    /// The peers that have yet to answer.
+    awaited: BTreeSet<Origin>,
+    /// The members according to those that have.
+    named: BTreeSet<String>,
+    /// True if the poll has asked about all limits of the round.
+    is_verified: bool,
+    counters: Vec<Arc<str>>,
+    /// The claims of other processes in the call; `None` before the call.
+    reports: Option<Vec<Claim>>,
+    /// When the poll or the call was sent.
+    sent_at: Duration,
+}
+
+// === impl Round ===
+
+impl Round {
+    /// Returns what the replicated counters have of each process. Polled ones report their reservations
+    /// themselves.
+    fn totals(&self, request: &LeaseRequest, usage: &dyn KnownUsage) -> BTreeMap<Origin, u64> {
+        let counted = usage
+            .by_process(&request.claim.counter, &request.epochs)
+            .into_iter();
+        let total = |(process, amounts): (Origin, Amounts)| {
+            (
+                process,
+                amounts.counted(!self.poll.asked.contains(&process)).total(),
+            )
+        };
+        counted.map(total).collect()
+    }
+}
+
+// === impl Leases ===
+
+impl Leases {
+    /// Begins the next round, if one is due.
+    pub(super) fn begin_round(&mut self, usage: &dyn KnownUsage, now: Now) {
+        let interval = match self.own.len() < MANY_LEASES {
+            true => URGENT_INTERVAL,
+            false => INTERVAL,
+        };
+        let is_regular = now.mono >= self.last_round + INTERVAL && now.mono >= self.paced_until;
+        let is_urgent = !self.urgent.is_empty() && now.mono + interval * BURST >= self.paced_until;
+        let has_work = !self.due.is_empty() || self.has_unstored;
+        if self.round.is_some() || self.is_closed || !(is_urgent || is_regular && has_work) {
+            return;
+        }
+        let Some(route) = self.router.choose(now.mono) else {
+            self.router.stalled_since.get_or_insert(now.mono);
+            return;
+        };
+        let is_verified = self.router.must_verify(now.mono);
+        let (counters, recalled) = self.next_batch(is_verified, now);
+        let reports = route != Route::Peers && self.has_unstored;
+        if counters.is_empty() && !reports {
+            return;
+        }
+        (self.last_round, self.paced_until) = (now.mono, self.paced_until.max(now.mono) + interval);
+        self.rounds += 1;
+        let mut poll = LeasePoll {
+            round: self.rounds,
+            counters: if is_verified { &counters } else { &recalled }.clone(),
+            recalled,
+            ..LeasePoll::default()
+        };
+        if route == Route::Peers {
+            let requests = self.requests(&counters, now).into_iter();
+            poll.claims = requests.map(|request| request.claim).collect();
+        }
+        if !poll.counters.is_empty() {
+            poll.asked = self.router.pollable();
+        }
+        for peer in &poll.asked {
+            self.send(*peer, LeaseMessage::Poll(poll.clone()));
+        }
+        self.round = Some(Round {
+            route,
+            awaited: poll.asked.iter().copied().collect(),
+            poll,
+            named: BTreeSet::new(),
+            is_verified,
+            counters,
+            reports: None,
+            sent_at: now.mono,
+        });
+        self.continue_after_poll(usage, now);
+    }
+
+    /// Returns the limits of the next round, and those of them whose leases it recalls.
+    fn next_batch(&mut self, polls_all: bool, now: Now) -> (Vec<Arc<str>>, Vec<Arc<str>>) {
+        let most_polled = (POLLED_CLAIMS / self.router.fleet.reachable.len().max(1)).min(BATCH);
+        let most = if polls_all { most_polled } else { BATCH };
+        let (mut counters, mut recalled) = (Vec::new(), Vec::new());
+        while counters.len() < most && recalled.len() < most_polled {
+            if let Some(counter) = self.urgent.pop() {
+                let lease = self.own.get(&counter);
+                let Some(lease) = lease.filter(|it| it.unused(now) < it.waiters.total()) else {
+                    self.changed.insert(counter);
+                    continue;
+                };
+                recalled.extend(lease.is_contended(now).then(|| Arc::clone(&counter)));
+                self.due.remove(&counter);
+                counters.push(counter);
+            } else if let Some(counter) = self.due.pop() {
+                counters.extend(self.own.contains_key(&counter).then_some(counter));
+            } else {
+                break;
+            }
+        }
+        (counters, recalled)
+    }
+
+    fn requests(&mut self, counters: &[Arc<str>], now: Now) -> Vec<LeaseRequest> {
+        let nodes = self.router.fleet.members.len() as u64;
+        let request = |counter| {
+            Some(
+                self.own
+                    .get_mut(counter)?
+                    .request(&mut self.holder, nodes, now),
+            )
+        };
+        counters.iter().filter_map(request).collect()
+    }
+
+    pub(super) fn on_poll_reply(&mut self, from: Origin, id: u64, members: Vec<String>) {
+        self.router.silent.remove(&from);
+        if let Some(round) = self.round.as_mut().filter(|round| round.poll.round == id) {
+            round.awaited.remove(&from);
+            round.named.extend(members);
+        }
+    }
+
+    /// Goes on with a round whose poll is complete.
+    pub(super) fn continue_after_poll(&mut self, usage: &dyn KnownUsage, now: Now) {
+        let is_polled = |round: &mut Round| round.reports.is_none() && round.awaited.is_empty();
+        let Some(mut round) = self.round.take_if(is_polled) else {
+            return;
+        };
+        if now.mono >= round.sent_at + LONGEST_POLL {
+            return self.abandon(round, now);
+        }
+        if round.route == Route::Peers {
+            let named = std::mem::take(&mut round.named).into_iter().collect();
+            return match self.router.confirm(&round.poll.asked, named, now.mono) {
+                true => self.finish(&round, None, usage, now),
+                false => self.abandon(round, now),
+            };
+        }
+        let requests = self.requests(&round.counters, now);
+        round.counters = requests
+            .iter()
+            .map(|it| Arc::clone(&it.claim.counter))
+            .collect();
+        let batch: BTreeSet<&Arc<str>> = round.counters.iter().collect();
+        let required = batch.iter().flat_map(|it| self.known.unstored_of(it));
+        let others = self
+            .known
+            .unstored()
+            .filter(|it| !batch.contains(&it.counter));
+        let others = others.take(if self.has_unstored { BATCH } else { 0 });
+        let reports: Vec<Claim> = required.chain(others).cloned().collect();
+        self.has_unstored &= reports.len() >= BATCH;
+        (round.reports, round.sent_at) = (Some(reports.clone()), now.mono);
+        self.last_call = Some(now.mono);
+        self.call(
+            round.route,
+            round.poll.round,
+            LeaseCall { reports, requests },
+        );
+        self.round = Some(round);
+    }
+
+    pub(super) fn call(&mut self, route: Route, round: u64, call: LeaseCall) {
+        if let Route::Relay(peer) = route {
+            return self.send(peer, LeaseMessage::Call { round, call });
+        }
+        self.stats.calls += 1;
+        self.open_calls += 1;
+        let caller = Caller { peer: None, round };
+        self.effects.push(LeaseEffect::Call { caller, call });
+    }
+
+    pub(super) fn on_call_reply(
+        &mut self,
+        (route, id): (Route, u64),
+        result: Result<LeaseGrants, ()>,
+        usage: &dyn KnownUsage,
+        now: Now,
+    ) {
+        let is_awaited = |it: &mut Round| (it.route, it.poll.round) == (route, id);
+        let round = self
+            .round
+            .take_if(|it| is_awaited(it) && it.reports.is_some());
+        let Ok(LeaseGrants { store_id, grants }) = result else {
+            self.router.note_failure(route);
+            return round.into_iter().for_each(|round| self.abandon(round, now));
+        };
+        if self.router.note_response(store_id, route, now.mono) {
+            tracing::info!(
+                "the store was restarted or replaced: leases are checked with all nodes"
+            );
+            self.known.mark_unstored();
+            return round.into_iter().for_each(|round| self.abandon(round, now));
+        }
+        match round {
+            Some(round) if grants.len() != round.counters.len() => self.abandon(round, now),
+            Some(round) => {
+                let reports = round.reports.iter().flatten();
+                reports.for_each(|claim| self.known.mark_stored(claim));
+                self.finish(&round, Some(grants), usage, now);
+            }
+            None => {}
+        }
+    }
+
+    /// Applies the grants of the store or, without any, those that the poll allows.
+    fn finish(
+        &mut self,
+        round: &Round,
+        grants: Option<Vec<LeaseGrant>>,
+        usage: &dyn KnownUsage,
+        now: Now,
+    ) {
+        self.router.stalled_since = None;
+        let mut grants = grants.into_iter().flatten();
+        for counter in &round.counters {
+            let stored = grants.next();
+            let Some(pending) = self.own.get_mut(counter).and_then(|it| it.pending.take()) else {
+                self.changed.insert(Arc::clone(counter));
+                continue;
+            };
+            let request = &pending.request;
+            let claimed = stored.as_ref().map_or(request.claim.leased, |it| it.amount);
+            let grant = match stored {
+                Some(grant) if round.is_verified => self.verify(round, request, grant, usage, now),
+                Some(grant) => grant,
+                None => request.decide(round.totals(request, usage), self.known.of(counter, now)),
+            };
+            if let Some(lease) = self.own.get_mut(counter) {
+                lease.accept(&pending, &grant, claimed, now);
+                lease.is_stored = round.route != Route::Peers;
+            }
+            self.due.remove(counter);
+            self.changed.insert(Arc::clone(counter));
+            self.wake_covered(counter, now);
+            let recalled = round.poll.recalled.contains(counter);
+            self.deny_hopeless(counter, (request.room, &grant), recalled, now);
+        }
+    }
+
+    /// Lowers a grant by the usage that the store lacks of processes that were not polled: those of an
+    /// earlier version, or those that had ended before a restore.
+    fn verify(
+        &self,
+        round: &Round,
+        request: &LeaseRequest,
+        mut grant: LeaseGrant,
+        usage: &dyn KnownUsage,
+        now: Now,
+    ) -> LeaseGrant {
+        let asked = &round.poll.asked;
+        let mut totals = round.totals(request, usage);
+        totals.retain(|process, _| !asked.contains(process));
+        // The store has the newer word on the leases of the others, so only their usage is added here.
+        let claims = self.known.of(&request.claim.counter, now);
+        let claims = claims.filter(|(claim, _)| asked.contains(&claim.holder));
+        let used = request
+            .decide(totals, claims.map(|(it, _)| (it, LeaseState::Expired)))
+            .taken;
+        let leases = grant.others.iter().filter(|it| asked.contains(&it.holder));
+        grant.taken = grant
+            .taken
+            .max(sum(leases.map(|it| it.amount).chain([used])));
+        grant.amount = grant.amount.min(request.room.saturating_sub(grant.taken));
+        grant
+    }
+
+    /// Gives up on a round whose response is overdue.
+    pub(super) fn watch_round(&mut self, now: Now) {
+        let Some(round) = &self.round else {
+            return;
+        };
+        let is_overdue = now.mono >= round.sent_at + self.router.patience();
+        let gives_up = if round.reports.is_none() {
+            let silent = round.awaited.iter().filter(|_| is_overdue);
+            let silent = silent.map(|peer| (*peer, now.mono + LONGEST_POLL));
+            self.router.silent.extend(silent);
+            is_overdue || round.awaited.iter().any(|peer| !self.router.reaches(*peer))
+        } else if is_overdue {
+            self.router.note_failure(round.route);
+            self.router.stalled_since.get_or_insert(now.mono);
+            // The store always responds in the end, and a late lease is better than none.
+            let is_lost = round.route != Route::Store && now.mono >= round.sent_at + LONGEST_POLL;
+            is_lost || !self.waiters.is_empty() && self.router.choose(now.mono).is_some()
+        } else {
+            false
+        };
+        if let Some(round) = self.round.take_if(|_| gives_up) {
+            self.abandon(round, now);
+        }
+    }
+
+    /// Leaves the leases of a round to the next one, whose claims replace whatever this one wrote.
+    fn abandon(&mut self, round: Round, now: Now) {
+        self.router.stalled_since.get_or_insert(now.mono);
+        for counter in round.counters {
+            if let Some(lease) = self.own.get_mut(&counter) {
+                (lease.pending, lease.is_stored) = (None, false);
+                if !lease.waiters.is_empty() {
+                    self.urgent.insert(Arc::clone(&counter));
+                }
+                self.due.insert(counter);
+            }
+        }
+    }
+}

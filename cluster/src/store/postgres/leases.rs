@@ -1,0 +1,229 @@
+//! The leases of strict limits in Postgres. The function `lease_limits` grants them.
+
+use std::borrow::Cow;
+use std::time::Duration;
+
+use policy::{CounterId, Timestamp};
+use serde::Serialize;
+use tokio_postgres::Row;
+
+use super::cells::counter_name;
+use super::query::{Client, QueryError, QueryResult, clean, node_of, signed, unsigned};
+use crate::lease::STRANDED_AFTER;
+use crate::lease_message::{
+    Claim, LeaseCall, LeaseGrant, LeaseGrants, LeaseRequest, OpenLease, StrandedClaim,
+};
+use crate::origin::Origin;
+use crate::store::fleet::ENDED_KEPT_MS;
+use crate::store::origin_id;
+use crate::view::ForgottenLeases;
+
+// A restart or failover changes the first part of the ID, a restore from a dump the second.
+const LEASE: &str = "
+    SELECT (extract(epoch FROM pg_postmaster_start_time()) * 1000000)::bigint
+            + pg_relation_filenode('limit_lease')::bigint,
+        coalesce(json_agg(json_build_array(granted, taken, others) ORDER BY ordinality), '[]')::text
+    FROM lease_limits($1::text::json, make_interval(secs => $2)) WITH ORDINALITY";
+
+const SELECT_STRANDED: &str = "
+    SELECT counter, period, node::text, boot, name, version, epochs, settled, leased, held,
+        last_epoch, expires_at_ms,
+        greatest(leased - (
+            SELECT coalesce(sum(greatest(greatest(amount, live)
+                - coalesce(settled[array_position(epochs, epoch)], 0), 0)), 0)
+            FROM counter_cells AS cell
+            WHERE cell.counter = lease.counter AND cell.boot = holder AND epoch <= last_epoch
+                AND cell.expires_at_ms > $2), 0)::bigint
+    FROM limit_lease AS lease
+    WHERE leased > 0 AND lapses_at IS NULL AND expires_at_ms > $2
+        AND renewed_at <= now() - make_interval(secs => $1)
+    ORDER BY expires_at_ms DESC, counter, holder LIMIT 10000";
+
+// The row keeps its version, so that no copy of the claim brings the lease back.
+const FORGET: &str = "
+    WITH open AS (
+        SELECT counter, period, holder, renewed_at <= now() - make_interval(secs => $1) AS is_stranded
+        FROM limit_lease WHERE name = $3 AND leased > 0 AND lapses_at IS NULL AND expires_at_ms > $2
+        FOR UPDATE SKIP LOCKED
+    ), released AS (
+        UPDATE limit_lease SET lapses_at = now()
+        WHERE (counter, period, holder) IN (SELECT counter, period, holder FROM open WHERE is_stranded)
+    )
+    SELECT count(*) FILTER (WHERE is_stranded), count(*) FILTER (WHERE NOT is_stranded) FROM open";
+
+// A returned lease is needed until the cells have its usage, and until no older claim can arrive.
+const EXPIRE: &str = "
+    DELETE FROM limit_lease WHERE (counter, period, holder) IN (
+        SELECT counter, period, holder FROM limit_lease AS lease
+        WHERE renewed_at < now() - make_interval(secs => $2)
+            AND (expires_at_ms < least($1, (extract(epoch FROM now()) * 1000)::bigint) - $2 * 1000
+                OR leased = 0 AND NOT EXISTS (
+                    SELECT FROM unnest(epochs, settled) AS part (epoch, total)
+                    LEFT JOIN counter_cells AS cell ON cell.counter = lease.counter
+                        AND cell.epoch = part.epoch AND cell.boot = lease.holder
+                    WHERE total > coalesce(greatest(amount, live), 0)))
+        LIMIT 20000 FOR UPDATE SKIP LOCKED)";
+
+/// A claim, as `lease_limits` takes it.
+#[derive(Serialize)]
+struct ClaimRecord<'a> {
+    counter: Cow<'a, str>,
+    period: i64,
+    holder: i64,
+    node: String,
+    boot: i64,
+    name: Cow<'a, str>,
+    version: i64,
+    epochs: Vec<i64>,
+    settled: Vec<i64>,
+    leased: i64,
+    held: i64,
+    last_epoch: i64,
+    expires_at_ms: i64,
+    ttl_seconds: Option<u64>,
+    #[serde(flatten)]
+    request: Option<RequestRecord>,
+}
+
+#[derive(Serialize)]
+struct RequestRecord {
+    kept: i64,
+    needed: i64,
+    smallest: i64,
+    room: i64,
+    nodes: i64,
+    from_epoch: i64,
+    to_epoch: i64,
+}
+
+/// The node, boot, amount and unused amount of a lease, and whether it is stranded.
+type OpenLeaseRecord<'a> = (&'a str, u64, u64, u64, bool);
+
+impl<'a> ClaimRecord<'a> {
+    fn new(claim: &'a Claim, request: Option<&LeaseRequest>) -> Self {
+        // Settled usage outlasts a lease that expires by time.
+        let id = claim
+            .ttl
+            .and_then(|_| claim.counter.parse::<CounterId>().ok());
+        let window_end = id.and_then(|id| id.expires_at(claim.last_epoch));
+        Self {
+            counter: counter_name(&claim.counter),
+            period: claim.period,
+            holder: origin_id::derive(claim.holder),
+            node: claim.holder.node.to_string(),
+            boot: signed(claim.holder.boot),
+            name: clean(&claim.node),
+            version: signed(claim.version),
+            epochs: claim.settled.iter().map(|(epoch, _)| *epoch).collect(),
+            settled: claim.settled.iter().map(|(_, it)| signed(*it)).collect(),
+            leased: signed(claim.leased),
+            held: signed(claim.held),
+            last_epoch: claim.last_epoch,
+            expires_at_ms: signed(window_end.unwrap_or(claim.expires_at).0),
+            ttl_seconds: claim.ttl.map(|ttl| ttl.as_secs()),
+            request: request.map(|request| RequestRecord {
+                kept: signed(request.kept),
+                needed: signed(request.needed),
+                smallest: signed(request.least),
+                room: signed(request.room),
+                nodes: signed(request.nodes),
+                from_epoch: *request.epochs.start(),
+                to_epoch: *request.epochs.end(),
+            }),
+        }
+    }
+}
+
+pub(super) async fn lease(client: &Client, call: &LeaseCall) -> QueryResult<LeaseGrants> {
+    let reports = call.reports.iter().map(|it| ClaimRecord::new(it, None));
+    let requests = call.requests.iter();
+    let requests = requests.map(|it| ClaimRecord::new(&it.claim, Some(it)));
+    let claims: Vec<_> = reports.chain(requests).collect();
+    let claims = serde_json::to_string(&claims).map_err(QueryError::content)?;
+    let statement = client.prepare_cached(LEASE).await?;
+    let row = client
+        .query_one(&statement, &[&claims, &STRANDED_AFTER.as_secs_f64()])
+        .await?;
+    let grants: Vec<_> = serde_json::from_str(row.try_get(1)?).map_err(QueryError::content)?;
+    Ok(LeaseGrants {
+        store_id: unsigned(row.try_get(0)?),
+        grants: grants.into_iter().map(grant).collect::<QueryResult<_>>()?,
+    })
+}
+
+fn grant((amount, taken, leases): (u64, u64, Vec<OpenLeaseRecord<'_>>)) -> QueryResult<LeaseGrant> {
+    let mut others = Vec::new();
+    for (node, boot, amount, unused, is_stranded) in leases {
+        let node = node_of(node)?;
+        others.push(OpenLease {
+            holder: Origin { node, boot },
+            amount,
+            unused,
+            is_stranded,
+        });
+    }
+    others.sort_by_key(|lease| lease.holder);
+    Ok(LeaseGrant {
+        amount,
+        taken,
+        others,
+    })
+}
+
+pub(super) async fn stranded(client: &Client, now: Timestamp) -> QueryResult<Vec<StrandedClaim>> {
+    let select = client.prepare_cached(SELECT_STRANDED).await?;
+    let rows = client
+        .query(&select, &[&STRANDED_AFTER.as_secs_f64(), &signed(now.0)])
+        .await?;
+    rows.iter().map(stranded_claim).collect()
+}
+
+fn stranded_claim(row: &Row) -> QueryResult<StrandedClaim> {
+    let number = |column| row.try_get(column).map(unsigned);
+    let (epochs, settled): (Vec<i64>, Vec<i64>) = (row.try_get(6)?, row.try_get(7)?);
+    let claim = Claim {
+        counter: row.try_get::<_, &str>(0)?.into(),
+        period: row.try_get(1)?,
+        holder: Origin {
+            node: node_of(row.try_get(2)?)?,
+            boot: number(3)?,
+        },
+        node: row.try_get::<_, &str>(4)?.into(),
+        version: number(5)?,
+        settled: epochs
+            .into_iter()
+            .zip(settled.into_iter().map(unsigned))
+            .collect(),
+        leased: number(8)?,
+        held: number(9)?,
+        last_epoch: row.try_get(10)?,
+        expires_at: Timestamp(number(11)?),
+        ttl: None,
+    };
+    let amount = number(12)?;
+    Ok(StrandedClaim { claim, amount })
+}
+
+pub(super) async fn forget(
+    client: &Client,
+    node: &str,
+    now: Timestamp,
+) -> QueryResult<ForgottenLeases> {
+    let forget = client.prepare_cached(FORGET).await?;
+    let after = STRANDED_AFTER.as_secs_f64();
+    let row = client
+        .query_one(&forget, &[&after, &signed(now.0), &clean(node)])
+        .await?;
+    Ok(ForgottenLeases {
+        released: unsigned(row.try_get(0)?),
+        active: unsigned(row.try_get(1)?),
+    })
+}
+
+/// Removes the rows that are no longer needed.
+pub(super) async fn expire(client: &Client, now: Timestamp) -> QueryResult<()> {
+    let expire = client.prepare_cached(EXPIRE).await?;
+    let kept = Duration::from_millis(ENDED_KEPT_MS).as_secs_f64();
+    client.execute(&expire, &[&signed(now.0), &kept]).await?;
+    Ok(())
+}

@@ -1,0 +1,142 @@
+//! Admission while this node lacks a lease of a strict limit.
+//!
+//! Such a rejection is not final, and names what is missing. The caller asks the cluster for that and
+//! tries again. If the cluster denies the lease, the next rejection by that limit is final.
+
+use std::sync::Arc;
+
+use super::take::TEMPORARY_RETRY;
+use crate::counter::CounterId;
+use crate::decision::Rejection;
+use crate::demand::Demand;
+use crate::limit::Limit;
+use crate::node_refusal::NodeRefusal;
+use crate::scope::{Scope, Unit};
+use crate::time::Timestamp;
+
+/// What one request needs of one strict limit.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LeaseNeed {
+    /// The limit's counter.
+    pub counter: CounterId,
+    /// In the limit's unit.
+    pub amount: u64,
+}
+
+/// The leases that a rejected request needs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LeaseShortfall {
+    /// Of the limit that has rejected it.
+    pub missing: LeaseNeed,
+    /// Of its other strict limits, so that one round trip gets them all.
+    pub others: Vec<LeaseNeed>,
+    /// `None` if the request is admitted already, so that its output bound is final.
+    demand: Option<Demand>,
+}
+
+/// Why the cluster grants no lease to a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LeaseDenial {
+    /// What a smaller request could get.
+    pub left: u64,
+    /// `None` if the limit itself has no room.
+    pub cause: Option<NodeRefusal>,
+}
+
+/// The leases that were denied to one request.
+#[derive(Debug, Default)]
+pub struct LeaseDenials(Vec<(CounterId, LeaseDenial)>);
+
+// === impl LeaseShortfall ===
+
+impl LeaseShortfall {
+    pub(super) fn new(limit: &Limit, amount: u64, demand: Option<Demand>) -> Self {
+        let counter = limit.id.clone();
+        Self {
+            missing: LeaseNeed { counter, amount },
+            others: Vec::new(),
+            demand,
+        }
+    }
+
+    /// Adds what `demand` needs of the other strict limits of these scopes.
+    pub(super) fn add_scopes<'a>(
+        &mut self,
+        scopes: impl Iterator<Item = &'a Arc<Scope>>,
+        demand: &Demand,
+        now: Timestamp,
+    ) {
+        for limit in scopes.flat_map(|scope| &scope.limits) {
+            let (counter, bound) = (limit.counter(), limit.bound(now));
+            let amount = limit.requested(demand);
+            if amount > 0 && counter.is_leased(bound) {
+                counter.record_bound(bound);
+                let counter = limit.id.clone();
+                self.add(LeaseNeed { counter, amount });
+            }
+        }
+    }
+
+    /// Adds a need, unless there is one of that limit.
+    pub fn add(&mut self, need: LeaseNeed) {
+        if self.needs().all(|known| known.counter != need.counter) {
+            self.others.push(need);
+        }
+    }
+
+    /// Returns all needs, the missing one first.
+    pub fn needs(&self) -> impl Iterator<Item = &LeaseNeed> {
+        std::iter::once(&self.missing).chain(&self.others)
+    }
+}
+
+// === impl LeaseDenial ===
+
+impl LeaseDenial {
+    /// Neither the store nor the other nodes have responded in time.
+    pub const UNAVAILABLE: Self = Self {
+        left: 0,
+        cause: Some(NodeRefusal::NoLease),
+    };
+}
+
+// === impl LeaseDenials ===
+
+impl LeaseDenials {
+    /// Records the denial of a lease.
+    pub fn add(&mut self, counter: CounterId, denial: LeaseDenial) {
+        self.0.push((counter, denial));
+    }
+
+    /// Makes a rejection final if the lease that it lacks was denied.
+    pub fn apply(&self, rejection: &mut Rejection) {
+        let Some(LeaseShortfall {
+            missing, demand, ..
+        }) = rejection.shortfall.as_deref()
+        else {
+            return;
+        };
+        let mut denials = self.0.iter().rev();
+        let denied = denials.find(|(id, it)| *id == missing.counter && it.left < missing.amount);
+        let Some(&(_, LeaseDenial { left, cause })) = denied else {
+            return;
+        };
+        rejection.node_refusal = cause;
+        rejection.retry_after = rejection.retry_after.max(TEMPORARY_RETRY);
+        if matches!(cause, None | Some(NodeRefusal::Stranded)) {
+            rejection.max_tokens_left =
+                demand.and_then(|it| it.answer_within(rejection.unit, left));
+            rejection.remaining = left;
+        } else {
+            rejection.retry_after = TEMPORARY_RETRY;
+        }
+        // The cluster knows of requests that this node has not heard of yet.
+        let taken = rejection.limit.saturating_sub(left);
+        match (cause, rejection.unit) {
+            (None, Unit::Concurrent) => rejection.used = taken,
+            (None, _) => rejection.reserved = taken.saturating_sub(rejection.used),
+            _ => {}
+        }
+        rejection.shortfall = None;
+    }
+}

@@ -1,0 +1,141 @@
+//! The lease of a strict limit: how far this process may raise its own usage.
+//!
+//! A lease can be lowered while other threads reserve. A request writes the total and then reads the
+//! lease; the cluster code writes the lease and then reads the total. So either the request sees the
+//! lower lease and backs out, or the cluster code sees the reservation and keeps it leased.
+
+use std::sync::Arc;
+use std::sync::atomic::{Ordering, fence};
+
+use crate::counter::{Bound, Count, Counter};
+use crate::limit::Enforcement;
+use crate::scope::Unit;
+use crate::time::Timestamp;
+
+/// What one process may use of a strict limit.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Lease {
+    /// The limit under which it was granted. It is void under a lower one.
+    pub limit: u64,
+    /// The period that it belongs to, as [`Counter::period`] returns it.
+    pub period: i64,
+    /// The usage of the process that the lease does not cover, by epoch.
+    pub settled: Vec<(i64, u64)>,
+    /// What the process may reserve and use beyond that.
+    pub amount: u64,
+    /// No request is admitted from then on.
+    pub until: Timestamp,
+}
+
+impl Counter {
+    /// Replaces the lease. A later [`Counter::usage_beyond`] includes every request that the previous
+    /// one has admitted.
+    pub fn set_lease(&self, lease: Option<Lease>) {
+        self.cluster_state().lease.store(lease.map(Arc::new));
+        fence(Ordering::SeqCst);
+    }
+
+    /// The index of the current fixed or calendar window; 0 for other counters.
+    #[must_use]
+    pub fn period(&self, now: Timestamp) -> i64 {
+        match &self.count {
+            Count::Period(periodic) => periodic.present(now),
+            Count::Sliding(_) | Count::Gauge(_) => 0,
+        }
+    }
+
+    /// The settled usage of this process that is in the window, by epoch.
+    #[must_use]
+    pub fn settled_by_epoch(&self, now: Timestamp) -> Vec<(i64, u64)> {
+        let mut settled = Vec::new();
+        self.visit_own_cells(now, |cell| {
+            settled.extend((cell.used > 0).then_some((cell.epoch, cell.used)));
+        });
+        settled
+    }
+
+    /// The part of these amounts, which are by epoch, that counts at `now`.
+    #[must_use]
+    pub fn in_window(&self, amounts: &[(i64, u64)], now: Timestamp) -> u64 {
+        if let Count::Sliding(sliding) = &self.count {
+            return sliding.in_window(amounts, now);
+        }
+        let period = self.period(now);
+        let current = amounts.iter().find(|(epoch, _)| *epoch == period);
+        current.map_or(0, |(_, amount)| *amount)
+    }
+
+    /// What this process has used and reserved beyond `settled`.
+    #[must_use]
+    pub fn usage_beyond(&self, settled: &[(i64, u64)], now: Timestamp) -> u64 {
+        // In this order, a window that moves in between makes the result larger and not smaller.
+        let total = self.own_total(now);
+        total.saturating_sub(self.in_window(settled, now))
+    }
+
+    /// What the lease has left for further requests.
+    #[must_use]
+    pub fn unused_lease(&self, limit: u64, now: Timestamp) -> u64 {
+        let total = self.own_total(now);
+        self.lease_ceiling(limit, now).saturating_sub(total)
+    }
+
+    /// What other nodes have settled in the part of the oldest sub-window that has left a `smooth`
+    /// window.
+    #[must_use]
+    pub fn faded_remote_usage(&self, now: Timestamp) -> u64 {
+        let Some(cluster) = self.cluster.get() else {
+            return 0;
+        };
+        let faded = cluster.others().map_or(0, |others| others.faded(now));
+        faded.saturating_sub(cluster.held.load(Ordering::Acquire))
+    }
+
+    /// Returns true if requests need a lease of this limit.
+    #[inline]
+    pub(crate) fn is_leased(&self, bound: Bound) -> bool {
+        let handle = self.tracker_handle.as_ref();
+        bound.enforcement == Enforcement::Strict
+            && handle.is_some_and(|handle| handle.tracker.requires_leases())
+    }
+
+    /// The highest own total that leases can allow. Reservations on other nodes do not lower it,
+    /// because they may have ended since this node heard of them.
+    pub(crate) fn leasable(&self, bound: Bound, now: Timestamp) -> u64 {
+        if self.id.unit == Unit::Concurrent {
+            return bound.amount;
+        }
+        let held = || match self.cluster.get() {
+            // A request counts from its admission.
+            Some(cluster) if self.id.unit != Unit::Requests => cluster.held.load(Ordering::Acquire),
+            _ => 0,
+        };
+        let (before, remote) = (held(), self.remote_total(now));
+        let settled = remote.saturating_sub(before.max(held()));
+        bound.amount.min(self.countable()).saturating_sub(settled)
+    }
+
+    /// The highest own total that the lease allows.
+    pub(in crate::counter) fn lease_ceiling(&self, limit: u64, now: Timestamp) -> u64 {
+        let Some(cluster) = self.cluster.get() else {
+            return 0;
+        };
+        let is_valid = |lease: &&Lease| {
+            now < lease.until && lease.limit <= limit && lease.period == self.period(now)
+        };
+        let lease = cluster.lease.load();
+        lease.as_deref().filter(is_valid).map_or(0, |lease| {
+            self.in_window(&lease.settled, now)
+                .saturating_add(lease.amount)
+        })
+    }
+
+    /// Returns true if the lease does not cover what was just reserved.
+    #[inline]
+    pub(in crate::counter) fn exceeds_lease(&self, bound: Bound, now: Timestamp) -> bool {
+        self.is_leased(bound) && {
+            fence(Ordering::SeqCst);
+            self.own_total(now) > self.lease_ceiling(bound.amount, now)
+        }
+    }
+}
