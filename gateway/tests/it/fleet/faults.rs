@@ -96,40 +96,21 @@ fn a_reset_that_is_repeated_after_a_restore_counts_from_zero() {
 }
 
 #[test]
-fn nodes_that_start_on_a_restored_database_write_their_list_back() {
+fn a_strict_limit_holds_when_the_database_loses_its_usage_and_leases() {
     let _check = Check::begin("faults");
     let limit = "rate_limits: [{requests: 30, every: 1d, enforcement: strict}]";
-    let mut fleet = Fleet::start(2, Plan::limited(limit));
-    let list = |fleet: &Fleet| {
-        let body = "SELECT encode(body, 'escape') FROM leader_outcome WHERE task = 'strict-shares'";
-        fleet.database.rows(body)
-    };
-    let serves = |fleet: &Fleet| {
-        for node in &fleet.nodes {
-            let is_served = || (node.ask(&chat(1)).status() == 200).then_some(());
-            eventually("a request is served", is_served);
-        }
-    };
-    serves(&fleet);
-    for node in &mut fleet.nodes {
-        node.process.signal("INT");
-        assert!(node.process.wait(Duration::from_secs(30)).is_some());
-    }
-    let newest = list(&fleet);
-    // The backup has a third node, which was removed since.
-    let mut older: serde_json::Value = serde_json::from_str(&newest).expect("JSON");
-    let nodes = older["nodes"].as_array_mut().expect("nodes");
-    nodes.push(json!({"name": "n9", "keys": ["9".repeat(32)]}));
-    fleet.database.rows(&format!(
-        "UPDATE leader_outcome SET body = '{older}', hash = sha256('{older}'), at_ms = 1
-         WHERE task = 'strict-shares'"
-    ));
-    fleet.nodes.iter_mut().for_each(Node::launch_again);
-    eventually("the list is back", || {
-        (list(&fleet) == newest).then_some(())
+    let fleet = Fleet::start(2, Plan::limited(limit));
+    let status = |node: usize| fleet.nodes[node].ask(&chat(1)).status();
+    let served = || (status(0) == 200 && fleet.mock.requests() == 20).then_some(());
+    eventually("one node serves most of the limit", served);
+    // Like a restore of an early backup.
+    fleet
+        .database
+        .rows("TRUNCATE counter_cells; COMMIT; TRUNCATE limit_lease");
+    eventually("the other serves the rest", || {
+        (status(1) == 429).then_some(())
     });
-    fleet.await_whole();
-    serves(&fleet);
+    assert_eq!((status(0), fleet.mock.requests()), (429, 30));
 }
 
 #[test]

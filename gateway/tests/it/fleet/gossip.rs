@@ -192,12 +192,14 @@ fn the_secret_changes_without_a_restart() {
     // Who has the old one alone stays outside: it sees nobody, and nobody sees it.
     end(&mut fleet);
     fleet.nodes[2].write_conf(&with_secret(&fleet, 2, SECRET, None));
-    fleet.nodes[2].start_again();
+    fleet.nodes[2].launch_again();
+    within(Duration::from_secs(60), || fleet.nodes[2].readyz()).expect("its admin port opens");
     look_for(Duration::from_secs(3), || {
         for node in &fleet.nodes[..2] {
             assert_eq!(up_in(node), ["n1", "n2"]);
         }
         assert_eq!(up_in(&fleet.nodes[2]), ["n3"]);
+        assert_eq!(fleet.nodes[2].readyz(), Some(503));
     });
     end(&mut fleet);
     // Who has the new one alone comes in.

@@ -132,12 +132,12 @@ fn a_change_counts_the_node_that_it_cannot_reach() {
 
 /// Each side goes on with all that was left of the limit, and says by how much that may be passed; the provider is the judge of what both took.
 #[test]
-fn each_side_goes_on_with_what_was_left() {
+fn without_postgres_each_side_goes_on_with_what_was_left() {
     let check = Check::begin("available");
     const LIMIT: u64 = 120;
     const BEFORE: u64 = 30;
     let limit = format!("rate_limits: [{{requests: {LIMIT}, every: 1d}}]");
-    let fleet = Fleet::start(3, Plan::limited(&limit));
+    let mut fleet = Fleet::start(3, Plan::limited(&limit));
     for round in 0..BEFORE as usize {
         assert_eq!(fleet.nodes[round % 3].ask(&chat(1)).status(), 200);
     }
@@ -147,6 +147,8 @@ fn each_side_goes_on_with_what_was_left() {
         let parted = || readiness(node).1.iter().any(|part| part == "partition");
         eventually("it says that nodes are missing", || parted().then_some(()));
     }
+    // The sides would learn of each other's usage through it.
+    fleet.database.server.crash();
     let spend = |nodes: &[usize]| {
         let to: Vec<SocketAddr> = nodes.iter().map(|node| fleet.nodes[*node].data).collect();
         Pressure::start(&to, &chat(2), Duration::from_millis(20))
@@ -164,6 +166,7 @@ fn each_side_goes_on_with_what_was_left() {
     let told = bounds();
     let [larger, smaller] = sides.map(|side| count(&side.stop(), 200));
     let both = BEFORE + larger + smaller;
+    fleet.database.server.resume();
     fleet.network.heal();
     fleet.await_whole();
     let agreed = fleet.agree(AGREED * scale().patience);
