@@ -5,7 +5,7 @@ SHELL := bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := list
 
-.PHONY: fuzz list run package cluster test check lint doc fmt deny bench k6 soak setup prove-limits
+.PHONY: fuzz list run package cluster test test-system check lint doc fmt deny bench k6 soak setup prove-limits
 
 list: ## lists the targets
 	@grep -E '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 16
@@ -19,8 +19,11 @@ package: ## builds a release: a tarball, a Debian package, an SBOM and checksums
 cluster: ## starts Postgres, three nodes on 127.0.0.1 to 127.0.0.3 and mock-llm; prints how to see one limit shared by them
 	@exec scripts/cluster
 
-test: ## installs what is missing and runs every test
+test: ## installs what is missing and runs the tests
 	@exec scripts/test
+
+test-system: ## tests packages, images, the Helm chart, upgrades and load balancers (needs root)
+	@exec scripts/test-system
 
 check: fmt-check lint doc ## formatting, clippy and documentation, all without a warning
 

@@ -1,0 +1,42 @@
+#!/usr/bin/env bash
+# Runs test suites side by side. `scripts/test` and `scripts/test-system` source it.
+
+# Python, Node.js and npm at pinned versions, and servers that Debian keeps off the PATH of users.
+export PATH="$PWD/.cache/venv/bin:$PATH:/usr/sbin:/sbin"
+
+results=$(mktemp -d)
+trap 'rm -r "$results"' EXIT
+
+# Builds the programs and tests. TYR_BIN and MOCK_BIN, when set, replace the programs.
+build() {
+    local TIMEFORMAT="==> building: %0R s, CPU %0U + %0S s" built
+    time cargo test --workspace --locked --no-run
+    built=$(realpath "${CARGO_TARGET_DIR:-target}/debug")
+    export TYR_BIN="${TYR_BIN:-$built/tyr}" MOCK_BIN="${MOCK_BIN:-$built/mock-llm}"
+}
+
+# suite NAME COMMAND...: prints the output in one piece when the command has ended.
+suite() {
+    local name=$1 log TIMEFORMAT="==> $1: %0R s, CPU %0U + %0S s"
+    shift
+    log=$(mktemp -p "$results")
+    echo "==> $name"
+    { time "$@"; } >"$log" 2>&1 || echo "FAILED: $name" >>"$results/failed"
+    flock "$results" cat "$log"
+}
+
+# python_suite NAME ARGUMENT...
+python_suite() {
+    suite "$1" python -m pytest -q -rfEs -p no:cacheprovider "${@:2}"
+}
+
+# Waits for all suites, and fails if one of them has failed.
+finish() {
+    wait
+    [ ! -e "$results/skipped" ] || cat "$results/skipped"
+    if [ -e "$results/failed" ]; then
+        cat "$results/failed" >&2
+        exit 1
+    fi
+    echo "==> every suite passed"
+}
