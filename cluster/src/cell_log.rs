@@ -12,14 +12,14 @@ use std::io::{self, BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use cluster_core::cell::is_expired;
+use cluster_core::message::WireCell;
+use cluster_core::origin::{NodeKey, Origin};
 use policy::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use crate::cell::is_expired;
 use crate::data_dir::replace_file;
 use crate::frame;
-use crate::message::WireCell;
-use crate::origin::{NodeKey, Origin};
 
 const PREFIX: &str = "cluster-";
 
@@ -181,8 +181,9 @@ fn decode(line: &[u8]) -> Option<(Origin, WireCell)> {
 
 #[cfg(test)]
 mod tests {
+    use cluster_core::cell::GRACE_MS;
+
     use super::*;
-    use crate::cell::GRACE_MS;
 
     const NOW: Timestamp = Timestamp(1_800_000_000_000);
 

@@ -21,12 +21,12 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use cluster_core::origin::{NodeKey, Origin};
 use policy::{Cell, Charge, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use crate::data_dir::replace_file;
 use crate::frame;
-use crate::origin::{NodeKey, Origin};
 use crate::store::{ALL_ORIGINS, CellSums};
 
 const FILE: &str = "cells.log";

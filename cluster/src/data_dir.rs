@@ -16,10 +16,10 @@ use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use cluster_core::origin::{NodeKey, Origin};
 use policy::Timestamp;
 
 use crate::error::StartError;
-use crate::origin::{NodeKey, Origin};
 
 const LOCK: &str = "lock";
 const LOCK_NEXT: &str = "lock.next";

@@ -11,12 +11,12 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use cluster_core::message::{BATCH_CELLS, HandoverBatch, WireCell};
+use cluster_core::origin::Origin;
 use policy::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use crate::frame;
-use crate::message::{BATCH_CELLS, HandoverBatch, WireCell};
-use crate::origin::Origin;
 
 const PREFIX: &str = "handover-";
 

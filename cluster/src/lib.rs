@@ -33,78 +33,58 @@
 mod archive;
 pub mod audit;
 mod broker;
-mod cell;
 mod cell_log;
-mod codec;
-mod config;
-mod core;
 mod counter_log;
 mod data_dir;
 mod discovery;
 mod driver;
-mod enforcement;
-mod entity;
 mod entity_log;
 mod error;
 mod frame;
-#[cfg(fuzzing)]
-#[doc(hidden)]
-#[path = "../../fuzz/private/link.rs"]
-pub mod fuzzing;
 mod handover_log;
-mod heartbeat;
 mod journal;
-mod key_id;
-mod leader_election;
-mod lease;
-mod lease_message;
 mod log_throttle;
-mod membership;
-mod message;
 mod node;
-mod origin;
-mod reachability;
 mod record;
-mod replication;
 mod retention;
 mod root_certificates;
-#[cfg(test)]
-mod simulation;
 mod status;
 mod store;
 mod stored_objects;
 #[cfg(test)]
 mod testing;
-mod time;
 mod tls_advice;
 mod transport;
 mod usage_log;
-pub mod view;
 mod yielding;
 
-pub use self::core::{ClusterEvent, Command, Diagnosis};
 pub use archive::Archive;
 pub use broker::{BrokerConfig, BrokerError, serve_broker};
-pub use config::{
+pub use cluster_core::config::{
     BrokerAccess, ClusterConfig, ConsulConfig, DiscoveryConfig, DiscoveryMethod, EtcdConfig,
     KubernetesConfig, KubernetesResource, LeaseConfig, PartitionPolicy, StrictFallback, Task,
     TaskScope, TlsFiles,
 };
-pub use driver::{ClusterEventReceiver, ClusterHandle, LeaseClient, LeaseTicket, RecvError};
-pub use entity::{Change, Entity, EntityWrite, Expect, REVOCATION_KIND};
-pub use entity_log::{EntityLog, Persisted};
-pub use error::{ClusterError, FlushError, StartError, StoreError, WriteError};
-pub use journal::{COMMIT_INTERVAL, Recorder};
-pub use key_id::KeyId;
-pub use lease::STRANDED_AFTER;
-pub use message::{
+pub use cluster_core::entity::{Change, Entity, EntityWrite, Expect, REVOCATION_KIND};
+pub use cluster_core::key_id::KeyId;
+pub use cluster_core::lease::STRANDED_AFTER;
+pub use cluster_core::message::{
     CAP_ENTITIES_0_3, CAP_RIGHTS, ConfigurationMark, NOTICE_BYTES, Notice, OUTCOME_BYTES, Outcome,
     PROTOCOL_MAX,
 };
+pub use cluster_core::origin::{NodeKey, Origin};
+pub use cluster_core::view::{
+    AppliedOn, ClusterView, DegradedReason, ForgottenLeases, LeaseView, LimitView, MemberView,
+    StrandedLease,
+};
+pub use cluster_core::{ClusterEvent, Command, Diagnosis, view};
+pub use driver::{ClusterEventReceiver, ClusterHandle, LeaseClient, LeaseTicket, RecvError};
+pub use entity_log::{EntityLog, Persisted};
+pub use error::{ClusterError, FlushError, StartError, StoreError, WriteError};
+pub use journal::{COMMIT_INTERVAL, Recorder};
 pub use node::{
     Node, NodeConfig, Predecessor, StandaloneStore, StoreConfig, copy_store, open_store, start,
 };
-pub use origin::{NodeKey, Origin};
 pub use record::{
     AttemptDetails, Basis, EndReason, ModelUsage, OBJECT_TEXT_BYTES, StoredObject, UnknownWord,
     UsageDetails, UsageRecord,
@@ -121,7 +101,3 @@ pub use tls_advice::with_tls_advice;
 pub use transport::keys::{KeyError, MOST_SECRETS, SHORTEST_SECRET};
 pub use transport::tls::TlsError;
 pub use usage_log::{DailyTokens, DailyUsage, TokenCounts, UsageLog};
-pub use view::{
-    AppliedOn, ClusterView, DegradedReason, ForgottenLeases, LeaseView, LimitView, MemberView,
-    StrandedLease,
-};

@@ -6,8 +6,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use cluster_core::origin::NodeKey;
+
 use crate::error::StoreError;
-use crate::origin::NodeKey;
 use crate::record::{JOB_LEASE, StoredObject};
 use crate::store::{ObjectQuery, Store};
 

@@ -4,28 +4,27 @@
 #[allow(dead_code, unreachable_pub, reason = "the gateway's tests use it too")]
 pub(crate) mod postgres;
 
-#[path = "../../policy/tests/fixture/mod.rs"]
-pub(crate) mod fixture;
+#[path = "../core/src/simulation/lease_table.rs"]
+#[allow(dead_code, reason = "the simulation uses it too")]
+pub(crate) mod lease_table;
 
 #[path = "../tests/wait/mod.rs"]
 mod wait;
-pub(crate) use wait::{until, within};
-
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use cluster_core::config::{ClusterConfig, PartitionPolicy};
+use cluster_core::entity::{Change, Entity, EntityWrite, Expect};
+use cluster_core::heartbeat::HeartbeatRow;
+use cluster_core::message::{Outcome, WireCell};
+use cluster_core::origin::{NodeKey, Origin};
 use policy::{Cell, Charge, NanoUsd, Timestamp, Usage};
+pub(crate) use wait::{until, within};
 
 use crate::audit::{AuditHead, AuditKey, AuditRow};
-use crate::config::{ClusterConfig, PartitionPolicy};
-use crate::entity::{Change, Entity, EntityWrite, Expect};
 use crate::error::{StoreError, WriteError};
-use crate::heartbeat::HeartbeatRow;
-use crate::lease_message::{Claim, LeaseRequest};
-use crate::message::{Outcome, WireCell};
-use crate::origin::{NodeKey, Origin};
 use crate::record::AttemptDetails;
 use crate::record::{Basis, EndReason, StoredObject, UsageDetails, UsageRecord};
 use crate::store::{
@@ -65,7 +64,7 @@ pub(crate) fn cluster_config(name: &str, gossip: SocketAddr, grpc: SocketAddr) -
         dial_timeout: Duration::from_secs(10),
         sync_interval: Duration::from_millis(100),
         partition: PartitionPolicy::Share,
-        leases: crate::config::LeaseConfig::default(),
+        leases: cluster_core::config::LeaseConfig::default(),
         forget_after: Duration::from_secs(600),
         tls: None,
         protocol_max: 2,
@@ -519,30 +518,5 @@ pub(crate) fn entity_write(name: &str, expect: Expect, body: Option<&str>) -> En
         expect,
         body: body.map(str::to_owned),
         changed_at: None,
-    }
-}
-
-/// The request of a node that needs `amount` of a limit of 100.
-pub(crate) fn lease_request(node: u128, amount: u64) -> LeaseRequest {
-    LeaseRequest {
-        claim: Claim {
-            counter: "team/a/requests/1d/calendar".into(),
-            holder: origin(node, 7),
-            node: format!("node-{node}").into(),
-            version: 1,
-            period: 0,
-            settled: Vec::new(),
-            leased: amount,
-            held: 0,
-            last_epoch: 0,
-            expires_at: EXPIRY,
-            ttl: None,
-        },
-        kept: 0,
-        needed: amount,
-        least: 0,
-        room: 100,
-        nodes: 3,
-        epochs: 0..=0,
     }
 }

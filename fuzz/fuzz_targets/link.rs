@@ -3,4 +3,4 @@
 
 use libfuzzer_sys::fuzz_target;
 
-fuzz_target!(|bytes: &[u8]| cluster::fuzzing::link(bytes));
+fuzz_target!(|bytes: &[u8]| cluster_core::fuzzing::link(bytes));

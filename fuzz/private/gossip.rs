@@ -1,4 +1,4 @@
-//! What must hold for gossip. The types are private to `cluster::membership`, so this module is
+//! What must hold for gossip. The types are private to `cluster_core::membership`, so this module is
 //! part of it, in fuzz builds only.
 
 use foca::Codec;

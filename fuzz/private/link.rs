@@ -1,13 +1,12 @@
-//! What must hold for frames between two nodes. The types are private to `cluster`, so this module
+//! What must hold for frames between two nodes. The types are private to `cluster_core`, so this module
 //! is part of that crate, in fuzz builds only.
 
 use proto::Message;
 use proto::v1 as wire;
 
 use crate::codec::{FrameDecoder, FrameEncoder};
-use crate::message::{Frame, PROTOCOL_MAX};
-
 pub use crate::membership::fuzzing::gossip;
+use crate::message::{Frame, PROTOCOL_MAX};
 
 /// Reads `bytes` as the frames of one link, each behind its length. A frame that can be read is the
 /// same after another link has carried it.

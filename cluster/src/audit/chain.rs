@@ -3,10 +3,10 @@
 //! The bytes are part of the format: a change invalidates every existing log. Each field is
 //! preceded by its length, so that different rows never have the same bytes.
 
+use cluster_core::entity::Change;
 use policy::Timestamp;
 
 use super::{AuditHead, AuditKey, AuditRow, AuditStart};
-use crate::entity::Change;
 use crate::error::StoreError;
 
 /// Prefixes that separate the hashes of rows, heads and starts from each other.

@@ -18,11 +18,11 @@ mod chain;
 mod key;
 mod verify;
 
+use cluster_core::entity::Change;
+
 pub(crate) use self::chain::{next, purge, verify_tail};
 pub use self::key::AuditKey;
 pub use self::verify::{AuditDefect, InvalidAuditRow, Verified, Verifier, VerifyError, verify};
-
-use crate::entity::Change;
 
 /// One row of the log.
 #[derive(Clone, Debug, PartialEq, Eq)]

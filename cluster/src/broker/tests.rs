@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use cluster_core::config::BrokerAccess;
+use cluster_core::origin::Origin;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 
 use super::*;
-use crate::config::BrokerAccess;
-use crate::origin::Origin;
 use crate::testing::origin;
 use crate::transport::broker_network::{BrokerInputs, BrokerNetwork, BrokerPorts, broker_address};
 use crate::transport::keys::ClusterKeys;

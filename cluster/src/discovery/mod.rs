@@ -17,14 +17,14 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
+use cluster_core::config::{
+    ConsulConfig, DiscoveryConfig, DiscoveryMethod, EtcdConfig, KubernetesConfig,
+    KubernetesResource,
+};
 use ipnet::IpNet;
 use tokio::sync::watch;
 
 use self::http::HttpError;
-use crate::config::{
-    ConsulConfig, DiscoveryConfig, DiscoveryMethod, EtcdConfig, KubernetesConfig,
-    KubernetesResource,
-};
 use crate::transport::network::Found;
 use crate::transport::seal::Sealer;
 use crate::transport::traffic::TrafficCounters;

@@ -163,7 +163,7 @@ impl Running {
     }
 
     fn figures(&self) -> (u64, u64) {
-        let mut figures = crate::view::ClusterStats::default();
+        let mut figures = cluster_core::view::ClusterStats::default();
         self.traffic.fill(&mut figures);
         (figures.discovery_failures, figures.discovery_ignored)
     }
@@ -380,7 +380,7 @@ fn a_huge_reply_is_cut_off() {
     };
     candidates.publish((1..=10_000).map(|port| SocketAddr::from(([10, 0, 0, 1], port))));
     assert_eq!(found.borrow().as_ref().map(Vec::len), Some(MOST_ADDRESSES));
-    let mut figures = crate::view::ClusterStats::default();
+    let mut figures = cluster_core::view::ClusterStats::default();
     traffic.fill(&mut figures);
     assert_eq!(figures.discovery_ignored, 9_000);
 }

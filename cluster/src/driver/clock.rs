@@ -8,9 +8,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Duration, Instant};
 
+use cluster_core::{Now, STEP_MS};
 use policy::{Clock, Timestamp};
-
-use crate::core::{Now, STEP_MS};
 
 /// The wall clock, corrected by the offset to cluster time. Reading it takes no lock.
 #[derive(Debug)]

@@ -8,7 +8,7 @@ use std::fmt;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use crate::core::ClusterEvent;
+use cluster_core::ClusterEvent;
 
 /// Most queued events. If a revocation does not fit, its sender repeats it, because it receives no
 /// confirmation.

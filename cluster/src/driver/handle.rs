@@ -11,17 +11,17 @@ use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
+use cluster_core::entity::{Change, Entity};
+use cluster_core::message::{ConfigurationMark, NOTICE_BYTES, Notice, Outcome};
+use cluster_core::reachability::MemberState;
+use cluster_core::view::{AppliedOn, ClusterView, DegradedReason, MemberView};
+use cluster_core::{ClusterEvent, Command, Diagnosis};
 use policy::Clock;
 use tokio::sync::mpsc;
 
-use crate::core::{ClusterEvent, Command, Diagnosis};
 use crate::driver::{ClusterClock, ClusterEventQueue, ClusterEventReceiver, LeaseClient};
-use crate::entity::{Change, Entity};
-use crate::message::{ConfigurationMark, NOTICE_BYTES, Notice, Outcome};
-use crate::reachability::MemberState;
 use crate::transport::keys::{ClusterKeys, KeyError};
 use crate::transport::tls::TlsCredentials;
-use crate::view::{AppliedOn, ClusterView, DegradedReason, MemberView};
 
 /// Most queued requests. The driver takes them within milliseconds, so a full queue means that it
 /// hangs or has not started. Only revocations are kept then.

@@ -4,13 +4,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use cluster_core::lease::LeaseInput;
+use cluster_core::view::ForgottenLeases;
 use policy::{Clock, LeaseDenial, LeaseNeed};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::error::StoreError;
-use crate::lease::LeaseInput;
 use crate::store::Store;
-use crate::view::ForgottenLeases;
 
 /// The cluster thread ends each wait with its cause. A request gives up this much later if it hangs.
 const GRACE: Duration = Duration::from_millis(100);

@@ -10,6 +10,8 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
 use std::time::Duration;
 
+use cluster_core::lease::{Caller, LeaseEffect, LeaseInput};
+use cluster_core::lease_message::{LeaseCall, SavedLeases};
 use policy::Clock;
 use tokio::sync::mpsc;
 use tokio::task::{JoinHandle, spawn_blocking};
@@ -18,8 +20,6 @@ use super::lease_client::{LeaseClient, Waker};
 use super::store_worker::FailureLog;
 use crate::data_dir::replace_file;
 use crate::error::StartError;
-use crate::lease::{Caller, LeaseEffect, LeaseInput};
-use crate::lease_message::{LeaseCall, SavedLeases};
 use crate::store::Store;
 
 const THREAD: &str = "tyr-leases";

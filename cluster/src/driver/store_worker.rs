@@ -13,16 +13,16 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, TrySendError, sync
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
+use cluster_core::heartbeat::{DEPARTED_NAME, HeartbeatRow};
+use cluster_core::message::WireCell;
+use cluster_core::origin::Origin;
+use cluster_core::{StoreReply, StoreRequest};
 use policy::{Cell, Clock, Timestamp};
 use tokio::sync::mpsc::Sender;
 
-use crate::core::{StoreReply, StoreRequest};
 use crate::entity_log::EntityLog;
 use crate::error::{StartError, StoreError};
-use crate::heartbeat::{DEPARTED_NAME, HeartbeatRow};
 use crate::log_throttle::LogThrottle;
-use crate::message::WireCell;
-use crate::origin::Origin;
 use crate::status::NodeStatus;
 use crate::store::{SEAL_AFTER_MS, SEALED_KEPT_MS, Store, WindowSealRequest, WindowSealResult};
 use crate::transport::keys::ClusterKeys;

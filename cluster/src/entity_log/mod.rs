@@ -8,7 +8,6 @@
 //! logged, because it is just the fallback of the next start.
 
 mod last_good;
-mod peer_changes;
 mod restored;
 mod revocation;
 
@@ -19,14 +18,15 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
+use cluster_core::entity::{Change, Entity, EntityWrite, keep_newest};
+use cluster_core::peer_entity_changes::{self, PeerEntityChanges};
+
 pub(crate) use self::last_good::LastGoodFile;
 use self::last_good::LastGoodLine;
-pub(crate) use self::peer_changes::PeerEntityChanges;
 pub use self::revocation::Persisted;
 use self::revocation::{RevocationListener, Revocations};
 use crate::archive::Archive;
 use crate::audit::{AuditKey, AuditRow, Verified, VerifyError};
-use crate::entity::{Change, Entity, EntityWrite, keep_newest};
 use crate::error::{StartError, StoreError, WriteError};
 use crate::store::{Store, WrittenEntities};
 
@@ -270,7 +270,7 @@ impl EntityLog {
         };
         let mut bytes = 0;
         let cut = page.windows(2).position(|pair| {
-            bytes += peer_changes::bytes_of(&pair[0]);
+            bytes += peer_entity_changes::bytes_of(&pair[0]);
             bytes > PEER_BYTES && pair[0].revision != pair[1].revision
         });
         if let Some(cut) = cut {

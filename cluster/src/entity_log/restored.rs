@@ -16,9 +16,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 
+use cluster_core::entity::{Change, Entity, EntityWrite, Expect};
 use policy::Timestamp;
 
-use crate::entity::{Change, Entity, EntityWrite, Expect};
 use crate::entity_log::{EntityLog, EntityReadProgress, PAGE};
 use crate::error::{StoreError, WriteError};
 use crate::store::REVISION_GAP;

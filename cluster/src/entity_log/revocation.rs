@@ -8,7 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::io;
 
-use crate::entity::{Change, Entity, EntityWrite, Expect, REVOCATION_KIND};
+use cluster_core::entity::{Change, Entity, EntityWrite, Expect, REVOCATION_KIND};
+
 use crate::entity_log::last_good::LastGoodLine;
 use crate::entity_log::{EntityLog, lock};
 use crate::error::WriteError;

@@ -36,13 +36,14 @@ use std::sync::mpsc::sync_channel;
 use std::sync::{Arc, OnceLock};
 use std::thread::{self, JoinHandle};
 
-pub use self::committer::COMMIT_INTERVAL;
-pub use self::recorder::Recorder;
-pub(crate) use self::recovery::StoreRecovery;
+use cluster_core::origin::Origin;
 
 use self::backlog::Backlog;
+pub use self::committer::COMMIT_INTERVAL;
 use self::committer::Committer;
 use self::recorder::JournalShared;
+pub use self::recorder::Recorder;
+pub(crate) use self::recovery::StoreRecovery;
 use self::segment::SegmentDir;
 use self::takeover::DataDirTakeover;
 use self::uploader::SegmentUploader;
@@ -51,7 +52,6 @@ use crate::counter_log::{CounterLog, CounterLogContents};
 use crate::data_dir::DataDir;
 use crate::entity_log::EntityLog;
 use crate::error::StartError;
-use crate::origin::Origin;
 use crate::retention::Retention;
 use crate::status::NodeStatus;
 use crate::store::Store;

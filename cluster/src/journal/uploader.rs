@@ -10,6 +10,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use cluster_core::origin::{NodeKey, Origin};
 use policy::Timestamp;
 
 use super::StoreMaintenance;
@@ -19,7 +20,6 @@ use super::takeover::DataDirTakeover;
 use crate::counter_log::SegmentOffset;
 use crate::error::{FlushError, StartError, StoreError, WriteError};
 use crate::log_throttle::LogThrottle;
-use crate::origin::{NodeKey, Origin};
 use crate::record::UsageRecord;
 use crate::retention::RetentionGuard;
 use crate::status::NodeStatus;

@@ -8,17 +8,17 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cluster_core::config::ClusterConfig;
+use cluster_core::origin::Origin;
 use policy::{Clock, CounterTable};
 use tokio::sync::mpsc;
 
 use super::startup::LocalCells;
-use crate::config::ClusterConfig;
 use crate::driver::ClusterHandle;
 use crate::driver::{ClusterClock, LeaseDriver, Mesh, MeshParts, keys_of};
 use crate::driver::{StoreWorker, StoreWorkerConfig};
 use crate::entity_log::EntityLog;
 use crate::error::StartError;
-use crate::origin::Origin;
 use crate::status::NodeStatus;
 use crate::store::{EntityChangeNotifier, Store};
 

@@ -1,7 +1,7 @@
 //! One node: its folder, store and threads, started and stopped in the right order.
 
 mod joining;
-pub(crate) mod last_cells;
+mod last_cells;
 mod open_store;
 mod predecessor;
 mod startup;
@@ -9,23 +9,21 @@ mod startup;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 
+use cluster_core::config::ClusterConfig;
+use cluster_core::origin::{NodeKey, Origin};
 use policy::{Cell, Clock, CounterTable, Timestamp};
 
+use self::joining::{ClusterJoin, ClusterJoinContext};
 pub use self::open_store::{StandaloneStore, copy_store, open_store};
 pub use self::predecessor::Predecessor;
-
-use self::joining::{ClusterJoin, ClusterJoinContext};
 use self::startup::{InitialCells, OpenedStore};
-
 use crate::audit::AuditKey;
-use crate::config::ClusterConfig;
 use crate::data_dir::{DataDir, LockMode};
 use crate::driver::ClusterHandle;
 use crate::driver::Driver;
 use crate::entity_log::EntityLog;
 use crate::error::StartError;
 use crate::journal::{Journal, JournalLimits, Recorder, StoreRecovery};
-use crate::origin::{NodeKey, Origin};
 use crate::retention::Retention;
 use crate::status::NodeStatus;
 use crate::store::{CellLoadOptions, PostgresConfig, Store};

@@ -5,9 +5,10 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use cluster_core::entity::{Change, Entity, EntityWrite, keep_newest};
+
 use super::StoreConfig;
 use crate::audit::{AuditKey, AuditRow, Verified, VerifyError};
-use crate::entity::{Change, Entity, EntityWrite, keep_newest};
 use crate::entity_log::log_audit_row;
 use crate::error::{StartError, StoreError, WriteError};
 use crate::store::{PostgresConfig, PostgresStore, SqliteSnapshot, Store, StoreCopySummary};

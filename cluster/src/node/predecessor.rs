@@ -8,11 +8,11 @@
 
 use std::sync::Arc;
 
+use cluster_core::origin::Origin;
 use policy::Cell;
 
 use crate::counter_log::CounterLog;
 use crate::error::StoreError;
-use crate::origin::Origin;
 use crate::status::NodeStatus;
 use crate::store::{RecordPosition, Store};
 

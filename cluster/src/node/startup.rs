@@ -3,17 +3,17 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use cluster_core::is_ahead;
+use cluster_core::origin::Origin;
 use policy::{Cell, CounterId, Timestamp};
 
 use super::StoreConfig;
 use crate::audit::AuditKey;
-use crate::core::is_ahead;
 use crate::counter_log::{CounterLog, CounterLogContents};
 use crate::data_dir::DataDir;
 use crate::entity_log::{EntityLog, LastGoodFile};
 use crate::error::{StartError, StoreError};
 use crate::journal::{StoreMaintenance, StoreRecovery};
-use crate::origin::Origin;
 use crate::store::{CellLoadOptions, PostgresStore, RecordPosition, SqliteStore, Store, sums};
 
 /// A store and the local copy of its data.

@@ -13,13 +13,13 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
+pub(crate) use cluster_core::lease::{CLAIM_JOBS_EVERY, JOB_LEASE};
 use policy::{Charge, NanoUsd, Timestamp, Usage};
 use serde::{Deserialize, Serialize};
 
 pub use self::details::{AttemptDetails, ModelUsage, UsageDetails};
 pub(crate) use self::details::{from_column, to_column};
 pub(crate) use self::json::{append as append_json, append_charges};
-pub(crate) use self::object::{CLAIM_JOBS_EVERY, JOB_LEASE};
 pub use self::object::{OBJECT_TEXT_BYTES, StoredObject};
 
 /// Maximum length of a free text, in bytes. Some fields repeat client input, which may be megabytes

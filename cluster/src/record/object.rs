@@ -8,18 +8,10 @@
 //! An object may have a job: something that the provider still works on, and that costs money when
 //! it ends. One node watches it. The record that settles it carries the object without the job.
 
-use std::time::Duration;
-
 use policy::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::wire;
-
-/// How long the node that stored a job watches it before another one may.
-pub(crate) const JOB_LEASE: Duration = Duration::from_secs(60);
-
-/// How often a node renews the leases of its jobs and takes over expired ones.
-pub(crate) const CLAIM_JOBS_EVERY: Duration = Duration::from_secs(20);
 
 /// Maximum length of `body` and `job`, in bytes.
 pub const OBJECT_TEXT_BYTES: usize = 16 * 1024;

@@ -10,14 +10,14 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cluster_core::heartbeat::HeartbeatRow;
+use cluster_core::lease_message::{LeaseCall, LeaseGrants, StrandedClaim};
+use cluster_core::message::{Outcome, WireCell};
+use cluster_core::origin::Origin;
+use cluster_core::view::ForgottenLeases;
 use policy::{Cell, CounterId, Timestamp, WindowKind};
 
 use crate::error::StoreError;
-use crate::heartbeat::HeartbeatRow;
-use crate::lease_message::{LeaseCall, LeaseGrants, StrandedClaim};
-use crate::message::{Outcome, WireCell};
-use crate::origin::Origin;
-use crate::view::ForgottenLeases;
 
 /// The task whose lease is required to seal windows.
 pub(crate) const SEAL_TASK: &str = "seal";

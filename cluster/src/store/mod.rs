@@ -26,9 +26,9 @@ use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::time::Duration;
 
-use policy::{Cell, Charge, Timestamp};
-
 pub(crate) use audit_log::verify_store;
+use cluster_core::entity::{Change, Entity, EntityWrite, Expect};
+use cluster_core::origin::{NodeKey, Origin};
 pub(crate) use fleet::{
     CLUSTER_SCOPE, ClusterStore, EntityChangeNotifier, SEAL_AFTER_MS, SEAL_TASK, SEALED_KEPT_MS,
     WindowSealRequest, WindowSealResult,
@@ -37,6 +37,7 @@ pub(crate) use fleet::{
 pub(crate) use memory::MemoryStore;
 pub use objects::ObjectQuery;
 pub(crate) use origin_id::UNKNOWN_NODE;
+use policy::{Cell, Charge, Timestamp};
 pub(crate) use postgres::PostgresStore;
 pub use postgres::{PasswordSource, PostgresConfig, PostgresUrlError, TlsMode};
 pub(crate) use reconciliation::first_request_id;
@@ -48,9 +49,7 @@ pub use summary::{SummaryQuery, SummaryRow, UsageGroup, UsageSummary, UsageTotal
 
 use crate::archive::Archive;
 use crate::audit::{AuditHead, AuditKey, AuditRow, AuditStart};
-use crate::entity::{Change, Entity, EntityWrite, Expect};
 use crate::error::{StoreError, WriteError};
-use crate::origin::{NodeKey, Origin};
 use crate::record::{StoredObject, UsageRecord};
 
 /// A position in the order in which a store accepted the records of one origin. Positions of

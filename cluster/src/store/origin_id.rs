@@ -5,9 +5,8 @@
 //! up all of them. The table `origin` maps a number to its node and boot. A number that is not in
 //! that table is the boot of an unknown node.
 
+use cluster_core::origin::{NodeKey, Origin};
 use sha2::{Digest, Sha256};
-
-use crate::origin::{NodeKey, Origin};
 
 /// The node of rows from earlier versions, which did not write it.
 pub(crate) const UNKNOWN_NODE: NodeKey = NodeKey(0);

@@ -8,9 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 
+use cluster_core::origin::NodeKey;
 use policy::{CounterId, ScopeKind, Timestamp, Unit, WindowKind};
 
-use crate::origin::NodeKey;
 use crate::record::{Basis, charges_from_json};
 
 /// Most counters of one reconciliation.

@@ -13,6 +13,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use cluster_core::config::BrokerAccess;
+use cluster_core::origin::{NodeKey, Origin};
 use proto::broker as wire;
 use proto::broker::broker_client::BrokerClient;
 use proto::broker::chunk::Body as ChunkBody;
@@ -30,8 +32,6 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status, Streaming};
 
 use super::network::{Connection, Found, SingleUseConnector};
-use crate::config::BrokerAccess;
-use crate::origin::{NodeKey, Origin};
 use crate::root_certificates::{RootCertificatesError, root_certificates};
 
 /// Largest message in bytes.

@@ -12,13 +12,12 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use chacha20poly1305::aead::KeyInit;
 use chacha20poly1305::{Key, XChaCha20Poly1305};
+use cluster_core::key_id::KeyId;
+use cluster_core::origin::Origin;
 use hkdf::Hkdf;
 use hmac::{Hmac, Mac};
 use sha2::Sha256;
 use zeroize::Zeroizing;
-
-use crate::key_id::KeyId;
-use crate::origin::Origin;
 
 /// Most secrets that can be configured at a time.
 pub const MOST_SECRETS: usize = 4;

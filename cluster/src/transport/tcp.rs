@@ -12,6 +12,7 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use cluster_core::reachability::ExchangeFailure;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
@@ -21,7 +22,6 @@ use super::keys::Purpose;
 use super::network::{Connection, Listener, Network};
 use super::seal::{Nonce, OVERHEAD, Sealer, SourceLimiter, open};
 use super::traffic::TrafficCounters;
-use crate::reachability::ExchangeFailure;
 
 /// Timeout of a whole exchange.
 const DEADLINE: Duration = Duration::from_secs(5);

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::view::ClusterStats;
+use cluster_core::view::ClusterStats;
 
 /// Traffic counters of one node. Clones share them.
 #[derive(Clone, Debug, Default)]

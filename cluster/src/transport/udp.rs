@@ -7,12 +7,12 @@ use std::net::SocketAddr;
 use std::time::Instant;
 
 use bytes::Bytes;
+use cluster_core::key_id::KeyId;
+use cluster_core::origin::Origin;
 
 use super::network::DatagramSocket;
 use super::seal::{OpenError, Opener, Sealer};
 use super::traffic::TrafficCounters;
-use crate::key_id::KeyId;
-use crate::origin::Origin;
 
 /// Longest datagram in bytes: what fits into an Ethernet frame.
 const LONGEST: usize = 1_472;

@@ -6,22 +6,15 @@ use crate::harness::source::Source;
 use crate::tidy::{none, product_files};
 
 /// From the lowest layer to the highest. Modules of one layer do not use each other.
-const CLUSTER: &[&[&str]] = &[
+const CLUSTER_CORE: &[&[&str]] = &[
     &["origin", "time"],
     &[
         "config",
         "entity",
-        "frame",
         "key_id",
         "leader_election",
         "lease_message",
         "reachability",
-        "record",
-        "root_certificates",
-        "tls_advice",
-        "status",
-        "log_throttle",
-        "yielding",
     ],
     &[
         "cell",
@@ -29,10 +22,24 @@ const CLUSTER: &[&[&str]] = &[
         "heartbeat",
         "membership",
         "message",
+        "peer_entity_changes",
         "view",
     ],
-    &["codec", "lease", "replication"],
-    &["core", "transport"],
+    &["codec", "lease", "own_usage", "replication"],
+    &["core"],
+];
+
+const CLUSTER: &[&[&str]] = &[
+    &[
+        "frame",
+        "log_throttle",
+        "record",
+        "root_certificates",
+        "status",
+        "tls_advice",
+        "yielding",
+    ],
+    &["transport"],
     &["broker", "discovery"],
     &["error"],
     &["audit", "data_dir"],
@@ -131,6 +138,7 @@ fn against_the_layers(source: &Source, krate: &str, layers: &[&[&str]]) -> Vec<S
 fn modules_use_lower_layers_only() {
     let mut findings = BTreeSet::new();
     for source in product_files() {
+        findings.extend(against_the_layers(&source, "cluster/core", CLUSTER_CORE));
         findings.extend(against_the_layers(&source, "cluster", CLUSTER));
         findings.extend(against_the_layers(&source, "gateway", GATEWAY));
     }

@@ -22,7 +22,8 @@ const INLINE_TEST_LINES: usize = 100;
 const DIRECTIONS: &[(&str, &[&str])] = &[
     ("policy", &[]),
     ("proto", &[]),
-    ("cluster", &["policy", "proto"]),
+    ("cluster/core", &["policy", "proto"]),
+    ("cluster", &["cluster-core", "policy", "proto"]),
     ("gateway", &["cluster", "policy"]),
     ("loadtest", &[]),
 ];
@@ -75,6 +76,8 @@ fn rust_files() -> Vec<Source> {
         files.len()
     );
     files.sort();
+    // Crates are nested.
+    files.dedup();
     files
         .into_iter()
         .map(|path| Source::read(&root(), &path))
@@ -461,7 +464,9 @@ fn crates_depend_in_one_direction() {
     let mut findings = Vec::new();
     for (krate, allowed) in DIRECTIONS {
         for (name, section) in dependencies(krate) {
-            let ours = DIRECTIONS.iter().any(|(other, _)| *other == name);
+            let ours = DIRECTIONS
+                .iter()
+                .any(|(other, _)| other.replace('/', "-") == name);
             if ours && !allowed.contains(&name.as_str()) {
                 findings.push(format!("{krate} -> {name} in [{section}]"));
             }
@@ -469,27 +474,19 @@ fn crates_depend_in_one_direction() {
             if *krate == "policy" && normal && NOT_IN_POLICY.contains(&name.as_str()) {
                 findings.push(format!("policy -> {name}: policy is pure"));
             }
-            if *krate == "cluster" && name.starts_with("pingora") {
+            if krate.starts_with("cluster") && name.starts_with("pingora") {
                 findings.push(format!("cluster -> {name}: HTTP belongs to the gateway"));
             }
         }
     }
     none(
-        "gateway -> cluster -> {policy, proto}, gateway -> policy, nothing else",
+        "gateway -> cluster -> cluster-core -> {policy, proto}, gateway -> policy, nothing else",
         findings,
     );
 }
 
 /// What runs under simulation: time, chance and messages are handed in.
-const SANS_IO: &[&str] = &[
-    "cluster/src/cell/",
-    "cluster/src/core/",
-    "cluster/src/enforcement/",
-    "cluster/src/leader_election",
-    "cluster/src/membership/",
-    "cluster/src/message",
-    "cluster/src/replication/",
-];
+const SANS_IO: &str = "cluster/core/src/";
 
 #[test]
 fn the_core_of_the_cluster_does_no_io() {
@@ -506,18 +503,20 @@ fn the_core_of_the_cluster_does_no_io() {
         "HashMap::new",
         "HashSet::new",
     ];
-    let allowed = [("cluster/src/cell/slots.rs", "looked up, never walked")];
+    let allowed = [
+        ("cluster/core/src/cell/slots.rs", "looked up, never walked"),
+        (
+            "cluster/core/src/simulation/",
+            "writes its figures to a file",
+        ),
+    ];
     let findings = uses(&needles, &allowed);
-    let inside = |finding: &String| SANS_IO.iter().any(|folder| finding.starts_with(folder));
+    let inside = |finding: &String| finding.starts_with(SANS_IO);
     none(
         "the same inputs and the same seed give the same outputs",
         findings.into_iter().filter(inside).collect(),
     );
-    for folder in SANS_IO {
-        let path = root().join(folder);
-        let file = path.with_extension("rs");
-        assert!(path.exists() || file.exists(), "{folder} is there");
-    }
+    assert!(root().join(SANS_IO).exists());
 }
 
 #[test]

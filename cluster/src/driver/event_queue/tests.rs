@@ -1,6 +1,7 @@
-use super::*;
-use crate::entity::Change;
+use cluster_core::entity::Change;
 use policy::Timestamp;
+
+use super::*;
 
 fn revoked(hash: &str) -> ClusterEvent {
     let text = String::new;
@@ -52,7 +53,7 @@ fn newer_news_replaces_older_of_the_same_thing() {
 }
 
 fn outcome(task: &str, bytes: usize) -> ClusterEvent {
-    ClusterEvent::Outcome(crate::message::Outcome {
+    ClusterEvent::Outcome(cluster_core::message::Outcome {
         task: task.to_owned(),
         scope: String::new(),
         term: 1,

@@ -4,11 +4,11 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use cluster_core::message::WireCell;
+use cluster_core::origin::Origin;
 use policy::Timestamp;
 
 use crate::cell_log::CellLog;
-use crate::message::WireCell;
-use crate::origin::Origin;
 
 /// The cell log, shared with the tasks that use it.
 #[derive(Debug)]

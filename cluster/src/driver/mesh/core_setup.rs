@@ -3,12 +3,13 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use cluster_core::config::ClusterConfig;
+use cluster_core::message::{CAP_ENTITIES_0_3, CAP_HOLDS, CAP_LEASES, WireCell};
+use cluster_core::origin::Origin;
+use cluster_core::{Core, CoreConfig};
+
 use super::MeshParts;
 use super::endpoints::Endpoints;
-use crate::config::ClusterConfig;
-use crate::core::{Core, CoreConfig};
-use crate::message::{CAP_ENTITIES_0_3, CAP_HOLDS, CAP_LEASES, WireCell};
-use crate::origin::Origin;
 
 /// `logged`: the cells of the cell log.
 pub(super) fn new_core(

@@ -3,12 +3,12 @@
 use std::io;
 use std::net::SocketAddr;
 
+use cluster_core::config::ClusterConfig;
+use cluster_core::origin::Origin;
 use tokio::net::{TcpListener, UdpSocket};
 use tokio::sync::{mpsc, watch};
 
-use crate::config::ClusterConfig;
 use crate::discovery::Registration;
-use crate::origin::Origin;
 use crate::transport::broker_network::{BrokerInputs, BrokerNetwork, BrokerPorts, broker_address};
 use crate::transport::network::{DatagramSocket, Found, Listener, Network};
 use crate::transport::seal::Sealer;

@@ -7,6 +7,11 @@ use std::sync::Arc;
 use std::sync::mpsc::SyncSender;
 use std::time::Duration;
 
+use cluster_core::lease::LeaseInput;
+use cluster_core::message::{Frame, WireCell};
+use cluster_core::origin::{NodeKey, Origin};
+use cluster_core::reachability::{ExchangeFailure, ProbeOutcome};
+use cluster_core::{ClusterEvent, Command, Core, Diagnosis, Effect, Input, Now};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 
@@ -19,15 +24,10 @@ use super::seeds::{OwnAddresses, Seeds};
 use super::sources::{BackgroundResult, DriverEvent, DriverInputs, EventSources};
 use super::{DriverOutputs, Mesh};
 use crate::cell_log::CellLog;
-use crate::core::{ClusterEvent, Command, Core, Diagnosis, Effect, Input, Now};
 use crate::driver::DriverRequest;
 use crate::driver::{ClusterClock, LeaseDriver, StoreWorker};
 use crate::entity_log::EntityLog;
 use crate::handover_log::HandoverLog;
-use crate::lease::LeaseInput;
-use crate::message::{Frame, WireCell};
-use crate::origin::{NodeKey, Origin};
-use crate::reachability::{ExchangeFailure, ProbeOutcome};
 use crate::transport::grpc::{FRAMES, LinkContext, LinkEvent, ReceiveBudget, dial, probe};
 use crate::transport::network::Network;
 use crate::transport::seal::Sealer;

@@ -3,14 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use cluster_core::lease::LeaseInput;
+use cluster_core::{Core, Effect, Input, StoreReply, StoreRequest, TICK};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_blocking;
 use tokio::time::{MissedTickBehavior, interval};
 
-use crate::core::{Core, Effect, Input, StoreReply, StoreRequest, TICK};
 use crate::driver::{ClusterClock, LeaseDriver, StoreWorker};
 use crate::handover_log::HandoverLog;
-use crate::lease::LeaseInput;
 use crate::status::NodeStatus;
 
 /// Interval between two writes, and between two reads.

@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::message::Frame;
-use crate::origin::NodeKey;
+use cluster_core::message::Frame;
+use cluster_core::origin::NodeKey;
+
 use crate::transport::grpc::{EstablishedLink, LinkSender};
 use crate::transport::traffic::TrafficCounters;
 

@@ -23,17 +23,17 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cluster_core::StoreReply;
+use cluster_core::config::ClusterConfig;
+use cluster_core::origin::Origin;
 use policy::CounterTable;
 use tokio::sync::{mpsc, oneshot};
 
 use super::{ClusterClock, ClusterEventQueue, LeaseClient, LeaseDriver};
-use crate::config::ClusterConfig;
-use crate::core::StoreReply;
 use crate::driver::StoreWorker;
 use crate::driver::{ClusterHandle, DriverRequest, ViewPublisher};
 use crate::entity_log::EntityLog;
 use crate::error::ClusterError;
-use crate::origin::Origin;
 use crate::status::NodeStatus;
 use crate::transport::keys::ClusterKeys;
 use crate::transport::seal::Sealer;

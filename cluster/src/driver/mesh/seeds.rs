@@ -9,7 +9,8 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use crate::config::ClusterConfig;
+use cluster_core::config::ClusterConfig;
+
 use crate::transport::network::Found;
 
 /// The configured `peers`, their addresses, and those of the discovered nodes.

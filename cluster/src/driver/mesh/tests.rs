@@ -4,20 +4,20 @@ use std::io::{Read, Write};
 use std::net::{IpAddr, Ipv4Addr, TcpListener};
 use std::thread::{self, JoinHandle};
 
+use cluster_core::ClusterEvent;
+use cluster_core::entity::Entity;
+use cluster_core::reachability::MemberState;
+use cluster_core::view::{AppliedOn, ClusterView};
 use policy::{Cell, CounterId, ManualClock, Timestamp};
 
 use super::*;
 use crate::audit::AuditKey;
-use crate::core::ClusterEvent;
 use crate::driver::ClusterHandle;
 use crate::driver::StoreWorkerConfig;
-use crate::entity::Entity;
-use crate::reachability::MemberState;
 use crate::status::NodeStatus;
 use crate::store::Store;
 use crate::testing::{FlakyStore, change, cluster_config, origin};
 use crate::transport::keys::KeyError;
-use crate::view::{AppliedOn, ClusterView};
 
 /// Timeout of all waits, far longer than any of them takes.
 const PATIENCE: Duration = Duration::from_secs(60);

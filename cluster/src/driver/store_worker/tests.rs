@@ -2,13 +2,13 @@
 
 use std::sync::atomic::Ordering;
 
+use cluster_core::entity::Expect;
+use cluster_core::message::Outcome;
 use policy::ManualClock;
 use tokio::sync::mpsc::{Receiver as Replies, channel};
 
 use super::*;
 use crate::audit::AuditKey;
-use crate::entity::Expect;
-use crate::message::Outcome;
 use crate::store::{ClusterStore, SEAL_TASK};
 use crate::testing::{EXPIRY, FlakyStore, change, charge, entity_write, origin, record};
 

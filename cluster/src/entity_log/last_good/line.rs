@@ -1,9 +1,9 @@
 //! The lines of the last-good file. Their names are part of the format: add new ones, never rename.
 
+use cluster_core::entity::{Change, Entity};
 use policy::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use crate::entity::{Change, Entity};
 use crate::frame;
 
 /// One line.

@@ -18,10 +18,10 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
-pub(super) use self::line::LastGoodLine;
+use cluster_core::entity::{Change, Entity};
 
+pub(super) use self::line::LastGoodLine;
 use crate::data_dir::{replace_file, sync_dir};
-use crate::entity::{Change, Entity};
 
 const FILE: &str = "entities.log";
 const ASIDE: &str = "entities.log.new";

@@ -4,10 +4,10 @@ mod peers;
 
 use std::sync::atomic::Ordering;
 
+use cluster_core::entity::{Expect, REVOCATION_KIND};
 use tempfile::TempDir;
 
 use super::*;
-use crate::entity::{Expect, REVOCATION_KIND};
 use crate::testing::{FlakyStore, change, entity_write};
 
 /// A store and the folders of two nodes.

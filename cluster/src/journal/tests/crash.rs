@@ -4,11 +4,11 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
+use cluster_core::origin::NodeKey;
 use proptest::prelude::*;
 
 use super::super::writer::BatchWriter;
 use super::*;
-use crate::origin::NodeKey;
 
 #[derive(Clone, Debug)]
 enum Step {

@@ -4,10 +4,10 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::Duration;
 
+use cluster_core::ClusterEvent;
 use policy::{CounterId, CounterTable};
 
 use super::*;
-use crate::core::ClusterEvent;
 use crate::driver::RecvError;
 use crate::node::startup::LocalCells;
 use crate::record::UsageRecord;
@@ -178,7 +178,7 @@ fn a_member_without_its_copy_starts_while_postgres_is_full_and_writes_an_exact_o
     assert!(node.degraded());
     // The total reaches the store before its records, and before the copy is written.
     let charge = record(2).charges.remove(0);
-    let total = crate::message::WireCell {
+    let total = cluster_core::message::WireCell {
         counter: charge.counter.clone(),
         epoch: charge.epoch,
         ver: 0,

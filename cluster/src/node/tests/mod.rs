@@ -6,11 +6,11 @@ mod degraded;
 use std::path::Path;
 use std::thread;
 
+use cluster_core::entity::{EntityWrite, Expect};
 use policy::{ManualClock, Timestamp};
 
 use super::*;
 use crate::audit::VerifyError;
-use crate::entity::{EntityWrite, Expect};
 use crate::entity_log::{LastGoodFile, Persisted};
 use crate::testing::{
     EXPIRY, FlakyStore, amount, assert_exactly, change, entity_write, origin, record, until,

@@ -3,13 +3,13 @@
 use std::collections::btree_map::Entry;
 use std::time::{Duration, Instant};
 
+use cluster_core::heartbeat::HeartbeatRow;
+use cluster_core::message::{Outcome, WireCell};
+use cluster_core::origin::Origin;
 use policy::{Cell, Timestamp};
 
 use super::{MemoryStore, Sealed, Tables};
 use crate::error::StoreError;
-use crate::heartbeat::HeartbeatRow;
-use crate::message::{Outcome, WireCell};
-use crate::origin::Origin;
 use crate::store::fleet::{ENDED_KEPT_MS, is_calendar_counter};
 use crate::store::{
     CLUSTER_SCOPE, CellSums, ClusterStore, SEAL_AFTER_MS, SEAL_TASK, WindowSealRequest,

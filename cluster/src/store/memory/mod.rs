@@ -7,6 +7,10 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
+use cluster_core::entity::{Change, Entity, EntityWrite};
+use cluster_core::heartbeat::HeartbeatRow;
+use cluster_core::message::Outcome;
+use cluster_core::origin::{NodeKey, Origin};
 use policy::Timestamp;
 
 use self::fleet::Term;
@@ -17,11 +21,7 @@ use super::{
     check_expectation, sums,
 };
 use crate::audit::{self, AuditHead, AuditKey, AuditRow};
-use crate::entity::{Change, Entity, EntityWrite};
 use crate::error::{StoreError, WriteError};
-use crate::heartbeat::HeartbeatRow;
-use crate::message::Outcome;
-use crate::origin::{NodeKey, Origin};
 use crate::record::{EndReason, JOB_LEASE, StoredObject, UsageRecord, append_charges};
 use crate::store::reconciliation::{CellRow, RecordRow};
 

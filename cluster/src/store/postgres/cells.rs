@@ -8,12 +8,12 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::time::{Duration, Instant};
 
+use cluster_core::message::WireCell;
+use cluster_core::origin::Origin;
 use policy::Timestamp;
 use tokio_postgres::types::ToSql;
 
 use super::query::{Client, QueryError, QueryResult, Transaction, clean, signed};
-use crate::message::WireCell;
-use crate::origin::Origin;
 use crate::record::{UsageRecord, charges_from_json};
 use crate::store::fleet::ENDED_KEPT_MS;
 use crate::store::{AddedCells, CellSums, RecordPosition, UNKNOWN_NODE, origin_id};

@@ -3,6 +3,7 @@
 //! A write first updates the single revision row and so holds its lock. The preconditions and the
 //! head of the log therefore stay valid until its commit, also if other nodes write.
 
+use cluster_core::entity::{Change, Entity, EntityWrite};
 use policy::Timestamp;
 use tokio_postgres::Row;
 use tokio_postgres::types::ToSql;
@@ -10,7 +11,6 @@ use tokio_postgres::types::ToSql;
 use super::listener;
 use super::query::{Client, QueryResult, Transaction, digest, signed, unsigned};
 use crate::audit::{self, AuditHead, AuditKey, AuditRow};
-use crate::entity::{Change, Entity, EntityWrite};
 use crate::error::WriteError;
 use crate::store::{REVISION_GAP, WrittenEntities, check_expectation};
 

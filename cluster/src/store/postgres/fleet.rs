@@ -3,14 +3,14 @@
 
 use std::time::Duration;
 
+use cluster_core::heartbeat::HeartbeatRow;
+use cluster_core::message;
+use cluster_core::origin::Origin;
 use policy::Timestamp;
 use tokio_postgres::Row;
 use tokio_postgres::types::ToSql;
 
 use super::query::{Client, QueryResult, Transaction, node_of, signed, unsigned};
-use crate::heartbeat::HeartbeatRow;
-use crate::message;
-use crate::origin::Origin;
 use crate::store::fleet::{ServerTime, heartbeat_kept_ms, millis};
 
 // Ids of records are in the order of time.

@@ -3,20 +3,20 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
+use cluster_core::lease::STRANDED_AFTER;
+use cluster_core::lease_message::{
+    Claim, LeaseCall, LeaseGrant, LeaseGrants, LeaseRequest, OpenLease, StrandedClaim,
+};
+use cluster_core::origin::Origin;
+use cluster_core::view::ForgottenLeases;
 use policy::{CounterId, Timestamp};
 use serde::Serialize;
 use tokio_postgres::Row;
 
 use super::cells::counter_name;
 use super::query::{Client, QueryError, QueryResult, clean, node_of, signed, unsigned};
-use crate::lease::STRANDED_AFTER;
-use crate::lease_message::{
-    Claim, LeaseCall, LeaseGrant, LeaseGrants, LeaseRequest, OpenLease, StrandedClaim,
-};
-use crate::origin::Origin;
 use crate::store::fleet::ENDED_KEPT_MS;
 use crate::store::origin_id;
-use crate::view::ForgottenLeases;
 
 // A restart or failover changes the first part of the ID, a restore from a dump the second.
 const LEASE: &str = "

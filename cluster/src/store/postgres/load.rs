@@ -8,12 +8,12 @@
 
 use std::time::Duration;
 
+use cluster_core::origin::Origin;
 use policy::{Cell, Timestamp};
 use tokio_postgres::types::ToSql;
 use tokio_postgres::{IsolationLevel, Row};
 
 use super::query::{Client, QueryResult, Transaction, node_of, signed, unsigned};
-use crate::origin::Origin;
 use crate::store::origin_id::MERGED;
 use crate::store::{
     ALL_ORIGINS, CellCursor, CellLoadOptions, LoadedCells, RecordPosition, UNKNOWN_NODE, origin_id,

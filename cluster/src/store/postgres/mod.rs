@@ -38,12 +38,17 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 use std::time::Duration;
 
+use cluster_core::entity::{Change, Entity, EntityWrite};
+use cluster_core::heartbeat::HeartbeatRow;
+use cluster_core::lease_message::{LeaseCall, LeaseGrants, StrandedClaim};
+use cluster_core::message::{self, WireCell};
+use cluster_core::origin::{NodeKey, Origin};
+use cluster_core::view::ForgottenLeases;
 use policy::{Cell, Timestamp};
 use tokio::runtime::{Handle, Runtime};
 
-pub use self::config::{PasswordSource, PostgresConfig, PostgresUrlError, TlsMode};
-
 use self::cells::Old;
+pub use self::config::{PasswordSource, PostgresConfig, PostgresUrlError, TlsMode};
 use self::link::PostgresPool;
 use self::query::{Client, QueryResult};
 use super::fleet::ServerTime;
@@ -56,14 +61,8 @@ use super::{
 };
 use crate::archive::Archive;
 use crate::audit::{AuditHead, AuditKey, AuditRow, AuditStart};
-use crate::entity::{Change, Entity, EntityWrite};
 use crate::error::{StoreError, WriteError};
-use crate::heartbeat::HeartbeatRow;
-use crate::lease_message::{LeaseCall, LeaseGrants, StrandedClaim};
-use crate::message::{self, WireCell};
-use crate::origin::{NodeKey, Origin};
 use crate::record::{StoredObject, UsageRecord};
-use crate::view::ForgottenLeases;
 
 const THREAD: &str = "tyr-postgres";
 

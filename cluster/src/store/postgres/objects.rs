@@ -3,12 +3,12 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
+use cluster_core::origin::NodeKey;
 use policy::Timestamp;
 use tokio_postgres::Row;
 use tokio_postgres::types::ToSql;
 
 use super::query::{Client, QueryResult, Transaction, clean, signed, unsigned};
-use crate::origin::NodeKey;
 use crate::record::{JOB_LEASE, StoredObject, UsageRecord};
 use crate::store::fleet::millis;
 use crate::store::objects::{OWNERS_MAX, last_states};

@@ -3,12 +3,12 @@
 use std::borrow::Cow;
 use std::error::Error;
 
+use cluster_core::origin::NodeKey;
 pub(super) use deadpool_postgres::{ClientWrapper as Client, Transaction};
 use tokio_postgres::Row;
 
 use super::connect::DatabaseError;
 use crate::error::StoreError;
-use crate::origin::NodeKey;
 
 /// The reason why a query failed.
 #[derive(Debug, thiserror::Error)]

@@ -2,11 +2,11 @@
 //!
 //! The transaction acquires no lock. It reads usage records in pages, newest first.
 
+use cluster_core::origin::NodeKey;
 use policy::Timestamp;
 use tokio_postgres::{IsolationLevel, Row};
 
 use super::query::{Client, QueryError, QueryResult, Transaction, node_of, signed, unsigned};
-use crate::origin::NodeKey;
 use crate::store::reconciliation::{CellRow, RECORD_PAGE, RecordRow};
 use crate::store::{ReconciliationQuery, StoredUsage, UNKNOWN_NODE};
 

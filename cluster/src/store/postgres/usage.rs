@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::collections::HashSet;
 
+use cluster_core::origin::Origin;
 use policy::{NanoUsd, Timestamp, Usage};
 use tokio_postgres::Row;
 use tokio_postgres::types::ToSql;
@@ -10,7 +11,6 @@ use tokio_postgres::types::ToSql;
 use super::cells::{self, ChargeColumns};
 use super::objects;
 use super::query::{Client, QueryError, QueryResult, clean, signed, unsigned};
-use crate::origin::Origin;
 use crate::record::{UsageRecord, append_charges, charges_from_json, from_column, to_column};
 use crate::store::{UsagePage, UsageQuery};
 

@@ -2,12 +2,12 @@
 
 use std::collections::HashMap;
 
+use cluster_core::message::WireCell;
+use cluster_core::origin::{NodeKey, Origin};
 use policy::{Cell, Charge, Timestamp};
 use rusqlite::{Connection, Row, Transaction, TransactionBehavior, params};
 
 use super::{bytes, parsed, signed, unsigned};
-use crate::message::WireCell;
-use crate::origin::{NodeKey, Origin};
 use crate::record::charges_from_json;
 use crate::store::{
     ALL_ORIGINS, AddedCells, CellCursor, CellLoadOptions, CellSums, LoadedCells, RecordPosition,

@@ -3,12 +3,12 @@
 //! A write acquires the write lock of the file before it reads, so the revision, the preconditions
 //! and the head of the log stay valid until its commit.
 
+use cluster_core::entity::{Change, Entity, EntityWrite};
 use policy::Timestamp;
 use rusqlite::{Connection, OptionalExtension, Row, Transaction, params};
 
 use super::{failed, signed, unsigned};
 use crate::audit::{self, AuditHead, AuditKey, AuditRow};
-use crate::entity::{Change, Entity, EntityWrite};
 use crate::error::WriteError;
 use crate::store::{WrittenEntities, check_expectation};
 

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
+use cluster_core::heartbeat::HeartbeatRow;
+use cluster_core::message::{Outcome, WireCell};
+use cluster_core::origin::{NodeKey, Origin};
 use policy::{Cell, Timestamp};
 use rusqlite::{Connection, OptionalExtension, Row, Transaction, TransactionBehavior, params};
 
 use super::{SqliteStore, bytes, cells, failed, lock, seal, signed, unsigned};
 use crate::error::StoreError;
-use crate::heartbeat::HeartbeatRow;
-use crate::message::{Outcome, WireCell};
-use crate::origin::{NodeKey, Origin};
 use crate::store::fleet::{heartbeat_kept_ms, millis};
 use crate::store::{ClusterStore, WindowSealRequest, WindowSealResult};
 

@@ -29,6 +29,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use cluster_core::entity::{Change, Entity, EntityWrite};
+use cluster_core::origin::{NodeKey, Origin};
 use policy::{NanoUsd, Timestamp, Usage};
 use rusqlite::config::DbConfig;
 use rusqlite::{
@@ -45,9 +47,7 @@ use super::{
 };
 use crate::archive::Archive;
 use crate::audit::{AuditHead, AuditKey, AuditRow, AuditStart};
-use crate::entity::{Change, Entity, EntityWrite};
 use crate::error::{StoreError, WriteError};
-use crate::origin::{NodeKey, Origin};
 use crate::record::{
     StoredObject, UsageRecord, append_charges, charges_from_json, from_column, to_column,
 };

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use cluster_core::origin::NodeKey;
 use policy::Timestamp;
 use rusqlite::{Connection, Row, Transaction, params};
 
 use super::fleet::now;
 use super::{bytes, signed, unsigned};
-use crate::origin::NodeKey;
 use crate::record::{JOB_LEASE, StoredObject, UsageRecord};
 use crate::store::fleet::millis;
 use crate::store::objects::{OWNERS_MAX, last_states};

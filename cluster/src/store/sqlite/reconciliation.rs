@@ -2,11 +2,11 @@
 
 use std::sync::Mutex;
 
+use cluster_core::origin::NodeKey;
 use policy::Timestamp;
 use rusqlite::{Connection, OpenFlags, OptionalExtension, Row, Transaction, params};
 
 use super::{BUSY_TIMEOUT, lock, parsed, signed, unsigned};
-use crate::origin::NodeKey;
 use crate::store::reconciliation::{CellRow, RECORD_PAGE, RecordRow};
 use crate::store::{ReconciliationQuery, StoredUsage, UNKNOWN_NODE};
 

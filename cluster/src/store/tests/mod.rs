@@ -5,14 +5,14 @@ pub(crate) mod suite;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use cluster_core::entity::Expect;
+use cluster_core::origin::Origin;
 use policy::Timestamp;
 
 use self::suite::store_suite;
 use super::{MemoryStore, SqliteStore, Store};
 use crate::audit::{AuditDefect, AuditKey, InvalidAuditRow, VerifyError};
-use crate::entity::Expect;
 use crate::error::{StoreError, WriteError};
-use crate::origin::Origin;
 use crate::record::UsageRecord;
 use crate::store::verify_store;
 use crate::testing::{amount, assert_exactly, change, charge, entity_write, origin, record};

@@ -4,6 +4,9 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use cluster_core::codec::FRAME_BYTES;
+use cluster_core::origin::NodeKey;
+use cluster_core::reachability::ProbeOutcome;
 use proto::v1::peer_client::PeerClient;
 use rustls_pki_types::ServerName;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -15,9 +18,6 @@ use tonic::transport::Endpoint;
 use super::io::MeteredStream;
 use super::link::{SendQueue, run};
 use super::{CONNECTION_WINDOW, LinkContext, LinkEvent, PING, SILENCE, STREAM_WINDOW};
-use crate::codec::FRAME_BYTES;
-use crate::origin::NodeKey;
-use crate::reachability::ProbeOutcome;
 use crate::transport::network::{Network, SingleUseConnector};
 use crate::transport::tls::PeerIdentity;
 

@@ -3,6 +3,9 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use cluster_core::codec::{FRAME_BYTES, FrameDecoder, FrameEncoder, FrameError, weight};
+use cluster_core::message::{Frame, Hello};
+use cluster_core::origin::NodeKey;
 use proto::Message;
 use proto::v1 as wire;
 use tokio::sync::{mpsc, oneshot};
@@ -13,9 +16,6 @@ use tonic::Streaming;
 
 use super::receive_budget::LinkBudget;
 use super::{GREETING, LinkContext, LinkEvent, MOST_QUEUED, QUEUED_FRAMES};
-use crate::codec::{FRAME_BYTES, FrameDecoder, FrameEncoder, FrameError, weight};
-use crate::message::{Frame, Hello};
-use crate::origin::NodeKey;
 use crate::transport::tls::PeerIdentity;
 
 /// A link that is up.

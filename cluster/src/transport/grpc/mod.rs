@@ -23,6 +23,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use cluster_core::codec::FRAME_BYTES;
+use cluster_core::message::{Frame, Hello};
+use cluster_core::origin::NodeKey;
 use tokio::sync::mpsc;
 
 pub(crate) use self::client::{dial, probe};
@@ -32,9 +35,6 @@ pub(crate) use self::server::serve;
 use super::network::Network;
 use super::tls::TlsCredentials;
 use super::traffic::TrafficCounters;
-use crate::codec::FRAME_BYTES;
-use crate::message::{Frame, Hello};
-use crate::origin::NodeKey;
 
 /// Interval of the HTTP/2 keepalive pings.
 const PING: Duration = Duration::from_secs(1);

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::pin::Pin;
 use std::time::Duration;
 
+use cluster_core::codec::FRAME_BYTES;
 use proto::v1 as wire;
 use proto::v1::peer_server::{Peer, PeerServer};
 use tokio::sync::{mpsc, oneshot};
@@ -18,7 +19,6 @@ use tonic::{Request, Response, Status, Streaming};
 use super::io::MeteredStream;
 use super::link::{SendQueue, run};
 use super::{CONNECTION_WINDOW, GREETING, LinkContext, PING, SILENCE, STREAM_WINDOW};
-use crate::codec::FRAME_BYTES;
 use crate::transport::connection_limiter::ConnectionLimiter;
 use crate::transport::network::{Connection, Listener, ServedConnection};
 use crate::transport::tls::PeerIdentity;

@@ -1,5 +1,9 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
+use cluster_core::codec::FRAME_BYTES;
+use cluster_core::message::{CAP_HOLDS, OUTCOME_BYTES, Outcome, PROTOCOL_MAX, PROTOCOL_MIN};
+use cluster_core::origin::Origin;
+use policy::Timestamp;
 use proto::v1 as wire;
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
@@ -7,12 +11,8 @@ use tokio::task::JoinHandle;
 
 use super::receive_budget::{LINKS, ROOM, SHARE};
 use super::*;
-use crate::codec::FRAME_BYTES;
-use crate::message::{CAP_HOLDS, OUTCOME_BYTES, Outcome, PROTOCOL_MAX, PROTOCOL_MIN};
-use crate::origin::Origin;
 use crate::transport::keys::ClusterKeys;
 use crate::transport::network::Listener;
-use policy::Timestamp;
 
 const LOCAL: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
@@ -143,7 +143,7 @@ async fn frames_go_both_ways_until_one_side_ends_the_link() {
         assert_eq!(a.frame().await, frame);
     }
     let sent = |end: &End| {
-        let mut figures = crate::view::ClusterStats::default();
+        let mut figures = cluster_core::view::ClusterStats::default();
         end.links.traffic.fill(&mut figures);
         figures.link_bytes_sent
     };
@@ -193,7 +193,7 @@ async fn a_frame_that_is_too_large_is_not_sent_and_the_link_stays() {
     let (address, _serving) = b.serves().await;
     a.dials(2, "b", address);
     let (mut at_a, _at_b) = (a.up().await, b.up().await);
-    let mark = crate::message::ConfigurationMark {
+    let mark = cluster_core::message::ConfigurationMark {
         parts: vec![("x".repeat(FRAME_BYTES), [0; 32])],
         ..Default::default()
     };
@@ -261,7 +261,7 @@ impl<F: FnMut() -> Io> tower_service::Service<http::Uri> for Connector<F> {
 }
 
 fn greeting(hello: Hello) -> wire::Frame {
-    let mut outbound = crate::codec::FrameEncoder::new(PROTOCOL_MAX);
+    let mut outbound = cluster_core::codec::FrameEncoder::new(PROTOCOL_MAX);
     outbound.encode(Frame::Hello(hello)).remove(0)
 }
 
@@ -283,7 +283,7 @@ async fn a_hello_that_is_not_that_of_the_certificate_ends_the_link() {
         assert_eq!(heard.len(), 1, "its own hello and then the end");
         assert!(b.is_quiet());
     }
-    let drain = crate::codec::FrameEncoder::new(1).encode(Frame::Drain);
+    let drain = cluster_core::codec::FrameEncoder::new(1).encode(Frame::Drain);
     let heard = says(&a, address, drain).await;
     assert_eq!(heard.len(), 1, "no hello at all");
     assert!(b.is_quiet());
@@ -334,21 +334,21 @@ async fn a_port_that_nobody_listens_on_refuses() {
     let (living, _serving) = b.serves().await;
     assert_eq!(
         probe(&Network::Direct(LOCAL), living).await,
-        crate::reachability::ProbeOutcome::Open
+        cluster_core::reachability::ProbeOutcome::Open
     );
     // The kernel accepts connections, but no process handles them.
     let listener = TcpListener::bind((LOCAL, 0)).await.unwrap();
     let address = listener.local_addr().unwrap();
     assert_eq!(
         probe(&Network::Direct(LOCAL), address).await,
-        crate::reachability::ProbeOutcome::Silent
+        cluster_core::reachability::ProbeOutcome::Silent
     );
     drop(listener);
     a.dials(2, "b", address);
     assert!(a.refused().await);
     assert_eq!(
         probe(&Network::Direct(LOCAL), address).await,
-        crate::reachability::ProbeOutcome::Refused
+        cluster_core::reachability::ProbeOutcome::Refused
     );
 }
 

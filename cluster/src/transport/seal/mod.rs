@@ -18,12 +18,12 @@ use std::time::Duration;
 
 use chacha20poly1305::XNonce;
 use chacha20poly1305::aead::{Aead, Payload};
+use cluster_core::key_id::KeyId;
+use cluster_core::origin::{NodeKey, Origin};
 
 pub(crate) use self::replay::ReplayFilter;
 pub(crate) use self::sources::SourceLimiter;
 use super::keys::{ClusterKeys, Purpose, SEAL_VERSION};
-use crate::key_id::KeyId;
-use crate::origin::{NodeKey, Origin};
 
 const NONCE: usize = 24;
 const TAG: usize = 16;

@@ -8,9 +8,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use cluster_core::key_id::KeyId;
+use cluster_core::origin::NodeKey;
+
 use super::{OpenError, OpenedMessage};
-use crate::key_id::KeyId;
-use crate::origin::NodeKey;
 
 /// How far the messages of one sender may be out of order.
 pub(super) const WINDOW: u64 = 1024;

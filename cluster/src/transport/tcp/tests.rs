@@ -1,10 +1,10 @@
 use std::net::{IpAddr, Ipv4Addr};
 
+use cluster_core::origin::{NodeKey, Origin};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;
 
 use super::*;
-use crate::origin::{NodeKey, Origin};
 use crate::transport::keys::ClusterKeys;
 use crate::transport::socket::connect;
 

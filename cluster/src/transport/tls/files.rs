@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use cluster_core::config::TlsFiles;
 use rustls::RootCertStore;
 use rustls::crypto::CryptoProvider;
 use rustls::sign::CertifiedKey;
@@ -11,7 +12,6 @@ use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use zeroize::Zeroizing;
 
 use super::{TlsError, TlsMaterial, peer};
-use crate::config::TlsFiles;
 
 /// The contents of the files.
 #[derive(PartialEq, Eq)]

@@ -23,6 +23,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
+use cluster_core::config::TlsFiles;
 use rustls::client::Resumption;
 use rustls::crypto::CryptoProvider;
 use rustls::server::danger::ClientCertVerifier;
@@ -34,7 +35,6 @@ use tokio::sync::watch;
 use self::peer::{ClusterClientVerifier, ClusterServerVerifier};
 pub(crate) use self::peer::{PeerIdentity, node_uri};
 use super::keys::ClusterKeys;
-use crate::config::TlsFiles;
 
 /// Why certificates are rejected.
 #[derive(Debug, thiserror::Error)]

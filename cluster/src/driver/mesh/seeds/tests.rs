@@ -1,7 +1,8 @@
 //! Resolution of peers, and the number of nodes that they stand for.
 
+use cluster_core::config::{DiscoveryConfig, DiscoveryMethod};
+
 use super::*;
-use crate::config::{DiscoveryConfig, DiscoveryMethod};
 use crate::testing::cluster_config;
 
 fn at(text: &str) -> SocketAddr {

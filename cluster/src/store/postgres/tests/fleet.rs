@@ -4,10 +4,11 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use cluster_core::entity::Expect;
+use cluster_core::message::WireCell;
+
 use super::*;
 use crate::audit::AuditKey;
-use crate::entity::Expect;
-use crate::message::WireCell;
 use crate::record::UsageRecord;
 use crate::store::{CLUSTER_SCOPE, RecordPosition, SEAL_TASK};
 use crate::testing::{change, entity_write};
@@ -22,7 +23,7 @@ fn put(store: &PostgresStore, name: &str) {
 fn the_current_term_replaces_an_outcome_from_before_a_restore() {
     let server = postgres::shared();
     let store = PostgresStore::open(&config(server, &server.database())).unwrap();
-    let outcome = |term| crate::message::Outcome {
+    let outcome = |term| cluster_core::message::Outcome {
         scope: "eu".to_owned(),
         task: "t".to_owned(),
         term,

@@ -3,14 +3,13 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
+use cluster_core::lease::STRANDED_AFTER;
+use cluster_core::lease_message::{Claim, LeaseGrant, LeaseRequest};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use super::*;
-use crate::lease::STRANDED_AFTER;
-use crate::lease_message::{Claim, LeaseGrant, LeaseRequest};
-use crate::simulation::lease_table::LeaseTable;
-use crate::testing::lease_request;
+use crate::testing::lease_table::{LeaseTable, lease_request};
 
 const NOW: Timestamp = Timestamp(1);
 
@@ -67,7 +66,7 @@ fn random_request(rng: &mut StdRng, step: u64) -> LeaseRequest {
 }
 
 #[test]
-fn postgres_grants_what_the_model_of_the_simulation_grants() {
+fn postgres_grants_what_its_model_grants() {
     let (store, age) = aging_store();
     let (mut rng, mut model) = (StdRng::seed_from_u64(1), LeaseTable::default());
     let (mut cells, mut now) = (BTreeMap::<_, u64>::new(), Duration::ZERO);

@@ -1,8 +1,9 @@
 //! Import of a SQLite store into Postgres.
 
+use cluster_core::entity::Expect;
+
 use super::*;
 use crate::audit::AuditKey;
-use crate::entity::Expect;
 use crate::record::UsageRecord;
 use crate::store::{SqliteStore, verify_store};
 use crate::testing::{change, entity_write};

@@ -2,8 +2,9 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use cluster_core::entity::Expect;
+
 use super::*;
-use crate::entity::Expect;
 use crate::entity_log::EntityLog;
 use crate::store::REVISION_GAP;
 use crate::testing::{change, entity_write};

@@ -4,12 +4,12 @@ use std::path::Path;
 use std::thread;
 use std::time::Duration;
 
+use cluster_core::entity::Expect;
 use policy::Timestamp;
 
 use super::Factory;
 use crate::archive::Archive;
 use crate::audit::{AuditKey, verify};
-use crate::entity::Expect;
 use crate::error::{StoreError, WriteError};
 use crate::store::{Store, UsageQuery, verify_store};
 use crate::testing::{amount, change, entity_write, origin, record};

@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::thread;
 
+use cluster_core::entity::{Entity, EntityWrite, Expect};
 use policy::Timestamp;
 
 use super::Factory;
 use crate::audit::AuditKey;
-use crate::entity::{Entity, EntityWrite, Expect};
 use crate::error::WriteError;
 use crate::store::Store;
 use crate::testing::{change, entity_write};

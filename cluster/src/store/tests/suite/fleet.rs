@@ -6,13 +6,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 use std::time::Duration;
 
+use cluster_core::message::{Outcome, WireCell};
+use cluster_core::origin::Origin;
 use policy::{Charge, Timestamp};
 use proptest::prelude::*;
 use proptest::test_runner::TestRunner;
 
 use super::Factory;
-use crate::message::{Outcome, WireCell};
-use crate::origin::Origin;
 use crate::record::UsageRecord;
 use crate::store::{
     CLUSTER_SCOPE, RecordPosition, SEAL_TASK, Store, WindowSealRequest, WindowSealResult,
@@ -155,8 +155,9 @@ pub(crate) fn a_heartbeat_is_of_the_newest_boot(stores: Factory<'_>) {
     assert_eq!(found, [(TWO, "b"), (newer, "a2")]);
     assert!(rows.iter().all(|row| row.region == "eu"));
     // A store for a single node keeps no tags.
-    let is_kept =
-        |row: &crate::heartbeat::HeartbeatRow| row.tag.is_empty() || row.tag == row.name.as_bytes();
+    let is_kept = |row: &cluster_core::heartbeat::HeartbeatRow| {
+        row.tag.is_empty() || row.tag == row.name.as_bytes()
+    };
     assert!(rows.iter().all(is_kept));
     assert!(
         rows.iter()

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use cluster_core::origin::{NodeKey, Origin};
 use policy::Timestamp;
 
 use super::Factory;
-use crate::origin::{NodeKey, Origin};
 use crate::record::{StoredObject, UsageRecord};
 use crate::store::{ObjectQuery, Store};
 use crate::testing::{origin, record, stored_object};

@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use cluster_core::message::WireCell;
+use cluster_core::origin::Origin;
 use policy::{Charge, CounterId, Timestamp};
 
 use super::Factory;
-use crate::message::WireCell;
-use crate::origin::Origin;
 use crate::record::{Basis, UsageRecord};
 use crate::store::{
     CLUSTER_SCOPE, CounterFilter, CounterUsage, ReconciliationQuery, SEAL_TASK, Store, StoredUsage,

@@ -1,11 +1,11 @@
 //! Usage records and cells, for any store.
 
+use cluster_core::origin::Origin;
 use policy::{Cell, Timestamp};
 use proptest::prelude::*;
 use proptest::test_runner::TestRunner;
 
 use super::Factory;
-use crate::origin::Origin;
 use crate::record::{Basis, EndReason, UsageRecord};
 use crate::store::{
     CellCursor, CellLoadOptions, KeyFilter, MemoryStore, RecordPosition, Store, UsageQuery,

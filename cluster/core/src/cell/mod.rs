@@ -1,0 +1,245 @@
+//! The replicated counters: a state-based CRDT with one grow-only cell per origin, counter and
+//! epoch.
+//!
+//! Merging is commutative, associative and idempotent, and a cell's settled total never decreases.
+//! Cells may therefore arrive twice, late, out of order or over any path. `CellStore` holds the
+//! cells of all origins, including this process. It is bounded: beyond `CellStore::most` new
+//! cells of other origins are rejected.
+
+mod origin_cells;
+mod slots;
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+
+use policy::Timestamp;
+
+pub(crate) use self::origin_cells::{CellState, OriginCells};
+pub(crate) use self::slots::{Slot, Slots, in_turn};
+use crate::origin::Origin;
+
+/// Most cells of all origins.
+pub(crate) const MOST_CELLS: usize = 1_000_000;
+
+/// Most origins: live ones, and others whose windows have not ended.
+const MOST_ORIGINS: usize = 4_096;
+
+/// Largest accepted amount. With larger ones the sum over all origins could overflow a `u64`.
+const LARGEST: u64 = 1 << 56;
+
+/// How long an expired cell is kept, in milliseconds, for nodes whose clock is behind.
+pub const GRACE_MS: u64 = 5_000;
+
+/// The key of a cell within its origin: the counter and the epoch.
+pub(crate) type CellKey = (Slot, i64);
+
+/// The amounts that a cell adds to its counter.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Amounts {
+    pub(crate) used: u64,
+    pub(crate) held: u64,
+}
+
+/// The result of merging a cell.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Merged {
+    /// The amounts may have changed.
+    Changed { before: Amounts, after: Amounts },
+    /// The cell contained nothing new.
+    Known,
+    /// Its window has ended.
+    Expired,
+    /// Its window begins too far in the future.
+    Ahead,
+    /// The store is full.
+    Refused,
+}
+
+/// A cell that was removed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Removed {
+    pub(crate) origin: Origin,
+    pub(crate) key: CellKey,
+    pub(crate) amounts: Amounts,
+}
+
+/// The cells of all origins.
+#[derive(Debug)]
+pub(crate) struct CellStore {
+    origins: BTreeMap<Origin, OriginCells>,
+    count: usize,
+    most: usize,
+    /// Where the next sweep continues.
+    cursor: Option<(Origin, CellKey)>,
+}
+
+// === impl CellStore ===
+
+impl CellStore {
+    pub(crate) fn new(most: usize) -> Self {
+        Self {
+            origins: BTreeMap::new(),
+            count: 0,
+            most,
+            cursor: None,
+        }
+    }
+
+    /// Number of cells of all origins.
+    pub(crate) fn len(&self) -> usize {
+        self.count
+    }
+
+    pub(crate) fn origin(&self, origin: Origin) -> Option<&OriginCells> {
+        self.origins.get(&origin)
+    }
+
+    pub(crate) fn origins(&self) -> impl Iterator<Item = (Origin, &OriginCells)> {
+        self.origins.iter().map(|(origin, cells)| (*origin, cells))
+    }
+
+    /// The version up to which this node has all cells of an origin.
+    pub(crate) fn seen(&self, origin: Origin) -> u64 {
+        self.origins.get(&origin).map_or(0, OriginCells::seen)
+    }
+
+    /// Marks the cells of all other origins as incomplete, so that they are requested again.
+    pub(crate) fn mark_incomplete(&mut self, me: Origin) {
+        let others = self.origins.iter_mut().filter(|(origin, _)| **origin != me);
+        others.for_each(|(_, cells)| cells.mark_incomplete());
+    }
+
+    /// Records that all cells of `origin` up to `ver` have arrived.
+    pub(crate) fn advance(&mut self, origin: Origin, ver: u64) {
+        if self.has_room_for(origin) {
+            self.origins.entry(origin).or_default().advance(ver);
+        }
+    }
+
+    /// Merges a cell.
+    pub(crate) fn merge(
+        &mut self,
+        origin: Origin,
+        key: CellKey,
+        mut state: CellState,
+        now: Timestamp,
+    ) -> Merged {
+        if is_expired(state.expires_at, now) {
+            return Merged::Expired;
+        }
+        if !self.has_room_for(origin) {
+            return Merged::Refused;
+        }
+        let cells = self.origins.entry(origin).or_default();
+        if self.count >= self.most && cells.state(key).is_none() {
+            return Merged::Refused;
+        }
+        state.used = state.used.min(LARGEST);
+        state.held = state.held.min(LARGEST);
+        let (before, after) = cells.merge(key, state);
+        if before.is_none() {
+            self.count += 1;
+        }
+        if before == Some(after) {
+            return Merged::Known;
+        }
+        Merged::Changed {
+            before: before.map(CellState::amounts).unwrap_or_default(),
+            after: after.amounts(),
+        }
+    }
+
+    /// Publishes a cell of this process under the next version and returns its previous amounts.
+    /// Returns `None` if they are unchanged. Own cells are always kept, even if the store is full.
+    pub(crate) fn publish(
+        &mut self,
+        me: Origin,
+        key: CellKey,
+        amounts: Amounts,
+        expires_at: Timestamp,
+    ) -> Option<Amounts> {
+        let cells = self.origins.entry(me).or_default();
+        let before = cells.state(key);
+        let known = before.map(CellState::amounts).unwrap_or_default();
+        if known == amounts {
+            return None;
+        }
+        let ver = cells.seen() + 1;
+        cells.merge(
+            key,
+            CellState {
+                ver,
+                used: amounts.used,
+                held: amounts.held,
+                expires_at,
+            },
+        );
+        cells.advance(ver);
+        if before.is_none() {
+            self.count += 1;
+        }
+        Some(known)
+    }
+
+    /// Checks about `most` cells and removes the expired ones. An origin without cells is removed
+    /// too, unless `keep_empty` returns true.
+    pub(crate) fn sweep(
+        &mut self,
+        most: usize,
+        now: Timestamp,
+        keep_empty: impl Fn(Origin) -> bool,
+        mut removed: impl FnMut(Removed),
+    ) {
+        let mut left = most;
+        let mut cursor = self.cursor.take();
+        let from = cursor.map_or(Bound::Unbounded, |(origin, _)| Bound::Included(origin));
+        let due: Vec<Origin> = self
+            .origins
+            .range((from, Bound::Unbounded))
+            .map(|(origin, _)| *origin)
+            .take(64)
+            .collect();
+        let all = due.len() < 64;
+        for origin in due {
+            let Some(cells) = self.origins.get_mut(&origin) else {
+                continue;
+            };
+            let after = cursor.take().filter(|(at, _)| *at == origin);
+            let step = cells.sweep(after.map(|(_, key)| key), left, now, |key, amounts| {
+                removed(Removed {
+                    origin,
+                    key,
+                    amounts,
+                });
+            });
+            self.count -= step.removed;
+            left = left.saturating_sub(step.looked);
+            if let Some(key) = step.stopped {
+                self.cursor = Some((origin, key));
+                return;
+            }
+            if cells.is_empty() && !keep_empty(origin) {
+                self.origins.remove(&origin);
+            }
+            self.cursor = Some((origin, (Slot::LAST, i64::MAX)));
+            if left == 0 {
+                return;
+            }
+        }
+        if all {
+            self.cursor = None;
+        }
+    }
+
+    fn has_room_for(&self, origin: Origin) -> bool {
+        self.origins.len() < MOST_ORIGINS || self.origins.contains_key(&origin)
+    }
+}
+
+/// Returns true if a cell is expired for all nodes whose clocks differ by less than [`GRACE_MS`].
+pub fn is_expired(expires_at: Timestamp, now: Timestamp) -> bool {
+    expires_at.0.saturating_add(GRACE_MS) <= now.0
+}

@@ -1,0 +1,155 @@
+//! Writes the cells that a start without the store and the other nodes needs, one batch at a time.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use policy::CounterId;
+
+use crate::cell::CellKey;
+use crate::core::{Core, Effect, Now};
+use crate::lease_message::Claim;
+use crate::message::WireCell;
+use crate::origin::Origin;
+
+/// Wait before a write that failed is repeated.
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+
+/// How often the usage of other nodes is written.
+const REMOTE_EVERY: Duration = Duration::from_secs(2);
+
+/// What the cell log lacks.
+#[derive(Debug, Default)]
+pub(super) struct CellLogSync {
+    /// Cells of this process.
+    dirty: BTreeSet<CellKey>,
+    is_writing: bool,
+    /// When the last write failed. `None` if it succeeded.
+    failed_at: Option<Duration>,
+    next_remote: Duration,
+    /// The usage that the log had at the start. It counts only without the store, which may have been
+    /// replaced on purpose.
+    pub(super) restored_usage: Vec<(Origin, WireCell)>,
+}
+
+// === impl CellLogSync ===
+
+impl CellLogSync {
+    pub(super) fn mark_dirty(&mut self, key: CellKey) {
+        self.dirty.insert(key);
+    }
+
+    pub(super) fn on_written(&mut self, ok: bool, now: Duration) {
+        self.is_writing = false;
+        self.failed_at = (!ok).then_some(now);
+    }
+}
+
+// === impl Core ===
+
+impl Core {
+    /// Adds what earlier processes of this node left in the cell log.
+    pub fn restore_cells(&mut self, cells: Vec<(Origin, WireCell)>, now: Now) {
+        let claims = claims_of_killed_old_processes(&cells, &self.config.name, now);
+        self.leases.learn(claims, now);
+        let is_usage = |(_, cell): &(Origin, WireCell)| cell.counter.parse::<CounterId>().is_ok();
+        let (usage, others) = cells.into_iter().partition(is_usage);
+        self.cell_log.restored_usage = usage;
+        self.store_sync.keep(others);
+    }
+
+    pub(super) fn poll_cell_log(&mut self, now: Now) {
+        let log = &self.cell_log;
+        let has_news = !log.dirty.is_empty()
+            || now.mono >= log.next_remote && self.counter_sync.has_unlogged();
+        if !log.is_writing
+            && log
+                .failed_at
+                .map_or(has_news, |at| now.mono >= at + RETRY_AFTER)
+        {
+            self.write_cell_log(now);
+        }
+    }
+
+    pub(super) fn write_cell_log(&mut self, now: Now) {
+        let mut cells = self.counter_sync.take_unlogged();
+        let own = std::mem::take(&mut self.cell_log.dirty).into_iter();
+        cells
+            .extend(own.filter_map(|key| Some((self.config.me, self.counter_sync.own_cell(key)?))));
+        self.effects.push(Effect::LogCells(cells));
+        (self.cell_log.is_writing, self.cell_log.next_remote) = (true, now.mono + REMOTE_EVERY);
+    }
+}
+
+/// A process of version 0.2 logged how much it might use of a budget or fixed window before it did.
+/// If it was killed, that amount becomes a stranded lease.
+fn claims_of_killed_old_processes(
+    cells: &[(Origin, WireCell)],
+    node: &str,
+    now: Now,
+) -> Vec<Claim> {
+    let ends = cells
+        .iter()
+        .filter(|(_, it)| *it.counter == *"rights/ended");
+    let ended: BTreeSet<Origin> = ends.map(|(process, _)| *process).collect();
+    let claim = |(holder, cell): &(Origin, WireCell)| {
+        let counter = cell.counter.strip_prefix("rights/announced/")?;
+        let id: CounterId = counter.parse().ok()?;
+        let expires_at = id.expires_at(cell.epoch).filter(|end| now.wall < *end)?;
+        (!id.slides() && !ended.contains(holder)).then(|| Claim {
+            counter: counter.into(),
+            holder: *holder,
+            node: node.into(),
+            version: 1,
+            period: cell.epoch,
+            settled: Vec::new(),
+            leased: cell.held,
+            held: 0,
+            last_epoch: cell.epoch,
+            expires_at,
+            ttl: None,
+        })
+    };
+    cells.iter().filter_map(claim).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use policy::Timestamp;
+
+    use super::*;
+    use crate::testing::origin;
+
+    #[test]
+    fn what_a_killed_process_of_the_last_version_has_announced_stays_taken() {
+        const BUDGET: &str = "team/a/usd/1M/calendar";
+        let (mono, wall) = (Duration::ZERO, Timestamp(1_800_000_000_000));
+        let epoch = BUDGET.parse::<CounterId>().unwrap().epoch(wall);
+        let cell = |boot, name: &str, epoch| {
+            let (counter, expires_at) = (name.into(), Timestamp::NEVER);
+            (
+                origin(1, boot),
+                WireCell {
+                    counter,
+                    epoch,
+                    ver: 1,
+                    used: 0,
+                    held: 40,
+                    expires_at,
+                },
+            )
+        };
+        let announced = format!("rights/announced/{BUDGET}");
+        let cells = [
+            cell(1, &announced, epoch),
+            cell(1, "rights/ended", 0),
+            cell(2, &announced, epoch - 1),
+            cell(2, &announced, epoch),
+        ];
+        let claims = claims_of_killed_old_processes(&cells, "n", Now { mono, wall });
+        let claims: Vec<_> = claims
+            .iter()
+            .map(|it| (&*it.counter, it.holder.boot, it.leased))
+            .collect();
+        assert_eq!(claims, [(BUDGET, 2, 40)]);
+    }
+}

@@ -1,0 +1,448 @@
+//! The cells of all nodes and the counters that they belong to.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use policy::{Counter, CounterId, CounterTable, Enforcement, Timestamp};
+
+use crate::cell::{
+    Amounts, CellKey, CellState, CellStore, MOST_CELLS, Merged, Slot, Slots, in_turn,
+};
+use crate::core::Now;
+use crate::core::counter_sync::cell_expiry::{ENDED_KEPT_MS, is_ahead, kept_until};
+use crate::core::counter_sync::tracked_counter::TrackedCounter;
+use crate::core::limits::limit_state::LimitState;
+use crate::core::partition::usage::Baseline;
+use crate::message::WireCell;
+use crate::origin::Origin;
+use crate::replication::CellEncoder;
+
+/// Most changed counters that are collected at once, and in one tick.
+const TAKE: usize = 4_096;
+
+const TAKE_MOST: usize = 65_536;
+
+/// Cells checked by one step of the sweep.
+const SWEEP: usize = 2_000;
+
+/// Usage that counts for less than this is not worth keeping for the next process.
+const LOGGED_FROM: Duration = Duration::from_secs(70);
+
+/// The cells and their counters.
+#[derive(Debug)]
+pub(crate) struct CounterSync {
+    pub(super) me: Origin,
+    pub(super) table: Arc<CounterTable>,
+    pub(super) store: CellStore,
+    pub(super) counters: Slots<TrackedCounter>,
+    /// Changed on this node and not published yet.
+    pub(super) dirty: BTreeSet<Slot>,
+    /// To be evaluated again.
+    pub(super) stale: BTreeSet<Slot>,
+    /// Processes whose reservations no longer count.
+    pub(super) gone: BTreeSet<Origin>,
+    /// Earlier processes with this node's name and another key, from before its disk was lost.
+    pub(super) predecessors: BTreeSet<Origin>,
+    /// Cells of other processes whose usage the cell log lacks.
+    unlogged: BTreeSet<(Origin, CellKey)>,
+    /// Counters of strict limits that changed on this node, for their leases.
+    changed_strict: Vec<Arc<Counter>>,
+    /// True if all live members publish their reservations.
+    pub(super) holds: bool,
+    pub(super) next_sync: Duration,
+    pub(super) last_published: Option<Duration>,
+    pub(super) next_nothing: Duration,
+    pub(super) refused: bool,
+    /// True if a change must be sent without waiting for its trigger.
+    pub(super) first: bool,
+}
+
+// === impl CounterSync ===
+
+impl CounterSync {
+    pub(crate) fn new(me: Origin, table: Arc<CounterTable>, now: Duration) -> Self {
+        Self {
+            me,
+            table,
+            store: CellStore::new(MOST_CELLS),
+            counters: Slots::new(),
+            dirty: BTreeSet::new(),
+            stale: BTreeSet::new(),
+            gone: BTreeSet::new(),
+            predecessors: BTreeSet::new(),
+            unlogged: BTreeSet::new(),
+            changed_strict: Vec::new(),
+            holds: true,
+            next_sync: now,
+            last_published: None,
+            next_nothing: now,
+            refused: false,
+            first: false,
+        }
+    }
+
+    pub(crate) fn table(&self) -> &CounterTable {
+        &self.table
+    }
+
+    /// Returns the cells of all nodes.
+    pub(crate) fn cells(&self) -> &CellStore {
+        &self.store
+    }
+
+    pub(crate) fn counter(&self, slot: Slot) -> Option<&TrackedCounter> {
+        self.counters.at(slot)
+    }
+
+    pub(crate) fn counter_mut(&mut self, slot: Slot) -> Option<&mut TrackedCounter> {
+        self.counters.at_mut(slot)
+    }
+
+    /// Returns the state of a counter whose limit is known.
+    pub(crate) fn limit_mut(&mut self, slot: Slot) -> Option<&mut LimitState> {
+        self.counters.at_mut(slot)?.limited()
+    }
+
+    /// Returns the key of a cell from another node or from the store.
+    pub(crate) fn key_of(&self, cell: &WireCell) -> Option<CellKey> {
+        Some((self.counters.find(&cell.counter)?, cell.epoch))
+    }
+
+    /// Returns a cell as the store keeps it: without reservations. `None` if it has expired or has
+    /// no usage.
+    pub(crate) fn stored_form(&self, origin: Origin, key: CellKey) -> Option<WireCell> {
+        let state = self.store.origin(origin)?.state(key)?;
+        (state.used > 0).then(|| self.counters.encode(key, state))?
+    }
+
+    /// Returns a cell of this process. `None` if it has expired.
+    pub(crate) fn own_cell(&self, key: CellKey) -> Option<WireCell> {
+        let state = self.store.origin(self.me)?.state(key)?;
+        self.counters.encode(key, state)
+    }
+
+    /// Returns the version of this process's newest cell.
+    pub(crate) fn published_version(&self) -> u64 {
+        self.store.seen(self.me)
+    }
+
+    pub(crate) fn take_changed_strict(&mut self) -> Vec<Arc<Counter>> {
+        std::mem::take(&mut self.changed_strict)
+    }
+
+    pub(crate) fn has_unlogged(&self) -> bool {
+        !self.unlogged.is_empty()
+    }
+
+    /// Takes the usage of other processes that the cell log lacks, as the store would return it.
+    pub(crate) fn take_unlogged(&mut self) -> Vec<(Origin, WireCell)> {
+        let unlogged = std::mem::take(&mut self.unlogged).into_iter();
+        let cells = unlogged.filter_map(|(origin, key)| {
+            let (cell, ver, held) = (self.stored_form(origin, key)?, 0, 0);
+            Some((origin, WireCell { ver, held, ..cell }))
+        });
+        cells.collect()
+    }
+
+    /// Returns some counters from `first` on, and the one after them.
+    pub(crate) fn some_from(&self, first: Slot, most: usize) -> (Vec<Slot>, Option<Slot>) {
+        self.counters.some_from(first, most)
+    }
+
+    /// Takes up to `most` counters that changed since their last evaluation.
+    pub(crate) fn take_stale(&mut self, next: &mut Slot, most: usize) -> BTreeSet<Slot> {
+        let due = in_turn(&self.stale, next, most);
+        // Not `retain`: this runs at each tick, and many more may be stale than are due.
+        for slot in &due {
+            self.stale.remove(slot);
+        }
+        due
+    }
+
+    /// Sends all cells of this node again over new links.
+    pub(crate) fn mark_incomplete(&mut self) {
+        self.store.mark_incomplete(self.me);
+    }
+
+    /// Updates the baseline of a counter. `heard` is when the most silent member was heard last.
+    pub(crate) fn update_baseline(&mut self, slot: Slot, heard: Duration, now: Duration) {
+        let Some(tracked) = self.counters.at_mut(slot) else {
+            return;
+        };
+        if !tracked.baseline.is_due(heard) {
+            return;
+        }
+        let amount = |state: CellState| state.used.saturating_add(state.held);
+        let cells = self.store.origin(self.me).into_iter();
+        let own = cells
+            .flat_map(|cells| cells.of(slot))
+            .map(|(epoch, state)| (epoch, amount(state)));
+        let (own, others) = (own.collect(), tracked.remote_usage().collect());
+        tracked.baseline.note(now, own, others);
+    }
+
+    /// Makes the usage of all other processes the baseline of a counter, once after `since`.
+    pub(crate) fn set_first_baseline(&mut self, slot: Slot, since: Duration, now: Duration) {
+        if let Some(tracked) = self.counters.at_mut(slot)
+            && tracked.baseline.is_due(since)
+        {
+            let others = tracked.remote_usage().collect();
+            tracked.baseline = Baseline::default();
+            tracked.baseline.note(now, Vec::new(), others);
+        }
+    }
+
+    /// Returns true if cells of other nodes were rejected because there are too many.
+    pub(crate) fn is_full(&self) -> bool {
+        self.refused
+    }
+
+    /// Returns true if the reservations of other nodes count.
+    pub(crate) fn counts_holds(&self) -> bool {
+        self.holds
+    }
+
+    pub(super) fn slot(&mut self, text: &Arc<str>) -> Slot {
+        let table = &self.table;
+        self.counters.find_or_insert(text, || {
+            let id = text.parse::<CounterId>().ok();
+            TrackedCounter::new(id.map(|id| table.counter(&id)))
+        })
+    }
+
+    fn slot_of(&mut self, counter: &Arc<Counter>) -> Slot {
+        self.counters.find_or_insert(counter.text(), || {
+            TrackedCounter::new(Some(Arc::clone(counter)))
+        })
+    }
+
+    /// Merges one cell of another origin. Returns its counter, and by how much the total grew.
+    pub(crate) fn merge(
+        &mut self,
+        origin: Origin,
+        cell: &WireCell,
+        now: Timestamp,
+    ) -> Result<Option<(Slot, u64)>, Merged> {
+        if crate::cell::is_expired(cell.expires_at, now) {
+            return Err(Merged::Expired);
+        }
+        let slot = self.slot(&cell.counter);
+        let id = self.counters.at(slot).and_then(TrackedCounter::counter_id);
+        if id.is_some_and(|id| is_ahead(id, cell.epoch, now)) {
+            return Err(Merged::Ahead);
+        }
+        let state = CellState {
+            ver: cell.ver,
+            used: cell.used,
+            held: cell.held,
+            // A peer cannot keep a cell for longer than its window.
+            expires_at: kept_until(id, cell.epoch, now).min(cell.expires_at),
+        };
+        let new = self
+            .store
+            .origin(origin)
+            .is_none_or(|cells| cells.state((slot, cell.epoch)).is_none());
+        match self.store.merge(origin, (slot, cell.epoch), state, now) {
+            Merged::Changed { before, after } => {
+                let counts = self.holds_count(origin);
+                if let Some(tracked) = self.counters.at_mut(slot) {
+                    tracked.cells += usize::from(new);
+                    let (from, to) = (before.counted(counts), after.counted(counts));
+                    tracked.replace_remote(cell.epoch, from, to, now);
+                    let lasts = state.expires_at.since(now) >= LOGGED_FROM;
+                    if lasts && to.used > from.used && tracked.counter.is_some() {
+                        self.unlogged.insert((origin, (slot, cell.epoch)));
+                    }
+                    self.stale.insert(slot);
+                    return Ok(Some((slot, to.total().saturating_sub(from.total()))));
+                }
+                Ok(None)
+            }
+            Merged::Known => Ok(None),
+            refused => {
+                self.stale.insert(slot);
+                Err(refused)
+            }
+        }
+    }
+
+    /// Removes expired cells, a part per call.
+    pub(crate) fn sweep(&mut self, me: Origin, live: &BTreeSet<Origin>, now: Timestamp) {
+        let mut removed = Vec::new();
+        self.store.sweep(
+            SWEEP,
+            now,
+            |origin| origin == me || live.contains(&origin),
+            |cell| removed.push(cell),
+        );
+        for cell in removed {
+            let counts = self.holds_count(cell.origin);
+            let (slot, epoch) = cell.key;
+            let Some(tracked) = self.counters.at_mut(slot) else {
+                continue;
+            };
+            tracked.cells = tracked.cells.saturating_sub(1);
+            if cell.origin != me {
+                tracked.replace_remote(
+                    epoch,
+                    cell.amounts.counted(counts),
+                    Amounts::default(),
+                    now,
+                );
+            }
+        }
+        self.refused &= self.store.len() >= MOST_CELLS;
+    }
+
+    /// Collects the counters that changed on this node.
+    pub(crate) fn collect(&mut self, now: Timestamp) {
+        let mut left = TAKE_MOST;
+        while left > 0 {
+            let changed = self.table.take_changed(TAKE);
+            let last = changed.len() < TAKE;
+            left -= changed.len().min(left);
+            for counter in &changed {
+                let slot = self.slot_of(counter);
+                let Some(tracked) = self.counters.at_mut(slot) else {
+                    continue;
+                };
+                tracked.dirty = true;
+                // The first change is sent at once, because no trigger is set yet.
+                self.first |= tracked.published_at.is_none() || tracked.frees_last_slot(now);
+                self.dirty.insert(slot);
+                if tracked.limited.is_none() {
+                    self.stale.insert(slot);
+                }
+                if matches!(counter.last_limit(), Some((_, Enforcement::Strict))) {
+                    self.changed_strict.push(Arc::clone(counter));
+                }
+            }
+            if last {
+                return;
+            }
+        }
+    }
+
+    /// Updates the cells of a counter with this node's usage. Returns the changed cells, and by how
+    /// much the total grew.
+    pub(crate) fn publish(&mut self, me: Origin, slot: Slot, now: Now) -> (Vec<CellKey>, u64) {
+        let (mut keys, mut grown) = (Vec::new(), 0_u64);
+        self.dirty.remove(&slot);
+        let Some(tracked) = self.counters.at_mut(slot) else {
+            return (keys, grown);
+        };
+        tracked.dirty = false;
+        tracked.published_at = Some(now.mono);
+        let Some(counter) = tracked.counter.clone() else {
+            return (keys, grown);
+        };
+        // Must come first, so that a concurrent change is at worst published twice.
+        counter.note_published();
+        let mut told = BTreeSet::new();
+        let store = &mut self.store;
+        let mut cells = store.len();
+        counter.visit_own_cells(now.wall, |cell| {
+            told.insert(cell.epoch);
+            let amounts = Amounts {
+                used: cell.used,
+                held: cell.held,
+            };
+            let key = (slot, cell.epoch);
+            if let Some(before) = store.publish(me, key, amounts, cell.expires_at) {
+                let growth = amounts.total().saturating_sub(before.total());
+                grown = grown.saturating_add(growth);
+                keys.push(key);
+            }
+        });
+        let over: Vec<(i64, CellState)> = store.origin(me).map_or_else(Vec::new, |cells| {
+            let held = |(epoch, state): &(i64, CellState)| state.held > 0 && !told.contains(epoch);
+            cells.of(slot).filter(held).collect()
+        });
+        let kept_until = Timestamp(now.wall.0.saturating_add(ENDED_KEPT_MS));
+        for (epoch, state) in over {
+            let amounts = Amounts {
+                used: state.used,
+                held: 0,
+            };
+            let expires_at = state.expires_at.min(kept_until);
+            let expires_at = match counter.id().expires_at(epoch) {
+                None => expires_at,
+                Some(end) => end,
+            };
+            store.publish(me, (slot, epoch), amounts, expires_at);
+            keys.push((slot, epoch));
+        }
+        cells = store.len() - cells;
+        tracked.cells += cells;
+        tracked.published = counter.own_total(now.wall);
+        (keys, grown)
+    }
+
+    /// Removes a counter without cells and changes. Returns true if it did.
+    pub(crate) fn give_up_idle(&mut self, slot: Slot) -> bool {
+        let idle = self.counters.at(slot).is_some_and(TrackedCounter::is_idle);
+        if idle {
+            if let Some(tracked) = self.counters.at(slot) {
+                tracked.let_go();
+            }
+            self.counters.free(slot);
+            self.stale.remove(&slot);
+        }
+        idle
+    }
+}
+
+/// What tests read, and the states that they begin with.
+#[cfg(test)]
+impl CounterSync {
+    pub(crate) fn find(&self, text: &str) -> Option<Slot> {
+        self.counters.find(text)
+    }
+
+    /// Returns the settled usage of a cell; 0 if there is none.
+    pub(crate) fn settled_in(&self, origin: Origin, counter: &str, epoch: i64) -> u64 {
+        let cell = self.store.origin(origin).zip(self.find(counter));
+        let state = cell.and_then(|(cells, slot)| cells.state((slot, epoch)));
+        state.map_or(0, |state| state.used)
+    }
+
+    pub(crate) fn name_of(&self, slot: Slot) -> String {
+        let text = self.counters.text(slot);
+        text.map(ToString::to_string).unwrap_or_default()
+    }
+
+    /// Sets a cell of this node, as if it had been published.
+    pub(crate) fn set_own(
+        &mut self,
+        counter: &Arc<Counter>,
+        epoch: i64,
+        amounts: Amounts,
+        expires_at: Timestamp,
+    ) -> CellKey {
+        let key = (self.slot_of(counter), epoch);
+        self.store.publish(self.me, key, amounts, expires_at);
+        key
+    }
+
+    pub(crate) fn mark_changed(&mut self, slot: Slot) {
+        self.dirty.insert(slot);
+    }
+
+    pub(crate) fn sweep_all(&mut self, now: Timestamp) {
+        self.store.sweep(usize::MAX, now, |_| true, drop);
+    }
+}
+
+impl CellEncoder for Slots<TrackedCounter> {
+    fn encode(&self, (slot, epoch): CellKey, state: CellState) -> Option<WireCell> {
+        Some(WireCell {
+            counter: Arc::clone(self.text(slot)?),
+            epoch,
+            ver: state.ver,
+            used: state.used,
+            held: state.held,
+            expires_at: state.expires_at,
+        })
+    }
+}

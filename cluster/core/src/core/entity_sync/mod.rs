@@ -1,0 +1,271 @@
+//! Synchronizes entities and configuration marks: a node sends its changes to all peers, and
+//! requests those that it lacks.
+//!
+//! The store remains the authority. This path is faster, and works while the store is unreachable.
+
+pub(super) mod state;
+
+use std::time::Duration;
+
+use rand::RngExt;
+
+use crate::core::{ClusterEvent, Core, Effect, Now, StoreRequest};
+use crate::entity::Entity;
+use crate::message::{ConfigurationMark, EntityBatch, Frame, MessageId};
+use crate::origin::NodeKey;
+
+/// How long a peer may be ahead before its entities are requested: the store usually delivers them
+/// sooner.
+const PATIENCE: Duration = Duration::from_millis(500);
+
+/// Interval between two requests to peers.
+const ASK_EVERY: Duration = Duration::from_secs(2);
+
+/// Approximate size of the entities in one frame, in bytes.
+const FRAME_BYTES: usize = 1 << 20;
+
+/// Largest revision that is sent, in bytes: a link accepts no larger frame.
+const MOST_BYTES: usize = 3 << 20;
+
+// === impl Core ===
+
+impl Core {
+    /// Sends entities that were just written on this node to all peers.
+    pub(super) fn announce(&mut self, entities: Vec<Entity>) {
+        let Some(first) = entities.first() else {
+            return;
+        };
+        let after = first.revision.saturating_sub(1);
+        for batch in self.batches(after, entities) {
+            self.send_all(&Frame::Entities(batch), None);
+        }
+    }
+
+    /// Splits the changes after a revision into consecutive batches.
+    fn batches(&mut self, mut after: u64, entities: Vec<Entity>) -> Vec<EntityBatch> {
+        let mut batches = Vec::new();
+        let (frames, too_large) = in_frames(entities);
+        if let Some(revision) = too_large {
+            self.figures.revisions_too_large += 1;
+            tracing::error!(
+                revision,
+                "entity change too large to send: peers read it, and later ones, from the store"
+            );
+        }
+        for entities in frames {
+            let last = entities.last().map_or(after, |entity| entity.revision);
+            let id = MessageId(self.rng.random());
+            batches.push(EntityBatch {
+                id,
+                after,
+                entities,
+            });
+            after = last;
+        }
+        batches
+    }
+
+    pub(super) fn on_entities(&mut self, from: NodeKey, batch: EntityBatch) {
+        self.figures.entities_received += batch.entities.len() as u64;
+        self.send(from, Frame::Received(batch.id));
+        if let Some(last) = batch.entities.last() {
+            self.entity_sync.brought = self.entity_sync.brought.max(Some(last.revision));
+            self.effects.push(Effect::Offer {
+                after: batch.after,
+                entities: batch.entities,
+            });
+            self.effects
+                .push(Effect::ClusterEvent(ClusterEvent::EntitiesChanged));
+        }
+    }
+
+    pub(super) fn on_entities_requested(&mut self, node: NodeKey, after: u64) {
+        if let Some(peer) = self.peers.get_mut(&node) {
+            peer.entities.wants = Some(after);
+        }
+        self.load_entities_for_peers();
+    }
+
+    /// Reads the entities that peers requested. Only one request to the store is pending at a time
+    /// and serves all peers that wait for the same revision, because many ask after an outage.
+    fn load_entities_for_peers(&mut self) {
+        let linked = self.peers.values().filter(|peer| peer.link().is_some());
+        let Some(after) = linked.filter_map(|peer| peer.entities.wants).min() else {
+            return;
+        };
+        if !std::mem::replace(&mut self.entity_sync.asking, true) {
+            self.request_store(StoreRequest::EntitiesSince { after });
+        }
+    }
+
+    /// Sends the entities to the peers that requested them. After a failure the peers ask again.
+    pub(super) fn entities_found(&mut self, after: u64, found: Result<Vec<Entity>, ()>) {
+        self.entity_sync.asking = false;
+        let asked = self.peers.iter_mut();
+        let asked: Vec<NodeKey> = asked
+            .filter_map(|(node, peer)| {
+                peer.entities
+                    .wants
+                    .take_if(|wants| *wants == after)
+                    .map(|_| *node)
+            })
+            .collect();
+        for batch in self.batches(after, found.unwrap_or_default()) {
+            for node in &asked {
+                self.send(*node, Frame::Entities(batch.clone()));
+            }
+        }
+        self.load_entities_for_peers();
+    }
+
+    /// Records that this node has applied the entities up to `revision`, and informs the peers.
+    pub(super) fn on_applied(&mut self, revision: u64) {
+        self.entities_read(revision);
+        if self.entity_sync.applied != Some(revision) {
+            self.entity_sync.applied = Some(revision);
+            self.send_all(&Frame::Applied { revision }, None);
+        }
+    }
+
+    /// Records that the entity log has delivered everything up to `revision`. If peers have sent
+    /// nothing newer, a peer that is still ahead is asked for more at once.
+    pub(super) fn entities_read(&mut self, revision: u64) {
+        let entity_sync = &mut self.entity_sync;
+        entity_sync.read = entity_sync.read.max(revision);
+        if entity_sync
+            .brought
+            .take_if(|last| *last <= revision)
+            .is_some()
+        {
+            entity_sync.next_ask = Duration::ZERO;
+        }
+    }
+
+    /// Returns true if a linked peer has applied newer entities than this node.
+    pub(super) fn is_behind(&self) -> bool {
+        let linked = self.peers.values().filter(|peer| peer.link().is_some());
+        linked
+            .filter_map(|peer| peer.entities.applied)
+            .any(|theirs| theirs > self.entity_sync.applied.unwrap_or(0))
+    }
+
+    pub(super) fn on_peer_applied(&mut self, node: NodeKey, revision: u64, now: Now) {
+        let mine = self.entity_sync.known();
+        let Some(peer) = self.peers.get_mut(&node) else {
+            return;
+        };
+        peer.entities.applied = Some(revision);
+        if revision > mine && peer.entities.ahead_since.is_none() {
+            peer.entities.ahead_since = Some(now.mono);
+            self.effects.push(Effect::PeerAhead { revision });
+            self.effects
+                .push(Effect::ClusterEvent(ClusterEvent::EntitiesChanged));
+        }
+    }
+
+    /// Requests entities from a peer that has been ahead for too long.
+    pub(super) fn request_missing_entities(&mut self, now: Now) {
+        let mine = self.entity_sync.known();
+        let mut ahead = None;
+        for (node, peer) in &mut self.peers {
+            if peer.entities.applied.is_none_or(|theirs| theirs <= mine) || peer.link().is_none() {
+                peer.entities.ahead_since = None;
+            } else if peer
+                .entities
+                .ahead_since
+                .is_some_and(|since| now.mono.saturating_sub(since) >= PATIENCE)
+            {
+                ahead = ahead.max(Some((peer.entities.applied, *node)));
+            }
+        }
+        if let Some((_, node)) = ahead
+            && now.mono >= self.entity_sync.next_ask
+        {
+            self.entity_sync.next_ask = now.mono + ASK_EVERY;
+            self.send(node, Frame::EntitiesWanted { after: mine });
+        }
+    }
+
+    pub(super) fn set_configuration(&mut self, mark: ConfigurationMark) {
+        self.send_all(&Frame::Configuration(mark.clone()), None);
+        self.entity_sync.mark = Some(mark);
+    }
+}
+
+/// Splits a list between revisions, so that each part fits into a frame. A revision that is too
+/// large ends the list and is returned too: later ones must not arrive without it.
+fn in_frames(entities: Vec<Entity>) -> (Vec<Vec<Entity>>, Option<u64>) {
+    let mut too_large = None;
+    let (mut frames, mut frame, mut bytes) = (Vec::new(), Vec::new(), 0);
+    let mut entities = entities.into_iter().peekable();
+    while let Some(first) = entities.next() {
+        let revision = first.revision;
+        let mut same = vec![first];
+        while let Some(next) = entities.next_if(|next| next.revision == revision) {
+            same.push(next);
+        }
+        let size: usize = same.iter().map(weight).sum();
+        if size > MOST_BYTES {
+            too_large = Some(revision);
+            break;
+        }
+        if bytes + size > FRAME_BYTES && !frame.is_empty() {
+            frames.push(std::mem::take(&mut frame));
+            bytes = 0;
+        }
+        bytes += size;
+        frame.append(&mut same);
+    }
+    if !frame.is_empty() {
+        frames.push(frame);
+    }
+    (frames, too_large)
+}
+
+fn weight(entity: &Entity) -> usize {
+    let body = entity.body.as_ref().map_or(0, |body| body.len());
+    entity.kind.len() + entity.name.len() + body + 64
+}
+
+#[cfg(test)]
+mod tests {
+    use policy::Timestamp;
+
+    use super::*;
+
+    fn entity(revision: u64, bytes: usize) -> Entity {
+        Entity {
+            kind: "team".to_owned(),
+            name: "a".to_owned(),
+            revision,
+            body: Some("x".repeat(bytes).into()),
+            changed_at: Timestamp(0),
+        }
+    }
+
+    #[test]
+    fn a_revision_is_never_cut_in_two() {
+        let half = FRAME_BYTES * 2 / 3;
+        let list = vec![
+            entity(1, half),
+            entity(2, half),
+            entity(2, half),
+            entity(3, 1),
+        ];
+        let (frames, too_large) = in_frames(list);
+        assert_eq!(too_large, None);
+        let revisions: Vec<Vec<u64>> = frames
+            .iter()
+            .map(|frame| frame.iter().map(|entity| entity.revision).collect())
+            .collect();
+        assert_eq!(revisions, [vec![1], vec![2, 2], vec![3]]);
+    }
+
+    #[test]
+    fn nothing_comes_after_a_revision_that_fits_no_frame() {
+        let list = vec![entity(1, 10), entity(2, MOST_BYTES), entity(3, 10)];
+        let (frames, too_large) = in_frames(list);
+        assert_eq!((frames.len(), too_large), (1, Some(2)));
+        assert_eq!(frames[0][0].revision, 1);
+    }
+}

@@ -1,0 +1,219 @@
+//! The heartbeat rows of all nodes, as they were last read from the store.
+//!
+//! They distinguish a crashed node from one that is cut off, and show nodes that gossip does not
+//! know.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use crate::heartbeat::{DEPARTED_NAME, HeartbeatRow};
+use crate::origin::{NodeKey, Origin};
+
+/// Interval of renewing this node's row and reading the others.
+pub(crate) const EVERY: Duration = Duration::from_secs(5);
+
+/// A row of this age is stale: its process is gone, or cut off from the store.
+pub(crate) const STALE: Duration = Duration::from_secs(15);
+
+/// How much earlier a process considers its own row stale.
+const MARGIN: Duration = Duration::from_secs(2);
+
+/// Time for a process with a row to join before it counts as missing.
+const JOINS_WITHIN: Duration = Duration::from_secs(3);
+
+/// Most rows that are kept in `non_members`.
+pub(crate) const MOST: usize = 1_024;
+
+/// Rows of other nodes, and this node's own.
+#[derive(Debug, Default)]
+pub(crate) struct HeartbeatTable {
+    pub(super) next: Duration,
+    /// When the pending renewal was requested.
+    pub(super) asked: Option<Duration>,
+    /// True while the rows are being read.
+    pub(super) reading: bool,
+    /// When the last successful renewal was requested.
+    pub(super) renewed: Option<Duration>,
+    /// The rows as last read; `None` if they never were.
+    rows: Option<BTreeMap<NodeKey, HeartbeatEntry>>,
+    /// Processes whose row was stale when last read, and that were not heard since.
+    stale: BTreeSet<Origin>,
+    pub(super) non_members: BTreeMap<NodeKey, NonMember>,
+    /// Names in fresh rows that are not authentic, as last read.
+    pub(super) unknown: BTreeSet<String>,
+    /// Those of them that were unknown at the read before, too.
+    pub(super) foreign: BTreeSet<String>,
+    /// True if one of the unknown processes started before this one.
+    pub(super) has_older_foreign: bool,
+}
+
+/// One row.
+#[derive(Clone, Copy, Debug)]
+struct HeartbeatEntry {
+    boot: u64,
+    /// The age of the row, and when it was read.
+    age: Duration,
+    told: Duration,
+}
+
+/// A process that may be no member, with a row that is fresh or was fresh when the store last
+/// responded.
+#[derive(Debug)]
+pub(crate) struct NonMember {
+    pub(super) boot: u64,
+    pub(super) name: String,
+    /// Since when it has been no member; `None` if it is one.
+    pub(super) since: Option<Duration>,
+    /// When its row was last known to be fresh.
+    young: Duration,
+}
+
+// === impl HeartbeatTable ===
+
+impl HeartbeatTable {
+    pub(crate) fn new(now: Duration) -> Self {
+        Self {
+            next: now,
+            ..Self::default()
+        }
+    }
+
+    /// Returns when the last successful renewal was requested.
+    pub(crate) fn renewed(&self) -> Option<Duration> {
+        self.renewed
+    }
+
+    /// Returns the names in fresh rows that are not authentic.
+    pub(crate) fn foreign(&self) -> impl Iterator<Item = &String> {
+        self.foreign.iter()
+    }
+
+    /// Handles the result of a renewal.
+    pub(crate) fn on_renewal_reply(&mut self, ok: bool) {
+        let asked = self.asked.take();
+        if ok {
+            self.renewed = asked.or(self.renewed);
+        }
+    }
+
+    /// Records that reading the rows has succeeded or failed.
+    pub(crate) fn finish_read(&mut self) {
+        self.reading = false;
+    }
+
+    /// Updates the rows of all nodes but `me`.
+    pub(crate) fn update_rows(&mut self, me: NodeKey, rows: &[HeartbeatRow], now: Duration) {
+        let age = |row: &HeartbeatRow| match row.name == DEPARTED_NAME {
+            true => STALE.max(row.stale_for),
+            false => row.stale_for,
+        };
+        let others = || rows.iter().filter(|row| row.origin.node != me);
+        let kept = others().map(|row| {
+            let boot = row.origin.boot;
+            let (age, told) = (age(row), now);
+            let entry = HeartbeatEntry { boot, age, told };
+            (row.origin.node, entry)
+        });
+        self.rows = Some(kept.collect());
+        let old = others().filter(|row| age(row) >= STALE);
+        self.stale = old.map(|row| row.origin).collect();
+        let mut before = std::mem::take(&mut self.non_members);
+        for row in others() {
+            let origin = row.origin;
+            let before = before.remove(&origin.node);
+            let same = |non_member: &NonMember| {
+                non_member.boot == origin.boot && row.name != DEPARTED_NAME
+            };
+            let before = before.filter(same);
+            let young = age(row) < STALE;
+            if (young || before.is_some()) && self.non_members.len() < MOST {
+                let non_member = NonMember {
+                    boot: origin.boot,
+                    name: row.name.clone(),
+                    since: before.as_ref().and_then(|non_member| non_member.since),
+                    young: match before {
+                        Some(before) if !young => before.young,
+                        _ => now,
+                    },
+                };
+                self.non_members.insert(origin.node, non_member);
+            }
+        }
+    }
+
+    /// Returns true if the rows were ever read.
+    pub(crate) fn were_read(&self) -> bool {
+        self.rows.is_some()
+    }
+
+    /// Removes live processes from the stale ones, whatever their rows say. While the store is
+    /// unreachable, an old row thus does not count against a process that disappears later.
+    pub(crate) fn mark_alive(&mut self, live: &BTreeSet<Origin>) {
+        self.stale.retain(|origin| !live.contains(origin));
+    }
+
+    pub(crate) fn is_stale(&self, origin: Origin) -> bool {
+        self.stale.contains(&origin)
+    }
+
+    /// Returns true if the row of this process is fresh at `now`.
+    pub(crate) fn is_fresh(&self, origin: Origin, now: Duration) -> bool {
+        self.row(origin.node).is_some_and(|row| {
+            row.boot == origin.boot && row.age + now.saturating_sub(row.told) < STALE
+        })
+    }
+
+    /// Returns true if a later process of its node has a row.
+    pub(crate) fn is_replaced(&self, origin: Origin) -> bool {
+        self.row(origin.node)
+            .is_some_and(|row| row.boot > origin.boot)
+    }
+
+    /// Returns true if a process had no fresh row when the rows were last read.
+    pub(crate) fn was_old(&self, origin: Origin) -> bool {
+        let fresh = |row: &HeartbeatEntry| row.boot == origin.boot && row.age < STALE;
+        self.were_read() && !self.row(origin.node).is_some_and(fresh)
+    }
+
+    /// Returns true if the others may already consider this process's row stale.
+    pub(crate) fn is_late(&self, now: Duration) -> bool {
+        self.renewed
+            .is_none_or(|at| now.saturating_sub(at) >= STALE - MARGIN)
+    }
+
+    fn row(&self, node: NodeKey) -> Option<&HeartbeatEntry> {
+        self.rows.as_ref()?.get(&node)
+    }
+}
+
+// === impl NonMember ===
+
+impl NonMember {
+    pub(crate) fn name(&self) -> &str {
+        &self.name
+    }
+
+    pub(crate) fn origin(&self, node: NodeKey) -> Origin {
+        Origin {
+            node,
+            boot: self.boot,
+        }
+    }
+
+    /// Returns true if it had the time to join and did not.
+    pub(crate) fn is_missing(&self, now: Duration) -> bool {
+        self.since
+            .is_some_and(|since| now.saturating_sub(since) >= JOINS_WITHIN)
+    }
+
+    /// Returns how long it may have been running unnoticed.
+    pub(crate) fn unnoticed_for(&self, now: Duration) -> Duration {
+        let noticed = |since| now.saturating_sub(since) + EVERY;
+        self.since.map_or(Duration::ZERO, noticed)
+    }
+
+    /// Returns the time since its row was last known to be fresh.
+    pub(crate) fn silent_for(&self, now: Duration) -> Duration {
+        now.saturating_sub(self.young)
+    }
+}

@@ -1,0 +1,304 @@
+//! Runs the tasks of leaders.
+//!
+//! Only the node that holds a task's term runs it, and the outcome carries the term. Outcomes with
+//! a smaller term than the known one are dropped. A leader only has the right to request the term.
+//! An idempotent task also runs without a term if the store stays unreachable.
+
+pub(super) mod outcome_tracker;
+mod outcomes;
+pub(super) mod state;
+
+use std::time::Duration;
+
+use crate::config::TaskScope;
+use crate::core::leader_task::outcome_tracker::OutcomeStatus;
+use crate::core::leader_task::state::{CLUSTER, LeaderTask, SEAL, SEAL_EVERY};
+use crate::core::{ClusterEvent, Core, Effect, Now, StoreRequest};
+use crate::leader_election::{LeaderCandidate, elect_leaders};
+use crate::message::{Frame, OUTCOME_BYTES, Outcome};
+use crate::reachability::MemberState;
+
+/// How long a term lasts, by the store's clock.
+const LEASE: Duration = Duration::from_secs(20);
+
+/// How much earlier its holder stops using it.
+const MARGIN: Duration = Duration::from_secs(2);
+
+/// How often it is renewed.
+const RENEW: Duration = Duration::from_secs(7);
+
+/// After this time without the store, an idempotent task runs without a term.
+const WITHOUT_STORE: Duration = Duration::from_secs(60);
+
+/// Wait before a failed task runs again.
+const AFTER_FAILURE: Duration = Duration::from_secs(60);
+
+// === impl Core ===
+
+impl Core {
+    /// Updates the leaders, renews terms, and starts the tasks that are due.
+    pub(super) fn run_leader_tasks(&mut self, now: Now) {
+        self.watch_store(now);
+        let changed = std::mem::take(&mut self.members_changed);
+        if changed || now.mono >= self.leaders.due() {
+            self.evaluate_leaders(now);
+        }
+        for at in 0..self.leader_tasks.list.len() {
+            let leads = self.leads(&self.leader_tasks.list[at]) && self.ready.is_caught_up();
+            if leads {
+                self.renew_term(at, now);
+                self.start_task(at, now);
+            } else {
+                self.release_term(at);
+            }
+        }
+    }
+
+    /// Informs the others when this node can no longer renew a term, and when it can again.
+    fn watch_store(&mut self, now: Now) {
+        let away = self.has_lost_store(now.mono);
+        if std::mem::replace(&mut self.leader_tasks.store_away, away) != away {
+            self.members_changed = true;
+            self.send_all(&Frame::StoreAway { away }, None);
+        }
+    }
+
+    /// Returns true if this node's heartbeat was not renewed for longer than a term lasts.
+    fn has_lost_store(&self, now: Duration) -> bool {
+        let passed = match self.heartbeats.renewed() {
+            Some(at) => now.saturating_sub(at),
+            None => self.ready.runs_for(now),
+        };
+        passed >= LEASE
+    }
+
+    fn evaluate_leaders(&mut self, now: Now) {
+        let me = LeaderCandidate {
+            name: &self.config.name,
+            region: &self.config.region,
+            eligible: !self.draining
+                && self.ready.is_caught_up()
+                && self.name_taken.is_none()
+                && self
+                    .membership
+                    .duplicate_identity()
+                    .is_none_or(|duplicate| !duplicate.is_first),
+        };
+        let others = self.live_peers().map(|member| {
+            let peer = self.peers.get(&member.identity.node);
+            let candidate = LeaderCandidate {
+                name: &member.identity.name,
+                region: &member.identity.region,
+                eligible: member.state == MemberState::Up && !member.announced_drain,
+            };
+            (candidate, peer.is_some_and(|peer| peer.has_lost_store()))
+        });
+        let mut all: Vec<_> = others.chain([(me, self.leader_tasks.store_away)]).collect();
+        // If no candidate reaches the store, all remain eligible, for tasks that need no term.
+        if all.iter().any(|(one, away)| one.eligible && !away) {
+            for (one, away) in &mut all {
+                one.eligible &= !*away;
+            }
+        }
+        let seen = elect_leaders(all.into_iter().map(|(one, _)| one));
+        if self.leaders.evaluate(seen, now.mono) {
+            let leaders = self.leaders.current();
+            tracing::info!(cluster = leaders.cluster.as_deref(), "leaders changed");
+        }
+    }
+
+    fn leads(&self, leader_task: &LeaderTask) -> bool {
+        let leaders = self.leaders.current();
+        let leader = match leader_task.task.scope {
+            TaskScope::Cluster => leaders.cluster.as_ref(),
+            TaskScope::Region => leaders.by_region.get(&leader_task.scope),
+        };
+        // A node that drains stays the leader for a moment, but has released its terms for good.
+        leader == Some(&self.config.name) && !self.draining
+    }
+
+    fn renew_term(&mut self, at: usize, now: Now) {
+        let leader_task = &mut self.leader_tasks.list[at];
+        if now.mono >= leader_task.next_ask && leader_task.asked.is_none() {
+            leader_task.asked = Some(now.mono);
+            leader_task.next_ask = now.mono + RENEW;
+            let (scope, task) = (leader_task.scope.clone(), leader_task.task.name.clone());
+            self.request_store(StoreRequest::TakeTerm { scope, task });
+        }
+    }
+
+    fn release_term(&mut self, at: usize) {
+        let leader_task = &mut self.leader_tasks.list[at];
+        leader_task.store_away = None;
+        leader_task.running = None;
+        // A node that leads again has no term to renew, so it asks at once.
+        leader_task.next_ask = Duration::ZERO;
+        if let Some((term, _)) = leader_task.held.take() {
+            let (scope, task) = (leader_task.scope.clone(), leader_task.task.name.clone());
+            self.request_store(StoreRequest::ReleaseTerm { scope, task, term });
+        }
+    }
+
+    pub(super) fn term_answered(
+        &mut self,
+        scope: &str,
+        task: &str,
+        result: Result<Option<u64>, ()>,
+        now: Now,
+    ) {
+        let Some(at) =
+            self.leader_tasks.list.iter().position(|leader_task| {
+                leader_task.task.name == task && leader_task.scope == scope
+            })
+        else {
+            return;
+        };
+        let leads = self.leads(&self.leader_tasks.list[at]);
+        let leader_task = &mut self.leader_tasks.list[at];
+        // The lease began between the request and its answer.
+        let asked = leader_task.asked.take().unwrap_or(now.mono);
+        match result {
+            Ok(Some(term)) => {
+                leader_task.held = Some((term, asked + (LEASE - MARGIN)));
+                leader_task.store_away = None;
+                self.set_granted_term(&(task.to_owned(), scope.to_owned()), term);
+            }
+            Ok(None) => {
+                leader_task.held = None;
+                leader_task.store_away = None;
+            }
+            Err(()) => {
+                leader_task.store_away.get_or_insert(now.mono);
+                leader_task.next_ask = now.mono + Duration::from_secs(1);
+            }
+        }
+        if !leads {
+            self.release_term(at);
+        }
+    }
+
+    fn start_task(&mut self, at: usize, now: Now) {
+        let leader_task = &self.leader_tasks.list[at];
+        if now.mono < leader_task.next_run || leader_task.runs(now.mono) {
+            return;
+        }
+        let key = (leader_task.task.name.clone(), leader_task.scope.clone());
+        let known = self.leader_tasks.outcomes.newest(&key.0, &key.1);
+        // The previous leader may have run it shortly before.
+        let every = u64::try_from(leader_task.task.every.as_millis()).unwrap_or(u64::MAX);
+        // An outcome that is further in the future comes from a wrong clock.
+        if known.is_some_and(|known| now.wall.0.abs_diff(known.at.0) < every) {
+            return;
+        }
+        let without_store = leader_task.task.idempotent
+            && leader_task
+                .store_away
+                .is_some_and(|since| now.mono.saturating_sub(since) >= WITHOUT_STORE);
+        let term = match leader_task.term(now.mono) {
+            Some(term) => term,
+            None if without_store => known.map_or(0, |known| known.term),
+            None => return,
+        };
+        let leader_task = &mut self.leader_tasks.list[at];
+        leader_task.running = Some((term, now.mono));
+        let (task, scope) = key;
+        if task == SEAL {
+            self.request_store(StoreRequest::SealWindows { term });
+        } else {
+            self.effects
+                .push(Effect::ClusterEvent(ClusterEvent::RunTask {
+                    task,
+                    scope,
+                    term,
+                }));
+        }
+    }
+
+    pub(super) fn windows_sealed(&mut self, term: u64, ok: bool, now: Now) {
+        if let Some(leader_task) = self.leader_tasks.find(SEAL, CLUSTER)
+            && leader_task
+                .running
+                .is_some_and(|(running, _)| running == term)
+        {
+            leader_task.running = None;
+            let next_run = now.mono + if ok { SEAL_EVERY } else { RENEW };
+            leader_task.next_run = next_run.max(leader_task.next_run);
+        }
+    }
+
+    /// Handles the outcome of a task that this node ran.
+    pub(super) fn task_done(&mut self, outcome: Outcome, now: Now) {
+        let Some(leader_task) = self.leader_tasks.find(&outcome.task, &outcome.scope) else {
+            return;
+        };
+        if leader_task
+            .running
+            .is_none_or(|(term, _)| term != outcome.term)
+        {
+            tracing::warn!(
+                task = outcome.task,
+                term = outcome.term,
+                "task outcome dropped: this node no longer runs the task"
+            );
+            return;
+        }
+        leader_task.running = None;
+        leader_task.next_run = now.mono + leader_task.task.every;
+        let holds = leader_task.term(now.mono) == Some(outcome.term);
+        if outcome.body.len() > OUTCOME_BYTES {
+            tracing::error!(
+                task = outcome.task,
+                bytes = outcome.body.len(),
+                "task outcome dropped: too large"
+            );
+            return;
+        }
+        if !holds && !leader_task.task.idempotent {
+            tracing::warn!(
+                task = outcome.task,
+                term = outcome.term,
+                "task outcome dropped: the term expired before the task ended"
+            );
+            return;
+        }
+        if self.leader_tasks.outcomes.keep(&outcome) == OutcomeStatus::New {
+            self.send_all(&Frame::Outcome(outcome.clone()), None);
+        }
+        self.request_store(StoreRequest::SaveOutcome(outcome));
+    }
+
+    pub(super) fn task_failed(&mut self, task: &str, term: u64, now: Now) {
+        let failed = |leader_task: &&mut LeaderTask| {
+            leader_task.task.name == task
+                && leader_task
+                    .running
+                    .is_some_and(|(running, _)| running == term)
+        };
+        if let Some(leader_task) = self.leader_tasks.list.iter_mut().find(failed) {
+            leader_task.running = None;
+            leader_task.next_run = now.mono + AFTER_FAILURE.min(leader_task.task.every);
+        }
+    }
+
+    pub(super) fn outcome_saved(
+        &mut self,
+        task: &str,
+        scope: &str,
+        term: u64,
+        result: Result<bool, ()>,
+    ) {
+        if result == Ok(false)
+            && let Some(leader_task) = self.leader_tasks.find(task, scope)
+        {
+            tracing::warn!(task, term, "task outcome not stored: the term has passed");
+            leader_task.held = None;
+        }
+    }
+
+    /// Releases all terms, because this node is about to leave.
+    pub(super) fn release_terms(&mut self) {
+        for at in 0..self.leader_tasks.list.len() {
+            self.release_term(at);
+        }
+    }
+}

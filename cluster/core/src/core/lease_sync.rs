@@ -1,0 +1,100 @@
+//! Connects the leases of strict limits with the members, their links and the replicated counters.
+
+use std::time::Duration;
+
+use crate::core::peer_links::peer::Peer;
+use crate::core::{Core, Effect, Now};
+use crate::lease::{Fleet, LeaseEffect, LeaseInput};
+use crate::lease_message::SavedLeases;
+use crate::membership::Member;
+use crate::message::{CAP_LEASES, Frame};
+use crate::reachability::MemberState;
+
+/// The age up to which leases go by an earlier view of the members, while they are used and while not.
+const FLEET_AGE: Duration = Duration::from_millis(50);
+const IDLE_FLEET_AGE: Duration = Duration::from_millis(500);
+
+impl Core {
+    /// Continues from what the previous process has saved.
+    pub fn restore_leases(&mut self, saved: SavedLeases, now: Now) {
+        self.leases.restore(saved, now);
+    }
+
+    pub(super) fn on_lease_input(&mut self, input: LeaseInput, now: Now) {
+        self.refresh_fleet(FLEET_AGE, now);
+        self.leases.handle(input, &self.counter_sync, now);
+        self.apply_lease_effects();
+    }
+
+    pub(super) fn tick_leases(&mut self, now: Now) {
+        let changed = self.counter_sync.take_changed_strict();
+        if !changed.is_empty() {
+            self.on_lease_input(LeaseInput::Changed(changed), now);
+        }
+        match self.leases.is_idle() {
+            true => self.refresh_fleet(IDLE_FLEET_AGE, now),
+            false => self.refresh_fleet(FLEET_AGE, now),
+        }
+        self.leases.tick(&self.counter_sync, now);
+        self.apply_lease_effects();
+    }
+
+    fn apply_lease_effects(&mut self) {
+        for effect in self.leases.take_effects() {
+            match effect {
+                LeaseEffect::Send { to, message } => {
+                    if self.link(to.node).is_some_and(|link| link.origin() == to) {
+                        self.send(to.node, Frame::Lease(message));
+                    }
+                }
+                effect => self.effects.push(Effect::Lease(effect)),
+            }
+        }
+    }
+
+    fn refresh_fleet(&mut self, max_age: Duration, now: Now) {
+        if self.fleet_at.is_none_or(|at| now.mono >= at + max_age) {
+            self.fleet_at = Some(now.mono);
+            let fleet = LeaseInput::Fleet(self.fleet(now));
+            self.leases.handle(fleet, &self.counter_sync, now);
+        }
+    }
+
+    /// Silence alone proves nothing, however long: this node may be the one that is cut off.
+    fn may_hold_leases(&self, member: &Member) -> bool {
+        member.is_live() || !self.is_gone(member) && !self.heartbeats.is_stale(member.origin())
+    }
+
+    fn fleet(&self, now: Now) -> Fleet {
+        let mut fleet = Fleet {
+            // After a handover this process learns of no new node, not even of its successor.
+            is_complete: self.heartbeats.were_read() && !self.left,
+            configured: self.config.configured_nodes,
+            ..Fleet::default()
+        };
+        for link in self.peers.values().filter_map(Peer::link) {
+            let hello = link.hello();
+            if hello.caps & CAP_LEASES != 0 && !link.is_quiet(now.mono) {
+                fleet.reachable.insert(hello.origin, hello.name.clone());
+                let round_trip = link.best_sample().map(|sample| sample.rtt);
+                fleet.round_trip = fleet.round_trip.max(round_trip.unwrap_or_default());
+            }
+        }
+        for member in self.membership.members() {
+            let name = member.identity.name.clone();
+            if member.state == MemberState::Left {
+                fleet.departed.insert(name);
+            } else if self.may_hold_leases(member) {
+                fleet.has_old_nodes |= member.identity.caps & CAP_LEASES == 0;
+                fleet.members.insert(name);
+            }
+        }
+        let non_members = self.non_members();
+        let running = non_members.filter(|(key, it)| !self.heartbeats.is_stale(it.origin(*key)));
+        let names = running.map(|(_, it)| it.name().to_owned());
+        fleet
+            .members
+            .extend(names.chain([self.config.name.clone()]));
+        fleet
+    }
+}

@@ -1,0 +1,363 @@
+//! Evaluates each limit: in which mode it admits requests on this node, and up to which total.
+
+pub(super) mod limit_state;
+pub(super) mod state;
+
+use std::time::Duration;
+
+use policy::{Counter, Enforcement, LimitMode, NodeAllowance, Unit};
+
+use crate::cell::{Slot, in_turn};
+use crate::config::StrictFallback;
+use crate::core::limits::limit_state::LimitState;
+use crate::core::limits::state::{LimitDecision, PeerReachability};
+use crate::core::peer_links::peer::Peer;
+use crate::core::{Core, Now, TICK};
+use crate::enforcement::{self, ClusterTiming};
+use crate::origin::NodeKey;
+use crate::view::VIEW_LIMITS;
+
+/// Most counters that one tick evaluates in the periodic round, and as many that changed.
+const PER_TICK: usize = 1_000;
+
+/// Most counters that one tick evaluates because they are nearly exhausted.
+const NEAR_PER_TICK: usize = 250;
+
+/// Interval between two rounds over all counters.
+const ROUND: Duration = Duration::from_secs(1);
+
+/// A guard band ends when this many times its size is left.
+const LEAVE_PARTS: u64 = 2;
+
+/// Usage from which a counter is evaluated at each tick, in tenths of its limit.
+const NEAR_TENTHS: u128 = 5;
+
+/// The delay D until one was measured.
+const FIRST_DELAY: Duration = Duration::from_millis(50);
+
+// === impl Core ===
+
+impl Core {
+    /// Returns the timing of the cluster, from measured delays and clocks.
+    pub(super) fn timing(&self, now: Duration) -> ClusterTiming {
+        let links = self.peers.values().filter_map(Peer::link);
+        let mut delay = None;
+        let mut skew = self.clock.error();
+        for link in links {
+            delay = delay.max(link.sync.lag(now));
+            if let Some(best) = link.best_sample() {
+                skew = skew.max(self.clock.error() + best.rtt / 2);
+            }
+        }
+        ClusterTiming {
+            nodes: 1 + self.live_peers().count() as u64,
+            interval: self.config.sync_interval,
+            delay: delay.unwrap_or(FIRST_DELAY) + TICK,
+            tick: TICK,
+            skew,
+        }
+    }
+
+    /// Evaluates the counters that changed, those that are nearly exhausted, and a part of all
+    /// others.
+    pub(super) fn evaluate_limits(&mut self, now: Now) {
+        self.set_common_quota(now);
+        if std::mem::take(&mut self.evaluate_all_limits) {
+            self.limit_evaluator.begin_round();
+        }
+        let timing = self.timing(now.mono);
+        let peers = self.peer_reachability(now.mono);
+        let limit_evaluator = &mut self.limit_evaluator;
+        let mut due = self
+            .counter_sync
+            .take_stale(&mut limit_evaluator.next_stale, PER_TICK);
+        due.extend(in_turn(
+            &limit_evaluator.near,
+            &mut limit_evaluator.next_near,
+            NEAR_PER_TICK,
+        ));
+        let (some, next) = self
+            .counter_sync
+            .some_from(self.limit_evaluator.next, PER_TICK);
+        let in_round = self.limit_evaluator.next != Slot::FIRST
+            || self.limit_evaluator.round_began.is_zero()
+            || now.mono.saturating_sub(self.limit_evaluator.round_began) >= ROUND;
+        if in_round {
+            if self.limit_evaluator.next == Slot::FIRST {
+                self.limit_evaluator.round_began = now.mono;
+            }
+            for slot in &some {
+                self.note_nearest(*slot, now);
+                if self.counter_sync.give_up_idle(*slot) {
+                    due.remove(slot);
+                    self.limit_evaluator.near.remove(slot);
+                } else {
+                    due.insert(*slot);
+                }
+            }
+            self.limit_evaluator.next = next.unwrap_or(Slot::FIRST);
+            if next.is_none() {
+                self.end_round();
+            }
+        }
+        for slot in due {
+            self.evaluate_limit(slot, &timing, &peers, now);
+        }
+    }
+
+    fn evaluate_limit(
+        &mut self,
+        slot: Slot,
+        timing: &ClusterTiming,
+        peers: &PeerReachability,
+        now: Now,
+    ) {
+        let staleness = timing.staleness();
+        let counted = self.counter_sync.counts_holds();
+        self.load_limit_of_used_quota(slot, now.wall);
+        let Some(tracked) = self.counter_sync.counter_mut(slot) else {
+            self.limit_evaluator.near.remove(&slot);
+            return;
+        };
+        let Some(counter) = tracked.counter().cloned() else {
+            return;
+        };
+        let is_limited = tracked.limited().is_some();
+        // Otherwise the ceiling of a limit that was raised would refuse the next request.
+        if self.limit_evaluator.near.contains(&slot) {
+            self.counter_sync.table().refresh_limit(&counter, now.wall);
+        }
+        // Also for counters without requests on this node: their quota depends on what the others
+        // left.
+        self.update_baseline(slot, now);
+        if !is_limited {
+            return;
+        }
+        let seen = counter.total(now.wall);
+        self.update_unreachable_usage(slot, &counter, now);
+        let decision = self.decide(slot, &counter, seen, timing, peers, now);
+        let Some(limited) = self.counter_sync.limit_mut(slot) else {
+            return;
+        };
+        let ceiling = decision.ceiling.min(limited.limit);
+        let (here, full) = match decision.quota {
+            Some(quota) => (counter.own_total(now.wall), quota),
+            // Unreachable nodes may have admitted more requests, so their usage is no overrun.
+            None => {
+                let theirs = limited.unreachable_usage.sum();
+                (seen.saturating_sub(theirs), ceiling.saturating_sub(theirs))
+            }
+        };
+        limited.overrun.note(here, full, staleness, now.mono);
+        let rate = limited.rate(now.mono);
+        limited.peak.add(rate, now.mono);
+        let fleet = NodeAllowance {
+            ceiling: decision.ceiling,
+            quota: decision.quota,
+            mode: decision.mode,
+            overshoot_bound: decision.bound.filter(|_| counted || timing.nodes <= 1),
+            trigger: enforcement::trigger(limited.limit, seen, timing.nodes),
+        };
+        if limited.fleet != Some(fleet) {
+            limited.set_allowance(fleet);
+            counter.set_allowance(fleet);
+        }
+        let (level, end) = match decision.quota {
+            Some(quota) => (here, quota),
+            None => (seen, ceiling),
+        };
+        let near = u128::from(level) * 10 >= u128::from(end) * NEAR_TENTHS;
+        if near && (timing.nodes > 1 || decision.mode == LimitMode::Share) {
+            self.limit_evaluator.near.insert(slot);
+        } else {
+            self.limit_evaluator.near.remove(&slot);
+        }
+    }
+
+    fn decide(
+        &mut self,
+        slot: Slot,
+        counter: &Counter,
+        seen: u64,
+        timing: &ClusterTiming,
+        peers: &PeerReachability,
+        now: Now,
+    ) -> LimitDecision {
+        let silent = self.silent_rates(slot, peers);
+        let quota = self.quota_of(slot, counter, now);
+        let elsewhere = self.usage_on_other_sides(slot, counter, now);
+        let of_dead = self.usage_of_dead_nodes(slot, counter, now);
+        let me = self.config.me.node;
+        let (detection_delay, deaths) = (self.partition.detection_delay(), self.partition.deaths());
+        let Some(limited) = self.counter_sync.limit_mut(slot) else {
+            return LimitDecision::open(0);
+        };
+        let (limit, peak) = (limited.limit, limited.peak.at_time(now.mono));
+        limited
+            .others
+            .retain(|node, _| peers.live.binary_search(node).is_ok());
+        let mut bound =
+            enforcement::overshoot_bound(limit, peak, limited.largest_overrun(), timing);
+        let id = counter.id();
+        let until = id.expires_at(id.epoch(now.wall));
+        let overshoot = quota.map(|quota| quota.overshoot(peak, detection_delay));
+        let overshoot = overshoot.or(elsewhere.map(|taken| (taken, 0)));
+        limited
+            .partition_overshoot
+            .update(overshoot, of_dead, deaths, until, now.wall);
+        let apart = limited
+            .partition_overshoot
+            .current(seen.saturating_sub(limit), now.wall);
+        bound = bound.saturating_add(apart);
+        if limited.enforcement == Enforcement::Strict {
+            // A node that is unreachable may have fallen back.
+            let falls_back = self.config.leases.fallback == StrictFallback::Eventual && apart > 0;
+            return LimitDecision::strict(limited, bound, falls_back || self.leases.are_bypassed());
+        }
+        if let Some(quota) = quota {
+            limited.round = None;
+            let mut decision = LimitDecision::open(bound);
+            (decision.quota, decision.mode) = (Some(quota.own()), LimitMode::Share);
+            return decision;
+        }
+        let rest = limit.saturating_sub(seen);
+        let phantom = silent.iter().fold(0_u64, |sum, (rate, silence)| {
+            sum.saturating_add(enforcement::unreported(*rate, *silence, rest, timing.nodes))
+        });
+        let rest = rest.saturating_sub(phantom);
+        let others = &peers.reachable;
+        let guard = guard(limited, counter, me, seen, rest, others, timing, now.mono);
+        let mut decision = LimitDecision::open(bound);
+        if phantom > 0 {
+            decision.ceiling = limit.saturating_sub(phantom);
+        }
+        if let Some(guard) = guard {
+            decision.ceiling = decision.ceiling.min(guard);
+            decision.mode = LimitMode::GuardBand;
+        }
+        decision
+    }
+
+    /// Returns the live peers, and which of them have been silent for too long.
+    pub(super) fn peer_reachability(&self, now: Duration) -> PeerReachability {
+        let silence_timeout = self.config.sync_interval * 3;
+        let live: Vec<NodeKey> = self
+            .live_peers()
+            .map(|member| member.identity.node)
+            .collect();
+        let is_unreachable = |node: &NodeKey| self.partition.is_unreachable(*node);
+        let reachable: Vec<NodeKey> = live
+            .iter()
+            .filter(|node| !is_unreachable(node))
+            .copied()
+            .collect();
+        let silent = reachable
+            .iter()
+            .filter_map(|node| {
+                let heard = self.peers.get(node)?.heard()?;
+                let silence = now.saturating_sub(heard);
+                (silence >= silence_timeout).then_some((*node, heard, silence))
+            })
+            .collect();
+        PeerReachability {
+            live,
+            reachable,
+            silent,
+        }
+    }
+
+    /// Returns the last rate of each silent peer, and the length of its silence.
+    fn silent_rates(&self, slot: Slot, peers: &PeerReachability) -> Vec<(f64, Duration)> {
+        let tracked = self.counter_sync.counter(slot);
+        let Some(limited) = tracked.and_then(|tracked| tracked.limit_state()) else {
+            return Vec::new();
+        };
+        let silent = peers.silent.iter();
+        silent
+            .filter_map(|(node, heard, silence)| {
+                let rate = limited.others.get(node)?;
+                // A peer that had stopped before its silence is assumed to be idle.
+                let active = heard.saturating_sub(rate.grew_at()?) < Duration::from_secs(1);
+                active.then(|| (rate.at_time(*heard), *silence))
+            })
+            .collect()
+    }
+
+    fn note_nearest(&mut self, slot: Slot, now: Now) {
+        let Some(tracked) = self.counter_sync.counter(slot) else {
+            return;
+        };
+        let (Some(counter), Some(limited)) = (tracked.counter(), tracked.limit_state()) else {
+            return;
+        };
+        let parts =
+            u128::from(counter.total(now.wall)) * 1_000_000 / u128::from(limited.limit.max(1));
+        self.limit_evaluator
+            .found
+            .push((u64::try_from(parts).unwrap_or(u64::MAX), slot));
+        if self.limit_evaluator.found.len() >= VIEW_LIMITS * 8 {
+            self.shorten_found();
+        }
+    }
+
+    fn shorten_found(&mut self) {
+        let found = &mut self.limit_evaluator.found;
+        found.sort_unstable_by(|left, right| right.0.cmp(&left.0).then(left.1.cmp(&right.1)));
+        found.truncate(VIEW_LIMITS);
+    }
+
+    fn end_round(&mut self) {
+        self.shorten_found();
+        let found = std::mem::take(&mut self.limit_evaluator.found);
+        self.limit_evaluator.nearest = found.into_iter().map(|(_, slot)| slot).collect();
+    }
+}
+
+/// Returns the ceiling of this node in the guard band: the known total plus its part of the rest.
+/// The ceiling stays the same until the others know what was used.
+#[expect(
+    clippy::too_many_arguments,
+    reason = "one formula of independent figures"
+)]
+fn guard(
+    limited: &mut LimitState,
+    counter: &Counter,
+    me: NodeKey,
+    seen: u64,
+    rest: u64,
+    live: &[NodeKey],
+    timing: &ClusterTiming,
+    now: Duration,
+) -> Option<u64> {
+    let band = match limited.round {
+        None => enforcement::band(limited.rate(now), timing),
+        Some(_) => enforcement::band(limited.rate(now), timing).saturating_mul(LEAVE_PARTS),
+    };
+    // Slots return, so dividing the last ones would only refuse requests on a limit that has room.
+    if timing.nodes <= 1 || rest >= band || counter.id().unit == Unit::Concurrent {
+        limited.round = None;
+        return None;
+    }
+    if let Some((began, ceiling)) = limited.round
+        && now.saturating_sub(began) < timing.staleness()
+    {
+        return Some(ceiling);
+    }
+    let mut rates: Vec<(NodeKey, f64)> = live
+        .iter()
+        .map(|node| {
+            (
+                *node,
+                limited
+                    .others
+                    .get(node)
+                    .map_or(0.0, |rate| rate.at_time(now)),
+            )
+        })
+        .collect();
+    rates.push((me, limited.own.at_time(now)));
+    let part = enforcement::weighted_share(rest, counter.text(), me, &rates);
+    let ceiling = seen.saturating_add(part);
+    limited.round = Some((now, ceiling));
+    Some(ceiling)
+}

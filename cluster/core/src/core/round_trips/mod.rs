@@ -1,0 +1,213 @@
+//! Round trips to all members for a diagnosis: over UDP, over TCP and over the link.
+//!
+//! Each result is reported as soon as it arrives, or as a failure after [`DEADLINE`]; then the
+//! diagnosis ends. Round trips change no other state: a member that does not answer is not
+//! suspected because of them. A datagram may be lost, so it is sent up to [`TRIES`] times.
+
+pub(super) mod state;
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use crate::core::effect::Diagnosis;
+use crate::core::round_trips::state::{Channel, DEADLINE, PendingPing, PingRound};
+use crate::core::{Core, Effect, Now};
+use crate::membership::{PINGS, Ping};
+use crate::message::Frame;
+use crate::origin::NodeKey;
+use crate::reachability::ExchangeFailure;
+
+/// Wait before a datagram without an answer is sent again.
+const AGAIN: Duration = Duration::from_millis(500);
+
+/// Most datagrams per member.
+const TRIES: u8 = PINGS - 1;
+
+// === impl Core ===
+
+impl Core {
+    /// Sends a ping to each member over each channel.
+    pub(super) fn begin_round_trips(
+        &mut self,
+        id: u64,
+        members: Vec<(NodeKey, String, SocketAddr)>,
+        now: Now,
+    ) {
+        let mut round = PingRound {
+            until: now.mono + DEADLINE,
+            first: self.membership.ping_numbers(),
+            awaited: Vec::new(),
+        };
+        for (node, name, addr) in members {
+            let link = self.link(node);
+            let up = link.map_or(Duration::ZERO, |link| link.up_for(now.mono));
+            for channel in Channel::ALL {
+                let mut awaited = PendingPing {
+                    node,
+                    channel,
+                    name: name.clone(),
+                    addr,
+                    up,
+                    sent: Vec::new(),
+                };
+                let sent = match channel {
+                    Channel::Udp => self.ping_by_gossip(node, false, round.over_udp(1), now),
+                    Channel::Tcp => self.ping_by_gossip(node, true, round.first, now),
+                    Channel::Grpc => self.ping_by_link(node, now),
+                };
+                match sent {
+                    Ok(number) => {
+                        awaited.sent.push((number, now.mono));
+                        round.awaited.push(awaited);
+                    }
+                    Err(detail) => self.report_round_trip(id, awaited, Err(detail)),
+                }
+            }
+        }
+        self.round_trips.0.insert(id, round);
+        self.close_rounds();
+    }
+
+    fn ping_by_gossip(
+        &mut self,
+        to: NodeKey,
+        by_tcp: bool,
+        number: u8,
+        now: Now,
+    ) -> Result<u64, String> {
+        let ping = Ping { to, by_tcp, number };
+        match self.membership.ping(ping, now.mono) {
+            true => Ok(number.into()),
+            false => Err("not sent: too many exchanges with this member are pending".to_owned()),
+        }
+    }
+
+    fn ping_by_link(&mut self, node: NodeKey, now: Now) -> Result<u64, String> {
+        let Some(link) = self.link_mut(node) else {
+            return Err(self.why_no_link(node));
+        };
+        let (number, sent) = (link.new_ping(), now.mono);
+        self.send(node, Frame::Ping { number, sent });
+        Ok(number)
+    }
+
+    fn why_no_link(&self, node: NodeKey) -> String {
+        if node < self.config.me.node {
+            let port = self.config.grpc_port;
+            return format!("no gRPC connection from the member to port {port} of this node");
+        }
+        let failures = self.peers.get(&node).map_or(0, |peer| peer.dial_failures());
+        match self.membership.by_node(node) {
+            Some(member) => {
+                let addr = member.identity.link_addr();
+                format!("no gRPC connection: {failures} attempts to reach {addr} failed")
+            }
+            None => "no gRPC connection".to_owned(),
+        }
+    }
+
+    /// Handles a member's answer to a ping over UDP or TCP.
+    pub(super) fn ping_answered(&mut self, ping: Ping, now: Now) {
+        let channel = match ping.by_tcp {
+            true => Channel::Tcp,
+            false => Channel::Udp,
+        };
+        self.round_trip_ended(ping.to, channel, ping.number.into(), now);
+    }
+
+    /// Handles a member's answer to a ping over its link.
+    pub(super) fn link_answered(&mut self, node: NodeKey, number: u64, now: Now) {
+        self.round_trip_ended(node, Channel::Grpc, number, now);
+    }
+
+    fn round_trip_ended(&mut self, node: NodeKey, channel: Channel, number: u64, now: Now) {
+        let sent = |awaited: &PendingPing| {
+            let of = awaited.node == node && awaited.channel == channel;
+            let mut sent = awaited.sent.iter().filter(|(sent, _)| *sent == number);
+            sent.next().filter(|_| of).map(|(_, at)| *at)
+        };
+        for (id, awaited) in self.round_trips.take(|awaited| sent(awaited).is_some()) {
+            let at = sent(&awaited).unwrap_or(now.mono);
+            let took = now.mono.saturating_sub(at);
+            self.report_round_trip(id, awaited, Ok(took));
+        }
+        self.close_rounds();
+    }
+
+    /// Handles a failed exchange. One that broke off or timed out may be older than the ping.
+    pub(super) fn exchange_failed(&mut self, to: SocketAddr, failure: ExchangeFailure) {
+        let detail = match failure {
+            ExchangeFailure::Refused => format!("{to} refused the connection"),
+            ExchangeFailure::NoRoom => "not sent: this node has too many exchanges".to_owned(),
+            ExchangeFailure::Broken | ExchangeFailure::TimedOut => return,
+        };
+        let failed = |awaited: &PendingPing| awaited.channel == Channel::Tcp && awaited.addr == to;
+        for (id, awaited) in self.round_trips.take(failed) {
+            self.report_round_trip(id, awaited, Err(detail.clone()));
+        }
+        self.close_rounds();
+    }
+
+    /// Resends datagrams, and reports pings without an answer after their deadline.
+    pub(super) fn poll_round_trips(&mut self, now: Now) {
+        let mut rounds = std::mem::take(&mut self.round_trips.0);
+        for (id, round) in &mut rounds {
+            if now.mono >= round.until {
+                for awaited in round.take(|_| true) {
+                    let detail = awaited.unanswered();
+                    self.report_round_trip(*id, awaited, Err(detail));
+                }
+            }
+            let tries = (1..=TRIES)
+                .map(|nth| round.over_udp(nth))
+                .collect::<Vec<_>>();
+            let late = |awaited: &&mut PendingPing| {
+                let last = awaited.sent.last().map(|(_, at)| *at);
+                awaited.channel == Channel::Udp
+                    && awaited.sent.len() < tries.len()
+                    && last.is_some_and(|last| now.mono >= last + AGAIN)
+            };
+            for awaited in round.awaited.iter_mut().filter(late) {
+                let number = tries[awaited.sent.len()];
+                if let Ok(number) = self.ping_by_gossip(awaited.node, false, number, now) {
+                    awaited.sent.push((number, now.mono));
+                }
+            }
+        }
+        self.round_trips.0 = rounds;
+        self.close_rounds();
+    }
+
+    /// Reports all pending pings as failed, because this node leaves.
+    pub(super) fn end_round_trips(&mut self) {
+        for (id, awaited) in self.round_trips.take(|_| true) {
+            self.report_round_trip(id, awaited, Err("this node is leaving".to_owned()));
+        }
+        self.close_rounds();
+    }
+
+    fn close_rounds(&mut self) {
+        let effects = &mut self.effects;
+        self.round_trips.0.retain(|id, round| {
+            let waits = !round.awaited.is_empty();
+            if !waits {
+                effects.push(Effect::DiagnosisEnded { id: *id });
+            }
+            waits
+        });
+    }
+
+    fn report_round_trip(&mut self, id: u64, awaited: PendingPing, came: Result<Duration, String>) {
+        let diagnosis = Diagnosis {
+            check: awaited.channel.as_str(),
+            ok: came.is_ok(),
+            took: came.as_ref().ok().copied(),
+            detail: match came {
+                Ok(_) => awaited.answered(),
+                Err(detail) => detail,
+            },
+            node: awaited.name,
+        };
+        self.effects.push(Effect::Diagnosed { id, diagnosis });
+    }
+}

@@ -1,0 +1,397 @@
+//! Builds the [`ClusterView`]: the members, problems, limits and counters that this node sees.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use policy::{Counter, Enforcement};
+
+use super::{Core, Now};
+use crate::core::limits::limit_state::LimitState;
+use crate::core::peer_links::peer::Peer;
+use crate::membership::{Identity, Member};
+use crate::message::{CAP_HOLDS, ConfigurationMark};
+use crate::origin::NodeKey;
+#[cfg(test)]
+use crate::origin::Origin;
+use crate::reachability::MemberState;
+use crate::view::{
+    ClusterStats, ClusterView, DegradedReason, LeadersView, LeaseView, LimitView, MemberView,
+    TermView, VIEW_LIMITS, WaitingFeature,
+};
+
+/// Most members in a view.
+const VIEW_MEMBERS: usize = 512;
+
+/// A larger difference between clocks is reported as a problem, in milliseconds.
+const SKEW_MS: u64 = 100;
+
+/// Amounts by counter and epoch.
+#[cfg(test)]
+type CountedOf = BTreeMap<(String, i64), u64>;
+
+impl Core {
+    /// Returns the cluster as this node sees it.
+    pub fn view(&self, now: Now) -> ClusterView {
+        let live: BTreeSet<NodeKey> = self
+            .live_peers()
+            .map(|member| member.identity.node)
+            .collect();
+        let leaders = self.leaders.current();
+        let held = self.leader_tasks.held(now.mono);
+        ClusterView {
+            cluster: self.config.cluster.clone(),
+            node: self.config.name.clone(),
+            members: self.member_views(now),
+            caught_up: self.ready.is_caught_up(),
+            degraded: self.degraded(),
+            waiting: self.waiting_features(),
+            protocol: self.common_protocol(),
+            divided_among: self
+                .leases
+                .is_available(now)
+                .then_some(live.len() as u64 + 1),
+            stranded: self.leases.stranded(),
+            leaders: LeadersView {
+                cluster: leaders.cluster.clone(),
+                regions: leaders.by_region.clone(),
+            },
+            terms: held
+                .map(|(task, scope, term)| TermView {
+                    task: task.to_owned(),
+                    scope: scope.to_owned(),
+                    term,
+                })
+                .collect(),
+            limits: self.limit_views(now),
+            clock_offset_ms: self.clock.offset_ms(),
+            revocations: self.revocations.applied_counts(&live),
+            figures: self.figures_now(now),
+        }
+    }
+
+    /// Returns the usage that this node knows of a process, without reservations, by counter and
+    /// epoch.
+    #[cfg(test)]
+    pub(crate) fn counted_of(&self, origin: Origin) -> CountedOf {
+        let cells = self.counter_sync.cells().origin(origin).into_iter();
+        cells
+            .flat_map(|cells| cells.iter())
+            .filter(|(_, state)| state.used > 0)
+            .map(|((slot, epoch), state)| ((self.counter_sync.name_of(slot), epoch), state.used))
+            .collect()
+    }
+
+    /// Returns true if this node may use more of a limit than what all nodes have left: each side
+    /// of a partition has the whole, others may have this node's quota, or it may have theirs.
+    #[cfg(test)]
+    pub(crate) fn goes_alone(&self) -> bool {
+        let is_free = self.config.partition == crate::config::PartitionPolicy::Available;
+        self.partition.affects_limits(is_free)
+    }
+
+    /// Returns the revision of entities that each linked process is known to have applied.
+    #[cfg(test)]
+    pub(crate) fn applied_by(&self) -> Vec<(Origin, u64)> {
+        let peers = self.peers.iter();
+        peers
+            .filter_map(|(node, peer)| {
+                let origin = self.membership.by_node(*node)?.origin();
+                Some((origin, peer.entities.applied()?))
+            })
+            .collect()
+    }
+
+    fn member_views(&self, now: Now) -> Vec<MemberView> {
+        let live = self.live_peers().map(|member| &member.identity);
+        let live: BTreeMap<&str, NodeKey> = live
+            .chain([self.membership.me()])
+            .map(|identity| (identity.name.as_str(), identity.node))
+            .collect();
+        // A node with a new data folder has a new key. Its old one would look like a failed node.
+        let is_replaced = |member: &Member| {
+            let key = live.get(member.identity.name.as_str());
+            matches!(member.state, MemberState::Down | MemberState::Left)
+                && key.is_some_and(|key| *key != member.identity.node)
+        };
+        let mut members = vec![self.view_of_me()];
+        members.extend(
+            self.membership
+                .members()
+                .filter(|member| !is_replaced(member))
+                .take(VIEW_MEMBERS - 1)
+                .map(|member| self.view_of(member, now)),
+        );
+        members.sort_by(|left, right| (&left.node, left.key).cmp(&(&right.node, right.key)));
+        members
+    }
+
+    fn view_of_me(&self) -> MemberView {
+        let me = self.membership.me();
+        let mark = self.entity_sync.configuration();
+        MemberView {
+            boot: self.config.me.boot,
+            state: MemberState::Up,
+            version: self.config.build.clone(),
+            is_self: true,
+            link_up: true,
+            clock_offset_ms: Some(0),
+            configuration_hash: mark.map(|mark| mark.hash),
+            configuration_revision: mark.and_then(|mark| mark.revision),
+            applied_revision: self.entity_sync.applied(),
+            ..self.place(me, None)
+        }
+    }
+
+    fn view_of(&self, member: &Member, now: Now) -> MemberView {
+        let identity = &member.identity;
+        let peer = self.peers.get(&identity.node);
+        let link = peer.and_then(Peer::link);
+        let best = link.and_then(|link| link.best_sample());
+        let head = self.counter_sync.cells().seen(self.config.me);
+        let mark = peer.and_then(|peer| peer.entities.configuration());
+        MemberView {
+            state: member.state,
+            link_up: link.is_some(),
+            rtt: best.map(|sample| sample.rtt),
+            lag: link.and_then(|link| link.sync.lag(now.mono)),
+            unacked: link.map_or(0, |link| link.sync.unacked(head)),
+            clock_offset_ms: best.map(|sample| sample.offset_ms),
+            configuration_hash: mark.map(|mark| mark.hash),
+            configuration_revision: mark.and_then(|mark| mark.revision),
+            applied_revision: peer.and_then(|peer| peer.entities.applied()),
+            silent_for: peer
+                .and_then(Peer::heard)
+                .map(|heard| now.mono.saturating_sub(heard)),
+            ..self.place(identity, peer)
+        }
+    }
+
+    /// Returns the part of a member's view that its identity and the leaders determine.
+    fn place(&self, identity: &Identity, peer: Option<&Peer>) -> MemberView {
+        let leaders = self.leaders.current();
+        let name = Some(&identity.name);
+        MemberView {
+            node: identity.name.clone(),
+            key: identity.node,
+            boot: identity.boot,
+            state: MemberState::Down,
+            region: identity.region.clone(),
+            zone: identity.zone.clone(),
+            version: peer.map(|peer| peer.build().to_owned()).unwrap_or_default(),
+            protocol: identity.proto_max,
+            capabilities: identity.caps,
+            address: identity.addr,
+            leader: leaders.cluster.as_ref() == name,
+            regional_leader: leaders.by_region.get(&identity.region) == name,
+            is_self: false,
+            link_up: false,
+            rtt: None,
+            lag: None,
+            unacked: 0,
+            clock_offset_ms: None,
+            configuration_hash: None,
+            configuration_revision: None,
+            applied_revision: None,
+            silent_for: None,
+        }
+    }
+
+    fn degraded(&self) -> Vec<DegradedReason> {
+        let mut reasons = Vec::new();
+        if self.ready.is_caught_up() && self.is_without_peers() {
+            reasons.push(DegradedReason::Peers);
+        }
+        if !self.store_sync.is_ok() {
+            reasons.push(DegradedReason::Store);
+        }
+        for member in self.live_peers() {
+            let node = member.identity.name.clone();
+            if member.state == MemberState::Degraded {
+                reasons.push(DegradedReason::StreamsBlocked { node: node.clone() });
+            }
+            let peer = self.peers.get(&member.identity.node);
+            if let Some(parts) = peer.and_then(|peer| self.mismatch(peer.entities.configuration()))
+            {
+                let node = node.clone();
+                reasons.push(DegradedReason::ConfigurationMismatch { node, parts });
+            }
+            let link = peer.and_then(Peer::link);
+            if let Some(best) = link.and_then(|link| link.best_sample()) {
+                let ms = best.offset_ms.saturating_sub(self.clock.target_ms());
+                // The measurement is only as precise as half the round trip.
+                let unsure = u64::try_from(best.rtt.as_millis()).unwrap_or(u64::MAX) / 2;
+                if ms.unsigned_abs() > SKEW_MS.saturating_add(unsure) {
+                    reasons.push(DegradedReason::ClockSkew { node, ms });
+                }
+            }
+        }
+        // Either the wall clock is wrong, or it was corrected and cluster time has yet to follow.
+        let own = [-self.clock.target_ms(), self.clock.offset_ms()];
+        if let Some(ms) = own.into_iter().find(|ms| ms.unsigned_abs() > SKEW_MS) {
+            reasons.push(DegradedReason::ClockSkew {
+                node: self.config.name.clone(),
+                ms,
+            });
+        }
+        if let Some(by) = self.name_taken {
+            reasons.push(DegradedReason::NameTaken { by: by.node });
+        }
+        if let Some(duplicate) = self.membership.duplicate_identity() {
+            let at = duplicate.addr;
+            reasons.push(match duplicate.is_first {
+                true => DegradedReason::KeyTaken { at },
+                false => DegradedReason::KeyShared { at },
+            });
+        }
+        if !self.partition.all_reachable() {
+            let missing = self.partition.missing_names().cloned().collect();
+            reasons.push(DegradedReason::Partition { missing });
+        }
+        if self.partition.is_isolated() {
+            reasons.push(DegradedReason::Isolated);
+        }
+        if self.heartbeats.foreign().next().is_some() {
+            let nodes = self.heartbeats.foreign().cloned().collect();
+            reasons.push(DegradedReason::ForeignHeartbeats { nodes });
+        }
+        if self.counter_sync.is_full() {
+            reasons.push(DegradedReason::TooManyCells);
+        }
+        reasons.sort();
+        reasons
+    }
+
+    /// Returns true if other nodes are expected but none is reachable or merged, or if neither the
+    /// store nor a peer has sent any counts.
+    fn is_without_peers(&self) -> bool {
+        let others = self.config.seeds_expected || self.non_members().next().is_some();
+        let merged = self.ready.has_merged() && self.live_peers().next().is_some();
+        others && !merged || self.ready.has_no_counts()
+    }
+
+    /// Returns which parts of a peer's configuration differ; `None` if it is the same, or unknown.
+    pub(super) fn mismatch(&self, theirs: Option<&ConfigurationMark>) -> Option<Vec<String>> {
+        let (mine, theirs) = (self.entity_sync.configuration()?, theirs?);
+        if mine.hash == theirs.hash {
+            return None;
+        }
+        let all = mine.parts.iter().chain(&theirs.parts);
+        let differs =
+            |part: &&(String, [u8; 32])| !mine.parts.contains(part) || !theirs.parts.contains(part);
+        let names: BTreeSet<String> = all.filter(differs).map(|(name, _)| name.clone()).collect();
+        Some(names.into_iter().collect())
+    }
+
+    /// Returns the names of live members without a capability, this node included.
+    pub(super) fn lacking(&self, capability: u64) -> Vec<String> {
+        let mut names: Vec<String> = self
+            .live_peers()
+            .filter(|member| member.identity.caps & capability == 0)
+            .map(|member| member.identity.name.clone())
+            .collect();
+        if self.config.caps & capability == 0 {
+            names.push(self.config.name.clone());
+        }
+        names
+    }
+
+    fn waiting_features(&self) -> Vec<WaitingFeature> {
+        let nodes = self.lacking(CAP_HOLDS);
+        if nodes.is_empty() {
+            return Vec::new();
+        }
+        vec![WaitingFeature {
+            feature: "holds".to_owned(),
+            nodes,
+        }]
+    }
+
+    fn common_protocol(&self) -> u8 {
+        self.live_peers()
+            .map(|member| member.identity.proto_max)
+            .fold(self.config.proto_max, u8::min)
+    }
+
+    fn limit_views(&self, now: Now) -> Vec<LimitView> {
+        let mut views: Vec<LimitView> = self
+            .limit_evaluator
+            .nearest()
+            .iter()
+            .filter_map(|slot| {
+                let tracked = self.counter_sync.counter(*slot)?;
+                let counter = tracked.counter()?;
+                let limited = tracked.limit_state()?;
+                let fleet = limited.allowance()?;
+                Some(LimitView {
+                    counter: counter.id().clone(),
+                    limit: limited.limit(),
+                    total: counter.total(now.wall),
+                    own: counter.own_total(now.wall),
+                    mode: fleet.mode,
+                    rate: limited.rate(now.mono),
+                    overshoot_bound: fleet.overshoot_bound,
+                    overshoot_observed: counter.overshoot_observed(),
+                    leases: self.lease_views(counter, limited, now),
+                })
+            })
+            .collect();
+        // A counter from before a reset is tracked until its window ends.
+        views.sort_by_key(|view| Reverse(view.counter.generation));
+        let mut limits = BTreeSet::new();
+        views.retain(|view| limits.insert(view.counter.without_generation()));
+        let fill = |view: &LimitView| view.total as f64 / view.limit.max(1) as f64;
+        views.sort_by(|left, right| fill(right).total_cmp(&fill(left)));
+        views.truncate(VIEW_LIMITS);
+        views
+    }
+
+    fn lease_views(&self, counter: &Counter, limited: &LimitState, now: Now) -> Vec<LeaseView> {
+        if !matches!(counter.last_limit(), Some((_, Enforcement::Strict))) {
+            return Vec::new();
+        }
+        let (free, others) = self.leases.of(counter.text(), now);
+        let own = LeaseView {
+            node: self.config.name.clone(),
+            is_self: true,
+            free,
+            rate: limited.rate_of(None, now.mono),
+            reachable: true,
+        };
+        let others = others.iter().filter(|it| !it.is_stranded).map(|lease| {
+            let key = lease.holder.node;
+            let member = self.membership.by_node(key);
+            LeaseView {
+                node: member.map_or_else(|| key.to_string(), |it| it.identity.name.clone()),
+                is_self: false,
+                free: lease.unused,
+                rate: limited.rate_of(Some(key), now.mono),
+                reachable: self.reports_directly(lease.holder, now),
+            }
+        });
+        std::iter::once(own).chain(others).collect()
+    }
+
+    fn figures_now(&self, now: Now) -> ClusterStats {
+        let timing = self.timing(now.mono);
+        let gossip = self.membership.stats();
+        ClusterStats {
+            leases: self.leases.stats(),
+            leader_changes: self.leaders.changes(),
+            cells: self.counter_sync.cells().len() as u64,
+            origins: self.counter_sync.cells().origins().count() as u64,
+            unflushed: self.store_sync.unflushed(),
+            flush_lag: self.store_sync.lag(now.mono),
+            sync_lag: match timing.nodes {
+                ..=1 => std::time::Duration::ZERO,
+                _ => timing.staleness(),
+            },
+            gossip_local_health: self.membership.local_health(),
+            peers_over_tcp: self.membership.peers_over_tcp() as u64,
+            probes_answered: gossip.probes_answered,
+            probes_lost: gossip.probes_lost,
+            exchanges_failed: gossip.exchanges_failed,
+            rejoins: gossip.rejoins,
+            ..self.figures.clone()
+        }
+    }
+}

@@ -1,0 +1,312 @@
+//! Synchronizes cells with the store.
+//!
+//! A cell that the store does not have stays queued until it is written or its window has ended,
+//! however long the store is unreachable. One surviving node writes the cells of a dead process.
+
+pub(super) mod state;
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use crate::cell::CellKey;
+use crate::core::{Core, Effect, Now, StoreReply, StoreRequest};
+use crate::enforcement::rendezvous;
+use crate::message::{BATCH_CELLS, WireCell};
+use crate::origin::Origin;
+
+/// How often changed cells are written.
+const FLUSH_EVERY: Duration = Duration::from_secs(1);
+
+/// Interval between writes while more cells are queued: at most 5,000 cells a second.
+const NEXT_PART: Duration = Duration::from_millis(400);
+
+/// Wait before a failed load of cells or task outcomes is repeated.
+const RELOAD_EVERY: Duration = Duration::from_secs(1);
+
+/// Wait after the death of a process, because its last usage reaches the store a little later.
+pub(super) const RELOAD_AFTER_DEATH: Duration = Duration::from_secs(5);
+
+// === impl Core ===
+
+impl Core {
+    /// Sends the store requests that are due.
+    pub(super) fn poll_store(&mut self, now: Now) {
+        // Each request is answered, however late. Repeating one would only slow the store down.
+        let mono = now.mono;
+        let may_load = self.ready.knows_clock() && self.store_sync.asked_load.is_none();
+        // Nodes that this one does not hear may still reach the store.
+        let is_uninformed = self.partition.has_silent_nodes();
+        if may_load && is_uninformed && self.store_sync.ok && mono >= self.store_sync.next_refresh {
+            self.store_sync.reload_at(mono);
+        }
+        if may_load && self.store_sync.next_load.is_some_and(|at| mono >= at) {
+            self.store_sync.asked_load = Some(mono);
+            if !self.ready.has_loaded() {
+                // Earlier runs of this node must be known before their cells count.
+                self.request_store(StoreRequest::ReadHeartbeats);
+            }
+            self.request_store(StoreRequest::LoadCells);
+        }
+        self.refresh_heartbeats(mono);
+        if self
+            .store_sync
+            .next_outcomes
+            .take_if(|at| mono >= *at)
+            .is_some()
+        {
+            self.request_store(StoreRequest::LoadOutcomes);
+        }
+        if mono >= self.store_sync.next_flush && !self.store_sync.flushing {
+            self.store_sync.next_flush = mono + FLUSH_EVERY;
+            self.adopt_orphaned_cells(mono);
+            self.flush_some(mono);
+        }
+    }
+
+    pub(super) fn request_store(&mut self, request: StoreRequest) {
+        self.effects.push(Effect::Store(request));
+    }
+
+    fn flush_some(&mut self, now: Duration) {
+        let store_sync = &mut self.store_sync;
+        let (mut cells, before) = (Vec::new(), store_sync.written);
+        while cells.len() < BATCH_CELLS {
+            let Some((origin, key)) = store_sync.next_dirty() else {
+                break;
+            };
+            if let Some(cell) = self.counter_sync.stored_form(origin, key) {
+                cells.push((origin, cell));
+            }
+        }
+        if cells.is_empty() {
+            store_sync.dirty_since = None;
+            return;
+        }
+        if store_sync.dirty.is_empty() {
+            (store_sync.then_since, store_sync.round) = (Some(now), now);
+        } else if store_sync.written < before {
+            // The round has started again from the first cell.
+            (store_sync.then_since, store_sync.round) = (Some(store_sync.round), now);
+        } else {
+            store_sync.then_since = store_sync.dirty_since;
+        }
+        if !store_sync.dirty.is_empty() {
+            store_sync.next_flush = now + NEXT_PART;
+        }
+        store_sync.flushing = true;
+        self.request_store(StoreRequest::FlushCells(cells));
+    }
+
+    /// Writes all queued cells at once, because this node leaves.
+    pub(super) fn flush_last(&mut self, now: Duration) {
+        while !self.store_sync.dirty.is_empty() {
+            self.flush_some(now);
+        }
+    }
+
+    /// Writes all cells of this node and those that it has adopted, because it leaves. The store may
+    /// have lost some in a failover that no node noticed, and they may exist nowhere else afterwards.
+    pub(super) fn flush_all_again(&mut self, now: Duration) {
+        if !self.store_sync.ok {
+            return;
+        }
+        for origin in self.store_sync.heir_of.clone() {
+            self.queue_cells_of(origin, now);
+        }
+        self.queue_cells_of(self.config.me, now);
+        self.flush_last(now);
+    }
+
+    fn flushed(&mut self, cells: &[(Origin, WireCell)], ok: bool, now: Now) {
+        self.store_sync.flushing = false;
+        if ok {
+            let store_sync = &mut self.store_sync;
+            let left = !store_sync.dirty.is_empty();
+            store_sync.dirty_since = store_sync.then_since.filter(|_| left);
+            return;
+        }
+        self.store_sync.round = self.store_sync.dirty_since.unwrap_or(now.mono);
+        for (origin, cell) in cells {
+            if let Some(key) = self.counter_sync.key_of(cell) {
+                self.store_sync.mark_dirty(*origin, &[key], now.mono);
+            }
+        }
+    }
+
+    /// Queues all cells that this node writes, because a store that is away may come back with
+    /// an older state.
+    fn write_cells_again(&mut self, now: Duration) {
+        self.queue_cells_of(self.config.me, now);
+        // They are adopted again before the next write.
+        self.store_sync.heir_of.clear();
+    }
+
+    /// Queues this node's part of the cells that came from the store or its local copy, as all do after
+    /// a restart of the whole cluster. They have no version, so no node adopts them.
+    fn write_loaded_cells_again(&mut self, now: Duration) {
+        let live = self.live_origins();
+        for (origin, cells) in self.counter_sync.cells().origins() {
+            if self.is_chosen_for(origin, &live) {
+                let loaded = cells.iter().filter(|(_, state)| state.ver == 0);
+                let keys: Vec<CellKey> = loaded.map(|(key, _)| key).collect();
+                self.store_sync.mark_dirty(origin, &keys, now);
+            }
+        }
+    }
+
+    /// Returns true if this node is the one that writes the cells of another process.
+    fn is_chosen_for(&self, origin: Origin, live: &BTreeSet<Origin>) -> bool {
+        let me = self.config.me.node;
+        let nodes = live.iter().map(|origin| origin.node).chain([me]);
+        rendezvous::chosen(&origin.to_string(), nodes) == Some(me)
+    }
+
+    fn queue_cells_of(&mut self, origin: Origin, now: Duration) {
+        if let Some(cells) = self.counter_sync.cells().origin(origin) {
+            let keys: Vec<CellKey> = cells.newer(0).map(|(key, _)| key).collect();
+            self.store_sync.mark_dirty(origin, &keys, now);
+        }
+    }
+
+    /// Queues the cells of dead processes for which this node is chosen.
+    fn adopt_orphaned_cells(&mut self, now: Duration) {
+        let live = self.live_origins();
+        let me = self.config.me;
+        let dead: Vec<Origin> = self
+            .counter_sync
+            .cells()
+            .origins()
+            .filter(|(origin, cells)| {
+                *origin != me && !live.contains(origin) && cells.newer(0).next().is_some()
+            })
+            .map(|(origin, _)| origin)
+            .collect();
+        let mut heir_of = BTreeSet::new();
+        for origin in dead {
+            if !self.is_chosen_for(origin, &live) {
+                continue;
+            }
+            if !self.store_sync.heir_of.contains(&origin) {
+                self.queue_cells_of(origin, now);
+            }
+            heir_of.insert(origin);
+        }
+        self.store_sync.heir_of = heir_of;
+    }
+
+    /// Queues further cells of a dead process for which this node is chosen.
+    pub(super) fn mark_adopted_cells(&mut self, origin: Origin, cells: &[WireCell], now: Now) {
+        if !self.store_sync.heir_of.contains(&origin) {
+            return;
+        }
+        for cell in cells {
+            if let Some(key) = self.counter_sync.key_of(cell) {
+                self.store_sync.mark_dirty(origin, &[key], now.mono);
+            }
+        }
+    }
+
+    pub(super) fn on_store_reply(&mut self, reply: StoreReply, now: Now) {
+        if let StoreReply::KeptCells(mut cells) = reply {
+            cells.append(&mut self.cell_log.restored_usage);
+            match self.ready.knows_clock() {
+                true => self.on_stored_cells(&cells, now),
+                false => self.store_sync.keep(cells),
+            }
+            return;
+        }
+        let is_reconnect = matches!(reply, StoreReply::Reconnected);
+        if is_reconnect || self.store_sync.ok && !reply.is_ok() {
+            self.write_cells_again(now.mono);
+        }
+        // Not at the failure: nodes that start during an outage learn these cells later.
+        if is_reconnect || !self.store_sync.ok && reply.is_ok() {
+            self.write_loaded_cells_again(now.mono);
+        }
+        self.store_sync.ok = reply.is_ok();
+        match reply {
+            StoreReply::RenewHeartbeat(result) => self.heartbeats.on_renewal_reply(result.is_ok()),
+            StoreReply::ReadHeartbeats(result) => {
+                self.heartbeats.finish_read();
+                let Ok(rows) = result else { return };
+                let rows = self.authentic_rows(rows);
+                self.watch_predecessors(&rows);
+                self.heartbeats
+                    .update_rows(self.config.me.node, &rows, now.mono);
+            }
+            StoreReply::LoadCells(result) => self.cells_loaded(result.as_deref(), now),
+            StoreReply::FlushCells { cells, result } => self.flushed(&cells, result.is_ok(), now),
+            StoreReply::TakeTerm {
+                scope,
+                task,
+                result,
+            } => self.term_answered(&scope, &task, result, now),
+            StoreReply::SaveOutcome {
+                task,
+                scope,
+                term,
+                result,
+            } => self.outcome_saved(&task, &scope, term, result),
+            StoreReply::ReadTerm {
+                scope,
+                task,
+                result,
+            } => self.term_read(scope, task, result, now),
+            StoreReply::LoadOutcomes(Ok(outcomes)) => self.outcomes_loaded(outcomes),
+            StoreReply::LoadOutcomes(Err(())) => {
+                self.store_sync.next_outcomes = Some(now.mono + RELOAD_EVERY);
+            }
+            StoreReply::EntitiesSince { after, result } => self.entities_found(after, result),
+            StoreReply::SealWindows { term, result } => {
+                self.windows_sealed(term, result.is_ok(), now);
+            }
+            StoreReply::KeptCells(_) | StoreReply::Reconnected | StoreReply::ReleaseTerm(_) => {}
+        }
+    }
+
+    fn cells_loaded(&mut self, result: Result<&[(Origin, WireCell)], &()>, now: Now) {
+        if result.is_ok() && !self.ready.knows_clock() {
+            // Unrequested cells of the previous process. They are loaded once cluster time is
+            // known.
+            return;
+        }
+        match result {
+            Ok(cells) => {
+                self.store_sync.loaded(now.mono);
+                self.cell_log.restored_usage = Vec::new();
+                self.on_stored_cells(cells, now);
+                if self.ready.note_load(true) {
+                    self.store_sync.next_outcomes = Some(now.mono);
+                }
+            }
+            Err(()) => {
+                self.ready.note_load(false);
+                self.store_sync.asked_load = None;
+                self.store_sync.next_load = Some(now.mono + RELOAD_EVERY);
+                self.store_sync.last_load =
+                    self.store_sync.last_load.max(self.store_sync.next_load);
+            }
+        }
+    }
+}
+
+// === impl StoreReply ===
+
+impl StoreReply {
+    fn is_ok(&self) -> bool {
+        match self {
+            Self::RenewHeartbeat(result) | Self::ReleaseTerm(result) => result.is_ok(),
+            Self::FlushCells { result, .. } => result.is_ok(),
+            Self::ReadHeartbeats(result) => result.is_ok(),
+            Self::LoadCells(result) => result.is_ok(),
+            Self::TakeTerm { result, .. } | Self::ReadTerm { result, .. } => result.is_ok(),
+            Self::SaveOutcome { result, .. } => result.is_ok(),
+            Self::LoadOutcomes(result) => result.is_ok(),
+            Self::EntitiesSince { result, .. } => result.is_ok(),
+            Self::SealWindows { result, .. } => result.is_ok(),
+            Self::Reconnected => true,
+            // They come from the local disk.
+            Self::KeptCells(_) => false,
+        }
+    }
+}

@@ -1,0 +1,22 @@
+//! The row that each node renews in Postgres to show that it is alive.
+
+use std::time::Duration;
+
+use crate::origin::Origin;
+
+/// The name in the row of a process that has shut down. No node has an empty name.
+pub const DEPARTED_NAME: &str = "";
+
+/// One row of the table of heartbeats.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HeartbeatRow {
+    pub origin: Origin,
+    pub name: String,
+    pub region: String,
+    /// Time since the last renewal, by the database's clock.
+    pub stale_for: Duration,
+    /// Authenticates the row with the cluster secret. Empty if the node's build is too old for it.
+    pub tag: Vec<u8>,
+    /// True if the tag is valid. The store cannot check it and sets false.
+    pub is_authentic: bool,
+}

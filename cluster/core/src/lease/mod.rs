@@ -1,0 +1,468 @@
+//! Leases of strict limits (escrow), as a state machine without I/O.
+//!
+//! A process admits requests on a strict limit only within its lease. It tells others about the lease
+//! in a [`Claim`], and a lease is granted only if all claims together stay within the limit
+//! (`escrow`). A process raises its claim before its lease, and lowers its lease before its claim.
+//! So a lost or late message can only make others count too much.
+//!
+//! The store normally keeps the claims and grants the leases. If no node reaches it, a process sends
+//! its claim to every node that may be alive, and gets theirs in return. Each of them writes that
+//! claim to the store before it takes its next lease from there. So of any two leases, at least one
+//! was granted in view of the other, and nodes need not agree on whether the store is available.
+
+pub mod escrow;
+mod known_claims;
+mod own_lease;
+mod peers;
+mod round;
+mod router;
+mod waiters;
+mod work_queue;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use std::time::Duration;
+
+use policy::{Counter, CounterTable, LeaseDenial, LeaseNeed};
+
+use self::known_claims::KnownClaims;
+use self::own_lease::{Holder, OwnLease};
+use self::round::{BATCH, Round};
+pub use self::router::Fleet;
+use self::router::{Route, Router};
+use self::waiters::Waiter;
+use self::work_queue::WorkQueue;
+use crate::cell::Amounts;
+use crate::config::{LeaseConfig, StrictFallback};
+use crate::lease_message::{
+    Claim, LeaseCall, LeaseGrants, LeaseMessage, LeasePoll, OpenLease, SavedLeases, StrandedClaim,
+};
+use crate::origin::Origin;
+use crate::time::Now;
+use crate::view::{LeaseStats, StrandedLease};
+
+const RENEW_EVERY: Duration = Duration::from_secs(10);
+
+/// How long after its request a holder may use a lease, by its own clock.
+const VALID_FOR: Duration = Duration::from_secs(15);
+
+/// A lease that was not renewed for this long is no longer in use.
+pub const STRANDED_AFTER: Duration = Duration::from_secs(20);
+
+/// How long the node that stored a job, such as a batch, watches it before another one may.
+pub const JOB_LEASE: Duration = Duration::from_secs(60);
+
+/// How often a node renews the leases of its jobs and takes over expired ones.
+pub const CLAIM_JOBS_EVERY: Duration = Duration::from_secs(20);
+
+/// The replies to a poll count only within this time.
+const LONGEST_POLL: Duration = Duration::from_secs(2);
+
+/// How often all leases are checked for renewal.
+const SWEEP_EVERY: Duration = Duration::from_millis(500);
+
+const READ_STRANDED_EVERY: Duration = Duration::from_secs(5);
+
+/// The number of calls and polls that belong to no round.
+const NO_ROUND: u64 = 0;
+
+/// The number of the calls that return all leases.
+const LAST_ROUND: u64 = u64::MAX;
+
+#[derive(Debug)]
+pub enum LeaseInput {
+    /// A request waits for the first of these leases; answered by [`LeaseEffect::Wake`]. IDs grow.
+    Wait {
+        id: u64,
+        needs: Vec<LeaseNeed>,
+        timeout: Duration,
+    },
+    /// That request has made its reservation or given up.
+    Done {
+        id: u64,
+    },
+    /// Requests have changed these counters of strict limits.
+    Changed(Vec<Arc<Counter>>),
+    Fleet(Fleet),
+    Message {
+        from: Origin,
+        message: LeaseMessage,
+    },
+    Called {
+        caller: Caller,
+        result: Result<LeaseGrants, ()>,
+    },
+    Stranded(Result<Vec<StrandedClaim>, ()>),
+    /// The process that has handed over to this one has exited, and has saved this.
+    Returned(SavedLeases),
+    /// An operator has released stranded leases.
+    Forgotten,
+    /// The process ends soon.
+    Drain,
+    /// The process has served its last request.
+    Close,
+}
+
+#[derive(Clone, Debug)]
+pub enum LeaseEffect {
+    /// `Ok`: the request may try again.
+    Wake {
+        id: u64,
+        result: Result<(), LeaseDenial>,
+    },
+    Send {
+        to: Origin,
+        message: LeaseMessage,
+    },
+    /// Run a statement in the store; always answered by [`LeaseInput::Called`].
+    Call {
+        caller: Caller,
+        call: LeaseCall,
+    },
+    /// Always answered by [`LeaseInput::Stranded`].
+    ReadStranded,
+    /// Replace what the disk has.
+    Save(SavedLeases),
+}
+
+/// Identifies a call to the store.
+#[derive(Clone, Copy, Debug)]
+pub struct Caller {
+    /// The peer for which this node makes it.
+    peer: Option<Origin>,
+    round: u64,
+}
+
+/// The replicated counters.
+pub(crate) trait KnownUsage {
+    /// Returns what each process has counted in these epochs.
+    fn by_process(&self, counter: &str, epochs: &RangeInclusive<i64>) -> Vec<(Origin, Amounts)>;
+}
+
+/// The leases of one process.
+#[derive(Debug)]
+pub(crate) struct Leases {
+    config: LeaseConfig,
+    table: Arc<CounterTable>,
+    holder: Holder,
+    /// By counter.
+    own: BTreeMap<Arc<str>, OwnLease>,
+    known: KnownClaims,
+    /// True if some of the known claims are due for the store.
+    has_unstored: bool,
+    waiters: BTreeMap<u64, Waiter>,
+    /// Leases to check at the next tick.
+    changed: BTreeSet<Arc<str>>,
+    /// Leases that requests wait for.
+    urgent: WorkQueue,
+    /// Leases to refill, renew or return.
+    due: WorkQueue,
+    router: Router,
+    round: Option<Round>,
+    /// The number of the newest round.
+    rounds: u64,
+    last_round: Duration,
+    /// When the rounds so far would have ended at their mean interval.
+    paced_until: Duration,
+    /// When a round last asked the store.
+    last_call: Option<Duration>,
+    /// This node's own statements that the store has yet to answer.
+    open_calls: usize,
+    next_sweep: Duration,
+    next_stranded: Duration,
+    stranded: Arc<[StrandedLease]>,
+    /// What the disk has.
+    saved: SavedLeases,
+    /// True while strict limits are enforced like eventual ones.
+    is_suspended: bool,
+    is_closed: bool,
+    /// The calls that return all leases and have not succeeded yet.
+    last_calls: usize,
+    stats: LeaseStats,
+    effects: Vec<LeaseEffect>,
+}
+
+impl Leases {
+    pub(crate) fn new(
+        config: LeaseConfig,
+        me: Origin,
+        node: &str,
+        table: Arc<CounterTable>,
+    ) -> Self {
+        Self {
+            config,
+            table,
+            holder: Holder {
+                origin: me,
+                node: node.into(),
+                version: 0,
+                is_draining: false,
+            },
+            own: BTreeMap::new(),
+            known: KnownClaims::default(),
+            has_unstored: false,
+            waiters: BTreeMap::new(),
+            changed: BTreeSet::new(),
+            urgent: WorkQueue::default(),
+            due: WorkQueue::default(),
+            router: Router::default(),
+            round: None,
+            rounds: NO_ROUND,
+            last_round: Duration::ZERO,
+            paced_until: Duration::ZERO,
+            last_call: None,
+            open_calls: 0,
+            next_sweep: Duration::ZERO,
+            next_stranded: Duration::ZERO,
+            stranded: Arc::default(),
+            saved: SavedLeases::default(),
+            is_suspended: false,
+            is_closed: false,
+            last_calls: 0,
+            stats: LeaseStats::default(),
+            effects: Vec::new(),
+        }
+    }
+
+    /// Continues from what the previous process has saved.
+    pub(crate) fn restore(&mut self, saved: SavedLeases, now: Now) {
+        let claims = saved.claims.iter().cloned();
+        let (stranded, returned): (Vec<_>, _) = claims.partition(Claim::can_strand);
+        self.known.set_stranded(stranded.into_iter(), now.mono);
+        self.learn(returned, now);
+        self.router.inherited = saved.members.iter().cloned().collect();
+        self.saved = saved;
+    }
+
+    pub(crate) fn handle(&mut self, input: LeaseInput, usage: &dyn KnownUsage, now: Now) {
+        match input {
+            LeaseInput::Wait { id, needs, timeout } => self.add_waiter(id, &needs, timeout, now),
+            LeaseInput::Done { id } => self.remove_waiter(id),
+            LeaseInput::Changed(counters) => {
+                for counter in counters {
+                    self.activate(&counter, now);
+                    self.changed.insert(Arc::clone(counter.text()));
+                }
+            }
+            LeaseInput::Fleet(fleet) => self.router.set_fleet(fleet, now.mono),
+            LeaseInput::Message { from, message } => self.on_message(from, message, usage, now),
+            LeaseInput::Called { caller, result } => self.on_called(caller, result, usage, now),
+            LeaseInput::Stranded(result) => self.on_stranded(result, now),
+            LeaseInput::Returned(mut saved) => {
+                saved.claims.retain(|claim| !claim.can_strand());
+                self.learn(saved.claims, now);
+                self.save();
+            }
+            LeaseInput::Forgotten => self.next_stranded = now.mono,
+            LeaseInput::Drain => {
+                self.holder.is_draining = true;
+                // Peers cannot ask a process that has left what its requests have reserved.
+                for counter in self.own.keys() {
+                    self.due.insert(Arc::clone(counter));
+                }
+            }
+            LeaseInput::Close => self.close(now),
+        }
+        self.begin_round(usage, now);
+    }
+
+    /// Does what is due. Must be called every few milliseconds.
+    pub(crate) fn tick(&mut self, usage: &dyn KnownUsage, now: Now) {
+        if self.is_closed {
+            return;
+        }
+        self.watch_round(now);
+        self.apply_fallback(now);
+        self.expire_waiters(now);
+        for counter in std::mem::take(&mut self.changed) {
+            self.wake_covered(&counter, now);
+            let lease = self.own.get(&counter);
+            if lease.is_some_and(|lease| lease.needs_resizing(&self.holder, now)) {
+                self.due.insert(counter);
+            }
+        }
+        if now.mono >= self.next_sweep {
+            self.next_sweep = now.mono + SWEEP_EVERY;
+            self.sweep(now);
+        }
+        for route in self.router.due_probes(now.mono) {
+            if route != Route::Store || self.open_calls == 0 {
+                self.call(route, NO_ROUND, LeaseCall::default());
+            }
+        }
+        self.begin_round(usage, now);
+        if now.mono >= self.next_stranded && !self.router.store_is_away {
+            self.next_stranded = Duration::MAX;
+            self.effects.push(LeaseEffect::ReadStranded);
+        }
+    }
+
+    pub(crate) fn take_effects(&mut self) -> Vec<LeaseEffect> {
+        std::mem::take(&mut self.effects)
+    }
+
+    fn send(&mut self, to: Origin, message: LeaseMessage) {
+        self.effects.push(LeaseEffect::Send { to, message });
+    }
+
+    /// Returns the lease of a counter that a request uses.
+    fn activate(&mut self, counter: &Arc<Counter>, now: Now) -> &mut OwnLease {
+        let entry = self.own.entry(Arc::clone(counter.text()));
+        let lease = entry.or_insert_with(|| OwnLease::new(Arc::clone(counter), now.mono));
+        lease.active_at = now.mono;
+        lease
+    }
+
+    fn on_called(
+        &mut self,
+        Caller { peer, round }: Caller,
+        result: Result<LeaseGrants, ()>,
+        usage: &dyn KnownUsage,
+        now: Now,
+    ) {
+        if let Some(peer) = peer {
+            return self.send(peer, LeaseMessage::CallReply { round, result });
+        }
+        self.open_calls = self.open_calls.saturating_sub(1);
+        if round == LAST_ROUND && result.is_ok() {
+            self.last_calls = self.last_calls.saturating_sub(1);
+            if self.last_calls == 0 {
+                self.saved.claims.retain(Claim::can_strand);
+                self.effects.push(LeaseEffect::Save(self.saved.clone()));
+            }
+        }
+        self.on_call_reply((Route::Store, round), result, usage, now);
+    }
+
+    fn on_stranded(&mut self, result: Result<Vec<StrandedClaim>, ()>, now: Now) {
+        self.next_stranded = now.mono + READ_STRANDED_EVERY;
+        let Ok(stranded) = result else {
+            return self.router.note_failure(Route::Store);
+        };
+        let (own, stranded): (Vec<_>, Vec<_>) = stranded
+            .into_iter()
+            .partition(|it| it.claim.holder == self.holder.origin);
+        // A restore has brought back leases that this process had returned.
+        for id in own.iter().filter_map(|it| it.claim.counter.parse().ok()) {
+            self.activate(&self.table.counter(&id), now).is_stored = false;
+        }
+        let shown = stranded.iter().filter(|it| it.amount > 0).filter_map(|it| {
+            Some(StrandedLease {
+                node: it.claim.node.to_string(),
+                counter: it.claim.counter.parse().ok()?,
+                amount: it.amount,
+            })
+        });
+        self.stranded = shown.collect();
+        let claims = stranded.into_iter().map(|it| it.claim);
+        self.known.set_stranded(claims, now.mono);
+        self.save();
+    }
+
+    fn apply_fallback(&mut self, now: Now) {
+        let is_suspended = self.config.fallback == StrictFallback::Eventual
+            && self.router.stalled_for(now.mono) > self.config.timeout / 2;
+        if std::mem::replace(&mut self.is_suspended, is_suspended) != is_suspended {
+            self.table.suspend_leases(is_suspended);
+            match is_suspended {
+                true => tracing::warn!("cannot get leases: strict limits are eventual for now"),
+                false => tracing::info!("strict limits are leased again"),
+            }
+        }
+    }
+
+    /// Queues the leases that are due by time, and removes what is no longer needed.
+    fn sweep(&mut self, now: Now) {
+        let has_store = !self.router.store_is_away || self.router.relay.is_some();
+        self.own.retain(|counter, lease| {
+            if lease.needs_renewal(now) || has_store && !lease.is_stored {
+                self.due.insert(Arc::clone(counter));
+            }
+            let is_returned = lease.is_returned(now) && lease.in_use(now) == 0;
+            if is_returned {
+                lease.counter.set_lease(None);
+            }
+            !is_returned
+        });
+        self.known.sweep(now);
+        self.has_unstored = has_store && self.known.unstored().next().is_some();
+        if self.saved.members != self.router.members() {
+            self.save();
+        }
+    }
+
+    fn save(&mut self) {
+        let state = SavedLeases {
+            claims: self.known.lasting().cloned().collect(),
+            members: self.router.members(),
+        };
+        if state != self.saved && !self.is_closed {
+            self.saved = state.clone();
+            self.effects.push(LeaseEffect::Save(state));
+        }
+    }
+
+    /// Returns all leases: to the store, and in case that fails to the peers and the next process.
+    fn close(&mut self, now: Now) {
+        self.round = None;
+        for mut lease in std::mem::take(&mut self.own).into_values() {
+            let mut claim = lease.shrink(0, &mut self.holder, now);
+            lease.counter.set_lease(None);
+            // Only jobs at providers outlast the process. The node that takes one over reserves it again.
+            if claim.can_strand() {
+                let ttl = JOB_LEASE + CLAIM_JOBS_EVERY;
+                (claim.ttl, claim.expires_at) = (Some(ttl), now.wall.plus(ttl));
+            }
+            self.known.add(claim, now.mono);
+        }
+        self.save();
+        self.is_closed = true;
+        let claims: Vec<Claim> = self.known.unstored().cloned().collect();
+        for batch in claims.chunks(BATCH * 4) {
+            let (reports, requests) = (batch.to_vec(), Vec::new());
+            self.last_calls += 1;
+            self.call(Route::Store, LAST_ROUND, LeaseCall { reports, requests });
+            let own = batch.iter().filter(|it| it.holder == self.holder.origin);
+            let poll = LeasePoll {
+                claims: own.cloned().collect(),
+                ..LeasePoll::default()
+            };
+            for peer in self.router.pollable() {
+                self.send(peer, LeaseMessage::Poll(poll.clone()));
+            }
+        }
+    }
+}
+
+/// What the status of the cluster shows.
+impl Leases {
+    pub(crate) fn stats(&self) -> LeaseStats {
+        self.stats
+    }
+
+    pub(crate) fn stranded(&self) -> Arc<[StrandedLease]> {
+        Arc::clone(&self.stranded)
+    }
+
+    /// Returns true if no strict limit is in use here.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.own.is_empty()
+    }
+
+    /// Returns true if this node can get leases.
+    pub(crate) fn is_available(&self, now: Now) -> bool {
+        self.router.choose(now.mono).is_some()
+    }
+
+    /// Returns true if this node or a live peer uses strict limits without leases.
+    pub(crate) fn are_bypassed(&self) -> bool {
+        self.is_suspended || self.router.fleet.has_old_nodes
+    }
+
+    /// Returns what this process has left of a lease, and the leases of others at its last refill.
+    pub(crate) fn of(&self, counter: &str, now: Now) -> (u64, &[OpenLease]) {
+        let lease = self.own.get(counter);
+        lease.map_or((0, &[]), |lease| (lease.unused(now), &lease.others))
+    }
+}

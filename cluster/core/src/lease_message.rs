@@ -1,0 +1,152 @@
+//! What nodes and the store tell each other about leases.
+
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use std::time::Duration;
+
+use policy::Timestamp;
+
+use crate::origin::Origin;
+
+/// The most that one process may have taken of one strict limit.
+///
+/// Only its holder makes a claim, and the larger version replaces the smaller. So any node can pass
+/// it on, late or twice.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Claim {
+    pub counter: Arc<str>,
+    pub holder: Origin,
+    /// The name of the holder's node.
+    pub node: Arc<str>,
+    pub version: u64,
+    /// The fixed or calendar window; 0 for other counters.
+    pub period: i64,
+    /// The holder's settled usage, by epoch.
+    pub settled: Vec<(i64, u64)>,
+    /// What it may use beyond that.
+    pub leased: u64,
+    /// The part of `leased` that requests have reserved.
+    pub held: u64,
+    /// The last epoch in which it may use the lease. The lease counts as long as this epoch does.
+    pub last_epoch: i64,
+    /// When the lease stops counting, in cluster time.
+    pub expires_at: Timestamp,
+    /// The store drops the lease this long after it was written, by its own clock.
+    pub ttl: Option<Duration>,
+}
+
+/// Asks for a lease that replaces the previous one.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LeaseRequest {
+    /// `leased` is the amount that the holder would like.
+    pub claim: Claim,
+    /// What it goes on using meanwhile. This stays leased, whatever is granted.
+    pub kept: u64,
+    /// What its running and waiting requests need.
+    pub needed: u64,
+    /// What its running requests and the smallest waiting one need. Less is of no use.
+    pub least: u64,
+    /// The limit less the holder's settled usage.
+    pub room: u64,
+    /// The number of nodes that compete for the limit.
+    pub nodes: u64,
+    /// The epochs that count.
+    pub epochs: RangeInclusive<i64>,
+}
+
+/// The response to a [`LeaseRequest`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LeaseGrant {
+    pub amount: u64,
+    /// The usage and the leases of all other processes.
+    pub taken: u64,
+    /// These leases, ordered by holder.
+    pub others: Vec<OpenLease>,
+}
+
+/// The lease of another process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct OpenLease {
+    pub holder: Origin,
+    /// What is not known to be used.
+    pub amount: u64,
+    /// What is not known to be used or reserved.
+    pub unused: u64,
+    /// True if the holder has stopped renewing it.
+    pub is_stranded: bool,
+}
+
+/// One statement for the store.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LeaseCall {
+    /// Are stored unconditionally, before the requests are decided.
+    pub reports: Vec<Claim>,
+    pub requests: Vec<LeaseRequest>,
+}
+
+/// The result of a [`LeaseCall`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LeaseGrants {
+    /// Changes whenever the store may have lost data: with a restart, a failover or a restore.
+    pub store_id: u64,
+    /// One for each request.
+    pub grants: Vec<LeaseGrant>,
+}
+
+/// A lease that its holder has stopped renewing.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StrandedClaim {
+    pub claim: Claim,
+    /// What is not known to be used.
+    pub amount: u64,
+}
+
+/// Asks a peer for the claims to some limits.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LeasePoll {
+    pub(crate) round: u64,
+    pub(crate) counters: Vec<Arc<str>>,
+    /// Those of them whose unused leases the peer gives up.
+    pub(crate) recalled: Vec<Arc<str>>,
+    /// All peers that get this poll. Each answers for itself.
+    pub(crate) asked: Vec<Origin>,
+    /// Claims of the sender that the store may lack. The peer stores them before its next lease.
+    pub(crate) claims: Vec<Claim>,
+}
+
+/// A message between two nodes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum LeaseMessage {
+    Poll(LeasePoll),
+    PollReply {
+        round: u64,
+        claims: Vec<Claim>,
+        /// The names of the nodes that may be alive; empty if the sender does not know them.
+        members: Vec<String>,
+    },
+    /// The receiver makes this call for a sender that cannot reach the store.
+    Call {
+        round: u64,
+        call: LeaseCall,
+    },
+    CallReply {
+        round: u64,
+        result: Result<LeaseGrants, ()>,
+    },
+}
+
+/// What a process leaves on its disk for a start without the store.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SavedLeases {
+    /// Stranded leases, and returned ones that the store lacks.
+    pub(crate) claims: Vec<Claim>,
+    /// The names of the nodes that may be alive; empty if they are unknown.
+    pub(crate) members: Vec<String>,
+}
+
+impl Claim {
+    /// Returns true if the lease counts until its window ends unless the holder returns it.
+    pub(crate) fn can_strand(&self) -> bool {
+        self.leased > 0 && self.ttl.is_none()
+    }
+}

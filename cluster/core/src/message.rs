@@ -1,0 +1,243 @@
+//! The messages that nodes exchange over a link. The module `codec` converts them to the wire
+//! format.
+//!
+//! All frames are idempotent and commutative: they contain states, never increments. Frames that
+//! arrive twice, late or out of order lead to the same state.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use policy::Timestamp;
+use sha2::{Digest, Sha256};
+
+use crate::entity::{Change, Entity};
+use crate::lease_message::LeaseMessage;
+use crate::origin::Origin;
+
+/// The oldest protocol that this build supports: cells without reservations.
+pub const PROTOCOL_MIN: u8 = 1;
+
+/// The newest protocol that this build supports: cells with reservations.
+pub const PROTOCOL_MAX: u8 = 2;
+
+/// Capability: the reservations of other nodes count towards limits. It changes decisions, so it
+/// takes effect only once all live members have it.
+pub const CAP_HOLDS: u64 = 1;
+
+/// The node divides strict limits as version 0.2 does. Later versions must not set it, or such nodes
+/// would give them parts of limits and wait for their confirmations.
+pub const CAP_RIGHTS: u64 = 2;
+
+/// The node reads the entity fields that version 0.3 added.
+pub const CAP_ENTITIES_0_3: u64 = 4;
+
+/// The node leases strict limits.
+pub const CAP_LEASES: u64 = 8;
+
+/// Most cells in one batch.
+pub const BATCH_CELLS: usize = 2_000;
+
+/// Largest body of an [`Outcome`], in bytes.
+pub const OUTCOME_BYTES: usize = 4 << 20;
+
+/// Largest [`Notice`], in bytes.
+pub const NOTICE_BYTES: usize = 4 << 10;
+
+/// Identifies a message that is confirmed by [`Frame::Received`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct MessageId(pub(crate) u128);
+
+/// One message of a link.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Frame {
+    /// The first frame of each side. Sent once.
+    Hello(Hello),
+    /// A version vector: for each known origin the version up to which the sender has all cells.
+    /// The receiver responds with the missing cells.
+    Digest(Vec<(Origin, u64)>),
+    /// The sender has no link to these origins, and has their cells up to these versions. The
+    /// receiver forwards newer ones as they arrive, for a short time.
+    Relay(Vec<(Origin, u64)>),
+    /// Everything that the receiver's first digest requested has been sent.
+    CaughtUp,
+    Cells(CellBatch),
+    /// For each origin, the version up to which all cells arrived over this link.
+    Ack(Vec<(Origin, u64)>),
+    /// Entities that were just written or were requested.
+    Entities(EntityBatch),
+    /// Requests the entities that changed after a revision.
+    EntitiesWanted {
+        after: u64,
+    },
+    /// Virtual keys to reject from now on.
+    Revocations {
+        id: MessageId,
+        revocations: Vec<Revocation>,
+    },
+    /// The sender has applied the message with this ID.
+    Received(MessageId),
+    /// The sender has applied the entities up to this revision.
+    Applied {
+        revision: u64,
+    },
+    Outcome(Outcome),
+    Ping {
+        number: u64,
+        /// The sender's monotonic clock.
+        sent: Duration,
+    },
+    Pong {
+        number: u64,
+        /// The ping's `sent`.
+        echoed: Duration,
+        /// The responder's wall clock, without its offset to cluster time.
+        wall: Timestamp,
+    },
+    /// Asks if the receiver also considers this process gone.
+    Suspect {
+        about: Origin,
+    },
+    /// The answer to `Suspect`.
+    Verdict {
+        about: Origin,
+        gone: bool,
+    },
+    /// The sender drains and leaves soon. Its absence is no network partition.
+    Drain,
+    /// `away` is true if the sender has not reached the store for longer than a leader's term.
+    /// Members that reach it lead instead.
+    StoreAway {
+        away: bool,
+    },
+    Configuration(ConfigurationMark),
+    Notice(Notice),
+    Lease(LeaseMessage),
+}
+
+/// What a node tells the others of its region at once. It is neither stored nor repeated.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Notice {
+    /// A newer notice about the same replaces an older one.
+    pub about: String,
+    /// At most [`NOTICE_BYTES`] bytes together with `about`.
+    pub body: Arc<[u8]>,
+}
+
+/// Describes the sender of a link's first frame.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Hello {
+    pub origin: Origin,
+    /// The node's name. Its certificate contains the same one.
+    pub name: String,
+    /// The cluster's name.
+    pub cluster: String,
+    pub region: String,
+    pub zone: String,
+    /// Version of the build, for display.
+    pub build: String,
+    pub proto_min: u8,
+    pub proto_max: u8,
+    /// Capability bits such as [`CAP_HOLDS`].
+    pub caps: u64,
+    pub grpc_port: u16,
+}
+
+/// Changed cells of one origin.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CellBatch {
+    pub(crate) origin: Origin,
+    /// The version that the receiver has reached if the previous batch arrived.
+    pub(crate) from_ver: u64,
+    /// The version that the receiver reaches with this batch.
+    pub(crate) to_ver: u64,
+    /// The version that the sender has reached itself. If `to_ver` is below it, more batches
+    /// follow, and the receiver is complete only after the last one.
+    pub(crate) head: u64,
+    /// At most [`BATCH_CELLS`], ordered by `ver`.
+    pub(crate) cells: Vec<WireCell>,
+}
+
+/// Changed cells of a process that has handed over, for the new one.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HandoverBatch {
+    pub origin: Origin,
+    pub cells: Vec<WireCell>,
+    /// With the batches before, these are all cells up to this version.
+    pub version: u64,
+}
+
+/// One cell: the total that one origin counted for one counter in one epoch.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct WireCell {
+    /// The counter's name.
+    pub counter: Arc<str>,
+    pub epoch: i64,
+    /// The origin's version of this state. Larger is newer.
+    pub ver: u64,
+    /// The settled total. Never decreases.
+    pub used: u64,
+    /// The amount reserved by requests in flight. 0 from a node with protocol 1.
+    pub held: u64,
+    /// When the cell stops counting.
+    pub expires_at: Timestamp,
+}
+
+/// Changed entities from the sender's log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct EntityBatch {
+    pub(crate) id: MessageId,
+    /// The batch contains all changes after this revision, up to the revision of its last entity.
+    /// For new changes this is the previous revision; for requested ones it is the requested
+    /// revision.
+    pub(crate) after: u64,
+    /// Ordered by revision. A revision is never split over two batches.
+    pub(crate) entities: Vec<Entity>,
+}
+
+/// The revocation of a virtual key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Revocation {
+    /// Hexadecimal digits of the key's hash.
+    pub(crate) hash: String,
+    pub(crate) change: Change,
+}
+
+/// The result of a leader's task, for all members.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Outcome {
+    /// The task's name.
+    pub task: String,
+    /// `cluster`, or a region's name.
+    pub scope: String,
+    /// The leader's term, a fencing token: an outcome with a smaller term than a known one is
+    /// dropped.
+    pub term: u64,
+    /// The hash of the body by [`Outcome::hash_of`]. An outcome with a wrong hash is rejected.
+    pub hash: [u8; 32],
+    /// Cluster time at which the task ended.
+    pub at: Timestamp,
+    /// At most [`OUTCOME_BYTES`].
+    pub body: Arc<[u8]>,
+}
+
+// === impl Outcome ===
+
+impl Outcome {
+    /// Returns the SHA-256 hash of a body.
+    #[must_use]
+    pub fn hash_of(body: &[u8]) -> [u8; 32] {
+        Sha256::digest(body).into()
+    }
+}
+
+/// Hashes of a node's configuration file, which the members compare.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ConfigurationMark {
+    /// The hash of everything that must be the same on all nodes.
+    pub hash: [u8; 32],
+    /// `revision:` of the file, if it has one.
+    pub revision: Option<u64>,
+    /// The hash of each part of the file (`providers`, `models`, …), to name what differs. At most
+    /// 16.
+    pub parts: Vec<(String, [u8; 32])>,
+}

@@ -1,0 +1,348 @@
+//! Replicates cells over one link by anti-entropy with version vectors.
+//!
+//! - A peer never acknowledges a version before it has all cells up to it.
+//! - Lost cells are sent again, starting from the last acknowledgement.
+//! - A slow peer gets fewer and newer cells instead of a backlog.
+//! - A batch after a gap is merged but not acknowledged, which makes the sender go back.
+
+mod lag;
+mod send_progress;
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+pub(crate) use self::lag::WindowMax;
+use self::send_progress::SendProgress;
+use crate::cell::{CellKey, CellState, CellStore};
+use crate::message::{BATCH_CELLS, CellBatch, WireCell};
+use crate::origin::Origin;
+
+/// Most unacknowledged batches of one origin.
+const WINDOW: usize = 8;
+
+/// Most batches per call that claim no versions. They are never acknowledged, so [`WINDOW`] does
+/// not bound them.
+const UNCLAIMED_BATCHES: usize = 1;
+
+/// Most origins that are relayed over one link, and for how long after a request.
+pub(crate) const MOST_RELAYED: usize = 8;
+const RELAYED_FOR: Duration = Duration::from_secs(2);
+
+/// Converts a cell to its form on the wire.
+pub(crate) trait CellEncoder {
+    /// Returns `None` if the cell's counter was removed meanwhile.
+    fn encode(&self, key: CellKey, state: CellState) -> Option<WireCell>;
+}
+
+/// The effect of a received batch on the sequence of versions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct BatchReceipt {
+    /// An earlier batch is missing.
+    pub(crate) gap: bool,
+    /// The version up to which all cells of the origin have arrived, if this batch completed it.
+    pub(crate) seen: Option<u64>,
+}
+
+/// The replication state of one link, in both directions.
+#[derive(Debug)]
+pub(crate) struct LinkSync {
+    me: Origin,
+    peer: Origin,
+    out: BTreeMap<Origin, SendProgress>,
+    /// The version up to which batches arrived without a gap. It may be ahead of the store's
+    /// version.
+    chained: BTreeMap<Origin, u64>,
+    /// Versions of batches that were acknowledged but not merged, so that they are not sent again.
+    declined: BTreeMap<Origin, u64>,
+    to_ack: BTreeSet<Origin>,
+    /// True once the peer's first digest has arrived. Nothing is sent before.
+    asked: bool,
+    /// Origins that the first digest requested and that are not completely sent yet.
+    first: BTreeSet<Origin>,
+    /// Origins to which the peer has no link, and until when their cells are forwarded.
+    relayed: Vec<Origin>,
+    relayed_until: Duration,
+    told_caught_up: bool,
+    lag: WindowMax,
+}
+
+// === impl LinkSync ===
+
+impl LinkSync {
+    pub(crate) fn new(me: Origin, peer: Origin) -> Self {
+        Self {
+            me,
+            peer,
+            out: BTreeMap::new(),
+            chained: BTreeMap::new(),
+            declined: BTreeMap::new(),
+            to_ack: BTreeSet::new(),
+            asked: false,
+            first: BTreeSet::new(),
+            relayed: Vec::new(),
+            relayed_until: Duration::ZERO,
+            told_caught_up: false,
+            lag: WindowMax::default(),
+        }
+    }
+
+    /// Returns true if the peer's first digest has arrived, so that cells may be sent.
+    pub(crate) fn is_open(&self) -> bool {
+        self.asked
+    }
+
+    /// Handles the peer's digest: schedules the cells that it lacks.
+    pub(crate) fn digest(&mut self, has: &[(Origin, u64)], store: &CellStore) {
+        let mut has: BTreeMap<Origin, u64> = has.iter().copied().collect();
+        if has
+            .get(&self.me)
+            .is_some_and(|ver| *ver > store.seen(self.me))
+        {
+            // The peer claims a version that does not exist, so its claim cannot be trusted.
+            has.remove(&self.me);
+        }
+        let first = !std::mem::replace(&mut self.asked, true);
+        for (origin, cells) in store.origins() {
+            // An origin without cells is not sent: a peer that has removed it need not learn of it.
+            if origin == self.peer || origin != self.me && cells.is_empty() {
+                continue;
+            }
+            let known = has.get(&origin).copied();
+            if origin == self.me && !first {
+                // Own cells are sent continuously, and the digest is older than the batches in
+                // flight.
+                continue;
+            }
+            let versioned = cells.seen() > known.unwrap_or(0);
+            let unversioned = known.is_none() && !cells.page(None, 1, false).is_empty();
+            let past = first && self.is_predecessor(origin) && !cells.is_empty();
+            if !versioned && !unversioned && !past {
+                continue;
+            }
+            let out = self.out.entry(origin).or_default();
+            let goal = if origin == self.me {
+                u64::MAX
+            } else {
+                cells.seen()
+            };
+            out.restart(known.unwrap_or(0), goal, unversioned);
+            if past {
+                out.send_whole();
+            }
+            if first {
+                self.first.insert(origin);
+            }
+        }
+        if first {
+            let known = has.get(&self.me).copied().unwrap_or(0);
+            self.out
+                .entry(self.me)
+                .or_insert_with(|| SendProgress::between(known, u64::MAX));
+        }
+    }
+
+    /// Handles the peer's request to forward the cells of origins from these versions on.
+    pub(crate) fn relay(&mut self, wanted: &[(Origin, u64)], now: Duration) {
+        self.relayed.clear();
+        self.relayed_until = now + RELAYED_FOR;
+        for (origin, known) in wanted.iter().take(MOST_RELAYED) {
+            if self.asked && ![self.me, self.peer].contains(origin) {
+                self.relayed.push(*origin);
+                let out = self.out.entry(*origin);
+                out.or_insert_with(|| SendProgress::between(*known, *known));
+            }
+        }
+    }
+
+    /// Sends the cells between two versions of an earlier process of this node, which has no links.
+    pub(crate) fn forward(&mut self, origin: Origin, known: u64, head: u64) {
+        if self.asked {
+            let out = self.out.entry(origin);
+            out.or_insert_with(|| SendProgress::between(known, known))
+                .extend_to(head);
+        }
+    }
+
+    /// Sends all cells of an earlier process of this node again. Its last usage reached the store
+    /// only through its usage files, so the cells changed without a new version.
+    pub(crate) fn on_predecessor_updated(&mut self, origin: Origin, store: &CellStore) {
+        if self.asked
+            && self.is_predecessor(origin)
+            && let Some(cells) = store.origin(origin)
+        {
+            let out = self.out.entry(origin);
+            out.or_insert_with(|| SendProgress::between(cells.seen(), cells.seen()))
+                .send_whole();
+        }
+    }
+
+    fn is_predecessor(&self, origin: Origin) -> bool {
+        origin.node == self.me.node && origin != self.me
+    }
+
+    /// Returns the batches to send now. This node's own come last.
+    pub(crate) fn pump(
+        &mut self,
+        store: &CellStore,
+        encoder: &impl CellEncoder,
+        now: Duration,
+    ) -> Vec<CellBatch> {
+        let mut batches = Vec::new();
+        if now >= self.relayed_until {
+            self.relayed.clear();
+        }
+        for (origin, out) in &mut self.out {
+            let Some(cells) = store.origin(*origin) else {
+                continue;
+            };
+            if self.relayed.contains(origin) {
+                out.extend_to(cells.seen());
+            }
+            for _ in 0..UNCLAIMED_BATCHES {
+                let some = out.next_unversioned(cells, BATCH_CELLS);
+                if some.is_empty() {
+                    break;
+                }
+                let some = encode_cells(encoder, some);
+                batches.push(out.batch_without_claim(*origin, cells.seen(), some));
+            }
+            let mut unclaimed = 0;
+            while out.has_more(cells) && out.in_flight() < WINDOW && unclaimed < UNCLAIMED_BATCHES {
+                let next = out.next(cells, BATCH_CELLS);
+                let cells = encode_cells(encoder, next.cells);
+                batches.push(CellBatch {
+                    origin: *origin,
+                    from_ver: next.from,
+                    to_ver: next.to,
+                    head: next.head,
+                    cells,
+                });
+                if next.to > next.from {
+                    out.note_sent(next.to, now);
+                } else {
+                    unclaimed += 1;
+                }
+            }
+            if !out.has_more(cells) && out.unversioned_done() {
+                self.first.remove(origin);
+            }
+        }
+        let me = self.me;
+        batches.sort_by_key(|batch| batch.origin == me);
+        self.out.retain(|origin, out| {
+            *origin == me || self.relayed.contains(origin) || out.is_wanted(store.origin(*origin))
+        });
+        // The cells of an origin may have expired meanwhile.
+        let out = &self.out;
+        self.first.retain(|origin| out.contains_key(origin));
+        batches
+    }
+
+    /// Returns a batch without cells, which reports that nothing has changed.
+    pub(crate) fn empty_batch(&self, store: &CellStore) -> Option<CellBatch> {
+        let out = self.out.get(&self.me)?;
+        Some(out.batch_without_claim(self.me, store.seen(self.me), Vec::new()))
+    }
+
+    /// Returns true once, when everything that the peer's first digest requested has been sent.
+    pub(crate) fn take_caught_up(&mut self) -> bool {
+        let now = self.asked && self.first.is_empty() && !self.told_caught_up;
+        self.told_caught_up |= now;
+        now
+    }
+
+    /// Records the versions of a received batch. Its cells are merged even after a gap.
+    pub(crate) fn received(&mut self, batch: &CellBatch, seen: u64) -> BatchReceipt {
+        let chained = self.chained.get(&batch.origin).copied().unwrap_or(0);
+        let have = chained.max(seen);
+        let gap = batch.from_ver > have;
+        let claims = batch.to_ver > batch.from_ver;
+        if claims {
+            self.to_ack.insert(batch.origin);
+        }
+        if gap {
+            return BatchReceipt { gap, seen: None };
+        }
+        let have = have.max(batch.to_ver);
+        if claims {
+            self.chained.insert(batch.origin, have);
+        }
+        let complete = have >= batch.head && batch.head > seen;
+        BatchReceipt {
+            gap,
+            seen: complete.then_some(batch.head),
+        }
+    }
+
+    /// Acknowledges a batch whose cells are not merged, because another link delivers them. A later
+    /// transfer of that origin has to start from the beginning.
+    pub(crate) fn declined(&mut self, batch: &CellBatch) {
+        if batch.to_ver > batch.from_ver {
+            self.declined.insert(batch.origin, batch.to_ver);
+            self.to_ack.insert(batch.origin);
+        }
+    }
+
+    /// Returns the pending acknowledgements.
+    pub(crate) fn take_acks(&mut self, store: &CellStore) -> Vec<(Origin, u64)> {
+        let declined = std::mem::take(&mut self.declined);
+        std::mem::take(&mut self.to_ack)
+            .into_iter()
+            .map(|origin| {
+                let of = |known: &BTreeMap<Origin, u64>| known.get(&origin).copied().unwrap_or(0);
+                let known = of(&self.chained).max(of(&declined));
+                (origin, known.max(store.seen(origin)))
+            })
+            .collect()
+    }
+
+    /// Handles an acknowledgement.
+    pub(crate) fn acked(&mut self, origin: Origin, ver: u64, now: Duration) {
+        if let Some(out) = self.out.get_mut(&origin)
+            && let Some(took) = out.acked(ver, now)
+        {
+            self.lag.add(took, now);
+        }
+    }
+
+    /// Goes back to the last acknowledgement of each origin whose next one is overdue.
+    pub(crate) fn resend_overdue(&mut self, now: Duration) {
+        let patience = Duration::from_secs(1).max(self.lag.largest(now) * 2);
+        for out in self.out.values_mut() {
+            if let Some(late) = out.give_up_waiting(patience, now) {
+                self.lag.add(late, now);
+            }
+        }
+    }
+
+    /// The longest time from sending to acknowledgement within the last seconds. A batch in flight
+    /// counts as soon as it takes longer.
+    pub(crate) fn lag(&self, now: Duration) -> Option<Duration> {
+        let waiting = self.out.get(&self.me).and_then(|out| out.waiting(now));
+        match self.lag.known(now) {
+            None => waiting,
+            Some(lag) => Some(lag.max(waiting.unwrap_or_default())),
+        }
+    }
+
+    /// Like [`Self::lag`], but without batches in flight. Zero if none was ever acknowledged.
+    pub(crate) fn usual_lag(&self, now: Duration) -> Duration {
+        self.lag.largest(now)
+    }
+
+    /// Number of versions of this process's cells that the peer has not acknowledged.
+    pub(crate) fn unacked(&self, head: u64) -> u64 {
+        let acked = self.out.get(&self.me).map_or(0, SendProgress::acked_to);
+        head.saturating_sub(acked)
+    }
+}
+
+fn encode_cells(encoder: &impl CellEncoder, cells: Vec<(CellKey, CellState)>) -> Vec<WireCell> {
+    cells
+        .into_iter()
+        .filter_map(|(key, state)| encoder.encode(key, state))
+        .collect()
+}

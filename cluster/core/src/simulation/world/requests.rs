@@ -1,0 +1,261 @@
+//! The requests that nodes serve, judged by the real limits and booked by the onlooker.
+
+use std::time::Duration;
+
+use policy::{
+    ActualUsage, AdmissionDecision, Candidate, CounterId, Demand, LeaseDenials, ModelId, NanoUsd,
+    OnTight, PerMillion, Reservation, Tokens, admit_after,
+};
+
+use super::super::load::{Request, TOKEN_COST};
+use super::super::node::OpenRequest;
+use super::{SimEvent, World};
+use crate::core::Input;
+use crate::lease::LeaseInput;
+
+/// How often a request in a queue tries again.
+const QUEUE_TURN: Duration = Duration::from_millis(50);
+
+/// A request before its admission.
+#[derive(Debug)]
+pub(in super::super) struct Admission {
+    pub(super) request: Request,
+    arrived_at: Duration,
+    /// When it began to wait for leases.
+    asked_at: Duration,
+    pub(super) denials: LeaseDenials,
+    /// The limit whose lease it waits for.
+    pub(super) missing: Option<CounterId>,
+    /// True if its limits have had room for it ever since its arrival.
+    pub(super) had_room: bool,
+}
+
+impl World {
+    /// A request comes, and the time of the one after it is drawn.
+    pub(super) fn next_request(&mut self) {
+        if self.now() >= self.scenario.idle_at {
+            return;
+        }
+        let request = self.scenario.load.request(&mut self.rng);
+        let node = self.scenario.load.node(self.nodes.len(), &mut self.rng);
+        let mean =
+            Duration::from_secs_f64(f64::from(self.scenario.together) / self.scenario.load.rate);
+        let gap = self.rng.exponential(mean);
+        self.event_queue.after(gap, SimEvent::NextRequest);
+        let bursts = &self.scenario.bursts;
+        let node = match bursts.iter().find(|(time, _)| time.contains(&self.now())) {
+            Some((_, node)) => *node,
+            None if bursts.is_empty() => node,
+            None => return,
+        };
+        for _ in 0..self.scenario.together {
+            self.dispatch(SimEvent::Arrival { node, request });
+        }
+    }
+
+    pub(in super::super) fn arrive(&mut self, node: usize, request: Request) {
+        let now = self.now();
+        for (account, spec) in self.scenario.load.limits.iter().enumerate() {
+            if spec.concerns(request.key) {
+                self.ledger
+                    .offer(account, spec.requested(request.predicted), now);
+            }
+        }
+        let process = self.nodes[node].process.as_ref();
+        if process.is_some_and(|process| process.ready_at.is_some() && !process.draining) {
+            let admission = Admission {
+                request,
+                arrived_at: now,
+                asked_at: now,
+                denials: LeaseDenials::default(),
+                missing: None,
+                had_room: self.has_room(&request),
+            };
+            self.admit(node, admission);
+        }
+    }
+
+    pub(super) fn readmit(&mut self, node: usize, id: u64) {
+        let process = self.nodes[node].process.as_mut();
+        if let Some(admission) = process.and_then(|process| process.admissions.remove(&id)) {
+            self.admit(node, admission);
+            self.send_input(node, Input::Lease(LeaseInput::Done { id }));
+        }
+    }
+
+    /// Admits or refuses a request, or lets it wait, as the gateway does.
+    fn admit(&mut self, node: usize, mut admission: Admission) {
+        let (now, wall) = (self.now(), self.read_clock(node).wall);
+        let Some(process) = self.nodes[node].process.as_mut() else {
+            return;
+        };
+        let (request, process_id) = (admission.request, process.process_id);
+        let candidate = [Candidate {
+            model: ModelId(0),
+            demand: demand(&request),
+        }];
+        let (snapshot, key) = (
+            &process.gateway.snapshot,
+            &process.gateway.keys[request.key],
+        );
+        let rejection = match admit_after(&admission.denials, snapshot, key, None, &candidate, wall)
+        {
+            AdmissionDecision::Admit(it) => return self.open(node, request, it.reservation, wall),
+            AdmissionDecision::Reject(rejection) => rejection,
+        };
+        self.request += 1;
+        let id = self.request;
+        let timeout = (admission.asked_at + self.scenario.leases.timeout).saturating_sub(now);
+        match (
+            &rejection.shortfall,
+            self.scenario.on_tight,
+            rejection.max_tokens_left,
+        ) {
+            (Some(shortfall), ..) if !timeout.is_zero() => {
+                admission.missing = Some(shortfall.missing.counter.clone());
+                process.admissions.insert(id, admission);
+                let needs = shortfall.needs().cloned().collect();
+                self.send_input(node, Input::Lease(LeaseInput::Wait { id, needs, timeout }));
+            }
+            (None, OnTight::Clamp, Some(most)) if most < request.most => {
+                (admission.request.most, admission.request.used) = (most, request.used.min(most));
+                self.admit(node, admission);
+            }
+            (_, OnTight::Queue(queue), _) if now < admission.arrived_at + queue.timeout => {
+                (admission.denials, admission.asked_at) =
+                    (LeaseDenials::default(), now + QUEUE_TURN);
+                process.admissions.insert(id, admission);
+                let turn = SimEvent::Readmit {
+                    node,
+                    process_id,
+                    number: id,
+                };
+                self.event_queue.after(QUEUE_TURN, turn);
+            }
+            _ => {
+                self.observations.refused += 1;
+                self.note_ended(node, request);
+                self.judge_refusal(node, &admission, &rejection);
+            }
+        }
+    }
+
+    fn open(
+        &mut self,
+        node: usize,
+        request: Request,
+        reservation: Reservation,
+        wall: policy::Timestamp,
+    ) {
+        self.observations.admitted += 1;
+        let held = self.book(node, &request, &reservation, wall);
+        self.note_lack_of_room();
+        let admitted_at = self.now();
+        self.request += 1;
+        let number = self.request;
+        let Some(process) = self.nodes[node].process.as_mut() else {
+            return;
+        };
+        let (process_id, open_for) = (process.process_id, request.open_for);
+        process.open.insert(
+            number,
+            OpenRequest {
+                reservation,
+                held,
+                admitted_at,
+                request,
+            },
+        );
+        self.event_queue.after(
+            open_for,
+            SimEvent::Finish {
+                node,
+                process_id,
+                number,
+            },
+        );
+    }
+
+    /// Writes down what was admitted, and compares it with the limits.
+    fn book(
+        &mut self,
+        node: usize,
+        request: &Request,
+        reservation: &Reservation,
+        wall: policy::Timestamp,
+    ) -> Vec<super::super::ledger::LedgerReservation> {
+        let mut held = Vec::new();
+        for account in 0..self.scenario.load.limits.len() {
+            let spec = &self.scenario.load.limits[account];
+            if !spec.concerns(request.key) {
+                continue;
+            }
+            let requested = spec.held(request);
+            let strict = spec.is_strict();
+            let books = &self.ledger.accounts[account];
+            let mut epochs = reservation.epochs();
+            let epoch = epochs.find(|(counter, _)| **counter == books.text);
+            let epoch = epoch.map_or_else(|| books.id.epoch(wall), |(_, epoch)| epoch);
+            held.push(self.ledger.hold(node, account, requested, epoch));
+            if strict {
+                self.check_strict(node, account);
+                continue;
+            }
+            let books = &self.ledger.accounts[account];
+            let over = books.total(wall).saturating_sub(books.limit);
+            if over > 0 {
+                self.passed(node, account, over);
+            }
+        }
+        held
+    }
+
+    pub(super) fn finish(&mut self, node: usize, number: u64) {
+        let now = self.now();
+        let wall = self.read_clock(node).wall;
+        let Some(process) = self.nodes[node].process.as_mut() else {
+            return;
+        };
+        let Some(open) = process.open.remove(&number) else {
+            return;
+        };
+        let origin = process.origin;
+        let (key, used) = (open.request.key, open.request.used);
+        let beyond = used.saturating_sub(open.request.predicted);
+        let actual = ActualUsage {
+            requests: u64::from(used > 0),
+            tokens: Tokens(used),
+            cost: NanoUsd(used * TOKEN_COST),
+        };
+        let charges = open.reservation.settle(&actual, wall);
+        for held in open.held {
+            self.ledger.end(held);
+        }
+        for charge in &charges {
+            let account = self.ledger.settle(node, origin, charge);
+            let process = self.nodes[node].process.as_mut();
+            if let (Some(process), Some(account)) = (process, account) {
+                process.recent.push_back((now, account, charge.amount));
+            }
+        }
+        // What nobody could foresee counts as asked for when it is known.
+        for (account, spec) in self.scenario.load.limits.iter().enumerate() {
+            if beyond > 0 && spec.concerns(key) && spec.requested(2) > spec.requested(1) {
+                self.ledger.offer(account, spec.requested(beyond), now);
+            }
+        }
+        self.observations.changed_at = now;
+        self.note_ended(node, open.request);
+    }
+}
+
+fn demand(request: &Request) -> Demand {
+    Demand {
+        tokens: Tokens(request.predicted),
+        cost: NanoUsd(request.predicted * TOKEN_COST),
+        strict_tokens: Tokens(request.most),
+        strict_cost: NanoUsd(request.most * TOKEN_COST),
+        output_price: PerMillion(TOKEN_COST * 1_000_000),
+        ..Demand::default()
+    }
+}
