@@ -5,8 +5,8 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use gateway::protocol::Endpoint;
-use gateway::proxy::meter::{Batch, EVENT_HELD_MAX, EventSplitter, Meter};
+use gateway_protocol::{Endpoint};
+use gateway_protocol::meter::{Batch, EVENT_HELD_MAX, EventSplitter, Meter};
 use libfuzzer_sys::fuzz_target;
 
 /// The size of pieces for a response that arrives at once.

@@ -5,8 +5,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use gateway::protocol::{Endpoint, OutputBound};
-use gateway::proxy::rewrite::{RequestBodyError, RequestFacts, read_facts, upstream_body};
+use gateway_protocol::{Endpoint, OutputBound};
+use gateway_protocol::request::{RequestBodyError, RequestFacts, read_facts, upstream_body};
 use libfuzzer_sys::fuzz_target;
 use serde_json::value::RawValue;
 use serde_json::{Map, Value};
@@ -28,7 +28,7 @@ fuzz_target!(|bytes: &[u8]| {
     }
 });
 
-fn check_copy(body: &Bytes, endpoint: Endpoint, facts: &RequestFacts<'_>) {
+fn check_copy(body: &Bytes, endpoint: Endpoint, facts: &RequestFacts) {
     let same = upstream_body(body, facts, &facts.model, false);
     assert_eq!(same.as_ptr(), body.as_ptr(), "copied without an edit");
 

@@ -4,7 +4,7 @@
 
 use std::path::PathBuf;
 
-use gateway::config::{Document, Problem, References, check, parse_all, redacted};
+use gateway_config::{Document, Problem, References, check, parse_all, redacted};
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|bytes: &[u8]| {

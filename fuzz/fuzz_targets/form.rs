@@ -3,4 +3,4 @@
 
 use libfuzzer_sys::fuzz_target;
 
-fuzz_target!(|bytes: &[u8]| gateway::fuzzing::form(bytes));
+fuzz_target!(|bytes: &[u8]| gateway_protocol::fuzzing::form(bytes));

@@ -2,7 +2,7 @@
 //! accepted head in the same way.
 #![no_main]
 
-use gateway::edge::{HeadLimits, HeadStatus, HeadValidator, client_protocol};
+use gateway_net::edge::{HeadLimits, HeadStatus, HeadValidator, client_protocol};
 use httparse::{EMPTY_HEADER, Request, Status};
 use libfuzzer_sys::fuzz_target;
 

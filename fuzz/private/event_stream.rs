@@ -1,6 +1,6 @@
 //! Bedrock's streams: each frame becomes at most one event, however the bytes arrive.
 
-use crate::protocol::bedrock::{EventStreamDecoder, InvalidFrame, StreamOperation};
+use crate::bedrock::{EventStreamDecoder, InvalidFrame, StreamOperation};
 
 /// Checks the input as a stream, and as the content of a frame: few inputs have valid checksums.
 pub fn event_stream(bytes: &[u8]) {

@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, header};
 
-use crate::protocol::Endpoint;
-use crate::proxy::rewrite::{BodyReader, Separator, upstream_body};
+use crate::Endpoint;
+use crate::request::{BodyReader, Separator, upstream_body};
 
 const CONTENT_TYPE: &str = "multipart/form-data; boundary=boundary";
 const BEFORE_FILE: &[u8] =

@@ -1,8 +1,7 @@
 //! What must hold for frames between two nodes. The types are private to `cluster_core`, so this module
 //! is part of that crate, in fuzz builds only.
 
-use proto::Message;
-use proto::v1 as wire;
+use proto::{Message, v1 as wire};
 
 use crate::codec::{FrameDecoder, FrameEncoder};
 pub use crate::membership::fuzzing::gossip;

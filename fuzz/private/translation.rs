@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use serde::de::IgnoredAny;
 
-use crate::protocol::Endpoint;
-use crate::protocol::conversation::{Caller, Event, Notes, StopFilter, Target};
-use crate::protocol::translation::{self, ResponseTranslation, StreamTranslator};
+use crate::Endpoint;
+use crate::conversation::{Caller, Event, Notes, StopFilter, Target};
+use crate::translation::{self, ResponseTranslation, StreamTranslator};
 
 const CALLERS: [Endpoint; 4] = [
     Endpoint::ChatCompletions,

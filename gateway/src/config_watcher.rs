@@ -8,14 +8,14 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use cluster::Node;
+use gateway_config::entities::Actor;
+use gateway_config::{EntityService, FileCheck, Reloader};
+use gateway_net::edge::TlsIdentity;
 use policy::CounterTable;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval};
 
-use crate::config::entities::Actor;
-use crate::config::{EntityService, FileCheck, Reloader};
-use crate::edge::TlsIdentity;
 use crate::hot_upgrade::PredecessorUsage;
 
 /// How often files are checked.

@@ -138,7 +138,7 @@ fn main() -> ExitCode {
         Command::Cluster(command) => commands::cluster::run(&command, admin_token()),
         Command::Prompts(command) => commands::prompts::run(&command, admin_token()),
         Command::RotateKeys(ConfArgs { conf }) => commands::rotate_keys(&conf),
-        Command::GuardPrograms => gateway::mcp::guard_programs(),
+        Command::GuardPrograms => gateway_mcp::guard_programs(),
         Command::Migrate { conf, from } => commands::migrate(&conf, from.as_deref()),
     }
 }

@@ -13,6 +13,10 @@ use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use cluster::ClusterHandle;
+use gateway_net::clock;
+use gateway_net::edge::{ConnectionLimiter, ListeningSockets, Liveness, PortError};
+use gateway_telemetry::Metrics;
+use gateway_telemetry::readiness::Readiness;
 use pingora_core::server::{ShutdownSignal, ShutdownSignalWatch};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::flag::register_conditional_shutdown;
@@ -20,11 +24,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval};
 
-use crate::clock;
-use crate::edge::{ConnectionLimiter, ListeningSockets, Liveness, PortError};
 use crate::hot_upgrade::is_socket;
-use crate::readiness::Readiness;
-use crate::telemetry::Metrics;
 
 /// From the closing of the old admin port to the draining of the old process.
 const LAST_CALLS: Duration = Duration::from_secs(1);

@@ -4,13 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::view::{MemberState, MemberView};
+use gateway_config::file::AlertKind;
+use gateway_config::live::LiveConfig;
+use gateway_net::clock;
+use gateway_net::edge::TlsIdentity;
+use gateway_telemetry::budgets;
 use policy::{HealthState, Limit, Timestamp};
-
-use crate::clock;
-use crate::config::file::AlertKind;
-use crate::config::live::LiveConfig;
-use crate::edge::TlsIdentity;
-use crate::telemetry::budgets;
 
 /// The used percentages of a budget that are reported. Most budgets never reach 100: they refuse
 /// the request that does not fit the rest.

@@ -17,16 +17,15 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use cluster::{ClusterHandle, Outcome, Task, TaskScope};
+pub use condition::Alert;
 use futures_util::future::join_all;
+use gateway_config::cluster_events::{TaskCommand, TaskCommands};
+use gateway_config::live::{AlertChannel, LiveConfig};
+use gateway_net::edge::TlsIdentity;
 use policy::{Clock, Timestamp};
 use tokio::time::MissedTickBehavior;
 
 use self::webhook::WebhookError;
-use crate::cluster_events::{TaskCommand, TaskCommands};
-use crate::config::live::{AlertChannel, LiveConfig};
-use crate::edge::TlsIdentity;
-
-pub use condition::Alert;
 
 /// The task's name in a cluster.
 pub const TASK: &str = "alerts";

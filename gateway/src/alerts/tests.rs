@@ -1,7 +1,8 @@
 use std::collections::BTreeSet;
 
+use gateway_config::file::AlertKind;
+
 use super::*;
-use crate::config::file::AlertKind;
 
 fn channel(on: &[AlertKind]) -> AlertChannel {
     AlertChannel {

@@ -8,6 +8,8 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use gateway_config::live::AlertChannel;
+use gateway_net::upstream::{ClientPool, Secret, SendError, Timeouts, UpstreamError};
 use http::{HeaderValue, Method, Request, header};
 use http_body_util::Full;
 use policy::Timestamp;
@@ -16,8 +18,6 @@ use serde_json::json;
 use sha2::{Digest, Sha256};
 
 use super::Alert;
-use crate::config::live::AlertChannel;
-use crate::upstream::{ClientPool, Secret, SendError, Timeouts, UpstreamError};
 
 /// Maximum time for one message.
 const TIMEOUT: Duration = Duration::from_secs(5);

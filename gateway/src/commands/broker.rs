@@ -4,11 +4,11 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use cluster::serve_broker;
+use gateway_config::Environment;
+use gateway_telemetry::LogFormat;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::{CommandError, print_outcome};
-use crate::config::{self, Environment};
-use crate::telemetry::{self, LogFormat};
 
 /// Runs a broker until SIGTERM or SIGINT. It reads only `cluster.broker` of the
 /// configuration.
@@ -19,11 +19,12 @@ pub fn broker(conf: &Path) -> ExitCode {
 fn serve(conf: &Path) -> Result<(), CommandError> {
     let failed = |error: &dyn std::fmt::Display| CommandError::CheckFailed(error.to_string());
     let environment = Environment::of_process();
-    let settings = config::load(conf)
-        .and_then(|document| config::broker(&document, &environment))
+    let settings = gateway_config::load(conf)
+        .and_then(|document| gateway_config::broker(&document, &environment))
         .map_err(CommandError::Configuration)?;
     // Dropped last, because that writes the queued lines.
-    let _lines = telemetry::init(None, LogFormat::of_stdout()).map_err(|error| failed(&error))?;
+    let _lines =
+        gateway_telemetry::init(None, LogFormat::of_stdout()).map_err(|error| failed(&error))?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .thread_name("tyr-broker")
         .enable_all()

@@ -4,10 +4,10 @@ use std::io::Write;
 use std::path::Path;
 use std::process::ExitCode;
 
+use gateway_config::{Environment, Problem, References};
+use gateway_net::clock::SystemClock;
 use policy::Clock;
 
-use crate::clock::SystemClock;
-use crate::config::{self, Environment, Problem, References};
 use crate::startup::check_store;
 
 /// Validates a configuration and prints all its problems. With `strict`, warnings fail the check.
@@ -17,9 +17,9 @@ pub fn check(conf: &Path, resolve: bool, strict: bool) -> ExitCode {
         true => References::Resolve(&environment),
         false => References::Skip,
     };
-    let judged = config::load(conf).and_then(|document| {
-        let warnings = config::check_at(&document, references, SystemClock.now())?;
-        let store = resolve.then(|| config::store_and_keys(&document, &environment));
+    let judged = gateway_config::load(conf).and_then(|document| {
+        let warnings = gateway_config::check_at(&document, references, SystemClock.now())?;
+        let store = resolve.then(|| gateway_config::store_and_keys(&document, &environment));
         Ok((warnings, store.transpose()?))
     });
     let judged = match judged {
@@ -49,5 +49,5 @@ pub fn check(conf: &Path, resolve: bool, strict: bool) -> ExitCode {
 
 /// Prints the JSON Schema of the YAML.
 pub fn schema() -> ExitCode {
-    super::print(&config::schema_text())
+    super::print(&gateway_config::schema_text())
 }

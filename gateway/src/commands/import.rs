@@ -4,9 +4,9 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Subcommand;
+use gateway_import::{Format, import};
 
 use super::{print, print_error};
-use crate::import::{Format, import};
 
 /// A configuration of another gateway.
 #[derive(Debug, Subcommand)]

@@ -6,14 +6,14 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
+use gateway_config::Environment;
+use gateway_config::entities::{new_admin_token, new_virtual_key};
+use gateway_import::public_providers;
+use gateway_net::clock::SystemClock;
 use policy::Clock;
 
 use super::starter::{Starter, StarterProvider};
 use super::{CommandError, print_outcome};
-use crate::clock::SystemClock;
-use crate::config::Environment;
-use crate::config::entities::{new_admin_token, new_virtual_key};
-use crate::import::public_providers;
 
 /// The configuration without `--conf`.
 const USUAL: &str = "conf/tyr.yaml";

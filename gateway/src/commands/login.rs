@@ -8,17 +8,17 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
+use gateway_admin::client::{AdminClient, AdminClientError};
+use gateway_config::file::TimestampText;
+use gateway_config::sso::{challenge, random};
+use gateway_config::{host_name, user_folder};
+use gateway_net::clock::SystemClock;
 use http::Method;
 use policy::Clock;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::{CommandError, print, print_error};
-use crate::admin_client::{AdminClient, AdminClientError};
-use crate::clock::SystemClock;
-use crate::config::file::TimestampText;
-use crate::config::{host_name, user_folder};
-use crate::sso::{challenge, random};
 
 /// Maximum size of the browser's request.
 const HEAD_MAX: u64 = 64 * 1024;

@@ -22,11 +22,9 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use ::cluster::{StandaloneStore, StartError, StoreConfig, StoreError};
-
-use crate::admin_client::AdminClientError;
-use crate::config::{self, Environment, Problem};
-use crate::encryption::KeyRing;
-use crate::startup::store_config;
+use gateway_admin::client::AdminClientError;
+use gateway_config::encryption::KeyRing;
+use gateway_config::{Environment, Problem};
 
 pub use self::audit::verify_audit;
 pub use self::broker::broker;
@@ -36,6 +34,7 @@ pub use self::init::{default_configuration, init, usual_configuration};
 pub use self::login::{LoginArguments, login, session, token};
 pub use self::migrate::migrate;
 pub use self::rotate::rotate_keys;
+use crate::startup::store_config;
 
 /// Why a command failed. What it reported as done stays done.
 #[derive(Debug, thiserror::Error)]
@@ -117,8 +116,8 @@ fn open_existing(conf: &Path) -> Result<OpenedStore, CommandError> {
 /// Returns the settings of the store of the configuration at `conf`, and its keys.
 fn settings(conf: &Path) -> Result<(StoreConfig, KeyRing), CommandError> {
     let environment = Environment::of_process();
-    let (settings, ring) = config::load(conf)
-        .and_then(|document| config::store_and_keys(&document, &environment))
+    let (settings, ring) = gateway_config::load(conf)
+        .and_then(|document| gateway_config::store_and_keys(&document, &environment))
         .map_err(CommandError::Configuration)?;
     let config = store_config(&settings, &environment)
         .map_err(|error| CommandError::Settings(format!("{error:#}")))?;

@@ -9,12 +9,12 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use cluster::{Change, Entity, EntityWrite, Expect, StandaloneStore, StoreError, WriteError};
+use gateway_config::encryption::{KeyRing, key_ids};
+use gateway_net::clock::SystemClock;
 use policy::{Clock, Timestamp};
 use serde_json::{Value, json};
 
 use super::{CommandError, OpenedStore, open_existing, print_outcome};
-use crate::clock::SystemClock;
-use crate::encryption::{KeyRing, key_ids};
 use crate::startup::audit_key;
 
 /// Attempts to write an entity that others keep changing.

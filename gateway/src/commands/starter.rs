@@ -3,8 +3,8 @@
 use std::fmt::Write;
 use std::path::Path;
 
-use crate::import::PublicProvider;
-use crate::prices::sample_model;
+use gateway_config::prices::sample_model;
+use gateway_import::PublicProvider;
 
 /// Where clients connect to; the default of `server.listen`.
 pub(super) const LISTEN: &str = "127.0.0.1:8080";
@@ -101,7 +101,7 @@ impl StarterProvider {
             None => writeln!(text, "    base_url: {base_url}")?,
             Some((variable, value)) => {
                 writeln!(text, "    base_url: env.{variable}")?;
-                if crate::import::is_loopback(value) {
+                if gateway_import::is_loopback(value) {
                     writeln!(
                         text,
                         "    allow_private_addresses: true # it is on this machine"
@@ -184,9 +184,10 @@ impl Starter<'_> {
 mod tests {
     use std::path::PathBuf;
 
+    use gateway_config::{References, check, parse_all};
+    use gateway_import::public_providers;
+
     use super::*;
-    use crate::config::{References, check, parse_all};
-    use crate::import::public_providers;
 
     #[test]
     fn a_configuration_of_all_providers_is_valid() {

@@ -11,17 +11,17 @@ use ::cluster::{
     UsageLog, UsageSummary,
 };
 use anyhow::Context;
+use gateway_admin::{
+    AdminState, AuditReader, AuditUnavailable, AuditedChange, ReloadProblem, SessionSigner,
+    UsagePage, UsageQuery, UsageReader, UsageUnavailable,
+};
+use gateway_config::Problem;
+use gateway_net::edge::TlsIdentity;
+use gateway_telemetry::metrics::UsageStatus;
 use policy::Timestamp;
 use tokio::sync::watch;
 
 use super::NodeComponents;
-use crate::admin::{
-    self, AdminState, AuditReader, AuditUnavailable, AuditedChange, ReloadProblem, SessionSigner,
-    UsagePage, UsageQuery, UsageReader, UsageUnavailable,
-};
-use crate::config::Problem;
-use crate::edge::TlsIdentity;
-use crate::telemetry::metrics::UsageStatus;
 
 /// Bound ports of the admin API and of health checks.
 pub(super) struct AdminListeners {
@@ -30,12 +30,14 @@ pub(super) struct AdminListeners {
 }
 
 /// The running servers of these ports.
-pub(super) struct AdminServers(Vec<admin::AdminServer>);
+pub(super) struct AdminServers(Vec<gateway_admin::AdminServer>);
 
 impl AdminServers {
     /// Waits until they have closed.
     pub(super) fn join(self) {
-        self.0.into_iter().for_each(admin::AdminServer::join);
+        self.0
+            .into_iter()
+            .for_each(gateway_admin::AdminServer::join);
     }
 }
 
@@ -76,7 +78,7 @@ pub(super) fn serve(
         cluster: parts
             .cluster
             .clone()
-            .map(|handle| Arc::new(handle) as Arc<dyn admin::ClusterBackend>),
+            .map(|handle| Arc::new(handle) as Arc<dyn gateway_admin::ClusterBackend>),
         usage: Some(Arc::new(UsageLogReader(parts.node.usage_log()))),
         prices: parts.prices.board.clone(),
         local_signer: SessionSigner::new(None),
@@ -85,12 +87,12 @@ pub(super) fn serve(
     };
     let mut served = Vec::with_capacity(2);
     if let Some(health) = ports.health {
-        let router = admin::health_router(state.clone());
-        let health = admin::serve("tyr-health", health, router, None, closed.clone());
+        let router = gateway_admin::health_router(state.clone());
+        let health = gateway_admin::serve("tyr-health", health, router, None, closed.clone());
         served.push(health.context("server.health_listen")?);
     }
-    let router = admin::router(state);
-    let admin = admin::serve("tyr-admin", ports.admin, router, admin_tls, closed);
+    let router = gateway_admin::router(state);
+    let admin = gateway_admin::serve("tyr-admin", ports.admin, router, admin_tls, closed);
     served.push(admin.context("server.admin_listen")?);
     Ok(AdminServers(served))
 }

@@ -9,12 +9,12 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use ::cluster::ClusterHandle;
+use gateway_net::clock;
+use gateway_telemetry::readiness::Readiness;
 use tokio::sync::watch;
 
 use super::NodeComponents;
 use super::admin::{AdminListeners, AdminServers};
-use crate::clock;
-use crate::readiness::Readiness;
 
 /// Polling interval.
 const LOOK: Duration = Duration::from_millis(10);

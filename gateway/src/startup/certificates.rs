@@ -4,12 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
+use gateway_config::{StartupConfig, TlsFiles};
+use gateway_net::edge::{TlsError, TlsIdentity};
+use gateway_telemetry::Metrics;
 use policy::Clock;
 use tokio::time::{MissedTickBehavior, interval};
-
-use crate::config::{StartupConfig, TlsFiles};
-use crate::edge::{TlsError, TlsIdentity};
-use crate::telemetry::Metrics;
 
 /// How soon the metric shows a renewal.
 const CHECK_EVERY: Duration = Duration::from_secs(5);

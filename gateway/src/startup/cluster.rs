@@ -12,12 +12,11 @@ use ::cluster::{
 };
 use anyhow::Context;
 use arc_swap::ArcSwap;
+use gateway_config::ClusterSettings;
+use gateway_config::entities::ClusterNotifier;
+use gateway_config::file::{self, SecretText};
+use gateway_config::live::LiveConfig;
 use policy::{CounterId, Limit, LimitSource, Timestamp};
-
-use crate::config::ClusterSettings;
-use crate::config::entities::ClusterNotifier;
-use crate::config::file::{self, SecretText};
-use crate::config::live::LiveConfig;
 
 /// Builds the cluster settings of the node.
 pub(super) fn cluster_config(
@@ -76,8 +75,8 @@ const LAST_LINES: Duration = Duration::from_millis(250);
 fn fatal(why: &str) {
     tracing::error!(why, "fatal error: the process ends");
     let _ = writeln!(std::io::stderr(), "tyr: fatal error: {why}");
-    let until = crate::clock::monotonic() + LAST_LINES;
-    while crate::clock::monotonic() < until {
+    let until = gateway_net::clock::monotonic() + LAST_LINES;
+    while gateway_net::clock::monotonic() < until {
         std::thread::park_timeout(LAST_LINES);
     }
     std::process::abort();

@@ -6,6 +6,14 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
+use gateway_config::StartupConfig;
+use gateway_net::clock;
+use gateway_net::edge::{
+    ConnectionLimiter, DataPorts, DataService, EdgeApp, EdgeBounds, EdgeObserver, ListeningSockets,
+    Liveness, NO_PROXY_HEADER, PortError, bind_shareable,
+};
+use gateway_proxy::{Proxy, delays_accept};
+use gateway_telemetry::Metrics;
 use pingora_core::listeners::{L4BufferSettings, ListenerConfig};
 use pingora_core::server::Server;
 use pingora_core::server::configuration::ServerConf;
@@ -13,14 +21,6 @@ use tokio::sync::watch;
 
 use super::admin::AdminListeners;
 use super::{NodeComponents, upgrade_socket};
-use crate::clock;
-use crate::config::StartupConfig;
-use crate::edge::{
-    ConnectionLimiter, DataPorts, DataService, EdgeApp, EdgeBounds, EdgeObserver, ListeningSockets,
-    Liveness, NO_PROXY_HEADER, PortError, bind_shareable,
-};
-use crate::proxy::{Proxy, delays_accept};
-use crate::telemetry::Metrics;
 
 /// Maximum wait of a new process for the sockets of the old one.
 const PREDECESSOR_WAIT: Duration = Duration::from_secs(30);

@@ -6,11 +6,10 @@ use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
+use gateway_net::clock;
+use gateway_telemetry::readiness::Readiness;
 use sd_notify::NotifyState;
 use tokio::sync::watch;
-
-use crate::clock;
-use crate::readiness::Readiness;
 
 /// Maximum wait for the data port to open, and the polling interval.
 const LISTEN_WAIT: Duration = Duration::from_secs(30);

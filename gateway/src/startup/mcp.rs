@@ -4,9 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-
-use crate::config::live::LiveConfig;
-use crate::mcp::McpServerPool;
+use gateway_config::live::LiveConfig;
+use gateway_mcp::McpServerPool;
 
 /// Time in which a changed configuration is noticed.
 const LOOK: Duration = Duration::from_millis(100);

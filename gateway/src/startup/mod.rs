@@ -22,11 +22,6 @@ mod store;
 mod upstreams;
 mod users;
 
-use certificates::Certificates;
-pub(crate) use store::{check_store, store_config};
-
-pub(crate) use crate::config::entities::audit_key;
-
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -35,44 +30,46 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use ::cluster::{ClusterHandle, Node, NodeConfig};
 use anyhow::Context;
 use arc_swap::ArcSwap;
+use certificates::Certificates;
+use gateway_config::cluster_events::{ClusterEventHandler, ClusterEventListener, TaskChannel};
+use gateway_config::entities::ClusterNotifier;
+pub(crate) use gateway_config::entities::audit_key;
+use gateway_config::live::LiveConfig;
+use gateway_config::price_schedule::PriceSchedule;
+use gateway_config::price_sync::PriceSync;
+use gateway_config::{
+    ConfigEvent, ConfigEventHandler, EntityService, Environment, InitialConfig, Problem, Reloader,
+    ReloaderParts, StartupConfig,
+};
+use gateway_mcp::McpServerPool;
+use gateway_net::clock::{NodeClock, ShiftedClock, SystemClock};
+use gateway_net::edge::TrustedProxies;
+use gateway_net::upstream::ClientPool;
+use gateway_proxy::object_directory::ObjectDirectory;
+use gateway_proxy::{Overload, PendingJobs, Services, TokenCounter, WaitQueues, watch_jobs};
+use gateway_telemetry::metrics::OTHER;
+use gateway_telemetry::otlp::OtlpExport;
+use gateway_telemetry::readiness::{Degraded, Readiness};
+use gateway_telemetry::{LogFormat, Metrics};
 use pingora_core::server::RunArgs;
 use policy::{Clock, CounterTable, OutputLengthPredictor};
+pub(crate) use store::{check_store, store_config};
 use tokio::sync::watch;
-
-use crate::alerts::AlertSender;
-use crate::clock::{NodeClock, ShiftedClock, SystemClock};
-use crate::cluster_events::{ClusterEventHandler, ClusterEventListener, TaskChannel};
-use crate::config::entities::ClusterNotifier;
-use crate::config::live::LiveConfig;
-use crate::config::{
-    self, ConfigEvent, ConfigEventHandler, EntityService, Environment, InitialConfig, Problem,
-    Reloader, ReloaderParts, StartupConfig,
-};
-use crate::config_watcher::{ConfigWatcher, StoreRecovery, WatchTargets};
-use crate::edge::TrustedProxies;
-use crate::hot_upgrade::PredecessorUsage;
-use crate::mcp::McpServerPool;
-use crate::objects::ObjectDirectory;
-use crate::otlp::OtlpExport;
-use crate::price_schedule::PriceSchedule;
-use crate::price_sync::PriceSync;
-use crate::proxy::{Overload, PendingJobs, Services, TokenCounter, WaitQueues, watch_jobs};
-use crate::readiness::{Degraded, Readiness};
-use crate::shutdown::GracefulShutdown;
-use crate::telemetry::metrics::OTHER;
-use crate::telemetry::{self, LogFormat, Metrics};
-use crate::upstream::ClientPool;
 
 use self::cluster::{ClusterHandleNotifier, LiveLimits, cluster_config};
 use self::data_port::{BoundPorts, DataPort};
 use self::recording::{start_otlp, tool_audit};
+use crate::alerts::AlertSender;
+use crate::config_watcher::{ConfigWatcher, StoreRecovery, WatchTargets};
+use crate::hot_upgrade::PredecessorUsage;
+use crate::shutdown::GracefulShutdown;
 
 /// Runs a node until a signal ends it.
 pub fn serve(conf: &Path, upgrade: bool) -> ExitCode {
     match run(conf, upgrade) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("tyr: {}", crate::upstream::Causes(error.as_ref()));
+            eprintln!("tyr: {}", gateway_net::upstream::Causes(error.as_ref()));
             ExitCode::FAILURE
         }
     }
@@ -139,7 +136,7 @@ impl NodeComponents {
                 .map(|it| TaskChannel::new(task, it))
                 .unzip()
         };
-        let (price_task, price_commands) = channel(crate::price_sync::TASK);
+        let (price_task, price_commands) = channel(gateway_config::price_sync::TASK);
         let (alert_task, alert_commands) = channel(crate::alerts::TASK);
         let tasks = price_task.into_iter().chain(alert_task).collect();
         let alerts = AlertSender {
@@ -185,7 +182,7 @@ fn run(conf: &Path, upgrade: bool) -> anyhow::Result<()> {
     // First, because a container's first process ignores signals until then.
     let starting = crate::shutdown::exit_while_starting().context("signals")?;
     // Dropped last, because that writes the queued lines.
-    let _lines = telemetry::init(None, LogFormat::of_stdout()).context("logging")?;
+    let _lines = gateway_telemetry::init(None, LogFormat::of_stdout()).context("logging")?;
     upstreams::trust_private_authorities();
     open_files::raise_limit();
     // All TLS of the process uses one provider; a second call changes nothing.
@@ -286,14 +283,14 @@ fn load_config(conf: &Path) -> anyhow::Result<LoadedConfig> {
     let time = Arc::new(NodeClock::new(wall_clock()?));
     let clock: Arc<dyn Clock> = time.clone();
     let metrics = Arc::new(Metrics::new());
-    telemetry::count_panics(metrics.clone());
+    gateway_telemetry::count_panics(metrics.clone());
     // Only a cluster needs to know which counters have changed.
-    let counters = Arc::new(match config::is_cluster_enabled(conf) {
+    let counters = Arc::new(match gateway_config::is_cluster_enabled(conf) {
         true => CounterTable::tracking(),
         false => CounterTable::new(),
     });
     let readiness = Arc::new(Readiness::default());
-    let started = config::start(ReloaderParts {
+    let started = gateway_config::start(ReloaderParts {
         path: conf.to_owned(),
         environment: Environment::of_process(),
         counters: counters.clone(),
@@ -406,7 +403,7 @@ fn start_node(
     let settings = startup.cluster.as_ref();
     let live = started.live.load_full();
     let prices = live.pricing.source.as_ref();
-    let prices = prices.map(|prices| crate::price_sync::task(prices));
+    let prices = prices.map(|prices| gateway_config::price_sync::task(prices));
     let alerts = (!live.alerts.is_empty()).then(crate::alerts::task);
     let tasks: Vec<_> = prices.into_iter().chain(alerts).collect();
     let cluster = settings.map(|settings| cluster_config(settings, &startup.node_id, tasks));

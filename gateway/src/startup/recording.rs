@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use crate::config::{EntityService, StartupConfig};
-use crate::otlp::{self, OtlpExport, RequestExporter};
-use crate::telemetry::Metrics;
-use crate::tool_audit::ToolCallAudit;
-use crate::upstream::ClientPool;
+use gateway_config::{EntityService, StartupConfig};
+use gateway_net::upstream::ClientPool;
+use gateway_telemetry::Metrics;
+use gateway_telemetry::otlp::{self, OtlpExport, RequestExporter};
+use gateway_telemetry::tool_audit::ToolCallAudit;
 
 /// Writes the calls of tools to the audit log from now on.
 pub(super) fn tool_audit(entity_service: &Arc<EntityService>) -> std::io::Result<ToolCallAudit> {

@@ -2,9 +2,8 @@
 
 use ::cluster::{PasswordSource, PostgresConfig, StoreConfig, TlsMode};
 use anyhow::Context;
-
-use crate::config::file::StoreTlsMode;
-use crate::config::{Environment, PostgresSettings, StoreSettings};
+use gateway_config::file::StoreTlsMode;
+use gateway_config::{Environment, PostgresSettings, StoreSettings};
 
 /// Builds the settings of the store. A password that is a reference is read again
 /// for each connection.

@@ -8,13 +8,12 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use cluster::ClusterHandle;
+use gateway_config::live::LiveConfig;
+use gateway_net::clock;
+use gateway_net::upstream::{CooldownSharing, Upstream};
+use gateway_proxy::Services;
+use gateway_telemetry::process::resident_bytes;
 use tokio::time::MissedTickBehavior;
-
-use crate::clock;
-use crate::config::live::LiveConfig;
-use crate::proxy::Services;
-use crate::telemetry::process::resident_bytes;
-use crate::upstream::{CooldownSharing, Upstream};
 
 /// The other nodes hear of a cooldown after this time at the latest.
 const SHARE_EVERY: Duration = Duration::from_millis(50);
@@ -90,7 +89,7 @@ pub(super) fn await_credentials(live: &ArcSwap<LiveConfig>) {
 pub(super) fn trust_private_authorities() {
     let path = std::env::var_os("SSL_CERT_FILE").filter(|path| !path.is_empty());
     if let Some(path) = path
-        && !crate::upstream::trust_authorities_in(path.as_ref())
+        && !gateway_net::upstream::trust_authorities_in(path.as_ref())
     {
         // Not an error: the variable may be meant for other programs.
         tracing::warn!(path = %path.display(), "cannot read a certificate from SSL_CERT_FILE");

@@ -4,11 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use gateway_config::live::LiveConfig;
+use gateway_config::users::{forget_idle, refresh_keys};
 use policy::{Clock, CounterTable};
 use tokio::time::MissedTickBehavior;
-
-use crate::config::live::LiveConfig;
-use crate::users::{forget_idle, refresh_keys};
 
 /// Interval of the checks if keys are due, and the number of checks between two
 /// removals of idle users.

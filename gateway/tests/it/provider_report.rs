@@ -57,7 +57,7 @@ fn tokens_are_compared_with_the_report_of_the_provider() {
     for _ in 0..3 {
         assert_eq!(node.ask(&chat(5)).status(), 200);
     }
-    let today = gateway::clock::SystemClock.now();
+    let today = gateway_net::clock::SystemClock.now();
     let day = today.0 - today.0 % DAY_MS - 2 * DAY_MS;
     let [input, output] = move_records(&node, Timestamp(day + DAY_MS / 2));
     let seconds = day / 1_000;

@@ -11,10 +11,9 @@ use serde_json::{Value, json};
 use crate::harness::conf::KEY;
 use crate::harness::events::{End, Events};
 use crate::harness::node::number;
-use crate::harness::ports;
 use crate::harness::upstream::{chat_chunk, chat_completion};
 use crate::harness::wait::within;
-use crate::harness::{Ask, Conf, Connection, Mock, Node, Upstream, eventually, h2c};
+use crate::harness::{Ask, Conf, Connection, Mock, Node, Upstream, eventually, h2c, ports};
 
 const CHAT: &str = "/v1/chat/completions";
 const MESSAGES: &str = "/v1/messages";

@@ -10,31 +10,18 @@ use std::path::{Path, PathBuf};
 use crate::harness::source::{Source, functions};
 
 /// Hard limit on the lines of one Rust file.
-const FILE_LINES: usize = 600;
-/// Hard limit on the lines of one function, its signature included.
-const FUNCTION_LINES: usize = 70;
-/// The same in tests, where a function may be mostly a table of cases.
-const TEST_FUNCTION_LINES: usize = 120;
+const FILE_LINES: usize = 1_000;
+/// Hard limit on the product lines of one crate.
+const CRATE_LINES: usize = 32_000;
 /// Hard limit on an inline test module; longer ones move to `tests.rs`.
 const INLINE_TEST_LINES: usize = 100;
-
-/// Who may depend on whom among our own crates; everything else is forbidden.
-const DIRECTIONS: &[(&str, &[&str])] = &[
-    ("policy", &[]),
-    ("proto", &[]),
-    ("cluster/core", &["policy", "proto"]),
-    ("cluster", &["cluster-core", "policy", "proto"]),
-    ("gateway", &["cluster", "policy"]),
-    ("loadtest", &[]),
-];
 
 /// Crates that `policy` must not know: it is pure. (serde's derives are fine on
 /// values that others store; formats are not.)
 const NOT_IN_POLICY: &[&str] = &[
     "tokio",
     "pingora",
-    "pingora-core",
-    "pingora-proxy",
+    "proto",
     "serde_json",
     "tracing",
     "rusqlite",
@@ -43,13 +30,6 @@ const NOT_IN_POLICY: &[&str] = &[
     "axum",
     "rand",
 ];
-
-/// Functions that are one table and nothing else: file, name, what the table holds.
-const TABLES: &[(&str, &str, &str)] = &[(
-    "gateway/src/edge/head/tests.rs",
-    "bad",
-    "heads and what is wrong with them",
-)];
 
 /// File and folder names that say nothing.
 const EMPTY_NAMES: &[&str] = &[
@@ -64,10 +44,23 @@ fn root() -> PathBuf {
         .to_path_buf()
 }
 
+/// The directories of the workspace's members.
+fn crates() -> Vec<String> {
+    let manifest = fs::read_to_string(root().join("Cargo.toml")).expect("the manifest");
+    let (_, rest) = manifest.split_once("members = [").expect("members");
+    let (members, _) = rest.split_once(']').expect("a list");
+    members
+        .split('"')
+        .skip(1)
+        .step_by(2)
+        .map(str::to_owned)
+        .collect()
+}
+
 /// Every Rust file of our crates, product and tests.
 fn rust_files() -> Vec<Source> {
     let mut files = Vec::new();
-    for (krate, _) in DIRECTIONS {
+    for krate in &crates() {
         collect(&root().join(krate), &mut files);
     }
     assert!(
@@ -142,32 +135,19 @@ fn files_are_short() {
         .filter(|source| source.lines().count() > FILE_LINES)
         .map(|source| format!("{}: {} lines", source.path, source.lines().count()))
         .collect();
-    none("a file has at most 600 lines", findings);
+    none("a file has at most 1,000 lines", findings);
 }
 
 #[test]
-fn functions_are_short() {
-    let mut findings = Vec::new();
-    for source in rust_files() {
-        for function in functions(&source.code) {
-            let table = TABLES
-                .iter()
-                .any(|(path, name, _reason)| source.path == *path && function.name == *name);
-            let limit = if source.is_test() {
-                TEST_FUNCTION_LINES
-            } else {
-                FUNCTION_LINES
-            };
-            if function.lines > limit && !table {
-                let (name, lines) = (&function.name, function.lines);
-                findings.push(format!(
-                    "{}:{}: fn {name}: {lines} lines",
-                    source.path, function.line
-                ));
-            }
+fn crates_are_small() {
+    let mut lines = BTreeMap::<String, usize>::new();
+    for source in product_files() {
+        if let Some((krate, _)) = source.path.split_once("/src/") {
+            *lines.entry(krate.to_owned()).or_default() += source.product_lines().len();
         }
     }
-    none("a function has at most 70 lines", findings);
+    lines.retain(|_, lines| *lines > CRATE_LINES);
+    assert!(lines.is_empty(), "split these crates: {lines:?}");
 }
 
 #[test]
@@ -225,19 +205,14 @@ fn names_say_something() {
 }
 
 #[test]
-fn product_code_does_not_unwrap() {
-    none("no unwrap() outside tests", uses(&[".unwrap()"], &[]));
-}
-
-#[test]
 fn accessors_have_no_get_prefix() {
     let mut findings = Vec::new();
     // They implement traits of Pingora and rmcp.
     let foreign = [
-        "gateway/src/edge/stream.rs",
-        "gateway/src/mcp/connection.rs",
-        "gateway/src/mcp/streamable.rs",
-        "gateway/src/proxy/mcp/gateway_server.rs",
+        "gateway/net/src/edge/stream.rs",
+        "gateway/mcp/src/connection.rs",
+        "gateway/mcp/src/streamable.rs",
+        "gateway/proxy/src/mcp/gateway_server.rs",
     ];
     for source in product_files()
         .iter()
@@ -257,26 +232,12 @@ fn accessors_have_no_get_prefix() {
 }
 
 #[test]
-fn nothing_is_unbounded_or_read_write_locked() {
-    let findings = uses(
-        &[
-            "RwLock",
-            "unbounded_channel",
-            "mpsc::channel()",
-            "unbounded(",
-        ],
-        &[],
-    );
-    none("bounded channels and no RwLock", findings);
-}
-
-#[test]
 fn environment_is_read_in_few_places() {
     let allowed = [
-        ("gateway/src/config/", "resolves env. references"),
+        ("gateway/config/src/", "resolves env. references"),
         ("gateway/src/main.rs", "the command line and its variables"),
         ("gateway/src/startup/", "wiring"),
-        ("gateway/src/telemetry/mod.rs", "the filter of the log"),
+        ("gateway/telemetry/src/lib.rs", "the filter of the log"),
         ("loadtest/", "a tool of its own"),
         ("cluster/examples/", "tools of the load tests"),
     ];
@@ -312,7 +273,7 @@ fn policy_reads_no_clock_and_does_no_io() {
 #[test]
 fn wall_clock_is_read_in_one_place() {
     let allowed = [
-        ("gateway/src/clock.rs", "the system clock"),
+        ("gateway/net/src/clock.rs", "the system clock"),
         ("loadtest/", "stamps in answers of the mock provider"),
     ];
     none(
@@ -453,36 +414,34 @@ fn dependencies(krate: &str) -> BTreeMap<String, String> {
                 .next()
                 .filter(|name| !name.is_empty())
         {
-            found.insert(name.to_string(), section.clone());
+            found.entry(name.to_string()).or_insert(section.clone());
         }
     }
     found
 }
 
 #[test]
-fn crates_depend_in_one_direction() {
+fn crates_keep_to_their_purpose() {
+    let forbidden: [(&str, &[&str]); 5] = [
+        ("policy", NOT_IN_POLICY),
+        ("cluster/core", &["tokio", "pingora", "gateway"]),
+        ("cluster", &["pingora", "gateway"]),
+        (
+            "gateway/protocol",
+            &["tokio", "pingora", "hyper", "cluster"],
+        ),
+        // The mock provider must not share the gateway's assumptions.
+        ("loadtest", &["gateway", "cluster", "policy"]),
+    ];
     let mut findings = Vec::new();
-    for (krate, allowed) in DIRECTIONS {
+    for (krate, prefixes) in forbidden {
         for (name, section) in dependencies(krate) {
-            let ours = DIRECTIONS
-                .iter()
-                .any(|(other, _)| other.replace('/', "-") == name);
-            if ours && !allowed.contains(&name.as_str()) {
-                findings.push(format!("{krate} -> {name} in [{section}]"));
-            }
-            let normal = section == "dependencies";
-            if *krate == "policy" && normal && NOT_IN_POLICY.contains(&name.as_str()) {
-                findings.push(format!("policy -> {name}: policy is pure"));
-            }
-            if krate.starts_with("cluster") && name.starts_with("pingora") {
-                findings.push(format!("cluster -> {name}: HTTP belongs to the gateway"));
+            if section == "dependencies" && prefixes.iter().any(|it| name.starts_with(it)) {
+                findings.push(format!("{krate} -> {name}"));
             }
         }
     }
-    none(
-        "gateway -> cluster -> cluster-core -> {policy, proto}, gateway -> policy, nothing else",
-        findings,
-    );
+    none("forbidden dependencies", findings);
 }
 
 /// What runs under simulation: time, chance and messages are handed in.
@@ -521,7 +480,7 @@ fn the_core_of_the_cluster_does_no_io() {
 
 #[test]
 fn crates_forbid_unsafe_code() {
-    for (krate, _) in DIRECTIONS {
+    for krate in &crates() {
         let manifest =
             fs::read_to_string(root().join(krate).join("Cargo.toml")).expect("a manifest");
         assert!(

@@ -1,8 +1,7 @@
 //! Near the end of a limit: bounds that are lowered, prompts that are counted,
 //! and holds that grow with a long answer.
 
-use std::sync::mpsc;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, PoisonError, mpsc};
 
 use serde_json::{Value, json};
 

@@ -11,13 +11,13 @@ use std::io::Write;
 use std::process::ExitCode;
 
 use cluster::STRANDED_AFTER;
+use gateway_admin::client::{AdminClient, AdminClientError};
+use gateway_admin::{ClusterResponse, DiagnosisLine, ForgetResponse};
+use gateway_protocol::percent_encoded;
 use http::Method;
 
 use self::audit::{AuditArgs, Audited};
 use super::{CommandError, print, print_error, print_outcome};
-use crate::admin::{ClusterResponse, DiagnosisLine, ForgetResponse};
-use crate::admin_client::{AdminClient, AdminClientError};
-use crate::protocol::percent_encoded;
 
 /// The commands about a cluster.
 #[derive(Debug, clap::Subcommand)]

@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use crate::admin::{ClusterResponse, Finding, LimitRightsResponse, MemberResponse};
+use gateway_admin::{ClusterResponse, Finding, LimitRightsResponse, MemberResponse};
 
 const HEADS: [&str; 11] = [
     "NODE", "STATE", "REGION", "VERSION", "ROLE", "RTT", "LAG", "UNACKED", "CLOCK", "FILE",

@@ -9,10 +9,9 @@ use std::collections::BTreeMap;
 use std::io::Write;
 use std::process::ExitCode;
 
+use gateway_admin::client::{AdminClient, AdminClientError};
+use gateway_proxy::explanation::{ExplainRequest, ExplainResponse};
 use http::Method;
-
-use crate::admin_client::{AdminClient, AdminClientError};
-use crate::explain::{ExplainRequest, ExplainResponse};
 
 /// Command-line arguments of `tyr explain`.
 #[derive(Debug, clap::Args)]

@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use crate::explain::{ExplainResponse, ExplainedChoice, ExplainedLimit};
+use gateway_proxy::explanation::{ExplainResponse, ExplainedChoice, ExplainedLimit};
 
 /// Renders the explanation, one fact per line, with a trailing newline.
 pub(super) fn render(explanation: &ExplainResponse) -> String {

@@ -8,17 +8,17 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
+use gateway_admin::client::{AdminClient, AdminClientError};
+use gateway_config::entity_kinds::READ_ONLY_FIELDS;
+use gateway_config::file::{Prompt, PromptDeployment};
+use gateway_config::load_parts;
+use gateway_protocol::percent_encoded;
 use http::Method;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::{CommandError, print_outcome};
-use crate::admin_client::{AdminClient, AdminClientError};
-use crate::config::file::{Prompt, PromptDeployment};
-use crate::config::load_parts;
-use crate::entity_kinds::READ_ONLY_FIELDS;
-use crate::protocol::percent_encoded;
 
 const PROMPTS: &str = "/api/prompts";
 const DEPLOYMENTS: &str = "/api/prompt-deployments";

@@ -2,10 +2,10 @@
 
 use std::fmt::Write;
 
+use gateway_config::file::{Prompt, PromptDeployment};
 use serde::Serialize;
 
 use super::PromptFile;
-use crate::config::file::{Prompt, PromptDeployment};
 
 pub(super) fn write(file: &PromptFile) -> String {
     let mut text = "version: 1\n".to_owned();
@@ -135,10 +135,10 @@ fn is_odd(letter: char) -> bool {
 mod tests {
     use std::path::PathBuf;
 
+    use gateway_config::parse_all;
     use proptest::prelude::*;
 
     use super::*;
-    use crate::config::parse_all;
 
     fn read(text: &str) -> PromptFile {
         let document = parse_all(&[(PathBuf::from("t.yaml"), text.to_owned())]);

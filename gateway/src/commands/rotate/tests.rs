@@ -4,9 +4,9 @@ use std::thread;
 
 use cluster::audit::AuditKey;
 use cluster::{StoreConfig, open_store};
+use gateway_net::upstream::Secret;
 
 use super::*;
-use crate::upstream::Secret;
 
 const CANARY: &str = "sk-canary-of-rotation";
 

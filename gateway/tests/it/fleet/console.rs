@@ -4,10 +4,9 @@ use std::io::{BufRead, BufReader, Write};
 use std::process::{Command, Stdio};
 
 use super::Check;
-use crate::harness::Fleet;
 use crate::harness::conf::ADMIN;
-use crate::harness::eventually;
 use crate::harness::fleet::{Plan, chat};
+use crate::harness::{Fleet, eventually};
 
 const REQUESTS: u64 = 20;
 

@@ -112,8 +112,6 @@ pub struct Function {
     pub name: String,
     /// The line of its `fn`, from 1.
     pub line: usize,
-    /// Lines from `fn` to its closing brace, both counted.
-    pub lines: usize,
 }
 
 /// Every function with a body in blanked code, nested ones too.
@@ -131,13 +129,9 @@ pub fn functions(code: &str) -> Vec<Function> {
         if name.is_empty() {
             continue; // a type such as `fn(u32)`
         }
-        let mut rest: Vec<&str> = vec![&line[at..]];
-        rest.extend(&lines[number + 1..]);
-        let end = item_end(&rest, 0);
         found.push(Function {
             name,
             line: number + 1,
-            lines: end + 1,
         });
     }
     found

@@ -2,11 +2,10 @@
 //! trusts it, and a provider with a certificate of it.
 
 use std::convert::Infallible;
-use std::fs;
-use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
+use std::{fs, io};
 
 use bytes::Bytes;
 use http::Version;

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use gateway_admin::{DayResponse, TokenTotals};
 use serde::Serialize;
 
 use super::provider_report::ReportedModels;
-use crate::admin::{DayResponse, TokenTotals};
 
 /// One day.
 #[derive(Clone, Debug, PartialEq, Serialize)]

@@ -9,17 +9,17 @@ mod text;
 
 use std::path::{Path, PathBuf};
 
+use gateway_admin::client::{AdminClient, AdminClientError};
+use gateway_admin::{AuditResponse, DayResponse};
+use gateway_net::clock::SystemClock;
+use gateway_protocol::percent_encoded;
 use http::Method;
 use serde_json::{Value, json};
 
 use self::comparison::{DayComparison, compare};
 use self::provider_report::ProviderReport;
 use super::ClusterArgs;
-use crate::admin::{AuditResponse, DayResponse};
-use crate::admin_client::{AdminClient, AdminClientError};
-use crate::clock::SystemClock;
 use crate::commands::CommandError;
-use crate::protocol::percent_encoded;
 
 /// What to compare.
 #[derive(Debug, clap::Args)]
@@ -98,7 +98,7 @@ fn read_reports(files: &[PathBuf]) -> Result<Option<ProviderReport>, CommandErro
 
 fn read_report(file: &Path) -> Result<ProviderReport, String> {
     let bytes = std::fs::read(file).map_err(|error| error.to_string())?;
-    let text = crate::config::encoding::decode(bytes).map_err(|error| error.to_string())?;
+    let text = gateway_config::encoding::decode(bytes).map_err(|error| error.to_string())?;
     ProviderReport::parse(&text).map_err(|error| error.to_string())
 }
 

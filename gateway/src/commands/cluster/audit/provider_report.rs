@@ -7,9 +7,8 @@ mod tests;
 
 use std::collections::BTreeMap;
 
+use gateway_admin::TokenTotals;
 use policy::Timestamp;
-
-use crate::admin::TokenTotals;
 
 const DAY_MS: u64 = 24 * 3_600_000;
 

@@ -2,10 +2,11 @@
 
 use std::fmt::Write;
 
+use gateway_admin::{AuditResponse, AuditedLimit};
+use gateway_net::clock::SystemClock;
+
 use super::comparison::{DayComparison, ModelComparison};
 use super::provider_report::ProviderReport;
-use crate::admin::{AuditResponse, AuditedLimit};
-use crate::clock::SystemClock;
 use crate::commands::cluster::text::align;
 
 const LIMIT_HEADS: [&str; 8] = [
@@ -72,7 +73,7 @@ fn write_details(text: &mut String, limit: &AuditedLimit) -> std::fmt::Result {
 }
 
 fn limit_cells(limit: &AuditedLimit) -> [String; LIMIT_HEADS.len()] {
-    let or_none = |amount: &Option<crate::standing::Amount>| {
+    let or_none = |amount: &Option<gateway_proxy::limit_status::Amount>| {
         let amount = amount.as_ref();
         amount.map_or("-".to_owned(), ToString::to_string)
     };

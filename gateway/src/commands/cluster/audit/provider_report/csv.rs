@@ -1,10 +1,10 @@
 //! CSV files of the providers' consoles, also after a spreadsheet has saved them with another
 //! separator. Columns may have the names of the API, too.
 
+use gateway_admin::TokenTotals;
 use policy::Timestamp;
 
 use super::{DAY_MS, ReportError, ReportRow, ReportSource};
-use crate::admin::TokenTotals;
 
 /// The columns of one kind of file. The first name that the file has is used.
 struct Columns {

@@ -1,10 +1,10 @@
 //! The JSON of the providers' usage APIs. A file may hold several pages, one after the other.
 
+use gateway_admin::TokenTotals;
 use policy::Timestamp;
 use serde_json::{Deserializer, Value};
 
 use super::{ReportError, ReportRow, ReportSource};
-use crate::admin::TokenTotals;
 
 pub(super) fn read(text: &str) -> Result<(ReportSource, Vec<ReportRow>), ReportError> {
     let (mut rows, mut found) = (Vec::new(), None);

@@ -1,0 +1,188 @@
+//! Errors, entity tags and page sizes of the admin port.
+
+use axum::Json;
+use axum::response::{IntoResponse, Response};
+use gateway_config::entities::PointerProblem;
+use http::{HeaderName, HeaderValue, StatusCode, header};
+use schemars::JsonSchema;
+use serde::Serialize;
+use serde_json::Value;
+use sha2::{Digest, Sha256};
+
+/// An error response: `{"error": {"type", "message"}}`. Its texts never contain
+/// headers that the caller sent.
+#[derive(Debug)]
+pub(crate) struct ApiError {
+    status: StatusCode,
+    kind: &'static str,
+    message: String,
+    header: Option<Box<(HeaderName, HeaderValue)>>,
+    problems: Vec<PointerProblem>,
+}
+
+/// The body of an error response.
+#[derive(Debug, Serialize, JsonSchema)]
+#[schemars(rename = "Refusal")]
+pub(crate) struct ApiErrorResponse {
+    error: ApiErrorDetail,
+    /// Problems of the body.
+    #[serde(skip_serializing_if = "Vec::is_empty", default)]
+    problems: Vec<ApiFieldProblem>,
+}
+
+/// The type and the message of an error.
+#[derive(Debug, Serialize, JsonSchema)]
+#[schemars(rename = "RefusalReason")]
+pub(crate) struct ApiErrorDetail {
+    /// A fixed word, for programs.
+    #[serde(rename = "type")]
+    kind: &'static str,
+    /// A description; contains no secret.
+    message: String,
+}
+
+impl ApiErrorDetail {
+    pub(crate) fn new(kind: &'static str, message: impl Into<String>) -> Self {
+        let message = message.into();
+        ApiErrorDetail { kind, message }
+    }
+}
+
+/// A problem of a field in the body.
+#[derive(Debug, Serialize, JsonSchema)]
+#[schemars(rename = "Problem")]
+struct ApiFieldProblem {
+    /// JSON Pointer of the field (RFC 6901); empty for the whole body.
+    pointer: String,
+    /// What is wrong and how to fix it; contains no secret.
+    message: String,
+}
+
+impl ApiError {
+    pub(crate) fn new(status: StatusCode, kind: &'static str, message: impl Into<String>) -> Self {
+        ApiError {
+            status,
+            kind,
+            message: message.into(),
+            header: None,
+            problems: Vec::new(),
+        }
+    }
+
+    /// A body with invalid fields.
+    pub(crate) fn invalid_body(problems: Vec<PointerProblem>) -> Self {
+        let message = match problems.as_slice() {
+            [only] if only.pointer.is_empty() => only.message.clone(),
+            [only] => format!("{}: {}", only.pointer, only.message),
+            many => format!("the body has {} problems; see `problems`", many.len()),
+        };
+        ApiError {
+            problems,
+            ..Self::invalid(message)
+        }
+    }
+
+    /// Returns true if the caller sent too many wrong tokens.
+    pub(crate) fn is_throttled(&self) -> bool {
+        self.status == StatusCode::TOO_MANY_REQUESTS
+    }
+
+    pub(crate) fn forbidden(message: impl Into<String>) -> Self {
+        Self::new(StatusCode::FORBIDDEN, "forbidden", message)
+    }
+
+    pub(crate) fn unavailable(reason: impl Into<String>) -> Self {
+        let status = StatusCode::SERVICE_UNAVAILABLE;
+        Self::new(status, "store_unavailable", reason)
+    }
+
+    pub(crate) fn not_found(message: impl Into<String>) -> Self {
+        Self::new(StatusCode::NOT_FOUND, "not_found", message)
+    }
+
+    pub(crate) fn invalid(message: impl Into<String>) -> Self {
+        Self::new(StatusCode::BAD_REQUEST, "invalid_request", message)
+    }
+
+    pub(crate) fn method_not_allowed() -> Self {
+        Self::new(
+            StatusCode::METHOD_NOT_ALLOWED,
+            "method_not_allowed",
+            "this path does not support this method",
+        )
+    }
+
+    pub(crate) fn internal() -> Self {
+        Self::new(
+            StatusCode::INTERNAL_SERVER_ERROR,
+            "internal",
+            "internal error; see the log of this node",
+        )
+    }
+
+    pub(crate) fn with_header(mut self, name: HeaderName, value: HeaderValue) -> Self {
+        self.header = Some(Box::new((name, value)));
+        self
+    }
+}
+
+impl IntoResponse for ApiError {
+    fn into_response(self) -> Response {
+        let problems = self.problems.into_iter().map(|problem| ApiFieldProblem {
+            pointer: problem.pointer,
+            message: problem.message,
+        });
+        let body = ApiErrorResponse {
+            error: ApiErrorDetail::new(self.kind, self.message),
+            problems: problems.collect(),
+        };
+        let mut response = (self.status, Json(body)).into_response();
+        if let Some((name, value)) = self.header.map(|header| *header) {
+            response.headers_mut().insert(name, value);
+        }
+        response
+    }
+}
+
+/// A strong entity tag of `value`, quotes included.
+pub(crate) fn entity_tag(value: &Value) -> HeaderValue {
+    let digest = Sha256::digest(value.to_string().as_bytes());
+    let tag = format!("\"{}\"", hex::encode(&digest[..16]));
+    HeaderValue::from_str(&tag).unwrap_or(HeaderValue::from_static("\"\""))
+}
+
+/// Returns true if `If-None-Match` has `tag` or `*`.
+pub(crate) fn is_unchanged(headers: &http::HeaderMap, tag: &HeaderValue) -> bool {
+    let (Ok(tag), Some(Ok(known))) = (
+        tag.to_str(),
+        headers.get(header::IF_NONE_MATCH).map(HeaderValue::to_str),
+    ) else {
+        return false;
+    };
+    known
+        .split(',')
+        .map(|one| one.trim().trim_start_matches("W/"))
+        .any(|one| one == tag || one == "*")
+}
+
+/// The size of a page.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct PageSize {
+    pub(crate) limit: usize,
+}
+
+impl PageSize {
+    const DEFAULT: usize = 100;
+    const MAX: usize = 1_000;
+
+    /// A limit out of range is an error; it is not adjusted silently.
+    pub(crate) fn from_query(limit: Option<usize>) -> Result<Self, ApiError> {
+        match limit.unwrap_or(Self::DEFAULT) {
+            limit @ 1..=Self::MAX => Ok(PageSize { limit }),
+            _ => Err(ApiError::invalid(format!(
+                "limit must be between 1 and {}",
+                Self::MAX
+            ))),
+        }
+    }
+}

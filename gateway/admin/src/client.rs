@@ -1,0 +1,275 @@
+//! A client of the admin API, for commands.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use gateway_config::Environment;
+use http::{Method, Request, Response, Uri, header};
+use http_body_util::{BodyExt, Full, Limited};
+use hyper::body::Incoming;
+use hyper_rustls::HttpsConnectorBuilder;
+use hyper_util::client::legacy::Client;
+use hyper_util::rt::TokioExecutor;
+use rustls::{ClientConfig, RootCertStore};
+use rustls_pki_types::pem::PemObject;
+use rustls_pki_types::{CertificateDer, PrivateKeyDer};
+use serde_json::Value;
+
+/// Maximum wait for a response, or for the next part of a streamed one.
+const PATIENCE: Duration = Duration::from_secs(30);
+/// Maximum size of a response, and of a line of a streamed one.
+const MAX_ANSWER_BYTES: usize = 16 << 20;
+
+/// Why a call of the admin API failed.
+#[derive(Debug, thiserror::Error)]
+pub enum AdminClientError {
+    /// `TYR_ADMIN_TOKEN` is not set.
+    #[error("set TYR_ADMIN_TOKEN to a token of the admin API")]
+    NoToken,
+    /// The token cannot be sent in a header.
+    #[error("TYR_ADMIN_TOKEN is invalid: it has a line break or another control character")]
+    InvalidToken,
+    /// `--admin` is not an address.
+    #[error("--admin is not an http or https address: {0}")]
+    Address(String),
+    /// The node is unreachable or does not respond.
+    #[error("cannot reach the admin API at {address}: {reason}")]
+    Unreachable {
+        /// As it was given.
+        address: String,
+        /// The cause.
+        reason: String,
+    },
+    /// The node returned an error.
+    #[error("the node returned {status}: {message}")]
+    Refused {
+        /// Its HTTP status.
+        status: u16,
+        /// Its error message.
+        message: String,
+    },
+    /// The response has an unexpected format.
+    #[error("unexpected response of the admin API: {0}")]
+    Unreadable(#[source] serde_json::Error),
+}
+
+/// The address of a node's admin port, and a token for it.
+#[derive(Debug)]
+pub struct AdminClient<'a> {
+    address: &'a str,
+    token: String,
+}
+
+impl<'a> AdminClient<'a> {
+    /// Creates a client. `token` is the value of `TYR_ADMIN_TOKEN`.
+    pub fn new(address: &'a str, token: Option<String>) -> Result<Self, AdminClientError> {
+        // A value that was read from a file may end with a line break.
+        let token = token.map(|token| token.trim().to_owned());
+        let token = token.filter(|token| !token.is_empty());
+        let token = token.ok_or(AdminClientError::NoToken)?;
+        Ok(AdminClient { address, token })
+    }
+
+    /// Creates a client for calls that need no token.
+    pub fn without_token(address: &'a str) -> Self {
+        AdminClient {
+            address,
+            token: String::new(),
+        }
+    }
+
+    /// Sends a request and returns the JSON of the response.
+    pub fn send(
+        &self,
+        method: Method,
+        path: &str,
+        body: Option<&Value>,
+    ) -> Result<Value, AdminClientError> {
+        let request = self.request(method, path, body)?;
+        self.wait(async {
+            let answer = self.in_time(call(request)).await?;
+            self.whole(answer).await
+        })
+    }
+
+    /// Sends a request and calls `each` with every line of the response as it
+    /// arrives, until that returns false.
+    pub fn send_and_stream(
+        &self,
+        path: &str,
+        mut each: impl FnMut(Value) -> bool,
+    ) -> Result<(), AdminClientError> {
+        let request = self.request(Method::POST, path, None)?;
+        self.wait(async {
+            let answer = self.in_time(call(request)).await?;
+            if answer.status() != 200 {
+                return self.whole(answer).await.map(|_| ());
+            }
+            let mut body = answer.into_body();
+            let mut buffer = Vec::new();
+            loop {
+                let frame = async {
+                    let frame = body.frame().await.transpose();
+                    frame.map_err(|error| gateway_net::upstream::Causes(&error).to_string())
+                };
+                let Some(frame) = self.in_time(frame).await? else {
+                    return Ok(());
+                };
+                buffer.extend_from_slice(frame.data_ref().unwrap_or(&Bytes::new()));
+                while let Some(end) = buffer.iter().position(|byte| *byte == b'\n') {
+                    let line: Vec<u8> = buffer.drain(..=end).collect();
+                    let line =
+                        serde_json::from_slice(&line).map_err(AdminClientError::Unreadable)?;
+                    if !each(line) {
+                        return Ok(());
+                    }
+                }
+                if buffer.len() > MAX_ANSWER_BYTES {
+                    return Err(self.unreachable("a line of the response is too long".to_owned()));
+                }
+            }
+        })
+    }
+
+    fn request(
+        &self,
+        method: Method,
+        path: &str,
+        body: Option<&Value>,
+    ) -> Result<Request<Full<Bytes>>, AdminClientError> {
+        let body = body.map(ToString::to_string).unwrap_or_default();
+        let mut request = Request::builder()
+            .method(method)
+            .uri(self.uri(path)?)
+            .header(header::CONTENT_TYPE, "application/json");
+        if !self.token.is_empty() {
+            request = request.header(header::AUTHORIZATION, format!("Bearer {}", self.token));
+        }
+        request
+            .body(Full::new(Bytes::from(body)))
+            .map_err(|_| AdminClientError::InvalidToken)
+    }
+
+    fn uri(&self, path: &str) -> Result<Uri, AdminClientError> {
+        let wrong = || AdminClientError::Address(self.address.to_owned());
+        let text = format!("{}{path}", self.address.trim_end_matches('/'));
+        let uri: Uri = text.parse().map_err(|_| wrong())?;
+        match (uri.scheme_str(), uri.host()) {
+            (Some("http" | "https"), Some(_)) => Ok(uri),
+            _ => Err(wrong()),
+        }
+    }
+
+    fn wait<T>(
+        &self,
+        work: impl Future<Output = Result<T, AdminClientError>>,
+    ) -> Result<T, AdminClientError> {
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()
+            .map_err(|error| self.unreachable(error.to_string()))?;
+        runtime.block_on(work)
+    }
+
+    async fn in_time<T>(
+        &self,
+        work: impl Future<Output = Result<T, String>>,
+    ) -> Result<T, AdminClientError> {
+        match tokio::time::timeout(PATIENCE, work).await {
+            Ok(done) => done.map_err(|reason| self.unreachable(reason)),
+            Err(_) => Err(self.unreachable("no response in time".to_owned())),
+        }
+    }
+
+    /// Reads a whole response. One without success is an error.
+    async fn whole(&self, answer: Response<Incoming>) -> Result<Value, AdminClientError> {
+        let status = answer.status();
+        let body = async {
+            let body = Limited::new(answer.into_body(), MAX_ANSWER_BYTES).collect();
+            body.await.map_err(|error| error.to_string())
+        };
+        let body = self.in_time(body).await?.to_bytes();
+        let answer = serde_json::from_slice::<Value>(&body);
+        if !status.is_success() {
+            let status = status.as_u16();
+            let said = answer.as_ref().ok().and_then(error_message);
+            let message = said.unwrap_or_else(|| "no error message; check --admin".to_owned());
+            return Err(AdminClientError::Refused { status, message });
+        }
+        answer.map_err(AdminClientError::Unreadable)
+    }
+
+    fn unreachable(&self, mut reason: String) -> AdminClientError {
+        // That is how the TLS alert of a port with `admin_tls` reads.
+        if reason.contains("invalid HTTP version") {
+            reason.push_str(" (if the port uses TLS, pass `--admin https://…`)");
+        }
+        AdminClientError::Unreachable {
+            address: self.address.to_owned(),
+            reason,
+        }
+    }
+}
+
+/// The message of an error, with all problems if the body has several.
+fn error_message(answer: &Value) -> Option<String> {
+    let mut message = answer.pointer("/error/message")?.as_str()?.to_owned();
+    let problems = answer["problems"].as_array().map_or(&[][..], Vec::as_slice);
+    if problems.len() > 1 {
+        for problem in problems {
+            let part = |name: &str| problem[name].as_str().unwrap_or_default();
+            message.push_str(&format!("\n  {}: {}", part("pointer"), part("message")));
+        }
+    }
+    Some(message)
+}
+
+fn tls_config() -> Result<ClientConfig, String> {
+    // A second call changes nothing.
+    let _ = rustls::crypto::ring::default_provider().install_default();
+    let mut roots = RootCertStore {
+        roots: webpki_roots::TLS_SERVER_ROOTS.to_vec(),
+    };
+    // The name that curl and OpenSSL use for the same purpose.
+    read_pem("SSL_CERT_FILE", |path| {
+        CertificateDer::pem_file_iter(path)?.try_for_each(|it| Ok(roots.add(it?)?))
+    })?;
+    let chain = read_pem("TYR_CLIENT_CERT", |path| {
+        Ok(CertificateDer::pem_file_iter(path)?.collect::<Result<_, _>>()?)
+    })?;
+    let key = read_pem("TYR_CLIENT_KEY", |path| {
+        Ok(PrivateKeyDer::from_pem_file(path)?)
+    })?;
+    let builder = ClientConfig::builder().with_root_certificates(roots);
+    match (chain, key) {
+        (None, None) => Ok(builder.with_no_client_auth()),
+        (Some(chain), Some(key)) => builder
+            .with_client_auth_cert(chain, key)
+            .map_err(|error| format!("TYR_CLIENT_CERT and TYR_CLIENT_KEY: {error}")),
+        _ => Err("set both TYR_CLIENT_CERT and TYR_CLIENT_KEY, or neither".to_owned()),
+    }
+}
+
+/// Reads the file that an environment variable names, if it is set.
+fn read_pem<T>(
+    variable: &str,
+    read: impl FnOnce(&str) -> Result<T, Box<dyn std::error::Error>>,
+) -> Result<Option<T>, String> {
+    let Ok(path) = Environment::of_process().secret(&format!("env.{variable}")) else {
+        return Ok(None);
+    };
+    read(&path)
+        .map(Some)
+        .map_err(|error| format!("{variable} {path}: {error}"))
+}
+
+async fn call(request: Request<Full<Bytes>>) -> Result<Response<Incoming>, String> {
+    let connector = HttpsConnectorBuilder::new()
+        .with_tls_config(tls_config()?)
+        .https_or_http()
+        .enable_http1()
+        .build();
+    let client = Client::builder(TokioExecutor::new()).build(connector);
+    let answer = client.request(request).await;
+    answer.map_err(|error| gateway_net::upstream::Causes(&error).to_string())
+}

@@ -1,0 +1,51 @@
+//! `POST /api/cluster/nodes/{name}/forget`: returns the stranded leases of a failed node.
+
+use axum::extract::rejection::PathRejection;
+use axum::extract::{Path, State};
+use axum::{Extension, Json};
+use cluster::ForgottenLeases;
+use http::StatusCode;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::answer::ApiError;
+use crate::entities::named;
+use crate::{AdminCaller, AdminContext};
+
+/// What became of the leases of a node.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "NodeForgotten")]
+pub struct ForgetResponse {
+    /// The number of stranded leases that were returned to their limits.
+    pub released: u64,
+    /// The number of leases that stay, because they were renewed in the last 20 seconds.
+    pub active: u64,
+}
+
+pub(crate) async fn forget(
+    State(shared): State<AdminContext>,
+    Extension(caller): Extension<AdminCaller>,
+    node: Result<Path<String>, PathRejection>,
+) -> Result<Json<ForgetResponse>, ApiError> {
+    let node = named(node)?;
+    let Some(cluster) = shared.state.cluster.clone() else {
+        return Ok(Json(ForgetResponse::default()));
+    };
+    let name = node.clone();
+    let forgotten = tokio::task::spawn_blocking(move || cluster.forget(&name)).await;
+    let forgotten = forgotten.map_err(|_| ApiError::internal())?;
+    let ForgottenLeases { released, active } = forgotten.map_err(|error| {
+        tracing::warn!(%error, node, "cannot return the stranded leases of a node");
+        let message = "the store is unavailable; try again later";
+        ApiError::new(
+            StatusCode::SERVICE_UNAVAILABLE,
+            "store_unavailable",
+            message,
+        )
+    })?;
+    if released > 0 {
+        tracing::info!(node, released, "returned the stranded leases of a node");
+        shared.note("forget", &caller).await;
+    }
+    Ok(Json(ForgetResponse { released, active }))
+}

@@ -1,0 +1,174 @@
+//! `GET /api/cluster`, `POST /api/cluster/diagnose`, and how many nodes apply a write.
+//!
+//! The view is that of this node and comes from memory. A diagnosis is streamed
+//! while it runs. A node without a cluster reports itself as the only member.
+
+mod forget;
+mod propagation;
+mod response;
+
+use std::fmt;
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, RecvTimeoutError};
+use std::time::{Duration, Instant};
+
+use axum::Json;
+use axum::body::{Body, Bytes};
+use axum::extract::State;
+use axum::response::{IntoResponse, Response};
+use cluster::view::AppliedOn;
+use cluster::{ClusterHandle, ClusterView, Diagnosis, ForgottenLeases, StoreError};
+pub use forget::ForgetResponse;
+pub(crate) use forget::forget;
+use futures_util::stream;
+use http::{StatusCode, header};
+pub(crate) use propagation::{AppliedCount, PropagatedChange, WAITERS};
+use response::cluster_response;
+pub use response::{
+    ClusterResponse, DegradedResponse, DiagnosisLine, Finding, LimitRightsResponse, MemberResponse,
+};
+use serde_json::json;
+use tokio::sync::mpsc;
+
+use crate::AdminContext;
+use crate::answer::ApiError;
+
+/// Maximum length of a diagnosis; each of its checks has a deadline of its own.
+const DIAGNOSIS: Duration = Duration::from_secs(30);
+
+/// Lines of a diagnosis that are buffered for a slow reader.
+const LINES: usize = 64;
+
+/// The cluster, as the admin port uses it.
+pub trait ClusterBackend: Send + Sync {
+    /// The cluster as this node sees it.
+    fn view(&self) -> Arc<ClusterView>;
+    /// Returns how many nodes apply everything up to `revision`. Blocks until all
+    /// do, or for `at_most`.
+    fn wait_applied(&self, revision: u64, at_most: Duration) -> AppliedOn;
+    /// Returns how many nodes refuse the key with this hash. Blocks like `wait_applied`.
+    fn wait_revoked(&self, hash: &str, at_most: Duration) -> AppliedOn;
+    /// Tests the connections to every member.
+    fn diagnose(&self) -> Receiver<Diagnosis>;
+    /// Returns the stranded leases of a node to their limits. Blocks.
+    ///
+    /// # Errors
+    /// The store is unavailable.
+    fn forget(&self, node: &str) -> Result<ForgottenLeases, StoreError>;
+    /// Announces to the other nodes that this one is draining.
+    fn drain(&self);
+    /// Returns true if the cluster thread does not respond, so that the view is
+    /// out of date.
+    fn is_stalled(&self) -> bool;
+}
+
+impl ClusterBackend for ClusterHandle {
+    fn view(&self) -> Arc<ClusterView> {
+        ClusterHandle::view(self)
+    }
+
+    fn wait_applied(&self, revision: u64, at_most: Duration) -> AppliedOn {
+        ClusterHandle::wait_applied(self, revision, at_most)
+    }
+
+    fn wait_revoked(&self, hash: &str, at_most: Duration) -> AppliedOn {
+        ClusterHandle::wait_revoked(self, hash, at_most)
+    }
+
+    fn diagnose(&self) -> Receiver<Diagnosis> {
+        ClusterHandle::diagnose(self)
+    }
+
+    fn forget(&self, node: &str) -> Result<ForgottenLeases, StoreError> {
+        self.leases().forget(node)
+    }
+
+    fn drain(&self) {
+        ClusterHandle::drain(self);
+    }
+
+    fn is_stalled(&self) -> bool {
+        ClusterHandle::is_stalled(self)
+    }
+}
+
+impl fmt::Debug for dyn ClusterBackend {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Cluster").finish_non_exhaustive()
+    }
+}
+
+/// The cluster as this node sees it.
+pub(crate) async fn show(State(shared): State<AdminContext>) -> Json<ClusterResponse> {
+    Json(match &shared.state.cluster {
+        Some(cluster) => {
+            let mut shown = cluster_response(&cluster.view());
+            if cluster.is_stalled() {
+                shown.note_stalled();
+            }
+            shown
+        }
+        None => ClusterResponse::alone(&shared.state.node),
+    })
+}
+
+/// Streams one line of JSON for each finding. The last line says if all checks were made.
+pub(crate) async fn diagnose(State(shared): State<AdminContext>) -> Result<Response, ApiError> {
+    // A diagnosis holds a thread for as long as it runs.
+    let turn = Arc::clone(&shared.diagnosis_permit).try_acquire_owned();
+    let busy = |_| ApiError::new(StatusCode::CONFLICT, "busy", "a diagnosis is running");
+    let turn = turn.map_err(busy)?;
+    let (sender, lines) = mpsc::channel(LINES);
+    let cluster = shared.state.cluster.clone();
+    match cluster {
+        Some(cluster) => {
+            tokio::task::spawn_blocking(move || {
+                let until = gateway_net::clock::monotonic() + DIAGNOSIS;
+                stream_findings(&cluster.diagnose(), &sender, until);
+                drop(turn);
+            });
+        }
+        // There is room for one line.
+        None => drop(sender.try_send(line(&DiagnosisLine::end(true, 0)))),
+    }
+    let body = stream::unfold(lines, async |mut lines| {
+        let line = lines.recv().await?;
+        Some((Ok::<_, std::convert::Infallible>(line), lines))
+    });
+    let kind = [(header::CONTENT_TYPE, "application/x-ndjson")];
+    Ok((kind, Body::from_stream(body)).into_response())
+}
+
+/// Sends findings until there are no more, or `until`. Blocks. Ends early if the
+/// caller disconnects or does not read.
+pub(crate) fn stream_findings(
+    findings: &Receiver<Diagnosis>,
+    lines: &mpsc::Sender<Bytes>,
+    until: Instant,
+) {
+    let runtime = tokio::runtime::Handle::current();
+    let send = |told| {
+        let sending = tokio::time::timeout_at(until.into(), lines.send(told));
+        matches!(runtime.block_on(sending), Ok(Ok(())))
+    };
+    let mut failed = 0_u64;
+    let whole = loop {
+        let left = until.saturating_duration_since(gateway_net::clock::monotonic());
+        match findings.recv_timeout(left) {
+            Ok(finding) => {
+                failed += u64::from(!finding.ok);
+                if !send(line(&DiagnosisLine::Found(finding.into()))) {
+                    return;
+                }
+            }
+            Err(RecvTimeoutError::Disconnected) => break true,
+            Err(RecvTimeoutError::Timeout) => break false,
+        }
+    };
+    // Sent even after the deadline if the buffer has room.
+    send(line(&DiagnosisLine::end(whole, failed)));
+}
+
+fn line(told: &DiagnosisLine) -> Bytes {
+    Bytes::from(format!("{}\n", json!(told)))
+}

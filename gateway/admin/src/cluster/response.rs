@@ -1,0 +1,462 @@
+//! The response of `GET /api/cluster`.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use cluster::view::{LeadersView, LimitView};
+use cluster::{ClusterView, DegradedReason, Diagnosis, MemberView, StrandedLease};
+use gateway_proxy::limit_status::{Amount, amount};
+use gateway_telemetry::readiness::Degraded;
+use gateway_telemetry::state_word;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// The cluster as one node sees it.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "ClusterShown")]
+pub struct ClusterResponse {
+    /// True if the node is part of a cluster. Otherwise it is the only member.
+    pub enabled: bool,
+    /// The name of this node.
+    pub node: String,
+    /// The cluster's name; null without one.
+    pub cluster: Option<String>,
+    /// True if this node knows the counts of the others and can serve.
+    pub caught_up: bool,
+    /// All members by name, including this node.
+    pub members: Vec<MemberResponse>,
+    /// The leaders.
+    pub leaders: LeadersResponse,
+    /// The tasks that this node leads.
+    pub terms: Vec<LeaseResponse>,
+    /// The reasons why the cluster is degraded, as in the runbook.
+    pub degraded: Vec<String>,
+    /// The same reasons with the nodes that they concern.
+    pub detail: Vec<DegradedResponse>,
+    /// Features that are off until all live nodes support them.
+    pub waiting: Vec<PendingFeatureResponse>,
+    /// The protocol version that all live members use.
+    pub protocol: u8,
+    /// The number of nodes that share strict limits. Null if this node is the
+    /// only one, or cannot get leases.
+    #[serde(default)]
+    pub divided_among: Option<u64>,
+    /// What this node adds to its clock.
+    pub clock_offset_ms: i64,
+    /// The measured time until all nodes know of an admission.
+    pub sync_lag_ms: f64,
+    /// The age of the oldest count that is not in the store yet.
+    pub flush_lag_ms: f64,
+    /// The limits that are closest to their end, at most 200.
+    pub limits: Vec<ClusterLimitResponse>,
+    /// The leases of failed nodes, at most 10,000.
+    #[serde(default)]
+    pub stranded: Vec<StrandedLeaseResponse>,
+}
+
+/// A part of a strict limit that counts as used, because a failed node may have used it.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "StrandedLease")]
+pub struct StrandedLeaseResponse {
+    /// The node.
+    pub node: String,
+    /// The limit's id.
+    pub id: String,
+    /// What forgetting the node would return.
+    pub amount: Amount,
+}
+
+/// One member.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "MemberShown")]
+pub struct MemberResponse {
+    /// Its name.
+    pub node: String,
+    /// The start of its process, in Unix milliseconds.
+    #[serde(default)]
+    pub boot: u64,
+    /// `up`, `degraded` (it responds, but has no gRPC connection), `suspect`,
+    /// `down` or `left`.
+    pub state: String,
+    /// True for the node that responds.
+    #[serde(rename = "self")]
+    pub is_self: bool,
+    /// Its region.
+    pub region: String,
+    /// Its zone within the region.
+    pub zone: String,
+    /// Its version; empty until the first connection.
+    pub version: String,
+    /// True if it leads the cluster.
+    pub leader: bool,
+    /// True if it leads its region.
+    pub regional_leader: bool,
+    /// Its gossip address.
+    pub address: String,
+    /// The newest protocol version that it supports.
+    pub protocol: u8,
+    /// True if there is a gRPC connection to it.
+    pub linked: bool,
+    /// Round-trip time of the connection, the best of the last eight.
+    pub rtt_ms: Option<f64>,
+    /// Time from sending counts to their acknowledgement, the worst of the last seconds.
+    pub lag_ms: Option<f64>,
+    /// Changes that it has not acknowledged.
+    pub unacked: u64,
+    /// Its clock minus the clock of this node.
+    pub clock_offset_ms: Option<i64>,
+    /// Time since the last message on the connection.
+    pub silent_ms: Option<f64>,
+    /// The hash of its configuration file, hexadecimal.
+    pub configuration: Option<String>,
+    /// The `revision` of its configuration file, if it is a number.
+    pub configuration_revision: Option<u64>,
+    /// True if the files differ and this one is the newest.
+    pub configuration_newest: bool,
+    /// The revision up to which it applies changes by the admin API.
+    pub applied_revision: Option<u64>,
+}
+
+/// The leaders.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "LeadersShown")]
+pub struct LeadersResponse {
+    /// The leader of the cluster.
+    pub cluster: Option<String>,
+    /// The leader of each region.
+    pub regions: BTreeMap<String, String>,
+}
+
+/// A task that this node leads.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "TermShown")]
+pub struct LeaseResponse {
+    /// Its name.
+    pub task: String,
+    /// `cluster`, or the region.
+    pub scope: String,
+    /// The fencing token of the lease; a larger one replaces it.
+    pub term: u64,
+}
+
+/// A reason why the cluster is degraded.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "DegradedShown")]
+pub struct DegradedResponse {
+    /// The reason, as in the runbook.
+    pub reason: String,
+    /// The nodes that it concerns.
+    pub nodes: Vec<String>,
+    /// A description.
+    pub message: String,
+}
+
+/// A feature that is off because a live node does not support it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "WaitingShown")]
+pub struct PendingFeatureResponse {
+    /// Its name.
+    pub feature: String,
+    /// The nodes that do not support it.
+    pub nodes: Vec<String>,
+}
+
+/// A limit across all nodes.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "FleetLimit")]
+pub struct ClusterLimitResponse {
+    /// Its id in resets and overrides.
+    pub id: String,
+    /// What it counts.
+    pub unit: String,
+    /// The amount that may be used.
+    pub limit: Amount,
+    /// Usage of all nodes, including reservations.
+    pub total: Amount,
+    /// Usage of this node.
+    pub own: Amount,
+    /// `live`, `guard_band`, `share` or `divided`.
+    pub mode: String,
+    /// Usage of all nodes per second.
+    pub rate: f64,
+    /// The maximum overshoot; null if it is not known yet.
+    pub overshoot_bound: Option<Amount>,
+    /// The largest overshoot that this node has seen.
+    pub overshoot_observed: Amount,
+    /// The leases of a strict limit; those of other nodes as of this node's last refill.
+    #[serde(default)]
+    pub rights: Vec<LimitRightsResponse>,
+}
+
+/// The lease of one node on a strict limit.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "LimitRights")]
+pub struct LimitRightsResponse {
+    /// The node.
+    pub node: String,
+    /// What it may still use.
+    pub free: Amount,
+    /// How long that lasts at the present rate, in seconds; null if the node
+    /// does not use the limit.
+    pub runway_s: Option<f64>,
+    /// False if this node cannot recall the lease now.
+    pub reachable: bool,
+}
+
+/// One line of a diagnosis.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(untagged)]
+pub enum DiagnosisLine {
+    /// A finding.
+    Found(Finding),
+    /// The last line.
+    End {
+        /// True if every check was made.
+        done: bool,
+        /// The number of checks that failed.
+        failed: u64,
+    },
+}
+
+impl DiagnosisLine {
+    pub(super) fn end(done: bool, failed: u64) -> Self {
+        DiagnosisLine::End { done, failed }
+    }
+}
+
+/// One finding of a diagnosis.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Finding {
+    /// The member.
+    pub node: String,
+    /// What was checked.
+    pub check: String,
+    /// True if the check passed.
+    pub ok: bool,
+    /// A description of the result.
+    pub detail: String,
+    /// How long the check took, if that was measured.
+    pub took_ms: Option<f64>,
+}
+
+impl From<Diagnosis> for Finding {
+    fn from(finding: Diagnosis) -> Self {
+        Finding {
+            node: finding.node,
+            check: finding.check.to_owned(),
+            ok: finding.ok,
+            detail: finding.detail,
+            took_ms: finding.took.map(millis),
+        }
+    }
+}
+
+impl ClusterResponse {
+    /// Marks the view as out of date.
+    pub(super) fn note_stalled(&mut self) {
+        let reason = Degraded::ClusterStalled.as_str().to_owned();
+        self.degraded.push(reason.clone());
+        self.detail.push(DegradedResponse {
+            reason,
+            nodes: Vec::new(),
+            message: "the cluster thread does not respond: this view is out of date".to_owned(),
+        });
+    }
+
+    /// A node without a cluster.
+    pub(super) fn alone(node: &str) -> Self {
+        ClusterResponse {
+            node: node.to_owned(),
+            caught_up: true,
+            members: vec![MemberResponse {
+                node: node.to_owned(),
+                state: "up".to_owned(),
+                is_self: true,
+                version: env!("CARGO_PKG_VERSION").to_owned(),
+                ..MemberResponse::default()
+            }],
+            ..ClusterResponse::default()
+        }
+    }
+}
+
+/// Converts a view for the API.
+pub(crate) fn cluster_response(view: &ClusterView) -> ClusterResponse {
+    let newest = newest(view);
+    let members = view.members.iter();
+    let mut degraded: Vec<String> = Vec::new();
+    for reason in &view.degraded {
+        if !degraded.iter().any(|word| word == reason.as_str()) {
+            degraded.push(reason.as_str().to_owned());
+        }
+    }
+    let LeadersView { cluster, regions } = view.leaders.clone();
+    ClusterResponse {
+        enabled: true,
+        node: view.node.clone(),
+        cluster: Some(view.cluster.clone()),
+        caught_up: view.caught_up,
+        members: members.map(|member| of_member(member, newest)).collect(),
+        leaders: LeadersResponse { cluster, regions },
+        terms: terms(view),
+        degraded,
+        detail: view.degraded.iter().map(of_reason).collect(),
+        waiting: view
+            .waiting
+            .iter()
+            .map(|waiting| PendingFeatureResponse {
+                feature: waiting.feature.clone(),
+                nodes: waiting.nodes.clone(),
+            })
+            .collect(),
+        protocol: view.protocol,
+        divided_among: view.divided_among.filter(|nodes| *nodes > 1),
+        clock_offset_ms: view.clock_offset_ms,
+        sync_lag_ms: millis(view.figures.sync_lag),
+        flush_lag_ms: millis(view.figures.flush_lag),
+        limits: view.limits.iter().map(of_limit).collect(),
+        stranded: view.stranded.iter().map(of_stranded).collect(),
+    }
+}
+
+/// The largest revision of configuration files that differ; `None` if they are the same.
+fn newest(view: &ClusterView) -> Option<u64> {
+    let mut hashes = view.members.iter().filter_map(|m| m.configuration_hash);
+    let first = hashes.next()?;
+    if hashes.all(|hash| hash == first) {
+        return None;
+    }
+    view.members
+        .iter()
+        .filter_map(|member| member.configuration_revision)
+        .max()
+}
+
+fn terms(view: &ClusterView) -> Vec<LeaseResponse> {
+    let terms = view.terms.iter().map(|term| LeaseResponse {
+        task: term.task.clone(),
+        scope: term.scope.clone(),
+        term: term.term,
+    });
+    terms.collect()
+}
+
+fn of_member(member: &MemberView, newest: Option<u64>) -> MemberResponse {
+    MemberResponse {
+        node: member.node.clone(),
+        boot: member.boot,
+        state: state_word(member.state).to_owned(),
+        is_self: member.is_self,
+        region: member.region.clone(),
+        zone: member.zone.clone(),
+        version: member.version.clone(),
+        leader: member.leader,
+        regional_leader: member.regional_leader,
+        address: member.address.to_string(),
+        protocol: member.protocol,
+        linked: member.link_up,
+        rtt_ms: member.rtt.map(millis),
+        lag_ms: member.lag.map(millis),
+        unacked: member.unacked,
+        clock_offset_ms: member.clock_offset_ms,
+        silent_ms: member.silent_for.map(millis),
+        configuration: member.configuration_hash.map(hex::encode),
+        configuration_revision: member.configuration_revision,
+        configuration_newest: newest.is_some() && member.configuration_revision == newest,
+        applied_revision: member.applied_revision,
+    }
+}
+
+fn of_limit(limit: &LimitView) -> ClusterLimitResponse {
+    let unit = limit.counter.unit;
+    ClusterLimitResponse {
+        id: limit.counter.without_generation().to_string(),
+        unit: unit.as_str().to_owned(),
+        limit: amount(unit, limit.limit),
+        total: amount(unit, limit.total),
+        own: amount(unit, limit.own),
+        mode: limit.mode.as_str().to_owned(),
+        rate: limit.rate,
+        overshoot_bound: limit.overshoot_bound.map(|bound| amount(unit, bound)),
+        overshoot_observed: amount(unit, limit.overshoot_observed),
+        rights: limit
+            .leases
+            .iter()
+            .map(|rights| LimitRightsResponse {
+                node: rights.node.clone(),
+                free: amount(unit, rights.free),
+                runway_s: rights.runway().map(|runway| runway.as_secs_f64()),
+                reachable: rights.reachable,
+            })
+            .collect(),
+    }
+}
+
+fn of_stranded(lease: &StrandedLease) -> StrandedLeaseResponse {
+    StrandedLeaseResponse {
+        node: lease.node.clone(),
+        id: lease.counter.without_generation().to_string(),
+        amount: amount(lease.counter.unit, lease.amount),
+    }
+}
+
+/// Describes a reason for the API.
+fn of_reason(reason: &DegradedReason) -> DegradedResponse {
+    let message = match reason {
+        DegradedReason::Peers => {
+            "no other node is reachable: check the network and cluster.peers".to_owned()
+        }
+        DegradedReason::Store => {
+            "the store is unreachable or fails; the log has the cause".to_owned()
+        }
+        DegradedReason::StreamsBlocked { .. } => {
+            "it responds to gossip, but not on its gRPC port: check the firewall and cluster.tls"
+                .to_owned()
+        }
+        DegradedReason::NameTaken { by } => {
+            format!("another live node (key {by}) has the same cluster.node_id: change one")
+        }
+        DegradedReason::KeyTaken { at } => format!(
+            "the process at {at} started earlier with the same key: data_dir was copied; when \
+             tyr_usage_waiting_bytes is near 0, stop this node and empty its data_dir"
+        ),
+        DegradedReason::KeyShared { at } => {
+            format!("the process at {at} started later with the same key: data_dir was copied")
+        }
+        DegradedReason::ConfigurationMismatch { parts, .. } if parts.is_empty() => {
+            "its configuration file differs".to_owned()
+        }
+        DegradedReason::ConfigurationMismatch { parts, .. } => {
+            format!("its configuration file differs in {}", parts.join(", "))
+        }
+        DegradedReason::Partition { .. } => {
+            "they stopped responding without announcing a shutdown: until they return, limits \
+             apply as `cluster.partition` says"
+                .to_owned()
+        }
+        DegradedReason::Isolated => {
+            "most other nodes and the store are unreachable: the others may have reassigned \
+             the quotas of this node, so limits can be exceeded by that much"
+                .to_owned()
+        }
+        DegradedReason::ForeignHeartbeats { .. } => {
+            "they use the same database without the secret of this cluster, or with another \
+             `cluster.type`: correct them, or give them a database of their own"
+                .to_owned()
+        }
+        DegradedReason::ClockSkew { ms, .. } => format!("its clock is off by {ms} ms"),
+        DegradedReason::TooManyCells => {
+            "the other nodes have more counters than this node keeps: some are ignored".to_owned()
+        }
+    };
+    DegradedResponse {
+        reason: reason.as_str().to_owned(),
+        nodes: reason.nodes().to_vec(),
+        message,
+    }
+}
+
+fn millis(length: Duration) -> f64 {
+    // Microseconds are precise enough.
+    (length.as_secs_f64() * 1e6).round() / 1e3
+}

@@ -1,0 +1,101 @@
+//! `GET /api/config` and `POST /api/reload`.
+
+use std::sync::Arc;
+
+use axum::extract::State;
+use axum::response::{IntoResponse, Response};
+use axum::{Extension, Json};
+use gateway_telemetry::readiness::Degraded;
+use http::{HeaderMap, StatusCode, header};
+use schemars::JsonSchema;
+use serde::Serialize;
+use serde_json::Value;
+
+use crate::AdminContext;
+use crate::answer::{ApiError, ApiErrorDetail, entity_tag, is_unchanged};
+use crate::auth::AdminCaller;
+
+/// One reason why a configuration was refused.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
+pub struct ReloadProblem {
+    /// The file, as given on the command line.
+    pub file: String,
+    /// The line, from 1.
+    pub line: u32,
+    /// The field, like `virtual_keys[0].team`.
+    pub path: String,
+    /// What is wrong and how to fix it; contains no secret.
+    pub message: String,
+}
+
+/// The configuration in use.
+#[derive(Debug, Serialize, JsonSchema)]
+#[schemars(rename = "ConfigurationShown")]
+pub(crate) struct ConfigurationResponse {
+    /// The revision of the configuration in this process.
+    revision: u64,
+    /// The configuration as written, secrets masked.
+    config: Value,
+}
+
+/// A successful reload.
+#[derive(Debug, Serialize, JsonSchema)]
+#[schemars(rename = "ReloadDone")]
+pub(crate) struct ReloadResponse {
+    /// The revision that is in use now.
+    revision: u64,
+}
+
+/// A refused reload; the previous configuration stays in use.
+#[derive(Debug, Serialize, JsonSchema)]
+#[schemars(rename = "ReloadRefused")]
+pub(crate) struct ReloadErrorResponse {
+    error: ApiErrorDetail,
+    /// All problems of the configuration.
+    errors: Vec<ReloadProblem>,
+}
+
+/// Returns the configuration in use. `redacted` has its secrets masked already.
+pub(crate) async fn show(State(shared): State<AdminContext>, headers: HeaderMap) -> Response {
+    let live = shared.state.live.load();
+    let tag = entity_tag(&live.redacted);
+    if is_unchanged(&headers, &tag) {
+        return (StatusCode::NOT_MODIFIED, [(header::ETAG, tag)]).into_response();
+    }
+    let body = ConfigurationResponse {
+        revision: live.policy.revision(),
+        config: live.redacted.as_ref().clone(),
+    };
+    ([(header::ETAG, tag)], Json(body)).into_response()
+}
+
+/// Reloads the configuration; an invalid one changes nothing. The reload
+/// completes even if the caller disconnects.
+pub(crate) async fn reload(
+    State(shared): State<AdminContext>,
+    Extension(caller): Extension<AdminCaller>,
+) -> Result<Response, ApiError> {
+    let turn = Arc::clone(&shared.reload_lock).lock_owned().await;
+    let reload = Arc::clone(&shared.state.reload);
+    let outcome = tokio::task::spawn_blocking(move || {
+        let outcome = reload();
+        drop(turn);
+        outcome
+    })
+    .await
+    .map_err(|_| ApiError::internal())?;
+    let readiness = &shared.state.readiness;
+    readiness.set_degraded(Degraded::Configuration, outcome.is_err());
+    match outcome {
+        Ok(revision) => {
+            shared.note("reload", &caller).await;
+            Ok(Json(ReloadResponse { revision }).into_response())
+        }
+        Err(errors) => {
+            let message = "the configuration is invalid; the previous one stays in use";
+            let error = ApiErrorDetail::new("invalid_configuration", message);
+            let body = ReloadErrorResponse { error, errors };
+            Ok((StatusCode::BAD_REQUEST, Json(body)).into_response())
+        }
+    }
+}

@@ -1,0 +1,202 @@
+//! Calls the admin API in the same process, with the credentials of the browser.
+//!
+//! So a page shows and changes only what its reader may, and every change is in the audit log.
+
+use std::convert::Infallible;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+use axum::Router;
+use axum::body::{Body, to_bytes};
+use axum::extract::{ConnectInfo, FromRequestParts};
+use axum::response::{IntoResponse, Redirect, Response};
+use gateway_config::live::LiveConfig;
+use gateway_protocol::percent_encoded;
+use http::request::Parts;
+use http::{HeaderMap, HeaderName, Method, Request, StatusCode, header};
+use maud::html;
+use policy::{Clock, Timestamp};
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use tower_service::Service;
+
+use super::page::Page;
+
+/// The headers that identify the caller and the page.
+const FORWARDED: [HeaderName; 4] = [
+    header::AUTHORIZATION,
+    header::COOKIE,
+    header::ORIGIN,
+    header::HOST,
+];
+
+/// Largest response of the API.
+const MOST_BYTES: usize = 64 << 20;
+
+/// What the pages use.
+#[derive(Clone)]
+pub(super) struct ConsoleState {
+    /// The routes of the API.
+    pub(super) api: Router,
+    pub(super) clock: Arc<dyn Clock>,
+    /// Knows where people have accounts.
+    pub(super) live: Arc<ArcSwap<LiveConfig>>,
+}
+
+/// The API, as the reader of the page may use it.
+#[derive(Clone, Debug)]
+pub(super) struct Api {
+    routes: Router,
+    headers: HeaderMap,
+    peer: Option<ConnectInfo<IpAddr>>,
+    /// Where the reader returns after signing in.
+    page: String,
+    pub(super) now: Timestamp,
+}
+
+/// The API refused a call.
+#[derive(Debug)]
+pub(super) struct ApiRefusal {
+    status: StatusCode,
+    /// What is wrong, and with which field.
+    pub(super) messages: Vec<String>,
+    page: String,
+}
+
+impl FromRequestParts<ConsoleState> for Api {
+    type Rejection = Infallible;
+
+    async fn from_request_parts(
+        parts: &mut Parts,
+        state: &ConsoleState,
+    ) -> Result<Self, Infallible> {
+        let mut headers = HeaderMap::new();
+        for name in FORWARDED {
+            for value in parts.headers.get_all(&name) {
+                headers.append(&name, value.clone());
+            }
+        }
+        let page = parts.uri.path_and_query();
+        Ok(Api {
+            routes: state.api.clone(),
+            now: state.clock.now(),
+            headers,
+            peer: parts.extensions.get().copied(),
+            page: page.map_or("/", |page| page.as_str()).to_owned(),
+        })
+    }
+}
+
+impl Api {
+    /// Makes a write fail if the entity no longer has this revision.
+    pub(super) fn if_match(mut self, revision: Option<u64>) -> Self {
+        let tag = revision.and_then(|revision| format!("\"{revision}\"").parse().ok());
+        if let Some(tag) = tag {
+            self.headers.insert(header::IF_MATCH, tag);
+        }
+        self
+    }
+
+    /// Reads a path below `/api`.
+    pub(super) async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, ApiRefusal> {
+        self.call(Method::GET, path, None).await
+    }
+
+    /// Calls a path below `/api`.
+    pub(super) async fn call<T: DeserializeOwned>(
+        &self,
+        method: Method,
+        path: &str,
+        body: Option<&Value>,
+    ) -> Result<T, ApiRefusal> {
+        let bytes = self.send(method, path, body).await?;
+        // An empty response has no value.
+        let bytes = if bytes.is_empty() {
+            b"null"
+        } else {
+            &bytes[..]
+        };
+        serde_json::from_slice(bytes).map_err(|error| {
+            tracing::error!(path, %error, "the console cannot read a response of the admin API");
+            self.refusal(StatusCode::INTERNAL_SERVER_ERROR, vec![error.to_string()])
+        })
+    }
+
+    /// Returns the body of the response.
+    pub(super) async fn send(
+        &self,
+        method: Method,
+        path: &str,
+        body: Option<&Value>,
+    ) -> Result<bytes::Bytes, ApiRefusal> {
+        let body = body.map_or_else(Body::empty, |body| Body::from(body.to_string()));
+        let mut request = Request::new(body);
+        *request.method_mut() = method;
+        *request.uri_mut() = path.parse().map_err(|_| self.failed())?;
+        *request.headers_mut() = self.headers.clone();
+        if let Some(peer) = self.peer {
+            request.extensions_mut().insert(peer);
+        }
+        let response = match self.routes.clone().call(request).await {
+            Ok(response) => response,
+            Err(never) => match never {},
+        };
+        let status = response.status();
+        let bytes = to_bytes(response.into_body(), MOST_BYTES).await;
+        let bytes = bytes.map_err(|_| self.failed())?;
+        match status {
+            _ if status.is_success() => Ok(bytes),
+            StatusCode::PRECONDITION_FAILED => {
+                let message =
+                    "It was changed after you opened it. Open it again, and repeat your change.";
+                Err(self.refusal(status, vec![message.to_owned()]))
+            }
+            _ => Err(self.refusal(status, messages(&bytes))),
+        }
+    }
+
+    fn failed(&self) -> ApiRefusal {
+        let message = "the admin API did not respond; see the log of this node".to_owned();
+        self.refusal(StatusCode::INTERNAL_SERVER_ERROR, vec![message])
+    }
+
+    fn refusal(&self, status: StatusCode, messages: Vec<String>) -> ApiRefusal {
+        ApiRefusal {
+            status,
+            messages,
+            page: self.page.clone(),
+        }
+    }
+}
+
+/// Returns the problems of an error response, or its message.
+fn messages(body: &[u8]) -> Vec<String> {
+    let body: Value = serde_json::from_slice(body).unwrap_or_default();
+    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+    let problems = body["problems"].as_array().into_iter().flatten();
+    let problems: Vec<String> = problems
+        .map(|problem| match text(&problem["pointer"]).as_str() {
+            "" => text(&problem["message"]),
+            pointer => format!("{pointer}: {}", text(&problem["message"])),
+        })
+        .collect();
+    match problems.is_empty() {
+        true => vec![text(&body["error"]["message"])],
+        false => problems,
+    }
+}
+
+impl IntoResponse for ApiRefusal {
+    fn into_response(self) -> Response {
+        if self.status == StatusCode::UNAUTHORIZED {
+            let next = percent_encoded(&self.page);
+            return Redirect::to(&format!("/sign-in?next={next}")).into_response();
+        }
+        let content = html! {
+            ul.problems role="alert" { @for message in &self.messages { li { (message) } } }
+            p { a href=(self.page) { "Try again" } }
+        };
+        (self.status, Page::new("Not possible", content)).into_response()
+    }
+}

@@ -1,0 +1,71 @@
+//! The console: pages for people, on the admin port.
+//!
+//! Pages are made on the server from responses of the admin API. A small script refreshes the parts
+//! that change. There are no files of other sites.
+
+mod api;
+mod audit;
+mod chart;
+mod cluster;
+mod entities;
+mod explain;
+mod overview;
+mod page;
+mod requests;
+mod sign_in;
+mod usage;
+
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+use axum::Router;
+use axum::routing::get;
+use gateway_config::live::LiveConfig;
+use http::header;
+use policy::Clock;
+
+use self::api::ConsoleState;
+pub(crate) use self::sign_in::return_to_command;
+
+const STYLE: &str = include_str!("assets/console.css");
+const SCRIPT: &str = include_str!("assets/console.js");
+
+/// The pages, without the state of the port. `api`: the routes of the admin API.
+pub(crate) fn router<S: Clone + Send + Sync + 'static>(
+    api: Router,
+    clock: &Arc<dyn Clock>,
+    live: &Arc<ArcSwap<LiveConfig>>,
+) -> Router<S> {
+    Router::new()
+        .route("/", get(overview::show))
+        .route("/cluster", get(cluster::show).post(cluster::diagnose))
+        .route("/usage", get(usage::show))
+        .route("/requests", get(requests::list))
+        .route("/requests/{id}", get(requests::show))
+        .route("/config/{kind}", get(entities::list).post(entities::change))
+        .route("/config/{kind}/one", get(entities::show))
+        .route("/explain", get(explain::show).post(explain::run))
+        .route("/audit", get(audit::show))
+        .route("/sign-in", get(sign_in::show))
+        .route("/login", get(sign_in::login))
+        .route(
+            "/assets/console.css",
+            get(async || asset("text/css", STYLE)),
+        )
+        .route(
+            "/assets/console.js",
+            get(async || asset("text/javascript", SCRIPT)),
+        )
+        .with_state(ConsoleState {
+            api,
+            clock: Arc::clone(clock),
+            live: Arc::clone(live),
+        })
+}
+
+fn asset(
+    kind: &'static str,
+    text: &'static str,
+) -> ([(header::HeaderName, &'static str); 1], &'static str) {
+    ([(header::CONTENT_TYPE, kind)], text)
+}

@@ -1,0 +1,130 @@
+//! Checks of privileges for admin tokens and roles: a caller cannot give, take or
+//! change more rights than it has.
+//!
+//! Enforced twice: a write beyond the caller's rights is refused, and a token
+//! stores the rights of its creator as a ceiling. The ceiling limits the rights
+//! of its role at each use, so a role that grows later cannot raise the token
+//! above its creator.
+
+use gateway_config::file::TimestampText;
+use gateway_config::permissions::{RightError, Rights};
+use policy::Timestamp;
+use serde_json::{Value, json};
+
+use super::body::problem;
+use super::{EntityBackend, EntityKind, EntityView};
+use crate::AdminContext;
+use crate::answer::ApiError;
+use crate::auth::AdminCaller;
+
+/// The field of a token that holds the rights of its creator.
+const CEILING: &str = "ceiling";
+
+/// Checks a write of `body` over `found`, and stores the ceiling in a token.
+/// `found` is `None` for a new entity, `body` for a deletion.
+pub(super) fn check_privilege_escalation(
+    shared: &AdminContext,
+    kind: EntityKind,
+    caller: &AdminCaller,
+    found: Option<&EntityView>,
+    body: Option<&mut Value>,
+) -> Result<(), ApiError> {
+    if !matches!(kind, EntityKind::AdminToken | EntityKind::Role) {
+        return Ok(());
+    }
+    let entities = shared.state.entities.as_ref();
+    let mut rights = Vec::with_capacity(2);
+    // The existing token counts with its ceiling. The new one counts with all
+    // rights of its role: the ceiling does not allow the caller to assign any
+    // role.
+    if let Some(found) = found {
+        rights.push(match kind {
+            EntityKind::Role => of_role(&found.body)?,
+            _ => of_token(entities, &found.body)?.intersection(ceiling(&found.body)?),
+        });
+    }
+    if let Some(body) = body {
+        rights.push(match kind {
+            EntityKind::Role => of_role(body)?,
+            _ => of_token(entities, body)?,
+        });
+        if kind == EntityKind::AdminToken {
+            body[CEILING] = json!(caller.rights.to_short_strings());
+            limit_expiry(caller, found, body)?;
+        }
+    }
+    let beyond = rights
+        .into_iter()
+        .fold(Rights::NONE, Rights::union)
+        .difference(caller.rights);
+    if beyond == Rights::NONE {
+        return Ok(());
+    }
+    let beyond = beyond.to_short_strings().join(", ");
+    let message =
+        format!("this token or role has permissions that the caller's token lacks: {beyond}");
+    Err(ApiError::forbidden(message))
+}
+
+/// A token that expires cannot prolong its access, by itself or by another token.
+fn limit_expiry(
+    caller: &AdminCaller,
+    found: Option<&EntityView>,
+    body: &mut Value,
+) -> Result<(), ApiError> {
+    let Some(latest) = caller.expires_at else {
+        return Ok(());
+    };
+    let text = TimestampText::from_timestamp(latest).0;
+    if found.is_none() && body["expires_at"].is_null() {
+        body["expires_at"] = json!(text);
+    }
+    match body["expires_at"]
+        .as_str()
+        .and_then(Timestamp::from_rfc3339)
+    {
+        Some(wanted) if wanted <= latest => Ok(()),
+        _ => Err(ApiError::forbidden(format!(
+            "`expires_at` must be {text} or earlier, when the caller's token expires"
+        ))),
+    }
+}
+
+/// The rights that a role's body names.
+fn of_role(body: &Value) -> Result<Rights, ApiError> {
+    let permissions = body.get("permissions").and_then(Value::as_array);
+    let mut rights = Rights::NONE;
+    for (index, permission) in permissions.into_iter().flatten().enumerate() {
+        let wrong =
+            |error: RightError| problem(&format!("/permissions/{index}"), &error.to_string());
+        let resource = permission["resource"].as_str().unwrap_or_default();
+        let operations = permission["operations"].as_array();
+        for operation in operations.into_iter().flatten() {
+            let text = format!("{resource}:{}", operation.as_str().unwrap_or_default());
+            rights = rights.union(Rights::parse(&text).map_err(wrong)?);
+        }
+    }
+    Ok(rights)
+}
+
+/// The rights of a token's role. A role that does not exist has none; the write
+/// itself is refused later.
+fn of_token(entities: &dyn EntityBackend, body: &Value) -> Result<Rights, ApiError> {
+    let role = body["role"].as_str().unwrap_or_default();
+    if let Some(rights) = Rights::built_in(role) {
+        return Ok(rights);
+    }
+    match entities.show(EntityKind::Role, role) {
+        Some(shown) => of_role(&shown.body),
+        None => Ok(Rights::NONE),
+    }
+}
+
+/// The stored ceiling of a token; all rights if it has none.
+fn ceiling(body: &Value) -> Result<Rights, ApiError> {
+    let Some(texts) = body.get(CEILING).and_then(Value::as_array) else {
+        return Ok(Rights::ALL);
+    };
+    let texts = texts.iter().map(|text| text.as_str().unwrap_or_default());
+    Rights::parse_all(texts).map_err(|error| problem("/ceiling", &error.to_string()))
+}

@@ -1,0 +1,180 @@
+//! The configuration as the entity routes use it. `list`, `show` and `refuse`
+//! work in memory, so they respond while a write waits for the store. All other
+//! calls may block, `keep_refused` only for the disk.
+
+use std::time::Duration;
+
+use gateway_config::EntityService;
+use gateway_config::entities::{
+    Actor, EntityKind, EntityView, EntityWriteError, Holdings, Revoked, WriteOutcome,
+};
+use policy::Timestamp;
+use serde_json::Value;
+
+/// The entities of the configuration file and of the store.
+pub trait EntityBackend: Send + Sync {
+    /// Returns at most `limit` entities by name, those after `after`.
+    fn list(&self, kind: EntityKind, after: Option<&str>, limit: usize) -> Vec<EntityView>;
+    /// Returns one of them.
+    fn show(&self, kind: EntityKind, name: &str) -> Option<EntityView>;
+    /// Creates an entity; the body has its name.
+    fn create(
+        &self,
+        kind: EntityKind,
+        body: Value,
+        actor: &Actor,
+    ) -> Result<WriteOutcome, EntityWriteError>;
+    /// Replaces an entity if it has the revision `expected`, or any if that is `None`.
+    fn replace(
+        &self,
+        kind: EntityKind,
+        name: &str,
+        body: Value,
+        expected: Option<u64>,
+        actor: &Actor,
+    ) -> Result<WriteOutcome, EntityWriteError>;
+    /// Deletes an entity. Returns the revision of the deletion.
+    fn delete(
+        &self,
+        kind: EntityKind,
+        name: &str,
+        expected: Option<u64>,
+        actor: &Actor,
+    ) -> Result<u64, EntityWriteError>;
+    /// Gives a virtual key a new value; the old one is accepted for `grace`.
+    fn rotate(
+        &self,
+        name: &str,
+        grace: Duration,
+        actor: &Actor,
+    ) -> Result<WriteOutcome, EntityWriteError>;
+    /// Refuses a virtual key in memory, here and on all reachable nodes. Returns
+    /// the hashes of its values; none if there is no such key. Must not block,
+    /// even while other calls wait for the store.
+    fn refuse(&self, name: &str, actor: &Actor) -> Vec<String>;
+    /// Makes this refusal permanent on this node, and in the store as soon as
+    /// possible. Waits neither for the store nor for another change.
+    fn keep_refused(&self, hashes: &[String], name: &str, actor: &Actor);
+    /// Revokes a virtual key permanently, also one of the configuration file.
+    fn revoke(&self, name: &str, actor: &Actor) -> Result<Revoked, EntityWriteError>;
+    /// Ends one session. Returns the revision of the change.
+    fn end_session(
+        &self,
+        account: &str,
+        began: Timestamp,
+        actor: &Actor,
+    ) -> Result<u64, EntityWriteError>;
+    /// Ends one session without the store. Returns the revoked hash.
+    fn revoke_session(&self, account: &str, began: Timestamp, actor: &Actor) -> String;
+    /// Revokes the credentials of an account without the store.
+    fn revoke_holdings(&self, account: &str, actor: &Actor) -> Holdings;
+    /// Locks an account out. Returns the revision of the change.
+    fn lock_out(&self, account: &str, actor: &Actor) -> Result<u64, EntityWriteError>;
+    /// Ends the remaining credentials of a locked account. Returns all that it held.
+    fn finish_lockout(&self, account: &str, actor: &Actor) -> Result<Holdings, EntityWriteError>;
+    /// Lets an account sign in again. Returns the revision of the change.
+    fn lift_lockout(&self, account: &str, actor: &Actor) -> Result<u64, EntityWriteError>;
+    /// Sets the count of a limit to zero. Returns the revision of the change.
+    fn reset_limit(&self, id: &str, actor: &Actor) -> Result<u64, EntityWriteError>;
+    /// Records an action on the node itself in the audit log.
+    fn note(&self, action: &str, actor: &Actor) -> Result<(), EntityWriteError>;
+}
+
+impl EntityBackend for EntityService {
+    fn list(&self, kind: EntityKind, after: Option<&str>, limit: usize) -> Vec<EntityView> {
+        EntityService::list(self, kind, after, limit)
+    }
+
+    fn show(&self, kind: EntityKind, name: &str) -> Option<EntityView> {
+        EntityService::show(self, kind, name)
+    }
+
+    fn create(
+        &self,
+        kind: EntityKind,
+        body: Value,
+        actor: &Actor,
+    ) -> Result<WriteOutcome, EntityWriteError> {
+        EntityService::create(self, kind, body, actor)
+    }
+
+    fn replace(
+        &self,
+        kind: EntityKind,
+        name: &str,
+        body: Value,
+        expected: Option<u64>,
+        actor: &Actor,
+    ) -> Result<WriteOutcome, EntityWriteError> {
+        EntityService::replace(self, kind, name, body, expected, actor)
+    }
+
+    fn delete(
+        &self,
+        kind: EntityKind,
+        name: &str,
+        expected: Option<u64>,
+        actor: &Actor,
+    ) -> Result<u64, EntityWriteError> {
+        EntityService::delete(self, kind, name, expected, actor)
+    }
+
+    fn rotate(
+        &self,
+        name: &str,
+        grace: Duration,
+        actor: &Actor,
+    ) -> Result<WriteOutcome, EntityWriteError> {
+        EntityService::rotate(self, name, grace, actor)
+    }
+
+    fn refuse(&self, name: &str, actor: &Actor) -> Vec<String> {
+        let hashes = EntityService::refuse(self, name, actor);
+        hashes.iter().map(|hash| hex::encode(hash.0)).collect()
+    }
+
+    fn keep_refused(&self, hashes: &[String], name: &str, actor: &Actor) {
+        EntityService::keep_refused(self, hashes, name, actor);
+    }
+
+    fn revoke(&self, name: &str, actor: &Actor) -> Result<Revoked, EntityWriteError> {
+        EntityService::revoke(self, name, actor)
+    }
+
+    fn end_session(
+        &self,
+        account: &str,
+        began: Timestamp,
+        actor: &Actor,
+    ) -> Result<u64, EntityWriteError> {
+        EntityService::end_session(self, account, began, actor)
+    }
+
+    fn revoke_session(&self, account: &str, began: Timestamp, actor: &Actor) -> String {
+        EntityService::revoke_session(self, account, began, actor)
+    }
+
+    fn revoke_holdings(&self, account: &str, actor: &Actor) -> Holdings {
+        EntityService::revoke_holdings(self, account, actor)
+    }
+
+    fn lock_out(&self, account: &str, actor: &Actor) -> Result<u64, EntityWriteError> {
+        EntityService::lock_out(self, account, actor)
+    }
+
+    fn finish_lockout(&self, account: &str, actor: &Actor) -> Result<Holdings, EntityWriteError> {
+        EntityService::finish_lockout(self, account, actor)
+    }
+
+    fn lift_lockout(&self, account: &str, actor: &Actor) -> Result<u64, EntityWriteError> {
+        EntityService::lift_lockout(self, account, actor)
+    }
+
+    fn reset_limit(&self, id: &str, actor: &Actor) -> Result<u64, EntityWriteError> {
+        EntityService::reset_limit(self, id, actor)
+    }
+
+    fn note(&self, action: &str, actor: &Actor) -> Result<(), EntityWriteError> {
+        EntityService::note(self, action, actor)
+    }
+}

@@ -1,0 +1,325 @@
+//! The entities of the configuration: the same calls for every kind.
+//!
+//! A read returns the entity as it can be written, with its source, its revision
+//! and the state of its limits; a write ignores these fields. Entities of the
+//! configuration file are read-only. What only one kind has is in a file with its
+//! name.
+
+mod access;
+mod backend;
+mod body;
+mod duplicate_fields;
+mod precondition;
+mod refusal;
+mod schemas;
+mod virtual_keys;
+
+use std::sync::Arc;
+
+use axum::body::Bytes;
+use axum::extract::rejection::{PathRejection, QueryRejection};
+use axum::extract::{Path, Query, State};
+use axum::response::{IntoResponse, Response};
+use axum::{Extension, Json};
+pub use backend::EntityBackend;
+pub(crate) use body::{parse, problem};
+pub(crate) use gateway_config::entities::{
+    EntityKind, EntitySource, EntityView, EntityWriteError, PointerProblem, WriteOutcome,
+};
+use gateway_config::permissions::AdminOperation;
+use gateway_protocol::percent_encoded;
+use http::{HeaderMap, HeaderValue, StatusCode, header};
+use policy::Snapshot;
+use precondition::Precondition;
+pub(crate) use schemas::shapes;
+use serde::Deserialize;
+use serde_json::{Map, Value, json};
+pub(crate) use virtual_keys::{REVOKING, RevokeKeyResponse, RotateKeyRequest, revoke, rotate};
+
+use crate::answer::{ApiError, PageSize};
+use crate::auth::AdminCaller;
+use crate::cluster::PropagatedChange;
+use crate::{AdminContext, standing};
+
+/// How many names one search looks at, and how many at a time.
+const SEARCHED: usize = 20_000;
+const SEARCH_PAGE: usize = 1_000;
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct EntityListQuery {
+    pub(crate) limit: Option<usize>,
+    pub(crate) after: Option<String>,
+    pub(crate) search: Option<String>,
+}
+
+/// The path of one entity, as axum matches it. Names of models and limits contain
+/// slashes, which need no encoding there.
+pub(crate) fn path_of_one(kind: EntityKind) -> String {
+    match kind {
+        EntityKind::Model | EntityKind::LimitOverride => format!("/{}/{{*name}}", kind.path()),
+        _ => format!("/{}/{{name}}", kind.path()),
+    }
+}
+
+pub(crate) async fn list(
+    State(shared): State<AdminContext>,
+    Extension(kind): Extension<EntityKind>,
+    query: Result<Query<EntityListQuery>, QueryRejection>,
+) -> Result<Json<Value>, ApiError> {
+    let Query(query) = query.map_err(|rejection| ApiError::invalid(rejection.body_text()))?;
+    let limit = PageSize::from_query(query.limit)?.limit;
+    let entities = &shared.state.entities;
+    let (shown, next) = match query.search {
+        Some(text) => search(&**entities, kind, query.after, limit, &text),
+        None => {
+            let mut shown = entities.list(kind, query.after.as_deref(), limit + 1);
+            let more = shown.len() > limit;
+            shown.truncate(limit);
+            let next = shown.last().filter(|_| more).map(|last| last.name.clone());
+            (shown, next)
+        }
+    };
+    let data: Vec<Value> = shown
+        .into_iter()
+        .map(|one| with_standing(&shared, one))
+        .collect();
+    Ok(Json(json!({"data": data, "next": next})))
+}
+
+/// Returns entities whose name contains `text` in any letter case, and the `after` of the next page.
+/// Looks at [`SEARCHED`] names at most, so a page may be short.
+fn search(
+    entities: &dyn EntityBackend,
+    kind: EntityKind,
+    mut after: Option<String>,
+    limit: usize,
+    text: &str,
+) -> (Vec<EntityView>, Option<String>) {
+    let text = text.to_lowercase();
+    let mut found = Vec::new();
+    for _ in 0..SEARCHED / SEARCH_PAGE {
+        let page = entities.list(kind, after.as_deref(), SEARCH_PAGE);
+        let is_last = page.len() < SEARCH_PAGE;
+        for entity in page {
+            after = Some(entity.name.clone());
+            if entity.name.to_lowercase().contains(&text) {
+                found.push(entity);
+                if found.len() == limit {
+                    return (found, after);
+                }
+            }
+        }
+        if is_last {
+            return (found, None);
+        }
+    }
+    (found, after)
+}
+
+pub(crate) async fn show(
+    State(shared): State<AdminContext>,
+    Extension(kind): Extension<EntityKind>,
+    name: Result<Path<String>, PathRejection>,
+    headers: HeaderMap,
+) -> Result<Response, ApiError> {
+    let name = named(name)?;
+    let shown = current(&shared, kind, &name).ok_or_else(unknown)?;
+    let tag = precondition::tag(&shown);
+    if crate::answer::is_unchanged(&headers, &tag) {
+        return Ok((StatusCode::NOT_MODIFIED, [(header::ETAG, tag)]).into_response());
+    }
+    let body = with_standing(&shared, shown);
+    Ok(([(header::ETAG, tag)], Json(body)).into_response())
+}
+
+pub(crate) async fn create(
+    State(shared): State<AdminContext>,
+    Extension(kind): Extension<EntityKind>,
+    Extension(caller): Extension<AdminCaller>,
+    headers: HeaderMap,
+    body: Bytes,
+) -> Result<Response, ApiError> {
+    let condition = Precondition::from_headers(&headers)?;
+    condition.for_new()?;
+    let mut body = body::entity(&body)?;
+    access::check_privilege_escalation(&shared, kind, &caller, None, Some(&mut body))?;
+    let actor = caller.actor();
+    let written = shared
+        .change(move |entities| entities.create(kind, body, &actor))
+        .await?
+        .map_err(|refusal| condition.explain(refusal))?;
+    Ok(answer(&shared, written, StatusCode::CREATED).await)
+}
+
+pub(crate) async fn replace(
+    State(shared): State<AdminContext>,
+    Extension(kind): Extension<EntityKind>,
+    Extension(caller): Extension<AdminCaller>,
+    name: Result<Path<String>, PathRejection>,
+    headers: HeaderMap,
+    body: Bytes,
+) -> Result<Response, ApiError> {
+    let name = named(name)?;
+    let condition = Precondition::from_headers(&headers)?;
+    let found = current(&shared, kind, &name);
+    condition.check(found.as_ref())?;
+    if found.is_none() {
+        caller.needs(kind.resource(), AdminOperation::Create)?;
+    }
+    let mut body = body::entity(&body)?;
+    body::name(kind, &mut body, &name)?;
+    access::check_privilege_escalation(&shared, kind, &caller, found.as_ref(), Some(&mut body))?;
+    let actor = caller.actor();
+    let expected = expected(kind, &condition, found.as_ref());
+    let written = shared
+        .change(move |entities| match found {
+            Some(_) => entities.replace(kind, &name, body, expected, &actor),
+            None => entities.create(kind, body, &actor),
+        })
+        .await?
+        .map_err(|refusal| condition.explain(refusal))?;
+    let status = match written.created {
+        true => StatusCode::CREATED,
+        false => StatusCode::OK,
+    };
+    Ok(answer(&shared, written, status).await)
+}
+
+pub(crate) async fn delete(
+    State(shared): State<AdminContext>,
+    Extension(kind): Extension<EntityKind>,
+    Extension(caller): Extension<AdminCaller>,
+    name: Result<Path<String>, PathRejection>,
+    headers: HeaderMap,
+) -> Result<Response, ApiError> {
+    let name = named(name)?;
+    let condition = Precondition::from_headers(&headers)?;
+    let found = current(&shared, kind, &name);
+    condition.check(found.as_ref())?;
+    access::check_privilege_escalation(&shared, kind, &caller, found.as_ref(), None)?;
+    let expected = expected(kind, &condition, found.as_ref());
+    let actor = caller.actor();
+    let revision = shared
+        .change(move |entities| entities.delete(kind, &name, expected, &actor))
+        .await?
+        .map_err(|refusal| condition.explain(refusal))?;
+    let in_force = shared
+        .wait_applied(PropagatedChange::Revision(revision))
+        .await;
+    Ok((StatusCode::NO_CONTENT, in_force.header()).into_response())
+}
+
+/// The revision that a write must still find. For kinds whose current state
+/// decides who may change them, this is the revision that was checked, whatever
+/// the caller sent.
+fn expected(kind: EntityKind, condition: &Precondition, found: Option<&EntityView>) -> Option<u64> {
+    match kind {
+        EntityKind::AdminToken | EntityKind::Role => found.map(|found| found.revision),
+        _ => condition.revision(found),
+    }
+}
+
+pub(crate) fn named(name: Result<Path<String>, PathRejection>) -> Result<String, ApiError> {
+    name.map(|Path(name)| name)
+        .map_err(|rejection| ApiError::invalid(rejection.body_text()))
+}
+
+fn unknown() -> ApiError {
+    ApiError::not_found("no entity of this kind has this name")
+}
+
+fn current(shared: &AdminContext, kind: EntityKind, name: &str) -> Option<EntityView> {
+    shared.state.entities.show(kind, name)
+}
+
+/// The response to a write, with the secret that Tyr generated, if any. Waits up
+/// to two seconds for the other nodes.
+async fn answer(shared: &AdminContext, written: WriteOutcome, status: StatusCode) -> Response {
+    let revision = PropagatedChange::Revision(written.shown.revision);
+    let in_force = shared.wait_applied(revision).await;
+    let tag = precondition::tag(&written.shown);
+    let place = format!(
+        "/api/{}/{}",
+        written.shown.kind.path(),
+        percent_encoded(&written.shown.name)
+    );
+    let mut entity = with_standing(shared, written.shown);
+    if let Some(entity) = entity.as_object_mut() {
+        entity.insert("applied_on".to_owned(), json!(in_force));
+        if let Some(value) = &written.value {
+            entity.insert("value".to_owned(), json!(value.expose()));
+        }
+    }
+    let tag = [(header::ETAG, tag)];
+    let mut response = (status, tag, in_force.header(), Json(entity)).into_response();
+    if let (StatusCode::CREATED, Ok(place)) = (status, HeaderValue::from_str(&place)) {
+        response.headers_mut().insert(header::LOCATION, place);
+    }
+    response
+}
+
+/// An entity as reads return it.
+fn with_standing(shared: &AdminContext, shown: EntityView) -> Value {
+    let live = shared.state.live.load();
+    let now = shared.state.clock.now();
+    let standing = standing::entity_standings(&live.policy, &shown, now);
+    let is_unpriced = is_unpriced(&live.policy, &shown);
+    let mut entity = match shown.body {
+        Value::Object(entity) => entity,
+        _ => Map::new(),
+    };
+    let source = match shown.source {
+        EntitySource::File { place } => {
+            entity.insert("defined_at".to_owned(), json!(place));
+            "file"
+        }
+        EntitySource::Api => "api",
+    };
+    entity.insert("source".to_owned(), json!(source));
+    entity.insert("revision".to_owned(), json!(shown.revision));
+    entity.insert("standing".to_owned(), json!(standing));
+    if is_unpriced {
+        entity.insert("unpriced".to_owned(), json!(true));
+    }
+    Value::Object(entity)
+}
+
+/// Returns true for a model that is not served, because the price list lacks it.
+fn is_unpriced(policy: &Snapshot, shown: &EntityView) -> bool {
+    let name = shown.name.split_once('/');
+    let name = name.filter(|_| shown.kind == EntityKind::Model);
+    let model = name.and_then(|(provider, model)| policy.model_of(provider, model));
+    model.is_some_and(|model| !policy.model(model).price.is_known())
+}
+
+impl AdminContext {
+    /// Runs a call that blocks only on the disk, without waiting for other changes.
+    pub(crate) async fn without_store<T: Send + 'static>(
+        &self,
+        call: impl FnOnce(&dyn EntityBackend) -> T + Send + 'static,
+    ) -> Result<T, ApiError> {
+        let entities = Arc::clone(&self.state.entities);
+        let called = tokio::task::spawn_blocking(move || call(entities.as_ref()));
+        called.await.map_err(|_| ApiError::internal())
+    }
+
+    /// Changes the configuration on a thread that may block. Changes run one
+    /// after the other; those that wait hold no thread. A change completes even
+    /// if the caller disconnects.
+    pub(crate) async fn change<T: Send + 'static>(
+        &self,
+        change: impl FnOnce(&dyn EntityBackend) -> T + Send + 'static,
+    ) -> Result<T, ApiError> {
+        let turn = Arc::clone(&self.change_lock).lock_owned().await;
+        let entities = Arc::clone(&self.state.entities);
+        let change = move || {
+            let changed = change(entities.as_ref());
+            drop(turn);
+            changed
+        };
+        tokio::task::spawn_blocking(change)
+            .await
+            .map_err(|_| ApiError::internal())
+    }
+}

@@ -1,0 +1,140 @@
+//! Rotation and revocation of virtual keys.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::Bytes;
+use axum::extract::rejection::PathRejection;
+use axum::extract::{Path, State};
+use axum::response::{IntoResponse, Response};
+use axum::{Extension, Json};
+use gateway_config::entities::{Actor, EntityWriteError, Revoked};
+use gateway_config::file::DurationText;
+use http::{HeaderMap, StatusCode};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::precondition::Precondition;
+use super::{EntityBackend, EntityKind, answer, body, current, named, unknown};
+use crate::AdminContext;
+use crate::answer::ApiError;
+use crate::auth::AdminCaller;
+use crate::cluster::{AppliedCount, PropagatedChange};
+
+/// The options of a rotation.
+#[derive(Debug, Default, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[schemars(rename = "Rotation")]
+pub(crate) struct RotateKeyRequest {
+    /// How long the old value stays valid, such as `24h`; default: not at all.
+    #[serde(default)]
+    grace: Option<DurationText>,
+}
+
+/// The result of a revocation.
+#[derive(Debug, Serialize, JsonSchema)]
+#[schemars(rename = "Revocation")]
+pub(crate) struct RevokeKeyResponse {
+    /// How many of the live nodes refuse the key, such as `2/3`.
+    applied_on: AppliedCount,
+    /// True if the store has the revocation. If it does not, or has not confirmed
+    /// it within two seconds, this node keeps it and stores it as soon as
+    /// possible.
+    persisted: bool,
+}
+
+/// Maximum time until the response. The revocation is in force before.
+const PATIENCE: Duration = Duration::from_secs(2);
+
+/// Revocations that may wait behind another change after their callers have a
+/// response. This node keeps further ones, too.
+pub(crate) const REVOKING: usize = 64;
+
+pub(crate) async fn rotate(
+    State(shared): State<AdminContext>,
+    Extension(caller): Extension<AdminCaller>,
+    name: Result<Path<String>, PathRejection>,
+    headers: HeaderMap,
+    body: Bytes,
+) -> Result<Response, ApiError> {
+    let name = named(name)?;
+    let condition = Precondition::from_headers(&headers)?;
+    let found = current(&shared, EntityKind::VirtualKey, &name);
+    condition.check(found.as_ref())?;
+    found.ok_or_else(unknown)?;
+    let rotation: RotateKeyRequest = match body.is_empty() {
+        true => RotateKeyRequest::default(),
+        false => body::parse(&body)?,
+    };
+    let grace = rotation.grace.map_or(Duration::ZERO, |grace| grace.get());
+    let actor = caller.actor();
+    let written = shared
+        .change(move |entities| entities.rotate(&name, grace, &actor))
+        .await??;
+    Ok(answer(&shared, written, StatusCode::OK).await)
+}
+
+pub(crate) async fn revoke(
+    State(shared): State<AdminContext>,
+    Extension(caller): Extension<AdminCaller>,
+    name: Result<Path<String>, PathRejection>,
+) -> Result<Response, ApiError> {
+    let name = named(name)?;
+    let actor = caller.actor();
+    let begun = gateway_net::clock::monotonic();
+    // First, because everything below may wait, even for a thread.
+    let refused = shared.state.entities.refuse(&name, &actor);
+    let revoking = shared.revoke(name.clone(), actor.clone());
+    let until = tokio::time::Instant::from_std(begun + PATIENCE);
+    let revoked = match tokio::time::timeout_at(until, revoking).await {
+        Ok(Some(revoked)) => revoked??,
+        // No such key exists, unless the change that runs now creates it.
+        Ok(None) | Err(_) if refused.is_empty() => return Err(busy()),
+        Ok(None) | Err(_) => {
+            let hashes = refused.clone();
+            shared
+                .without_store(move |entities| entities.keep_refused(&hashes, &name, &actor))
+                .await?;
+            Revoked {
+                persisted: false,
+                hashes: refused,
+            }
+        }
+    };
+    let spread = PropagatedChange::Revoked(revoked.hashes);
+    let in_force = shared.wait_applied_since(begun, spread).await;
+    let body = RevokeKeyResponse {
+        applied_on: in_force,
+        persisted: revoked.persisted,
+    };
+    Ok((in_force.header(), Json(body)).into_response())
+}
+
+fn busy() -> ApiError {
+    let message = "another change waits for the store, and no key has this name yet; try again";
+    ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "busy", message)
+}
+
+impl AdminContext {
+    /// Revokes a key permanently, after the changes before it. Completes even if
+    /// the caller disconnects. Returns `None` if too many revocations wait
+    /// already; then nothing is done.
+    async fn revoke(
+        &self,
+        name: String,
+        actor: Actor,
+    ) -> Option<Result<Result<Revoked, EntityWriteError>, ApiError>> {
+        let place = Arc::clone(&self.revocation_permits)
+            .try_acquire_owned()
+            .ok()?;
+        let shared = self.clone();
+        let revoking = tokio::spawn(async move {
+            let revoke = move |entities: &dyn EntityBackend| entities.revoke(&name, &actor);
+            let revoked = shared.change(revoke).await;
+            drop(place);
+            revoked
+        });
+        let revoked = revoking.await;
+        Some(revoked.unwrap_or_else(|_| Err(ApiError::internal())))
+    }
+}

@@ -1,0 +1,30 @@
+//! `POST /api/explain`: what would happen to a request.
+//!
+//! The functions that decide about real requests decide here too, with the
+//! current configuration and counts. Nothing is sent, reserved or counted.
+
+use axum::Json;
+use axum::body::Bytes;
+use axum::extract::State;
+use gateway_proxy::explanation::{ExplainRequest, ExplainResponse};
+
+use crate::AdminContext;
+use crate::answer::ApiError;
+use crate::entities::{parse, problem};
+
+pub(crate) async fn run(
+    State(shared): State<AdminContext>,
+    body: Bytes,
+) -> Result<Json<ExplainResponse>, ApiError> {
+    let mut question: ExplainRequest = parse(&body)?;
+    if let Some(user) = &question.user {
+        let name = gateway_config::users::parse_user_name(user);
+        let name = name.map_err(|wrong| problem("/user", &wrong.to_string()))?;
+        question.user = Some(name.as_ref().to_owned());
+    }
+    let live = shared.state.live.load_full();
+    let now = shared.state.clock.now();
+    gateway_proxy::explain(&live, &shared.state.predictor, &question, now)
+        .map(Json)
+        .map_err(|message| problem("/endpoint", &message))
+}

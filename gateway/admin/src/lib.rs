@@ -1,0 +1,281 @@
+//! The admin port: health, metrics, the console and the API under `/api/`.
+//!
+//! `/livez`, `/readyz`, `/healthz` and `/metrics` are open to anyone. Each call
+//! under `/api/` needs a token with the right that the table in `routes` names;
+//! without an admin token or an OIDC issuer the API is closed. Responses contain no
+//! secret values: only fields named here are written. The port has its own
+//! thread, so it responds while the data plane is loaded, drains or waits for the
+//! store.
+//!
+//! The configuration changes only through [`EntityBackend`] or a reload. Errors
+//! are JSON, `{"error": {"type", "message"}}`, with `problems` if the body is
+//! invalid.
+
+mod answer;
+mod audit;
+mod auth;
+pub mod client;
+mod cluster;
+mod configuration;
+mod console;
+mod entities;
+pub mod explain;
+mod health;
+mod limits;
+mod lockouts;
+mod login;
+mod mcp_health;
+mod oidc;
+mod openapi;
+mod prices;
+mod provider_health;
+mod reconciliation;
+mod reports;
+mod routes;
+mod server;
+mod session;
+mod standing;
+mod throttle;
+mod usage;
+mod usage_report;
+
+#[cfg(test)]
+mod tests;
+
+use std::fmt;
+use std::sync::Arc;
+
+use answer::ApiError;
+use arc_swap::ArcSwap;
+pub use audit::{AuditReader, AuditUnavailable, AuditedChange};
+use auth::AdminCaller;
+use axum::Router;
+use axum::extract::{DefaultBodyLimit, Request};
+use axum::middleware::{self, Next};
+use axum::response::Response;
+use axum::routing::{get, post};
+pub use cluster::{
+    ClusterBackend, ClusterResponse, DegradedResponse, DiagnosisLine, Finding, ForgetResponse,
+    LimitRightsResponse, MemberResponse,
+};
+pub use configuration::ReloadProblem;
+pub use entities::EntityBackend;
+use gateway_config::live::LiveConfig;
+use gateway_config::prices::PriceStatusPublisher;
+use gateway_mcp::McpServerPool;
+use gateway_telemetry::Metrics;
+use gateway_telemetry::metrics::UsageStatus;
+pub use gateway_telemetry::readiness::{Degraded, Readiness};
+use http::{HeaderName, HeaderValue, header};
+use policy::{Clock, OutputLengthPredictor};
+pub use reconciliation::{AuditResponse, AuditedDifference, AuditedLimit, RightsTransfer};
+pub use server::{AdminServer, ServeError, serve};
+pub use session::SessionSigner;
+use throttle::Throttle;
+pub use usage::{
+    DayResponse, ModelDay, TokenTotals, UsagePage, UsageQuery, UsageReader, UsageUnavailable,
+};
+
+/// Concurrent reads of the store. With one change and one reload, this leaves
+/// threads of the port for calls that do not wait.
+const STORE_READS: usize = 2;
+
+/// Reloads the configuration. Returns the new revision, or the problems for which
+/// the previous configuration stays in use. Runs on a thread that may block, one
+/// call at a time.
+pub type Reload = Arc<dyn Fn() -> Result<u64, Vec<ReloadProblem>> + Send + Sync>;
+
+/// Returns the state of the store of usage records. Must not block.
+pub type StoreStatus = Arc<dyn Fn() -> UsageStatus + Send + Sync>;
+
+/// What the admin port reads and calls.
+#[derive(Clone)]
+pub struct AdminState {
+    /// The configuration in use.
+    pub live: Arc<ArcSwap<LiveConfig>>,
+    /// The registry behind `GET /metrics`.
+    pub metrics: Arc<Metrics>,
+    /// The time for windows and for the throttle.
+    pub clock: Arc<dyn Clock>,
+    /// Readiness of this node.
+    pub readiness: Arc<Readiness>,
+    /// Called by `POST /api/reload`.
+    pub reload: Reload,
+    /// Called at each scrape and each `GET /readyz`.
+    pub store_status: StoreStatus,
+    /// The name of this node.
+    pub node: Arc<str>,
+    /// The entities of the file and of the store.
+    pub entities: Arc<dyn EntityBackend>,
+    /// The audit log.
+    pub audit: Arc<dyn AuditReader>,
+    /// Predicts the length of answers, for `POST /api/explain`.
+    pub predictor: Arc<OutputLengthPredictor>,
+    /// The other nodes; `None` without a cluster.
+    pub cluster: Option<Arc<dyn ClusterBackend>>,
+    /// Usage records; without it `/api/usage` answers 503.
+    pub usage: Option<Arc<dyn UsageReader>>,
+    /// The state of the price list.
+    pub prices: Arc<PriceStatusPublisher>,
+    /// The connections to MCP servers.
+    pub mcp: Arc<McpServerPool>,
+    /// Signs sessions while there are no `encryption.keys`.
+    pub local_signer: SessionSigner,
+    /// True if the port needs HTTPS.
+    pub has_tls: bool,
+}
+
+impl fmt::Debug for AdminState {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("AdminState")
+            .field("readiness", &self.readiness)
+            .finish_non_exhaustive()
+    }
+}
+
+/// [`AdminState`] and the state of the port itself.
+#[derive(Clone)]
+struct AdminContext {
+    state: AdminState,
+    throttle: Arc<Throttle>,
+    /// One reload at a time; those behind it wait without holding a thread.
+    reload_lock: Arc<tokio::sync::Mutex<()>>,
+    /// One change of entities at a time; those behind it wait without holding a thread.
+    change_lock: Arc<tokio::sync::Mutex<()>>,
+    /// Bounds reads of the store, so that slow ones leave threads for other calls.
+    store_read_permits: Arc<tokio::sync::Semaphore>,
+    /// Bounds revocations that wait behind another change.
+    revocation_permits: Arc<tokio::sync::Semaphore>,
+    /// Bounds writes that wait for the other nodes.
+    propagation_permits: Arc<tokio::sync::Semaphore>,
+    /// One diagnosis at a time.
+    diagnosis_permit: Arc<tokio::sync::Semaphore>,
+    /// Bounds calls of OpenID issuers.
+    sign_in_permits: Arc<tokio::sync::Semaphore>,
+}
+
+impl AdminContext {
+    fn new(state: AdminState) -> Self {
+        Self {
+            state,
+            throttle: Arc::default(),
+            reload_lock: Arc::default(),
+            change_lock: Arc::default(),
+            store_read_permits: Arc::new(tokio::sync::Semaphore::new(STORE_READS)),
+            revocation_permits: Arc::new(tokio::sync::Semaphore::new(entities::REVOKING)),
+            propagation_permits: Arc::new(tokio::sync::Semaphore::new(cluster::WAITERS)),
+            diagnosis_permit: Arc::new(tokio::sync::Semaphore::new(1)),
+            sign_in_permits: Arc::new(tokio::sync::Semaphore::new(oidc::SIGN_INS)),
+        }
+    }
+}
+
+/// Health and metrics, which need no token.
+fn open_routes() -> Router<AdminContext> {
+    Router::new()
+        .route("/livez", get(health::livez))
+        .route("/readyz", get(health::readyz))
+        .route("/healthz", get(health::readyz))
+        .route("/metrics", get(health::metrics))
+}
+
+/// The routes of `server.health_listen`.
+pub fn health_router(state: AdminState) -> Router {
+    open_routes()
+        .fallback(async || ApiError::not_found("this port serves only health and metrics"))
+        .method_not_allowed_fallback(async || ApiError::method_not_allowed())
+        .layer(middleware::from_fn(harden))
+        .with_state(AdminContext::new(state))
+}
+
+/// All routes of the admin port.
+pub fn router(state: AdminState) -> Router {
+    let shared = AdminContext::new(state);
+    let api = routes::router()
+        .fallback(async || ApiError::not_found("no such path in the admin API"))
+        .method_not_allowed_fallback(async || ApiError::method_not_allowed())
+        // Also guards the fallbacks: callers without a token do not learn which
+        // paths exist.
+        .layer(middleware::from_fn_with_state(shared.clone(), auth::guard));
+    let console = crate::console::router(
+        api.clone().with_state(shared.clone()),
+        &shared.state.clock,
+        &shared.state.live,
+    );
+    let sessions = Router::new()
+        .route("/session", post(session::sign_in))
+        .route("/session/end", post(session::sign_out))
+        .route("/session/oidc/{name}", get(oidc::begin))
+        .route("/session/callback", get(oidc::callback))
+        .route("/session/login", post(login::allow))
+        .route("/session/key", post(login::key))
+        // These need no token.
+        .layer(DefaultBodyLimit::max(16 * 1024));
+    open_routes()
+        .merge(console)
+        .merge(sessions)
+        .nest("/api", api)
+        .fallback(async || {
+            ApiError::not_found("no such path on the admin port; models are at `server.listen`")
+        })
+        .method_not_allowed_fallback(async || ApiError::method_not_allowed())
+        .layer(middleware::from_fn(harden))
+        .with_state(shared)
+}
+
+/// Sets headers that forbid caching, content sniffing and framing of all responses.
+async fn harden(request: Request, next: Next) -> Response {
+    const HEADERS: [(HeaderName, &str); 4] = [
+        (header::CACHE_CONTROL, "no-store"),
+        (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
+        (
+            header::CONTENT_SECURITY_POLICY,
+            "default-src 'none'; frame-ancestors 'none'",
+        ),
+        (header::REFERRER_POLICY, "no-referrer"),
+    ];
+    let mut response = next.run(request).await;
+    let headers = response.headers_mut();
+    for (name, value) in HEADERS {
+        // Pages have a policy of their own.
+        headers
+            .entry(name)
+            .or_insert(HeaderValue::from_static(value));
+    }
+    response
+}
+
+impl AdminContext {
+    /// Reads the store on a thread that may block.
+    async fn read<T: Send + 'static>(
+        &self,
+        read: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, ApiError> {
+        let turn = Arc::clone(&self.store_read_permits).acquire_owned().await;
+        let turn = turn.map_err(|_| ApiError::internal())?;
+        let read = move || {
+            let read = read();
+            drop(turn);
+            read
+        };
+        tokio::task::spawn_blocking(read)
+            .await
+            .map_err(|_| ApiError::internal())
+    }
+
+    /// Records an action on the node itself in the audit log. The action is done
+    /// even if that fails: a node must be able to drain while its store is
+    /// unreachable.
+    async fn note(&self, action: &'static str, caller: &AdminCaller) {
+        let actor = caller.actor();
+        let noted = self
+            .change(move |entities| entities.note(action, &actor))
+            .await;
+        let failed = match noted {
+            Ok(Ok(())) => return,
+            Ok(Err(refusal)) => format!("{refusal:?}"),
+            Err(failure) => format!("{failure:?}"),
+        };
+        tracing::error!(action, by = %caller.name, failed, "cannot write to the audit log");
+    }
+}

@@ -1,0 +1,151 @@
+//! `GET /api/limits` and `POST /api/limits/reset`.
+//!
+//! Limits are listed by their id. Those of end users are left out: they come
+//! and go with the users.
+
+use std::collections::BTreeMap;
+
+use axum::body::Bytes;
+use axum::extract::rejection::QueryRejection;
+use axum::extract::{Query, State};
+use axum::{Extension, Json};
+use gateway_config::entities::EntityWriteError;
+use gateway_proxy::limit_status::LimitStanding;
+use policy::{CounterId, Snapshot, Timestamp, VirtualKey};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::AdminContext;
+use crate::answer::{ApiError, PageSize};
+use crate::auth::AdminCaller;
+use crate::cluster::{AppliedCount, PropagatedChange};
+use crate::entities::{EntityListQuery, parse};
+use crate::standing::scope_standings;
+
+/// A page of limits.
+#[derive(Debug, Serialize, JsonSchema)]
+pub(crate) struct LimitPage {
+    data: Vec<LimitStanding>,
+    /// The `after` of the next page; null on the last one.
+    next: Option<String>,
+}
+
+/// The limit to reset.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[schemars(rename = "Reset")]
+pub(crate) struct ResetLimitRequest {
+    /// Its `id` in `GET /api/limits`.
+    limit: String,
+}
+
+/// The result of a reset.
+#[derive(Debug, Serialize, JsonSchema)]
+#[schemars(rename = "ResetDone")]
+pub(crate) struct ResetLimitResponse {
+    /// Its `id`.
+    limit: String,
+    /// How many of the live nodes apply the reset, such as `2/3`.
+    applied_on: AppliedCount,
+    /// The state of the limit on this node; empty if no limit has this id now.
+    standing: Vec<LimitStanding>,
+}
+
+pub(crate) async fn list(
+    State(shared): State<AdminContext>,
+    query: Result<Query<EntityListQuery>, QueryRejection>,
+) -> Result<Json<LimitPage>, ApiError> {
+    let Query(query) = query.map_err(|rejection| ApiError::invalid(rejection.body_text()))?;
+    let limit = PageSize::from_query(query.limit)?.limit;
+    let live = shared.state.live.load_full();
+    let now = shared.state.clock.now();
+    // A million keys take a while: not on the thread that serves the port.
+    let page =
+        tokio::task::spawn_blocking(move || page(&live.policy, query.after.as_deref(), limit, now));
+    Ok(Json(page.await.map_err(|_| ApiError::internal())?))
+}
+
+pub(crate) async fn reset(
+    State(shared): State<AdminContext>,
+    Extension(caller): Extension<AdminCaller>,
+    body: Bytes,
+) -> Result<Json<ResetLimitResponse>, ApiError> {
+    let ResetLimitRequest { limit } = parse(&body)?;
+    let (id, actor) = (limit.clone(), caller.actor());
+    let revision = shared
+        .change(move |entities| entities.reset_limit(&id, &actor))
+        .await?
+        .map_err(|error| match error {
+            EntityWriteError::NotFound => {
+                ApiError::not_found("no limit has this id; GET /api/limits lists the ids")
+            }
+            other => other.into(),
+        })?;
+    let applied_on = shared
+        .wait_applied(PropagatedChange::Revision(revision))
+        .await;
+    let live = shared.state.live.load();
+    let standing = find(&live.policy, &limit, shared.state.clock.now());
+    Ok(Json(ResetLimitResponse {
+        limit,
+        applied_on,
+        standing,
+    }))
+}
+
+/// The state of the limit with this id: one entry or none.
+pub(crate) fn find(snapshot: &Snapshot, id: &str, now: Timestamp) -> Vec<LimitStanding> {
+    let Ok(counter) = id.parse::<CounterId>() else {
+        return Vec::new();
+    };
+    let scope = snapshot.scope(counter.scope, &counter.entity, now);
+    let standings = scope.into_iter().flat_map(|scope| {
+        let standings: Vec<_> = scope_standings(&scope, now).collect();
+        standings
+    });
+    standings.filter(|standing| standing.id == id).collect()
+}
+
+/// At most `limit` limits after the one with the id `after`: first those of
+/// everything except keys, by id, then those of each key and of its providers, by
+/// key.
+fn page(snapshot: &Snapshot, after: Option<&str>, limit: usize, now: Timestamp) -> LimitPage {
+    let after_key = after.and_then(key_of);
+    let base: BTreeMap<String, LimitStanding> = match after_key {
+        Some(_) => BTreeMap::new(),
+        None => snapshot
+            .base_scopes()
+            .cloned()
+            .flat_map(|scope| scope_standings(&scope, now).collect::<Vec<_>>())
+            .filter(|standing| after.is_none_or(|after| *standing.id > *after))
+            .map(|standing| (standing.id.clone(), standing))
+            .collect(),
+    };
+    let begun = after_key.as_deref().and_then(|key| snapshot.seen_key(key));
+    let begun = begun.map_or_else(Vec::new, |key| {
+        let all = of_key(&key, now);
+        let shown = all.iter().position(|one| Some(one.id.as_str()) == after);
+        // If that limit no longer exists, the page begins with the first of the key.
+        all.into_iter().skip(shown.map_or(0, |at| at + 1)).collect()
+    });
+    let keys = snapshot.keys_after(after_key.as_deref());
+    let mut rest = base
+        .into_values()
+        .chain(begun)
+        .chain(keys.flat_map(|key| of_key(&key, now)));
+    let data: Vec<_> = rest.by_ref().take(limit).collect();
+    let more = rest.next().is_some();
+    let next = data.last().filter(|_| more).map(|last| last.id.clone());
+    LimitPage { data, next }
+}
+
+/// The virtual key that has the limit with this id, if one has it.
+pub(crate) fn key_of(id: &str) -> Option<String> {
+    let counter: CounterId = id.parse().ok()?;
+    counter.virtual_key().map(str::to_owned)
+}
+
+fn of_key(key: &VirtualKey, now: Timestamp) -> Vec<LimitStanding> {
+    let standings = key.scopes().flat_map(|scope| scope_standings(scope, now));
+    standings.collect()
+}

@@ -1,0 +1,214 @@
+//! Gives people virtual keys of their own, for `tyr login`.
+//!
+//! The command opens a page and waits on a port of its machine. The page sends a code there, which
+//! the command exchanges for the key. The code is useless without the verifier that the command has.
+
+use std::time::Duration;
+
+use axum::extract::State;
+use axum::extract::rejection::{FormRejection, JsonRejection};
+use axum::response::{IntoResponse, Redirect, Response};
+use axum::{Extension, Form, Json};
+use gateway_config::entities::{Actor, EntityKind, EntityWriteError, WriteOutcome};
+use gateway_config::file::TimestampText;
+use gateway_config::sso::{Person, challenge, personal_key};
+use http::{HeaderMap, Method, StatusCode};
+use policy::Timestamp;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::AdminContext;
+use crate::answer::ApiError;
+use crate::auth::ClientIp;
+use crate::cluster::PropagatedChange;
+use crate::entities::EntityBackend;
+use crate::session::{self, Session};
+
+const PURPOSE: &str = "login";
+
+/// How long a code is valid.
+const CODE_LIFE: Duration = Duration::from_secs(60);
+
+/// How long after a sign-in a person can get keys. Later, the issuer must confirm their groups again.
+const SIGN_IN_AGE_MAX: Duration = Duration::from_secs(600);
+
+/// How long a personal key is valid.
+const KEY_LIFE: Duration = Duration::from_secs(30 * 86_400);
+
+/// The form of the page `/login`.
+#[derive(Deserialize, Serialize)]
+pub(crate) struct LoginRequest {
+    /// Where the command waits.
+    port: u16,
+    challenge: String,
+    state: String,
+    /// The name of the machine.
+    device: String,
+}
+
+/// What a code stands for.
+#[derive(Deserialize, Serialize)]
+struct Grant {
+    issuer: String,
+    person: Person,
+    /// The end of the browser's session, in Unix milliseconds. Only the issuer may prolong a session.
+    session_ends: u64,
+    challenge: String,
+    device: String,
+}
+
+impl Grant {
+    fn session(&self) -> Session {
+        Session::Person {
+            issuer: self.issuer.clone(),
+            person: self.person.clone(),
+        }
+    }
+}
+
+/// `POST /session/login`: sends a code to the command.
+pub(crate) async fn allow(
+    State(shared): State<AdminContext>,
+    headers: HeaderMap,
+    form: Result<Form<LoginRequest>, FormRejection>,
+) -> Response {
+    let Ok(Form(form)) = form else {
+        return session::refused("form");
+    };
+    let session = session::of_browser(&shared, &Method::POST, &headers);
+    let now = shared.state.clock.now();
+    let session = session.filter(|(_, ends)| now.since(session::began(*ends)) <= SIGN_IN_AGE_MAX);
+    let Some((Session::Person { issuer, person }, ends)) = session else {
+        let query = serde_json::to_value(&form).unwrap_or_default();
+        let query = query.as_object().into_iter().flatten();
+        let mut text = form_urlencoded::Serializer::new(String::new());
+        for (name, value) in query {
+            let value = value
+                .as_str()
+                .map_or_else(|| value.to_string(), str::to_owned);
+            text.append_pair(name, &value);
+        }
+        let page = format!("/login?{}", text.finish());
+        let next: String = form_urlencoded::byte_serialize(page.as_bytes()).collect();
+        return Redirect::to(&format!("/sign-in?refused=account&next={next}")).into_response();
+    };
+    let until = now.plus(CODE_LIFE);
+    let grant = Grant {
+        issuer,
+        person,
+        session_ends: ends.0,
+        challenge: form.challenge,
+        device: form.device,
+    };
+    let code = session::signer(&shared).sign(PURPOSE, &grant, until);
+    let query = form_urlencoded::Serializer::new(String::new())
+        .append_pair("code", &code)
+        .append_pair("state", &form.state)
+        .finish();
+    crate::console::return_to_command(&format!("http://127.0.0.1:{}/?{query}", form.port))
+}
+
+#[derive(Deserialize)]
+pub(crate) struct KeyRequest {
+    code: String,
+    verifier: String,
+}
+
+/// `POST /session/key`: exchanges a code for a new virtual key and a session.
+pub(crate) async fn key(
+    State(shared): State<AdminContext>,
+    peer: Option<Extension<ClientIp>>,
+    body: Result<Json<KeyRequest>, JsonRejection>,
+) -> Result<Response, ApiError> {
+    let Json(body) = body.map_err(|rejection| ApiError::invalid(rejection.body_text()))?;
+    let now = shared.state.clock.now();
+    let peer = session::address(peer);
+    let grant: Option<Grant> = session::signer(&shared).verify(PURPOSE, &body.code, now);
+    let grant = grant.filter(|grant| grant.challenge == challenge(&body.verifier));
+    let grant = grant.filter(|it| !it.session().has_ended(&shared, Timestamp(it.session_ends)));
+    let live = shared.state.live.load_full();
+    let issuer = grant.as_ref().and_then(|grant| {
+        live.admin
+            .issuer(&grant.issuer)
+            .filter(|it| it.has_signed_in(&grant.person))
+    });
+    let (Some(grant), Some(issuer)) = (grant, issuer) else {
+        tracing::warn!(target: "tyr::audit", %peer, "login refused: its code is wrong or too old");
+        let message = "the code is wrong or too old: run `tyr login` again";
+        return Err(ApiError::new(
+            StatusCode::UNAUTHORIZED,
+            "unauthorized",
+            message,
+        ));
+    };
+    let Some((owner, owner_name)) = issuer.owner(&grant.person.groups) else {
+        let message = "none of your groups has a team in `admin.oidc`, so you cannot get a key";
+        return Err(ApiError::forbidden(message));
+    };
+    let providers = match &issuer.providers {
+        Some(names) => names.clone(),
+        None => {
+            let all = live.policy.providers().iter();
+            all.map(|provider| provider.name.to_string()).collect()
+        }
+    };
+    let name = personal_key::name(&issuer.name, &grant.person, &grant.device);
+    let expires_at = TimestampText::from_timestamp(now.plus(KEY_LIFE)).0;
+    let grants: Vec<_> = providers.iter().map(|name| json!({"name": name})).collect();
+    let entity =
+        json!({"name": name, owner: owner_name, "providers": grants, "expires_at": expires_at});
+    if live.policy.seen_key(&name).is_some_and(|key| !key.active) {
+        return Err(ApiError::forbidden(
+            "your key for this machine is not active: ask an administrator",
+        ));
+    }
+    let session = grant.session();
+    let actor = session.actor(&shared, peer);
+    let written = shared.change(move |entities| write_key(entities, &name, entity, &actor));
+    let written = written.await??;
+    let revision = PropagatedChange::Revision(written.shown.revision);
+    let in_force = shared.wait_applied(revision).await;
+    let body = json!({
+        "name": written.shown.name,
+        "value": written.value.as_ref().map(|value| value.expose()),
+        "expires_at": expires_at,
+        "session": session::bearer(&shared, &session, Timestamp(grant.session_ends)),
+    });
+    Ok((in_force.header(), Json(body)).into_response())
+}
+
+/// Creates the key, or renews it.
+fn write_key(
+    entities: &dyn EntityBackend,
+    name: &str,
+    entity: Value,
+    actor: &Actor,
+) -> Result<WriteOutcome, EntityWriteError> {
+    let kind = EntityKind::VirtualKey;
+    // The new value comes first, so that the old one is never prolonged.
+    let rotated = match entities.rotate(name, Duration::ZERO, actor) {
+        Err(EntityWriteError::NotFound) => return entities.create(kind, entity, actor),
+        rotated => rotated?,
+    };
+    let body = renewed(rotated.shown.body, entity);
+    let mut written = entities.replace(kind, name, body, Some(rotated.shown.revision), actor)?;
+    written.value = rotated.value;
+    Ok(written)
+}
+
+/// Returns the `new` definition of a key with what administrators have added to the `old` one.
+fn renewed(old: Value, mut new: Value) -> Value {
+    for grant in new["providers"].as_array_mut().into_iter().flatten() {
+        let mut known = old["providers"].as_array().into_iter().flatten();
+        if let Some(known) = known.find(|it| it["name"] == grant["name"]) {
+            grant.clone_from(known);
+        }
+    }
+    if let (Value::Object(old), Some(fields)) = (old, new.as_object_mut()) {
+        let is_owner = |field: &str| matches!(field, "team" | "customer");
+        for (field, value) in old.into_iter().filter(|(field, _)| !is_owner(field)) {
+            fields.entry(field).or_insert(value);
+        }
+    }
+    new
+}

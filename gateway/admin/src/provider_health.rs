@@ -1,0 +1,258 @@
+//! `GET /api/health/providers`.
+
+use std::time::Instant;
+
+use axum::Json;
+use axum::extract::State;
+use gateway_config::live::LiveConfig;
+use gateway_net::clock;
+use gateway_net::upstream::{Cooldown, Endpoint, HealthReport, Upstream};
+use policy::{HealthState, Timestamp};
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use crate::AdminContext;
+
+/// The health of all providers, as this node sees it.
+#[derive(Debug, Serialize, JsonSchema)]
+#[schemars(rename = "ProvidersHealth")]
+pub(crate) struct ProvidersHealthResponse {
+    providers: Vec<ProviderHealth>,
+}
+
+/// The health of one provider.
+#[derive(Debug, Serialize, JsonSchema)]
+pub(crate) struct ProviderHealth {
+    /// Its name.
+    name: String,
+    /// The best state of its endpoints.
+    state: &'static str,
+    /// Its addresses.
+    endpoints: Vec<EndpointHealth>,
+    /// Its credentials.
+    keys: Vec<KeyHealth>,
+}
+
+/// The health of one address.
+#[derive(Debug, Serialize, JsonSchema)]
+struct EndpointHealth {
+    /// The address.
+    base_url: String,
+    /// Endpoints with a higher number are used only while none with a lower one works.
+    priority: u32,
+    #[serde(flatten)]
+    health: TargetHealthResponse,
+    /// Why requests avoid it.
+    cooldowns: Vec<CooldownResponse>,
+}
+
+/// The health of one credential.
+#[derive(Debug, Serialize, JsonSchema)]
+struct KeyHealth {
+    /// Its name.
+    name: String,
+    #[serde(flatten)]
+    health: TargetHealthResponse,
+    /// Why requests avoid it.
+    cooldowns: Vec<CooldownResponse>,
+}
+
+/// What requests showed lately.
+#[derive(Debug, Serialize, JsonSchema)]
+#[schemars(rename = "TargetHealth")]
+struct TargetHealthResponse {
+    /// `healthy`; `degraded`: it gets fewer requests; `failed`: it gets none if there is
+    /// another choice; `recovering`: it gets more step by step.
+    state: &'static str,
+    /// Why: `errors`, `latency`, `rate_limit`, `health_check`, `cooldown` or, if a cloud has
+    /// issued no valid credential, `no_credential`; null if it is healthy.
+    reason: Option<&'static str>,
+    /// The part of its usual requests that it gets, from 0 to 1.
+    load: f64,
+    /// The part of its requests that fails, from 0 to 1.
+    error_rate: f64,
+    /// Its latency as a multiple of that of the provider.
+    latency: f64,
+    /// What is left of the provider's rate limit, from 0 to 1; null if it did not say.
+    rate_limit_left: Option<f64>,
+    /// Requests of this node that still run.
+    in_flight: u32,
+}
+
+/// A time in which requests avoid a provider or a credential.
+#[derive(Debug, Serialize, JsonSchema)]
+#[schemars(rename = "Cooldown")]
+struct CooldownResponse {
+    /// `rate_limited`, `credential_refused`, `overloaded` or `unreachable`.
+    reason: &'static str,
+    /// The address, if the provider has several.
+    endpoint: Option<String>,
+    /// The model, as the provider names it; null for all.
+    model: Option<String>,
+    /// True if the provider asked for the pause. It receives no request before the
+    /// end, even if there is no other choice.
+    requested: bool,
+    /// When it began.
+    since: String,
+    /// When it ends.
+    until: String,
+}
+
+pub(crate) async fn show(State(shared): State<AdminContext>) -> Json<ProvidersHealthResponse> {
+    let live = shared.state.live.load_full();
+    Json(ProvidersHealthResponse {
+        providers: all(&live, shared.state.clock.now()),
+    })
+}
+
+/// The health of each provider.
+pub(crate) fn all(live: &LiveConfig, now: Timestamp) -> Vec<ProviderHealth> {
+    let now = (clock::monotonic(), now);
+    let upstreams = live.upstreams.iter();
+    upstreams
+        .map(|upstream| health(live, upstream, now))
+        .collect()
+}
+
+/// Provider, credential and reason of each cooldown. The credential is empty if
+/// the whole provider is avoided.
+pub(crate) fn avoided(all: &[ProviderHealth]) -> impl Iterator<Item = [&str; 3]> {
+    all.iter().flat_map(|provider| {
+        let endpoints = provider.endpoints.iter();
+        let whole = endpoints.flat_map(|endpoint| endpoint.cooldowns.iter().map(|one| ("", one)));
+        let keys = provider.keys.iter();
+        let keys = keys.flat_map(|key| key.cooldowns.iter().map(|one| (&*key.name, one)));
+        let name = &*provider.name;
+        whole
+            .chain(keys)
+            .map(move |(key, one)| [name, key, one.reason])
+    })
+}
+
+/// Provider, endpoint and credential, of which one is empty, and the part of its usual load.
+pub(crate) fn loads(all: &[ProviderHealth]) -> impl Iterator<Item = ([&str; 3], f64)> {
+    all.iter().flat_map(|provider| {
+        let name = &*provider.name;
+        let endpoints = provider.endpoints.iter();
+        let endpoints = endpoints.map(move |one| ([name, &*one.base_url, ""], one.health.load));
+        let keys = provider.keys.iter();
+        endpoints.chain(keys.map(move |one| ([name, "", &*one.name], one.health.load)))
+    })
+}
+
+fn health(live: &LiveConfig, upstream: &Upstream, now: (Instant, Timestamp)) -> ProviderHealth {
+    let has_several = upstream.endpoints.len() > 1;
+    let about = |endpoint: &Endpoint, credential: Option<u64>| {
+        let all = endpoint.state.cooldowns.current(now.0);
+        let found = all.iter().filter(|one| one.cause.credential == credential);
+        let at = has_several.then(|| endpoint.config.base_url.to_string());
+        let found = found.map(|one| response(one, at.clone(), now));
+        found.collect::<Vec<_>>()
+    };
+    let endpoints = upstream.endpoints.iter().map(|endpoint| {
+        let cooldowns = about(endpoint, None);
+        EndpointHealth {
+            base_url: endpoint.config.base_url.to_string(),
+            priority: endpoint.config.priority,
+            health: target(
+                &endpoint.state.health.report(),
+                !cooldowns.is_empty(),
+                false,
+            ),
+            cooldowns,
+        }
+    });
+    let endpoints: Vec<EndpointHealth> = endpoints.collect();
+    let mut providers = live.policy.providers().iter();
+    let provider = providers.find(|provider| provider.name == upstream.config.name);
+    let credentials = provider.map_or(&[][..], |provider| &provider.credentials);
+    let keys = upstream.credential_ids.iter().zip(&upstream.credentials);
+    let keys = credentials
+        .iter()
+        .zip(keys)
+        .map(|(credential, (id, state))| {
+            let all = upstream.endpoints.iter();
+            let cooldowns: Vec<_> = all
+                .flat_map(|endpoint| about(endpoint, Some(*id)))
+                .collect();
+            let is_whole = |one: &&CooldownResponse| one.model.is_none();
+            let avoided = cooldowns.iter().filter(is_whole).count() >= upstream.endpoints.len();
+            let mut health = target(&state.report(), avoided, !cooldowns.is_empty());
+            if health.reason == Some("health_check") {
+                health.reason = Some("no_credential");
+            }
+            KeyHealth {
+                name: credential.name.as_ref().to_owned(),
+                health,
+                cooldowns,
+            }
+        });
+    let best = STATES.into_iter().find(|state| {
+        let mut endpoints = endpoints.iter();
+        endpoints.any(|endpoint| endpoint.health.state == state.as_str())
+    });
+    ProviderHealth {
+        name: upstream.config.name.as_ref().to_owned(),
+        state: best.unwrap_or_default().as_str(),
+        keys: keys.collect(),
+        endpoints,
+    }
+}
+
+/// From the best to the worst.
+const STATES: [HealthState; 4] = [
+    HealthState::Healthy,
+    HealthState::Degraded,
+    HealthState::Recovering,
+    HealthState::Failed,
+];
+
+/// `is_avoided`: by all requests; `is_partly_avoided`: by some.
+fn target(
+    report: &HealthReport,
+    is_avoided: bool,
+    is_partly_avoided: bool,
+) -> TargetHealthResponse {
+    let state = match report.state {
+        _ if is_avoided => HealthState::Failed,
+        HealthState::Healthy if is_partly_avoided => HealthState::Degraded,
+        state => state,
+    };
+    let is_scarce = report.rate_limit_left.is_some_and(|left| left < 100);
+    let reason = match report.state {
+        _ if state == HealthState::Healthy => None,
+        _ if is_avoided => Some("cooldown"),
+        _ if !report.passes_checks => Some("health_check"),
+        HealthState::Healthy => Some("cooldown"),
+        HealthState::Degraded if is_scarce => Some("rate_limit"),
+        HealthState::Degraded if report.latency > 1.5 && report.error_rate < 300 => Some("latency"),
+        _ => Some("errors"),
+    };
+    let part = |thousandths: u16| f64::from(thousandths) / 1_000.0;
+    TargetHealthResponse {
+        state: state.as_str(),
+        reason,
+        load: if is_avoided { 0.0 } else { part(report.part) },
+        error_rate: part(report.error_rate),
+        latency: (report.latency * 100.0).round() / 100.0,
+        rate_limit_left: report.rate_limit_left.map(part),
+        in_flight: report.in_flight,
+    }
+}
+
+fn response(
+    cooldown: &Cooldown,
+    endpoint: Option<String>,
+    (now, wall): (Instant, Timestamp),
+) -> CooldownResponse {
+    let passed = u64::try_from((now - cooldown.since).as_millis()).unwrap_or(u64::MAX);
+    let left = cooldown.until.saturating_duration_since(now);
+    CooldownResponse {
+        reason: cooldown.cause.reason.as_str(),
+        endpoint,
+        model: cooldown.cause.model.as_deref().map(str::to_owned),
+        requested: cooldown.is_requested,
+        since: Timestamp(wall.0.saturating_sub(passed)).to_rfc3339(),
+        until: wall.plus(left).to_rfc3339(),
+    }
+}

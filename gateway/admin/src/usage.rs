@@ -1,0 +1,235 @@
+//! `GET /api/usage`, `GET /api/usage/models` and `GET /api/usage/{request_id}`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Json;
+use axum::extract::rejection::{PathRejection, QueryRejection};
+use axum::extract::{Path, Query, State};
+use cluster::{
+    DailyUsage, ReconciliationQuery, StoredUsage, SummaryQuery, TokenCounts, UsageSummary,
+};
+use policy::Timestamp;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::AdminContext;
+use crate::answer::{ApiError, PageSize};
+
+/// The store is unreachable or failed. The caller may retry.
+#[derive(Debug, thiserror::Error)]
+#[error("cannot read usage records: {reason}")]
+pub struct UsageUnavailable {
+    /// For the log and the caller; contains no secret.
+    pub reason: String,
+}
+
+/// A query of usage records, newest first.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct UsageQuery {
+    /// The maximum number of records, 1 to 1,000.
+    pub limit: usize,
+    /// Only records older than this request id.
+    pub after: Option<String>,
+    /// Only records of this virtual key.
+    pub key: Option<String>,
+}
+
+/// One page of records.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct UsagePage {
+    /// Newest first. May have fewer records than `limit` although `next` is set.
+    pub records: Vec<Value>,
+    /// The `after` of the next page; `None` on the last one.
+    pub next: Option<String>,
+}
+
+/// Reads usage records as JSON objects that hold a `request_id`. Called on a
+/// thread that may block.
+pub trait UsageReader: Send + Sync {
+    /// The record of one request.
+    fn record(&self, request_id: &str) -> Result<Option<Value>, UsageUnavailable>;
+    /// The newest records.
+    fn recent(&self, query: &UsageQuery) -> Result<UsagePage, UsageUnavailable>;
+    /// The usage records and totals of limits. Takes seconds if there are many.
+    fn reconcile(&self, query: &ReconciliationQuery) -> Result<StoredUsage, UsageUnavailable>;
+    /// The tokens of the UTC day that begins then. Takes seconds if there are many records.
+    fn day(&self, day: Timestamp) -> Result<DailyUsage, UsageUnavailable>;
+    /// Usage by period and group.
+    fn summarise(&self, query: &SummaryQuery) -> Result<UsageSummary, UsageUnavailable>;
+    /// How long records are kept; `None` for ever.
+    fn kept_for(&self) -> Option<Duration>;
+}
+
+/// The tokens of one day by provider and model.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "DailyUsage")]
+pub struct DayResponse {
+    /// The UTC day, such as `2026-11-30`.
+    pub day: String,
+    /// False if there are too many records to add up.
+    pub complete: bool,
+    /// By provider and model.
+    pub data: Vec<ModelDay>,
+}
+
+/// What requests to one model used on one day.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct ModelDay {
+    /// The provider.
+    pub provider: String,
+    /// The model's name in Tyr.
+    pub model: String,
+    /// The provider's name for it.
+    pub upstream_model: String,
+    /// The number of requests that began on this day.
+    pub requests: u64,
+    /// Their tokens.
+    pub tokens: TokenTotals,
+    /// The number of requests whose usage is partly an estimate.
+    pub estimated_requests: u64,
+    /// Their tokens.
+    pub estimated: TokenTotals,
+    /// The tokens of requests that ran when the day began or ended. The provider may
+    /// count them on the other day.
+    pub at_midnight: TokenTotals,
+}
+
+/// Numbers of tokens.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct TokenTotals {
+    /// All tokens of prompts.
+    pub input: u64,
+    /// Tokens of prompts that the provider read from its cache; included in `input`.
+    pub cached: u64,
+    /// All tokens of responses.
+    pub output: u64,
+}
+
+impl TokenTotals {
+    /// Adds other tokens.
+    pub fn add(&mut self, other: TokenTotals) {
+        self.input = self.input.saturating_add(other.input);
+        self.cached = self.cached.saturating_add(other.cached);
+        self.output = self.output.saturating_add(other.output);
+    }
+}
+
+impl From<TokenCounts> for TokenTotals {
+    fn from(tokens: TokenCounts) -> Self {
+        TokenTotals {
+            input: tokens.input,
+            cached: tokens.cached,
+            output: tokens.output,
+        }
+    }
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct DayQuery {
+    day: Option<String>,
+}
+
+/// A usage record; fields are added over time.
+#[derive(Debug, JsonSchema)]
+#[schemars(rename = "Record")]
+pub(crate) struct UsageRecordSchema {
+    #[allow(dead_code, reason = "only its schema is used: records come as JSON")]
+    request_id: String,
+}
+
+/// A page of usage records.
+#[derive(Debug, JsonSchema)]
+#[allow(dead_code, reason = "only its schema is used: records come as JSON")]
+#[schemars(rename = "RecordPage")]
+pub(crate) struct UsagePageSchema {
+    /// With `key`, a page may be short or empty before the last one.
+    data: Vec<UsageRecordSchema>,
+    /// The `after` of the next page; null on the last one.
+    next: Option<String>,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct UsageListQuery {
+    limit: Option<usize>,
+    after: Option<String>,
+    key: Option<String>,
+}
+
+pub(crate) async fn list(
+    State(shared): State<AdminContext>,
+    query: Result<Query<UsageListQuery>, QueryRejection>,
+) -> Result<Json<Value>, ApiError> {
+    let Query(query) = query.map_err(|rejection| ApiError::invalid(rejection.body_text()))?;
+    let query = UsageQuery {
+        limit: PageSize::from_query(query.limit)?.limit,
+        after: query.after,
+        key: query.key,
+    };
+    let found = read(&shared, move |reader| reader.recent(&query)).await?;
+    Ok(Json(json!({"data": found.records, "next": found.next})))
+}
+
+pub(crate) async fn models(
+    State(shared): State<AdminContext>,
+    query: Result<Query<DayQuery>, QueryRejection>,
+) -> Result<Json<DayResponse>, ApiError> {
+    let Query(query) = query.map_err(|rejection| ApiError::invalid(rejection.body_text()))?;
+    let today = || shared.state.clock.now().to_date();
+    let day = query.day.unwrap_or_else(today);
+    let midnight = policy::Timestamp::from_date(&day);
+    let midnight =
+        midnight.ok_or_else(|| ApiError::invalid("day must be a date such as 2026-11-30"))?;
+    let found = read(&shared, move |reader| reader.day(midnight)).await?;
+    let live = shared.state.live.load();
+    let data = found.models.into_iter().map(|((provider, model), used)| {
+        let known = live.policy.model_of(&provider, &model);
+        let upstream = known.map(|id| live.policy.model(id).upstream_name.to_string());
+        ModelDay {
+            upstream_model: upstream.unwrap_or_else(|| model.clone()),
+            provider,
+            model,
+            requests: used.requests,
+            tokens: used.tokens.into(),
+            estimated_requests: used.estimated_requests,
+            estimated: used.estimated.into(),
+            at_midnight: used.at_midnight.into(),
+        }
+    });
+    Ok(Json(DayResponse {
+        day,
+        complete: found.complete,
+        data: data.collect(),
+    }))
+}
+
+pub(crate) async fn show(
+    State(shared): State<AdminContext>,
+    request_id: Result<Path<String>, PathRejection>,
+) -> Result<Json<Value>, ApiError> {
+    let Path(request_id) =
+        request_id.map_err(|rejection| ApiError::invalid(rejection.body_text()))?;
+    let record = read(&shared, move |reader| reader.record(&request_id)).await?;
+    record
+        .map(Json)
+        .ok_or_else(|| ApiError::not_found("no usage record has this request id"))
+}
+
+pub(crate) async fn read<T: Send + 'static>(
+    shared: &AdminContext,
+    ask: impl FnOnce(&dyn UsageReader) -> Result<T, UsageUnavailable> + Send + 'static,
+) -> Result<T, ApiError> {
+    let reader = shared.state.usage.as_ref().map(Arc::clone);
+    let reader =
+        reader.ok_or_else(|| ApiError::unavailable("usage records cannot be read on this node"))?;
+    shared
+        .read(move || ask(reader.as_ref()))
+        .await?
+        .map_err(|error| {
+            tracing::warn!(%error, "the admin API cannot read usage records");
+            ApiError::unavailable(error.to_string())
+        })
+}

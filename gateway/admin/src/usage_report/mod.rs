@@ -1,0 +1,213 @@
+//! Reports: who used and spent what, for the admin API and the console.
+
+mod query;
+
+use std::collections::BTreeMap;
+
+use cluster::{SummaryQuery, UsageSummary, UsageTotals};
+use policy::{NanoUsd, TimeZone};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use self::query::group_name;
+pub(crate) use self::query::{ReportError, ReportQuery, STEP_MS};
+
+/// Usage by period and group.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "UsageReport")]
+pub(crate) struct Report {
+    /// The beginning of the range.
+    pub from: String,
+    /// The end of the range, exclusive.
+    pub to: String,
+    /// The time zone of the periods. All times have its offset.
+    pub timezone: String,
+    /// What the rows are grouped by.
+    pub group_by: Vec<String>,
+    /// False while usage from before the upgrade to a version with reports is still being added.
+    pub complete: bool,
+    /// True if there are more rows than `limit`. `total` includes them.
+    pub has_more: bool,
+    /// The sum of everything.
+    pub total: ReportTotals,
+    /// By period; within each, the highest cost first. Periods without usage have no rows.
+    pub data: Vec<ReportRow>,
+}
+
+/// The usage of one group in one period.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub(crate) struct ReportRow {
+    /// The beginning of the period.
+    pub from: String,
+    /// The end of the period.
+    pub to: String,
+    /// The value of each group; null if the requests have none.
+    pub group: BTreeMap<String, Option<String>>,
+    /// Its usage.
+    #[serde(flatten)]
+    pub totals: ReportTotals,
+}
+
+/// Sums over requests.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub(crate) struct ReportTotals {
+    /// The number of requests.
+    pub requests: u64,
+    /// Those that failed by a fault of the provider or the gateway.
+    pub failed: u64,
+    /// Tokens of prompts, without those that were read from or written to a cache.
+    pub input_tokens: u64,
+    /// Tokens of prompts that the provider read from its cache.
+    pub cache_read_tokens: u64,
+    /// Tokens of prompts that the provider wrote to its cache.
+    pub cache_write_tokens: u64,
+    /// Tokens of responses.
+    pub output_tokens: u64,
+    /// The cost in nano-dollars.
+    pub cost_nano_usd: u64,
+    /// The mean time of a request, in milliseconds.
+    pub mean_duration_ms: Option<u64>,
+    /// The mean time until the first byte of a response, in milliseconds.
+    pub mean_first_byte_ms: Option<u64>,
+}
+
+impl From<UsageTotals> for ReportTotals {
+    fn from(totals: UsageTotals) -> Self {
+        ReportTotals {
+            requests: totals.requests,
+            failed: totals.failed,
+            input_tokens: totals.input_tokens,
+            cache_read_tokens: totals.cache_read_tokens,
+            cache_write_tokens: totals.cache_write_tokens,
+            output_tokens: totals.output_tokens,
+            cost_nano_usd: totals.cost_nano_usd,
+            mean_duration_ms: totals.duration_ms.checked_div(totals.requests),
+            mean_first_byte_ms: totals.first_byte_ms.checked_div(totals.answered),
+        }
+    }
+}
+
+impl Report {
+    /// Makes a report of what the store found.
+    pub(crate) fn new(query: &SummaryQuery, zone: TimeZone, summary: UsageSummary) -> Self {
+        let group_by: Vec<String> = query.group_by.iter().map(group_name).collect();
+        let data = summary.rows.into_iter().map(|row| ReportRow {
+            from: zone.to_rfc3339(row.period.start),
+            to: zone.to_rfc3339(row.period.end),
+            group: group_by.iter().cloned().zip(row.group).collect(),
+            totals: row.totals.into(),
+        });
+        let (first, last) = (query.periods.first(), query.periods.last());
+        Report {
+            from: first.map_or_else(String::new, |first| zone.to_rfc3339(first.start)),
+            to: last.map_or_else(String::new, |last| zone.to_rfc3339(last.end)),
+            timezone: zone.name().to_owned(),
+            complete: !summary.is_incomplete,
+            has_more: summary.has_more,
+            total: summary.total.into(),
+            data: data.collect(),
+            group_by,
+        }
+    }
+
+    /// Where the period of a row begins and ends in the range of the report, from 0 to 1.
+    pub(crate) fn place_of(&self, row: &ReportRow) -> (f64, f64) {
+        let millis = |text: &str| {
+            let at = policy::Timestamp::from_rfc3339(text);
+            at.unwrap_or_default().0 as f64
+        };
+        let (from, to) = (millis(&self.from), millis(&self.to));
+        let place = |text: &str| (millis(text) - from) / (to - from).max(1.0);
+        (place(&row.from), place(&row.to))
+    }
+
+    /// The rows as CSV, with a header.
+    pub(crate) fn to_csv(&self) -> Result<Vec<u8>, csv::Error> {
+        const SUMS: [&str; 10] = [
+            "requests",
+            "failed",
+            "input_tokens",
+            "cache_read_tokens",
+            "cache_write_tokens",
+            "output_tokens",
+            "cost_usd",
+            "cost_nano_usd",
+            "mean_duration_ms",
+            "mean_first_byte_ms",
+        ];
+        let mut writer = csv::Writer::from_writer(Vec::new());
+        let groups = self.group_by.iter().map(String::as_str);
+        writer.write_record(["from", "to"].into_iter().chain(groups).chain(SUMS))?;
+        for row in &self.data {
+            let group = |name| row.group.get(name).and_then(Option::as_deref);
+            let mut fields = vec![row.from.clone(), row.to.clone()];
+            let groups = self.group_by.iter().map(group);
+            fields.extend(groups.map(|value| without_formula(value.unwrap_or_default())));
+            let totals = &row.totals;
+            let mean = |mean: Option<u64>| mean.map(|mean| mean.to_string()).unwrap_or_default();
+            fields.extend([
+                totals.requests.to_string(),
+                totals.failed.to_string(),
+                totals.input_tokens.to_string(),
+                totals.cache_read_tokens.to_string(),
+                totals.cache_write_tokens.to_string(),
+                totals.output_tokens.to_string(),
+                NanoUsd(totals.cost_nano_usd).to_decimal(),
+                totals.cost_nano_usd.to_string(),
+                mean(totals.mean_duration_ms),
+                mean(totals.mean_first_byte_ms),
+            ]);
+            writer.write_record(&fields)?;
+        }
+        writer.flush()?;
+        writer
+            .into_inner()
+            .map_err(|error| error.into_error().into())
+    }
+}
+
+/// Spreadsheets run texts that begin like this as formulas. An apostrophe makes them texts.
+/// In many countries they also begin a cell at a semicolon.
+fn without_formula(text: &str) -> String {
+    let cell = |cell: &str| match cell.starts_with(['=', '+', '-', '@', '\t', '\r', '\n']) {
+        true => format!("'{cell}"),
+        false => cell.to_owned(),
+    };
+    text.split_inclusive(';').map(cell).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn texts_stay_texts_in_csv() {
+        assert_eq!(without_formula("a;=1+1;b"), "a;'=1+1;b");
+        let row = |team: &str| ReportRow {
+            from: "2026-12-01T00:00:00Z".to_owned(),
+            to: "2026-12-02T00:00:00Z".to_owned(),
+            group: BTreeMap::from([("team".to_owned(), Some(team.to_owned()))]),
+            totals: ReportTotals {
+                requests: 2,
+                cost_nano_usd: 1_500_000_001,
+                ..ReportTotals::default()
+            },
+        };
+        let report = Report {
+            from: String::new(),
+            to: String::new(),
+            timezone: String::new(),
+            group_by: vec!["team".to_owned()],
+            complete: true,
+            has_more: false,
+            total: ReportTotals::default(),
+            data: vec![row("=1+1"), row("a,\"b\""), row("größe 5-2")],
+        };
+        let text = String::from_utf8(report.to_csv().expect("CSV")).expect("text");
+        let teams: Vec<&str> = text.lines().skip(1).map(|line| &line[42..]).collect();
+        let rest = ",2,0,0,0,0,0,1.500000001,1500000001,,";
+        assert_eq!(teams[0], format!("'=1+1{rest}"));
+        assert_eq!(teams[1], format!("\"a,\"\"b\"\"\"{rest}"));
+        assert_eq!(teams[2], format!("größe 5-2{rest}"));
+    }
+}

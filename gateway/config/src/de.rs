@@ -1,0 +1,203 @@
+//! A serde deserializer for the configuration tree.
+//!
+//! An error names the line of the value that caused it. A number that is read
+//! as text keeps the digits as written. The schema has validated the tree
+//! before, so errors are rare here.
+
+use std::fmt;
+use std::path::PathBuf;
+
+use serde::de::value::StrDeserializer;
+use serde::de::{DeserializeSeed, Deserializer, IntoDeserializer, MapAccess, SeqAccess, Visitor};
+use serde::forward_to_deserialize_any;
+
+use crate::file::text::MONEY;
+use crate::tree::{ConfigField, ConfigNode, Value, number};
+
+/// Why a value could not be typed.
+#[derive(Debug)]
+pub(crate) struct TypeError {
+    /// Unknown until the error has passed the value it is about.
+    pub(crate) place: Option<(PathBuf, u32)>,
+    pub(crate) message: String,
+}
+
+impl TypeError {
+    fn at(mut self, node: &ConfigNode) -> Self {
+        self.place
+            .get_or_insert_with(|| (node.file.to_path_buf(), node.line));
+        self
+    }
+}
+
+impl fmt::Display for TypeError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.message)
+    }
+}
+
+impl std::error::Error for TypeError {}
+
+impl serde::de::Error for TypeError {
+    fn custom<T: fmt::Display>(message: T) -> Self {
+        TypeError {
+            place: None,
+            message: message.to_string(),
+        }
+    }
+}
+
+/// Returns the value of `2.0` or `2e+06`. Tools write integers so, and JSON Schema allows it.
+pub(crate) fn whole_float(number: &serde_json::Value) -> Option<u64> {
+    let float = number.as_f64().filter(|_| number.is_f64())?;
+    float.to_string().parse().ok()
+}
+
+impl<'de> Deserializer<'de> for &'de ConfigNode {
+    type Error = TypeError;
+
+    fn deserialize_u64<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, TypeError> {
+        match whole_float(&self.to_json()) {
+            Some(whole) => visitor
+                .visit_u64(whole)
+                .map_err(|error: TypeError| error.at(self)),
+            None => self.deserialize_any(visitor),
+        }
+    }
+
+    fn deserialize_u32<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, TypeError> {
+        self.deserialize_u64(visitor)
+    }
+
+    fn deserialize_u16<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, TypeError> {
+        self.deserialize_u64(visitor)
+    }
+
+    fn deserialize_u8<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, TypeError> {
+        self.deserialize_u64(visitor)
+    }
+
+    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, TypeError> {
+        let result = match &self.value {
+            Value::Null => visitor.visit_unit(),
+            Value::Bool(value) => visitor.visit_bool(*value),
+            Value::Number(text) => match number(text) {
+                Some(json) => json
+                    .deserialize_any(visitor)
+                    .map_err(<TypeError as serde::de::Error>::custom),
+                None => visitor.visit_str(text),
+            },
+            Value::Text(text) => visitor.visit_borrowed_str(text),
+            Value::List(items) => visitor.visit_seq(NodeSeqAccess(items.iter())),
+            Value::Map(entries) => visitor.visit_map(NodeMapAccess {
+                entries: entries.iter(),
+                value: None,
+            }),
+        };
+        result.map_err(|error| error.at(self))
+    }
+
+    fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, TypeError> {
+        match &self.value {
+            Value::Number(text) => visitor
+                .visit_borrowed_str(text)
+                .map_err(|error: TypeError| error.at(self)),
+            _ => self.deserialize_any(visitor),
+        }
+    }
+
+    fn deserialize_string<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, TypeError> {
+        self.deserialize_str(visitor)
+    }
+
+    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, TypeError> {
+        match self.value {
+            Value::Null => visitor.visit_none(),
+            _ => visitor.visit_some(self),
+        }
+    }
+
+    fn deserialize_newtype_struct<V: Visitor<'de>>(
+        self,
+        name: &'static str,
+        visitor: V,
+    ) -> Result<V::Value, TypeError> {
+        match &self.value {
+            // Money is read from its text, never through a float.
+            Value::Number(text) if name == MONEY => visitor.visit_borrowed_str(text),
+            _ => visitor.visit_newtype_struct(self),
+        }
+    }
+
+    fn deserialize_enum<V: Visitor<'de>>(
+        self,
+        name: &'static str,
+        variants: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value, TypeError> {
+        let result = match &self.value {
+            Value::Text(text) => {
+                let text: StrDeserializer<'_, TypeError> = text.as_str().into_deserializer();
+                text.deserialize_enum(name, variants, visitor)
+            }
+            _ => Err(<TypeError as serde::de::Error>::custom(
+                "expected one of the allowed words",
+            )),
+        };
+        result.map_err(|error| error.at(self))
+    }
+
+    forward_to_deserialize_any! {
+        bool i8 i16 i32 i64 i128 u128 f32 f64 char bytes byte_buf
+        unit unit_struct seq tuple tuple_struct map struct identifier ignored_any
+    }
+}
+
+struct NodeSeqAccess<'de>(std::slice::Iter<'de, ConfigNode>);
+
+impl<'de> SeqAccess<'de> for NodeSeqAccess<'de> {
+    type Error = TypeError;
+
+    fn next_element_seed<T: DeserializeSeed<'de>>(
+        &mut self,
+        seed: T,
+    ) -> Result<Option<T::Value>, TypeError> {
+        self.0.next().map(|node| seed.deserialize(node)).transpose()
+    }
+
+    fn size_hint(&self) -> Option<usize> {
+        Some(self.0.len())
+    }
+}
+
+struct NodeMapAccess<'de> {
+    entries: std::slice::Iter<'de, ConfigField>,
+    value: Option<&'de ConfigNode>,
+}
+
+impl<'de> MapAccess<'de> for NodeMapAccess<'de> {
+    type Error = TypeError;
+
+    fn next_key_seed<K: DeserializeSeed<'de>>(
+        &mut self,
+        seed: K,
+    ) -> Result<Option<K::Value>, TypeError> {
+        let Some(entry) = self.entries.next() else {
+            return Ok(None);
+        };
+        self.value = Some(&entry.node);
+        let key: StrDeserializer<'_, TypeError> = entry.key.as_str().into_deserializer();
+        seed.deserialize(key)
+            .map(Some)
+            .map_err(|error| error.at(&entry.node))
+    }
+
+    fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result<V::Value, TypeError> {
+        match self.value.take() {
+            Some(node) => seed.deserialize(node),
+            None => Err(<TypeError as serde::de::Error>::custom(
+                "a value was requested before its field name",
+            )),
+        }
+    }
+}

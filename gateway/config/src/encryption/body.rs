@@ -1,0 +1,331 @@
+//! The secrets in the body of an entity.
+//!
+//! The tables below are the only definition of where secrets are. Encryption,
+//! decryption, masking and key rotation all use them, so none can miss a field.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use gateway_net::upstream::Secret;
+use serde_json::Value;
+
+use super::MASK;
+use super::ring::KeyRing;
+use super::sealed::{OpenError, SealError, SecretContext, is_sealed, key_id};
+use crate::reference::is_reference;
+
+/// A step of the path to a secret.
+#[derive(Clone, Copy)]
+enum SecretPathStep {
+    Field(&'static str),
+    /// All items of a list, identified by their `name`.
+    Items,
+    /// All fields of an object, whatever their names are.
+    Fields,
+}
+
+use SecretPathStep::{Field, Fields, Items};
+
+/// Secrets that Tyr needs in plain text, by kind. They are encrypted.
+const SEALED: &[(&str, &[SecretPathStep])] = &[
+    ("provider", &[Field("keys"), Items, Field("value")]),
+    ("provider", &[Field("auth"), Field("access_key_id")]),
+    ("provider", &[Field("auth"), Field("secret_access_key")]),
+    ("provider", &[Field("auth"), Field("session_token")]),
+    ("provider", &[Field("auth"), Field("api_key")]),
+    ("provider", &[Field("auth"), Field("client_secret")]),
+    ("provider", &[Field("auth"), Field("credentials")]),
+    ("mcp_server", &[Field("headers"), Fields]),
+    ("mcp_server", &[Field("auth"), Field("client_secret")]),
+    ("mcp_server", &[Field("auth"), Field("refresh_token")]),
+    ("mcp_grant", &[Field("refresh_token")]),
+    ("mcp_grant", &[Field("access"), Field("token")]),
+];
+
+/// Further fields that are never shown, by kind. They include values that are stored only as
+/// a hash, and the hashes, because a stolen key can be looked up by its hash.
+const MASKED: &[(&str, &[SecretPathStep])] = &[
+    ("virtual_key", &[Field("value")]),
+    ("virtual_key", &[Field("sha256")]),
+    ("virtual_key", &[Field("retiring"), Items, Field("sha256")]),
+    ("admin_token", &[Field("value")]),
+    ("admin_token", &[Field("sha256")]),
+];
+
+/// The location of a secret in an entity.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SecretLocation {
+    /// The entity's kind, as named in the store.
+    pub kind: String,
+    /// The entity's name.
+    pub name: String,
+    /// The field, such as `keys/main/value`.
+    pub field: String,
+    /// JSON pointer to the secret in the body, such as `/keys/0/value`.
+    pub pointer: String,
+}
+
+impl fmt::Display for SecretLocation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} '{}', {}", self.kind, self.name, self.field)
+    }
+}
+
+/// A secret could not be encrypted or decrypted. The body is partly changed and must be
+/// discarded.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum BodyError {
+    /// The body must not be stored.
+    #[error("{location}: {source}")]
+    Seal {
+        /// The secret.
+        location: Box<SecretLocation>,
+        /// The reason.
+        source: SealError,
+    },
+    /// The stored body cannot be used.
+    #[error("{location}: {source}")]
+    Open {
+        /// The secret.
+        location: Box<SecretLocation>,
+        /// The reason.
+        source: OpenError,
+    },
+}
+
+/// A write contains `***` for a secret that is not stored.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("`***` keeps the stored secret, but none is stored: send the secret itself")]
+pub struct MissingSecret {
+    /// JSON pointer of the field in the body.
+    pub pointer: String,
+}
+
+/// A secret in a body.
+struct SecretValue<'a> {
+    /// The path with the names of list items: `keys/main/value`.
+    field: String,
+    /// The path with the positions of list items: `/keys/0/value`.
+    pointer: String,
+    /// A text, unless the body is malformed.
+    value: &'a mut Value,
+}
+
+impl SecretValue<'_> {
+    fn text(&self) -> Option<&str> {
+        self.value.as_str()
+    }
+}
+
+/// Returns all values at the path `steps`.
+fn secrets<'a>(body: &'a mut Value, steps: &[SecretPathStep]) -> Vec<SecretValue<'a>> {
+    let mut found = Vec::new();
+    descend(body, steps, (String::new(), String::new()), &mut found);
+    found
+}
+
+fn descend<'a>(
+    value: &'a mut Value,
+    steps: &[SecretPathStep],
+    (field, pointer): (String, String),
+    found: &mut Vec<SecretValue<'a>>,
+) {
+    let slash = if field.is_empty() { "" } else { "/" };
+    match (steps.split_first(), value) {
+        (None, Value::Null) => {}
+        (None, value) => found.push(SecretValue {
+            field,
+            pointer,
+            value,
+        }),
+        (Some((Field(name), rest)), Value::Object(fields)) => {
+            if let Some(value) = fields.get_mut(*name) {
+                let path = (format!("{field}{slash}{name}"), format!("{pointer}/{name}"));
+                descend(value, rest, path, found);
+            }
+        }
+        (Some((Fields, rest)), Value::Object(fields)) => {
+            for (name, value) in fields {
+                let escaped = name.replace('~', "~0").replace('/', "~1");
+                let path = (
+                    format!("{field}{slash}{name}"),
+                    format!("{pointer}/{escaped}"),
+                );
+                descend(value, rest, path, found);
+            }
+        }
+        (Some((Items, rest)), Value::Array(items)) => {
+            for (index, item) in items.iter_mut().enumerate() {
+                // Items without a name are identified by their position.
+                let name = item["name"]
+                    .as_str()
+                    .map_or_else(|| index.to_string(), str::to_owned);
+                let path = (
+                    format!("{field}{slash}{name}"),
+                    format!("{pointer}/{index}"),
+                );
+                descend(item, rest, path, found);
+            }
+        }
+        // The body is malformed, which its validation reports.
+        _ => {}
+    }
+}
+
+/// Calls `change` for every secret of a kind, and stops at the first failure.
+fn each(
+    list: &[(&str, &[SecretPathStep])],
+    kind: &str,
+    body: &mut Value,
+    mut change: impl FnMut(SecretValue<'_>) -> Result<(), BodyError>,
+) -> Result<(), BodyError> {
+    for (_, steps) in list.iter().filter(|(of, _)| *of == kind) {
+        secrets(body, steps).into_iter().try_for_each(&mut change)?;
+    }
+    Ok(())
+}
+
+impl KeyRing {
+    /// Encrypts the secrets of an entity's body. A value that is already encrypted for
+    /// its field is kept; one that belongs to another field is refused.
+    pub fn seal_body(&self, kind: &str, name: &str, body: &mut Value) -> Result<(), BodyError> {
+        each(SEALED, kind, body, |found| {
+            let place = place(kind, name, &found.field);
+            let Some(text) = found.text() else {
+                return Ok(());
+            };
+            let sealed = match is_sealed(text) {
+                true if self.open(text, &place).is_ok() => return Ok(()),
+                true => Err(SealError::Foreign),
+                false => self.seal(text, &place),
+            };
+            *found.value = sealed
+                .map_err(|source| seal_error(&place, &found.pointer, source))?
+                .into();
+            Ok(())
+        })
+    }
+
+    /// Decrypts the secrets of a stored body. The body then contains plain text and must
+    /// be dropped as soon as the entity is built from it.
+    pub fn open_body(&self, kind: &str, name: &str, body: &mut Value) -> Result<(), BodyError> {
+        each(SEALED, kind, body, |found| {
+            let place = place(kind, name, &found.field);
+            let opened = match found.text() {
+                Some(text) => self.open(text, &place),
+                None => Err(OpenError::Malformed),
+            };
+            let secret = opened.map_err(|source| open_error(&place, &found.pointer, source))?;
+            *found.value = secret.expose().into();
+            Ok(())
+        })
+    }
+
+    /// Encrypts with the first key all secrets that another key encrypted, or that are
+    /// in plain text. Returns true if the body changed.
+    pub fn reseal_body(&self, kind: &str, name: &str, body: &mut Value) -> Result<bool, BodyError> {
+        let first = self.sealing().map(|key| key.id().to_owned());
+        let mut changed = false;
+        each(SEALED, kind, body, |found| {
+            let place = place(kind, name, &found.field);
+            let opened = match found.text() {
+                Some(text) if is_sealed(text) => self.open(text, &place),
+                Some(text) => Ok(Secret::new(text.to_owned())),
+                None => Err(OpenError::Malformed),
+            };
+            let secret = opened.map_err(|source| open_error(&place, &found.pointer, source))?;
+            if first.is_none() || first.as_deref() != found.text().and_then(key_id) {
+                let sealed = self.seal(secret.expose(), &place);
+                *found.value = sealed
+                    .map_err(|source| seal_error(&place, &found.pointer, source))?
+                    .into();
+                changed = true;
+            }
+            Ok(())
+        })?;
+        Ok(changed)
+    }
+}
+
+fn place<'a>(kind: &'a str, name: &'a str, field: &'a str) -> SecretContext<'a> {
+    SecretContext { kind, name, field }
+}
+
+fn location(place: &SecretContext<'_>, pointer: &str) -> Box<SecretLocation> {
+    Box::new(SecretLocation {
+        kind: place.kind.to_owned(),
+        name: place.name.to_owned(),
+        field: place.field.to_owned(),
+        pointer: pointer.to_owned(),
+    })
+}
+
+fn seal_error(place: &SecretContext<'_>, pointer: &str, source: SealError) -> BodyError {
+    let location = location(place, pointer);
+    BodyError::Seal { location, source }
+}
+
+fn open_error(place: &SecretContext<'_>, pointer: &str, source: OpenError) -> BodyError {
+    let location = location(place, pointer);
+    BodyError::Open { location, source }
+}
+
+/// All fields of a kind that are never shown.
+fn masked(kind: &str) -> impl Iterator<Item = &'static [SecretPathStep]> {
+    let all = SEALED.iter().chain(MASKED);
+    all.filter(move |(of, _)| *of == kind)
+        .map(|(_, steps)| *steps)
+}
+
+/// Replaces every secret and hash of a body with `***`. References (`env.NAME`) are
+/// kept, because they only name a secret.
+pub(crate) fn mask_body(kind: &str, body: &mut Value) {
+    for steps in masked(kind) {
+        for found in secrets(body, steps) {
+            if !found.text().is_some_and(is_reference) {
+                *found.value = MASK.into();
+            }
+        }
+    }
+}
+
+/// Replaces each `***` of a write with the value of the same field in `stored`. List
+/// items are matched by name. Reports every `***` without a stored value.
+pub(crate) fn restore_masked(
+    kind: &str,
+    body: &mut Value,
+    stored: &Value,
+) -> Result<(), Vec<MissingSecret>> {
+    let mut stored = stored.clone();
+    let mut unkept = Vec::new();
+    for steps in masked(kind) {
+        let old = secrets(&mut stored, steps);
+        for found in secrets(body, steps) {
+            if found.text() != Some(MASK) {
+                continue;
+            }
+            match old.iter().find(|old| old.field == found.field) {
+                Some(old) if old.text() != Some(MASK) => *found.value = old.value.clone(),
+                _ => unkept.push(MissingSecret {
+                    pointer: found.pointer,
+                }),
+            }
+        }
+    }
+    match unkept.is_empty() {
+        true => Ok(()),
+        false => Err(unkept),
+    }
+}
+
+/// Returns the ids of the keys that are needed to decrypt a stored body.
+pub fn key_ids(kind: &str, body: &Value) -> BTreeSet<String> {
+    let mut body = body.clone();
+    let mut ids = BTreeSet::new();
+    for (_, steps) in SEALED.iter().filter(|(of, _)| *of == kind) {
+        for found in secrets(&mut body, steps) {
+            ids.extend(found.text().and_then(key_id).map(str::to_owned));
+        }
+    }
+    ids
+}

@@ -1,0 +1,194 @@
+//! The index of all entities, of the file and of the API.
+//!
+//! It is immutable. A change of one entity of the API makes a new `EntityIndex`
+//! that shares everything else, in O(log n). Each `LiveConfig` owns one. Bodies
+//! are kept as stored: encrypted and hashed, never in plain text.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::ops::Bound;
+use std::sync::Arc;
+
+use rpds::RedBlackTreeMapSync;
+use serde_json::Value;
+
+use super::kind::{EntityKind, RecordKind};
+use super::records::{KeyEvent, UnsavedKeyEvents};
+use crate::load::Document;
+use crate::problem::FieldPath;
+use crate::resolve::EntityNames;
+
+type Map = RedBlackTreeMapSync<Arc<str>, Arc<StoredEntity>>;
+
+/// An entity of the API.
+#[derive(Clone, PartialEq, Eq)]
+pub(crate) struct StoredEntity {
+    /// Revision of its last change in the store.
+    pub(crate) revision: u64,
+    /// JSON as it is stored.
+    pub(crate) body: Box<str>,
+}
+
+impl StoredEntity {
+    /// Parses the body. Returns `Null` for invalid JSON, which no writer
+    /// produces.
+    pub(crate) fn value(&self) -> Value {
+        serde_json::from_str(&self.body).unwrap_or(Value::Null)
+    }
+}
+
+/// Hashes and sealed secrets are not shown.
+impl fmt::Debug for StoredEntity {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("StoredEntity")
+            .field("revision", &self.revision)
+            .finish_non_exhaustive()
+    }
+}
+
+/// An entity of the file.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct FileEntity {
+    /// `file:line`.
+    pub(crate) place: String,
+    /// Position in its section.
+    pub(crate) index: usize,
+}
+
+/// Entities of the file by kind and name.
+#[derive(Debug, Default)]
+struct FileEntities {
+    kinds: [BTreeMap<Arc<str>, FileEntity>; EntityKind::ALL.len()],
+}
+
+/// All entities.
+#[derive(Clone, Debug, Default)]
+pub struct EntityIndex {
+    file: Arc<FileEntities>,
+    api: [Map; RecordKind::COUNT],
+    /// The names in the running base that entities may refer to.
+    names: Arc<EntityNames>,
+    unsaved_key_events: Arc<UnsavedKeyEvents>,
+}
+
+impl EntityIndex {
+    /// The names that virtual keys may refer to.
+    pub(crate) fn names(&self) -> &Arc<EntityNames> {
+        &self.names
+    }
+
+    pub(crate) fn set_names(&mut self, names: Arc<EntityNames>) {
+        self.names = names;
+    }
+
+    /// Returns the changes of a key of the file that the store does not have yet.
+    pub(crate) fn unsaved_key_events(&self, name: &str) -> &[KeyEvent] {
+        self.unsaved_key_events.get(name).map_or(&[], Vec::as_slice)
+    }
+
+    pub(super) fn set_unsaved_key_events(&mut self, events: &UnsavedKeyEvents) {
+        self.unsaved_key_events = Arc::new(events.clone());
+    }
+
+    /// Returns an index with the same entities of the API and those of this
+    /// file.
+    pub(crate) fn with_file(&self, document: &Document) -> Self {
+        EntityIndex {
+            file: Arc::new(FileEntities::of(document)),
+            ..self.clone()
+        }
+    }
+
+    /// Adds an entity of the API, or replaces the one with this name.
+    pub(crate) fn put(
+        &mut self,
+        class: impl Into<RecordKind>,
+        name: impl Into<Arc<str>>,
+        stored: StoredEntity,
+    ) {
+        self.api[class.into().index()].insert_mut(name.into(), Arc::new(stored));
+    }
+
+    /// Removes an entity of the API.
+    pub(crate) fn remove(&mut self, class: impl Into<RecordKind>, name: &str) {
+        self.api[class.into().index()].remove_mut(name);
+    }
+
+    /// An entity of the API.
+    pub(crate) fn stored(
+        &self,
+        class: impl Into<RecordKind>,
+        name: &str,
+    ) -> Option<&Arc<StoredEntity>> {
+        self.api[class.into().index()].get(name)
+    }
+
+    /// An entity of the file.
+    pub(crate) fn file_entity(&self, kind: EntityKind, name: &str) -> Option<&FileEntity> {
+        self.file.kinds[kind as usize].get(name)
+    }
+
+    /// All entities of a kind that the API made, by name.
+    pub(crate) fn all_stored(
+        &self,
+        class: impl Into<RecordKind>,
+    ) -> impl Iterator<Item = (&Arc<str>, &Arc<StoredEntity>)> {
+        self.api[class.into().index()].iter()
+    }
+
+    /// All entities of a kind that the file has, by name.
+    pub(crate) fn file_entities(
+        &self,
+        kind: EntityKind,
+    ) -> impl Iterator<Item = (&Arc<str>, &FileEntity)> {
+        self.file.kinds[kind as usize].iter()
+    }
+
+    /// Returns true if the API has any entity of this kind.
+    pub(crate) fn has_stored(&self, class: impl Into<RecordKind>) -> bool {
+        !self.api[class.into().index()].is_empty()
+    }
+
+    /// Names after `after`, `limit` of them at most, of both sources.
+    pub(crate) fn names_after(
+        &self,
+        kind: EntityKind,
+        after: Option<&str>,
+        limit: usize,
+    ) -> Vec<Arc<str>> {
+        let from = match after {
+            Some(name) => Bound::Excluded(Arc::<str>::from(name)),
+            None => Bound::Unbounded,
+        };
+        let range = (from, Bound::Unbounded);
+        let file = self.file.kinds[kind as usize].range(range.clone());
+        let api = self.api[RecordKind::Entity(kind).index()].range(range);
+        let mut names: Vec<Arc<str>> = file
+            .take(limit)
+            .map(|(name, _)| Arc::clone(name))
+            .chain(api.take(limit).map(|(name, _)| Arc::clone(name)))
+            .collect();
+        names.sort();
+        names.truncate(limit);
+        names
+    }
+}
+
+impl FileEntities {
+    fn of(document: &Document) -> Self {
+        let mut all = FileEntities::default();
+        for kind in EntityKind::ALL {
+            let Some(section) = kind.section() else {
+                continue;
+            };
+            let at = (section.iter()).fold(FieldPath::root(), |at, name| at.key(name));
+            for (index, node) in document.items(section).iter().enumerate() {
+                let name = kind.name_from(|field| node.entry(field)?.node.text());
+                let place = document.place(&at.index(index));
+                let file_entity = FileEntity { place, index };
+                all.kinds[kind as usize].insert(name.into(), file_entity);
+            }
+        }
+        all
+    }
+}

@@ -1,0 +1,421 @@
+//! The kinds of entities, made from the table in `entity_kinds.rs`.
+//!
+//! Their names, the format of their bodies and the effects of a change are looked up here, for
+//! writes of this node, of other processes and of peers.
+
+use std::fmt;
+
+use schemars::generate::SchemaGenerator;
+use schemars::{JsonSchema, Schema};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+use crate::entity_kinds;
+use crate::file::{self, ConfigFile};
+use crate::permissions::AdminResource;
+
+/// Between the fields that make a name.
+const SEPARATORS: [char; 2] = ['/', '@'];
+
+/// The part of the configuration that a change of an entity resolves again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum RebuildScope {
+    /// The base as a whole.
+    Base,
+    /// The virtual key of its name.
+    Key,
+    /// The virtual key whose limit it names, else the base.
+    Limit,
+    /// Nothing: a key's hash is refused.
+    Refusal,
+    /// Nothing: it is read where it is needed.
+    Nothing,
+}
+
+/// What follows once a change runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum SideEffect {
+    /// Names that are labels of metrics may be new.
+    Labels,
+    /// Connections may be to a provider that is not there any more.
+    Connections,
+}
+
+/// How one class of entities is kept and applied.
+#[derive(Debug)]
+pub(crate) struct StorageDescriptor {
+    /// The word in the store.
+    pub(super) store_word: &'static str,
+    pub(super) rebuilds: RebuildScope,
+    pub(crate) effects: &'static [SideEffect],
+}
+
+/// What callers see of a kind.
+#[derive(Debug)]
+struct KindDescriptor {
+    storage: StorageDescriptor,
+    path: &'static str,
+    words: &'static str,
+    /// The fields that make the name, such as `provider/name`.
+    name: &'static str,
+    resource: AdminResource,
+    /// `None` for kinds that only the API has.
+    section: Option<FileSection>,
+    form: BodyFormat,
+    example: &'static str,
+}
+
+/// The list of a kind in the configuration file.
+#[derive(Clone, Copy, Debug)]
+struct FileSection {
+    /// Names of the fields that lead to it.
+    path: &'static [&'static str],
+    /// Adds an entity that the API made.
+    add: fn(&mut ConfigFile, &str) -> Result<(), serde_json::Error>,
+    bodies: fn(&ConfigFile) -> Vec<Value>,
+}
+
+/// How bodies of a kind are read.
+#[derive(Clone, Copy, Debug)]
+struct BodyFormat {
+    validate: fn(&Value) -> Result<(), serde_json::Error>,
+    with_defaults: fn(&str) -> Option<Value>,
+    schema: fn(SchemaGenerator) -> Schema,
+}
+
+impl BodyFormat {
+    const fn of<T: DeserializeOwned + Serialize + JsonSchema>() -> Self {
+        BodyFormat {
+            validate: |body| T::deserialize(body).map(|_| ()),
+            with_defaults: |text| serde_json::to_value(serde_json::from_str::<T>(text).ok()?).ok(),
+            schema: |generator| generator.into_root_schema_for::<T>(),
+        }
+    }
+}
+
+macro_rules! section {
+    () => {
+        None
+    };
+    ($($name:ident).+) => {
+        Some(FileSection {
+            path: &[$(stringify!($name)),+],
+            add: |file, body| {
+                file.$($name).+.push(serde_json::from_str(body)?);
+                Ok(())
+            },
+            bodies: |file| file.$($name).+.iter().map(to_json).collect(),
+        })
+    };
+}
+
+macro_rules! kinds {
+    ($($(#[$says:meta])* $kind:ident: $type:ty, $resource:ident $path:literal $least_role:ident {
+        store: $store:literal,
+        words: $words:literal,
+        name: $name:literal,
+        file: [$($section:tt)*],
+        resolves: $resolves:ident,
+        effects: [$($effect:ident),*],
+        example: $example:literal,
+    })*) => {
+        /// A kind of entity that the admin API makes and the file may hold.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+        pub enum EntityKind {
+            $($(#[$says])* $kind,)*
+        }
+
+        impl EntityKind {
+            /// All of them.
+            pub const ALL: [EntityKind; DESCRIPTORS.len()] = [$(EntityKind::$kind,)*];
+        }
+
+        /// By position in [`EntityKind::ALL`].
+        static DESCRIPTORS: [KindDescriptor; [$($store,)*].len()] = [$(
+            KindDescriptor {
+                storage: StorageDescriptor {
+                    store_word: $store,
+                    rebuilds: RebuildScope::$resolves,
+                    effects: &[$(SideEffect::$effect),*],
+                },
+                path: $path,
+                words: $words,
+                name: $name,
+                resource: AdminResource::$resource,
+                section: section!($($section)*),
+                form: BodyFormat::of::<$type>(),
+                example: $example,
+            },
+        )*];
+    };
+}
+
+entity_kinds!(kinds);
+
+fn to_json(entity: &impl Serialize) -> Value {
+    serde_json::to_value(entity)
+        .expect("the configuration serializes to JSON: all map keys are strings")
+}
+
+/// What callers never see, by position after the kinds.
+static HIDDEN: [(RecordKind, StorageDescriptor); 7] = [
+    (
+        RecordKind::LimitReset,
+        hidden("limit_reset", RebuildScope::Limit),
+    ),
+    (
+        RecordKind::Revocation,
+        hidden(cluster::REVOCATION_KIND, RebuildScope::Refusal),
+    ),
+    (
+        RecordKind::Holders,
+        hidden("holders", RebuildScope::Nothing),
+    ),
+    (
+        RecordKind::EndedSessions,
+        hidden("sessions", RebuildScope::Nothing),
+    ),
+    (
+        RecordKind::Lockout,
+        hidden("lockout", RebuildScope::Nothing),
+    ),
+    (
+        RecordKind::KeyGenerations,
+        hidden("key_generations", RebuildScope::Nothing),
+    ),
+    (
+        RecordKind::McpGrant,
+        hidden("mcp_grant", RebuildScope::Nothing),
+    ),
+];
+
+const fn hidden(store_word: &'static str, rebuilds: RebuildScope) -> StorageDescriptor {
+    StorageDescriptor {
+        store_word,
+        rebuilds,
+        effects: &[],
+    }
+}
+
+impl EntityKind {
+    fn descriptor(self) -> &'static KindDescriptor {
+        &DESCRIPTORS[self as usize]
+    }
+
+    /// The word in the path after `/api/`.
+    pub fn path(self) -> &'static str {
+        self.descriptor().path
+    }
+
+    /// Reads `path` back; `None` for what callers do not see.
+    pub fn from_path(path: &str) -> Option<Self> {
+        EntityKind::ALL.into_iter().find(|kind| kind.path() == path)
+    }
+
+    /// The word in the store.
+    pub(crate) fn store_word(self) -> &'static str {
+        self.descriptor().storage.store_word
+    }
+
+    /// The words in messages to people.
+    pub fn words(self) -> &'static str {
+        self.descriptor().words
+    }
+
+    /// The resource in permissions.
+    pub fn resource(self) -> AdminResource {
+        self.descriptor().resource
+    }
+
+    /// Returns true if a change of one entity resolves the whole base again.
+    pub(crate) fn is_base(self) -> bool {
+        self.descriptor().storage.rebuilds == RebuildScope::Base
+    }
+
+    /// A body to begin with.
+    pub fn example(self) -> &'static str {
+        self.descriptor().example
+    }
+
+    /// The field that is the name; `None` if two fields make it.
+    pub fn name_field(self) -> Option<&'static str> {
+        let name = self.descriptor().name;
+        (!name.contains(SEPARATORS)).then_some(name)
+    }
+
+    /// The name of an entity with this body.
+    pub fn name_of(self, body: &Value) -> String {
+        self.name_from(|field| match &body[field] {
+            Value::String(text) => Some(text.clone()),
+            Value::Number(number) => Some(number.to_string()),
+            _ => None,
+        })
+    }
+
+    /// The name of an entity with these fields. An alias of a model has no provider: a first part
+    /// that is missing is left out.
+    pub(super) fn name_from(self, field: impl Fn(&str) -> Option<String>) -> String {
+        let names = self.descriptor().name;
+        let Some(at) = names.find(SEPARATORS) else {
+            return field(names).unwrap_or_default();
+        };
+        let last = field(&names[at + 1..]).unwrap_or_default();
+        match field(&names[..at]) {
+            Some(first) => format!("{first}{}{last}", &names[at..=at]),
+            None => last,
+        }
+    }
+
+    /// The fields that make the name of a prompt or deployment, with their values in `name`.
+    pub fn parts_of(self, name: &str) -> Option<[(&'static str, Value); 2]> {
+        let fields = self.descriptor().name.split_once('@')?;
+        let (first, last) = name.split_once('@')?;
+        let last = last
+            .parse()
+            .map_or_else(|_| last.into(), |number: u32| number.into());
+        Some([(fields.0, first.into()), (fields.1, last)])
+    }
+
+    /// The section of the file; `None` for kinds that only the API has.
+    pub(crate) fn section(self) -> Option<&'static [&'static str]> {
+        self.descriptor().section.map(|section| section.path)
+    }
+
+    /// Adds an entity that the API made to its list.
+    pub(crate) fn add_to(self, file: &mut ConfigFile, body: &str) -> Result<(), serde_json::Error> {
+        match self.descriptor().section {
+            Some(section) => (section.add)(file, body),
+            None => Ok(()),
+        }
+    }
+
+    /// The bodies of all entities of the file.
+    pub(crate) fn bodies(self, file: &ConfigFile) -> Vec<Value> {
+        let section = self.descriptor().section;
+        section.map_or_else(Vec::new, |section| (section.bodies)(file))
+    }
+
+    /// Checks that the kind's type can parse this body.
+    pub fn validate(self, body: &Value) -> Result<(), serde_json::Error> {
+        (self.descriptor().form.validate)(body)
+    }
+
+    /// A stored body with all defaults; `None` when the type does not read it.
+    pub(super) fn with_defaults(self, body: &str) -> Option<Value> {
+        (self.descriptor().form.with_defaults)(body)
+    }
+
+    /// The schema of the kind's type.
+    pub(crate) fn schema(self, generator: SchemaGenerator) -> Schema {
+        (self.descriptor().form.schema)(generator)
+    }
+}
+
+impl fmt::Display for EntityKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.words())
+    }
+}
+
+/// A kind of record in the store: an entity, or one that only Tyr itself reads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum RecordKind {
+    /// An entity that callers see.
+    Entity(EntityKind),
+    /// How often a limit was reset, named as the limit.
+    LimitReset,
+    /// A refused virtual key, admin token or session, named by its hash.
+    Revocation,
+    /// Who holds the value of an admin token or a virtual key.
+    Holders,
+    /// The ended sessions of an account.
+    EndedSessions,
+    /// An account that is locked out.
+    Lockout,
+    /// The virtual keys that have had a name.
+    KeyGenerations,
+    /// The OAuth tokens that descend from a refresh token of an MCP server.
+    McpGrant,
+}
+
+impl RecordKind {
+    /// How many there are.
+    pub(super) const COUNT: usize = EntityKind::ALL.len() + HIDDEN.len();
+
+    /// All of them.
+    pub(crate) fn all() -> impl Iterator<Item = RecordKind> {
+        let kinds = EntityKind::ALL.into_iter().map(RecordKind::Entity);
+        kinds.chain(HIDDEN.iter().map(|(class, _)| *class))
+    }
+
+    /// How it is kept and applied.
+    pub(crate) fn storage(self) -> &'static StorageDescriptor {
+        match self {
+            RecordKind::Entity(kind) => &kind.descriptor().storage,
+            _ => &HIDDEN[self.index() - EntityKind::ALL.len()].1,
+        }
+    }
+
+    /// The word in the store.
+    pub(crate) fn store_word(self) -> &'static str {
+        self.storage().store_word
+    }
+
+    /// Reads `store_word` back; `None` for what a newer version made.
+    pub(super) fn from_store_word(word: &str) -> Option<Self> {
+        RecordKind::all().find(|class| class.store_word() == word)
+    }
+
+    pub(super) fn index(self) -> usize {
+        match self {
+            RecordKind::Entity(kind) => kind as usize,
+            RecordKind::LimitReset => EntityKind::ALL.len(),
+            RecordKind::Revocation => EntityKind::ALL.len() + 1,
+            RecordKind::Holders => EntityKind::ALL.len() + 2,
+            RecordKind::EndedSessions => EntityKind::ALL.len() + 3,
+            RecordKind::Lockout => EntityKind::ALL.len() + 4,
+            RecordKind::KeyGenerations => EntityKind::ALL.len() + 5,
+            RecordKind::McpGrant => EntityKind::ALL.len() + 6,
+        }
+    }
+}
+
+impl From<EntityKind> for RecordKind {
+    fn from(kind: EntityKind) -> Self {
+        RecordKind::Entity(kind)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn every_class_has_a_word_and_a_place_of_its_own() {
+        let words: BTreeSet<&str> = RecordKind::all().map(RecordKind::store_word).collect();
+        assert_eq!(words.len(), RecordKind::COUNT);
+        for (index, class) in RecordKind::all().enumerate() {
+            assert_eq!(class.index(), index);
+            assert_eq!(RecordKind::from_store_word(class.store_word()), Some(class));
+        }
+        for kind in EntityKind::ALL {
+            assert_eq!(EntityKind::from_path(kind.path()), Some(kind));
+        }
+    }
+
+    #[test]
+    fn the_documentation_lists_every_kind() {
+        let page = include_str!("../../../../docs/configuration.md");
+        let section = page
+            .split("## Entities of the admin API")
+            .nth(1)
+            .expect("its heading");
+        for kind in EntityKind::ALL {
+            let row = format!("\n| `{}` |", kind.path());
+            assert_eq!(section.matches(&row).count(), 1, "{row}");
+        }
+    }
+}

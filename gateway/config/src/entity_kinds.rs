@@ -1,0 +1,203 @@
+//! The table of entity kinds: everything that the configuration file and the admin API list by name.
+//!
+//! Besides its row here, a new kind needs a type and a list in `config/file/`, and, if it has secrets, their
+//! place in `encryption/body.rs`. The admin API, permissions, the console, storage and replication
+//! read the table. Modules that need a part of it pass a macro to `entity_kinds!`.
+
+/// Fields that the admin API adds to an entity that is read. A write ignores them.
+pub const READ_ONLY_FIELDS: [&str; 6] = [
+    "source",
+    "defined_at",
+    "revision",
+    "standing",
+    "applied_on",
+    "unpriced",
+];
+
+/// Passes all rows to the macro of this name:
+///
+/// ```text
+/// KIND: TYPE, RESOURCE PATH LEAST_ROLE {
+///     store: word in the database and between nodes; it never changes,
+///     words: words in messages,
+///     name: fields that make the name; one of two may be missing,
+///     file: section of the configuration file; [] for kinds that only the API has,
+///     resolves: what a change resolves again, a `RebuildScope`,
+///     effects: what else a change requires, `SideEffect`s,
+///     example: a body to begin with,
+/// }
+/// ```
+///
+/// PATH is the segment after `/api/`. LEAST_ROLE is the built-in role that is needed for changes.
+#[macro_export]
+macro_rules! entity_kinds {
+    ($table:ident) => {
+        $table! {
+            /// Customers.
+            Customer: file::Customer, Customers "customers" Operator {
+                store: "customer",
+                words: "customer",
+                name: "name",
+                file: [customers],
+                resolves: Base,
+                effects: [],
+                example: r#"{"name": "new", "budgets": [{"limit_usd": "100", "every": "1M"}]}"#,
+            }
+            /// Teams.
+            Team: file::Team, Teams "teams" Operator {
+                store: "team",
+                words: "team",
+                name: "name",
+                file: [teams],
+                resolves: Base,
+                effects: [],
+                example: r#"{"name": "new", "budgets": [{"limit_usd": "100", "every": "1M"}]}"#,
+            }
+            /// Providers.
+            Provider: file::Provider, Providers "providers" Admin {
+                store: "provider",
+                words: "provider",
+                name: "name",
+                file: [providers],
+                resolves: Base,
+                effects: [Labels, Connections],
+                example: r#"{
+                    "name": "new",
+                    "kind": "openai",
+                    "base_url": "https://api.example.com/v1",
+                    "keys": [{"name": "main", "value": "the provider's key"}]
+                }"#,
+            }
+            /// Models and aliases.
+            Model: file::ModelEntry, Models "models" Operator {
+                store: "model",
+                words: "model",
+                name: "provider/name",
+                file: [models],
+                resolves: Base,
+                effects: [Labels],
+                example: r#"{"name": "new", "provider": "openai", "price": {"input": "1", "output": "2"}}"#,
+            }
+            /// Virtual keys.
+            VirtualKey: file::VirtualKey, VirtualKeys "virtual-keys" Operator {
+                store: "virtual_key",
+                words: "virtual key",
+                name: "name",
+                file: [virtual_keys],
+                resolves: Key,
+                effects: [],
+                example: r#"{
+                    "name": "new-key",
+                    "providers": [{"name": "openai"}],
+                    "rate_limits": [{"requests": 60, "every": "1m"}],
+                    "budgets": [{"limit_usd": "100", "every": "1M"}]
+                }"#,
+            }
+            /// Routing rules.
+            RoutingRule: file::RoutingRule, RoutingRules "routing-rules" Operator {
+                store: "routing_rule",
+                words: "routing rule",
+                name: "name",
+                file: [routing_rules],
+                resolves: Base,
+                effects: [Labels],
+                example: r#"{"name": "new", "when": "true", "targets": [{"provider": "openai"}]}"#,
+            }
+            /// Versions of prompts.
+            Prompt: file::Prompt, Prompts "prompts" Operator {
+                store: "prompt",
+                words: "prompt",
+                name: "name@version",
+                file: [prompts],
+                resolves: Base,
+                effects: [],
+                example: r#"{
+                    "name": "new",
+                    "version": 1,
+                    "messages": [{"role": "system", "content": "Greet {{name}}."}],
+                    "variables": {"name": {"type": "string"}}
+                }"#,
+            }
+            /// Labels of prompts, with the versions that requests get.
+            PromptDeployment: file::PromptDeployment, PromptDeployments "prompt-deployments" Operator {
+                store: "prompt_deployment",
+                words: "prompt deployment",
+                name: "prompt@label",
+                file: [prompt_deployments],
+                resolves: Base,
+                effects: [],
+                example: r#"{"prompt": "greeting", "label": "production", "versions": [{"version": 1}]}"#,
+            }
+            /// MCP servers.
+            McpServer: file::McpServer, McpServers "mcp-servers" Admin {
+                store: "mcp_server",
+                words: "MCP server",
+                name: "name",
+                file: [mcp_servers],
+                resolves: Base,
+                effects: [],
+                example: r#"{
+                    "name": "new",
+                    "url": "https://mcp.example.com/mcp",
+                    "headers": {"x-api-key": "the server's key"}
+                }"#,
+            }
+            /// Selections of tools.
+            McpToolGroup: file::McpToolGroup, McpToolGroups "mcp-tool-groups" Operator {
+                store: "mcp_tool_group",
+                words: "MCP tool group",
+                name: "name",
+                file: [mcp_tool_groups],
+                resolves: Base,
+                effects: [],
+                example: r#"{"name": "new", "tools": ["files/read_file", "files/list_*"]}"#,
+            }
+            /// Bearer tokens of the admin API.
+            AdminToken: file::AdminTokenEntry, AdminTokens "admin-tokens" Admin {
+                store: "admin_token",
+                words: "admin token",
+                name: "name",
+                file: [admin.tokens],
+                resolves: Base,
+                effects: [],
+                example: r#"{"name": "new", "role": "viewer"}"#,
+            }
+            /// Roles of such tokens.
+            Role: file::RoleEntry, Roles "roles" Admin {
+                store: "role",
+                words: "role",
+                name: "name",
+                file: [admin.roles],
+                resolves: Base,
+                effects: [],
+                example: r#"{"name": "new", "permissions": [{"resource": "usage", "operations": ["read"]}]}"#,
+            }
+            /// Amounts that replace a limit's own, named as the limit.
+            LimitOverride: file::LimitOverride, LimitOverrides "limit-overrides" Operator {
+                store: "limit_override",
+                words: "limit override",
+                name: "limit",
+                file: [],
+                resolves: Limit,
+                effects: [],
+                example: r#"{"limit": "virtual_key/demo/requests/1m/sliding", "amount": 5}"#,
+            }
+            /// Approvals of calls to tools that need one.
+            McpApproval: file::McpApproval, McpApprovals "mcp-approvals" Operator {
+                store: "mcp_approval",
+                words: "MCP approval",
+                name: "name",
+                file: [],
+                resolves: Base,
+                effects: [],
+                example: r#"{
+                    "name": "ticket-7",
+                    "virtual_key": "demo",
+                    "tool": "files/delete_file",
+                    "arguments": {"path": "old.txt"},
+                    "until": "2030-01-31T18:00:00Z"
+                }"#,
+            }
+        }
+    };
+}

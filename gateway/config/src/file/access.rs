@@ -1,0 +1,277 @@
+//! `customers`, `teams`, `virtual_keys` and the limits on them.
+
+use std::collections::BTreeMap;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::mcp_access::McpAccess;
+use super::text::{
+    DurationText, LimitPeriod, Money, NAME, PROVIDER_NAME, SHA256, SecretText, TimestampText,
+};
+use super::{everything, one, yes};
+
+/// A customer. Its limits apply to all its teams and keys together.
+#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Customer {
+    /// Its name in logs, metrics and limits.
+    #[schemars(regex(pattern = NAME))]
+    pub name: String,
+    /// The tools of MCP servers that its keys may use at most; default: all.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mcp: Option<McpAccess>,
+    /// Limits on requests, tokens or concurrency.
+    #[serde(default)]
+    pub rate_limits: Vec<RateLimit>,
+    /// Limits on spending.
+    #[serde(default)]
+    pub budgets: Vec<Budget>,
+}
+
+/// A team. Its limits apply to all its keys together.
+#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Team {
+    /// Its name in logs, metrics and limits.
+    #[schemars(regex(pattern = NAME))]
+    pub name: String,
+    /// The customer it belongs to.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub customer: Option<String>,
+    /// The tools of MCP servers that its keys may use at most; default: all.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mcp: Option<McpAccess>,
+    /// Limits on requests, tokens or concurrency.
+    #[serde(default)]
+    pub rate_limits: Vec<RateLimit>,
+    /// Limits on spending.
+    #[serde(default)]
+    pub budgets: Vec<Budget>,
+}
+
+/// A key that clients authenticate with.
+#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct VirtualKey {
+    /// Its name in logs, metrics and limits.
+    #[schemars(regex(pattern = NAME))]
+    pub name: String,
+    /// The key: 16 or more printable characters. Set either this or `sha256`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub value: Option<SecretText>,
+    /// SHA-256 of the key, hexadecimal. Set either this or `value`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(regex(pattern = SHA256))]
+    pub sha256: Option<String>,
+    /// Former values that stay valid until a given time.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub retiring: Vec<Retiring>,
+    /// The team it belongs to. Set either this or `customer`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub team: Option<String>,
+    /// The customer it belongs to. Set either this or `team`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub customer: Option<String>,
+    /// Labels of its requests in usage records and reports, by name. They replace those of the
+    /// same name that a client sends.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub tags: BTreeMap<String, String>,
+    /// If false, requests with this key are refused.
+    #[serde(default = "yes")]
+    pub active: bool,
+    /// Start of validity, RFC 3339; default: immediately.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub not_before: Option<TimestampText>,
+    /// End of validity, RFC 3339; default: never.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expires_at: Option<TimestampText>,
+    /// The providers that this key may use; none if absent or `[]`.
+    #[serde(default)]
+    pub providers: Vec<Grant>,
+    /// The tools of MCP servers that this key may use; none if absent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mcp: Option<McpAccess>,
+    /// Limits on requests, tokens or concurrency.
+    #[serde(default)]
+    pub rate_limits: Vec<RateLimit>,
+    /// Limits on spending.
+    #[serde(default)]
+    pub budgets: Vec<Budget>,
+}
+
+/// A former value of a virtual key.
+#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Retiring {
+    /// SHA-256 of the former value, hexadecimal.
+    #[schemars(regex(pattern = SHA256))]
+    pub sha256: String,
+    /// End of validity, RFC 3339.
+    pub until: TimestampText,
+}
+
+/// Where a virtual key's secret comes from.
+#[derive(Clone, Copy, Debug)]
+pub enum KeyMaterial<'a> {
+    /// Its value, or a reference to it.
+    Value(&'a SecretText),
+    /// Its SHA-256, hexadecimal.
+    Sha256(&'a str),
+}
+
+impl VirtualKey {
+    /// Returns the value or the hash; `None` if both or neither are set.
+    pub(crate) fn material(&self) -> Option<KeyMaterial<'_>> {
+        match (&self.value, &self.sha256) {
+            (Some(value), None) => Some(KeyMaterial::Value(value)),
+            (None, Some(hash)) => Some(KeyMaterial::Sha256(hash)),
+            _ => None,
+        }
+    }
+}
+
+/// A provider that a virtual key may use.
+#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Grant {
+    /// The provider's name.
+    #[schemars(regex(pattern = PROVIDER_NAME))]
+    pub name: String,
+    /// The models that the key may use, by `name`: `["*"]` is all, `[]` none.
+    #[serde(default = "everything")]
+    pub models: Vec<String>,
+    /// Relative share of requests if several providers have the model.
+    #[serde(default = "one")]
+    #[schemars(range(min = 0, max = 1_000_000))]
+    pub weight: u32,
+    /// Limits on requests, tokens or concurrency of this key at this provider.
+    #[serde(default)]
+    pub rate_limits: Vec<RateLimit>,
+    /// Limits on spending of this key at this provider.
+    #[serde(default)]
+    pub budgets: Vec<Budget>,
+}
+
+/// A limit on exactly one of `requests`, `tokens` and `concurrent`.
+#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RateLimit {
+    /// Requests per `every`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 1_000_000_000_000_000_u64))]
+    pub requests: Option<u64>,
+    /// Tokens per `every`: input, cache writes and output; not cache reads.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 1_000_000_000_000_000_u64))]
+    pub tokens: Option<u64>,
+    /// Concurrent requests; without `every`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 1_000_000_000_000_000_u64))]
+    pub concurrent: Option<u64>,
+    /// Length of the window: a number with `s`, `m`, `h`, `d` or `w`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub every: Option<LimitPeriod>,
+    /// The kind of window; default: `sliding`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub window: Option<Window>,
+    /// How much of the limit a request reserves while it runs.
+    #[serde(default)]
+    pub enforcement: Enforcement,
+    /// With `tokens` and `strict`: what happens to a request that could exceed
+    /// the limit; default: `refuse`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub on_tight: Option<OnTight>,
+    /// With `concurrent`: how requests wait for their turn; default: they are refused.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub queue: Option<Queue>,
+    /// If true, the limit reports what it would refuse, but refuses nothing.
+    #[serde(default)]
+    pub shadow: bool,
+    /// Distinguishes limits with the same unit, `every` and `window`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(regex(pattern = NAME))]
+    pub name: Option<String>,
+}
+
+/// How requests wait for a limit on concurrent requests. The virtual keys take turns.
+#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Queue {
+    /// Most requests that wait on one node.
+    #[schemars(range(min = 1, max = 1_000_000))]
+    pub max: u32,
+    /// How long each may wait.
+    pub timeout: DurationText,
+}
+
+/// The kind of window that a rate limit counts in.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+#[schemars(inline)]
+pub enum Window {
+    /// Every interval of this length stays within the limit.
+    Sliding,
+    /// Like `sliding`, with the oldest part interpolated.
+    Smooth,
+    /// Consecutive windows, aligned to the Unix epoch.
+    Fixed,
+}
+
+/// How much of a limit a request reserves while it runs.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+#[schemars(inline)]
+pub enum Enforcement {
+    /// A request reserves its predicted usage.
+    #[default]
+    Eventual,
+    /// A request reserves the most it can use, so the limit is never exceeded.
+    Strict,
+}
+
+/// What happens to a request that could exceed a strict limit.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+#[schemars(inline)]
+pub enum OnTight {
+    /// It is refused.
+    #[default]
+    Refuse,
+    /// Its maximum output is reduced to what is left.
+    Clamp,
+}
+
+/// A limit on spending.
+#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Budget {
+    /// US dollars per `every`.
+    pub limit_usd: Money,
+    /// `1d`, `1w`, `1M`, `1Q`, `1Y` are calendar periods; a number with
+    /// `s`, `m` or `h` is a fixed period, aligned to the Unix epoch;
+    /// `never` is for prepaid credit, which does not reset.
+    pub every: LimitPeriod,
+    /// With a calendar period: the IANA time zone in which days begin, such as
+    /// `Europe/Berlin`; default: UTC.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub timezone: Option<String>,
+    /// With `1Q` and `1Y`: the month in which the year starts; default: 1.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 12))]
+    pub fiscal_start: Option<u8>,
+    /// How much of the limit a request reserves while it runs.
+    #[serde(default)]
+    pub enforcement: Enforcement,
+    /// With `strict`: what happens to a request that could exceed the budget;
+    /// default: `refuse`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub on_tight: Option<OnTight>,
+    /// If true, the limit reports what it would refuse, but refuses nothing.
+    #[serde(default)]
+    pub shadow: bool,
+    /// Distinguishes budgets with the same `every`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(regex(pattern = NAME))]
+    pub name: Option<String>,
+}

@@ -1,0 +1,159 @@
+//! The configuration as operators write it.
+//!
+//! These types are the only definition of fields and defaults: the JSON Schema,
+//! the validation and the output of `GET /api/config` are derived from them.
+//! Unknown fields are errors. `resolve` checks references and meaning.
+
+mod access;
+mod adjustment;
+mod admin;
+mod alerts;
+mod auth;
+mod catalogue;
+mod cluster;
+mod governance;
+mod mcp;
+mod mcp_access;
+mod price;
+mod prompt;
+mod provider;
+mod retry;
+mod rule;
+mod server;
+mod store;
+mod telemetry;
+pub mod text;
+
+pub use access::{
+    Budget, Customer, Enforcement, Grant, KeyMaterial, OnTight, Queue, RateLimit, Retiring, Team,
+    VirtualKey, Window,
+};
+pub use adjustment::LimitOverride;
+pub use admin::{
+    Admin, AdminTokenEntry, OidcIssuer, Permission, PermissionOperation, PermissionResource,
+    RoleEntry,
+};
+pub use alerts::{AlertKind, AlertWebhook};
+pub use auth::{AuthType, ProviderAuth};
+pub use catalogue::PriceCatalogue;
+pub use cluster::{
+    Broker, Cluster, ClusterTls, ClusterType, Discovery, DiscoveryType, Gossip, GossipTiming, Grpc,
+    Partition, StrictFallback,
+};
+pub use governance::{Governance, Jwt, Limits, ModelLimits, Users};
+pub use mcp::{Mcp, McpAuth, McpAuthType, McpServer, McpToolGroup, McpTransport};
+pub use mcp_access::{McpAccess, McpApproval, McpChat, McpRedact};
+pub use price::{LongPromptPrice, PriceTable, TierPrice};
+pub use prompt::{
+    DeployedVersion, Prompt, PromptDeployment, PromptMessage, PromptParameters, PromptRole,
+    PromptVariable, VariableType, VariableValue,
+};
+pub use provider::{
+    Balancing, ClientCredential, HealthCheck, Http2, ModelEntry, OnDisconnect, Price, Provider,
+    ProviderEndpoint, ProviderKey, ProviderKind, ProviderTls, Timeouts, UsageInStream,
+};
+pub use retry::{Retries, RetryAction, RetryRule, Texts};
+pub use rule::{RoutingRule, RuleScope, RuleTarget};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+pub use server::{Listen, Server, ServerTls};
+pub use store::{Encryption, EncryptionKey, Retention, Store, StoreTls, StoreTlsMode, StoreType};
+pub use telemetry::{AccessLog, Otlp, OtlpProtocol, Telemetry};
+pub use text::{
+    AddressText, ByteSize, DurationText, LimitPeriod, Money, PeriodUnit, RevisionLabel, SecretText,
+    TimestampText,
+};
+
+/// The configuration of a Tyr node. Durations: `250ms`, `30s`, `5m`, `1h`.
+/// Sizes: `32MiB`. Money: US dollars, exact to the nano-dollar. Lists: `[]`
+/// allows nothing, `["*"]` everything. A secret or an address may be a reference:
+/// `env.NAME` reads an environment variable, `file.PATH` a file.
+#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[schemars(title = "Tyr configuration")]
+pub struct ConfigFile {
+    /// The version of this format: 1.
+    #[schemars(extend("const" = 1))]
+    pub version: u32,
+    /// Your own label for this revision of the file, shown by `GET /api/config`.
+    /// If nodes of a cluster have different files, the file with the larger number
+    /// counts as the newer one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub revision: Option<RevisionLabel>,
+    /// Listen addresses, and limits on connections and request sizes.
+    #[serde(default)]
+    pub server: Server,
+    /// Access to the admin API.
+    #[serde(default)]
+    pub admin: Admin,
+    /// The database for usage records and for entities of the admin API.
+    #[serde(default)]
+    pub store: Store,
+    /// How long usage records and the audit log are kept.
+    #[serde(default)]
+    pub retention: Retention,
+    /// Keys that encrypt secrets at rest.
+    #[serde(default)]
+    pub encryption: Encryption,
+    /// The LLM providers that requests are sent to.
+    #[serde(default)]
+    pub providers: Vec<Provider>,
+    /// The models that clients can request, and aliases for them.
+    #[serde(default)]
+    pub models: Vec<ModelEntry>,
+    /// The price list for models with `price: catalogue`; default: the built-in
+    /// list.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub catalogue: Option<PriceCatalogue>,
+    /// Customers, which group teams and keys under common limits.
+    #[serde(default)]
+    pub customers: Vec<Customer>,
+    /// Teams, which group keys under common limits.
+    #[serde(default)]
+    pub teams: Vec<Team>,
+    /// The keys that clients authenticate with.
+    #[serde(default)]
+    pub virtual_keys: Vec<VirtualKey>,
+    /// Rules that choose the provider and model of a request.
+    #[serde(default)]
+    pub routing_rules: Vec<RoutingRule>,
+    /// Prompts that requests use by name, one item for each version.
+    #[serde(default)]
+    pub prompts: Vec<Prompt>,
+    /// Labels of prompts, such as `production`, and their versions.
+    #[serde(default)]
+    pub prompt_deployments: Vec<PromptDeployment>,
+    /// Settings of the MCP gateway.
+    #[serde(default)]
+    pub mcp: Mcp,
+    /// The MCP servers whose tools Tyr offers at `/mcp`.
+    #[serde(default)]
+    pub mcp_servers: Vec<McpServer>,
+    /// Selections of these tools, for virtual keys.
+    #[serde(default)]
+    pub mcp_tool_groups: Vec<McpToolGroup>,
+    /// Limits on all requests, on models and on end users.
+    #[serde(default)]
+    pub governance: Governance,
+    /// What Tyr reports of requests.
+    #[serde(default)]
+    pub telemetry: Telemetry,
+    /// Webhooks that receive alerts.
+    #[serde(default)]
+    pub alerts: Vec<AlertWebhook>,
+    /// A cluster of nodes that share their limits.
+    #[serde(default)]
+    pub cluster: Cluster,
+}
+
+pub(crate) fn everything() -> Vec<String> {
+    vec!["*".to_owned()]
+}
+
+pub(crate) fn one() -> u32 {
+    1
+}
+
+pub(crate) fn yes() -> bool {
+    true
+}

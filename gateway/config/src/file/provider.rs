@@ -1,0 +1,486 @@
+//! `providers` and `models`.
+
+use std::borrow::Cow;
+use std::fmt;
+use std::num::NonZeroU32;
+
+use policy::Dialect;
+use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
+use serde::de::value::MapAccessDeserializer;
+use serde::de::{Error, MapAccess, Unexpected, Visitor};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use super::access::{Budget, RateLimit};
+use super::auth::{AuthType, ProviderAuth};
+use super::price::PriceTable;
+use super::retry::Retries;
+use super::text::{
+    ASCII_NAME, AddressText, DurationText, MODEL_NAME, NAME, PROVIDER_NAME, SecretText,
+};
+use super::{everything, one};
+
+/// An LLM provider, or a self-hosted server.
+#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Provider {
+    /// Its name in models, keys and metrics; without `/`.
+    #[schemars(regex(pattern = PROVIDER_NAME))]
+    pub name: String,
+    /// The protocol of its API; use `openai` for any OpenAI-compatible server. Default:
+    /// `anthropic` for a provider of that name, else `openai`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kind: Option<ProviderKind>,
+    /// The base URL of its API, with or without `/v1`: `https://api.openai.com/v1`,
+    /// `https://api.anthropic.com`. Default: that of a known provider, by its name. Leave it
+    /// out if `endpoints` is set.
+    #[serde(default, skip_serializing_if = "AddressText::is_empty")]
+    pub base_url: AddressText,
+    /// Several addresses of the provider, which share its keys. Requests are balanced
+    /// among them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 1_000))]
+    pub endpoints: Vec<ProviderEndpoint>,
+    /// Regular checks of the endpoints, for servers of your own; default: none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub health_check: Option<HealthCheck>,
+    /// Which endpoint a request goes to.
+    #[serde(default, skip_serializing_if = "Balancing::is_default")]
+    pub balancing: Balancing,
+    /// The header that identifies a conversation, for `cache_affinity`.
+    #[serde(default = "session_header", skip_serializing_if = "is_session_header")]
+    pub session_header: String,
+    /// If true, the provider may have a loopback or private address.
+    #[serde(default)]
+    pub allow_private_addresses: bool,
+    /// The provider's region. Nodes in the same region prefer this provider.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(regex(pattern = ASCII_NAME))]
+    pub region: Option<String>,
+    /// Tyr's credentials for the provider.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(min = 1))]
+    pub keys: Vec<ProviderKey>,
+    /// How Tyr signs in to a cloud, instead of `keys`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub auth: Option<ProviderAuth>,
+    /// Timeouts of requests to the provider.
+    #[serde(default)]
+    pub timeouts: Timeouts,
+    /// Retries after a failure.
+    #[serde(default)]
+    pub retries: Retries,
+    /// Whether a provider of kind `openai` serves the Responses API. If not, requests to it are
+    /// translated to chat completions. If so, requests in other protocols are translated to it.
+    /// Default: known for known providers, else requests are only passed on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub responses_api: Option<bool>,
+    /// Whether Tyr requests usage data in streams if the client does not.
+    #[serde(default)]
+    pub usage_in_stream: UsageInStream,
+    /// What happens to a request whose client disconnects. Default: `cancel`, unless a strict
+    /// limit needs the usage that the provider reports at the end.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub on_disconnect: Option<OnDisconnect>,
+    /// Whether the client's own provider credential is passed on if the virtual
+    /// key was sent in `x-tyr-key`.
+    #[serde(default)]
+    pub client_credential: ClientCredential,
+    /// If true, the provider receives the headers in which chat front ends and auth proxies
+    /// identify the end user.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub forward_identity_headers: bool,
+    /// CAs to trust in addition to the public ones.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tls: Option<ProviderTls>,
+    /// The HTTP version to use; `auto` negotiates it through TLS.
+    #[serde(default)]
+    pub http2: Http2,
+    /// Models of the price list that the provider serves without an entry in `models`;
+    /// `*` stands for any text. `["*"]` is all that serve chats, responses, completions
+    /// or embeddings and are not retired.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 1_000), inner(regex(pattern = MODEL_NAME)))]
+    pub models: Vec<String>,
+    /// Limits on requests, tokens or concurrency of all keys at this provider.
+    #[serde(default)]
+    pub rate_limits: Vec<RateLimit>,
+    /// Limits on spending of all keys at this provider.
+    #[serde(default)]
+    pub budgets: Vec<Budget>,
+}
+
+impl Provider {
+    /// The names of its credentials. The one that a cloud issues is named as the type of `auth`.
+    pub(crate) fn credential_names(&self) -> impl Iterator<Item = &str> {
+        let cloud = self.auth.as_ref().map(|auth| auth.kind);
+        let cloud = cloud.filter(|kind| *kind != AuthType::ApiKey);
+        let keys = self.keys.iter().map(|key| &*key.name);
+        keys.chain(cloud.map(AuthType::as_str))
+    }
+}
+
+/// One address of a provider.
+#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ProviderEndpoint {
+    /// Like `base_url` of the provider.
+    pub base_url: AddressText,
+    /// Relative share of requests among the endpoints of one priority.
+    #[serde(default = "one")]
+    #[schemars(range(min = 0, max = 1_000_000))]
+    pub weight: u32,
+    /// Its region; default: the provider's. Nodes in the same region prefer this
+    /// endpoint.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(regex(pattern = ASCII_NAME))]
+    pub region: Option<String>,
+    /// Its zone within the region. Nodes in the same zone prefer this endpoint to others of
+    /// the region.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(regex(pattern = ASCII_NAME))]
+    pub zone: Option<String>,
+    /// Endpoints with a higher number are used only while none with a lower one works.
+    #[serde(default = "one")]
+    #[schemars(range(min = 0, max = 1_000_000))]
+    pub priority: u32,
+}
+
+/// Regular checks of the endpoints of a provider.
+#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct HealthCheck {
+    /// The path on the server; any status from 200 to 299 is a success.
+    pub path: String,
+    /// The time between two checks.
+    #[serde(default = "HealthCheck::every")]
+    pub every: DurationText,
+    /// How long a response may take.
+    #[serde(default = "HealthCheck::timeout")]
+    pub timeout: DurationText,
+}
+
+impl HealthCheck {
+    fn every() -> DurationText {
+        DurationText::seconds(10)
+    }
+
+    fn timeout() -> DurationText {
+        DurationText::seconds(2)
+    }
+}
+
+/// Which endpoint of a provider a request goes to.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+#[schemars(inline)]
+pub enum Balancing {
+    /// The endpoint that has the beginning of the conversation cached.
+    #[default]
+    CacheAffinity,
+    /// The one with fewer requests in flight of two random ones.
+    LeastRequests,
+}
+
+impl Balancing {
+    #[expect(
+        clippy::trivially_copy_pass_by_ref,
+        reason = "serde passes a reference"
+    )]
+    fn is_default(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+/// Claude Code sends it with each request of a session.
+const SESSION_HEADER: &str = "x-claude-code-session-id";
+
+fn session_header() -> String {
+    SESSION_HEADER.to_owned()
+}
+
+fn is_session_header(name: &str) -> bool {
+    name == SESSION_HEADER
+}
+
+/// The protocol of a provider's API.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+#[schemars(inline)]
+pub enum ProviderKind {
+    /// The OpenAI API, also of compatible servers.
+    OpenAi,
+    /// The Anthropic API.
+    Anthropic,
+    /// The Gemini API, also of Vertex AI.
+    Gemini,
+    /// Converse of Amazon Bedrock.
+    Bedrock,
+}
+
+impl ProviderKind {
+    /// Its protocol.
+    pub fn dialect(self) -> Dialect {
+        match self {
+            ProviderKind::OpenAi => Dialect::OpenAi,
+            ProviderKind::Anthropic => Dialect::Anthropic,
+            ProviderKind::Gemini => Dialect::Gemini,
+            ProviderKind::Bedrock => Dialect::Bedrock,
+        }
+    }
+
+    /// The kind of a protocol, as the configuration spells it.
+    pub fn word(dialect: Dialect) -> &'static str {
+        match dialect {
+            Dialect::OpenAi => "openai",
+            Dialect::Anthropic => "anthropic",
+            Dialect::Gemini => "gemini",
+            Dialect::Bedrock => "bedrock",
+        }
+    }
+}
+
+/// A credential that Tyr uses for a provider.
+#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ProviderKey {
+    /// Its name in logs and usage records.
+    #[serde(default = "ProviderKey::main")]
+    #[schemars(regex(pattern = NAME))]
+    pub name: String,
+    /// The credential itself.
+    pub value: SecretText,
+    /// Relative share of requests among the provider's keys.
+    #[serde(default = "one")]
+    #[schemars(range(min = 0, max = 1_000_000))]
+    pub weight: u32,
+    /// The models that it is used for, by `name`.
+    #[serde(default = "everything")]
+    pub models: Vec<String>,
+}
+
+impl ProviderKey {
+    /// The name of a provider's only key.
+    pub(crate) const MAIN: &str = "main";
+
+    fn main() -> String {
+        Self::MAIN.to_owned()
+    }
+}
+
+/// Timeouts of requests to a provider.
+#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
+#[serde(deny_unknown_fields, default)]
+pub struct Timeouts {
+    /// DNS lookup, TCP connection and TLS handshake together.
+    pub connect: DurationText,
+    /// From sending the request to receiving the response headers; default: `60s`
+    /// for streams, `600s` for other responses.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub first_byte: Option<DurationText>,
+    /// The same for responses that are not streamed: providers send their headers
+    /// when the response is complete. Default: `first_byte`, else `600s`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub first_byte_unary: Option<DurationText>,
+    /// Longest pause between two parts of a response.
+    pub idle: DurationText,
+    /// The whole request with all its attempts; default: none for streams, `600s`
+    /// for other responses, or their `first_byte` timeout if that is longer.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub total: Option<DurationText>,
+    /// A stream that begins with fewer tokens per second goes to the next choice, if there is
+    /// one. Output is held back for up to a second to measure this. Default: none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub min_tokens_per_second: Option<NonZeroU32>,
+}
+
+impl Default for Timeouts {
+    fn default() -> Self {
+        Timeouts {
+            connect: DurationText::seconds(5),
+            first_byte: None,
+            first_byte_unary: None,
+            idle: DurationText::seconds(300),
+            total: None,
+            min_tokens_per_second: None,
+        }
+    }
+}
+
+/// Whether Tyr requests usage data in streams.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+#[schemars(inline)]
+pub enum UsageInStream {
+    /// `stream_options.include_usage` is set to true.
+    #[default]
+    Always,
+    /// The body is not changed. Usage is estimated if the stream has none.
+    Never,
+}
+
+/// What happens to a request whose client disconnects.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+#[schemars(inline)]
+pub enum OnDisconnect {
+    /// The connection to the provider is closed, and usage is estimated.
+    Cancel,
+    /// The response is read to its end, and the reported usage is charged.
+    Complete,
+}
+
+/// What happens to a client's own provider credential.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+#[schemars(inline)]
+pub enum ClientCredential {
+    /// It is not passed on.
+    #[default]
+    Drop,
+    /// It is sent instead of Tyr's own.
+    Pass,
+}
+
+/// CAs to trust in addition to the public ones.
+#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ProviderTls {
+    /// Certificates in PEM: `file.PATH`, `env.NAME` or the text itself.
+    pub ca: AddressText,
+}
+
+/// The HTTP version to use.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+#[schemars(inline)]
+pub enum Http2 {
+    /// Negotiated through TLS; HTTP/1.1 without TLS.
+    #[default]
+    Auto,
+    /// HTTP/2 without negotiation.
+    PriorKnowledge,
+    /// HTTP/1.1 only.
+    Never,
+}
+
+/// A model (with `provider`) or an alias (with `choices`).
+#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ModelEntry {
+    /// The name that clients request.
+    #[schemars(regex(pattern = MODEL_NAME))]
+    pub name: String,
+    /// Model: the provider that serves it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub provider: Option<String>,
+    /// Model: the name sent to the provider; default: `name`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(regex(pattern = MODEL_NAME))]
+    pub upstream_name: Option<String>,
+    /// Model: the model behind a deployment or an inference profile. It decides how
+    /// requests are translated; default: `upstream_name`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(regex(pattern = MODEL_NAME))]
+    pub base_model: Option<String>,
+    /// Model: its name in the price list; default: found by provider
+    /// and `base_model`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(regex(pattern = MODEL_NAME))]
+    pub catalogue_name: Option<String>,
+    /// Model: `free`, `catalogue` (the price in the price list), or a table of US
+    /// dollars per million tokens.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub price: Option<Price>,
+    /// Model: maximum tokens of one response; default with `price: catalogue`: the
+    /// value in the price list. Strict limits reserve it, or 131072 if it is
+    /// unknown, for requests that set no maximum.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 1_000_000_000))]
+    pub max_output_tokens: Option<u64>,
+    /// Alias: `provider/model` names, tried in order.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1))]
+    pub choices: Option<Vec<String>>,
+    /// Model: limits on requests, tokens or concurrency of all keys at this provider.
+    #[serde(default)]
+    pub rate_limits: Vec<RateLimit>,
+    /// Model: limits on spending of all keys at this provider.
+    #[serde(default)]
+    pub budgets: Vec<Budget>,
+}
+
+impl ModelEntry {
+    /// Returns `provider/name`, or the name of an alias.
+    pub fn full_name(&self) -> String {
+        match &self.provider {
+            Some(provider) => format!("{provider}/{}", self.name),
+            None => self.name.clone(),
+        }
+    }
+}
+
+/// The price of a model.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Price {
+    /// The model costs nothing.
+    Free,
+    /// The price in the price list. Without one, the model is not served.
+    Catalogue,
+    /// US dollars per million tokens.
+    PerMillion(Box<PriceTable>),
+}
+
+impl<'de> Deserialize<'de> for Price {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        struct FreeOrTable;
+
+        impl<'de> Visitor<'de> for FreeOrTable {
+            type Value = Price;
+
+            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str("`free`, `catalogue` or a table of prices")
+            }
+
+            fn visit_str<E: Error>(self, text: &str) -> Result<Price, E> {
+                match text {
+                    "free" => Ok(Price::Free),
+                    "catalogue" => Ok(Price::Catalogue),
+                    other => Err(E::invalid_value(Unexpected::Str(other), &self)),
+                }
+            }
+
+            fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<Price, A::Error> {
+                let table = PriceTable::deserialize(MapAccessDeserializer::new(map))?;
+                Ok(Price::PerMillion(Box::new(table)))
+            }
+        }
+
+        deserializer.deserialize_any(FreeOrTable)
+    }
+}
+
+impl Serialize for Price {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match self {
+            Price::Free => serializer.serialize_str("free"),
+            Price::Catalogue => serializer.serialize_str("catalogue"),
+            Price::PerMillion(table) => table.serialize(serializer),
+        }
+    }
+}
+
+impl JsonSchema for Price {
+    fn inline_schema() -> bool {
+        true
+    }
+
+    fn schema_name() -> Cow<'static, str> {
+        "Price".into()
+    }
+
+    fn json_schema(generator: &mut SchemaGenerator) -> Schema {
+        let table = generator.subschema_for::<PriceTable>();
+        let word = |word: &str| json_schema!({"type": "string", "const": word});
+        json_schema!({"anyOf": [word("free"), word("catalogue"), table]})
+    }
+}

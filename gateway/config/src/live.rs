@@ -1,0 +1,304 @@
+//! The configuration that the request path reads: an immutable [`LiveConfig`],
+//! replaced as a whole.
+//!
+//! Only `config::watch` and `config::entities` write it, one after the other. A
+//! request loads it once and keeps it until it ends, so a reload never changes a
+//! request in flight.
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::sync::Arc;
+
+use gateway_mcp::{McpConfig, ToolRedaction};
+use gateway_net::upstream::{Secret, Upstream};
+use http::{HeaderValue, Uri};
+use policy::{CounterTable, KeyHash, Model, Price, ProviderId, Snapshot, Timestamp};
+use rpds::RedBlackTreeMapSync;
+use serde_json::{Map, Value};
+
+use crate::encryption::DerivedKey;
+use crate::entities::EntityKind;
+use crate::file::{AlertKind, McpApproval};
+use crate::permissions::Rights;
+use crate::prices::{ListedModel, PriceQuery, Pricing, is_same_model};
+use crate::prompts::PromptLibrary;
+use crate::sso::Issuer;
+use crate::users::UserResolver;
+use crate::{DanglingReferences, EntityIndex};
+
+/// Everything a request needs, resolved from one revision of the configuration.
+/// A clone shares all parts.
+#[derive(Clone, Debug)]
+pub struct LiveConfig {
+    /// Who may call what, within which limits, at which price.
+    pub policy: Snapshot,
+    /// How to reach each provider; the index is `ProviderId.0`.
+    pub upstreams: Arc<[Arc<Upstream>]>,
+    /// The counters of all limits.
+    pub counters: Arc<CounterTable>,
+    /// Limits on what a client may send.
+    pub bounds: RequestBounds,
+    /// The HTTP status of a refusal for a spent budget; `None` = that of the protocol.
+    pub budget_status: Option<u16>,
+    /// The part of the successful requests that the access log has.
+    pub access_log_sample: f64,
+    /// The origins of web pages that may read responses.
+    pub cors: Arc<[HeaderValue]>,
+    /// Finds the end user of a request.
+    pub users: Arc<UserResolver>,
+    /// The price list, for models whose price the configuration does not set.
+    pub pricing: Pricing,
+    /// The prompts that requests may use.
+    pub prompts: Arc<PromptLibrary>,
+    /// Who may use the admin API.
+    pub admin: Arc<AdminAccess>,
+    /// Webhooks that receive alerts.
+    pub alerts: Arc<[AlertChannel]>,
+    /// The MCP servers, and selections of their tools.
+    pub mcp: Arc<McpConfig>,
+    /// What is removed from calls of their tools.
+    pub tool_redaction: Arc<ToolRedaction>,
+    /// The configuration file as `GET /api/config` shows it, secrets masked.
+    pub redacted: Arc<serde_json::Value>,
+    /// Entities as they can be read and written, of the file and of the API.
+    pub entries: EntityIndex,
+    /// Virtual keys that name entities unknown to this node, and why. In `policy`
+    /// they are inactive.
+    pub unresolved: RedBlackTreeMapSync<Arc<str>, Arc<str>>,
+    /// References of stored entities to things that this node does not have.
+    pub dangling: DanglingReferences,
+    /// Why entities other than virtual keys that another process stored are not
+    /// in use here: they do not fit this node's file. `None` if all are in use.
+    pub entity_conflict: Option<Arc<str>>,
+}
+
+impl LiveConfig {
+    /// Returns true if every stored entity is in effect as it was written.
+    pub fn has_all_entities(&self) -> bool {
+        self.entity_conflict.is_none() && self.unresolved.is_empty() && self.dangling.is_empty()
+    }
+
+    /// Draws whether a request gets a line in the access log. A failed one always does.
+    pub fn logs_request(&self, is_success: bool) -> bool {
+        let sample = self.access_log_sample;
+        !is_success || sample >= 1.0 || rand::random::<f64>() < sample
+    }
+
+    /// Models whose price is not known, as `provider/model`; they are not served.
+    pub fn unpriced(&self) -> impl Iterator<Item = String> {
+        let models = self.policy.models().iter();
+        let unpriced = models.filter(|model| !model.price.is_known());
+        unpriced.map(|model| {
+            let provider = &self.policy.provider(model.provider).name;
+            format!("{provider}/{}", model.name)
+        })
+    }
+
+    /// Returns true if the admin API has an approval for a call. `call`: the virtual key, and the
+    /// tool as `server/tool`.
+    pub fn approves(
+        &self,
+        call: (&str, &str),
+        arguments: Option<&Map<String, Value>>,
+        now: Timestamp,
+    ) -> bool {
+        // The approvals of a removed key are deleted when the store gets its removal.
+        if !self.entries.unsaved_key_events(call.0).is_empty() {
+            return false;
+        }
+        let approvals = self.entries.all_stored(EntityKind::McpApproval);
+        let approvals =
+            approvals.map(|(_, stored)| serde_json::from_str::<McpApproval>(&stored.body));
+        approvals
+            .flatten()
+            .any(|approval| approval.covers(call, arguments, now))
+    }
+
+    /// The models of a provider that have an entry. All others follow these, so a
+    /// request does not look at thousands.
+    pub fn entries_of(&self, provider: ProviderId) -> impl Iterator<Item = &Model> + Clone {
+        let models = self.policy.models().iter();
+        let entries = models.take_while(|model| !model.is_implicit);
+        entries.filter(move |model| model.provider == provider)
+    }
+
+    /// What a model costs that a provider knows by this name: by the
+    /// configuration, else by the price list.
+    pub fn price_of(&self, provider: ProviderId, upstream_name: &str) -> Option<&Price> {
+        let models = self
+            .entries_of(provider)
+            .filter(|model| model.price.is_known());
+        let exact = models
+            .clone()
+            .find(|model| *model.upstream_name == *upstream_name);
+        let configured = exact.or_else(|| {
+            let mut models = models;
+            models.find(|model| is_same_model(&model.upstream_name, upstream_name))
+        });
+        if let Some(model) = configured {
+            return Some(&model.price);
+        }
+        self.listed(provider, upstream_name)
+            .map(|listed| listed.price_at(self.pricing.applied_at))
+    }
+
+    /// Returns true if the price list has this name, or has a model of this name for any provider.
+    pub fn is_listed(&self, name: &str) -> bool {
+        let mut providers = (0..=u16::MAX).take(self.policy.providers().len());
+        self.pricing.list.entry(name).is_some()
+            || providers.any(|id| self.listed(ProviderId(id), name).is_some())
+    }
+
+    /// The name of a provider's vendor in price lists, if it is known.
+    pub fn vendor(&self, provider: ProviderId) -> Option<&'static str> {
+        *self.pricing.vendors.get(usize::from(provider.0))?
+    }
+
+    /// What the price list says about a model that a provider knows by this name.
+    fn listed(&self, provider: ProviderId, upstream_name: &str) -> Option<&ListedModel> {
+        let vendor = self.vendor(provider);
+        let provider = self.policy.provider(provider);
+        let wanted = PriceQuery {
+            catalogue_name: None,
+            vendor,
+            provider: &provider.name,
+            dialect: provider.dialect,
+            upstream_name,
+        };
+        self.pricing.list.find(&wanted)
+    }
+
+    /// The models in use whose vendor has set the day of their retirement. In use is what
+    /// has an entry, or had requests, as `had_requests` returns by provider and model.
+    pub fn retiring(
+        &self,
+        had_requests: impl Fn(&str, &str) -> bool,
+    ) -> impl Iterator<Item = Retirement<'_>> {
+        let models = self.policy.models().iter();
+        models.filter_map(move |model| {
+            let day = model.retires.as_deref()?;
+            let provider = &*self.policy.provider(model.provider).name;
+            let is_used = !model.is_implicit || had_requests(provider, &model.name);
+            let listed = self.listed(model.provider, &model.base_model);
+            is_used.then(|| Retirement {
+                provider,
+                model: &model.name,
+                day,
+                successor: listed.and_then(|listed| listed.facts.successor.as_deref()),
+            })
+        })
+    }
+}
+
+/// The end of a model at its vendor.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Retirement<'a> {
+    /// The provider's name.
+    pub provider: &'a str,
+    /// The model's name.
+    pub model: &'a str,
+    /// The first day on which requests may fail, as `2027-01-14`.
+    pub day: &'a str,
+    /// What the vendor recommends instead.
+    pub successor: Option<&'a str>,
+}
+
+impl fmt::Display for Retirement<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{} on {}", self.provider, self.model, self.day)?;
+        match self.successor {
+            Some(successor) => write!(f, " (successor: {successor})"),
+            None => Ok(()),
+        }
+    }
+}
+
+/// Limits on one request, from `server`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RequestBounds {
+    /// Largest decoded body in bytes.
+    pub max_body: u64,
+    /// Most bytes of request bodies that all requests may hold together.
+    pub max_held_bodies: u64,
+    /// Most requests that run at a time.
+    pub max_requests: u64,
+    /// Longest time for which threads may be late before new requests are refused.
+    pub max_thread_delay: std::time::Duration,
+    /// Most memory of the process before new requests are refused, in bytes.
+    pub max_memory: u64,
+    /// Slowest accepted upload in bytes per second, checked after ten seconds.
+    pub body_min_rate: u64,
+    /// Deepest nesting of a JSON body.
+    pub max_json_depth: usize,
+    /// Most values of a JSON body that is parsed as a whole. Each takes hundreds of bytes then.
+    pub max_json_values: usize,
+    /// How long a client may refuse to read before it is cut.
+    pub write_stall: std::time::Duration,
+    /// Silence on a stream after which a keep-alive comment is sent.
+    pub keep_alive: std::time::Duration,
+}
+
+/// A webhook that receives alerts.
+#[derive(Clone, Debug)]
+pub struct AlertChannel {
+    /// Its name in logs.
+    pub name: Arc<str>,
+    /// Where messages are sent.
+    pub url: Uri,
+    /// Signs them.
+    pub secret: Option<Secret>,
+    /// The alerts that it receives.
+    pub on: BTreeSet<AlertKind>,
+    /// True if it may have a private address.
+    pub allow_private: bool,
+}
+
+/// Access to the admin API. Default: none.
+#[derive(Clone, Default)]
+pub struct AdminAccess {
+    /// Those of the file and of the API.
+    pub tokens: Vec<AdminToken>,
+    /// Where people have accounts.
+    pub issuers: Vec<Arc<Issuer>>,
+    /// The URL of the admin port for browsers, if it differs from the address.
+    pub public_url: Option<String>,
+    /// Signs sessions, on all nodes; `None` without `encryption.keys`.
+    pub session_key: Option<DerivedKey>,
+}
+
+impl AdminAccess {
+    /// The token with this name.
+    pub fn token(&self, name: &str) -> Option<&AdminToken> {
+        self.tokens.iter().find(|token| *token.name == *name)
+    }
+
+    /// The issuer with this name.
+    pub fn issuer(&self, name: &str) -> Option<&Arc<Issuer>> {
+        self.issuers.iter().find(|issuer| *issuer.name == *name)
+    }
+}
+
+/// A bearer of rights on the admin port.
+#[derive(Clone, Debug)]
+pub struct AdminToken {
+    /// The name in the audit log.
+    pub name: Arc<str>,
+    /// The name of its role.
+    pub role: Arc<str>,
+    /// What the bearer may do: what the role allows, within the token's ceiling.
+    pub rights: Rights,
+    /// SHA-256 of the token; the token itself is not kept.
+    pub hash: KeyHash,
+    /// Its owner in the file. That of a token of the API is in a record.
+    pub owner: Option<String>,
+    /// Refused from this instant on.
+    pub expires_at: Option<Timestamp>,
+}
+
+impl fmt::Debug for AdminAccess {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_list()
+            .entries(self.tokens.iter().map(|token| &token.name))
+            .finish()
+    }
+}

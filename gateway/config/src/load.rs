@@ -1,0 +1,339 @@
+//! Loads a typed document from a path.
+//!
+//! The path is a file, or a folder whose `*.yaml` files are merged. A section
+//! that two files define is an error that names both places, unless it is a
+//! list that may be split. Returns either a document or every problem found.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::{fmt, fs, io};
+
+use serde::Deserialize;
+use sha2::{Digest, Sha256};
+
+use crate::entities::EntityKind;
+use crate::file::ConfigFile;
+use crate::problem::{FieldPath, Problem};
+use crate::reference::{Environment, TextSource, text_source};
+use crate::tree::{ConfigField, ConfigNode, Value, parse};
+use crate::validate::validate;
+
+/// Largest file that is read, in bytes.
+const MAX_FILE: u64 = 64 << 20;
+
+/// A configuration as written: typed, and with the place of every field.
+#[derive(Clone)]
+pub struct Document {
+    /// The typed content.
+    pub file: ConfigFile,
+    pub(crate) tree: ConfigNode,
+    /// Unknown fields. They are removed from `file` and `tree`, so that the
+    /// rest can be validated in the same run. A document that has any is
+    /// refused.
+    pub(crate) pending: Vec<Problem>,
+    /// Files in its directory that may be meant as configuration, but are not read.
+    pub(crate) ignored: Vec<PathBuf>,
+}
+
+impl Document {
+    /// A problem with the field at `path`.
+    pub(crate) fn problem(&self, path: &FieldPath, message: impl Into<String>) -> Problem {
+        self.tree.problem(path, message)
+    }
+
+    /// The files that references of the document point to, as they are opened.
+    pub(crate) fn referenced(&self, environment: &Environment) -> BTreeSet<PathBuf> {
+        let mut found = BTreeSet::new();
+        self.tree.for_each_text(&mut |_, text| {
+            if let Ok(TextSource::FilePath(path)) = text_source(text) {
+                found.insert(environment.locate(path));
+            }
+        });
+        found
+    }
+
+    /// The items of the list at `section`.
+    pub(crate) fn items(&self, section: &[&str]) -> &[ConfigNode] {
+        let list =
+            (section.iter()).try_fold(&self.tree, |node, name| Some(&node.entry(name)?.node));
+        match list.map(|node| &node.value) {
+            Some(Value::List(items)) => items,
+            _ => &[],
+        }
+    }
+
+    /// Returns true if the document contains the field at `path`.
+    pub(crate) fn has(&self, path: &FieldPath) -> bool {
+        self.tree.has(path)
+    }
+
+    /// `file:line` of the field at `path`, or the entity of the API that has
+    /// it.
+    pub(crate) fn place(&self, path: &FieldPath) -> String {
+        match self.tree.place(path) {
+            (entity, 0) => entity.display().to_string(),
+            (file, line) => format!("{}:{line}", file.display()),
+        }
+    }
+
+    /// Returns true if the field at `path` belongs to an entity of the API.
+    pub(crate) fn is_of_api(&self, path: &FieldPath) -> bool {
+        self.tree.place(path).1 == 0
+    }
+}
+
+/// The tree holds secrets as they were written and is left out.
+impl fmt::Debug for Document {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Document")
+            .field("file", &self.file)
+            .finish_non_exhaustive()
+    }
+}
+
+/// Reads and parses the file, or the folder's `*.yaml`, at `path`. References
+/// are not read.
+pub fn load(path: &Path) -> Result<Document, Vec<Problem>> {
+    let files = sources(path).map_err(|error| vec![unreadable(path, &error)])?;
+    if files.is_empty() {
+        let none = io::Error::other("the directory has no *.yaml file");
+        return Err(vec![unreadable(path, &none)]);
+    }
+    let ignored = ignored(path, &files);
+    let mut texts = Vec::with_capacity(files.len());
+    let mut problems = Vec::new();
+    for file in files {
+        match read(&file) {
+            Ok(text) => texts.push((file, text)),
+            Err(error) => problems.push(unreadable(&file, &error)),
+        }
+    }
+    match parse_all(&texts) {
+        Ok(_) if !problems.is_empty() => Err(problems),
+        Ok(document) => Ok(Document {
+            ignored,
+            ..document
+        }),
+        Err(more) => {
+            problems.extend(more);
+            Err(problems)
+        }
+    }
+}
+
+/// Reads parts of a configuration, which need not state their `version`. References between their
+/// entities are not checked.
+pub fn load_parts(paths: &[PathBuf]) -> Result<ConfigFile, Vec<Problem>> {
+    let mut texts = vec![(PathBuf::new(), "version: 1\n".to_owned())];
+    for path in paths {
+        let unreadable = |error| vec![unreadable(path, &error)];
+        for file in sources(path).map_err(unreadable)? {
+            let text = read(&file).map_err(unreadable)?;
+            texts.push((file, text));
+        }
+    }
+    let document = parse_all(&texts)?;
+    match document.pending.is_empty() {
+        true => Ok(document.file),
+        false => Err(document.pending),
+    }
+}
+
+/// Parses texts as if they were files with these names.
+pub fn parse_all(texts: &[(PathBuf, String)]) -> Result<Document, Vec<Problem>> {
+    let mut problems = Vec::new();
+    let mut roots = Vec::new();
+    for (file, text) in texts {
+        let file: Arc<Path> = Arc::from(file.as_path());
+        match parse(&file, text) {
+            Ok(root) => roots.push(root),
+            Err(more) => problems.extend(more),
+        }
+    }
+    if !problems.is_empty() {
+        return Err(problems);
+    }
+    let mut tree = merge(roots)?;
+    let verdict = validate(&tree);
+    let pending = verdict.problems;
+    match verdict.unknown {
+        None => return Err(pending),
+        Some(unknown) => unknown.iter().for_each(|path| tree.remove(path)),
+    }
+    match ConfigFile::deserialize(&tree) {
+        Ok(file) => Ok(Document {
+            file,
+            tree,
+            pending,
+            ignored: Vec::new(),
+        }),
+        Err(error) => {
+            let (file, line) = error
+                .place
+                .unwrap_or_else(|| (tree.file.to_path_buf(), tree.line));
+            Err(vec![Problem {
+                file,
+                line,
+                path: String::new(),
+                message: error.message,
+            }])
+        }
+    }
+}
+
+/// The file itself, or the folder's `*.yaml` sorted by name. Includes symbolic
+/// links, because mounted config maps consist of them.
+pub(crate) fn sources(path: &Path) -> io::Result<Vec<PathBuf>> {
+    if !fs::metadata(path)?.is_dir() {
+        return Ok(vec![path.to_path_buf()]);
+    }
+    let mut files = Vec::new();
+    for entry in fs::read_dir(path)? {
+        let file = entry?.path();
+        let yaml = file
+            .extension()
+            .is_some_and(|extension| extension == "yaml");
+        if yaml && !is_hidden(&file) && fs::metadata(&file)?.is_file() {
+            files.push(file);
+        }
+    }
+    files.sort();
+    Ok(files)
+}
+
+fn is_hidden(file: &Path) -> bool {
+    file.file_name()
+        .is_some_and(|name| name.to_string_lossy().starts_with('.'))
+}
+
+/// The files of `directory` that are not among `sources`, and the YAML files one level below it.
+fn ignored(directory: &Path, sources: &[PathBuf]) -> Vec<PathBuf> {
+    const NO_CONFIGURATION: &[&str] = &["crt", "db", "db-shm", "db-wal", "key", "log", "md", "pem"];
+    let visible = |directory: &Path| {
+        let entries = fs::read_dir(directory).into_iter().flatten().flatten();
+        entries
+            .map(|entry| entry.path())
+            .filter(|path| !is_hidden(path))
+    };
+    let has_extension = |path: &Path, extensions: &[&str]| {
+        let own = path.extension().unwrap_or_default();
+        extensions.iter().any(|it| own.eq_ignore_ascii_case(it))
+    };
+    let mut ignored = Vec::new();
+    for path in visible(directory) {
+        if path.is_dir() {
+            ignored.extend(visible(&path).filter(|file| has_extension(file, &["yaml", "yml"])));
+        } else if !sources.contains(&path) && !has_extension(&path, NO_CONFIGURATION) {
+            ignored.push(path);
+        }
+    }
+    ignored
+}
+
+/// A fingerprint of all the files' names and contents.
+pub(crate) fn fingerprint<'a>(files: impl Iterator<Item = &'a Path>) -> [u8; 32] {
+    let mut digest = Sha256::new();
+    for file in files {
+        let content = match bytes(file) {
+            Ok(content) => content,
+            Err(error) => error.kind().to_string().into_bytes(),
+        };
+        let name = file.as_os_str().as_encoded_bytes();
+        for part in [name, content.as_slice()] {
+            digest.update((part.len() as u64).to_le_bytes());
+            digest.update(part);
+        }
+    }
+    digest.finalize().into()
+}
+
+/// Reads a regular file of at most `MAX_FILE` bytes.
+pub(crate) fn bytes(file: &Path) -> io::Result<Vec<u8>> {
+    let metadata = fs::metadata(file)?;
+    if !metadata.is_file() {
+        return Err(io::Error::other("not a regular file"));
+    }
+    if metadata.len() > MAX_FILE {
+        return Err(io::Error::other("larger than 64 MiB"));
+    }
+    fs::read(file)
+}
+
+fn read(file: &Path) -> io::Result<String> {
+    crate::encoding::decode(bytes(file)?).map_err(io::Error::other)
+}
+
+fn unreadable(path: &Path, error: &io::Error) -> Problem {
+    Problem {
+        file: path.to_path_buf(),
+        line: 0,
+        path: String::new(),
+        message: format!("cannot be read: {error}"),
+    }
+}
+
+/// Joins the files' documents into one.
+fn merge(roots: Vec<ConfigNode>) -> Result<ConfigNode, Vec<Problem>> {
+    let mut roots = roots.into_iter();
+    let Some(mut merged) = roots.next() else {
+        return Err(Vec::new());
+    };
+    let mut problems = Vec::new();
+    for root in roots {
+        let Value::Map(entries) = root.value else {
+            let path = FieldPath::root();
+            problems.push(root.problem(&path, "expected a mapping of sections"));
+            continue;
+        };
+        for entry in entries {
+            if let Err(problem) = join(&mut merged, entry) {
+                problems.push(problem);
+            }
+        }
+    }
+    if problems.is_empty() {
+        Ok(merged)
+    } else {
+        Err(problems)
+    }
+}
+
+/// Returns true for a section whose items may be spread over several files.
+fn may_be_split(section: &str) -> bool {
+    let mut kinds = EntityKind::ALL.into_iter();
+    kinds.any(|kind| kind.section() == Some(&[section]))
+}
+
+/// Adds one section of a further file.
+fn join(merged: &mut ConfigNode, entry: ConfigField) -> Result<(), Problem> {
+    let Value::Map(sections) = &mut merged.value else {
+        let path = FieldPath::root();
+        return Err(merged.problem(&path, "expected a mapping of sections"));
+    };
+    let Some(earlier) = sections.iter_mut().find(|known| known.key == entry.key) else {
+        sections.push(entry);
+        return Ok(());
+    };
+    match (&mut earlier.node.value, entry.node.value) {
+        (Value::List(items), Value::List(more)) if may_be_split(&entry.key) => {
+            items.extend(more);
+            Ok(())
+        }
+        // Each file may say which format it is written in.
+        (Value::Number(one), Value::Number(other)) if entry.key == "version" && *one == other => {
+            Ok(())
+        }
+        _ => Err(Problem {
+            file: entry.node.file.to_path_buf(),
+            line: entry.line,
+            message: format!(
+                "`{}` is already defined at {}:{}",
+                entry.key,
+                earlier.node.file.display(),
+                earlier.line
+            ),
+            path: entry.key,
+        }),
+    }
+}

@@ -1,0 +1,274 @@
+//! Rights on the admin API.
+//!
+//! A right is a pair of a resource and an operation; [`Rights`] is a set of them.
+//! A token never has more rights than its creator had: the ceiling that was
+//! stored with it limits the rights of its role at each use.
+
+#[cfg(test)]
+mod tests;
+
+use std::fmt;
+
+use crate::entity_kinds;
+
+/// The built-in role that may change a resource.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum LeastRole {
+    Operator,
+    Admin,
+}
+
+macro_rules! resources {
+    ($($(#[$says:meta])* $kind:ident: $type:ty, $resource:ident $path:literal $least_role:ident {
+        $($entity:tt)*
+    })*) => {
+        /// What a call is about: the path's first part under `/api/`.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+        pub enum AdminResource {
+            $($(#[$says])* $resource,)*
+            /// The configuration in use, and this API's description.
+            Config,
+            /// Usage records.
+            Usage,
+            /// The state of limits, and their reset.
+            Limits,
+            /// The audit log.
+            Audit,
+            /// Taking the node out of service.
+            Drain,
+            /// Reloading the configuration.
+            Reload,
+            /// Explaining the decision about a request.
+            Explain,
+            /// The other nodes.
+            Cluster,
+        }
+
+        impl AdminResource {
+            /// All of them.
+            pub const ALL: [AdminResource; [$($path,)*].len() + 8] = [
+                $(AdminResource::$resource,)*
+                AdminResource::Config,
+                AdminResource::Usage,
+                AdminResource::Limits,
+                AdminResource::Audit,
+                AdminResource::Drain,
+                AdminResource::Reload,
+                AdminResource::Explain,
+                AdminResource::Cluster,
+            ];
+
+            /// The word in paths and rights.
+            pub const fn as_str(self) -> &'static str {
+                match self {
+                    $(AdminResource::$resource => $path,)*
+                    AdminResource::Config => "config",
+                    AdminResource::Usage => "usage",
+                    AdminResource::Limits => "limits",
+                    AdminResource::Audit => "audit",
+                    AdminResource::Drain => "drain",
+                    AdminResource::Reload => "reload",
+                    AdminResource::Explain => "explain",
+                    AdminResource::Cluster => "cluster",
+                }
+            }
+
+            /// The built-in role that is needed for changes.
+            fn least_role(self) -> LeastRole {
+                match self {
+                    $(AdminResource::$resource => LeastRole::$least_role,)*
+                    _ => LeastRole::Operator,
+                }
+            }
+        }
+    };
+}
+
+entity_kinds!(resources);
+
+/// What a call does to a resource.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum AdminOperation {
+    /// Read it.
+    Read,
+    /// Create a new one.
+    Create,
+    /// Change one.
+    Update,
+    /// Delete one.
+    Delete,
+    /// Run an action, such as a reload.
+    Run,
+}
+
+/// A set of pairs of a resource and an operation. Default: none.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Hash)]
+pub struct Rights(u128);
+
+/// A text that names no right.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "'{0}' is not a permission: expected resource:operation such as virtual-keys:read, \
+     with * for every resource or operation"
+)]
+pub struct RightError(String);
+
+// === impl AdminOperation ===
+
+impl AdminOperation {
+    /// All of them.
+    pub const ALL: [AdminOperation; 5] = [
+        AdminOperation::Read,
+        AdminOperation::Create,
+        AdminOperation::Update,
+        AdminOperation::Delete,
+        AdminOperation::Run,
+    ];
+
+    /// The word in rights.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            AdminOperation::Read => "read",
+            AdminOperation::Create => "create",
+            AdminOperation::Update => "update",
+            AdminOperation::Delete => "delete",
+            AdminOperation::Run => "run",
+        }
+    }
+}
+
+// === impl Rights ===
+
+impl Rights {
+    /// Nothing.
+    pub const NONE: Rights = Rights(0);
+    /// Everything: the role `admin`.
+    pub const ALL: Rights =
+        Rights(u128::MAX >> (128 - AdminResource::ALL.len() * AdminOperation::ALL.len()));
+
+    /// The rights of a built-in role: `admin`, `operator` or `viewer`.
+    pub fn built_in(role: &str) -> Option<Self> {
+        match role {
+            "admin" => Some(Self::ALL),
+            "operator" => Some(Self::operator()),
+            "viewer" => Some(Self::viewer()),
+            _ => None,
+        }
+    }
+
+    /// Every read, and `explain:run`.
+    fn viewer() -> Self {
+        let reads = AdminResource::ALL.map(|resource| Self::one(resource, AdminOperation::Read));
+        reads
+            .into_iter()
+            .fold(Self::NONE, Self::union)
+            .union(Self::one(AdminResource::Explain, AdminOperation::Run))
+    }
+
+    /// Everything except changes that only admins make: of tokens and roles, which decide who
+    /// may do what, and of providers, which decide where credentials are sent.
+    fn operator() -> Self {
+        let all = AdminResource::ALL
+            .into_iter()
+            .flat_map(|resource| AdminOperation::ALL.map(|operation| (resource, operation)));
+        all.filter(|(resource, _)| resource.least_role() == LeastRole::Operator)
+            .fold(Self::viewer(), |rights, (resource, operation)| {
+                rights.union(Self::one(resource, operation))
+            })
+    }
+
+    /// A set of one right.
+    pub fn one(resource: AdminResource, operation: AdminOperation) -> Self {
+        Rights(1 << (resource as usize * AdminOperation::ALL.len() + operation as usize))
+    }
+
+    /// Parses `virtual-keys:read`, `models:*`, `*:read` or `*:*`.
+    pub fn parse(text: &str) -> Result<Self, RightError> {
+        let wrong = || RightError(text.chars().take(80).collect());
+        let (resource, operation) = text.split_once(':').ok_or_else(wrong)?;
+        let is = |pattern: &str, word: &str| pattern == "*" || pattern == word;
+        let mut rights = Self::NONE;
+        for one in AdminResource::ALL
+            .into_iter()
+            .filter(|one| is(resource, one.as_str()))
+        {
+            for two in AdminOperation::ALL
+                .into_iter()
+                .filter(|two| is(operation, two.as_str()))
+            {
+                rights = rights.union(Self::one(one, two));
+            }
+        }
+        match rights {
+            Self::NONE => Err(wrong()),
+            rights => Ok(rights),
+        }
+    }
+
+    /// Parses several texts into one set.
+    pub fn parse_all<'a>(texts: impl IntoIterator<Item = &'a str>) -> Result<Self, RightError> {
+        texts
+            .into_iter()
+            .try_fold(Self::NONE, |all, text| Ok(all.union(Self::parse(text)?)))
+    }
+
+    /// Returns true if the set has this right.
+    pub fn contains(self, resource: AdminResource, operation: AdminOperation) -> bool {
+        Self::one(resource, operation).is_within(self)
+    }
+
+    /// Returns true if `other` has all rights of this set.
+    pub fn is_within(self, other: Self) -> bool {
+        self.0 & !other.0 == 0
+    }
+
+    /// Those in both.
+    pub fn intersection(self, other: Self) -> Self {
+        Rights(self.0 & other.0)
+    }
+
+    /// Those in either.
+    pub fn union(self, other: Self) -> Self {
+        Rights(self.0 | other.0)
+    }
+
+    /// Rights that `other` lacks.
+    pub fn difference(self, other: Self) -> Self {
+        Rights(self.0 & !other.0)
+    }
+
+    /// The shortest list that `parse_all` reads back, in the order of resources.
+    pub fn to_short_strings(self) -> Vec<String> {
+        if self == Self::ALL {
+            return vec!["*:*".to_owned()];
+        }
+        let of = |resource: AdminResource| {
+            let has = |operation: &AdminOperation| self.contains(resource, *operation);
+            let operations: Vec<_> = AdminOperation::ALL.into_iter().filter(has).collect();
+            match operations.len() == AdminOperation::ALL.len() {
+                true => vec![format!("{}:*", resource.as_str())],
+                false => operations
+                    .into_iter()
+                    .map(|operation| format!("{}:{}", resource.as_str(), operation.as_str()))
+                    .collect(),
+            }
+        };
+        AdminResource::ALL.into_iter().flat_map(of).collect()
+    }
+
+    /// Each right as `parse` reads it, without `*`, in the order of resources.
+    pub fn to_strings(self) -> Vec<String> {
+        let all = AdminResource::ALL
+            .into_iter()
+            .flat_map(|resource| AdminOperation::ALL.map(|operation| (resource, operation)));
+        all.filter(|(resource, operation)| self.contains(*resource, *operation))
+            .map(|(resource, operation)| format!("{}:{}", resource.as_str(), operation.as_str()))
+            .collect()
+    }
+}
+
+impl fmt::Debug for Rights {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_list().entries(self.to_strings()).finish()
+    }
+}

@@ -1,0 +1,53 @@
+//! Prices of models from a price list.
+//!
+//! Prices are parsed exactly, without floats. A model without a known price is not
+//! served; it is never free. If a list cannot be fetched or parsed, the last good one
+//! stays in use, also after a restart.
+//!
+//! The list in use is part of the running configuration, which is resolved again when a
+//! price changes. [`PriceSync`](crate::price_sync::PriceSync) fetches new lists and installs them. Each
+//! [`FetchError`] is logged, counted and published by [`PriceStatusPublisher`].
+//!
+//! Read in this order: `litellm` (the published format), `facts` (what a list says besides
+//! prices), `list` (the stored list), `source` (file or URL), `cache` (the last good list on
+//! disk), `sync` (when a list is fetched, and by which node of a cluster).
+
+mod amount;
+mod builtin;
+pub(crate) mod cache;
+mod facts;
+mod gaps;
+mod list;
+mod litellm;
+mod names;
+pub(crate) mod source;
+mod status;
+mod stored_price;
+#[cfg(test)]
+pub(crate) mod tests;
+
+use std::sync::Arc;
+
+pub use builtin::{builtin, sample_model};
+pub use facts::{ModelFacts, ModelMode};
+pub(crate) use gaps::with_cache_discount;
+pub use list::{ListError, ListedModel, PriceList, PriceQuery};
+pub(crate) use litellm::REGIONAL_ENDPOINT;
+pub use names::{is_same_model, undated};
+use policy::Timestamp;
+pub use source::{FetchError, Fetched, PriceSource};
+pub use status::{PriceStatus, PriceStatusPublisher};
+
+/// The source of prices and the current list. The models of the running configuration
+/// are priced by this list.
+#[derive(Clone, Debug, Default)]
+pub struct Pricing {
+    /// The `catalogue` section of the configuration.
+    pub source: Option<Arc<PriceSource>>,
+    /// The list in use; empty until one was loaded.
+    pub list: Arc<PriceList>,
+    /// When the list was applied. Its scheduled prices are in effect up to this time.
+    pub applied_at: Timestamp,
+    /// The vendor behind each provider in the list, by `ProviderId`, where it is known.
+    pub vendors: Arc<[Option<&'static str>]>,
+}

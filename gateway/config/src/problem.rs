@@ -1,0 +1,153 @@
+//! Problems of a configuration and their locations.
+//!
+//! A problem names the file and line to edit, and never shows a secret.
+
+use std::fmt;
+use std::path::{Path, PathBuf};
+
+/// One finding. Shown as `file:line: path: message`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Problem {
+    /// The file, as the operator named it (or below the folder they named);
+    /// `api: teams/search` for an entity that the API made.
+    pub file: PathBuf,
+    /// The line, from 1; 0 when the file could not be read at all, and for
+    /// entities of the API.
+    pub line: u32,
+    /// The field, such as `virtual_keys[0].budgets[1].limit_usd`; empty for
+    /// the whole document. List positions count within the file. In an entity
+    /// of the API, a JSON pointer.
+    pub path: String,
+    /// What is wrong and what would be right; lowercase, no full stop.
+    pub message: String,
+}
+
+/// Marks the location of an entity of the API, where other problems have a
+/// file.
+const API: &str = "api: ";
+
+/// The location of an entity of the API, from the path of its kind and its
+/// name.
+pub(crate) fn api_place(path: &str, name: &str) -> PathBuf {
+    PathBuf::from(format!("{API}{path}/{name}"))
+}
+
+impl Problem {
+    /// A problem of a whole file.
+    pub fn of_file(file: &Path, message: String) -> Self {
+        Self {
+            file: file.to_owned(),
+            line: 0,
+            path: String::new(),
+            message,
+        }
+    }
+
+    /// Returns true if a change by the API may solve the problem.
+    pub(crate) fn involves_entity(&self) -> bool {
+        self.entity().is_some() || self.message.contains(API)
+    }
+
+    /// `teams/search`, for a problem with an entity of the API.
+    pub(crate) fn entity(&self) -> Option<&str> {
+        let file = self.file.to_str().filter(|_| self.line == 0)?;
+        file.strip_prefix(API)
+    }
+}
+
+impl fmt::Display for Problem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.entity().is_some() {
+            let separator = if self.path.is_empty() { "" } else { ": " };
+            let file = self.file.display();
+            return write!(f, "{file}{separator}{}: {}", self.path, self.message);
+        }
+        let path = match self.path.as_str() {
+            "" => "document",
+            path => path,
+        };
+        let file = self.file.display();
+        write!(f, "{file}:{}: {path}: {}", self.line, self.message)
+    }
+}
+
+impl std::error::Error for Problem {}
+
+/// The way from the document's root to a field.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct FieldPath(Vec<PathSegment>);
+
+/// One step of a `FieldPath`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum PathSegment {
+    /// Into the field of a mapping.
+    Key(String),
+    /// Into an item of a list, from 0.
+    Index(usize),
+}
+
+impl FieldPath {
+    /// The whole document.
+    pub(crate) fn root() -> Self {
+        FieldPath::default()
+    }
+
+    /// The field `name` below this one.
+    pub(crate) fn key(&self, name: &str) -> Self {
+        self.with(PathSegment::Key(name.to_owned()))
+    }
+
+    /// The item `index` of this list, from 0.
+    pub(crate) fn index(&self, index: usize) -> Self {
+        self.with(PathSegment::Index(index))
+    }
+
+    pub(crate) fn segments(&self) -> &[PathSegment] {
+        &self.0
+    }
+
+    /// The part below the first list item on the path, or the whole path if
+    /// there is none.
+    pub(crate) fn within_item(&self) -> Self {
+        let item = self
+            .0
+            .iter()
+            .position(|step| matches!(step, PathSegment::Index(_)));
+        let from = item.map_or(0, |index| index + 1);
+        FieldPath(self.0[from..].to_vec())
+    }
+
+    /// As a JSON pointer (RFC 6901).
+    pub(crate) fn pointer(&self) -> String {
+        let mut pointer = String::new();
+        for step in &self.0 {
+            pointer.push('/');
+            match step {
+                PathSegment::Key(name) => {
+                    pointer.push_str(&name.replace('~', "~0").replace('/', "~1"))
+                }
+                PathSegment::Index(index) => pointer.push_str(&index.to_string()),
+            }
+        }
+        pointer
+    }
+
+    fn with(&self, step: PathSegment) -> Self {
+        let mut segments = self.0.clone();
+        segments.push(step);
+        FieldPath(segments)
+    }
+}
+
+impl fmt::Display for FieldPath {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for (at, step) in self.0.iter().enumerate() {
+            match step {
+                PathSegment::Key(name) if at == 0 => f.write_str(name)?,
+                PathSegment::Key(name) => write!(f, ".{name}")?,
+                PathSegment::Index(index) => write!(f, "[{index}]")?,
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,214 @@
+//! References in the configuration: `env.NAME` and `file.PATH`.
+//!
+//! A reference is read only on request, and error messages never contain its
+//! value. Relative paths are relative to the working directory.
+
+use std::collections::BTreeMap;
+use std::env;
+use std::path::{Path, PathBuf};
+
+use crate::load::bytes;
+
+/// The `$comment` that marks the fields of the JSON Schema in which references are resolved.
+pub(crate) const TAKES_REFERENCES: &str = "May be `env.NAME` or `file.PATH`.";
+
+/// Returns true if a text is a reference, `env.…` or `file.…`.
+pub(crate) fn is_reference(text: &str) -> bool {
+    text.starts_with("env.") || text.starts_with("file.")
+}
+
+/// Where references are read from.
+#[derive(Clone, Debug)]
+pub struct Environment {
+    /// `None`: those of this process.
+    variables: Option<BTreeMap<String, String>>,
+    /// Base of relative paths; empty for the working directory.
+    folder: PathBuf,
+}
+
+impl Environment {
+    /// This process's variables and working directory.
+    pub fn of_process() -> Self {
+        Environment {
+            variables: None,
+            folder: PathBuf::new(),
+        }
+    }
+
+    /// These variables, and files relative to `folder`.
+    pub fn of(variables: BTreeMap<String, String>, folder: PathBuf) -> Self {
+        Environment {
+            variables: Some(variables),
+            folder,
+        }
+    }
+
+    /// Returns the text itself, or the value that it refers to.
+    ///
+    /// # Errors
+    ///
+    /// Says why the reference cannot be read, without any part of the value.
+    pub fn secret(&self, text: &str) -> Result<String, String> {
+        match References::Resolve(self).read(text)? {
+            ResolvedText::Text(text) => Ok(text),
+            ResolvedText::Unread => Err("the reference was not read".to_owned()),
+        }
+    }
+
+    /// The variables with names that `is_wanted` accepts, for libraries that look for them.
+    pub(crate) fn variables(&self, is_wanted: impl Fn(&str) -> bool) -> BTreeMap<String, String> {
+        let all = match &self.variables {
+            Some(variables) => variables.clone(),
+            None => env::vars_os()
+                .filter_map(|(name, value)| {
+                    Some((name.into_string().ok()?, value.into_string().ok()?))
+                })
+                .collect(),
+        };
+        all.into_iter()
+            .filter(|(name, _)| is_wanted(name))
+            .collect()
+    }
+
+    fn variable(&self, name: &str) -> Result<String, String> {
+        let value = match &self.variables {
+            Some(variables) => variables.get(name).cloned(),
+            None => match env::var(name) {
+                Ok(value) => Some(value),
+                Err(env::VarError::NotPresent) => None,
+                Err(env::VarError::NotUnicode(_)) => {
+                    return Err(format!("the environment variable {name} is not UTF-8"));
+                }
+            },
+        };
+        match value {
+            None => Err(format!("the environment variable {name} is not set")),
+            Some(value) if value.is_empty() => {
+                Err(format!("the environment variable {name} is empty"))
+            }
+            Some(value) => Ok(value),
+        }
+    }
+
+    /// The path that is opened for `path`.
+    pub(crate) fn locate(&self, path: &str) -> PathBuf {
+        self.folder.join(path)
+    }
+
+    fn content(&self, path: &str) -> Result<String, String> {
+        let content = bytes(&self.locate(path))
+            .map_err(|error| format!("the file {path} cannot be read: {error}"))?;
+        let text =
+            String::from_utf8(content).map_err(|_| format!("the file {path} is not UTF-8"))?;
+        // Editors and `echo` end files with a line break that is no part of a secret.
+        match text.trim_end_matches(['\r', '\n']) {
+            "" => Err(format!("the file {path} is empty")),
+            text => Ok(text.to_owned()),
+        }
+    }
+}
+
+/// The folder for settings of the user who runs this process.
+pub fn user_folder() -> Option<PathBuf> {
+    let named = std::env::var_os("XDG_CONFIG_HOME").filter(|folder| !folder.is_empty());
+    let home = || Some(PathBuf::from(std::env::var_os("HOME")?).join(".config"));
+    named.map(PathBuf::from).or_else(home)
+}
+
+/// The host name, on Linux. `None` if it is unknown or not printable ASCII.
+pub fn host_name() -> Option<String> {
+    let text = std::fs::read_to_string("/proc/sys/kernel/hostname").ok()?;
+    let name = text.trim();
+    let plain = name.chars().all(|c| c.is_ascii_graphic());
+    (plain && !name.is_empty()).then(|| name.to_owned())
+}
+
+/// How references are handled.
+#[derive(Clone, Copy, Debug)]
+pub enum References<'a> {
+    /// Read them from this environment. A missing one is a problem at its line.
+    Resolve(&'a Environment),
+    /// Check only their syntax.
+    Skip,
+}
+
+/// A text after its reference was handled.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum ResolvedText {
+    /// The literal text, or the value that the reference points to.
+    Text(String),
+    /// A reference that was not read.
+    Unread,
+}
+
+/// A text, parsed as a literal or a reference.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum TextSource<'a> {
+    Literal(&'a str),
+    Variable(&'a str),
+    FilePath(&'a str),
+}
+
+/// Parses a text. A malformed reference is an error.
+pub(crate) fn text_source(text: &str) -> Result<TextSource<'_>, String> {
+    if let Some(name) = text.strip_prefix("env.") {
+        let starts = name.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_');
+        let plain = name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
+        return match starts && plain {
+            true => Ok(TextSource::Variable(name)),
+            false => Err("expected the name of an environment variable after `env.`".to_owned()),
+        };
+    }
+    if let Some(path) = text.strip_prefix("file.") {
+        return match path.trim().is_empty() || path.contains('\0') {
+            false => Ok(TextSource::FilePath(path)),
+            true => Err("expected a path after `file.`".to_owned()),
+        };
+    }
+    if let Some(name) = foreign(text) {
+        return Err(format!(
+            "references of the form `{text}` are not supported: write `env.{name}`"
+        ));
+    }
+    Ok(TextSource::Literal(text))
+}
+
+/// Returns the variable name if `text` is a reference in the syntax of Compose,
+/// Helm or LiteLLM. Used literally, it would be a secret that everybody knows.
+fn foreign(text: &str) -> Option<&str> {
+    let braced = text
+        .strip_prefix("${")
+        .and_then(|text| text.strip_suffix('}'));
+    // With a default, as in `${NAME:-value}`, the name ends before it.
+    let braced = braced.map(|text| text.split([':', '-', '?']).next().unwrap_or(text));
+    let name = braced.or_else(|| text.strip_prefix("os.environ/"))?;
+    let plain = name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
+    (plain && !name.is_empty()).then_some(name)
+}
+
+impl References<'_> {
+    /// Resolves `text`.
+    pub(crate) fn read(&self, text: &str) -> Result<ResolvedText, String> {
+        Ok(match (text_source(text)?, self) {
+            (TextSource::Literal(text), _) => ResolvedText::Text(text.to_owned()),
+            (_, References::Skip) => ResolvedText::Unread,
+            (TextSource::Variable(name), References::Resolve(environment)) => {
+                ResolvedText::Text(environment.variable(name)?)
+            }
+            (TextSource::FilePath(path), References::Resolve(environment)) => {
+                ResolvedText::Text(environment.content(path)?)
+            }
+        })
+    }
+
+    /// Checks that a file named in the configuration can be read. Always
+    /// succeeds with `Skip`.
+    pub(crate) fn opens(&self, path: &Path) -> Result<(), String> {
+        let References::Resolve(environment) = self else {
+            return Ok(());
+        };
+        bytes(&environment.folder.join(path))
+            .map(|_| ())
+            .map_err(|error| format!("the file {} cannot be read: {error}", path.display()))
+    }
+}

@@ -1,0 +1,206 @@
+//! `admin`: tokens, roles and permissions.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use policy::KeyHash;
+
+use super::key::{from_hex, moment};
+use super::names::EntityNames;
+use super::server::LEAST_TOKEN;
+use super::url::parse_url;
+use super::{Checks, unknown};
+use crate::file::{AdminTokenEntry, ConfigFile, OidcIssuer, RoleEntry};
+use crate::live::{AdminAccess, AdminToken};
+use crate::permissions::Rights;
+use crate::problem::FieldPath;
+use crate::sso::Issuer;
+
+const BUILT_IN: [&str; 3] = ["admin", "operator", "viewer"];
+
+pub(super) fn admin(
+    checks: &mut Checks<'_>,
+    names: &EntityNames,
+    file: &ConfigFile,
+) -> AdminAccess {
+    let at = FieldPath::root().key("admin");
+    let roles = roles(checks, &at.key("roles"), &file.admin.roles);
+    let entries = &file.admin.tokens;
+    let mut seen = BTreeMap::new();
+    let mut tokens: Vec<AdminToken> = Vec::with_capacity(entries.len());
+    for (index, entry) in entries.iter().enumerate() {
+        let at = at.key("tokens").index(index);
+        checks.once(&mut seen, "admin token", &entry.name, &at.key("name"));
+        let rights = rights(checks, &at, entry, &roles);
+        let Some((hash, field)) = hash(checks, &at, entry) else {
+            continue;
+        };
+        if let Some(twin) = tokens.iter().find(|token| token.hash == hash) {
+            let message = format!("has the same value as admin token '{}'", twin.name);
+            checks.problem(&at.key(field), message);
+        }
+        if let Some(Err(error)) = entry.owner.as_deref().map(AdminTokenEntry::check_owner) {
+            checks.problem(&at.key("owner"), error.to_string());
+        }
+        tokens.push(AdminToken {
+            name: entry.name.as_str().into(),
+            role: entry.role.as_str().into(),
+            rights,
+            hash,
+            owner: entry.owner.clone(),
+            expires_at: moment(checks, &at.key("expires_at"), entry.expires_at.as_ref()),
+        });
+    }
+    let mut seen = BTreeMap::new();
+    let mut issuers = Vec::with_capacity(file.admin.oidc.len());
+    for (index, entry) in file.admin.oidc.iter().enumerate() {
+        let at = at.key("oidc").index(index);
+        checks.once(&mut seen, "issuer", &entry.name, &at.key("name"));
+        issuers.push(Arc::new(issuer(checks, &at, entry, names, &roles)));
+    }
+    let public_url = file.admin.public_url.as_ref();
+    AdminAccess {
+        tokens,
+        issuers,
+        session_key: checks.ring.session_key().cloned(),
+        public_url: public_url.and_then(|text| checks.read(&at.key("public_url"), &text.0)),
+    }
+}
+
+fn issuer(
+    checks: &mut Checks<'_>,
+    at: &FieldPath,
+    entry: &OidcIssuer,
+    names: &EntityNames,
+    roles: &BTreeMap<&str, Rights>,
+) -> Issuer {
+    let url = checks.read(&at.key("issuer"), &entry.issuer.0);
+    let url = url.unwrap_or_default();
+    if !url.is_empty() {
+        let parsed = parse_url(&url, entry.allow_private_addresses);
+        let is_plain = url.starts_with("http://") && !entry.allow_private_addresses;
+        match parsed {
+            Err(message) => checks.problem(&at.key("issuer"), message),
+            Ok(_) if is_plain => checks.problem(&at.key("issuer"), "must begin with https://"),
+            Ok(_) => {}
+        }
+    }
+    let mut rights = BTreeMap::new();
+    for (group, role) in &entry.roles {
+        let at = at.key("roles").key(group);
+        rights.insert(group.clone(), rights_of(checks, &at, role, roles));
+    }
+    for (index, provider) in entry.providers.iter().flatten().enumerate() {
+        if !names.has_provider(provider) {
+            let message = unknown("provider", provider, names.provider_names());
+            checks.problem(&at.key("providers").index(index), message);
+        }
+    }
+    if entry.roles.is_empty() && entry.teams.is_empty() && entry.customers.is_empty() {
+        checks.warning(
+            at,
+            "has no `roles`, `teams` or `customers`, so every sign-in is refused",
+        );
+    }
+    let secret = entry.client_secret.as_ref();
+    Issuer {
+        name: entry.name.as_str().into(),
+        url,
+        client_id: entry.client_id.clone(),
+        client_secret: secret.map(|it| checks.secret(&at.key("client_secret"), &it.0, 1)),
+        scopes: entry.scopes.clone(),
+        groups_claim: entry.groups_claim.clone(),
+        allow_private: entry.allow_private_addresses,
+        roles: rights,
+        teams: entry.teams.clone(),
+        customers: entry.customers.clone(),
+        providers: entry.providers.clone(),
+    }
+}
+
+fn rights_of(
+    checks: &mut Checks<'_>,
+    at: &FieldPath,
+    role: &str,
+    roles: &BTreeMap<&str, Rights>,
+) -> Rights {
+    let rights = Rights::built_in(role).or_else(|| roles.get(role).copied());
+    rights.unwrap_or_else(|| {
+        let known = BUILT_IN.iter().chain(roles.keys());
+        checks.missing(at, role, unknown("role", role, known));
+        Rights::NONE
+    })
+}
+
+fn roles<'f>(
+    checks: &mut Checks<'_>,
+    all: &FieldPath,
+    entries: &'f [RoleEntry],
+) -> BTreeMap<&'f str, Rights> {
+    let mut seen = BTreeMap::new();
+    let mut roles = BTreeMap::new();
+    for (index, role) in entries.iter().enumerate() {
+        let at = all.index(index);
+        checks.once(&mut seen, "role", &role.name, &at.key("name"));
+        if BUILT_IN.contains(&role.name.as_str()) {
+            let message = format!(
+                "`{}` is a built-in role: give this one another name",
+                role.name
+            );
+            checks.problem(&at.key("name"), message);
+        }
+        let mut rights = Rights::NONE;
+        for (index, permission) in role.permissions.iter().enumerate() {
+            for operation in &permission.operations {
+                let text = format!("{}:{}", permission.resource.as_str(), operation.as_str());
+                match Rights::parse(&text) {
+                    Ok(more) => rights = rights.union(more),
+                    Err(error) => {
+                        checks.problem(&at.key("permissions").index(index), error.to_string());
+                    }
+                }
+            }
+        }
+        roles.insert(role.name.as_str(), rights);
+    }
+    roles
+}
+
+fn rights(
+    checks: &mut Checks<'_>,
+    at: &FieldPath,
+    entry: &AdminTokenEntry,
+    roles: &BTreeMap<&str, Rights>,
+) -> Rights {
+    let of_role = rights_of(checks, &at.key("role"), &entry.role, roles);
+    let Some(ceiling) = &entry.ceiling else {
+        return of_role;
+    };
+    let ceiling = Rights::parse_all(ceiling.iter().map(String::as_str));
+    of_role.intersection(ceiling.unwrap_or_else(|error| {
+        checks.problem(&at.key("ceiling"), error.to_string());
+        Rights::NONE
+    }))
+}
+
+/// Returns the token's hash and the name of the field that it comes from.
+fn hash(
+    checks: &mut Checks<'_>,
+    at: &FieldPath,
+    entry: &AdminTokenEntry,
+) -> Option<(KeyHash, &'static str)> {
+    match (&entry.value, &entry.sha256) {
+        (Some(value), None) => {
+            let secret = checks.secret(&at.key("value"), &value.0, LEAST_TOKEN);
+            Some((KeyHash::new(secret.expose().as_bytes()), "value"))
+        }
+        (None, Some(text)) => {
+            let hash = from_hex(checks, &at.key("sha256"), text)?;
+            Some((hash, "sha256"))
+        }
+        _ => {
+            checks.problem(at, "needs exactly one of `value`, `sha256`");
+            None
+        }
+    }
+}

@@ -1,0 +1,49 @@
+//! `alerts`.
+
+use std::collections::BTreeMap;
+
+use http::Uri;
+
+use super::Checks;
+use super::url::parse_url;
+use crate::file::{AlertWebhook, ConfigFile};
+use crate::live::AlertChannel;
+use crate::problem::FieldPath;
+
+/// The webhooks. Those whose URL was not read are left out.
+pub(super) fn alerts(checks: &mut Checks<'_>, file: &ConfigFile) -> Vec<AlertChannel> {
+    let all = FieldPath::root().key("alerts");
+    let mut seen = BTreeMap::new();
+    let mut channels = Vec::with_capacity(file.alerts.len());
+    for (index, entry) in file.alerts.iter().enumerate() {
+        let at = all.index(index);
+        checks.once(&mut seen, "alert", &entry.name, &at.key("name"));
+        let url = url(checks, &at.key("webhook"), entry);
+        let secret = entry.secret.as_ref();
+        let secret = secret.map(|it| checks.secret(&at.key("secret"), &it.0, 16));
+        channels.extend(url.map(|url| AlertChannel {
+            name: entry.name.as_str().into(),
+            url,
+            secret,
+            on: entry.on.iter().copied().collect(),
+            allow_private: entry.allow_private_addresses,
+        }));
+    }
+    channels
+}
+
+fn url(checks: &mut Checks<'_>, at: &FieldPath, entry: &AlertWebhook) -> Option<Uri> {
+    let text = checks.read(at, &entry.webhook.0)?;
+    // Chats put their secret into the query, which URLs of providers cannot have.
+    let (base, _) = text.trim().split_once('?').unwrap_or((text.trim(), ""));
+    let checked = parse_url(base, entry.allow_private_addresses);
+    if let Err(message) = checked {
+        checks.problem(at, message);
+        return None;
+    }
+    let uri = text.trim().parse::<Uri>().ok();
+    if uri.is_none() {
+        checks.problem(at, "is not a URL");
+    }
+    uri
+}

@@ -1,0 +1,292 @@
+//! Builds the running configuration from validated plans.
+//!
+//! Only this part of `resolve` touches state that outlives a revision: counters,
+//! connections, cached JWKS keys and the learned token ratios of models.
+
+use std::sync::Arc;
+
+use gateway_net::upstream::Upstream;
+use policy::{
+    BaseConfig, Customer, Grant, Limit, LimitCounter, LimitTemplate, RuleSet, Scope, Snapshot,
+    Team, ToolServer, UserLimits, VirtualKey,
+};
+
+use super::access::{CustomerPlan, TeamPlan};
+use super::adjust::{adjusted_limit, of_users};
+use super::governance::{KeysPlan, TokenPlan, UsersPlan};
+use super::key::KeyPlan;
+use super::limit::{LimitPlan, ScopePlan};
+use super::mcp_access::ToolServerPlan;
+use super::model::ModelPlan;
+use super::prices::PricePlan;
+use super::{BasePlan, ResolveContext, prices};
+use crate::entities::EntityIndex;
+use crate::file::Cluster;
+use crate::load::Document;
+use crate::prices::Pricing;
+use crate::problem::{FieldPath, Problem};
+use crate::users::{JwksCache, TokenVerifier, UserResolver};
+
+/// The built parts of a base.
+pub(super) struct BuiltBase {
+    pub(super) parts: BaseConfig,
+    pub(super) upstreams: Arc<[Arc<Upstream>]>,
+    pub(super) users: Arc<UserResolver>,
+    pub(super) pricing: Pricing,
+}
+
+/// Builds entities with their limits and counters.
+#[derive(Clone, Copy)]
+struct PolicyBuilder<'a> {
+    into: &'a ResolveContext<'a>,
+    entries: &'a EntityIndex,
+}
+
+pub(super) fn base(
+    document: &Document,
+    plan: BasePlan,
+    into: &ResolveContext<'_>,
+    entries: &EntityIndex,
+) -> Result<BuiltBase, Vec<Problem>> {
+    let builder = PolicyBuilder { into, entries };
+    let mut providers = Vec::with_capacity(plan.providers.len());
+    let mut upstreams: Vec<Arc<Upstream>> = Vec::with_capacity(plan.providers.len());
+    let mut problems = Vec::new();
+    for (index, provider) in plan.providers.into_iter().enumerate() {
+        match into.clients.upstream(provider.upstream) {
+            Ok(upstream) => upstreams.push(Arc::new(upstream)),
+            Err(error) => {
+                let at = FieldPath::root().key("providers").index(index);
+                problems.push(document.problem(&at, error.to_string()));
+            }
+        }
+        providers.push(policy::Provider {
+            scope: builder.scope(provider.scope),
+            ..provider.policy
+        });
+    }
+    let governance = plan.governance;
+    let users = user_rule(governance.users.as_ref(), into).unwrap_or_else(|message| {
+        let at = ["governance", "users", "jwt", "jwks"];
+        let at = at.iter().fold(FieldPath::root(), |at, name| at.key(name));
+        problems.push(document.problem(&at, message));
+        UserResolver::default()
+    });
+    let pricing = prices::pricing(&plan.prices, into).unwrap_or_else(|message| {
+        let at = FieldPath::root().key("catalogue").key("source");
+        problems.push(document.problem(&at, message));
+        Pricing::default()
+    });
+    if !problems.is_empty() {
+        return Err(problems);
+    }
+    let models = builder.models(plan.models, &providers, &plan.prices);
+    let (teams, customers) = (plan.teams.into_iter(), plan.customers.into_iter());
+    let tool_servers = plan.tool_servers.into_iter();
+    let model_scopes = governance.models.into_iter();
+    let parts = BaseConfig {
+        teams: teams.map(|team| builder.team(team)).collect(),
+        customers: customers.map(|it| builder.customer(it)).collect(),
+        model_scopes: model_scopes
+            .filter_map(|scope| builder.scope(scope))
+            .collect(),
+        users: governance.users.map(|users| builder.user_limits(users)),
+        global: builder.scope(governance.global),
+        rules: RuleSet::new(plan.rules),
+        tool_groups: plan.mcp.tool_groups.into_iter().collect(),
+        tool_servers: tool_servers.map(|it| builder.tool_server(it)).collect(),
+        region: region(&document.file.cluster.region),
+        aliases: plan.aliases,
+        providers,
+        models,
+    };
+    Ok(BuiltBase {
+        parts,
+        upstreams: upstreams.into(),
+        users: Arc::new(users),
+        pricing,
+    })
+}
+
+/// The node's region; `None` for the default, which means unknown.
+pub(super) fn region(name: &str) -> Option<Arc<str>> {
+    (name != Cluster::default().region).then(|| name.into())
+}
+
+/// Models that are kept across a reload keep their learned ratio of tokens to bytes.
+fn keep_learnt(models: &mut [policy::Model], providers: &[policy::Provider], previous: &Snapshot) {
+    for model in models {
+        let provider = &providers[usize::from(model.provider.0)].name;
+        if let Some(earlier) = previous.model_of(provider, &model.name) {
+            model.estimate = Arc::clone(&previous.model(earlier).estimate);
+        }
+    }
+}
+
+/// Builds the user resolver. JWKS keys that were fetched from the same URL are kept.
+fn user_rule(plan: Option<&UsersPlan>, into: &ResolveContext<'_>) -> Result<UserResolver, String> {
+    let Some(plan) = plan else {
+        return Ok(UserResolver::default());
+    };
+    let token = match &plan.token {
+        Some(token) => token_rule(token, into)?,
+        None => None,
+    };
+    Ok(UserResolver::new(
+        plan.header.clone(),
+        plan.trusted_from.clone(),
+        token,
+        plan.required,
+    )
+    .with_fallbacks(&plan.additional_headers, plan.from_body))
+}
+
+fn token_rule(
+    plan: &TokenPlan,
+    into: &ResolveContext<'_>,
+) -> Result<Option<TokenVerifier>, String> {
+    let keys = match &plan.keys {
+        KeysPlan::Known(keys) => Arc::clone(keys),
+        KeysPlan::At { uri, allow_private } => {
+            let before = into.previous.and_then(|live| live.users.keys());
+            match before.filter(|keys| keys.is_from_url(uri, *allow_private)) {
+                Some(keys) => keys,
+                None => JwksCache::from_url(uri, *allow_private, into.clients)
+                    .map(Arc::new)
+                    .map_err(|error| error.to_string())?,
+            }
+        }
+        KeysPlan::Unread => return Ok(None),
+    };
+    Ok(Some(TokenVerifier {
+        header: plan.header.clone(),
+        issuer: Some(plan.issuer.clone()),
+        audience: vec![plan.audience.clone()],
+        claim: plan.claim.clone(),
+        keys,
+    }))
+}
+
+/// Builds a virtual key with its counters.
+pub(super) fn key(plan: KeyPlan, into: &ResolveContext<'_>, entries: &EntityIndex) -> VirtualKey {
+    let builder = PolicyBuilder { into, entries };
+    let grants = plan.grants.into_iter().map(|grant| Grant {
+        provider: grant.provider,
+        models: grant.models,
+        weight: grant.weight,
+        scope: builder.scope(grant.scope),
+    });
+    VirtualKey {
+        grants: grants.collect(),
+        tools: plan.tools,
+        scope: builder.scope(plan.scope),
+        name: plan.name,
+        hash: plan.hash,
+        retiring: plan.retiring,
+        team: plan.team,
+        customer: plan.customer,
+        tags: plan.tags,
+        active: plan.active,
+        not_before: plan.not_before,
+        expires_at: plan.expires_at,
+    }
+}
+
+// === impl PolicyBuilder ===
+
+impl PolicyBuilder<'_> {
+    fn team(self, plan: TeamPlan) -> Team {
+        Team {
+            name: Arc::clone(&plan.scope.entity),
+            customer: plan.customer,
+            scope: self.scope(plan.scope),
+            tools: plan.tools,
+        }
+    }
+
+    fn customer(self, plan: CustomerPlan) -> Customer {
+        Customer {
+            name: Arc::clone(&plan.scope.entity),
+            scope: self.scope(plan.scope),
+            tools: plan.tools,
+        }
+    }
+
+    fn tool_server(self, plan: ToolServerPlan) -> ToolServer {
+        ToolServer {
+            scope: self.scope(plan.scope),
+            ..plan.policy
+        }
+    }
+
+    fn models(
+        self,
+        plans: Vec<ModelPlan>,
+        providers: &[policy::Provider],
+        prices: &PricePlan,
+    ) -> Vec<policy::Model> {
+        let models = plans.into_iter().map(|plan| {
+            let mut model = policy::Model {
+                scope: self.scope(plan.scope),
+                ..plan.policy
+            };
+            let index = usize::from(model.provider.0);
+            let by = (&prices.vendors[index], &*prices.list);
+            prices::from_list(
+                &mut model,
+                &plan.price,
+                &providers[index],
+                by,
+                self.into.now,
+            );
+            model
+        });
+        let mut models: Vec<policy::Model> = models.collect();
+        if let Some(previous) = self.into.previous {
+            keep_learnt(&mut models, providers, &previous.policy);
+        }
+        models
+    }
+
+    /// Returns `None` for an entity without limits, so that requests skip it.
+    fn scope(self, plan: ScopePlan) -> Option<Arc<Scope>> {
+        if plan.limits.is_empty() {
+            return None;
+        }
+        let limits = plan.limits.into_iter().map(|limit| self.limit(limit));
+        Some(Arc::new(Scope {
+            kind: plan.kind,
+            entity: plan.entity,
+            limits: limits.collect(),
+        }))
+    }
+
+    fn limit(self, plan: LimitPlan) -> Limit {
+        let (id, overridden) = adjusted_limit(self.entries, &plan.id);
+        Limit {
+            counter: LimitCounter::new(self.into.counters),
+            id,
+            amount: plan.amount,
+            enforcement: plan.enforcement,
+            shadow: plan.shadow,
+            on_tight: plan.on_tight,
+            overridden,
+        }
+    }
+
+    fn user_limits(self, plan: UsersPlan) -> UserLimits {
+        let templates = plan.scope.limits.into_iter().map(|limit| LimitTemplate {
+            unit: limit.id.unit,
+            period: limit.id.period,
+            window: limit.id.window,
+            name: limit.id.name,
+            amount: limit.amount,
+            enforcement: limit.enforcement,
+            shadow: limit.shadow,
+            on_tight: limit.on_tight,
+        });
+        let counters = Arc::clone(self.into.counters);
+        UserLimits::new(templates.collect(), counters, plan.max_tracked)
+            .with_adjustments(of_users(self.entries))
+    }
+}

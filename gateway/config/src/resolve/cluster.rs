@@ -1,0 +1,325 @@
+//! `cluster`: how the node joins other nodes.
+//!
+//! If the cluster is disabled, only the form of the section is checked. Its
+//! references are not read, because their targets need not exist.
+
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::path::PathBuf;
+use std::time::Duration;
+
+use ::cluster::{BrokerAccess, DiscoveryConfig, LeaseConfig};
+
+use super::Checks;
+use super::broker::access;
+use super::discovery::discovery;
+use super::server::{LEAST_KEY, named_file};
+use crate::file::{Cluster, ClusterTls, Partition, SecretText, StoreType, StrictFallback};
+use crate::load::Document;
+use crate::problem::FieldPath;
+use crate::reference::References;
+
+/// Allowed intervals between counter exchanges. Shorter ones cost too much traffic,
+/// longer ones let limits be exceeded.
+const SYNC_INTERVALS: std::ops::RangeInclusive<Duration> =
+    Duration::from_millis(10)..=Duration::from_secs(10);
+
+/// Allowed waits for a lease. A shorter one would refuse requests in a healthy cluster.
+const LEASE_TIMEOUTS: std::ops::RangeInclusive<Duration> =
+    Duration::from_millis(100)..=Duration::from_secs(30);
+
+/// Minimum of `forget_after`, so that a restarting node is not declared dead.
+const LEAST_FORGET: Duration = Duration::from_secs(10);
+
+/// How this node takes part in its cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ClusterSettings {
+    /// The cluster's name. Nodes with another cluster name cannot join.
+    pub name: String,
+    /// The node's region.
+    pub region: String,
+    /// The availability zone within the region.
+    pub zone: Option<String>,
+    /// The listen address of gossip, UDP and TCP.
+    pub gossip: SocketAddr,
+    /// The address that other nodes connect to, if it is not that of `gossip`.
+    pub advertise: Option<IpAddr>,
+    /// The listen address for connections of other nodes.
+    pub grpc: SocketAddr,
+    /// Timeout of connecting to another node.
+    pub dial_timeout: Duration,
+    /// How long a node is suspected before it counts as down.
+    pub suspicion: Duration,
+    /// Number of failed probes after which a node is suspected.
+    pub failure_threshold: u32,
+    /// How often counters are exchanged.
+    pub sync_interval: Duration,
+    /// How much `eventual` limits allow during a network partition.
+    pub partition: Partition,
+    /// How requests get the leases of strict limits.
+    pub leases: LeaseConfig,
+    /// An unreachable node is declared dead after this time.
+    pub forget_after: Duration,
+    /// The highest protocol version to use; `None`: the highest supported.
+    pub protocol_max: Option<u8>,
+    /// The operator's certificates; `None`: derived from the secret.
+    pub tls: Option<ClusterTlsFiles>,
+    /// Gossip addresses (`host:port`) of other nodes.
+    pub peers: Vec<String>,
+    /// Finds further nodes.
+    pub discovery: Option<DiscoveryConfig>,
+    /// Connects the nodes instead of their addresses.
+    pub brokers: Option<BrokerAccess>,
+    /// The first encrypts, all decrypt. Empty only if every address is a loopback
+    /// address. A reload may change them.
+    pub secrets: Vec<SecretText>,
+}
+
+/// Certificates between nodes as PEM files.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ClusterTlsFiles {
+    /// The authority that signs node certificates.
+    pub ca: PathBuf,
+    /// This node's certificate.
+    pub cert: PathBuf,
+    /// Its private key.
+    pub key: PathBuf,
+}
+
+impl ClusterSettings {
+    /// Returns true if `other` has the same fields, apart from the secrets, which
+    /// are the only ones that change without a restart.
+    pub(super) fn is_fixed_as(&self, other: &Self) -> bool {
+        let secrets = other.secrets.clone();
+        let mine = ClusterSettings {
+            secrets,
+            ..self.clone()
+        };
+        mine == *other
+    }
+}
+
+/// Resolves the section; `None` if the cluster is disabled.
+pub(super) fn cluster(
+    checks: &mut Checks<'_>,
+    document: &Document,
+    node_id: &str,
+) -> Option<ClusterSettings> {
+    let cluster = &document.file.cluster;
+    let at = FieldPath::root().key("cluster");
+    let threshold = at.key("gossip").key("config").key("success_threshold");
+    if document.has(&threshold) {
+        checks.warning(&threshold, "`success_threshold` has no effect");
+    }
+    let references = checks.references;
+    if !cluster.enabled {
+        checks.references = References::Skip;
+    }
+    let discovery = discovery(checks, &at.key("discovery"), document, cluster.gossip.port);
+    let brokers = access(checks, &at, cluster);
+    let settings = ClusterSettings {
+        discovery,
+        brokers,
+        ..settings(checks, &at, cluster)
+    };
+    checks.references = references;
+    if !cluster.enabled {
+        return None;
+    }
+    if document.file.store.kind == StoreType::Sqlite {
+        let message = "needs `store.type: postgres`: all nodes must share one database";
+        checks.problem(&at.key("enabled"), message);
+    }
+    names(checks, &at, cluster, node_id);
+    protected(checks, &at, &settings);
+    Some(settings)
+}
+
+fn settings(checks: &mut Checks<'_>, at: &FieldPath, cluster: &Cluster) -> ClusterSettings {
+    let gossip = &cluster.gossip;
+    let at_gossip = at.key("gossip");
+    let bind = ip(checks, &at_gossip.key("bind"), &gossip.bind.0);
+    let advertise = gossip
+        .advertise
+        .as_ref()
+        .and_then(|text| ip(checks, &at_gossip.key("advertise"), &text.0));
+    if advertise.is_some_and(|ip| ip.is_unspecified()) {
+        let message = "must be an address that other nodes can reach";
+        checks.problem(&at_gossip.key("advertise"), message);
+    }
+    let bind = bind.unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST));
+    let at_grpc = at.key("grpc");
+    let grpc_bind = match &cluster.grpc.bind {
+        Some(text) => ip(checks, &at_grpc.key("bind"), &text.0).unwrap_or(bind),
+        None => bind,
+    };
+    let grpc = SocketAddr::new(grpc_bind, cluster.grpc.port);
+    if bind == grpc_bind && gossip.port == cluster.grpc.port {
+        checks.problem(&at_grpc.key("port"), "is already used by `gossip.port`");
+    }
+    if !SYNC_INTERVALS.contains(&cluster.sync_interval.get()) {
+        let message = "must be between 10ms and 10s";
+        checks.problem(&at.key("sync_interval"), message);
+    }
+    if cluster.forget_after.get() < LEAST_FORGET {
+        let message = "must be 10s or more, so that a restarting node is not declared dead";
+        checks.problem(&at.key("forget_after"), message);
+    }
+    let newest = ::cluster::PROTOCOL_MAX;
+    if cluster.protocol_max.is_some_and(|pinned| pinned > newest) {
+        let message = format!("must be {newest} or less: this node supports no higher version");
+        checks.problem(&at.key("protocol_max"), message);
+    }
+    let tls = cluster.tls.as_ref();
+    ClusterSettings {
+        name: cluster.name.clone(),
+        region: cluster.region.clone(),
+        zone: cluster.zone.clone(),
+        gossip: SocketAddr::new(bind, gossip.port),
+        advertise,
+        grpc,
+        dial_timeout: Duration::from_secs(cluster.grpc.dial_timeout_seconds.into()),
+        suspicion: Duration::from_secs(gossip.config.timeout_seconds.into()),
+        failure_threshold: gossip.config.failure_threshold,
+        sync_interval: cluster.sync_interval.get(),
+        partition: cluster.partition,
+        leases: leases(cluster, at, checks),
+        forget_after: cluster.forget_after.get(),
+        protocol_max: cluster.protocol_max,
+        tls: tls.map(|tls| tls_files(checks, &at.key("tls"), tls)),
+        peers: peers(checks, &at.key("peers"), cluster),
+        discovery: None,
+        brokers: None,
+        secrets: secrets(checks, at, cluster),
+    }
+}
+
+fn secrets(checks: &mut Checks<'_>, at: &FieldPath, cluster: &Cluster) -> Vec<SecretText> {
+    let mut secrets = Vec::new();
+    let mut secret = |checks: &mut Checks<'_>, at: &FieldPath, text: &SecretText| {
+        let read = checks.secret(at, &text.0, LEAST_KEY);
+        secrets.push(SecretText(read.expose().to_owned()));
+    };
+    if let Some(text) = &cluster.secret {
+        secret(checks, &at.key("secret"), text);
+    } else if !cluster.additional_secrets.is_empty() {
+        let message = "needs `secret`: additional secrets only decrypt";
+        checks.problem(&at.key("additional_secrets"), message);
+    }
+    for (index, text) in cluster.additional_secrets.iter().enumerate() {
+        secret(checks, &at.key("additional_secrets").index(index), text);
+    }
+    secrets
+}
+
+fn peers(checks: &mut Checks<'_>, all: &FieldPath, cluster: &Cluster) -> Vec<String> {
+    let mut peers = Vec::new();
+    for (index, peer) in cluster.peers.iter().enumerate() {
+        let at = all.index(index);
+        let Some(peer) = checks.read(&at, &peer.0) else {
+            continue;
+        };
+        match split(&peer) {
+            Some(_) => peers.push(peer),
+            None => checks.problem(&at, "expected `host:port`"),
+        }
+    }
+    peers
+}
+
+/// Splits `host:port`.
+pub(super) fn split(peer: &str) -> Option<(&str, u16)> {
+    let (host, port) = peer.rsplit_once(':')?;
+    let port = port.parse().ok().filter(|port| *port > 0)?;
+    let plain = |c: char| c.is_ascii_graphic() && c != '/' && c != '@';
+    (!host.is_empty() && host.chars().all(plain)).then_some((host, port))
+}
+
+/// What is wrong with a name that [`is_plain_name`] refuses.
+pub(super) const NAME_EXPECTED: &str = "expected 1 to 63 letters, digits, `.`, `_` and `-`";
+
+pub(super) fn is_plain_name(name: &str) -> bool {
+    let plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
+    (1..=63).contains(&name.len()) && name.chars().all(plain)
+}
+
+/// Checks the names that are part of certificates.
+fn names(checks: &mut Checks<'_>, at: &FieldPath, cluster: &Cluster, node_id: &str) {
+    if !is_plain_name(&cluster.name) {
+        checks.problem(&at.key("name"), NAME_EXPECTED);
+    }
+    if !is_plain_name(&cluster.region) {
+        checks.problem(&at.key("region"), NAME_EXPECTED);
+    }
+    if cluster
+        .zone
+        .as_deref()
+        .is_some_and(|zone| !is_plain_name(zone))
+    {
+        checks.problem(&at.key("zone"), NAME_EXPECTED);
+    }
+    if !is_plain_name(node_id) {
+        let message = format!("{NAME_EXPECTED}, found `{}`", node_id.escape_debug());
+        checks.problem(&at.key("node_id"), message);
+    }
+}
+
+/// Requires a secret unless every address is a loopback address: without one,
+/// anyone who reaches the ports could join.
+fn protected(checks: &mut Checks<'_>, at: &FieldPath, settings: &ClusterSettings) {
+    if !settings.secrets.is_empty() {
+        return;
+    }
+    let bound = [settings.gossip.ip(), settings.grpc.ip()];
+    let own = bound.into_iter().chain(settings.advertise);
+    let open = own.filter(|ip| !ip.is_loopback()).map(|ip| ip.to_string());
+    let peers = settings.peers.iter();
+    let far = peers.filter(|peer| !is_loopback_peer(peer)).cloned();
+    let Some(open) = open.chain(far).next() else {
+        return;
+    };
+    let message = format!("is required, as {open} is not a loopback address");
+    checks.problem(&at.key("secret"), message);
+}
+
+fn is_loopback_peer(peer: &str) -> bool {
+    let Some((host, _)) = split(peer) else {
+        return false;
+    };
+    let plain = host.trim_start_matches('[').trim_end_matches(']');
+    match plain.parse::<IpAddr>() {
+        Ok(ip) => ip.is_loopback(),
+        Err(_) => host.eq_ignore_ascii_case("localhost"),
+    }
+}
+
+/// Parses an IP address; `None` if it was not read or is invalid.
+pub(super) fn ip(checks: &mut Checks<'_>, at: &FieldPath, text: &str) -> Option<IpAddr> {
+    let text = checks.read(at, text)?;
+    let ip = text.parse().ok();
+    if ip.is_none() {
+        let shown = text.escape_debug();
+        let message = format!("expected an IP address such as `10.0.0.7`, found `{shown}`");
+        checks.problem(at, message);
+    }
+    ip
+}
+
+fn tls_files(checks: &mut Checks<'_>, at: &FieldPath, tls: &ClusterTls) -> ClusterTlsFiles {
+    ClusterTlsFiles {
+        ca: named_file(checks, &at.key("ca"), &tls.ca),
+        cert: named_file(checks, &at.key("cert"), &tls.cert),
+        key: named_file(checks, &at.key("key"), &tls.key),
+    }
+}
+
+fn leases(cluster: &Cluster, at: &FieldPath, checks: &mut Checks<'_>) -> LeaseConfig {
+    let timeout = cluster.lease_timeout.get();
+    if !LEASE_TIMEOUTS.contains(&timeout) {
+        checks.problem(&at.key("lease_timeout"), "must be between 100ms and 30s");
+    }
+    let fallback = match cluster.strict_fallback {
+        StrictFallback::Refuse => ::cluster::StrictFallback::Refuse,
+        StrictFallback::Eventual => ::cluster::StrictFallback::Eventual,
+    };
+    LeaseConfig { timeout, fallback }
+}

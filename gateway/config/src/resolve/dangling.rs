@@ -1,0 +1,108 @@
+//! Dangling references: names in stored entities that this node does not have.
+//!
+//! A write or a reload must not create one. They arise when the file changes between two starts, or differs
+//! between nodes. The entity then stays in use, and the name matches nothing, so it grants nothing. Only an
+//! entity that would escape its parent is left out: a model without its provider, a team without its
+//! customer, and a virtual key without its team or customer.
+
+use std::sync::Arc;
+
+use rpds::RedBlackTreeMapSync;
+
+use super::Checks;
+use crate::problem::{FieldPath, Problem};
+
+/// One reference to something that does not exist.
+#[derive(Clone, Debug)]
+pub(crate) struct Dangling {
+    name: String,
+    problem: Problem,
+}
+
+/// Which dangling references are not errors.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Tolerate<'a> {
+    /// Those of the running configuration, so that they do not block other changes.
+    Known(&'a [Dangling]),
+    /// All, because the entities are stored already.
+    All,
+}
+
+/// The dangling references of a running configuration.
+#[derive(Clone, Debug, Default)]
+pub struct DanglingReferences {
+    base: Arc<[Dangling]>,
+    keys: RedBlackTreeMapSync<Arc<str>, Vec<Dangling>>,
+}
+
+impl Dangling {
+    /// Ignores the position in the entity, which other edits shift.
+    fn is_among(&self, known: &[Dangling]) -> bool {
+        known
+            .iter()
+            .any(|it| it.name == self.name && it.problem.file == self.problem.file)
+    }
+}
+
+impl Tolerate<'_> {
+    pub(crate) const NONE: Self = Tolerate::Known(&[]);
+}
+
+impl DanglingReferences {
+    /// Returns true if every reference is resolved.
+    pub fn is_empty(&self) -> bool {
+        self.base.is_empty() && self.keys.is_empty()
+    }
+
+    pub(crate) fn in_base(&self) -> &[Dangling] {
+        &self.base
+    }
+
+    pub(crate) fn in_key(&self, name: &str) -> &[Dangling] {
+        self.keys.get(name).map_or(&[], Vec::as_slice)
+    }
+
+    pub(super) fn key_names(&self) -> impl Iterator<Item = &Arc<str>> {
+        self.keys.keys()
+    }
+
+    pub(super) fn set_base(&mut self, found: Vec<Dangling>) {
+        log_new(&found, &self.base);
+        self.base = found.into();
+    }
+
+    pub(crate) fn set_key(&mut self, name: &str, found: &[Dangling]) {
+        log_new(found, self.in_key(name));
+        if found.is_empty() {
+            self.keys.remove_mut(name);
+        } else {
+            self.keys.insert_mut(name.into(), found.to_vec());
+        }
+    }
+}
+
+fn log_new(found: &[Dangling], known: &[Dangling]) {
+    for Dangling { problem, .. } in found.iter().filter(|it| !it.is_among(known)) {
+        tracing::warn!(%problem, "a stored entity refers to something that does not exist");
+    }
+}
+
+impl Checks<'_> {
+    /// Reports that the field at `path` refers to `name`, which does not exist. Returns true if that is
+    /// tolerated: the caller must then plan the entity so that it gains no access.
+    pub(super) fn missing(&mut self, path: &FieldPath, name: &str, message: String) -> bool {
+        let found = Dangling {
+            name: name.to_owned(),
+            problem: self.found(path, message),
+        };
+        let is_tolerated = match self.tolerate {
+            Tolerate::Known(known) => found.is_among(known),
+            Tolerate::All => self.is_of_api(path),
+        };
+        match is_tolerated {
+            true => self.dangling.push(found),
+            false => self.problems.push(found.problem),
+        }
+        is_tolerated
+    }
+}

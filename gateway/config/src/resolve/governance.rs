@@ -1,0 +1,263 @@
+//! `governance`: limits on all requests, on models and on end users.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use http::{HeaderName, Uri};
+use ipnet::IpNet;
+use policy::ScopeKind;
+
+use super::limit::{ScopePlan, scope};
+use super::names::EntityNames;
+use super::url::parse_url;
+use super::{Checks, unknown};
+use crate::file::{ConfigFile, Jwt, Users};
+use crate::problem::FieldPath;
+use crate::reference::{TextSource, text_source};
+use crate::users::JwksCache;
+
+/// The entity name of limits on all requests.
+const EVERYTHING: &str = "all";
+
+/// The entity name in the templates of users' limits.
+const EACH: &str = "";
+
+/// `governance` without its counters.
+pub(super) struct GovernancePlan {
+    pub(super) global: ScopePlan,
+    pub(super) models: Vec<ScopePlan>,
+    pub(super) users: Option<UsersPlan>,
+}
+
+/// How end users are identified, and the limits of each user.
+pub(super) struct UsersPlan {
+    pub(super) header: HeaderName,
+    pub(super) additional_headers: Vec<HeaderName>,
+    pub(super) from_body: bool,
+    pub(super) trusted_from: Vec<IpNet>,
+    pub(super) required: bool,
+    pub(super) max_tracked: usize,
+    pub(super) token: Option<TokenPlan>,
+    /// The template for the limits of each user.
+    pub(super) scope: ScopePlan,
+}
+
+/// JSON Web Tokens that name the user.
+pub(super) struct TokenPlan {
+    pub(super) header: HeaderName,
+    pub(super) issuer: String,
+    pub(super) audience: String,
+    pub(super) claim: String,
+    pub(super) keys: KeysPlan,
+}
+
+/// The source of the keys that verify tokens.
+pub(super) enum KeysPlan {
+    /// Read from a file.
+    Known(Arc<JwksCache>),
+    /// Fetched from a URL.
+    At { uri: Uri, allow_private: bool },
+    /// A reference that was not read.
+    Unread,
+}
+
+pub(super) fn governance(
+    checks: &mut Checks<'_>,
+    names: &EntityNames,
+    file: &ConfigFile,
+) -> GovernancePlan {
+    let at = FieldPath::root().key("governance");
+    let governance = &file.governance;
+    let global = &governance.global;
+    let limits = (global.rate_limits.as_slice(), global.budgets.as_slice());
+    GovernancePlan {
+        global: scope(
+            checks,
+            &at.key("global"),
+            ScopeKind::Global,
+            EVERYTHING,
+            limits,
+        ),
+        models: models(checks, names, &at.key("models"), file),
+        users: governance
+            .users
+            .as_ref()
+            .map(|users| self::users(checks, &at.key("users"), users)),
+    }
+}
+
+fn models(
+    checks: &mut Checks<'_>,
+    names: &EntityNames,
+    all: &FieldPath,
+    file: &ConfigFile,
+) -> Vec<ScopePlan> {
+    let mut seen = BTreeMap::new();
+    let mut plans = Vec::with_capacity(file.governance.models.len());
+    for (index, model) in file.governance.models.iter().enumerate() {
+        let at = all.index(index);
+        checks.once(
+            &mut seen,
+            "the limit of model",
+            &model.name,
+            &at.key("name"),
+        );
+        if !names.has_bare(&model.name) {
+            let message = match names.has_alias(&model.name) {
+                true => format!("'{}' is an alias: limit its models instead", model.name),
+                false => unknown("model", &model.name, names.bare_names()),
+            };
+            checks.problem(&at.key("name"), message);
+        }
+        let limits = (model.rate_limits.as_slice(), model.budgets.as_slice());
+        plans.push(scope(checks, &at, ScopeKind::Model, &model.name, limits));
+    }
+    plans
+}
+
+fn users(checks: &mut Checks<'_>, at: &FieldPath, users: &Users) -> UsersPlan {
+    if users.trusted_from.is_empty() && users.jwt.is_none() {
+        let message = "no client can identify a user: set `trusted_from` or `jwt`";
+        match users.required {
+            true => checks.problem(at, message),
+            false => checks.warning(at, message),
+        }
+    } else if users.from_body && users.trusted_from.is_empty() {
+        checks.warning(&at.key("from_body"), "has no effect without `trusted_from`");
+    }
+    let additional = at.key("additional_headers");
+    let limits = (users.rate_limits.as_slice(), users.budgets.as_slice());
+    UsersPlan {
+        header: header(checks, &at.key("header"), &users.header),
+        additional_headers: users
+            .additional_headers
+            .iter()
+            .enumerate()
+            .map(|(index, name)| header(checks, &additional.index(index), name))
+            .collect(),
+        from_body: users.from_body,
+        trusted_from: networks(checks, &at.key("trusted_from"), &users.trusted_from),
+        required: users.required,
+        max_tracked: users.max_tracked as usize,
+        token: users
+            .jwt
+            .as_ref()
+            .map(|jwt| token(checks, &at.key("jwt"), jwt)),
+        scope: scope(checks, at, ScopeKind::User, EACH, limits),
+    }
+}
+
+fn header(checks: &mut Checks<'_>, at: &FieldPath, name: &str) -> HeaderName {
+    HeaderName::from_bytes(name.as_bytes()).unwrap_or_else(|_| {
+        checks.problem(at, "is not a valid header name");
+        HeaderName::from_static(crate::users::DEFAULT_HEADER)
+    })
+}
+
+/// Parses networks and single addresses; `*` alone means every address.
+pub(super) fn networks(checks: &mut Checks<'_>, all: &FieldPath, texts: &[String]) -> Vec<IpNet> {
+    let everybody = ["0.0.0.0/0", "::/0"];
+    if let [only] = texts
+        && only == "*"
+    {
+        return everybody
+            .iter()
+            .filter_map(|net| net.parse().ok())
+            .collect();
+    }
+    let mut networks = Vec::with_capacity(texts.len());
+    for (index, text) in texts.iter().enumerate() {
+        let at = all.index(index);
+        let address = text.parse::<IpAddr>().map(IpNet::from);
+        match address.or_else(|_| text.parse::<IpNet>()) {
+            Ok(network) if network.trunc() != network => {
+                let message = format!(
+                    "has bits set beyond the prefix length, did you mean `{}`?",
+                    network.trunc()
+                );
+                checks.problem(&at, message);
+            }
+            Ok(network) => networks.push(canonical(network)),
+            Err(_) if text == "*" => checks.problem(&at, "\"*\" means all and must stand alone"),
+            Err(_) => {
+                let shown = text.escape_debug();
+                let message = format!("expected a network such as `10.0.0.0/8`, found `{shown}`");
+                checks.problem(&at, message);
+            }
+        }
+    }
+    networks
+}
+
+/// Turns `::ffff:10.0.0.0/104` into `10.0.0.0/8`, the form in which addresses are compared.
+fn canonical(network: IpNet) -> IpNet {
+    let ipv4 = match (
+        network.addr().to_canonical(),
+        network.prefix_len().checked_sub(96),
+    ) {
+        (address @ IpAddr::V4(_), Some(length)) => IpNet::new(address, length).ok(),
+        _ => None,
+    };
+    ipv4.unwrap_or(network)
+}
+
+fn token(checks: &mut Checks<'_>, at: &FieldPath, jwt: &Jwt) -> TokenPlan {
+    for (field, text) in [
+        ("issuer", &jwt.issuer),
+        ("audience", &jwt.audience),
+        ("claim", &jwt.claim),
+    ] {
+        if text.is_empty() {
+            checks.problem(&at.key(field), "must not be empty");
+        }
+    }
+    TokenPlan {
+        header: header(checks, &at.key("header"), &jwt.header),
+        issuer: jwt.issuer.clone(),
+        audience: jwt.audience.clone(),
+        claim: jwt.claim.clone(),
+        keys: signing_keys(checks, &at.key("jwks"), jwt),
+    }
+}
+
+fn signing_keys(checks: &mut Checks<'_>, at: &FieldPath, jwt: &Jwt) -> KeysPlan {
+    let in_file = matches!(text_source(&jwt.jwks.0), Ok(TextSource::FilePath(_)));
+    let Some(text) = checks.read(at, &jwt.jwks.0) else {
+        return KeysPlan::Unread;
+    };
+    if in_file {
+        return match JwksCache::from_text(&text) {
+            Ok(keys) => KeysPlan::Known(Arc::new(keys)),
+            Err(error) => {
+                checks.problem(at, format!("the file contains no usable keys: {error}"));
+                KeysPlan::Unread
+            }
+        };
+    }
+    match parse_url(&text, jwt.allow_private_addresses) {
+        Ok(uri) => KeysPlan::At {
+            uri,
+            allow_private: jwt.allow_private_addresses,
+        },
+        Err(message) => {
+            checks.problem(at, message);
+            KeysPlan::Unread
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn mapped_networks_become_ipv4() {
+        for (written, used) in [
+            ("::ffff:10.0.0.0/104", "10.0.0.0/8"),
+            ("::ffff:10.0.0.1/128", "10.0.0.1/32"),
+            ("10.0.0.0/8", "10.0.0.0/8"),
+            ("::1/128", "::1/128"),
+        ] {
+            assert_eq!(super::canonical(written.parse().unwrap()).to_string(), used);
+        }
+    }
+}

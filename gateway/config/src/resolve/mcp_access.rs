@@ -1,0 +1,148 @@
+//! Rights to the tools of MCP servers, and the prices and limits of these tools.
+
+use std::sync::Arc;
+
+use gateway_mcp::ToolRedaction;
+use policy::{ChatTools, NanoUsd, ScopeKind, ToolList, ToolPattern, ToolServer};
+
+use super::limit::{ScopePlan, scope};
+use super::names::EntityNames;
+use super::{Checks, unknown};
+use crate::file::{self, ConfigFile, McpAccess, Money};
+use crate::problem::FieldPath;
+
+/// An MCP server without its counters.
+pub(super) struct ToolServerPlan {
+    pub(super) policy: ToolServer,
+    pub(super) scope: ScopePlan,
+}
+
+/// Resolves the field `mcp` of a virtual key, team or customer, which is below `at`.
+pub(super) fn tool_list(
+    checks: &mut Checks<'_>,
+    names: &EntityNames,
+    at: &FieldPath,
+    access: Option<&McpAccess>,
+) -> Option<ToolList> {
+    let (at, access) = (at.key("mcp"), access?);
+    let groups = names.mcp_tool_groups();
+    for (index, group) in access.groups.iter().enumerate() {
+        if !groups.contains(group.as_str()) {
+            let message = unknown("MCP tool group", group, groups.iter());
+            checks.missing(&at.key("groups").index(index), group, message);
+        }
+    }
+    Some(ToolList {
+        tools: patterns(checks, names, &at.key("tools"), &access.tools),
+        groups: access.groups.iter().map(|it| it.as_str().into()).collect(),
+        chat: access.chat.as_ref().map(|chat| ChatTools {
+            max_rounds: chat.max_rounds,
+        }),
+    })
+}
+
+/// The same for a team or a customer, whose list only restricts its virtual keys.
+pub(super) fn tool_restriction(
+    checks: &mut Checks<'_>,
+    names: &EntityNames,
+    at: &FieldPath,
+    access: Option<&McpAccess>,
+) -> Option<ToolList> {
+    if access.is_some_and(|access| access.chat.is_some()) {
+        checks.problem(
+            &at.key("mcp").key("chat"),
+            "only virtual keys have this field",
+        );
+    }
+    tool_list(checks, names, at, access)
+}
+
+/// Parses a list of `server/tool`.
+pub(super) fn patterns(
+    checks: &mut Checks<'_>,
+    names: &EntityNames,
+    at: &FieldPath,
+    texts: &[String],
+) -> Vec<ToolPattern> {
+    let servers = names.mcp_servers();
+    let mut patterns = Vec::with_capacity(texts.len());
+    for (index, text) in texts.iter().enumerate() {
+        let at = at.index(index);
+        let pattern = match text.parse::<ToolPattern>() {
+            Ok(pattern) => pattern,
+            Err(error) => {
+                checks.problem(&at, error.to_string());
+                continue;
+            }
+        };
+        if let Some(server) = pattern.server()
+            && !servers.contains(server)
+        {
+            checks.missing(&at, server, unknown("MCP server", server, servers.iter()));
+        }
+        patterns.push(pattern);
+    }
+    patterns
+}
+
+/// What is removed from arguments and results.
+pub(super) fn redaction(checks: &mut Checks<'_>, file: &ConfigFile) -> ToolRedaction {
+    let redact = &file.mcp.redact;
+    let redaction = ToolRedaction::new(&redact.fields, &redact.patterns, redact.results);
+    redaction.unwrap_or_else(|error| {
+        let at = FieldPath::root().key("mcp").key("redact").key("patterns");
+        checks.problem(&at, error.to_string());
+        ToolRedaction::default()
+    })
+}
+
+/// The prices and limits of all servers.
+pub(super) fn servers(checks: &mut Checks<'_>, file: &ConfigFile) -> Vec<ToolServerPlan> {
+    let all = FieldPath::root().key("mcp_servers");
+    let servers = file.mcp_servers.iter().enumerate();
+    servers
+        .map(|(index, server)| self::server(checks, &all.index(index), server))
+        .collect()
+}
+
+fn server(checks: &mut Checks<'_>, at: &FieldPath, server: &file::McpServer) -> ToolServerPlan {
+    let mut price = |at: &FieldPath, money: &Money| {
+        let price = NanoUsd::from_decimal(&money.0);
+        price.unwrap_or_else(|error| {
+            checks.problem(at, error.to_string());
+            NanoUsd::ZERO
+        })
+    };
+    let by_default = server.price_usd_per_call.as_ref();
+    let prices = server.tool_prices.iter();
+    let policy = ToolServer {
+        name: Arc::from(server.name.as_str()),
+        scope: None,
+        price: by_default.map_or(NanoUsd::ZERO, |it| price(&at.key("price_usd_per_call"), it)),
+        tool_prices: prices
+            .flat_map(|(tool, money)| {
+                let price = price(&at.key("tool_prices").key(tool), money);
+                own_names(&server.name, tool).map(move |name| (name.into(), price))
+            })
+            .collect(),
+        approval: server
+            .approval
+            .iter()
+            .flat_map(|it| own_names(&server.name, it))
+            .map(Into::into)
+            .collect(),
+    };
+    let limits = (server.rate_limits.as_slice(), server.budgets.as_slice());
+    ToolServerPlan {
+        scope: scope(checks, at, ScopeKind::McpServer, &server.name, limits),
+        policy,
+    }
+}
+
+/// Returns the names at a server that `written` can mean. Rights and clients put the server's name
+/// before a tool's, and an approval that is written that way must not silently match nothing.
+fn own_names<'a>(server: &str, written: &'a str) -> impl Iterator<Item = &'a str> {
+    let rest = written.strip_prefix(server);
+    let bare = rest.and_then(|rest| rest.strip_prefix('/').or(rest.strip_prefix("__")));
+    std::iter::once(written).chain(bare.or(written.strip_prefix("*/")))
+}

@@ -1,0 +1,154 @@
+//! Merges the entities of the API into the lists of a file, except virtual keys.
+//!
+//! In the merged tree, an entity of the API is an item in line 0 of a file named
+//! `api: kind/name`, so problems refer to it in the same way as to a line.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use super::Document;
+use crate::entities::{EntityIndex, EntityKind};
+use crate::file::ConfigFile;
+use crate::problem::{FieldPath, Problem, api_place};
+use crate::tree::{ConfigField, ConfigNode, Value};
+
+/// Virtual keys are not part of the base, so the section is left out.
+const LEFT_OUT: &str = "virtual_keys";
+
+/// Returns the document to resolve the base from.
+///
+/// # Errors
+/// Reports stored entities that this version cannot deserialize.
+pub(super) fn merge(document: &Document, api: &EntityIndex) -> Result<Document, Vec<Problem>> {
+    let mut merge = Merge {
+        tree: without_keys(&document.tree),
+        api,
+        problems: Vec::new(),
+    };
+    let from = &document.file;
+    let mut file = ConfigFile {
+        version: from.version,
+        revision: from.revision.clone(),
+        server: from.server.clone(),
+        admin: from.admin.clone(),
+        store: from.store.clone(),
+        retention: from.retention.clone(),
+        encryption: from.encryption.clone(),
+        providers: from.providers.clone(),
+        models: from.models.clone(),
+        customers: from.customers.clone(),
+        teams: from.teams.clone(),
+        virtual_keys: Vec::new(),
+        routing_rules: from.routing_rules.clone(),
+        prompts: from.prompts.clone(),
+        prompt_deployments: from.prompt_deployments.clone(),
+        mcp: from.mcp.clone(),
+        mcp_servers: from.mcp_servers.clone(),
+        mcp_tool_groups: from.mcp_tool_groups.clone(),
+        governance: from.governance.clone(),
+        telemetry: from.telemetry.clone(),
+        alerts: from.alerts.clone(),
+        cluster: from.cluster.clone(),
+        catalogue: from.catalogue.clone(),
+    };
+    for kind in EntityKind::ALL {
+        if kind.is_base() {
+            merge.add(kind, &mut file);
+        }
+    }
+    if !merge.problems.is_empty() {
+        return Err(merge.problems);
+    }
+    Ok(Document {
+        file,
+        tree: merge.tree,
+        pending: Vec::new(),
+        ignored: Vec::new(),
+    })
+}
+
+struct Merge<'a> {
+    tree: ConfigNode,
+    api: &'a EntityIndex,
+    problems: Vec<Problem>,
+}
+
+impl Merge<'_> {
+    /// Adds the entities of a kind to their list, both typed and in the tree.
+    fn add(&mut self, kind: EntityKind, file: &mut ConfigFile) {
+        for (name, stored) in self.api.all_stored(kind) {
+            let place = api_place(kind.path(), name);
+            match kind.add_to(file, &stored.body) {
+                Ok(()) => {
+                    let section = kind.section().unwrap_or_default();
+                    append(&mut self.tree, section, placeholder(&place));
+                }
+                Err(error) => self.problems.push(Problem {
+                    file: place,
+                    line: 0,
+                    path: String::new(),
+                    message: format!("this version of Tyr cannot read the entity: {error}"),
+                }),
+            }
+        }
+    }
+}
+
+/// The item in the tree that represents an entity of the API.
+fn placeholder(place: &Path) -> ConfigNode {
+    ConfigNode {
+        file: Arc::from(place),
+        line: 0,
+        value: Value::Map(Vec::new()),
+    }
+}
+
+fn without_keys(tree: &ConfigNode) -> ConfigNode {
+    let value = match &tree.value {
+        Value::Map(entries) => {
+            let kept = entries.iter().filter(|entry| entry.key != LEFT_OUT);
+            Value::Map(kept.cloned().collect())
+        }
+        other => other.clone(),
+    };
+    ConfigNode {
+        file: Arc::clone(&tree.file),
+        line: tree.line,
+        value,
+    }
+}
+
+/// Appends to the list at `section`, which is created if it is missing.
+fn append(tree: &mut ConfigNode, section: &[&str], item: ConfigNode) {
+    let (file, line) = tree.place(&FieldPath::root());
+    let mut node = tree;
+    for (depth, name) in section.iter().enumerate() {
+        if !matches!(node.value, Value::Map(_)) {
+            node.value = Value::Map(Vec::new());
+        }
+        let Value::Map(entries) = &mut node.value else {
+            return;
+        };
+        let at = entries.iter().position(|entry| entry.key == *name);
+        let at = at.unwrap_or_else(|| {
+            let value = match depth + 1 == section.len() {
+                true => Value::List(Vec::new()),
+                false => Value::Map(Vec::new()),
+            };
+            entries.push(ConfigField {
+                key: (*name).to_owned(),
+                line,
+                node: ConfigNode {
+                    file: Arc::clone(&file),
+                    line,
+                    value,
+                },
+            });
+            entries.len() - 1
+        });
+        node = &mut entries[at].node;
+    }
+    if let Value::List(items) = &mut node.value {
+        items.push(item);
+    }
+}

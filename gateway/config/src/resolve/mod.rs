@@ -1,0 +1,553 @@
+//! Resolves typed entities into the running configuration.
+//!
+//! References between entities, secrets and values are validated before anything
+//! is built, and all problems are reported at once. A document with a problem has
+//! no side effects: counters and clients are touched only after the last check.
+//!
+//! Entities of a file cannot refer to entities of the API, so `tyr check` reports
+//! the same problems as the node. Entities of the API may refer to those of the
+//! file. The base is everything except virtual keys and is resolved as a whole.
+//! Virtual keys are resolved one at a time, against the names of the base.
+
+mod access;
+mod adjust;
+mod admin;
+mod alerts;
+mod auth;
+mod broker;
+mod build;
+mod cluster;
+mod dangling;
+mod discovery;
+mod governance;
+mod key;
+mod limit;
+mod lint;
+mod mcp;
+mod mcp_access;
+mod merge;
+mod model;
+mod names;
+mod price;
+mod prices;
+mod prompt;
+mod provider;
+mod removed_names;
+mod retry;
+mod rule;
+mod served;
+mod server;
+mod store;
+mod telemetry;
+mod url;
+mod whole;
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+pub use broker::broker;
+pub use cluster::{ClusterSettings, ClusterTlsFiles};
+use dangling::Dangling;
+pub use dangling::DanglingReferences;
+pub(crate) use dangling::Tolerate;
+use gateway_mcp::{McpConfig, ToolRedaction};
+use gateway_net::upstream::{ClientPool, Secret};
+use gateway_telemetry::otlp::OtlpSettings;
+use ipnet::IpNet;
+pub(crate) use key::KeyPlan;
+pub(crate) use names::EntityNames;
+use policy::{CounterTable, Timestamp};
+pub(crate) use removed_names::keys_losing_a_reference;
+use served::ListInUse;
+pub use store::{PostgresSettings, StoreSettings};
+pub use whole::{Resolved, resolve};
+pub(crate) use whole::{base, base_tolerating, build_key, plan_file_key, plan_stored_key};
+
+use crate::encryption::{KeyRing, SecretContext, is_sealed};
+use crate::entities::EntityIndex;
+use crate::file::ConfigFile;
+use crate::live::{AdminAccess, AlertChannel, LiveConfig, RequestBounds};
+use crate::load::Document;
+use crate::placeholder;
+use crate::problem::{FieldPath, Problem};
+use crate::prompts::PromptLibrary;
+use crate::reference::{Environment, References, ResolvedText, is_reference};
+
+/// The shared state that a document is resolved with.
+#[derive(Clone, Copy, Debug)]
+pub struct ResolveContext<'a> {
+    /// The counters of limits. Unchanged limits keep their counters.
+    pub counters: &'a Arc<CounterTable>,
+    /// The connections to providers. Unchanged providers keep their connections.
+    pub clients: &'a ClientPool,
+    /// The revision number of the new configuration.
+    pub revision: u64,
+    /// The source of `env.` and `file.` references.
+    pub environment: &'a Environment,
+    /// The running configuration. Its learned token ratios and its virtual keys of
+    /// the API are carried over.
+    pub previous: Option<&'a LiveConfig>,
+    /// The time, by which models are retired.
+    pub now: Timestamp,
+}
+
+/// Settings that are read at startup only.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StartupConfig {
+    /// Listen addresses for clients; at least one.
+    pub listen: Vec<SocketAddr>,
+    /// Listen address for health, metrics and the admin API.
+    pub admin_listen: SocketAddr,
+    /// Listen address that serves only health and metrics.
+    pub health_listen: Option<SocketAddr>,
+    /// Time between failing readiness and closing the data port.
+    pub shutdown_delay: Duration,
+    /// Certificate of the data plane.
+    pub tls: Option<TlsFiles>,
+    /// Certificate of the admin port.
+    pub admin_tls: Option<TlsFiles>,
+    /// Load balancers whose `x-forwarded-for` is trusted.
+    pub trusted_proxies: Vec<IpNet>,
+    /// True if their connections begin with a PROXY header.
+    pub proxy_protocol: bool,
+    /// How long requests in flight may continue during a shutdown.
+    pub drain_grace: Duration,
+    /// The node's name: `cluster.node_id`, else the host's.
+    pub node_id: String,
+    /// Folder of the write-ahead log of usage records and of the node's lock.
+    pub data_dir: PathBuf,
+    /// Unix socket over which a new process takes over the listeners.
+    pub upgrade_socket: Option<PathBuf>,
+    /// The database.
+    pub store: StoreSettings,
+    /// How long the store keeps usage records and audit rows.
+    pub retention: ::cluster::Retention,
+    /// Threads of the data plane; `None`: one per core.
+    pub threads: Option<usize>,
+    /// Maximum time to receive all headers of a request.
+    pub header_timeout: Duration,
+    /// A keep-alive connection without a request is closed after this time.
+    pub idle_timeout: Duration,
+    /// Maximum number of concurrent connections.
+    pub max_connections: usize,
+    /// Maximum number of concurrent connections from one IP address.
+    pub max_connections_per_address: usize,
+    /// The OpenTelemetry collector.
+    pub otlp: Option<OtlpSettings>,
+    /// True if there are webhooks. A cluster registers its leader tasks at the start.
+    pub has_alerts: bool,
+    /// The same for a source of prices.
+    pub has_catalogue: bool,
+    /// The cluster to join; `None` for a single node. Its secrets may change while
+    /// the node runs.
+    pub cluster: Option<ClusterSettings>,
+}
+
+impl StartupConfig {
+    /// Returns the fields in which `other` differs, by their names in the file.
+    pub(crate) fn changed(&self, other: &StartupConfig) -> Vec<&'static str> {
+        let in_cluster = self.cluster.is_some();
+        let fields = [
+            ("server.listen", self.listen != other.listen),
+            (
+                "server.admin_listen",
+                self.admin_listen != other.admin_listen,
+            ),
+            (
+                "server.health_listen",
+                self.health_listen != other.health_listen,
+            ),
+            (
+                "server.shutdown_delay",
+                self.shutdown_delay != other.shutdown_delay,
+            ),
+            ("server.tls", self.tls != other.tls),
+            ("server.admin_tls", self.admin_tls != other.admin_tls),
+            (
+                "server.trusted_proxies",
+                self.trusted_proxies != other.trusted_proxies,
+            ),
+            (
+                "server.proxy_protocol",
+                self.proxy_protocol != other.proxy_protocol,
+            ),
+            ("server.drain_grace", self.drain_grace != other.drain_grace),
+            ("cluster.node_id", self.node_id != other.node_id),
+            ("server.data_dir", self.data_dir != other.data_dir),
+            (
+                "server.upgrade_socket",
+                self.upgrade_socket != other.upgrade_socket,
+            ),
+            ("store", self.store != other.store),
+            ("retention", self.retention != other.retention),
+            ("telemetry.otlp", self.otlp != other.otlp),
+            ("alerts", in_cluster && !self.has_alerts && other.has_alerts),
+            (
+                "catalogue",
+                in_cluster && self.has_catalogue != other.has_catalogue,
+            ),
+            ("server.threads", self.threads != other.threads),
+            (
+                "server.header_timeout",
+                self.header_timeout != other.header_timeout,
+            ),
+            (
+                "server.idle_timeout",
+                self.idle_timeout != other.idle_timeout,
+            ),
+            (
+                "server.max_connections",
+                self.max_connections != other.max_connections,
+            ),
+            (
+                "server.max_connections_per_address",
+                self.max_connections_per_address != other.max_connections_per_address,
+            ),
+            (
+                "cluster",
+                match (&self.cluster, &other.cluster) {
+                    (Some(mine), Some(theirs)) => !mine.is_fixed_as(theirs),
+                    (mine, theirs) => mine.is_some() != theirs.is_some(),
+                },
+            ),
+        ];
+        let changed = fields.into_iter().filter(|(_, changed)| *changed);
+        changed.map(|(name, _)| name).collect()
+    }
+}
+
+/// A certificate and its key as PEM files.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TlsFiles {
+    /// The certificate chain.
+    pub cert: PathBuf,
+    /// Its private key.
+    pub key: PathBuf,
+    /// The authorities that issue the certificates of clients, if those need one.
+    pub client_ca: Option<PathBuf>,
+}
+
+/// Validates a document without building anything. `Ok` contains the warnings.
+pub fn check(
+    document: &Document,
+    references: References<'_>,
+) -> Result<Vec<Problem>, Vec<Problem>> {
+    plan(
+        document,
+        references,
+        &ListInUse::for_check(&document.file, None),
+    )
+    .map(|(_, warnings)| warnings)
+}
+
+/// The same, and warns of models that their vendors retire soon.
+pub fn check_at(
+    document: &Document,
+    references: References<'_>,
+    now: Timestamp,
+) -> Result<Vec<Problem>, Vec<Problem>> {
+    plan(
+        document,
+        references,
+        &ListInUse::for_check(&document.file, Some(now)),
+    )
+    .map(|(_, warnings)| warnings)
+}
+
+/// Resolves only the store and the encryption keys of a file, so that commands work
+/// without the references that only a node needs.
+pub fn store_and_keys(
+    document: &Document,
+    environment: &Environment,
+) -> Result<(StoreSettings, KeyRing), Vec<Problem>> {
+    let nothing = KeyRing::default();
+    let references = References::Resolve(environment);
+    let mut checks = Checks::new(CheckSubject::Document(document), references, &nothing);
+    checks.problems.clone_from(&document.pending);
+    let store = store::store(&mut checks, &document.file);
+    let ring = store::encryption(&mut checks, &document.file);
+    checks.finish().map(|_| (store, ring))
+}
+
+/// A validated file, without the state that revisions share.
+struct ConfigPlan {
+    startup: StartupConfig,
+    ring: KeyRing,
+    base: BasePlan,
+    keys: Vec<KeyPlan>,
+}
+
+/// Everything except virtual keys.
+struct BasePlan {
+    names: EntityNames,
+    bounds: RequestBounds,
+    admin: AdminAccess,
+    alerts: Vec<AlertChannel>,
+    mcp: McpConfig,
+    tool_servers: Vec<mcp_access::ToolServerPlan>,
+    tool_redaction: ToolRedaction,
+    providers: Vec<provider::ProviderPlan>,
+    models: Vec<model::ModelPlan>,
+    aliases: Vec<(Arc<str>, Vec<policy::ModelId>)>,
+    customers: Vec<access::CustomerPlan>,
+    teams: Vec<access::TeamPlan>,
+    governance: governance::GovernancePlan,
+    rules: Vec<policy::Rule>,
+    prompts: PromptLibrary,
+    prices: prices::PricePlan,
+    dangling: Vec<Dangling>,
+}
+
+/// Validates a file on its own, without the entities of the API.
+fn plan(
+    document: &Document,
+    references: References<'_>,
+    in_use: &ListInUse,
+) -> Result<(ConfigPlan, Vec<Problem>), Vec<Problem>> {
+    let nothing = KeyRing::default();
+    let mut checks = Checks::new(CheckSubject::Document(document), references, &nothing);
+    checks.problems.clone_from(&document.pending);
+    let file = &document.file;
+    let mut startup = server::startup(&mut checks, file);
+    let ring = store::encryption(&mut checks, file);
+    let mut base = base_plan(&mut checks, file, None, in_use);
+    // These checks began before the keys were read.
+    base.admin.session_key = ring.session_key().cloned();
+    let keys = key::keys(&mut checks, &base.names, file);
+    startup.cluster = cluster::cluster(&mut checks, document, &startup.node_id);
+    lint::lint(&mut checks, document, &startup);
+    let plan = ConfigPlan {
+        startup,
+        ring,
+        base,
+        keys,
+    };
+    checks.finish().map(|warnings| (plan, warnings))
+}
+
+/// Plans the base of `file`. If the entities of the API are merged into it, `api` is
+/// their index.
+fn base_plan(
+    checks: &mut Checks<'_>,
+    file: &ConfigFile,
+    api: Option<&EntityIndex>,
+    in_use: &ListInUse,
+) -> BasePlan {
+    let vendors = provider::vendors(checks, file);
+    let mut names = names::names(checks, file);
+    let served = served::served(checks, &mut names, file, &vendors, in_use);
+    let mut models = model::models(checks, &names, file, &vendors, in_use);
+    models.extend(served);
+    let private = server::private_networks(checks, file);
+    BasePlan {
+        bounds: server::bounds(checks, file),
+        admin: admin::admin(checks, &names, file),
+        alerts: alerts::alerts(checks, file),
+        mcp: mcp::mcp(checks, &names, file, &private),
+        tool_servers: mcp_access::servers(checks, file),
+        tool_redaction: mcp_access::redaction(checks, file),
+        providers: provider::providers(checks, &names, file, &private),
+        models,
+        aliases: model::aliases(checks, &names, file),
+        customers: access::customers(checks, &names, file),
+        teams: access::teams(checks, &names, file),
+        governance: governance::governance(checks, &names, file),
+        rules: rule::rules(checks, &names, file, api),
+        prompts: prompt::prompts(checks, &names, file),
+        prices: prices::PricePlan {
+            source: prices::source(checks, file),
+            list: Arc::clone(&in_use.list),
+            vendors,
+        },
+        names,
+        dangling: std::mem::take(&mut checks.dangling),
+    }
+}
+
+/// Sorts problems by file and line, and removes duplicates.
+fn in_order(mut problems: Vec<Problem>) -> Vec<Problem> {
+    problems.sort_by(|a, b| (&a.file, a.line, &a.path).cmp(&(&b.file, b.line, &b.path)));
+    problems.dedup();
+    problems
+}
+
+/// Collects the problems and warnings of a validation.
+struct Checks<'a> {
+    source: CheckSubject<'a>,
+    references: References<'a>,
+    /// Decrypts the secrets of entities of the API.
+    ring: &'a KeyRing,
+    problems: Vec<Problem>,
+    warnings: Vec<Problem>,
+    tolerate: Tolerate<'a>,
+    dangling: Vec<Dangling>,
+}
+
+/// The validated document or entity, which determines the places in messages.
+#[derive(Clone, Copy)]
+enum CheckSubject<'a> {
+    /// A file, possibly with merged entities of the API.
+    Document(&'a Document),
+    /// One entity of the API.
+    Api(&'a Path),
+}
+
+impl<'a> Checks<'a> {
+    fn new(source: CheckSubject<'a>, references: References<'a>, ring: &'a KeyRing) -> Self {
+        Checks {
+            source,
+            references,
+            ring,
+            problems: Vec::new(),
+            warnings: Vec::new(),
+            tolerate: Tolerate::NONE,
+            dangling: Vec::new(),
+        }
+    }
+
+    /// Returns the problems, or the warnings if there are none.
+    fn finish(self) -> Result<Vec<Problem>, Vec<Problem>> {
+        match self.problems.is_empty() {
+            true => Ok(in_order(self.warnings)),
+            false => Err(in_order(self.problems)),
+        }
+    }
+
+    fn found(&self, path: &FieldPath, message: String) -> Problem {
+        match self.source {
+            CheckSubject::Document(document) => document.problem(path, message),
+            CheckSubject::Api(place) => Problem {
+                file: place.to_path_buf(),
+                line: 0,
+                path: path.pointer(),
+                message,
+            },
+        }
+    }
+
+    fn problem(&mut self, path: &FieldPath, message: impl Into<String>) {
+        let problem = self.found(path, message.into());
+        self.problems.push(problem);
+    }
+
+    fn warning(&mut self, path: &FieldPath, message: impl Into<String>) {
+        let warning = self.found(path, message.into());
+        self.warnings.push(warning);
+    }
+
+    /// Describes the place of the field at `path` for a message.
+    fn place(&self, path: &FieldPath) -> String {
+        match self.source {
+            CheckSubject::Document(document) => document.place(path),
+            CheckSubject::Api(place) => format!("{}: {}", place.display(), path.pointer()),
+        }
+    }
+
+    /// Returns true if the field at `path` belongs to an entity of the API.
+    fn is_of_api(&self, path: &FieldPath) -> bool {
+        match self.source {
+            CheckSubject::Document(document) => document.is_of_api(path),
+            CheckSubject::Api(_) => true,
+        }
+    }
+
+    /// Reads a provider's credential, and decrypts it if the API stored it.
+    fn credential(&mut self, path: &FieldPath, text: &str, place: &SecretContext<'_>) -> Secret {
+        if !self.is_of_api(path) || !is_sealed(text) {
+            return self.secret(path, text, 1);
+        }
+        self.ring.open(text, place).unwrap_or_else(|error| {
+            self.problem(path, error.to_string());
+            Secret::new(String::new())
+        })
+    }
+
+    /// Returns the value of a text that may be a reference. `None` if references are
+    /// skipped, or if reading failed, which is reported.
+    fn read(&mut self, path: &FieldPath, text: &str) -> Option<String> {
+        match self.references.read(text) {
+            Ok(ResolvedText::Text(value)) => {
+                // Secret injectors and Kubernetes leave their own references in variables when they fail.
+                if is_reference(text)
+                    && let Some(found) = placeholder::find(&value)
+                {
+                    self.warning(
+                        path,
+                        format!("the value of `{text}` looks like {found}, but is used literally"),
+                    );
+                }
+                Some(value)
+            }
+            Ok(ResolvedText::Unread) => None,
+            Err(message) => {
+                self.problem(path, message);
+                None
+            }
+        }
+    }
+
+    /// Reads a secret of at least `least` printable characters. If it was not read,
+    /// its reference is returned instead, so that duplicates are still found.
+    fn secret(&mut self, path: &FieldPath, text: &str, least: usize) -> Secret {
+        let Some(secret) = self.read(path, text) else {
+            return Secret::new(text.to_owned());
+        };
+        let whence = match is_reference(text) {
+            true => format!("the value of `{text}`"),
+            false => "the value".to_owned(),
+        };
+        let printable = |c: char| c.is_ascii_graphic() || c == ' ';
+        if !secret.chars().all(printable) {
+            self.problem(path, format!("{whence} must be printable ASCII characters"));
+        } else if secret.starts_with(' ') || secret.ends_with(' ') {
+            self.problem(path, format!("{whence} must not begin or end with a space"));
+        } else if secret.len() < least {
+            let message = format!("{whence} must have {least} or more characters");
+            self.problem(path, message);
+        }
+        Secret::new(secret)
+    }
+
+    /// Reads a duration that must not be zero.
+    fn positive(&mut self, path: &FieldPath, length: &crate::file::DurationText) -> Duration {
+        if length.get().is_zero() {
+            self.problem(path, "must be more than zero");
+        }
+        length.get()
+    }
+
+    /// Reports a duplicate name with the place of the first one. Returns true if the
+    /// name is new.
+    fn once<'n>(
+        &mut self,
+        seen: &mut BTreeMap<&'n str, FieldPath>,
+        what: &str,
+        name: &'n str,
+        path: &FieldPath,
+    ) -> bool {
+        match seen.get(name) {
+            None => {
+                seen.insert(name, path.clone());
+                true
+            }
+            Some(first) => {
+                let place = self.place(first);
+                let message = format!("{what} '{name}' is already defined at {place}");
+                self.problem(path, message);
+                false
+            }
+        }
+    }
+}
+
+/// The message for an unknown name, with the most similar known name.
+fn unknown(what: &str, name: &str, known: impl Iterator<Item = impl AsRef<str>>) -> String {
+    let known: Vec<String> = known.map(|name| name.as_ref().to_owned()).collect();
+    match crate::validate::nearest(name, &known) {
+        Some(close) => format!("there is no {what} '{name}', did you mean '{close}'?"),
+        None => format!("there is no {what} '{name}'"),
+    }
+}

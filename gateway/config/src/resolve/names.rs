@@ -1,0 +1,291 @@
+//! The names by which entities refer to each other.
+//!
+//! They are collected once per base and kept with it, so that a virtual key can be
+//! validated later without reading the base again.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use policy::{ModelId, ProviderId};
+
+use super::served::ModelPatterns;
+use super::{Checks, unknown};
+use crate::file::{ConfigFile, ModelEntry};
+use crate::problem::FieldPath;
+
+/// The names of one base.
+#[derive(Debug, Default)]
+pub(crate) struct EntityNames {
+    providers: BTreeMap<Arc<str>, ProviderNames>,
+    /// By provider, including unknown ones.
+    models: BTreeMap<Arc<str>, BTreeMap<Arc<str>, ModelId>>,
+    aliases: BTreeSet<Arc<str>>,
+    teams: BTreeSet<Arc<str>>,
+    customers: BTreeSet<Arc<str>>,
+    mcp_servers: BTreeSet<Arc<str>>,
+    mcp_tool_groups: BTreeSet<Arc<str>>,
+    /// The positions in `models` of all entries that are models, in order of their id.
+    pub(super) entries: Vec<usize>,
+    /// The number of models without an entry. Their ids follow those of the entries.
+    implicit: u32,
+    /// Those of them that the price list lacks.
+    unlisted: BTreeSet<ModelId>,
+    /// Models that a provider may serve without an entry.
+    patterns: BTreeMap<Arc<str>, ModelPatterns>,
+}
+
+#[derive(Debug)]
+struct ProviderNames {
+    id: ProviderId,
+    credentials: BTreeSet<Arc<str>>,
+}
+
+impl EntityNames {
+    pub(super) fn provider(&self, name: &str) -> Option<ProviderId> {
+        self.providers.get(name).map(|provider| provider.id)
+    }
+
+    pub(crate) fn has_provider(&self, name: &str) -> bool {
+        self.providers.contains_key(name)
+    }
+
+    pub(super) fn provider_names(&self) -> impl Iterator<Item = &str> {
+        self.providers.keys().map(|name| &**name)
+    }
+
+    pub(super) fn has_credential(&self, provider: &str, name: &str) -> bool {
+        let provider = self.providers.get(provider);
+        provider.is_some_and(|provider| provider.credentials.contains(name))
+    }
+
+    pub(super) fn credentials_of(&self, provider: &str) -> impl Iterator<Item = &str> {
+        let provider = self.providers.get(provider).into_iter();
+        provider.flat_map(|provider| provider.credentials.iter().map(|name| &**name))
+    }
+
+    /// Returns true if other entities may refer to this model. The provider may serve it
+    /// without an entry, now or with another price list.
+    pub(crate) fn has(&self, provider: &str, model: &str) -> bool {
+        let patterns = self.patterns.get(provider);
+        self.model(provider, model).is_some() || patterns.is_some_and(|it| it.cover(model))
+    }
+
+    /// Returns true if a provider may serve the model, but the price list lacks it.
+    pub(super) fn is_unlisted(&self, provider: &str, model: &str) -> bool {
+        let patterns = self.patterns.get(provider).filter(|it| it.is_judged);
+        patterns.is_some_and(|patterns| match self.model(provider, model) {
+            Some(id) => self.unlisted.contains(&id),
+            None => model != "*" && patterns.cover(model),
+        })
+    }
+
+    /// Sets which models a provider may serve without an entry.
+    pub(super) fn cover(&mut self, provider: &str, patterns: ModelPatterns) {
+        self.patterns.insert(text(provider), patterns);
+    }
+
+    /// Adds a model without an entry and returns its name; `None` if there is one already.
+    pub(super) fn add(&mut self, provider: &str, model: &str, is_listed: bool) -> Option<Arc<str>> {
+        if self.model(provider, model).is_some() {
+            return None;
+        }
+        let entries = u32::try_from(self.entries.len()).unwrap_or(u32::MAX);
+        let id = ModelId(entries.saturating_add(self.implicit));
+        self.implicit += 1;
+        if !is_listed {
+            self.unlisted.insert(id);
+        }
+        let name = text(model);
+        let models = self.models.entry(text(provider)).or_default();
+        models.insert(Arc::clone(&name), id);
+        Some(name)
+    }
+
+    pub(super) fn models_of(&self, provider: &str) -> impl Iterator<Item = &str> {
+        let models = self.models.get(provider).into_iter();
+        models.flat_map(|models| models.keys().map(|name| &**name))
+    }
+
+    /// All (provider, model) pairs.
+    pub(crate) fn models(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.models
+            .iter()
+            .flat_map(|(provider, models)| models.keys().map(|model| (&**provider, &**model)))
+    }
+
+    /// The id of a model.
+    pub(super) fn model(&self, provider: &str, model: &str) -> Option<ModelId> {
+        self.models.get(provider)?.get(model).copied()
+    }
+
+    /// Looks up a `provider/model` name. It is split at the first slash, because the
+    /// names of models may contain more.
+    pub(super) fn qualified(&self, name: &str) -> Option<ModelId> {
+        let (provider, model) = name.split_once('/')?;
+        self.model(provider, model)
+    }
+
+    /// Returns true if other entities may refer to this `provider/model`.
+    pub(super) fn has_qualified(&self, name: &str) -> bool {
+        let parts = name.split_once('/');
+        parts.is_some_and(|(provider, model)| self.has(provider, model))
+    }
+
+    /// Returns true if any provider has a model of this name.
+    pub(super) fn has_bare(&self, model: &str) -> bool {
+        let mut providers = self.models.keys().chain(self.patterns.keys());
+        providers.any(|provider| self.has(provider, model))
+    }
+
+    /// Returns true if an entry has this name, or this full name. An alias or another
+    /// entry must not have it, too.
+    pub(super) fn is_of_entry(&self, name: &str) -> bool {
+        let is_entry = |id: &ModelId| (id.0 as usize) < self.entries.len();
+        let mut bare = self.models.values().filter_map(|models| models.get(name));
+        bare.any(is_entry) || self.is_full_name_of_entry(name)
+    }
+
+    pub(super) fn is_full_name_of_entry(&self, name: &str) -> bool {
+        let entries = self.entries.len();
+        self.qualified(name)
+            .is_some_and(|id| (id.0 as usize) < entries)
+    }
+
+    pub(super) fn bare_names(&self) -> impl Iterator<Item = &str> {
+        self.models().map(|(_, model)| model)
+    }
+
+    pub(super) fn has_alias(&self, name: &str) -> bool {
+        self.aliases.contains(name)
+    }
+
+    pub(super) fn alias_names(&self) -> impl Iterator<Item = &str> {
+        self.aliases.iter().map(|name| &**name)
+    }
+
+    pub(crate) fn has_team(&self, name: &str) -> bool {
+        self.teams.contains(name)
+    }
+
+    pub(super) fn team_names(&self) -> impl Iterator<Item = &str> {
+        self.teams.iter().map(|name| &**name)
+    }
+
+    pub(crate) fn has_customer(&self, name: &str) -> bool {
+        self.customers.contains(name)
+    }
+
+    pub(super) fn customer_names(&self) -> impl Iterator<Item = &str> {
+        self.customers.iter().map(|name| &**name)
+    }
+
+    pub(super) fn mcp_servers(&self) -> &BTreeSet<Arc<str>> {
+        &self.mcp_servers
+    }
+
+    pub(super) fn mcp_tool_groups(&self) -> &BTreeSet<Arc<str>> {
+        &self.mcp_tool_groups
+    }
+}
+
+/// Collects the names. Reports duplicate models, and entries that are neither model
+/// nor alias.
+pub(super) fn names(checks: &mut Checks<'_>, file: &ConfigFile) -> EntityNames {
+    let mut names = EntityNames {
+        customers: file
+            .customers
+            .iter()
+            .map(|customer| text(&customer.name))
+            .collect(),
+        mcp_servers: file.mcp_servers.iter().map(|it| text(&it.name)).collect(),
+        mcp_tool_groups: file
+            .mcp_tool_groups
+            .iter()
+            .map(|group| text(&group.name))
+            .collect(),
+        ..EntityNames::default()
+    };
+    add_teams(checks, &mut names, file);
+    for (index, provider) in file.providers.iter().enumerate() {
+        let id = ProviderId(u16::try_from(index).unwrap_or(u16::MAX));
+        let credentials = provider.credential_names().map(text).collect();
+        let provider = names.providers.entry(text(&provider.name));
+        provider.or_insert(ProviderNames { id, credentials });
+    }
+    for (index, entry) in file.models.iter().enumerate() {
+        let Some(provider) = provider_of_model(checks, index, entry) else {
+            if entry.choices.is_some() && entry.provider.is_none() {
+                names.aliases.insert(text(&entry.name));
+            }
+            continue;
+        };
+        let at = FieldPath::root().key("models").index(index);
+        if !names.has_provider(provider) {
+            let message = unknown("provider", provider, names.provider_names());
+            if checks.missing(&at.key("provider"), provider, message) {
+                continue;
+            }
+        }
+        if let Some(twin) = names.model(provider, &entry.name) {
+            let first = names.entries[twin.0 as usize];
+            let first = checks.place(&FieldPath::root().key("models").index(first));
+            let name = &entry.name;
+            let message =
+                format!("model '{name}' of provider '{provider}' is already defined at {first}");
+            checks.problem(&at.key("name"), message);
+            continue;
+        }
+        let id = ModelId(u32::try_from(names.entries.len()).unwrap_or(u32::MAX));
+        let models = names.models.entry(text(provider)).or_default();
+        models.insert(text(&entry.name), id);
+        names.entries.push(index);
+    }
+    names
+}
+
+/// Leaves out a stored team whose customer is missing, because its keys would escape that customer's limits.
+fn add_teams(checks: &mut Checks<'_>, names: &mut EntityNames, file: &ConfigFile) {
+    for (index, team) in file.teams.iter().enumerate() {
+        if let Some(customer) = team.customer.as_deref()
+            && !names.has_customer(customer)
+        {
+            let at = FieldPath::root().key("teams").index(index).key("customer");
+            if checks.missing(
+                &at,
+                customer,
+                unknown("customer", customer, names.customer_names()),
+            ) {
+                continue;
+            }
+        }
+        names.teams.insert(text(&team.name));
+    }
+}
+
+fn text(name: &str) -> Arc<str> {
+    name.into()
+}
+
+/// Returns the provider of an entry that is a model. Reports an entry that is neither
+/// model nor alias.
+fn provider_of_model<'a>(
+    checks: &mut Checks<'_>,
+    index: usize,
+    entry: &'a ModelEntry,
+) -> Option<&'a str> {
+    let at = FieldPath::root().key("models").index(index);
+    match (&entry.provider, &entry.choices) {
+        (Some(provider), None) => Some(provider),
+        (None, Some(_)) => None,
+        (Some(_), Some(_)) => {
+            let message =
+                "has both `provider` and `choices`: a model has a provider, an alias has choices";
+            checks.problem(&at, message);
+            None
+        }
+        (None, None) => {
+            checks.problem(&at, "needs `provider` (a model) or `choices` (an alias)");
+            None
+        }
+    }
+}

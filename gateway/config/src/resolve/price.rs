@@ -1,0 +1,151 @@
+//! `models[].price`: converts a price table into a price.
+
+use std::collections::BTreeMap;
+
+use policy::{PartialPrice, PartialRateTable, PartialRates, PerMillion, Price, PriceMultiplier};
+
+use super::Checks;
+use crate::file::{LongPromptPrice, Money, PriceTable};
+use crate::problem::FieldPath;
+
+/// Prices are kept per million units.
+const MILLION: u64 = 1_000_000;
+
+/// Other names that providers use for the tiers `priority` and `batch`.
+const SYNONYMS: [(&str, &str); 2] = [("fast", "priority"), ("batches", "batch")];
+
+pub(super) fn table(checks: &mut Checks<'_>, at: &FieldPath, table: &PriceTable) -> Price {
+    let units = [
+        &table.image,
+        &table.audio_minute,
+        &table.characters,
+        &table.rerank,
+    ];
+    if units.iter().all(|unit| unit.is_none()) && table.images.is_empty() {
+        for (name, amount) in [("input", &table.input), ("output", &table.output)] {
+            if amount.is_none() {
+                checks.problem(at, format!("`{name}` is missing"));
+            }
+        }
+    }
+    let pictures = table.images.iter().map(|(kind, money)| {
+        let amount = per_million(checks, &at.key("images").key(kind), money);
+        let rate = PerMillion(amount.0.saturating_mul(MILLION));
+        (kind.to_ascii_lowercase().into(), rate)
+    });
+    let pictures = pictures.collect();
+    let standard = PartialRateTable {
+        rates: rates(checks, at, table.stated()),
+        above: above(checks, at, &table.above),
+    };
+    let mut tiers = Vec::with_capacity(table.tiers.len());
+    for (name, tier) in &table.tiers {
+        let at = at.key("tiers").key(name);
+        let stated = PartialRateTable {
+            rates: rates(checks, &at, tier.stated()),
+            above: above(checks, &at, &tier.above),
+        };
+        let lower = name.to_ascii_lowercase();
+        let synonym = SYNONYMS.iter().find(|(word, _)| *word == lower);
+        let name = synonym.map_or(lower.as_str(), |(_, name)| name);
+        if tiers
+            .iter()
+            .any(|(known, _): &(Box<str>, _)| **known == *name)
+        {
+            checks.problem(&at, format!("means the same as `{name}`: give one of them"));
+        }
+        tiers.push((Box::from(name), stated));
+    }
+    PartialPrice {
+        standard,
+        tiers,
+        speeds: factors(checks, &at.key("speed"), &table.speed),
+        regions: factors(checks, &at.key("inference_geo"), &table.inference_geo),
+        pictures,
+    }
+    .complete()
+}
+
+fn above(
+    checks: &mut Checks<'_>,
+    at: &FieldPath,
+    prices: &[LongPromptPrice],
+) -> Vec<(u64, PartialRates)> {
+    let mut above: Vec<(u64, PartialRates)> = Vec::with_capacity(prices.len());
+    for (index, price) in prices.iter().enumerate() {
+        let at = at.key("above").index(index);
+        if above
+            .iter()
+            .any(|(tokens, _)| *tokens == price.input_tokens)
+        {
+            checks.problem(&at.key("input_tokens"), "is listed twice");
+        }
+        above.push((price.input_tokens, rates(checks, &at, price.stated())));
+    }
+    above
+}
+
+fn rates<'a>(
+    checks: &mut Checks<'_>,
+    at: &FieldPath,
+    stated: impl Iterator<Item = (&'static str, &'a Money)>,
+) -> PartialRates {
+    let mut rates = PartialRates::default();
+    for (name, money) in stated {
+        let at = at.key(name);
+        let amount = per_million(checks, &at, money);
+        let bucket = match name {
+            "input" => &mut rates.input,
+            "cache_read" | "cached_input" => &mut rates.cache_read,
+            "cache_write" => &mut rates.cache_write,
+            "cache_write_1h" => &mut rates.cache_write_1h,
+            "output" => &mut rates.output,
+            "reasoning" => &mut rates.reasoning,
+            "audio_input" => &mut rates.audio_input,
+            "audio_output" => &mut rates.audio_output,
+            "image_input" => &mut rates.image_input,
+            "image_output" => &mut rates.image_output,
+            "video_input" => &mut rates.video_input,
+            "video_output" => &mut rates.video_output,
+            "image" => &mut rates.images,
+            "audio_minute" => &mut rates.audio_seconds,
+            "characters" => &mut rates.characters,
+            "rerank" => &mut rates.rerank,
+            _ => &mut rates.web_search,
+        };
+        if bucket.is_some() {
+            checks.problem(&at, "means the same as `cache_read`: give one of them");
+        }
+        let amount = match name {
+            "web_search" | "rerank" => amount.0.saturating_mul(1_000),
+            "image" => amount.0.saturating_mul(MILLION),
+            "audio_minute" => amount.0.saturating_mul(MILLION).div_ceil(60),
+            _ => amount.0,
+        };
+        *bucket = Some(PerMillion(amount));
+    }
+    rates
+}
+
+fn per_million(checks: &mut Checks<'_>, at: &FieldPath, money: &Money) -> PerMillion {
+    PerMillion::from_decimal(&money.0).unwrap_or_else(|error| {
+        checks.problem(at, format!("`{}`: {error}", money.0.escape_debug()));
+        PerMillion::default()
+    })
+}
+
+/// Parses multipliers like amounts of money, with a precision of one millionth.
+fn factors(
+    checks: &mut Checks<'_>,
+    at: &FieldPath,
+    stated: &BTreeMap<String, Money>,
+) -> Vec<(Box<str>, PriceMultiplier)> {
+    let factors = stated.iter().map(|(name, factor)| {
+        let factor = per_million(checks, &at.key(name), factor);
+        (
+            name.to_ascii_lowercase().into(),
+            PriceMultiplier(factor.0 / 1_000),
+        )
+    });
+    factors.collect()
+}

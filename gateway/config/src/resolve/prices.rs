@@ -1,0 +1,183 @@
+//! `catalogue`: the source of the price list.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use http::Uri;
+use policy::Timestamp;
+
+use super::model::PriceOrigin;
+use super::provider::Vendor;
+use super::{Checks, ResolveContext};
+use crate::file::ConfigFile;
+use crate::live::LiveConfig;
+use crate::prices::{
+    ListedModel, ModelMode, PriceList, PriceQuery, PriceSource, Pricing, builtin,
+    with_cache_discount,
+};
+use crate::problem::FieldPath;
+use crate::reference::{TextSource, text_source};
+
+/// Minimum time between two fetches.
+const LEAST: Duration = Duration::from_secs(1);
+
+/// Where the prices of a base come from.
+pub(super) struct PricePlan {
+    pub(super) source: Option<SourcePlan>,
+    /// The list that the models were planned with.
+    pub(super) list: Arc<PriceList>,
+    /// By `ProviderId`.
+    pub(super) vendors: Vec<Vendor>,
+}
+
+/// A validated source that is not connected yet.
+pub(super) struct SourcePlan {
+    place: PlannedPriceLocation,
+    every: Duration,
+}
+
+enum PlannedPriceLocation {
+    Web {
+        uri: Uri,
+        allow_private: bool,
+    },
+    FilePath(PathBuf),
+    /// A reference that is not read.
+    Unread,
+}
+
+pub(super) fn source(checks: &mut Checks<'_>, file: &ConfigFile) -> Option<SourcePlan> {
+    let catalogue = file.catalogue.as_ref()?;
+    let at = FieldPath::root().key("catalogue");
+    let every = catalogue.every.get();
+    if every < LEAST {
+        checks.problem(&at.key("every"), "must be a second or more");
+    }
+    let at = at.key("source");
+    // As for certificates, `file.PATH` names the file; the price list is read later.
+    let text = match text_source(&catalogue.source.0) {
+        Ok(TextSource::FilePath(path)) => {
+            let place = PlannedPriceLocation::FilePath(PathBuf::from(path));
+            return Some(SourcePlan { place, every });
+        }
+        _ => checks.read(&at, &catalogue.source.0),
+    };
+    let place = match text {
+        None => PlannedPriceLocation::Unread,
+        Some(text) if !text.contains("://") => PlannedPriceLocation::FilePath(PathBuf::from(text)),
+        Some(text) => match text.parse::<Uri>() {
+            Ok(uri) if matches!(uri.scheme_str(), Some("http" | "https")) => {
+                PlannedPriceLocation::Web {
+                    uri,
+                    allow_private: catalogue.allow_private_addresses,
+                }
+            }
+            _ => {
+                checks.problem(
+                    &at,
+                    "expected `https://…`, `http://…` or the path of a file",
+                );
+                PlannedPriceLocation::Unread
+            }
+        },
+    };
+    Some(SourcePlan { place, every })
+}
+
+impl SourcePlan {
+    /// Builds the source. `Err` explains why the address cannot be used.
+    fn build(&self, into: &ResolveContext<'_>) -> Result<Option<PriceSource>, String> {
+        match &self.place {
+            PlannedPriceLocation::Unread => Ok(None),
+            PlannedPriceLocation::FilePath(path) => {
+                Ok(Some(PriceSource::of_file(path, self.every)))
+            }
+            PlannedPriceLocation::Web { uri, allow_private } => {
+                PriceSource::of_address(uri, *allow_private, self.every, into.clients)
+                    .map(Some)
+                    .map_err(|error| error.to_string())
+            }
+        }
+    }
+}
+
+/// Returns the price list to resolve `file` with: the one in use if the file names a
+/// source, else the built-in one.
+pub(super) fn list_in_use(file: &ConfigFile, previous: Option<&LiveConfig>) -> Arc<PriceList> {
+    match previous.filter(|_| file.catalogue.is_some()) {
+        Some(live) => Arc::clone(&live.pricing.list),
+        None => builtin(),
+    }
+}
+
+/// Returns the source of prices, with the list that the plan was made with.
+pub(super) fn pricing(plan: &PricePlan, into: &ResolveContext<'_>) -> Result<Pricing, String> {
+    let source = plan.source.as_ref();
+    let source = source.map(|source| source.build(into)).transpose()?;
+    Ok(Pricing {
+        source: source.flatten().map(Arc::new),
+        list: Arc::clone(&plan.list),
+        applied_at: into.now,
+        vendors: plan.vendors.iter().map(|vendor| vendor.name).collect(),
+    })
+}
+
+/// Copies what the list says to a model: always its limits, capabilities and retirement,
+/// and the price if the configuration names none. The price of a model that is not in
+/// the list stays unknown.
+pub(super) fn from_list(
+    model: &mut policy::Model,
+    origin: &PriceOrigin,
+    provider: &policy::Provider,
+    (vendor, list): (&Vendor, &PriceList),
+    now: Timestamp,
+) {
+    let mut wanted = vendor.query(&provider.name, provider.dialect, &model.base_model);
+    match origin {
+        PriceOrigin::List(name) => wanted.catalogue_name = name.as_deref(),
+        // Another server may have another model of this name.
+        PriceOrigin::Written if !vendor.is_direct => return,
+        PriceOrigin::Written => {}
+    }
+    let Some(listed) = list.find(&wanted) else {
+        return;
+    };
+    if matches!(origin, PriceOrigin::List(_)) {
+        let general = listed.price_at(now);
+        // The operator's own `catalogue_name` says which price is meant. Imports write that of Mantle.
+        let is_own = |name: &str| name.strip_prefix("bedrock_mantle/") == Some(&*model.base_model);
+        let is_chosen =
+            !model.is_implicit && wanted.catalogue_name.is_some_and(|name| !is_own(name));
+        let regional = entry_in_aws_region(vendor, &wanted, list).filter(|_| !is_chosen);
+        let regional = regional.map(|it| with_cache_discount(it.price_at(now), general));
+        let price = regional.as_ref().unwrap_or(general);
+        model.price = match vendor.surcharge {
+            Some(region) => price.in_region(region),
+            None => price.clone(),
+        };
+        model.max_output_tokens = model.max_output_tokens.or(listed.max_output_tokens);
+        model.is_max_output_listed = model.max_output_tokens == listed.max_output_tokens;
+    }
+    model.max_input_tokens = listed.facts.max_input_tokens;
+    model.capabilities = listed.facts.capabilities;
+    // At Bedrock, most models of this mode have chat completions, too.
+    model.is_responses_only = vendor.has_listed_apis
+        && !listed.vendor.starts_with("bedrock")
+        && listed.facts.mode == ModelMode::Responses;
+    model.retires = listed.retires.as_deref().map(Into::into);
+}
+
+/// The list has an entry of its own for a model of Bedrock in a region with other prices.
+fn entry_in_aws_region<'a>(
+    vendor: &Vendor,
+    wanted: &PriceQuery<'_>,
+    list: &'a PriceList,
+) -> Option<&'a ListedModel> {
+    let region = vendor.aws_region.as_ref()?;
+    let entry = |folder: &str| list.entry(&format!("{folder}/{}", wanted.upstream_name));
+    let of_mantle =
+        || entry(&format!("bedrock_mantle/{region}")).or_else(|| entry("bedrock_mantle"));
+    let listed = vendor.is_mantle.then(of_mantle).flatten();
+    listed.or_else(|| entry(&format!("bedrock/{region}")))
+}

@@ -1,0 +1,531 @@
+//! `providers`.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use gateway_net::upstream::cloud::region_in;
+use gateway_net::upstream::{
+    EndpointConfig, HealthCheckConfig, Http2, ResponseTimeout, Timeouts, UpstreamConfig, is_mantle,
+};
+use gateway_protocol::openai::chat;
+use gateway_protocol::vendor::{self, MANTLE, ResponsesApi};
+use http::uri::PathAndQuery;
+use http::{HeaderName, Uri};
+use policy::{AllowList, CredentialRef, Dialect, Nearness, ScopeKind};
+use rustls_pki_types::CertificateDer;
+use rustls_pki_types::pem::PemObject;
+
+use super::auth::auth;
+use super::build::region;
+use super::limit::{ScopePlan, scope};
+use super::names::EntityNames;
+use super::served::check_listed;
+use super::url::{PrivateNetworks, parse_url};
+use super::{Checks, retry, unknown};
+use crate::encryption::SecretContext;
+use crate::file::{
+    self, AddressText, Balancing, ClientCredential, ConfigFile, OnDisconnect, UsageInStream,
+};
+use crate::prices::PriceQuery;
+use crate::problem::FieldPath;
+use crate::reference::ResolvedText;
+
+/// A provider as `policy` and `upstream` need it, without its counters.
+pub(super) struct ProviderPlan {
+    pub(super) policy: policy::Provider,
+    pub(super) upstream: UpstreamConfig,
+    pub(super) scope: ScopePlan,
+}
+
+/// Whose models a provider has.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Vendor {
+    /// The vendor's name in price lists, if it is known from the address or the name of the provider.
+    pub(super) name: Option<&'static str>,
+    /// True if requests go to the vendor itself.
+    pub(super) is_direct: bool,
+    /// True if models have the APIs that price lists name. A proxy may offer others.
+    pub(super) has_listed_apis: bool,
+    /// True if the address is a reference that was not read.
+    pub(super) is_unread: bool,
+    /// The name of the multiplier in price lists, if the address is that of a region.
+    pub(super) surcharge: Option<&'static str>,
+    /// True if the address is one of Bedrock Mantle, which has prices of its own.
+    pub(super) is_mantle: bool,
+    /// The region of AWS in the address, or else in `auth`.
+    pub(super) aws_region: Option<String>,
+}
+
+impl Vendor {
+    fn of(checks: &Checks<'_>, provider: &file::Provider) -> Self {
+        let known = vendor::find(&provider.name);
+        let first = provider.endpoints.first();
+        let url = first.map_or(&provider.base_url, |endpoint| &endpoint.base_url);
+        let text = match (url.is_empty(), known) {
+            (true, Some(known)) => known.base_url.map(str::to_owned),
+            // Problems are reported where the address is checked.
+            _ => match checks.references.read(&url.0) {
+                Ok(ResolvedText::Text(text)) => Some(text),
+                _ => None,
+            },
+        };
+        let uri = text.as_ref().and_then(|text| text.parse::<Uri>().ok());
+        let host = uri.as_ref().and_then(Uri::host);
+        let at_address = host.and_then(vendor::at);
+        let is_mantle = match url.is_empty() {
+            true => {
+                provider.name.eq_ignore_ascii_case(MANTLE) && dialect(provider) != Dialect::Bedrock
+            }
+            false => host.is_some_and(is_mantle),
+        };
+        let stated_region = || {
+            let region = provider.auth.as_ref()?.region.as_ref()?;
+            match checks.references.read(&region.0).ok()? {
+                ResolvedText::Text(region) => Some(region),
+                _ => None,
+            }
+        };
+        Self {
+            aws_region: host
+                .and_then(region_in)
+                .map(str::to_owned)
+                .or_else(stated_region),
+            surcharge: text.as_deref().and_then(|url| surcharge(url, host)),
+            name: at_address
+                .or(known)
+                .map(|known| known.vendor())
+                .or(is_mantle.then_some(MANTLE)),
+            is_direct: at_address.is_some(),
+            has_listed_apis: provider.responses_api.unwrap_or(at_address.is_some()),
+            is_mantle,
+            is_unread: text.is_none(),
+        }
+    }
+
+    /// Returns true if the address, the protocol or the name is that of a vendor's service.
+    fn is_hosted(&self, dialect: Dialect) -> bool {
+        // In a name, `openai` may stand for the protocol.
+        let name = self.name.filter(|name| !name.contains("openai"));
+        let known = name.and_then(vendor::find);
+        self.is_direct
+            || self.is_mantle
+            || matches!(dialect, Dialect::Gemini | Dialect::Bedrock)
+            || known.is_some_and(|known| known.key_variable.is_some())
+    }
+
+    /// A lookup of one of its models in a price list.
+    pub(super) fn query<'a>(
+        &self,
+        provider: &'a str,
+        dialect: Dialect,
+        upstream_name: &'a str,
+    ) -> PriceQuery<'a> {
+        PriceQuery {
+            catalogue_name: None,
+            vendor: if self.is_mantle {
+                Some(MANTLE)
+            } else {
+                self.name
+            },
+            provider,
+            dialect,
+            upstream_name,
+        }
+    }
+}
+
+/// Returns the name of the multiplier for a regional address.
+fn surcharge(url: &str, host: Option<&str>) -> Option<&'static str> {
+    match host.and_then(vendor::region_of) {
+        Some(("us", _)) => Some("us"),
+        Some(("gov", _)) => Some("gov"),
+        // Lists have no other regions. All have the same surcharge.
+        Some(_) => Some("eu"),
+        None => {
+            let (_, location) = url.split_once("/locations/")?;
+            (!location.starts_with("global")).then_some(crate::prices::REGIONAL_ENDPOINT)
+        }
+    }
+}
+
+/// Returns the vendors of all providers, in their order.
+pub(super) fn vendors(checks: &Checks<'_>, file: &ConfigFile) -> Vec<Vendor> {
+    let providers = file.providers.iter();
+    providers
+        .map(|provider| Vendor::of(checks, provider))
+        .collect()
+}
+
+/// Where this node is.
+struct NodePlace<'a> {
+    region: Option<Arc<str>>,
+    zone: Option<&'a str>,
+    private: &'a PrivateNetworks,
+}
+
+pub(super) fn providers(
+    checks: &mut Checks<'_>,
+    names: &EntityNames,
+    file: &ConfigFile,
+    private: &PrivateNetworks,
+) -> Vec<ProviderPlan> {
+    let all = FieldPath::root().key("providers");
+    if file.providers.len() > usize::from(u16::MAX) {
+        checks.problem(&all, "more than 65535 providers are not supported");
+    }
+    let place = NodePlace {
+        region: region(&file.cluster.region),
+        zone: file.cluster.zone.as_deref(),
+        private,
+    };
+    let mut seen = BTreeMap::new();
+    let mut plans = Vec::with_capacity(file.providers.len());
+    for (index, provider) in file.providers.iter().enumerate() {
+        let at = all.index(index);
+        checks.once(&mut seen, "provider", &provider.name, &at.key("name"));
+        plans.push(plan(checks, names, &at, provider, &place));
+    }
+    plans
+}
+
+fn plan(
+    checks: &mut Checks<'_>,
+    names: &EntityNames,
+    at: &FieldPath,
+    provider: &file::Provider,
+    node: &NodePlace<'_>,
+) -> ProviderPlan {
+    let name: Arc<str> = provider.name.as_str().into();
+    let dialect = dialect(provider);
+    let retries = retry::retries(checks, &at.key("retries"), &provider.retries);
+    let max_retries = retries.max;
+    let (mut credentials, mut secrets) = credentials(checks, names, at, provider);
+    let endpoints = endpoints(checks, at, provider, node);
+    for endpoint in &endpoints {
+        node.private.check(checks, at, &endpoint.base_url);
+    }
+    let auth = auth(checks, at, provider, dialect, &endpoints);
+    if let Some(auth) = &auth {
+        credentials.push(CredentialRef {
+            name: auth.name().into(),
+            weight: 1,
+            models: AllowList::all(),
+        });
+        secrets.push(auth.placeholder());
+    }
+    let refuses_usage_option = endpoints.iter().all(|endpoint| {
+        let host = endpoint.base_url.host();
+        host.is_some_and(chat::refuses_stream_options)
+    });
+    let vendor = Vendor::of(checks, provider);
+    let upstream = UpstreamConfig {
+        name: Arc::clone(&name),
+        dialect,
+        endpoints,
+        health_check: health_check(checks, &at.key("health_check"), provider),
+        session_header: session_header(checks, at, provider),
+        egress: node.private.egress_rule(provider.allow_private_addresses),
+        credentials: secrets,
+        auth,
+        vendor: vendor.name,
+        is_hosted: vendor.is_hosted(dialect),
+        timeouts: timeouts(checks, &at.key("timeouts"), &provider.timeouts),
+        retries,
+        responses_api: responses_api(checks, provider),
+        usage_in_stream: provider.usage_in_stream == UsageInStream::Always && !refuses_usage_option,
+        complete_on_disconnect: (provider.on_disconnect).map(|it| it == OnDisconnect::Complete),
+        pass_client_credential: provider.client_credential == ClientCredential::Pass,
+        forward_identity_headers: provider.forward_identity_headers,
+        ca_pem: certificates(checks, &at.key("tls").key("ca"), provider.tls.as_ref()),
+        http2: match provider.http2 {
+            file::Http2::Auto => Http2::Auto,
+            file::Http2::PriorKnowledge => Http2::PriorKnowledge,
+            file::Http2::Never => Http2::Never,
+        },
+    };
+    let limits = (provider.rate_limits.as_slice(), provider.budgets.as_slice());
+    ProviderPlan {
+        policy: policy::Provider {
+            name,
+            dialect,
+            credentials,
+            max_retries,
+            region: provider.region.as_deref().map(Arc::from),
+            scope: None,
+        },
+        upstream,
+        scope: scope(checks, at, ScopeKind::Provider, &provider.name, limits),
+    }
+}
+
+fn credentials(
+    checks: &mut Checks<'_>,
+    names: &EntityNames,
+    at: &FieldPath,
+    provider: &file::Provider,
+) -> (Vec<CredentialRef>, Vec<gateway_net::upstream::Secret>) {
+    let mut seen = BTreeMap::new();
+    let mut credentials = Vec::with_capacity(provider.keys.len());
+    let mut secrets = Vec::with_capacity(provider.keys.len());
+    for (index, key) in provider.keys.iter().enumerate() {
+        let at = at.key("keys").index(index);
+        checks.once(&mut seen, "key", &key.name, &at.key("name"));
+        credentials.push(CredentialRef {
+            name: key.name.as_str().into(),
+            weight: key.weight,
+            models: allow_list(
+                checks,
+                names,
+                &at.key("models"),
+                &provider.name,
+                &key.models,
+            ),
+        });
+        let field = format!("keys/{}/value", key.name);
+        let place = SecretContext {
+            kind: "provider",
+            name: &provider.name,
+            field: &field,
+        };
+        secrets.push(checks.credential(&at.key("value"), &key.value.0, &place));
+    }
+    (credentials, secrets)
+}
+
+/// Resolves a list of model names of one provider.
+pub(super) fn allow_list(
+    checks: &mut Checks<'_>,
+    names: &EntityNames,
+    at: &FieldPath,
+    provider: &str,
+    models: &[String],
+) -> AllowList {
+    for (index, model) in models.iter().enumerate() {
+        // An unknown provider is reported where it is named.
+        let known = model == "*" || !names.has_provider(provider) || names.has(provider, model);
+        if !known {
+            let what = format!("model of provider '{provider}' called");
+            let message = unknown(&what, model, names.models_of(provider));
+            checks.missing(&at.index(index), model, message);
+        }
+        check_listed(checks, names, &at.index(index), (provider, model));
+    }
+    AllowList::from_names(models.to_vec()).unwrap_or_else(|error| {
+        checks.problem(at, error.to_string());
+        AllowList::default()
+    })
+}
+
+/// Default timeout for the response headers of a stream.
+const STREAM_HEAD: Duration = Duration::from_secs(60);
+/// Default timeout of a response that is not streamed, and so of its headers.
+const WHOLE_ANSWER: Duration = Duration::from_secs(600);
+
+fn timeouts(checks: &mut Checks<'_>, at: &FieldPath, timeouts: &file::Timeouts) -> Timeouts {
+    let mut given = |name: &str, length: &Option<file::DurationText>| {
+        length
+            .as_ref()
+            .map(|length| checks.positive(&at.key(name), length))
+    };
+    let first_byte = given("first_byte", &timeouts.first_byte);
+    let unary = given("first_byte_unary", &timeouts.first_byte_unary);
+    let total = given("total", &timeouts.total);
+    let first_byte = ResponseTimeout {
+        stream: first_byte.unwrap_or(STREAM_HEAD),
+        unary: unary.or(first_byte).unwrap_or(WHOLE_ANSWER),
+    };
+    Timeouts {
+        connect: checks.positive(&at.key("connect"), &timeouts.connect),
+        first_byte,
+        idle: checks.positive(&at.key("idle"), &timeouts.idle),
+        min_tokens_per_second: timeouts.min_tokens_per_second,
+        total: match total {
+            Some(total) => ResponseTimeout::both(total),
+            None => ResponseTimeout {
+                stream: ResponseTimeout::NEVER,
+                unary: WHOLE_ANSWER.max(first_byte.unary),
+            },
+        },
+    }
+}
+
+fn endpoints(
+    checks: &mut Checks<'_>,
+    at: &FieldPath,
+    provider: &file::Provider,
+    node: &NodePlace<'_>,
+) -> Vec<EndpointConfig> {
+    let all = at.key("endpoints");
+    if provider.endpoints.is_empty() {
+        let known = vendor::find(&provider.name).and_then(|it| it.base_url);
+        let known = known
+            .map(str::to_owned)
+            .or_else(|| regional_url(checks, provider));
+        let url = match known {
+            Some(known) if provider.base_url.is_empty() => &AddressText(known),
+            _ => &provider.base_url,
+        };
+        if url.is_empty() {
+            checks.problem(at, "missing field `base_url`, or `endpoints` with several");
+        }
+        let at = at.key("base_url");
+        return vec![EndpointConfig::only(base_url(checks, &at, provider, url))];
+    }
+    if !provider.base_url.is_empty() {
+        checks.problem(
+            &all,
+            "cannot be combined with `base_url`: add it as an endpoint",
+        );
+    }
+    if provider
+        .endpoints
+        .iter()
+        .all(|endpoint| endpoint.weight == 0)
+    {
+        checks.problem(&all, "has no endpoint with a weight above 0");
+    }
+    let mut seen = BTreeMap::new();
+    let endpoints = provider.endpoints.iter().enumerate();
+    let endpoints = endpoints.map(|(index, endpoint)| {
+        let at = all.index(index);
+        let url = &endpoint.base_url;
+        checks.once(&mut seen, "endpoint", &url.0, &at.key("base_url"));
+        let region = endpoint.region.as_ref().or(provider.region.as_ref());
+        let region = region.map(|region| Arc::from(region.as_str()));
+        let nearness = Nearness::between(node.region.as_ref(), region.as_ref());
+        let is_same_zone = endpoint.zone.is_some() && endpoint.zone.as_deref() == node.zone;
+        EndpointConfig {
+            base_url: base_url(checks, &at.key("base_url"), provider, url),
+            weight: endpoint.weight,
+            priority: endpoint.priority,
+            nearness,
+            is_in_zone: nearness == Nearness::Here && is_same_zone,
+        }
+    });
+    endpoints.collect()
+}
+
+/// The address of a known provider that has one in each region.
+fn regional_url(checks: &Checks<'_>, provider: &file::Provider) -> Option<String> {
+    let region = provider.auth.as_ref()?.region.as_ref()?;
+    let ResolvedText::Text(region) = checks.references.read(&region.0).ok()? else {
+        // Only its form is checked.
+        return vendor::regional_url(&provider.name, dialect(provider), "region");
+    };
+    vendor::regional_url(&provider.name, dialect(provider), &region)
+}
+
+fn health_check(
+    checks: &mut Checks<'_>,
+    at: &FieldPath,
+    provider: &file::Provider,
+) -> Option<HealthCheckConfig> {
+    let check = provider.health_check.as_ref()?;
+    let is_path = check.path.starts_with('/') && check.path.parse::<PathAndQuery>().is_ok();
+    if !is_path {
+        checks.problem(&at.key("path"), "is not a path that begins with /");
+    }
+    Some(HealthCheckConfig {
+        path: check.path.clone(),
+        every: checks.positive(&at.key("every"), &check.every),
+        timeout: checks.positive(&at.key("timeout"), &check.timeout),
+    })
+}
+
+fn session_header(
+    checks: &mut Checks<'_>,
+    at: &FieldPath,
+    provider: &file::Provider,
+) -> Option<HeaderName> {
+    let name = provider.session_header.parse();
+    if name.is_err() {
+        checks.problem(&at.key("session_header"), "is not a valid header name");
+    }
+    let is_affine = provider.balancing == Balancing::CacheAffinity;
+    name.ok().filter(|_| is_affine)
+}
+
+fn base_url(
+    checks: &mut Checks<'_>,
+    at: &FieldPath,
+    provider: &file::Provider,
+    url: &file::AddressText,
+) -> Uri {
+    let stand_in = Uri::from_static("https://unread.invalid");
+    if url.is_empty() {
+        return stand_in;
+    }
+    let Some(text) = checks.read(at, &url.0) else {
+        return stand_in;
+    };
+    match parse_url(&text, provider.allow_private_addresses) {
+        Ok(uri) => {
+            let clear = uri.scheme_str() == Some("http") && !provider.allow_private_addresses;
+            if clear {
+                checks.warning(at, "requests and credentials are sent unencrypted");
+            }
+            azure_api(&uri, dialect(provider)).unwrap_or(uri)
+        }
+        Err(message) => {
+            checks.problem(at, message);
+            stand_in
+        }
+    }
+}
+
+pub(super) fn certificates(
+    checks: &mut Checks<'_>,
+    at: &FieldPath,
+    tls: Option<&file::ProviderTls>,
+) -> Option<Arc<[u8]>> {
+    let pem = checks.read(at, &tls?.ca.0)?;
+    let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem.as_bytes()).collect();
+    match certificates {
+        Ok(certificates) if !certificates.is_empty() => {}
+        _ => checks.problem(at, "contains no PEM certificate"),
+    }
+    Some(pem.into_bytes().into())
+}
+
+/// Returns the API of a resource at Azure whose address has no path, as the portal shows it.
+fn azure_api(uri: &Uri, dialect: Dialect) -> Option<Uri> {
+    let path = match dialect {
+        _ if uri.path_and_query()? != "/" || !vendor::is_azure(uri.host()?) => {
+            return None;
+        }
+        Dialect::Anthropic => "anthropic",
+        _ => "openai/v1",
+    };
+    format!("{uri}{path}").parse().ok()
+}
+
+fn responses_api(checks: &Checks<'_>, provider: &file::Provider) -> ResponsesApi {
+    match provider.responses_api {
+        Some(true) => return ResponsesApi::Preferred,
+        Some(false) => return ResponsesApi::Missing,
+        None => {}
+    }
+    // A server at another address may have the API that the vendor of this name lacks.
+    let vendor = Vendor::of(checks, provider);
+    let name = vendor.name.filter(|_| vendor.is_direct);
+    let known = name.and_then(vendor::find);
+    known.map_or(ResponsesApi::Passed, |known| known.responses_api())
+}
+
+/// The protocol of a provider kind.
+pub(super) fn dialect(provider: &file::Provider) -> Dialect {
+    match provider.kind {
+        Some(kind) => kind.dialect(),
+        None => {
+            let known = vendor::find(&provider.name);
+            let dialect = known.map_or(Dialect::OpenAi, |known| known.dialect());
+            let has_address = !provider.base_url.is_empty() || !provider.endpoints.is_empty();
+            match dialect {
+                // Its compatible endpoints were configured without a kind before there was this one.
+                Dialect::Bedrock if has_address => Dialect::OpenAi,
+                dialect => dialect,
+            }
+        }
+    }
+}

@@ -1,0 +1,152 @@
+//! Finds virtual keys of the API that refer to entities which a new base removes.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use super::names::EntityNames;
+use crate::entities::{EntityIndex, EntityKind};
+use crate::live::LiveConfig;
+use crate::problem::{Problem, api_place};
+
+/// Maximum number of keys that are reported individually.
+const TOLD: usize = 20;
+
+/// A name that no model has. Only a list that allows everything allows it.
+const NOBODY: &str = "*";
+
+/// The names of the previous base that a new one lacks.
+#[derive(Default)]
+struct RemovedNames {
+    teams: Vec<Arc<str>>,
+    customers: Vec<Arc<str>>,
+    providers: Vec<Arc<str>>,
+    /// (provider, model) pairs of providers that remain.
+    models: Vec<(Arc<str>, Arc<str>)>,
+    mcp_servers: BTreeSet<Arc<str>>,
+    mcp_tool_groups: BTreeSet<Arc<str>>,
+}
+
+/// Reports each key of the API that would refer to a removed entity.
+pub(super) fn problems(
+    previous: Option<&LiveConfig>,
+    names: &EntityNames,
+    entries: &EntityIndex,
+) -> Vec<Problem> {
+    let keys = previous.into_iter();
+    let mut keys = keys.flat_map(|previous| keys_losing_a_reference(previous, names, entries));
+    let mut problems: Vec<Problem> = keys
+        .by_ref()
+        .take(TOLD)
+        .map(|(_, problem)| problem)
+        .collect();
+    let more = keys.count();
+    if more > 0
+        && let Some(last) = problems.last_mut()
+    {
+        last.message
+            .push_str(&format!("; so would {more} more virtual keys"));
+    }
+    problems
+}
+
+/// Returns the name and the problem of each such key. Visits the keys only if a name was removed.
+pub(crate) fn keys_losing_a_reference<'a>(
+    previous: &'a LiveConfig,
+    names: &EntityNames,
+    entries: &'a EntityIndex,
+) -> impl Iterator<Item = (Arc<str>, Problem)> + use<'a> {
+    let lost = RemovedNames::between(previous.entries.names(), names);
+    let keys = (!lost.is_nothing()).then(|| previous.policy.keys());
+    keys.into_iter().flatten().filter_map(move |key| {
+        let (pointer, message) = lost.named_by(&key)?;
+        entries.stored(EntityKind::VirtualKey, &key.name)?;
+        let problem = Problem {
+            file: api_place(EntityKind::VirtualKey.path(), &key.name),
+            line: 0,
+            path: pointer.to_owned(),
+            message,
+        };
+        Some((Arc::clone(&key.name), problem))
+    })
+}
+
+impl RemovedNames {
+    fn between(before: &EntityNames, after: &EntityNames) -> Self {
+        let own = |name: &str| -> Arc<str> { name.into() };
+        let mut lost = RemovedNames {
+            teams: before
+                .team_names()
+                .filter(|name| !after.has_team(name))
+                .map(own)
+                .collect(),
+            customers: before
+                .customer_names()
+                .filter(|name| !after.has_customer(name))
+                .map(own)
+                .collect(),
+            providers: before
+                .provider_names()
+                .filter(|name| !after.has_provider(name))
+                .map(own)
+                .collect(),
+            models: Vec::new(),
+            mcp_servers: before.mcp_servers() - after.mcp_servers(),
+            mcp_tool_groups: before.mcp_tool_groups() - after.mcp_tool_groups(),
+        };
+        for (provider, model) in before.models() {
+            if after.has_provider(provider) && !after.has(provider, model) {
+                lost.models.push((own(provider), own(model)));
+            }
+        }
+        lost
+    }
+
+    fn is_nothing(&self) -> bool {
+        self.teams.is_empty()
+            && self.customers.is_empty()
+            && self.providers.is_empty()
+            && self.models.is_empty()
+            && self.mcp_servers.is_empty()
+            && self.mcp_tool_groups.is_empty()
+    }
+
+    /// Returns where a key refers to a removed name, and the problem.
+    fn named_by(&self, key: &policy::VirtualKey) -> Option<(&'static str, String)> {
+        if let Some(team) = key.team.as_ref().filter(|team| self.teams.contains(team)) {
+            return Some(("/team", format!("would lose its team '{team}'")));
+        }
+        let customer = key.customer.as_ref();
+        if let Some(name) = customer.filter(|name| self.customers.contains(name)) {
+            return Some(("/customer", format!("would lose its customer '{name}'")));
+        }
+        for grant in &key.grants {
+            if self.providers.contains(&grant.provider) {
+                let message = format!("would lose its provider '{}'", grant.provider);
+                return Some(("/providers", message));
+            }
+            let model = self.models.iter().find(|(provider, model)| {
+                *provider == grant.provider
+                    && grant.models.allows(model)
+                    && !grant.models.allows(NOBODY)
+            });
+            if let Some((provider, model)) = model {
+                let message = format!("would lose its model '{model}' of provider '{provider}'");
+                return Some(("/providers", message));
+            }
+        }
+        let tools = key.tools.as_ref()?;
+        let mut servers = tools.tools.iter().filter_map(policy::ToolPattern::server);
+        if let Some(server) = servers.find(|name| self.mcp_servers.contains(*name)) {
+            return Some((
+                "/mcp/tools",
+                format!("would lose its MCP server '{server}'"),
+            ));
+        }
+        let mut groups = tools.groups.iter().map(|name| &**name);
+        let group = groups.find(|name| self.mcp_tool_groups.contains(*name))?;
+        Some((
+            "/mcp/groups",
+            format!("would lose its MCP tool group '{group}'"),
+        ))
+    }
+}

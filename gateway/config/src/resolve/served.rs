@@ -1,0 +1,301 @@
+//! `providers[].models`: models that need no entry, because the price list has them.
+//!
+//! The list changes while a node runs. So the list never decides whether a configuration
+//! is valid: other entities may refer to every name that a provider's patterns cover. What
+//! the list lacks has no price and is not served, as with `price: catalogue`.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use gateway_protocol::vendor::MANTLE;
+use policy::{Dialect, Model, Price, ProviderId, ScopeKind, Timestamp};
+
+use super::Checks;
+use super::limit::ScopePlan;
+use super::model::{ModelPlan, PriceOrigin};
+use super::names::EntityNames;
+use super::provider::{Vendor, dialect};
+use crate::file::{self, ConfigFile};
+use crate::prices::{ListedModel, PriceList, builtin};
+use crate::problem::FieldPath;
+use crate::validate::nearest;
+
+/// The price list by which names are resolved.
+#[derive(Clone, Debug)]
+pub(super) struct ListInUse {
+    pub(super) list: Arc<PriceList>,
+    /// Today, as `2026-12-31`. Patterns leave out what is retired by then.
+    pub(super) today: Box<str>,
+    /// Models that retire by this day are warned of.
+    pub(super) warn_until: Option<Box<str>>,
+    /// True unless the file names another list. `tyr check` does not read that one, so
+    /// it cannot tell what it lacks.
+    pub(super) is_of_binary: bool,
+}
+
+/// Protocols with the vendors that made them.
+const PROTOCOLS: [(Dialect, &str); 4] = [
+    (Dialect::OpenAi, "openai"),
+    (Dialect::Anthropic, "anthropic"),
+    (Dialect::Gemini, "gemini"),
+    (Dialect::Bedrock, "bedrock_converse"),
+];
+
+/// How long before its retirement `tyr check` warns of a model.
+const AHEAD: Duration = Duration::from_secs(30 * 86_400);
+
+/// The names in `models` of a provider, in which `*` stands for any text.
+#[derive(Debug)]
+pub(super) struct ModelPatterns {
+    names: Box<[Box<str>]>,
+    /// True if the price list is known, so that names without a model can be reported.
+    pub(super) is_judged: bool,
+}
+
+/// The models that the list has for one provider, by the names that its API knows.
+type Listed<'l> = BTreeMap<&'l str, (&'l str, &'l ListedModel)>;
+
+// === impl ListInUse ===
+
+impl ListInUse {
+    pub(super) fn new(list: Arc<PriceList>, file: &ConfigFile, now: Timestamp) -> Self {
+        Self {
+            list,
+            is_of_binary: file.catalogue.is_none(),
+            today: day(now),
+            warn_until: None,
+        }
+    }
+
+    /// The list in the binary, for a check of a file at `now`. Without a time, the result
+    /// is the same on every day.
+    pub(super) fn for_check(file: &ConfigFile, now: Option<Timestamp>) -> Self {
+        Self {
+            list: builtin(),
+            is_of_binary: file.catalogue.is_none(),
+            today: now.map(day).unwrap_or_default(),
+            warn_until: now.map(|now| day(now.plus(AHEAD))),
+        }
+    }
+
+    /// Returns the models of a provider. One with a name of its own is taken for the
+    /// vendor of its protocol, unless it is a server of the operator.
+    fn models_of(&self, provider: &file::Provider, vendor: &Vendor) -> Listed<'_> {
+        if let Some(models) = self.models_of_cloud(provider, vendor) {
+            return models;
+        }
+        let of_protocol = || {
+            let own = dialect(provider);
+            let found = PROTOCOLS.iter().find(|(dialect, _)| *dialect == own);
+            found.map(|(_, vendor)| *vendor)
+        };
+        let name = provider.name.as_str();
+        let vendor = match vendor.name {
+            Some(vendor) if self.list.has_vendor(vendor) => Some(vendor),
+            _ if self.list.has_vendor(name) => Some(name),
+            // Only AWS has Converse, also at a private address.
+            None if !provider.allow_private_addresses || dialect(provider) == Dialect::Bedrock => {
+                of_protocol()
+            }
+            _ => None,
+        };
+        vendor.map_or_else(Listed::new, |vendor| self.list.models_of(vendor))
+    }
+
+    /// Returns the models of a cloud that has Claude in Anthropic's protocol and the others in OpenAI's.
+    fn models_of_cloud(&self, provider: &file::Provider, vendor: &Vendor) -> Option<Listed<'_>> {
+        let is_anthropic = dialect(provider) == Dialect::Anthropic;
+        // Later lists win. That of Mantle may lack the newest models.
+        let lists: &[&str] = match vendor.name? {
+            _ if vendor.is_mantle => &["bedrock_converse", MANTLE],
+            "azure" if is_anthropic || provider.name == "azure_ai" => &["azure_ai", "azure"],
+            _ => return None,
+        };
+        let mut models = Listed::new();
+        models.extend(lists.iter().flat_map(|name| self.list.models_of(name)));
+        models.retain(|name, _| name.contains("claude") == is_anthropic);
+        if vendor.is_mantle {
+            // Profiles and versioned ids, such as `us.anthropic.…-v1:0`, are those of Converse.
+            models.retain(|name, (_, listed)| {
+                *listed.vendor == *MANTLE
+                    || name.starts_with("anthropic.")
+                        && !name.contains("-v1")
+                        && !name.contains('@')
+            });
+        }
+        Some(models)
+    }
+}
+
+fn day(now: Timestamp) -> Box<str> {
+    now.to_date().into()
+}
+
+// === impl ModelPatterns ===
+
+impl ModelPatterns {
+    /// Returns true if the provider may serve a model of this name.
+    pub(super) fn cover(&self, name: &str) -> bool {
+        self.names
+            .iter()
+            .any(|pattern| policy::name_matches(pattern, name))
+    }
+}
+
+/// Adds the models of `providers[].models` to `names`, and returns their plans in the
+/// order of their ids.
+pub(super) fn served(
+    checks: &mut Checks<'_>,
+    names: &mut EntityNames,
+    file: &ConfigFile,
+    vendors: &[Vendor],
+    in_use: &ListInUse,
+) -> Vec<ModelPlan> {
+    let mut served = Vec::new();
+    let referred = referred(file);
+    for (provider, vendor) in file.providers.iter().zip(vendors) {
+        let Some(id) = names.provider(&provider.name) else {
+            continue;
+        };
+        if provider.models.is_empty() {
+            continue;
+        }
+        let patterns = provider.models.iter().map(|name| name.as_str().into());
+        let patterns = ModelPatterns {
+            names: patterns.collect(),
+            is_judged: in_use.is_of_binary && !vendor.is_unread,
+        };
+        names.cover(&provider.name, patterns);
+        let listed = in_use.models_of(provider, vendor);
+        let mut add = |names: &mut EntityNames, name: &str| {
+            let listed = listed.get(name).map(|(full, _)| (*full).to_owned());
+            if let Some(name) = names.add(&provider.name, name, listed.is_some()) {
+                served.push(plan(id, name, listed));
+            }
+        };
+        let has_sessions = dialect(provider) == policy::Dialect::OpenAi;
+        for pattern in provider.models.iter().filter(|name| name.contains('*')) {
+            let current = listed.iter().filter(|(_, (_, listed))| {
+                let mode = listed.facts.mode;
+                let is_session = has_sessions && mode == crate::prices::ModelMode::Realtime;
+                (mode.is_served() || is_session) && !listed.is_retired(&in_use.today)
+            });
+            for (name, _) in current.filter(|(name, _)| policy::name_matches(pattern, name)) {
+                add(names, name);
+            }
+        }
+        // What is named is served, whatever the list says about it.
+        let named = provider.models.iter().filter(|name| !name.contains('*'));
+        let referred = referred.iter().filter_map(|(owner, name)| {
+            (*owner == provider.name && names.has(owner, name)).then_some(*name)
+        });
+        for name in named
+            .map(String::as_str)
+            .chain(referred.collect::<Vec<_>>())
+        {
+            add(names, name);
+        }
+    }
+    if in_use.is_of_binary {
+        warn(checks, file, vendors, in_use);
+    }
+    served
+}
+
+/// The models that other entities send requests to: provider and name.
+fn referred(file: &ConfigFile) -> Vec<(&str, &str)> {
+    let aliases = file
+        .models
+        .iter()
+        .filter_map(|entry| entry.choices.as_ref());
+    let rules = file.routing_rules.iter();
+    let fallbacks = rules.clone().map(|rule| &rule.fallbacks);
+    let full = aliases.chain(fallbacks).flatten();
+    let targets = rules.flat_map(|rule| &rule.targets);
+    let targets = targets.filter_map(|to| to.provider.as_deref().zip(to.model.as_deref()));
+    let of_prompts = file
+        .prompts
+        .iter()
+        .filter_map(|prompt| prompt.model.as_ref());
+    full.chain(of_prompts)
+        .filter_map(|name| name.split_once('/'))
+        .chain(targets)
+        .collect()
+}
+
+fn plan(provider: ProviderId, name: Arc<str>, listed: Option<String>) -> ModelPlan {
+    ModelPlan {
+        scope: ScopePlan {
+            kind: ScopeKind::Model,
+            entity: Arc::clone(&name),
+            limits: Vec::new(),
+        },
+        policy: Model {
+            is_implicit: true,
+            ..Model::new(provider, name, Price::UNKNOWN)
+        },
+        price: PriceOrigin::List(listed),
+    }
+}
+
+/// Warns of names that serve nothing with the list in use.
+fn warn(checks: &mut Checks<'_>, file: &ConfigFile, vendors: &[Vendor], in_use: &ListInUse) {
+    for (index, (provider, vendor)) in file.providers.iter().zip(vendors).enumerate() {
+        if provider.models.is_empty() || vendor.is_unread {
+            continue;
+        }
+        let at = FieldPath::root()
+            .key("providers")
+            .index(index)
+            .key("models");
+        let listed = in_use.models_of(provider, vendor);
+        if listed.is_empty() {
+            let message = format!(
+                "the price list has no models of provider '{}': list them in the section `models`, \
+                 with a price",
+                provider.name
+            );
+            checks.warning(&at, message);
+            continue;
+        }
+        for (index, pattern) in provider.models.iter().enumerate() {
+            let wanted = vendor.query(&provider.name, dialect(provider), pattern);
+            let is_known = || in_use.list.find(&wanted).is_some();
+            if !listed
+                .keys()
+                .any(|name| policy::name_matches(pattern, name))
+                && !is_known()
+            {
+                let message = unlisted(&provider.name, pattern, listed.keys());
+                checks.warning(&at.index(index), message);
+            }
+        }
+    }
+}
+
+/// Warns if the price list lacks a model that an entity refers to.
+pub(super) fn check_listed(
+    checks: &mut Checks<'_>,
+    names: &EntityNames,
+    at: &FieldPath,
+    (provider, model): (&str, &str),
+) {
+    if names.is_unlisted(provider, model) {
+        let message = unlisted(provider, model, names.models_of(provider));
+        checks.warning(at, message);
+    }
+}
+
+/// The warning for a name that the price list lacks, with the most similar known one.
+fn unlisted(provider: &str, name: &str, known: impl Iterator<Item = impl AsRef<str>>) -> String {
+    let known = known.map(|name| name.as_ref().to_owned());
+    let known: Vec<String> = known.filter(|known| known != name).collect();
+    let hint = match nearest(name, &known) {
+        Some(close) => format!("did you mean '{close}'?"),
+        None => "to serve it, add it to the section `models` with a price".to_owned(),
+    };
+    format!(
+        "the price list has no model '{name}' of provider '{provider}', so it is not served: {hint}"
+    )
+}

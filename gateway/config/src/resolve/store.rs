@@ -1,0 +1,218 @@
+//! `store`, `retention` and `encryption`.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use ::cluster::{Archive, PostgresConfig, Retention};
+
+use super::Checks;
+use super::server::LEAST_KEY;
+use crate::encryption::KeyRing;
+use crate::file::{
+    AddressText, ConfigFile, DurationText, SecretText, Store, StoreTlsMode, StoreType,
+};
+use crate::problem::FieldPath;
+use crate::reference::References;
+
+/// The database for usage records, counters and entities of the API.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum StoreSettings {
+    /// A database file.
+    Sqlite {
+        /// Relative to the working directory.
+        path: PathBuf,
+    },
+    /// A Postgres server.
+    Postgres(Box<PostgresSettings>),
+}
+
+/// A Postgres server and how to reach it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PostgresSettings {
+    /// The URL `postgres://…`, which may contain a password. Replaces the next four
+    /// fields.
+    pub url: Option<SecretText>,
+    /// The server's name or address.
+    pub host: String,
+    /// Its port.
+    pub port: u16,
+    /// The user.
+    pub user: String,
+    /// The database.
+    pub database: String,
+    /// The schema; `None`: the one in the URL, else the server's default.
+    pub schema: Option<String>,
+    /// The password, or a reference that is read at each connection.
+    pub password: Option<SecretText>,
+    /// Encryption; `None`: the mode in the URL, else a default that depends on the host.
+    pub tls: Option<StoreTlsMode>,
+    /// Authorities that may sign its certificate, PEM; `None`: the public ones.
+    pub ca_pem: Option<String>,
+    /// Maximum number of connections.
+    pub pool: usize,
+    /// If true, an older schema is migrated at startup.
+    pub migrate: bool,
+}
+
+const DEFAULT_PATH: &str = "data/tyr.db";
+const DEFAULT_POOL: u16 = 4;
+const DEFAULT_PORT: u16 = 5_432;
+const DEFAULT_NAME: &str = "tyr";
+
+pub(super) fn store(checks: &mut Checks<'_>, file: &ConfigFile) -> StoreSettings {
+    let store = &file.store;
+    let at = FieldPath::root().key("store");
+    match store.kind {
+        StoreType::Sqlite => {
+            refuse(checks, &at, of_postgres(store), "postgres");
+            StoreSettings::Sqlite {
+                path: PathBuf::from(text(checks, &at.key("path"), &store.path, DEFAULT_PATH)),
+            }
+        }
+        StoreType::Postgres => {
+            refuse(checks, &at, vec![("path", store.path.is_some())], "sqlite");
+            StoreSettings::Postgres(Box::new(postgres(checks, &at, store)))
+        }
+    }
+}
+
+/// Minimum retention. Usage records that are written late are recognized as duplicates
+/// by the stored ones, which must therefore still exist.
+const LEAST_KEPT: Duration = Duration::from_secs(24 * 3_600);
+
+/// `node` is a part of the names of archived files.
+pub(super) fn retention(checks: &mut Checks<'_>, file: &ConfigFile, node: &str) -> Retention {
+    let at = FieldPath::root().key("retention");
+    let archive = file.retention.archive.as_ref();
+    let archive = archive.and_then(|text| checks.read(&at.key("archive"), &text.0));
+    let mut kept = |name: &str, length: &Option<DurationText>| {
+        let length = length.as_ref()?.get();
+        if length < LEAST_KEPT {
+            checks.problem(&at.key(name), "must be at least `1d`");
+        }
+        Some(length)
+    };
+    Retention {
+        usage: kept("usage", &file.retention.usage),
+        audit: kept("audit", &file.retention.audit),
+        archive: archive.map(|folder| Archive::new(Path::new(&folder), node)),
+    }
+}
+
+fn of_postgres(store: &Store) -> Vec<(&'static str, bool)> {
+    let mut fields = of_parts(store);
+    fields.extend([
+        ("url", store.url.is_some()),
+        ("password", store.password.is_some()),
+        ("schema", store.schema.is_some()),
+        ("tls", store.tls.is_some()),
+        ("pool", store.pool.is_some()),
+    ]);
+    fields
+}
+
+fn of_parts(store: &Store) -> Vec<(&'static str, bool)> {
+    vec![
+        ("host", store.host.is_some()),
+        ("port", store.port.is_some()),
+        ("user", store.user.is_some()),
+        ("database", store.database.is_some()),
+    ]
+}
+
+fn refuse(checks: &mut Checks<'_>, at: &FieldPath, fields: Vec<(&str, bool)>, owner: &str) {
+    for (name, _) in fields.into_iter().filter(|(_, given)| *given) {
+        checks.problem(&at.key(name), format!("needs `type: {owner}`"));
+    }
+}
+
+fn postgres(checks: &mut Checks<'_>, at: &FieldPath, store: &Store) -> PostgresSettings {
+    match (&store.url, &store.host) {
+        (Some(_), _) => {
+            for (name, _) in of_parts(store).into_iter().filter(|(_, given)| *given) {
+                checks.problem(&at.key(name), "cannot be combined with `url`");
+            }
+        }
+        (None, None) => checks.problem(at, "`type: postgres` needs `url` or `host`"),
+        (None, Some(_)) => {}
+    }
+    let url = store.url.as_ref().map(|url| {
+        let text = checks.read(&at.key("url"), &url.0);
+        let scheme =
+            |text: &str| text.starts_with("postgres://") || text.starts_with("postgresql://");
+        match text.as_deref().map(|text| (scheme(text), text)) {
+            Some((false, _)) => checks.problem(&at.key("url"), "must begin with postgres://"),
+            Some((true, text)) => {
+                if let Err(error) = PostgresConfig::from_url(text) {
+                    checks.problem(&at.key("url"), error.to_string());
+                }
+            }
+            None => {}
+        }
+        SecretText(text.unwrap_or_default())
+    });
+    if let Some(password) = &store.password {
+        checks.secret(&at.key("password"), &password.0, 1);
+    }
+    let tls = store.tls.as_ref();
+    PostgresSettings {
+        url,
+        host: text(checks, &at.key("host"), &store.host, ""),
+        port: store.port.unwrap_or(DEFAULT_PORT),
+        user: text(checks, &at.key("user"), &store.user, DEFAULT_NAME),
+        database: text(checks, &at.key("database"), &store.database, DEFAULT_NAME),
+        schema: schema(checks, &at.key("schema"), store),
+        password: store.password.clone(),
+        tls: tls.and_then(|tls| tls.mode),
+        ca_pem: tls
+            .and_then(|tls| tls.ca.as_ref())
+            .and_then(|ca| checks.read(&at.key("tls").key("ca"), &ca.0)),
+        pool: usize::from(store.pool.unwrap_or(DEFAULT_POOL)),
+        migrate: store.migrate,
+    }
+}
+
+fn schema(checks: &mut Checks<'_>, at: &FieldPath, store: &Store) -> Option<String> {
+    let name = checks.read(at, &store.schema.as_ref()?.0)?;
+    // Postgres would truncate a longer name.
+    if !(1..=63).contains(&name.len()) || name.starts_with("pg_") {
+        checks.problem(at, "must have 1 to 63 bytes, and not begin with `pg_`");
+    }
+    Some(name)
+}
+
+fn text(
+    checks: &mut Checks<'_>,
+    at: &FieldPath,
+    text: &Option<AddressText>,
+    default: &str,
+) -> String {
+    match text {
+        Some(text) => checks.read(at, &text.0).unwrap_or_default(),
+        None => default.to_owned(),
+    }
+}
+
+/// Resolves the keys that encrypt secrets at rest; none if references are not read.
+pub(super) fn encryption(checks: &mut Checks<'_>, file: &ConfigFile) -> KeyRing {
+    let keys = &file.encryption.keys;
+    let all = FieldPath::root().key("encryption").key("keys");
+    let mut ids = BTreeMap::new();
+    let mut ring = Vec::with_capacity(keys.len());
+    let before = checks.problems.len();
+    for (index, key) in keys.iter().enumerate() {
+        let at = all.index(index);
+        checks.once(&mut ids, "encryption key", &key.id, &at.key("id"));
+        let secret = checks.secret(&at.key("value"), &key.value.0, LEAST_KEY);
+        ring.push((key.id.clone(), secret));
+    }
+    let read = matches!(checks.references, References::Resolve(_));
+    if !read || checks.problems.len() > before {
+        return KeyRing::default();
+    }
+    KeyRing::new(ring).unwrap_or_else(|error| {
+        checks.problem(&all, error.to_string());
+        KeyRing::default()
+    })
+}

@@ -1,0 +1,387 @@
+//! Builds a new `LiveConfig` from a document, a changed base or a changed key.
+
+use std::sync::Arc;
+
+use gateway_mcp::{McpConfig, ToolRedaction};
+use policy::{BaseConfig, Snapshot, VirtualKey};
+
+use super::build::{self, BuiltBase};
+use super::key::{KeyPlan, plan as plan_one};
+use super::merge::merge;
+use super::names::EntityNames;
+use super::served::ListInUse;
+use super::{
+    BasePlan, CheckSubject, Checks, Dangling, ResolveContext, StartupConfig, Tolerate, base_plan,
+    in_order, plan, prices, removed_names,
+};
+use crate::encryption::KeyRing;
+use crate::entities::{EntityIndex, EntityKind};
+use crate::file::{self, ConfigFile};
+use crate::live::{AdminAccess, AlertChannel, LiveConfig, RequestBounds};
+use crate::load::Document;
+use crate::problem::{FieldPath, Problem, api_place};
+use crate::prompts::PromptLibrary;
+use crate::reference::References;
+
+/// A resolved document.
+#[derive(Debug)]
+pub struct Resolved {
+    /// The configuration for the request path.
+    pub live: LiveConfig,
+    /// Settings that are read at startup only.
+    pub startup: StartupConfig,
+    /// Findings that do not prevent the configuration from being used.
+    pub warnings: Vec<Problem>,
+    /// The keys that encrypt secrets at rest.
+    pub ring: KeyRing,
+}
+
+/// The parts of a base that are not in `policy`.
+struct BaseRest {
+    names: EntityNames,
+    bounds: RequestBounds,
+    admin: AdminAccess,
+    alerts: Vec<AlertChannel>,
+    prompts: PromptLibrary,
+    mcp: McpConfig,
+    tool_redaction: ToolRedaction,
+    dangling: Vec<Dangling>,
+}
+
+/// Resolves a document together with the running entities of the API, or returns all
+/// problems of the combination.
+pub fn resolve(document: &Document, into: &ResolveContext<'_>) -> Result<Resolved, Vec<Problem>> {
+    let references = References::Resolve(into.environment);
+    let in_use = list_in_use(&document.file, into);
+    let (plan, warnings) = plan(document, references, &in_use)?;
+    let mut entries = match into.previous {
+        Some(live) => live.entries.with_file(document),
+        None => EntityIndex::default().with_file(document),
+    };
+    let dangling = into
+        .previous
+        .map(|live| live.dangling.clone())
+        .unwrap_or_default();
+    let judged = check_base(
+        document,
+        plan.base,
+        &entries,
+        (references, &plan.ring, &in_use),
+        Tolerate::Known(dangling.in_base()),
+    );
+    let mut problems = clashes(document, &plan.keys, into.previous, &entries);
+    let (merged, base) = match judged {
+        Ok(judged) => judged,
+        Err(more) => {
+            problems.extend(more);
+            return Err(in_order(problems));
+        }
+    };
+    problems.extend(removed_names::problems(
+        into.previous,
+        &base.names,
+        &entries,
+    ));
+    if !problems.is_empty() {
+        return Err(in_order(problems));
+    }
+    let redacted = crate::redacted(document);
+    let document = merged.as_ref().unwrap_or(document);
+    let (built, rest) = build_base(document, base, into, &entries)?;
+    entries.set_names(Arc::new(rest.names));
+    let policy = with_file_keys(built.parts, plan.keys, into, &entries);
+    let unresolved = into.previous.map(|live| live.unresolved.clone());
+    let mut live = LiveConfig {
+        policy,
+        upstreams: built.upstreams,
+        counters: Arc::clone(into.counters),
+        bounds: rest.bounds,
+        budget_status: document.file.governance.budget_status,
+        access_log_sample: document.file.telemetry.access_log.sample,
+        cors: super::server::cors(&document.file),
+        users: built.users,
+        pricing: built.pricing,
+        admin: Arc::new(rest.admin),
+        alerts: rest.alerts.into(),
+        prompts: Arc::new(rest.prompts),
+        mcp: Arc::new(rest.mcp),
+        tool_redaction: Arc::new(rest.tool_redaction),
+        redacted: Arc::new(redacted),
+        entries,
+        unresolved: unresolved.unwrap_or_default(),
+        dangling,
+        entity_conflict: None,
+    };
+    settle_references(&mut live, rest.dangling, into);
+    Ok(Resolved {
+        live,
+        startup: plan.startup,
+        warnings,
+        ring: plan.ring,
+    })
+}
+
+/// Builds a snapshot in which `keys` replace the keys of the previous file.
+fn with_file_keys(
+    base: BaseConfig,
+    keys: Vec<KeyPlan>,
+    into: &ResolveContext<'_>,
+    entries: &EntityIndex,
+) -> Snapshot {
+    let mut policy = match into.previous {
+        Some(live) => live.policy.with_base(into.revision, base),
+        None => Snapshot::new(into.revision, base, []),
+    };
+    for name in removed_keys(into.previous, entries) {
+        policy = policy.without_key(into.revision, &name);
+    }
+    for key in keys {
+        policy.put_key(into.revision, build::key(key, into, entries));
+    }
+    policy
+}
+
+/// Returns `previous` with a new base from `document` and `entries`. The virtual keys in
+/// `entries` must be those of `previous`.
+pub(crate) fn base(
+    document: &Document,
+    previous: &LiveConfig,
+    entries: &EntityIndex,
+    ring: &KeyRing,
+    into: &ResolveContext<'_>,
+) -> Result<LiveConfig, Vec<Problem>> {
+    let known = Tolerate::Known(previous.dangling.in_base());
+    base_tolerating(known, document, previous, entries, ring, into)
+}
+
+/// The same with other dangling references. With `Tolerate::All`, the caller must resolve the
+/// virtual keys that lose a reference again.
+pub(crate) fn base_tolerating(
+    tolerate: Tolerate<'_>,
+    document: &Document,
+    previous: &LiveConfig,
+    entries: &EntityIndex,
+    ring: &KeyRing,
+    into: &ResolveContext<'_>,
+) -> Result<LiveConfig, Vec<Problem>> {
+    let references = References::Resolve(into.environment);
+    let merged = merge(document, entries)?;
+    let in_use = list_in_use(&merged.file, into);
+    let base = check_merged(&merged, entries, (references, ring, &in_use), tolerate)?;
+    if let Tolerate::Known(_) = tolerate {
+        let lost = removed_names::problems(Some(previous), &base.names, entries);
+        if !lost.is_empty() {
+            return Err(lost);
+        }
+    }
+    let (built, rest) = build_base(&merged, base, into, entries)?;
+    let mut entries = entries.clone();
+    entries.set_names(Arc::new(rest.names));
+    let mut live = LiveConfig {
+        policy: previous.policy.with_base(into.revision, built.parts),
+        upstreams: built.upstreams,
+        bounds: rest.bounds,
+        users: built.users,
+        pricing: built.pricing,
+        admin: Arc::new(rest.admin),
+        prompts: Arc::new(rest.prompts),
+        mcp: Arc::new(rest.mcp),
+        tool_redaction: Arc::new(rest.tool_redaction),
+        entries,
+        entity_conflict: None,
+        ..previous.clone()
+    };
+    settle_references(&mut live, rest.dangling, into);
+    Ok(live)
+}
+
+/// The price list that a configuration is resolved with.
+fn list_in_use(file: &ConfigFile, into: &ResolveContext<'_>) -> ListInUse {
+    ListInUse::new(prices::list_in_use(file, into.previous), file, into.now)
+}
+
+/// Validates one key of the API.
+pub(crate) fn plan_stored_key(
+    key: &file::VirtualKey,
+    names: &EntityNames,
+    tolerate: Tolerate<'_>,
+) -> Result<KeyPlan, Vec<Problem>> {
+    let place = api_place(EntityKind::VirtualKey.path(), &key.name);
+    check_key(
+        CheckSubject::Api(&place),
+        References::Skip,
+        &FieldPath::root(),
+        key,
+        names,
+        tolerate,
+    )
+}
+
+/// Validates one key of the file again, to rebuild it with changed limits.
+pub(crate) fn plan_file_key(
+    document: &Document,
+    index: usize,
+    names: &EntityNames,
+    into: &ResolveContext<'_>,
+) -> Result<KeyPlan, Vec<Problem>> {
+    let at = FieldPath::root().key("virtual_keys").index(index);
+    let Some(key) = document.file.virtual_keys.get(index) else {
+        return Err(vec![document.problem(&at, "no longer exists")]);
+    };
+    let references = References::Resolve(into.environment);
+    check_key(
+        CheckSubject::Document(document),
+        references,
+        &at,
+        key,
+        names,
+        Tolerate::NONE,
+    )
+}
+
+/// Builds a validated key with its counters.
+pub(crate) fn build_key(
+    plan: KeyPlan,
+    into: &ResolveContext<'_>,
+    entries: &EntityIndex,
+) -> VirtualKey {
+    build::key(plan, into, entries)
+}
+
+fn check_key(
+    source: CheckSubject<'_>,
+    references: References<'_>,
+    at: &FieldPath,
+    key: &file::VirtualKey,
+    names: &EntityNames,
+    tolerate: Tolerate<'_>,
+) -> Result<KeyPlan, Vec<Problem>> {
+    let nothing = KeyRing::default();
+    let mut checks = Checks::new(source, references, &nothing);
+    checks.tolerate = tolerate;
+    let plan = plan_one(&mut checks, names, at, key);
+    checks.finish().map(|_| plan)
+}
+
+/// Validates the base of the file merged with that of the API. `alone` is the base of
+/// the file, which is returned if the API has no entities of the base.
+fn check_base(
+    document: &Document,
+    alone: BasePlan,
+    entries: &EntityIndex,
+    by: (References<'_>, &KeyRing, &ListInUse),
+    tolerate: Tolerate<'_>,
+) -> Result<(Option<Document>, BasePlan), Vec<Problem>> {
+    if !EntityKind::ALL
+        .iter()
+        .any(|kind| kind.is_base() && entries.has_stored(*kind))
+    {
+        return Ok((None, alone));
+    }
+    let merged = merge(document, entries)?;
+    let base = check_merged(&merged, entries, by, tolerate)?;
+    Ok((Some(merged), base))
+}
+
+fn check_merged(
+    merged: &Document,
+    entries: &EntityIndex,
+    (references, ring, in_use): (References<'_>, &KeyRing, &ListInUse),
+    tolerate: Tolerate<'_>,
+) -> Result<BasePlan, Vec<Problem>> {
+    let mut checks = Checks::new(CheckSubject::Document(merged), references, ring);
+    checks.tolerate = tolerate;
+    let base = base_plan(&mut checks, &merged.file, Some(entries), in_use);
+    checks.finish().map(|_| base)
+}
+
+fn build_base(
+    document: &Document,
+    mut base: BasePlan,
+    into: &ResolveContext<'_>,
+    entries: &EntityIndex,
+) -> Result<(BuiltBase, BaseRest), Vec<Problem>> {
+    let rest = BaseRest {
+        names: std::mem::take(&mut base.names),
+        bounds: base.bounds,
+        admin: std::mem::take(&mut base.admin),
+        alerts: std::mem::take(&mut base.alerts),
+        prompts: std::mem::take(&mut base.prompts),
+        mcp: base.mcp.clone(),
+        tool_redaction: std::mem::take(&mut base.tool_redaction),
+        dangling: std::mem::take(&mut base.dangling),
+    };
+    let built = build::base(document, base, into, entries)?;
+    Ok((built, rest))
+}
+
+/// Reports keys of the file that also exist in the API, by name or by value.
+fn clashes(
+    document: &Document,
+    keys: &[KeyPlan],
+    previous: Option<&LiveConfig>,
+    entries: &EntityIndex,
+) -> Vec<Problem> {
+    let Some(previous) = previous else {
+        return Vec::new();
+    };
+    let all = FieldPath::root().key("virtual_keys");
+    let mut problems = Vec::new();
+    for (index, key) in keys.iter().enumerate() {
+        let at = all.index(index);
+        let place = |name: &str| api_place(EntityKind::VirtualKey.path(), name);
+        if entries.stored(EntityKind::VirtualKey, key.name()).is_some() {
+            let place = place(key.name());
+            let message = format!(
+                "virtual key '{}' was also created by the API: {}",
+                key.name(),
+                place.display()
+            );
+            problems.push(document.problem(&at.key("name"), message));
+        }
+        let twins = key.hashes().filter_map(|hash| previous.policy.key(&hash));
+        let twin = twins
+            .filter(|twin| entries.stored(EntityKind::VirtualKey, &twin.name).is_some())
+            .find(|twin| twin.name != *key.name());
+        if let Some(twin) = twin {
+            let place = place(&twin.name);
+            let message = format!("has the same value as {}", place.display());
+            problems.push(document.problem(&at, message));
+        }
+    }
+    problems
+}
+
+/// Returns the keys of the previous file that the new one lacks.
+fn removed_keys(previous: Option<&LiveConfig>, entries: &EntityIndex) -> Vec<Arc<str>> {
+    let before = previous
+        .into_iter()
+        .flat_map(|live| live.entries.file_entities(EntityKind::VirtualKey));
+    before
+        .map(|(name, _)| name)
+        .filter(|name| entries.file_entity(EntityKind::VirtualKey, name).is_none())
+        .cloned()
+        .collect()
+}
+
+/// Records the dangling references of a new base, and resolves the keys again that lacked something.
+fn settle_references(live: &mut LiveConfig, in_base: Vec<Dangling>, into: &ResolveContext<'_>) {
+    live.dangling.set_base(in_base);
+    let waiting = live.unresolved.keys().chain(live.dangling.key_names());
+    let waiting: Vec<Arc<str>> = waiting.cloned().collect();
+    for name in waiting {
+        let Some(stored) = live.entries.stored(EntityKind::VirtualKey, &name) else {
+            live.unresolved.remove_mut(&name);
+            continue;
+        };
+        let Ok(key) = serde_json::from_str::<file::VirtualKey>(&stored.body) else {
+            continue;
+        };
+        if let Ok(plan) = plan_stored_key(&key, live.entries.names(), Tolerate::All) {
+            live.dangling.set_key(&name, &plan.dangling);
+            let key = build::key(plan, into, &live.entries);
+            live.policy.put_key(into.revision, key);
+            live.unresolved.remove_mut(&name);
+        }
+    }
+}

@@ -1,0 +1,440 @@
+//! Signs people in with OpenID Connect: the authorization code flow with PKCE.
+//!
+//! Nothing is kept between its two steps, because another node may do the second one: the browser
+//! brings the [`SignInAttempt`] back. The issuer's documents are read for each sign-in, which is rare.
+
+pub mod personal_key;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use bytes::Bytes;
+use form_urlencoded::Serializer;
+use gateway_net::upstream::{
+    ClientPool, Secret, SendError, Timeouts, UpstreamError, oauth_error_code, oauth_token_request,
+};
+use http::{HeaderValue, Request, Uri, header};
+use http_body_util::{BodyExt, Full, Limited};
+use policy::Timestamp;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+use sha2::{Digest, Sha256};
+
+use crate::permissions::Rights;
+use crate::users::{JwksCache, KeySetError, TokenError, TokenVerifier};
+
+/// Maximum time for one call of the issuer.
+const CALL_TIME: Duration = Duration::from_secs(10);
+/// Maximum size of one of its documents.
+const DOCUMENT_MAX: usize = 1024 * 1024;
+/// Where an issuer describes itself.
+const DISCOVERY: &str = "/.well-known/openid-configuration";
+
+/// An OpenID provider, and what its people may do.
+#[derive(Debug, Default)]
+pub struct Issuer {
+    /// The name in the configuration.
+    pub name: Arc<str>,
+    /// Its URL, which is also the `iss` of its tokens.
+    pub url: String,
+    /// Tyr's id at the issuer.
+    pub client_id: String,
+    /// Tyr's password there; `None` for a public client.
+    pub client_secret: Option<Secret>,
+    /// Scopes besides `openid`, `profile` and `email`.
+    pub scopes: Vec<String>,
+    /// The claim that lists a person's groups.
+    pub groups_claim: String,
+    /// True if it may have a private address.
+    pub allow_private: bool,
+    /// The rights on the admin API, by group.
+    pub roles: BTreeMap<String, Rights>,
+    /// The team of personal keys, by group.
+    pub teams: BTreeMap<String, String>,
+    /// The customer of personal keys without a team, by group.
+    pub customers: BTreeMap<String, String>,
+    /// The providers that personal keys may use; `None`: all.
+    pub providers: Option<Vec<String>>,
+}
+
+/// What the browser must bring back from the issuer.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SignInAttempt {
+    /// The name of the issuer.
+    pub issuer: String,
+    /// Also in the URL, so that no other site can complete a sign-in.
+    pub state: String,
+    /// Also in the token, so that it cannot be used for another sign-in.
+    pub nonce: String,
+    /// Proves that the same browser began.
+    pub verifier: String,
+    /// Where the issuer sends the browser.
+    pub redirect: String,
+    /// True if the issuer names itself in its response (RFC 9207).
+    #[serde(default)]
+    pub expects_iss: bool,
+    /// The page to open after that.
+    pub next: String,
+}
+
+/// Someone who has signed in.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Person {
+    /// The URL of their issuer. Sessions of earlier versions lack it.
+    pub issuer_url: Option<String>,
+    /// Their permanent id at the issuer.
+    pub subject: String,
+    /// For logs and pages: the e-mail address if there is one.
+    pub name: String,
+    /// Those groups that the configuration knows.
+    pub groups: Vec<String>,
+}
+
+impl Person {
+    /// Returns the two accounts of a person at this issuer: by name, as in the audit log, and by
+    /// subject, which never changes.
+    pub fn accounts(&self, issuer: &str) -> [String; 2] {
+        [&self.name, &self.subject].map(|it| format!("{issuer}/{it}"))
+    }
+}
+
+/// Why someone could not sign in.
+#[derive(Debug, thiserror::Error)]
+pub enum SsoError {
+    /// A URL of the issuer cannot be used.
+    #[error("a URL of the issuer cannot be used: {0}")]
+    Url(String),
+    /// The client could not be made.
+    #[error(transparent)]
+    Client(#[from] UpstreamError),
+    /// No response.
+    #[error("cannot reach {url}")]
+    Send {
+        /// The URL.
+        url: String,
+        /// The cause.
+        #[source]
+        source: SendError,
+    },
+    /// The response took too long, or was cut off or too large.
+    #[error("no complete response of {0}")]
+    Incomplete(String),
+    /// The issuer refused a call.
+    #[error("{url} returned {status}: {code}")]
+    Status {
+        /// The URL.
+        url: String,
+        /// Its HTTP status.
+        status: u16,
+        /// OAuth's code of the error.
+        code: String,
+    },
+    /// A response that is not what it should be.
+    #[error("unexpected response of {0}")]
+    Document(String),
+    /// The description is of another issuer.
+    #[error("the issuer calls itself '{0}', which is not the configured `issuer`")]
+    OtherIssuer(String),
+    /// The issuer has no usable keys.
+    #[error(transparent)]
+    Keys(#[from] KeySetError),
+    /// The token is refused.
+    #[error(transparent)]
+    Token(#[from] TokenError),
+    /// A token of another sign-in, or for another client.
+    #[error("the token belongs to another sign-in or client")]
+    OtherSignIn,
+    /// None of the groups is in the configuration.
+    #[error("'{name}' has no group that `admin.oidc` names; the claim '{claim}' has: {groups}")]
+    NoGroup {
+        /// The person.
+        name: String,
+        /// The claim that was read.
+        claim: String,
+        /// Its content.
+        groups: String,
+    },
+}
+
+#[derive(Debug, Deserialize)]
+struct Discovery {
+    issuer: String,
+    authorization_endpoint: String,
+    token_endpoint: String,
+    jwks_uri: String,
+    userinfo_endpoint: Option<String>,
+    token_endpoint_auth_methods_supported: Option<Vec<String>>,
+    #[serde(default)]
+    authorization_response_iss_parameter_supported: Value,
+}
+
+#[derive(Debug, Deserialize)]
+struct Tokens {
+    id_token: String,
+    access_token: Option<String>,
+}
+
+impl Issuer {
+    /// Begins a sign-in. Returns the URL for the browser, and what it must bring back.
+    pub async fn begin(
+        &self,
+        redirect: String,
+        next: String,
+    ) -> Result<(String, SignInAttempt), SsoError> {
+        let found = self.discover(&ClientPool::new()).await?;
+        let attempt = SignInAttempt {
+            issuer: self.name.to_string(),
+            state: random(),
+            nonce: random(),
+            verifier: random(),
+            redirect,
+            expects_iss: found.authorization_response_iss_parameter_supported == true,
+            next,
+        };
+        let mut scopes = vec!["openid", "profile", "email"];
+        scopes.extend(self.scopes.iter().map(String::as_str));
+        let query = Serializer::new(String::new())
+            .append_pair("response_type", "code")
+            .append_pair("client_id", &self.client_id)
+            .append_pair("redirect_uri", &attempt.redirect)
+            .append_pair("scope", &scopes.join(" "))
+            .append_pair("state", &attempt.state)
+            .append_pair("nonce", &attempt.nonce)
+            .append_pair("code_challenge", &challenge(&attempt.verifier))
+            .append_pair("code_challenge_method", "S256")
+            .finish();
+        let at = found.authorization_endpoint;
+        let is_plain = at.starts_with("http://") && self.allow_private;
+        if !at.starts_with("https://") && !is_plain {
+            return Err(SsoError::Url(at));
+        }
+        let separator = if at.contains('?') { '&' } else { '?' };
+        Ok((format!("{at}{separator}{query}"), attempt))
+    }
+
+    /// Completes a sign-in with the code that the browser has brought.
+    pub async fn finish(
+        &self,
+        attempt: &SignInAttempt,
+        code: &str,
+        now: Timestamp,
+    ) -> Result<Person, SsoError> {
+        let clients = ClientPool::new();
+        let found = self.discover(&clients).await?;
+        let tokens: Tokens = {
+            let request = self.token_request(&found, attempt, code);
+            self.document(&clients, request, &found.token_endpoint)
+                .await?
+        };
+        let keys = self.call(&clients, get(None), &found.jwks_uri).await?;
+        let verifier = TokenVerifier {
+            header: header::AUTHORIZATION,
+            issuer: Some(found.issuer),
+            audience: vec![self.client_id.clone()],
+            claim: "sub".to_owned(),
+            keys: Arc::new(JwksCache::from_text(&String::from_utf8_lossy(&keys))?),
+        };
+        let mut claims = verifier.claims(tokens.id_token.as_bytes(), now)?;
+        let authorized = claims.get("azp").is_none_or(|azp| *azp == *self.client_id);
+        if claims.get("nonce").and_then(Value::as_str) != Some(&attempt.nonce) || !authorized {
+            return Err(SsoError::OtherSignIn);
+        }
+        // Some issuers tell groups only there.
+        if groups(&claims, &self.groups_claim).is_none()
+            && let (Some(at), Some(token)) = (&found.userinfo_endpoint, &tokens.access_token)
+        {
+            let request = get(Some(token));
+            let more: Map<String, Value> = self.document(&clients, request, at).await?;
+            if more.get("sub") == claims.get("sub") {
+                claims.extend(more);
+            }
+        }
+        self.person(&claims)
+    }
+
+    /// Returns true if this is the issuer's URL.
+    pub fn has_url(&self, url: &str) -> bool {
+        url.trim_end_matches('/') == self.url.trim_end_matches('/')
+    }
+
+    /// Returns false if the person has signed in at another issuer that had this one's name.
+    pub fn has_signed_in(&self, person: &Person) -> bool {
+        person
+            .issuer_url
+            .as_ref()
+            .is_none_or(|url| self.has_url(url))
+    }
+
+    /// The rights of a person with these groups on the admin API.
+    pub fn rights(&self, groups: &[String]) -> Rights {
+        let rights = groups.iter().filter_map(|group| self.roles.get(group));
+        rights.fold(Rights::NONE, |all, more| all.union(*more))
+    }
+
+    /// The field and the name of the team or customer of a person's keys.
+    pub fn owner<'a>(&'a self, groups: &[String]) -> Option<(&'static str, &'a str)> {
+        let find = |by_group: &'a BTreeMap<String, String>| {
+            let mut all = by_group.iter();
+            let found = all.find(|(group, _)| groups.contains(group));
+            found.map(|(_, name)| name.as_str())
+        };
+        let team = find(&self.teams).map(|name| ("team", name));
+        team.or_else(|| find(&self.customers).map(|name| ("customer", name)))
+    }
+
+    fn person(&self, claims: &Map<String, Value>) -> Result<Person, SsoError> {
+        let text = |name: &str| claims.get(name).and_then(Value::as_str);
+        let subject = text("sub").unwrap_or_default().to_owned();
+        let name = ["email", "preferred_username", "name"];
+        let name = name.iter().find_map(|claim| text(claim));
+        let name = name.unwrap_or(&subject).to_owned();
+        let all = groups(claims, &self.groups_claim).unwrap_or_default();
+        let is_known = |group: &&String| {
+            self.roles.contains_key(*group)
+                || self.teams.contains_key(*group)
+                || self.customers.contains_key(*group)
+        };
+        let known: Vec<String> = all.iter().filter(is_known).cloned().collect();
+        if known.is_empty() || subject.is_empty() {
+            return Err(SsoError::NoGroup {
+                name,
+                claim: self.groups_claim.clone(),
+                groups: shortened(&all.join(", ")),
+            });
+        }
+        Ok(Person {
+            issuer_url: Some(self.url.clone()),
+            subject,
+            name,
+            groups: known,
+        })
+    }
+
+    async fn discover(&self, clients: &ClientPool) -> Result<Discovery, SsoError> {
+        let own = self.url.trim_end_matches('/');
+        let at = format!("{own}{DISCOVERY}");
+        let found: Discovery = self.document(clients, get(None), &at).await?;
+        match self.has_url(&found.issuer) {
+            true => Ok(found),
+            false => Err(SsoError::OtherIssuer(shortened(&found.issuer))),
+        }
+    }
+
+    fn token_request(
+        &self,
+        found: &Discovery,
+        attempt: &SignInAttempt,
+        code: &str,
+    ) -> Request<Full<Bytes>> {
+        let mut form = Serializer::new(String::new());
+        form.append_pair("grant_type", "authorization_code")
+            .append_pair("code", code)
+            .append_pair("redirect_uri", &attempt.redirect)
+            .append_pair("code_verifier", &attempt.verifier);
+        let methods = found.token_endpoint_auth_methods_supported.as_ref();
+        let takes_basic =
+            methods.is_none_or(|all| all.iter().any(|it| it == "client_secret_basic"));
+        oauth_token_request(
+            form,
+            &self.client_id,
+            self.client_secret.as_ref(),
+            takes_basic,
+        )
+    }
+
+    async fn document<T: DeserializeOwned>(
+        &self,
+        clients: &ClientPool,
+        request: Request<Full<Bytes>>,
+        url: &str,
+    ) -> Result<T, SsoError> {
+        let body = self.call(clients, request, url).await?;
+        serde_json::from_slice(&body).map_err(|_| SsoError::Document(shortened(url)))
+    }
+
+    async fn call(
+        &self,
+        clients: &ClientPool,
+        mut request: Request<Full<Bytes>>,
+        url: &str,
+    ) -> Result<Bytes, SsoError> {
+        let uri: Uri = url.parse().map_err(|_| SsoError::Url(shortened(url)))?;
+        let timeouts = Timeouts::simple(CALL_TIME, CALL_TIME);
+        let endpoint = clients.documents("oidc", &uri, self.allow_private, timeouts)?;
+        *request.uri_mut() = uri;
+        let json = HeaderValue::from_static("application/json");
+        request.headers_mut().insert(header::ACCEPT, json);
+        let exchange = async {
+            let response = endpoint.send(request).await.map_err(|source| {
+                let url = shortened(url);
+                SsoError::Send { url, source }
+            })?;
+            let status = response.status();
+            let body = Limited::new(response.into_body(), DOCUMENT_MAX).collect();
+            let body = body
+                .await
+                .map_err(|_| SsoError::Incomplete(shortened(url)))?;
+            let body = body.to_bytes();
+            if status.is_success() {
+                return Ok(body);
+            }
+            Err(SsoError::Status {
+                url: shortened(url),
+                status: status.as_u16(),
+                code: oauth_error_code(&body).unwrap_or_else(|| "no error code".to_owned()),
+            })
+        };
+        let ended = tokio::time::timeout(CALL_TIME, exchange).await;
+        ended.unwrap_or_else(|_| Err(SsoError::Incomplete(shortened(url))))
+    }
+}
+
+/// The value that only the holder of `verifier` can prove to know.
+pub fn challenge(verifier: &str) -> String {
+    URL_SAFE_NO_PAD.encode(Sha256::digest(verifier))
+}
+
+/// A text that cannot be guessed.
+pub fn random() -> String {
+    URL_SAFE_NO_PAD.encode(rand::random::<[u8; 32]>())
+}
+
+fn get(token: Option<&str>) -> Request<Full<Bytes>> {
+    let mut request = Request::new(Full::default());
+    let bearer = token.and_then(|token| HeaderValue::from_str(&format!("Bearer {token}")).ok());
+    if let Some(mut bearer) = bearer {
+        bearer.set_sensitive(true);
+        request.headers_mut().insert(header::AUTHORIZATION, bearer);
+    }
+    request
+}
+
+/// The groups in a claim, which may be below others: `realm_access.roles`.
+fn groups(claims: &Map<String, Value>, claim: &str) -> Option<Vec<String>> {
+    let found = claims.get(claim).or_else(|| {
+        let (first, rest) = claim.split_once('.')?;
+        let path = format!("/{}", rest.replace('.', "/"));
+        claims.get(first)?.pointer(&path)
+    });
+    match found? {
+        Value::String(one) => Some(vec![one.clone()]),
+        Value::Array(all) => {
+            let texts = all.iter().filter_map(Value::as_str);
+            Some(texts.map(str::to_owned).collect())
+        }
+        _ => None,
+    }
+}
+
+/// The beginning of a text of the issuer, without line breaks.
+fn shortened(text: &str) -> String {
+    let text = text.chars().take(200);
+    text.map(|it| if it.is_control() { ' ' } else { it })
+        .collect()
+}

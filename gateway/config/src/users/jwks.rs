@@ -1,0 +1,226 @@
+//! Fetches the public keys of a token issuer and keeps them current.
+//!
+//! Requests read the last valid set and never wait for a fetch. A failed fetch
+//! keeps that set. Each configured source has one [`JwksCache`], which is kept
+//! across reloads. Only [`refresh_if_due`] replaces its set; it runs on a thread
+//! that serves no requests.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use arc_swap::ArcSwapOption;
+use bytes::Bytes;
+use gateway_net::upstream::{ClientPool, Endpoint, SendError, Timeouts, UpstreamError};
+use http::{Request, Uri, header};
+use http_body_util::{BodyExt, Full, Limited};
+use policy::Timestamp;
+
+use super::key_set::{KeySet, KeySetError};
+
+/// Age at which a set is fetched again.
+const EVERY: Duration = Duration::from_secs(300);
+/// Minimum time between two fetches, even if tokens name unknown keys.
+const PAUSE: Duration = Duration::from_secs(10);
+/// Timeouts of a whole fetch and of its connection.
+const FETCH_TIME: Duration = Duration::from_secs(10);
+const CONNECT_TIME: Duration = Duration::from_secs(3);
+/// Maximum size of a set in bytes.
+const SET_MAX: usize = 1024 * 1024;
+
+/// Why a fetch failed. The last valid set stays in use.
+#[derive(Debug, thiserror::Error)]
+pub enum JwksFetchError {
+    /// The request could not be sent or received no response.
+    #[error("the request failed")]
+    Send(#[source] SendError),
+    /// The response took too long.
+    #[error("no complete response within {FETCH_TIME:?}")]
+    TimedOut,
+    /// The status is not a success.
+    #[error("the server returned status {0}")]
+    Status(u16),
+    /// The response is incomplete or too large.
+    #[error("the response is incomplete or larger than {SET_MAX} bytes")]
+    Body,
+    /// The response is not a usable JWK set.
+    #[error("the response is not a usable JWK set")]
+    Set(#[source] KeySetError),
+}
+
+/// The public keys of one issuer.
+#[derive(Debug)]
+pub struct JwksCache {
+    source: JwksSource,
+    set: ArcSwapOption<KeySet>,
+    /// A token named a key that the set does not have.
+    wanted: AtomicBool,
+    /// When the last fetch began, in Unix milliseconds; 0 = never.
+    tried_at: AtomicU64,
+}
+
+#[derive(Debug)]
+enum JwksSource {
+    /// Read with the configuration, and again when the configuration changes.
+    Text,
+    Web {
+        endpoint: Box<Endpoint>,
+        uri: Uri,
+        allow_private: bool,
+    },
+}
+
+impl JwksCache {
+    /// Creates a cache from the text of a JWK set, which is never refreshed.
+    ///
+    /// # Errors
+    /// The text is not a usable JWK set.
+    pub(crate) fn from_text(text: &str) -> Result<Self, KeySetError> {
+        super::crypto::install();
+        let set = KeySet::parse(text.as_bytes())?;
+        Ok(JwksCache {
+            source: JwksSource::Text,
+            set: ArcSwapOption::from_pointee(set),
+            wanted: AtomicBool::new(false),
+            tried_at: AtomicU64::new(0),
+        })
+    }
+
+    /// Creates an empty cache for an `http` or `https` URL, which is fetched under
+    /// the same egress rule as providers.
+    ///
+    /// # Errors
+    /// The URL cannot be used.
+    pub fn from_url(
+        uri: &Uri,
+        allow_private: bool,
+        clients: &ClientPool,
+    ) -> Result<Self, UpstreamError> {
+        let timeouts = Timeouts::simple(CONNECT_TIME, FETCH_TIME);
+        let endpoint = clients.documents("jwks", uri, allow_private, timeouts)?;
+        Ok(JwksCache {
+            source: JwksSource::Web {
+                endpoint: Box::new(endpoint),
+                uri: uri.clone(),
+                allow_private,
+            },
+            set: ArcSwapOption::empty(),
+            wanted: AtomicBool::new(false),
+            tried_at: AtomicU64::new(0),
+        })
+    }
+
+    /// Returns true if the keys come from this URL under the same rule, so that a
+    /// reload can keep them.
+    pub(crate) fn is_from_url(&self, address: &Uri, private: bool) -> bool {
+        match &self.source {
+            JwksSource::Text => false,
+            JwksSource::Web {
+                uri, allow_private, ..
+            } => uri == address && *allow_private == private,
+        }
+    }
+
+    /// Returns the last valid set, or `None` before the first successful fetch.
+    pub(super) fn current(&self) -> Option<Arc<KeySet>> {
+        self.set.load_full()
+    }
+
+    /// Requests a fetch, because a token named an unknown key.
+    pub(super) fn request_refresh(&self) {
+        self.wanted.store(true, Ordering::Relaxed);
+    }
+
+    /// Returns true if a fetch is due.
+    fn is_due(&self, now: Timestamp) -> bool {
+        if matches!(self.source, JwksSource::Text) {
+            return false;
+        }
+        let tried_at = Timestamp(self.tried_at.load(Ordering::Relaxed));
+        let waited = now.since(tried_at);
+        let soon = self.wanted.load(Ordering::Relaxed) || self.set.load().is_none();
+        tried_at.0 == 0 || waited >= EVERY || (soon && waited >= PAUSE)
+    }
+
+    /// Fetches the set once. If that fails, the last valid set stays in use.
+    ///
+    /// # Errors
+    /// The fetch failed.
+    pub async fn refresh(&self, now: Timestamp) -> Result<(), JwksFetchError> {
+        let JwksSource::Web { endpoint, uri, .. } = &self.source else {
+            return Ok(());
+        };
+        self.tried_at.store(now.0.max(1), Ordering::Relaxed);
+        self.wanted.store(false, Ordering::Relaxed);
+        let fetched = tokio::time::timeout(FETCH_TIME, fetch(endpoint, uri)).await;
+        let set = fetched.map_err(|_| JwksFetchError::TimedOut)??;
+        self.set.store(Some(Arc::new(set)));
+        Ok(())
+    }
+}
+
+async fn fetch(endpoint: &Endpoint, uri: &Uri) -> Result<KeySet, JwksFetchError> {
+    let mut request = Request::new(Full::new(Bytes::new()));
+    *request.uri_mut() = uri.clone();
+    let json = header::HeaderValue::from_static("application/json");
+    request.headers_mut().insert(header::ACCEPT, json);
+    let response = endpoint.send(request).await.map_err(JwksFetchError::Send)?;
+    let status = response.status();
+    if !status.is_success() {
+        return Err(JwksFetchError::Status(status.as_u16()));
+    }
+    let body = Limited::new(response.into_body(), SET_MAX).collect().await;
+    let body = body.map_err(|_| JwksFetchError::Body)?.to_bytes();
+    KeySet::parse(&body).map_err(JwksFetchError::Set)
+}
+
+/// Fetches the set if a fetch is due.
+pub async fn refresh_if_due(keys: &JwksCache, now: Timestamp) {
+    if !keys.is_due(now) {
+        return;
+    }
+    match keys.refresh(now).await {
+        Ok(()) => tracing::debug!("fetched the keys that verify user tokens"),
+        Err(error) => {
+            let cause = std::error::Error::source(&error).map(ToString::to_string);
+            let kept = keys.current().is_some();
+            tracing::warn!(%error, cause, kept, "cannot fetch the keys that verify user tokens");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_fetch_is_due_by_age_and_on_demand_with_a_pause() {
+        let uri = Uri::from_static("https://issuer.example/keys?p=a");
+        let keys = JwksCache::from_url(&uri, false, &ClientPool::new()).unwrap();
+        let at = |seconds: u64| Timestamp(1_000_000 + seconds * 1_000);
+        assert!(keys.is_due(at(0)), "never tried");
+        keys.tried_at.store(at(0).0, Ordering::Relaxed);
+        assert!(!keys.is_due(at(9)), "tried just now");
+        assert!(keys.is_due(at(10)), "still without a set");
+        let set = KeySet::parse(super::super::tests::ED_SET.as_bytes()).unwrap();
+        keys.set.store(Some(Arc::new(set)));
+        assert!(!keys.is_due(at(299)));
+        assert!(keys.is_due(at(300)), "old");
+        keys.request_refresh();
+        assert!(!keys.is_due(at(9)), "asked for too soon");
+        assert!(keys.is_due(at(10)), "asked for");
+        assert!(keys.is_from_url(&uri, false));
+        assert!(!keys.is_from_url(&uri, true));
+    }
+
+    #[test]
+    fn only_web_addresses_are_taken() {
+        for address in ["ftp://issuer.example/keys", "/keys"] {
+            let uri: Uri = address.parse().unwrap();
+            assert!(
+                JwksCache::from_url(&uri, false, &ClientPool::new()).is_err(),
+                "{address}"
+            );
+        }
+    }
+}

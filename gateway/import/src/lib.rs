@@ -1,0 +1,197 @@
+//! Converts the configuration of Bifrost or LiteLLM to a configuration of Tyr.
+//!
+//! Invariants:
+//! - Each value of the source either affects the result or has a note with its
+//!   line and the consequence.
+//! - Secrets are never copied. The result refers to environment variables, and a
+//!   note names the value that each of them needs.
+//! - A provider's address is never replaced by a different one.
+//! - The conversion is deterministic.
+//!
+//! Stages: `source` parses the file to a tree that records which values are read,
+//! `bifrost` and `litellm` interpret the tree, and `plan` holds Tyr's
+//! configuration and writes it as YAML.
+
+mod address;
+mod amount;
+mod bifrost;
+mod cloud;
+mod litellm;
+mod mcp;
+mod names;
+mod period;
+mod plan;
+mod price;
+mod reasons;
+mod report;
+mod secret;
+mod source;
+#[cfg(test)]
+mod tests;
+mod vendor;
+mod yaml;
+
+use std::path::{Path, PathBuf};
+
+pub use address::is_loopback;
+use gateway_config::{Problem, References};
+use plan::ImportPlan;
+use source::Notes;
+pub use vendor::{PublicProvider, public_providers};
+
+/// The gateway that a configuration file belongs to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Format {
+    /// Bifrost's `config.json`.
+    Bifrost,
+    /// LiteLLM's `config.yaml`.
+    LiteLlm,
+}
+
+/// The result of an import.
+#[derive(Debug)]
+pub struct Imported {
+    /// The configuration, as a file for `conf/`.
+    pub yaml: String,
+    /// In the order of the source.
+    pub notes: Vec<Note>,
+    /// Problems that `tyr check` finds in the result.
+    pub problems: Vec<Problem>,
+    /// Set if the result can serve no request.
+    pub unusable: Option<Unusable>,
+}
+
+/// Why a value of the source is not imported or is changed, or what the operator
+/// has to do.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Note {
+    /// The included file that has the value.
+    pub file: Option<String>,
+    /// Path in the source, for example `providers.openai.keys[0].value`.
+    pub path: String,
+    /// Line number from 1; `None` for the whole file.
+    pub line: Option<usize>,
+    /// The message.
+    pub why: String,
+}
+
+impl Imported {
+    /// Returns the notes as lines for the operator. Equal notes share a line.
+    pub fn report(&self) -> Vec<String> {
+        report::lines(&self.notes)
+    }
+}
+
+/// Why a configuration can serve no request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Unusable {
+    /// There is nothing to request.
+    #[error(
+        "it has no model; the notes say what was left out, and models in a database are not imported"
+    )]
+    NoModel,
+    /// Nobody may request anything.
+    #[error("no active virtual key may use a model that has a credential")]
+    NoAccess,
+}
+
+/// Why a file cannot be read as a configuration of the given format.
+#[derive(Debug, thiserror::Error)]
+pub enum ImportError {
+    /// The file is not text.
+    #[error(transparent)]
+    Encoding(#[from] gateway_config::encoding::EncodingError),
+    /// The file is not valid JSON.
+    #[error("not valid JSON: {0}")]
+    Json(#[from] serde_json::Error),
+    /// The file is not text, is not valid YAML, or exceeds a parser limit.
+    #[error("line {line}: {message}")]
+    At {
+        /// Line number from 1.
+        line: usize,
+        /// What is wrong.
+        message: String,
+    },
+    /// The top level of the file is neither a mapping nor empty.
+    #[error("expected a mapping at the top level of the file")]
+    NoMapping,
+    /// The file cannot be read.
+    #[error(transparent)]
+    Io(#[from] std::io::Error),
+    /// A file in `include` cannot be used.
+    #[error("included file {file}: {error}")]
+    Included {
+        /// Its path.
+        file: String,
+        /// What is wrong with it.
+        error: Box<ImportError>,
+    },
+    /// `include` leads to too many files.
+    #[error("more than {0} files are included")]
+    TooManyFiles(usize),
+}
+
+/// Converts a configuration file of another gateway. Included files are relative to its `path`.
+///
+/// # Errors
+/// If the file cannot be parsed.
+pub fn import(format: Format, file: &[u8], path: &Path) -> Result<Imported, ImportError> {
+    let text = gateway_config::encoding::decode(file.to_vec())?;
+    let mut notes = Notes::default();
+    let mut plan = match format {
+        Format::Bifrost => {
+            let root = source::json(&text)?;
+            let plan = bifrost::plan(&root, &mut notes);
+            notes.add_unread(&root, &bifrost::reason);
+            plan
+        }
+        Format::LiteLlm => {
+            let mut root = source::litellm_files(&text, path, &mut notes)?;
+            litellm::resolve_variables(&mut root);
+            let plan = litellm::plan(&root, &mut notes);
+            notes.add_unread(&root, &litellm::reason);
+            plan
+        }
+    };
+    plan.find_prices(&mut notes);
+    let mut problems = judge(&plan);
+    if leave_out_rules(&mut plan, &problems, &mut notes) {
+        problems = judge(&plan);
+    }
+    Ok(Imported {
+        yaml: plan.to_yaml(),
+        notes: notes.in_order(),
+        problems,
+        unusable: plan.unusable(),
+    })
+}
+
+/// Returns the problems that `tyr check` finds in the result.
+fn judge(plan: &ImportPlan) -> Vec<Problem> {
+    let text = [(PathBuf::from("imported.yaml"), plan.to_yaml())];
+    let judged = gateway_config::parse_all(&text)
+        .and_then(|document| gateway_config::check(&document, References::Skip).map(|_| ()));
+    judged.err().unwrap_or_default()
+}
+
+/// Removes the rules that `tyr check` refuses, so that the rest of the result can
+/// be used. Returns true if there were any.
+fn leave_out_rules(plan: &mut ImportPlan, problems: &[Problem], notes: &mut Notes) -> bool {
+    let rule = |problem: &Problem| {
+        let rest = problem.path.strip_prefix("routing_rules[")?;
+        rest.split_once(']')?.0.parse::<usize>().ok()
+    };
+    let mut refused: Vec<usize> = problems.iter().filter_map(rule).collect();
+    refused.sort_unstable();
+    refused.dedup();
+    refused.retain(|index| *index < plan.rules.len());
+    for index in refused.iter().rev() {
+        let found = problems
+            .iter()
+            .find(|problem| rule(problem) == Some(*index));
+        let message = found.map_or("", |problem| problem.message.as_str());
+        let (at, _) = plan.rules.remove(*index);
+        notes.at(&at, format!("the rule is not imported: {message}"));
+    }
+    !refused.is_empty()
+}

@@ -1,0 +1,176 @@
+//! Aliases and fallbacks of models.
+
+use super::LiteLlmImport;
+use super::settings::{SECTIONS, alias_lists};
+use crate::names::is_model;
+use crate::plan::{Rule, Target};
+use crate::source::SourceNode;
+
+/// Priority after the rules for single models.
+const LAST: u64 = 1_000;
+
+/// Lists of fallbacks for a provider's refusal, each with the codes of that error.
+pub(super) const ON_REFUSAL: [(&str, &str); 2] = [
+    ("context_window_fallbacks", "context_length_exceeded"),
+    (
+        "content_policy_fallbacks",
+        "[content_filter, content_policy_violation]",
+    ),
+];
+
+/// Returns the rule for the fallbacks of a model that only a pattern serves.
+fn by_full_name(name: &str, full: &str, fallbacks: Vec<String>) -> Rule {
+    let (provider, model) = full.split_once('/').unwrap_or_default();
+    // Names are printable, so only quotes and backslashes need escapes.
+    let [provider, model] =
+        [provider, model].map(|name| name.replace('\\', "\\\\").replace('\'', "\\'"));
+    Rule {
+        name: format!("routes of {name}"),
+        scope: "global",
+        when: match name == full {
+            true => format!("provider == '{provider}' && model == '{model}'"),
+            false => format!("model == '{model}'"),
+        },
+        targets: vec![Target {
+            weight: 1,
+            ..Target::default()
+        }],
+        fallbacks,
+        ..Rule::default()
+    }
+}
+
+impl<'a> LiteLlmImport<'a> {
+    /// Adds the aliases. An alias has the same choices as its model.
+    pub(super) fn finish_aliases(&mut self, root: &'a SourceNode) {
+        for (alias, target) in alias_lists(root) {
+            let model = target.as_text().or_else(|| target.text("model"));
+            let model = model.filter(|model| !self.choices(model).is_empty());
+            let is_new = !self.groups.contains_key(alias.as_str())
+                && !self.aliases.iter().any(|(known, _)| known == alias);
+            match model.filter(|_| is_new && is_model(alias)) {
+                Some(model) => {
+                    self.aliases.push((alias, model));
+                    let choices = self.choices(model);
+                    self.plan.aliases.push((alias.clone(), choices));
+                }
+                None => {
+                    let why = format!(
+                        "the alias `{alias}` is not imported: its model is not imported, or the \
+                         name is already in use"
+                    );
+                    self.notes.add(target, why);
+                }
+            }
+        }
+    }
+
+    /// Adds the routing rules for weights and fallbacks.
+    pub(super) fn fallbacks(&mut self, root: &'a SourceNode) {
+        let mut own: Vec<(&'a str, &'a SourceNode)> = Vec::new();
+        let mut general: Option<&'a SourceNode> = None;
+        for section in SECTIONS.iter().filter_map(|name| root.field(name)) {
+            for (model, targets) in section
+                .items("fallbacks")
+                .iter()
+                .flat_map(SourceNode::as_entries)
+            {
+                let is_known = own.iter().any(|(known, _)| known == model);
+                match model.as_str() {
+                    "*" if general.is_none() => general = Some(targets),
+                    model if !self.choices(model).is_empty() && !is_known => {
+                        own.push((model, targets));
+                    }
+                    _ => {
+                        let why =
+                            "not imported: the model is not imported or already has fallbacks";
+                        self.notes.add(targets, why);
+                    }
+                }
+            }
+            general = general.or_else(|| section.field("default_fallbacks"));
+        }
+        let everywhere = general.map_or_else(Vec::new, |node| self.models_of(node));
+        for name in self.order.clone() {
+            let own = own.iter().find(|(model, _)| *model == name);
+            let fallbacks = own.map(|(_, node)| self.models_of(node));
+            let has_own = fallbacks.as_ref().is_some_and(|own| !own.is_empty());
+            let mut fallbacks = fallbacks.unwrap_or_default();
+            self.add_on_refusal(root, name, &mut fallbacks);
+            let Some(mut rule) = self.routes(name, fallbacks) else {
+                continue;
+            };
+            if !has_own {
+                rule.fallbacks.retain(|it| !everywhere.contains(it));
+                rule.fallbacks = [everywhere.clone(), rule.fallbacks].concat();
+            }
+            let at = own.map_or(&root.at, |(_, node)| &node.at).clone();
+            self.plan.rules.push((at, rule));
+        }
+        for (name, node) in own {
+            let is_entry = self.groups.contains_key(name);
+            if let Some(full) = self.by_wildcard(name).filter(|_| !is_entry) {
+                let fallbacks = self.models_of(node);
+                self.plan
+                    .rules
+                    .push((node.at.clone(), by_full_name(name, &full, fallbacks)));
+            }
+        }
+        if let Some(node) = general.filter(|_| !everywhere.is_empty()) {
+            let rule = Rule {
+                name: "fallbacks".to_owned(),
+                scope: "global",
+                priority: LAST,
+                when: "true".to_owned(),
+                targets: vec![Target {
+                    weight: 1,
+                    ..Target::default()
+                }],
+                fallbacks: everywhere,
+                ..Rule::default()
+            };
+            self.plan.rules.push((node.at.clone(), rule));
+        }
+    }
+
+    /// Adds the fallbacks that a model has for long prompts and refused content.
+    fn add_on_refusal(&mut self, root: &'a SourceNode, name: &str, fallbacks: &mut Vec<String>) {
+        let sections = SECTIONS.iter().filter_map(|section| root.field(section));
+        let items = sections
+            .flat_map(|section| ON_REFUSAL.iter().flat_map(|(list, _)| section.items(list)));
+        for targets in items.filter_map(|item| item.field(name)) {
+            let why = "a model has one list of fallbacks in Tyr, which also follows other failures; \
+                       `retries.rules` gets OpenAI's codes of this refusal, for all models";
+            self.notes.at(&targets.at, why);
+            let mut added = self.models_of(targets);
+            added.retain(|model| !fallbacks.contains(model));
+            fallbacks.append(&mut added);
+        }
+    }
+
+    /// Returns the full names of the models in a list of fallbacks.
+    fn models_of(&mut self, node: &'a SourceNode) -> Vec<String> {
+        let mut models = Vec::new();
+        let one = std::slice::from_ref(node);
+        let items = match node.as_items() {
+            [] => one,
+            items => items,
+        };
+        for item in items {
+            let name = item.as_text().or_else(|| item.text("model"));
+            let alias = self.aliases.iter().find(|(alias, _)| Some(*alias) == name);
+            let name = alias.map(|(_, model)| *model).or(name);
+            let found = name.map(|name| self.choices(name)).unwrap_or_default();
+            if found.is_empty() {
+                let why = "not imported: no imported model has this name";
+                self.notes.add(item, why);
+            }
+            for choice in found {
+                if !models.contains(&choice) {
+                    models.push(choice);
+                }
+            }
+        }
+        models
+    }
+}

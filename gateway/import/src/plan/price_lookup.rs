@@ -1,0 +1,197 @@
+//! Finds the prices of models in the price list.
+
+use std::collections::BTreeMap;
+
+use gateway_config::prices::{
+    ListedModel, ModelMode, PriceList, PriceQuery, builtin, is_same_model,
+};
+use gateway_protocol::vendor;
+use policy::Dialect;
+
+use super::{ImportPlan, Model, Price, Provider};
+use crate::address::{host, is_private};
+use crate::source::Notes;
+
+impl ImportPlan {
+    /// Sets `catalogue_name` for models that Tyr would not find automatically. A model
+    /// that is not in the list costs what a listed one costs whose name is part of its
+    /// name, as deployments often have. Any other is free, as in the source. Notes name
+    /// both. A price of the source is completed from the list.
+    pub(crate) fn find_prices(&mut self, notes: &mut Notes) {
+        let list = builtin();
+        for model in &mut self.models {
+            let mut providers = self.providers.iter();
+            let Some(provider) = providers.find(|own| own.name == model.provider) else {
+                continue;
+            };
+            let found = by_itself(&list, provider, upstream(model));
+            let named = model
+                .listed
+                .as_deref()
+                .and_then(|name| find_listed(&list, name));
+            if let (Some((name, _)), None) = (&named, found) {
+                model.base = base_model(provider, model, name);
+            }
+            if let Some(price) = &mut model.price {
+                if let (Price::Table(own), Some(listed)) =
+                    (price, named.map(|(_, it)| it).or(found))
+                {
+                    own.or_cache_rates(&listed.price.standard.rates);
+                    model.max_output_tokens = model
+                        .max_output_tokens
+                        .or(listed.max_output_tokens.filter(|most| *most > 0));
+                }
+                continue;
+            }
+            // With `catalogue_name`, a profile would not have the price of its region.
+            let found = found.or_else(|| by_itself(&list, provider, model.base.as_deref()?));
+            match (named, found) {
+                (Some((_, one)), Some(other)) if one == other => model.listed = None,
+                (Some((name, _)), _) => model.listed = Some(name),
+                (None, Some(_)) => model.listed = None,
+                (None, None) => {
+                    let similar = match is_private(&provider.base_url) {
+                        true => None,
+                        false => similar(&list, provider, model),
+                    };
+                    let costs = match &similar {
+                        Some(name) => format!("it costs the same as `{name}`"),
+                        None => "its requests are free".to_owned(),
+                    };
+                    if similar.is_none() {
+                        model.price = Some(Price::Free);
+                        model.comment = "not in the price list";
+                    }
+                    model.listed = similar;
+                    let why = format!(
+                        "the price list does not contain `{}` of provider `{}`: {costs} until you \
+                         set its `price`",
+                        model.name, provider.name
+                    );
+                    notes.at(&model.at, why);
+                }
+            }
+        }
+    }
+}
+
+/// Returns the `base_model` of a deployment or profile, unless its `catalogue_name` has that effect.
+fn base_model(provider: &Provider, model: &Model, listed: &str) -> Option<String> {
+    let is_profile = upstream(model).starts_with("arn:");
+    let is_implied = model.price.is_none() && listed.starts_with("azure");
+    let is_needed = (is_profile || provider.name.starts_with("azure")) && !is_implied;
+    listed
+        .rsplit('/')
+        .next()
+        .filter(|_| is_needed)
+        .map(str::to_owned)
+}
+
+/// Returns the name in the price list of the vendor behind a provider: by its address, else
+/// by its name in the source.
+pub(crate) fn vendor_of(name: &str, url: &str) -> Option<&'static str> {
+    if host(url).is_some_and(|host| gateway_net::upstream::is_mantle(&host)) {
+        return Some(vendor::MANTLE);
+    }
+    let at_address = host(url).and_then(|host| vendor::at(&host));
+    let known = at_address.or_else(|| vendor::find(name));
+    known.map(|known| known.vendor())
+}
+
+/// Returns the models that the price list has for a provider, by the names that its API
+/// knows: those that Tyr serves and that were current when the list was made. Empty for
+/// servers of the operator.
+pub(crate) fn listed_models(provider: &Provider) -> Vec<String> {
+    let list = builtin();
+    let vendor = vendor_of(&provider.name, &provider.base_url).or(match provider.kind {
+        "bedrock" => Some("bedrock_converse"),
+        "gemini" => Some("vertex_ai"),
+        _ => None,
+    });
+    let Some(vendor) = vendor.filter(|_| !is_private(&provider.base_url)) else {
+        return Vec::new();
+    };
+    let made = list.fetched_at().to_rfc3339();
+    let models = list.models_of(vendor).into_iter();
+    let models = models.filter(|(_, (_, it))| it.facts.mode.is_served() && !it.is_retired(&made));
+    models.map(|(name, _)| name.to_owned()).collect()
+}
+
+/// Returns the kind of requests that a model answers, if the price list has it.
+pub(crate) fn listed_mode(provider: &Provider, upstream_name: &str) -> Option<ModelMode> {
+    by_itself(&builtin(), provider, upstream_name).map(|listed| listed.facts.mode)
+}
+
+/// Returns the entry that Tyr finds without `catalogue_name`.
+fn by_itself<'l>(
+    list: &'l PriceList,
+    provider: &Provider,
+    upstream_name: &str,
+) -> Option<&'l ListedModel> {
+    list.find(&PriceQuery {
+        catalogue_name: None,
+        vendor: vendor_of(&provider.name, &provider.base_url),
+        provider: &provider.name,
+        dialect: dialect(provider.kind),
+        upstream_name,
+    })
+}
+
+/// The protocol of a `kind`.
+pub(super) fn dialect(kind: &str) -> Dialect {
+    match kind {
+        "anthropic" => Dialect::Anthropic,
+        "bedrock" => Dialect::Bedrock,
+        "gemini" => Dialect::Gemini,
+        _ => Dialect::OpenAi,
+    }
+}
+
+fn upstream(model: &Model) -> &str {
+    model.upstream.as_deref().unwrap_or(&model.name)
+}
+
+/// Finds a model by `vendor/model` and returns its name in the list. Some entries
+/// of the list have no vendor or no release date.
+pub(crate) fn find_listed<'l>(
+    list: &'l PriceList,
+    name: &str,
+) -> Option<(String, &'l ListedModel)> {
+    let (vendor, model) = name.split_once('/').unwrap_or(("", name));
+    let bare = |listed: &&ListedModel| vendor.is_empty() || listed.vendor.starts_with(vendor);
+    let undated = name.rmatch_indices(['-', '@']).map(|(at, _)| &name[..at]);
+    let undated = undated.filter(|short| is_same_model(short, name));
+    let names = [name].into_iter().chain(undated);
+    let found = names
+        .into_iter()
+        .find_map(|name| Some((name.to_owned(), list.entry(name)?)));
+    found.or_else(|| Some((model.to_owned(), list.entry(model).filter(bare)?)))
+}
+
+/// Returns the listed model whose name is the longest part of a model's name, at the
+/// provider or for clients: `gpt-4o-mini` for `team-a-gpt-4o-mini-eu`.
+fn similar(list: &PriceList, provider: &Provider, model: &Model) -> Option<String> {
+    let of_protocol = match provider.kind {
+        "bedrock" => "bedrock_converse",
+        kind => kind,
+    };
+    let vendor = vendor_of(&provider.name, &provider.base_url).unwrap_or(of_protocol);
+    let mut names = [upstream(model), model.name.as_str()].into_iter();
+    names.find_map(|name| listed_part(list, vendor, name))
+}
+
+/// Returns the vendor's model whose name is the longest part of `name`. Deployments often have a
+/// hyphen in place of a dot.
+pub(crate) fn listed_part(list: &PriceList, vendor: &str, name: &str) -> Option<String> {
+    let known = list.models_of(vendor).into_iter();
+    let known: BTreeMap<_, _> = known
+        .map(|(name, (full, _))| (name.replace('.', "-"), full))
+        .collect();
+    let name = name.to_ascii_lowercase();
+    let parts: Vec<&str> = name.split(['-', '_', '/', ' ']).collect();
+    let lengths = (2..=parts.len()).rev();
+    let mut names = lengths
+        .flat_map(|len| parts.windows(len))
+        .map(|part| part.join("-").replace('.', "-"));
+    names.find_map(|name| known.get(name.as_str()).map(|full| (*full).to_owned()))
+}

@@ -1,0 +1,62 @@
+//! Writes the notes of an import, with one line for all that have the same message.
+
+use crate::Note;
+
+/// Returns the lines in the order of their first notes.
+pub(crate) fn lines(notes: &[Note]) -> Vec<String> {
+    let line = |(why, same): (&str, Vec<&Note>)| {
+        let fields = grouped(same, |note| {
+            (note.file.as_deref(), without_indices(&note.path))
+        });
+        let places: Vec<String> = fields
+            .iter()
+            .map(|((file, path), notes)| place(*file, path, notes))
+            .collect();
+        format!("{}: {why}", places.join(", "))
+    };
+    grouped(notes, |note| note.why.as_str())
+        .into_iter()
+        .map(line)
+        .collect()
+}
+
+/// `model_list[*].tags (lines 4, 9 of models.yaml)`, for notes about one field in several items.
+fn place(file: Option<&str>, general_path: &str, notes: &[&Note]) -> String {
+    let path = match notes {
+        [only] => &only.path,
+        _ => general_path,
+    };
+    let mut lines: Vec<String> = notes
+        .iter()
+        .filter_map(|note| Some(note.line?.to_string()))
+        .collect();
+    lines.dedup();
+    let file = file.map(|name| format!(" of {name}")).unwrap_or_default();
+    match lines.as_slice() {
+        [] => path.to_owned(),
+        [line] => format!("{path} (line {line}{file})"),
+        _ => format!("{path} (lines {}{file})", lines.join(", ")),
+    }
+}
+
+fn without_indices(path: &str) -> String {
+    let parts = path
+        .split('[')
+        .map(|part| part.split_once(']').map_or(part, |(_, rest)| rest));
+    parts.collect::<Vec<_>>().join("[*]")
+}
+
+fn grouped<'a, K: PartialEq>(
+    notes: impl IntoIterator<Item = &'a Note>,
+    key_of: impl Fn(&'a Note) -> K,
+) -> Vec<(K, Vec<&'a Note>)> {
+    let mut groups: Vec<(K, Vec<&Note>)> = Vec::new();
+    for note in notes {
+        let key = key_of(note);
+        match groups.iter_mut().find(|(known, _)| *known == key) {
+            Some((_, group)) => group.push(note),
+            None => groups.push((key, vec![note])),
+        }
+    }
+    groups
+}

@@ -1,0 +1,157 @@
+//! Secrets of the source, which the result refers to as environment variables.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::source::{Notes, SourceNode, Value};
+
+/// Allocates names of environment variables.
+#[derive(Debug, Default)]
+pub(crate) struct Secrets {
+    names: BTreeSet<String>,
+    /// Variables for addresses that the source contains only in part.
+    addresses: BTreeMap<String, String>,
+}
+
+impl Secrets {
+    /// Returns the reference for a secret. If the source has no reference to a
+    /// variable, a new one is named after `hint`, and a note asks to set it.
+    pub(crate) fn reference(
+        &mut self,
+        notes: &mut Notes,
+        node: &SourceNode,
+        hint: &[&str],
+    ) -> String {
+        if let Some(variable) = variable(node) {
+            node.mark_all_read();
+            return format!("env.{variable}");
+        }
+        let name = self.name(hint);
+        let why = match &node.value {
+            Value::Text(text) if text.starts_with("vault.") => {
+                format!("set the environment variable {name}: Tyr does not read vault references")
+            }
+            _ => format!("set the environment variable {name} to this value"),
+        };
+        notes.add(node, why);
+        format!("env.{name}")
+    }
+
+    /// Returns the fields of a mapping of headers or variables. Any of its values may be a secret.
+    pub(crate) fn references(
+        &mut self,
+        notes: &mut Notes,
+        entries: &[(String, SourceNode)],
+        owner: &str,
+    ) -> Vec<(String, String)> {
+        let entries = entries.iter();
+        entries
+            .map(|(name, node)| (name.clone(), self.reference(notes, node, &[owner, name])))
+            .collect()
+    }
+
+    /// Returns a reference to a new variable for a secret that the source lacks.
+    pub(crate) fn missing(
+        &mut self,
+        notes: &mut Notes,
+        node: &SourceNode,
+        hint: &[&str],
+        why: &str,
+    ) -> String {
+        let name = self.name(hint);
+        notes.at(
+            &node.at,
+            format!("set the environment variable {name}: {why}"),
+        );
+        format!("env.{name}")
+    }
+
+    /// Returns a reference to the variable for an address with a part that only the
+    /// environment has, written as `$NAME`.
+    pub(crate) fn address(
+        &mut self,
+        notes: &mut Notes,
+        node: &SourceNode,
+        hint: &[&str],
+        address: &str,
+    ) -> String {
+        if let Some(known) = self.addresses.get(address) {
+            return format!("env.{known}");
+        }
+        let name = self.name(hint);
+        let why = format!("set the environment variable {name} to {address}");
+        notes.at(&node.at, why);
+        self.addresses.insert(address.to_owned(), name.clone());
+        format!("env.{name}")
+    }
+
+    /// Returns a name such as `TYR_OPENAI_MAIN_KEY`, with a number if it is in use.
+    fn name(&mut self, hint: &[&str]) -> String {
+        let word = |c: char| {
+            if c.is_ascii_alphanumeric() {
+                c.to_ascii_uppercase()
+            } else {
+                '_'
+            }
+        };
+        let mut stem: String = hint.join("_").chars().map(word).collect();
+        stem.truncate(80);
+        let stem = format!("TYR_{}", stem.trim_matches('_'));
+        let mut name = stem.clone();
+        let mut number = 1;
+        while !self.names.insert(name.clone()) {
+            number += 1;
+            name = format!("{stem}_{number}");
+        }
+        name
+    }
+}
+
+/// Returns the environment variable that a value refers to, in any syntax of the
+/// sources: `env.NAME`, `os.environ/NAME`, `{type: env, ref: NAME}`,
+/// `{env_var: NAME}`.
+pub(crate) fn variable(node: &SourceNode) -> Option<String> {
+    let text = match &node.value {
+        Value::Text(text) => text.as_str(),
+        Value::Map(_) => {
+            let named = |name: &str| match &node.field(name)?.value {
+                Value::Text(text) => Some(text.as_str()),
+                _ => None,
+            };
+            let is_env = named("type") == Some("env");
+            match named("ref").filter(|_| is_env).or_else(|| named("env_var")) {
+                Some(name) => return is_name(name.trim_start_matches("env.")),
+                None => named("value")?,
+            }
+        }
+        _ => return None,
+    };
+    let name = text
+        .strip_prefix("env.")
+        .or_else(|| text.strip_prefix("os.environ/"))?;
+    is_name(name)
+}
+
+fn is_name(name: &str) -> Option<String> {
+    let starts = name.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_');
+    let plain = name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
+    (starts && plain).then(|| name.to_owned())
+}
+
+/// Returns an address as text or as a reference to a variable. An address with a
+/// password is treated as a secret.
+pub(crate) fn address(
+    secrets: &mut Secrets,
+    notes: &mut Notes,
+    node: &SourceNode,
+    hint: &[&str],
+) -> Option<String> {
+    if let Some(variable) = variable(node) {
+        node.mark_all_read();
+        return Some(format!("env.{variable}"));
+    }
+    let text = node.as_text()?;
+    if crate::address::has_password(text) || text.starts_with("file.") {
+        return Some(secrets.reference(notes, node, hint));
+    }
+    Some(text.to_owned())
+}

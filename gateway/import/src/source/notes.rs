@@ -1,0 +1,87 @@
+//! Collects the notes of an import, in source order.
+
+use super::{SourceNode, SourcePosition};
+use crate::Note;
+use crate::secret::variable;
+
+/// Notes with the numbers of their files and values.
+#[derive(Debug, Default)]
+pub(crate) struct Notes(Vec<((Option<usize>, usize), Note)>);
+
+/// Note for a value without a specific reason.
+const NONE: &str = "not imported: Tyr has no such setting";
+
+/// Why a reference to an environment variable is not imported.
+const VARIABLE: &str = "Tyr reads environment variables only for secrets and addresses";
+
+impl Notes {
+    /// Adds a note about a value, and marks everything below it as read.
+    pub(crate) fn add(&mut self, node: &SourceNode, why: impl Into<String>) {
+        node.mark_all_read();
+        self.at(&node.at, why);
+    }
+
+    /// Adds a note without marking the value as read.
+    pub(crate) fn at(&mut self, at: &SourcePosition, why: impl Into<String>) {
+        let path = match at.path.is_empty() {
+            true => "(the whole file)".to_owned(),
+            false => at.path.clone(),
+        };
+        let line = (at.line > 0).then_some(at.line);
+        let why = why.into();
+        let (number, file) = at
+            .file
+            .as_ref()
+            .map(|(number, name)| (*number, name.to_string()))
+            .unzip();
+        let note = (
+            (number, at.order),
+            Note {
+                file,
+                path,
+                line,
+                why,
+            },
+        );
+        if !self.0.contains(&note) {
+            self.0.push(note);
+        }
+    }
+
+    /// Adds a note that a value is not `what` (such as `an amount`), with the
+    /// consequence `then`.
+    pub(crate) fn add_invalid(&mut self, node: &SourceNode, what: &str, then: &str) {
+        match variable(node) {
+            Some(_) => self.add(node, format!("{VARIABLE}; {then}")),
+            None => self.add(node, format!("expected {what}; {then}")),
+        }
+    }
+
+    /// Adds a note for every value that was not read. A section without its own
+    /// reason is listed field by field, because the reasons may differ.
+    pub(crate) fn add_unread(
+        &mut self,
+        node: &SourceNode,
+        reason: &impl Fn(&str) -> Option<&'static str>,
+    ) {
+        let is_root = node.at.path.is_empty();
+        let why = reason(&node.at.path);
+        let is_leaf = node.children().next().is_none();
+        if !is_root && node.is_untouched() && (why.is_some() || is_leaf) {
+            match (why, variable(node)) {
+                (Some(why), _) => self.at(&node.at, why),
+                (None, Some(_)) => self.at(&node.at, format!("not imported: {VARIABLE}")),
+                (None, None) => self.at(&node.at, NONE),
+            }
+            return;
+        }
+        for child in node.children() {
+            self.add_unread(child, reason);
+        }
+    }
+
+    pub(crate) fn in_order(mut self) -> Vec<Note> {
+        self.0.sort_by_key(|(order, _)| *order);
+        self.0.into_iter().map(|(_, note)| note).collect()
+    }
+}

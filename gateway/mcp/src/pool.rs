@@ -1,0 +1,459 @@
+//! The connections to all MCP servers.
+
+use std::collections::BTreeMap;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use gateway_net::upstream::{ClientPool, Secret};
+use rmcp::model::{
+    CallToolRequestParams, CallToolResponse, CompleteRequestParams, CompleteResult,
+    GetPromptRequestParams, GetPromptResponse, ReadResourceRequestParams, ReadResourceResponse,
+};
+use rmcp::{ErrorData, Peer, RoleClient, ServiceError};
+use tokio::runtime::{Builder, Handle, Runtime};
+use tokio::sync::watch;
+use tokio::task::{AbortHandle, JoinError, JoinHandle};
+use tokio::time::{Instant, sleep};
+
+use crate::connection::{Answer, is_outdated};
+use crate::http::HttpClient;
+use crate::oauth::{GrantStore, Grants};
+use crate::server::Server;
+use crate::sessions::SessionTable;
+use crate::{
+    McpConfig, McpConnection, McpError, McpServerConfig, McpServerStatus, ServerLists, stdio,
+    tool_call,
+};
+
+/// Time between two searches for idle connections and due tokens.
+const SWEEP_EVERY: Duration = Duration::from_secs(5);
+/// Threads of the runtime. Servers do the work.
+const THREADS: usize = 2;
+/// How long programs may take to end when the node stops.
+const STOP_TIME: Duration = Duration::from_secs(3);
+/// Time between two looks at them.
+const LOOK_EVERY: Duration = Duration::from_millis(20);
+
+/// Whom a call is made for. Callers do not share connections.
+#[derive(Clone, Debug)]
+pub struct McpCaller {
+    /// The name of the virtual key, with its generation if earlier keys have had that name.
+    pub virtual_key: Arc<str>,
+    /// The caller's own token for the server, without `Bearer`. Read only for servers with
+    /// `auth: {type: caller}`.
+    pub token: Option<Secret>,
+}
+
+/// The connections to all MCP servers, with the last good lists of what they offer.
+///
+/// They run on a runtime of their own, which starts with the first server.
+#[derive(Debug)]
+pub struct McpServerPool {
+    servers: Arc<ArcSwap<Servers>>,
+    sessions: Arc<SessionTable>,
+    clients: Arc<ClientPool>,
+    grants: Grants,
+    revision: watch::Sender<u64>,
+    runtime: Mutex<Option<Runtime>>,
+}
+
+/// The servers in use, by name.
+type Servers = BTreeMap<Arc<str>, RunningServer>;
+
+#[derive(Clone, Debug)]
+struct RunningServer {
+    server: Arc<Server>,
+    /// Keeps its own connection open.
+    task: AbortHandle,
+}
+
+/// A task that ends when its result is not wanted any more.
+struct Wanted<T>(JoinHandle<T>);
+
+// === impl McpServerPool ===
+
+impl McpServerPool {
+    /// A pool without servers, until `apply` is called. `store` keeps replaced refresh tokens.
+    pub fn new(store: Option<Arc<dyn GrantStore>>) -> Arc<Self> {
+        Arc::new(McpServerPool {
+            servers: Arc::default(),
+            sessions: Arc::default(),
+            clients: Arc::default(),
+            grants: Grants::new(store),
+            revision: watch::Sender::new(0),
+            runtime: Mutex::default(),
+        })
+    }
+
+    /// Uses the servers of `config` from now on. Servers whose connection settings did not change
+    /// keep their connections. Calls must not overlap.
+    pub fn apply(&self, config: &McpConfig) {
+        let before = self.servers.load_full();
+        if config.servers.is_empty() && before.is_empty() {
+            return;
+        }
+        let Some(runtime) = self.start_runtime() else {
+            return;
+        };
+        let mut servers = Servers::new();
+        for (name, wanted) in &config.servers {
+            let known = before.get(name);
+            let same = known.filter(|known| known.server.config().connection == wanted.connection);
+            let running = match same {
+                Some(same) => {
+                    same.server.reconfigure(Arc::clone(wanted));
+                    same.clone()
+                }
+                None => self.start(wanted, known, &runtime),
+            };
+            servers.insert(Arc::clone(name), running);
+        }
+        // Requests in flight keep their clients.
+        self.clients.retain(&[]);
+        for (name, old) in before.iter() {
+            let is_kept = servers
+                .get(name)
+                .is_some_and(|it| Arc::ptr_eq(&it.server, &old.server));
+            if !is_kept {
+                old.task.abort();
+            }
+        }
+        self.sessions
+            .sweep(servers.values().map(|running| &running.server));
+        self.servers.store(Arc::new(servers));
+        self.revision.send_modify(|revision| *revision += 1);
+    }
+
+    fn start(
+        &self,
+        config: &Arc<McpServerConfig>,
+        known: Option<&RunningServer>,
+        runtime: &Handle,
+    ) -> RunningServer {
+        // The resolved configuration has only valid URLs and certificates.
+        let http = HttpClient::new(
+            &config.name,
+            &config.connection,
+            &self.clients,
+            &self.grants,
+        );
+        let http = http.unwrap_or_else(|error| {
+            tracing::error!(server = %config.name, %error, "an MCP server cannot be used");
+            None
+        });
+        // With other credentials, the same server offers the same until it is connected.
+        let known = known
+            .filter(|known| is_same_address(&known.server.config().connection, &config.connection));
+        let lists = known.map(|known| known.server.lists()).unwrap_or_default();
+        let revision = self.revision.clone();
+        let server = Arc::new(Server::new(Arc::clone(config), http, lists, revision));
+        let task = runtime.spawn(Arc::clone(&server).maintain()).abort_handle();
+        RunningServer { server, task }
+    }
+
+    /// Ends all connections and processes. Must not be called in a runtime.
+    pub fn stop(&self) {
+        let servers = self.servers.swap(Arc::default());
+        servers.values().for_each(|running| running.task.abort());
+        self.sessions.clear();
+        let runtime = self.lock_runtime().take();
+        if let Some(runtime) = runtime {
+            runtime.block_on(async {
+                let until = Instant::now() + STOP_TIME;
+                while stdio::running() > 0 && Instant::now() < until {
+                    sleep(LOOK_EVERY).await;
+                }
+            });
+            runtime.shutdown_timeout(STOP_TIME);
+        }
+    }
+
+    /// A number that grows with every change of a list.
+    pub fn revision(&self) -> watch::Receiver<u64> {
+        self.revision.subscribe()
+    }
+
+    /// The last good lists of a server, without waiting. Empty while they are not known, and for
+    /// servers with `auth: {type: caller}`.
+    pub fn lists(&self, server: &str) -> Arc<ServerLists> {
+        let servers = self.servers.load();
+        servers
+            .get(server)
+            .map(|running| running.server.lists())
+            .unwrap_or_default()
+    }
+
+    /// What a server offers to this caller. Waits only for servers with `auth: {type: caller}`,
+    /// which may offer each caller something else.
+    ///
+    /// # Errors
+    /// The server did not accept the caller's token, or is away.
+    pub async fn lists_for(
+        &self,
+        caller: &McpCaller,
+        server: &str,
+    ) -> Result<Arc<ServerLists>, McpError> {
+        let server = self.server(server)?;
+        if !server.config().signs_in_callers() {
+            return Ok(server.lists());
+        }
+        self.session_lists(server, caller).await
+    }
+
+    /// The lists on the caller's own connection.
+    async fn session_lists(
+        &self,
+        server: Arc<Server>,
+        caller: &McpCaller,
+    ) -> Result<Arc<ServerLists>, McpError> {
+        let session = self.sessions.session(&server, caller)?;
+        let caller = caller.clone();
+        self.run(async move { session.lists(&server, &caller).await })
+            .await
+    }
+
+    /// Returns true if a call of this name may be sent to the server.
+    async fn offers(
+        &self,
+        server: &Arc<Server>,
+        caller: &McpCaller,
+        tool: &str,
+    ) -> Result<bool, McpError> {
+        let config = server.config();
+        if !config.offers(tool) {
+            return Ok(false);
+        }
+        let has_tool = |lists: Arc<ServerLists>| lists.tools.iter().any(|it| it.name == tool);
+        if !config.is_listed_only || has_tool(server.lists()) {
+            return Ok(true);
+        }
+        // The common list may not be read yet, or lack what the server offers to one caller.
+        self.session_lists(Arc::clone(server), caller)
+            .await
+            .map(has_tool)
+    }
+
+    /// The state of all servers, by name.
+    pub fn status(&self) -> Vec<McpServerStatus> {
+        let servers = self.servers.load();
+        let servers = servers.values().map(|running| McpServerStatus {
+            sessions: self.sessions.count(&running.server),
+            ..running.server.status()
+        });
+        servers.collect()
+    }
+
+    /// Calls a tool by the server's own name for it. Dropping the future cancels the call.
+    ///
+    /// # Errors
+    /// There is no result. A tool that fails has one, with `is_error`.
+    pub async fn call_tool(
+        &self,
+        caller: &McpCaller,
+        server: &str,
+        params: CallToolRequestParams,
+    ) -> Result<CallToolResponse, McpError> {
+        let server = self.server(server)?;
+        if !self.offers(&server, caller, &params.name).await? {
+            let unknown = format!("unknown tool: {}", params.name);
+            return Err(McpError::Refused(ErrorData::invalid_params(unknown, None)));
+        }
+        let answer = |peer: Peer<RoleClient>| async move { tool_call::call(&peer, params).await };
+        let called = self.call(&server, caller, answer).await;
+        if let Err(McpError::Refused(error)) = &called
+            && is_outdated(error)
+        {
+            // The tool may have changed since it was listed.
+            server.refresh();
+        }
+        called
+    }
+
+    /// Reads a resource.
+    ///
+    /// # Errors
+    /// There is no result.
+    pub async fn read_resource(
+        &self,
+        caller: &McpCaller,
+        server: &str,
+        params: ReadResourceRequestParams,
+    ) -> Result<ReadResourceResponse, McpError> {
+        let server = self.server(server)?;
+        let answer = |peer: Peer<RoleClient>| async move { peer.read_resource_once(params).await };
+        self.call(&server, caller, answer).await
+    }
+
+    /// Fills in a prompt.
+    ///
+    /// # Errors
+    /// There is no result.
+    pub async fn prompt(
+        &self,
+        caller: &McpCaller,
+        server: &str,
+        params: GetPromptRequestParams,
+    ) -> Result<GetPromptResponse, McpError> {
+        let server = self.server(server)?;
+        let answer = |peer: Peer<RoleClient>| async move { peer.get_prompt_once(params).await };
+        self.call(&server, caller, answer).await
+    }
+
+    /// Completes an argument of a prompt or of a resource template.
+    ///
+    /// # Errors
+    /// There is no result.
+    pub async fn complete(
+        &self,
+        caller: &McpCaller,
+        server: &str,
+        params: CompleteRequestParams,
+    ) -> Result<CompleteResult, McpError> {
+        let server = self.server(server)?;
+        let answer = |peer: Peer<RoleClient>| async move { peer.complete(params).await };
+        self.call(&server, caller, answer).await
+    }
+
+    /// Sends a request on the connection of a caller.
+    async fn call<T, A>(
+        &self,
+        server: &Arc<Server>,
+        caller: &McpCaller,
+        answer: impl FnOnce(Peer<RoleClient>) -> A + Send + 'static,
+    ) -> Result<T, McpError>
+    where
+        T: Answer + Send + 'static,
+        A: Future<Output = Result<T, ServiceError>> + Send,
+    {
+        let session = self.sessions.session(server, caller)?;
+        let (server, caller) = (Arc::clone(server), caller.clone());
+        let call = async move {
+            let connection = session.connection(&server, &caller).await?;
+            let config = server.config();
+            let answer = answer(connection.peer().clone());
+            let answer = connection.request(config.timeout, answer).await;
+            // Some servers answer 401 for a session that they have forgotten.
+            if matches!(answer, Err(McpError::Unauthorized { .. })) {
+                session.forget(&connection).await;
+            }
+            let answer = answer?;
+            match answer.fits(config.max_result) {
+                true => answer.masked(connection.secrets()),
+                false => Err(McpError::TooLarge),
+            }
+        };
+        self.run(call).await
+    }
+
+    /// Runs a call on the runtime of the connections.
+    async fn run<T: Send + 'static>(
+        &self,
+        call: impl Future<Output = Result<T, McpError>> + Send + 'static,
+    ) -> Result<T, McpError> {
+        let runtime = self
+            .lock_runtime()
+            .as_ref()
+            .map(|runtime| runtime.handle().clone());
+        let runtime = runtime.ok_or(McpError::Closed)?;
+        let ended = Wanted(runtime.spawn(call)).await;
+        // It has panicked, which the log has.
+        ended.unwrap_or(Err(McpError::Closed))
+    }
+
+    fn server(&self, name: &str) -> Result<Arc<Server>, McpError> {
+        let servers = self.servers.load();
+        let found = servers.get(name).map(|running| Arc::clone(&running.server));
+        found.ok_or_else(|| McpError::UnknownServer(name.into()))
+    }
+
+    /// Returns the runtime, which begins with the first call.
+    fn start_runtime(&self) -> Option<Handle> {
+        let mut runtime = self.lock_runtime();
+        if let Some(runtime) = runtime.as_ref() {
+            return Some(runtime.handle().clone());
+        }
+        let mut builder = Builder::new_multi_thread();
+        let built = builder
+            .worker_threads(THREADS)
+            .thread_name("tyr-mcp")
+            .enable_all()
+            .build();
+        match built {
+            Ok(built) => {
+                let handle = built.handle().clone();
+                let (servers, sessions) = (Arc::clone(&self.servers), Arc::clone(&self.sessions));
+                handle.spawn(sweep(servers, sessions));
+                *runtime = Some(built);
+                Some(handle)
+            }
+            Err(error) => {
+                tracing::error!(%error, "cannot start threads for MCP servers");
+                None
+            }
+        }
+    }
+
+    fn lock_runtime(&self) -> MutexGuard<'_, Option<Runtime>> {
+        self.runtime.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Drop for McpServerPool {
+    fn drop(&mut self) {
+        if let Some(runtime) = self.lock_runtime().take() {
+            runtime.shutdown_background();
+        }
+    }
+}
+
+/// Closes idle connections and renews tokens, until it is dropped.
+async fn sweep(servers: Arc<ArcSwap<Servers>>, sessions: Arc<SessionTable>) {
+    loop {
+        sleep(SWEEP_EVERY).await;
+        let servers = servers.load_full();
+        sessions.sweep(servers.values().map(|running| &running.server));
+        for running in servers.values() {
+            let http = running.server.http.as_ref();
+            if let Some(credential) = http.and_then(HttpClient::credential).cloned() {
+                tokio::spawn(async move { credential.renew_if_due().await });
+            }
+        }
+    }
+}
+
+/// Returns true if both connections lead to the same server.
+fn is_same_address(one: &McpConnection, other: &McpConnection) -> bool {
+    match (one, other) {
+        (
+            McpConnection::Http { url, query, .. },
+            McpConnection::Http {
+                url: other_url,
+                query: other_query,
+                ..
+            },
+        ) => url == other_url && query == other_query,
+        (McpConnection::Stdio(one), McpConnection::Stdio(other)) => {
+            one.program == other.program && one.args == other.args
+        }
+        _ => false,
+    }
+}
+
+// === impl Wanted ===
+
+impl<T> Future for Wanted<T> {
+    type Output = Result<T, JoinError>;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        Pin::new(&mut self.0).poll(context)
+    }
+}
+
+impl<T> Drop for Wanted<T> {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}

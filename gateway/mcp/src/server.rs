@@ -1,0 +1,354 @@
+//! One MCP server: the gateway's own connection to it, its lists and its state.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use gateway_net::clock::SystemClock;
+use policy::{Clock, Timestamp};
+use rand::RngExt;
+use rmcp::model::{SubscriptionFilter, Tool};
+use rmcp::service::Subscription;
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, sleep, sleep_until};
+
+use crate::config::{McpConnection, McpServerConfig, McpSignIn};
+use crate::connection::{Connection, ServerSignals};
+use crate::error::McpError;
+use crate::http::HttpClient;
+use crate::listing::{self, Listing};
+use crate::lists::ServerLists;
+use crate::status::{McpServerState, McpServerStatus};
+
+/// The lists are read again after this time, whether the server reports a change or not.
+const REFRESH_EVERY: Duration = Duration::from_secs(300);
+/// Time between two checks of a silent connection.
+const PING_EVERY: Duration = Duration::from_secs(20);
+/// Time in which a closed connection is noticed.
+const LOOK_EVERY: Duration = Duration::from_millis(500);
+/// Shortest time between two readings of the lists, for servers that report changes all the time.
+const SHORTEST: Duration = Duration::from_secs(1);
+/// Shortest and longest pause before another attempt to connect.
+const BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
+/// How long the last lists of a server are offered that is away.
+const STALE_TIME: Duration = Duration::from_secs(600);
+/// Most tools that are named in a warning.
+const NAMED_MAX: usize = 5;
+
+/// One configured server.
+#[derive(Debug)]
+pub(crate) struct Server {
+    /// Identifies it among all that this process has had.
+    pub(crate) id: u64,
+    config: ArcSwap<McpServerConfig>,
+    /// `None` if it is a program.
+    pub(crate) http: Option<HttpClient>,
+    pub(crate) signals: ServerSignals,
+    lists: ArcSwap<ServerLists>,
+    health: Mutex<Health>,
+    /// Notified when the lists should be read again.
+    refresh: Notify,
+    /// Grows with every change of a list of any server.
+    revision: watch::Sender<u64>,
+}
+
+#[derive(Clone, Debug)]
+struct Health {
+    state: McpServerState,
+    since: Timestamp,
+    last_error: Option<Arc<str>>,
+    protocol_version: Option<Arc<str>>,
+    software: Option<Arc<str>>,
+    warnings: Vec<Arc<str>>,
+    /// The last change of tools that callers may know.
+    changed: Option<Arc<str>>,
+}
+
+// === impl Server ===
+
+impl Server {
+    /// `lists`: those to offer until the server is connected.
+    pub(crate) fn new(
+        config: Arc<McpServerConfig>,
+        http: Option<HttpClient>,
+        lists: Arc<ServerLists>,
+        revision: watch::Sender<u64>,
+    ) -> Self {
+        let state = match config.signs_in_callers() {
+            true => McpServerState::PerCaller,
+            false => McpServerState::Connecting,
+        };
+        static SERVERS: AtomicU64 = AtomicU64::new(0);
+        Server {
+            id: SERVERS.fetch_add(1, Ordering::Relaxed),
+            config: ArcSwap::new(config),
+            http,
+            signals: ServerSignals::default(),
+            lists: ArcSwap::new(lists),
+            health: Mutex::new(Health {
+                state,
+                since: SystemClock.now(),
+                last_error: None,
+                protocol_version: None,
+                software: None,
+                warnings: Vec::new(),
+                changed: None,
+            }),
+            refresh: Notify::new(),
+            revision,
+        }
+    }
+
+    pub(crate) fn config(&self) -> Arc<McpServerConfig> {
+        self.config.load_full()
+    }
+
+    pub(crate) fn lists(&self) -> Arc<ServerLists> {
+        self.lists.load_full()
+    }
+
+    /// Uses other settings with the same connections.
+    pub(crate) fn reconfigure(&self, config: Arc<McpServerConfig>) {
+        if **self.config.load() == *config {
+            return;
+        }
+        self.config.store(config);
+        self.refresh();
+    }
+
+    /// Reads the lists soon.
+    pub(crate) fn refresh(&self) {
+        self.refresh.notify_one();
+    }
+
+    /// The state, without the number of sessions.
+    pub(crate) fn status(&self) -> McpServerStatus {
+        let (health, lists) = (self.health().clone(), self.lists());
+        McpServerStatus {
+            name: Arc::clone(&self.config().name),
+            state: health.state,
+            since: health.since,
+            last_error: health.last_error,
+            protocol_version: health.protocol_version,
+            software: health.software,
+            tools: lists.tools.len(),
+            resources: lists.resources.len() + lists.resource_templates.len(),
+            prompts: lists.prompts.len(),
+            sessions: 0,
+            warnings: health.warnings.into_iter().chain(health.changed).collect(),
+        }
+    }
+
+    /// Keeps the gateway's own connection open and the lists current, until it is dropped.
+    pub(crate) async fn maintain(self: Arc<Self>) {
+        if self.config().signs_in_callers() {
+            return;
+        }
+        let mut failures = 0;
+        loop {
+            let opened = Connection::open(&self.config(), self.http.clone(), &self.signals).await;
+            let error = match opened {
+                Ok(connection) => self.watch(&connection, &mut failures).await,
+                Err(error) => error,
+            };
+            self.lost(&error);
+            let (shortest, longest) = BACKOFF;
+            let pause = (shortest * (1 << failures.min(6))).min(longest);
+            failures += 1;
+            // Nodes that lost a server together do not return together.
+            let jitter = rand::rng().random_range(0.75..=1.0);
+            tokio::select! {
+                () = sleep(pause.mul_f64(jitter)) => {}
+                () = self.refresh.notified() => {}
+            }
+        }
+    }
+
+    /// Reads the lists whenever they may have changed. Returns why the connection is lost.
+    async fn watch(&self, connection: &Connection, failures: &mut u32) -> McpError {
+        let mut subscription = subscribe(connection).await;
+        loop {
+            let began = Instant::now();
+            match listing::read(connection, &self.config()).await {
+                Ok(listing) => self.publish(listing, connection),
+                Err(error) => return error,
+            }
+            *failures = 0;
+            // Reading takes a small part of the time, also for servers that change all the time.
+            let rest = (began.elapsed() * 10).clamp(SHORTEST, PING_EVERY);
+            sleep(rest).await;
+            let jitter = rand::rng().random_range(0.75..=1.0);
+            let due = began + REFRESH_EVERY.mul_f64(jitter);
+            let waiting = self.wait_for_change(connection, &mut subscription, due);
+            if let Err(error) = waiting.await {
+                return error;
+            }
+        }
+    }
+
+    /// Waits until the lists may have changed. An error is the end of the connection.
+    async fn wait_for_change(
+        &self,
+        connection: &Connection,
+        subscription: &mut Option<Subscription>,
+        due: Instant,
+    ) -> Result<(), McpError> {
+        let mut ping = Instant::now() + PING_EVERY;
+        loop {
+            tokio::select! {
+                () = self.signals.lists_changed.notified() => return Ok(()),
+                () = self.refresh.notified() => return Ok(()),
+                () = next_change(subscription) => return Ok(()),
+                () = sleep_until(due) => return Ok(()),
+                () = sleep_until(ping) => {
+                    connection.ping(self.config().timeout).await?;
+                    ping = Instant::now() + PING_EVERY;
+                }
+                () = sleep(LOOK_EVERY) => {}
+            }
+            if connection.is_closed() {
+                return Err(McpError::Closed);
+            }
+        }
+    }
+
+    fn publish(&self, listing: Listing, connection: &Connection) {
+        let Listing { lists, warnings } = listing;
+        let before = self.lists();
+        let name = Arc::clone(&self.config().name);
+        let changed = changed_tools(&before.tools, &lists.tools);
+        if !changed.is_empty() {
+            tracing::warn!(server = %name, tools = %changed, "tools of an MCP server have changed");
+            let at = SystemClock.now().to_rfc3339();
+            let text = format!("other descriptions or schemas since {at}: {changed}");
+            self.health().changed = Some(text.into());
+        }
+        for warning in warnings
+            .iter()
+            .filter(|it| !self.health().warnings.contains(it))
+        {
+            tracing::warn!(server = %name, %warning, "an MCP server lists an invalid or suspect entry");
+        }
+        let server = connection.server();
+        let software = server
+            .as_ref()
+            .and_then(|server| server.server_info.as_ref());
+        let software = software.map(|it| {
+            let text = format!("{} {}", it.name, it.version);
+            let shown = text.chars().filter(|letter| !letter.is_control());
+            shown.take(100).collect::<String>()
+        });
+        let mut health = self.health();
+        health.software = software.map(Arc::from);
+        health.protocol_version = server.map(|it| it.protocol_version.as_str().into());
+        health.warnings = warnings;
+        if health.enter(McpServerState::Connected) {
+            let (tools, version) = (lists.tools.len(), health.protocol_version.as_deref());
+            tracing::info!(server = %name, tools, version, "connected to an MCP server");
+        }
+        drop(health);
+        if *before != lists {
+            self.lists.store(Arc::new(lists));
+            self.revision.send_modify(|revision| *revision += 1);
+        }
+    }
+
+    fn lost(&self, error: &McpError) {
+        let has_lists = *self.lists() != ServerLists::default();
+        let mut health = self.health();
+        let away = SystemClock.now().0.saturating_sub(health.since.0);
+        let is_forgotten = health.state == McpServerState::Unavailable
+            || health.state == McpServerState::Stale && u128::from(away) > STALE_TIME.as_millis();
+        let state = match has_lists && !is_forgotten {
+            true => McpServerState::Stale,
+            false => McpServerState::Unavailable,
+        };
+        health.last_error = Some(error.to_string().into());
+        let is_new = health.enter(state);
+        drop(health);
+        if is_new {
+            let server = &self.config().name;
+            tracing::warn!(%server, %error, state = state.as_str(), "an MCP server is unavailable");
+        }
+        if state == McpServerState::Unavailable && has_lists {
+            self.lists.store(Arc::default());
+            self.revision.send_modify(|revision| *revision += 1);
+        }
+    }
+
+    fn health(&self) -> MutexGuard<'_, Health> {
+        self.health.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Health {
+    /// Returns true if the state is another one.
+    fn enter(&mut self, state: McpServerState) -> bool {
+        let is_new = self.state != state;
+        if is_new {
+            (self.state, self.since) = (state, SystemClock.now());
+        }
+        is_new
+    }
+}
+
+impl McpServerConfig {
+    /// Returns true if the server accepts only tokens of callers.
+    pub(crate) fn signs_in_callers(&self) -> bool {
+        let McpConnection::Http { sign_in, .. } = &self.connection else {
+            return false;
+        };
+        *sign_in == McpSignIn::Caller
+    }
+}
+
+/// Asks a server of the current protocol version to report changes. Earlier ones do so anyway.
+async fn subscribe(connection: &Connection) -> Option<Subscription> {
+    if connection.is_legacy() {
+        return None;
+    }
+    let all = SubscriptionFilter::builder()
+        .tools_list_changed()
+        .prompts_list_changed()
+        .resources_list_changed();
+    let asked = connection.peer().listen(all.build());
+    tokio::time::timeout(Duration::from_secs(10), asked)
+        .await
+        .ok()?
+        .ok()
+}
+
+/// Waits for a change that a server reports; forever, if it reports none.
+async fn next_change(subscription: &mut Option<Subscription>) {
+    if let Some(open) = subscription {
+        if let Ok(Some(_)) = open.next().await {
+            return;
+        }
+        *subscription = None;
+    }
+    std::future::pending().await
+}
+
+/// Names the tools that both lists have with other descriptions or schemas.
+fn changed_tools(before: &[Tool], after: &[Tool]) -> String {
+    let is_other = |old: &Tool, new: &Tool| {
+        old.description != new.description || old.input_schema != new.input_schema
+    };
+    let changed = after.iter().filter(|new| {
+        let old = before.iter().find(|old| old.name == new.name);
+        old.is_some_and(|old| is_other(old, new))
+    });
+    let names: Vec<&str> = changed.map(|tool| &*tool.name).collect();
+    let more = names.len().saturating_sub(NAMED_MAX);
+    let shown = names
+        .iter()
+        .take(NAMED_MAX)
+        .copied()
+        .collect::<Vec<_>>()
+        .join(", ");
+    match more {
+        0 => shown,
+        more => format!("{shown} and {more} more"),
+    }
+}

@@ -1,0 +1,133 @@
+//! The body of a provider's response.
+
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+use bytes::Bytes;
+use gateway_protocol::bedrock::{EventStreamDecoder, InvalidFrame, StreamOperation};
+use http::Response;
+use http::header::{self, HeaderValue};
+use http_body::{Body, Frame, SizeHint};
+use hyper::body::Incoming;
+
+use super::error::BoxError;
+use super::http1::Http1Body;
+use super::stream_balancer::StreamPermit;
+
+/// The content type of Bedrock's streams.
+const EVENT_STREAM_TYPE: &[u8] = b"application/vnd.amazon.eventstream";
+
+/// The body of a provider's response cannot be read to its end.
+#[derive(Debug, thiserror::Error)]
+pub enum AnswerError {
+    /// The connection failed.
+    #[error(transparent)]
+    Connection(#[from] BoxError),
+    /// The binary events are damaged.
+    #[error("the events cannot be read: {0}")]
+    Frame(String),
+}
+
+impl From<InvalidFrame> for AnswerError {
+    fn from(error: InvalidFrame) -> Self {
+        AnswerError::Frame(error.to_string())
+    }
+}
+
+/// The streamed body of a provider's response. Dropping it before its end
+/// cancels the request at the provider.
+#[derive(Debug)]
+pub struct AnswerBody {
+    body: Box<WireBody>,
+    /// Turns the binary events of Bedrock into server-sent events.
+    decoder: Option<EventStreamDecoder>,
+}
+
+/// A body as one of the HTTP clients returns it.
+#[derive(Debug)]
+pub(super) enum WireBody {
+    Plain(Http1Body),
+    Hyper {
+        body: Incoming,
+        _permit: StreamPermit,
+    },
+}
+
+impl WireBody {
+    fn poll_frame(
+        &mut self,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
+        match self {
+            WireBody::Plain(body) => body
+                .poll_data(context)
+                .map_ok(Frame::data)
+                .map_err(Into::into),
+            WireBody::Hyper { body, .. } => Pin::new(body).poll_frame(context).map_err(Into::into),
+        }
+    }
+}
+
+impl AnswerBody {
+    /// Takes the body of a response to `operation`. The headers of one with binary events are
+    /// changed to those of server-sent events.
+    pub(super) fn from_response(
+        operation: StreamOperation,
+        response: Response<WireBody>,
+    ) -> Response<Self> {
+        let (mut parts, body) = response.into_parts();
+        let kind = parts.headers.get(header::CONTENT_TYPE);
+        let is_binary = kind.is_some_and(|kind| kind.as_bytes().starts_with(EVENT_STREAM_TYPE));
+        if is_binary {
+            let events = HeaderValue::from_static("text/event-stream");
+            parts.headers.insert(header::CONTENT_TYPE, events);
+            parts.headers.remove(header::CONTENT_LENGTH);
+        }
+        let body = AnswerBody {
+            body: Box::new(body),
+            decoder: is_binary.then(|| EventStreamDecoder::new(operation)),
+        };
+        Response::from_parts(parts, body)
+    }
+}
+
+impl Body for AnswerBody {
+    type Data = Bytes;
+    type Error = AnswerError;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, AnswerError>>> {
+        let this = &mut *self;
+        let frame = match ready!(this.body.poll_frame(context)) {
+            None => {
+                let rest = this.decoder.take().map_or(Ok(()), |decoder| decoder.end());
+                return Poll::Ready(rest.err().map(|error| Err(error.into())));
+            }
+            Some(frame) => frame?,
+        };
+        let (Some(decoder), Some(data)) = (&mut this.decoder, frame.data_ref()) else {
+            return Poll::Ready(Some(Ok(frame)));
+        };
+        let mut events = Vec::with_capacity(data.len());
+        decoder.push(data, &mut events)?;
+        Poll::Ready(Some(Ok(Frame::data(events.into()))))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.decoder.is_none()
+            && match &*self.body {
+                WireBody::Plain(body) => body.is_end_stream(),
+                WireBody::Hyper { body, .. } => body.is_end_stream(),
+            }
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        match &*self.body {
+            _ if self.decoder.is_some() => SizeHint::default(),
+            WireBody::Plain(body) => body.size_hint(),
+            WireBody::Hyper { body, .. } => body.size_hint(),
+        }
+    }
+}

@@ -1,0 +1,258 @@
+//! AWS: finds credentials as its SDKs do, and signs requests with them (Signature Version 4).
+
+mod process;
+mod profile;
+
+use std::time::SystemTime;
+
+use aws_credential_types::Credentials;
+use aws_sigv4::http_request::{SignableBody, SignableRequest, SigningSettings, sign};
+use aws_sigv4::sign::v4;
+use bytes::Bytes;
+use http::{HeaderMap, HeaderValue, Request, header};
+use http_body_util::Full;
+pub(super) use process::CredentialProcess;
+use reqsign_aws_v4::{
+    AssumeRoleCredentialProvider, AssumeRoleWithWebIdentityCredentialProvider, Credential,
+    DefaultCredentialProvider, ECSCredentialProvider, EnvCredentialProvider,
+    IMDSv2CredentialProvider, RequestSigner, StaticCredentialProvider,
+};
+use reqsign_core::{Context, ProvideCredential, Signer};
+
+use super::{CloudError, Issued, IssuedForm};
+use crate::upstream::Secret;
+
+/// Headers that a signature replaces. Those of a client would contradict it.
+const REPLACED: [&str; 3] = ["x-amz-content-sha256", "x-amz-date", "x-amz-security-token"];
+
+/// How a provider signs in to AWS.
+#[derive(Clone, Debug)]
+pub struct AwsAuth {
+    /// The region of STS, and of endpoints whose address does not name theirs.
+    pub region: String,
+    /// The service's name in signatures; `None`: that of the address.
+    pub service: Option<String>,
+    /// Fixed keys; `None`: those that the SDKs would find.
+    pub keys: Option<AwsKeys>,
+    /// The only profile of the shared files to use.
+    pub profile: Option<String>,
+    /// A role to assume with these credentials.
+    pub role: Option<AwsRole>,
+}
+
+/// Fixed keys.
+#[derive(Clone, Debug)]
+pub struct AwsKeys {
+    /// `AWS_ACCESS_KEY_ID`
+    pub access_key_id: Secret,
+    /// `AWS_SECRET_ACCESS_KEY`
+    pub secret_access_key: Secret,
+    /// `AWS_SESSION_TOKEN`
+    pub session_token: Option<Secret>,
+}
+
+/// A role to assume.
+#[derive(Clone, Debug)]
+pub struct AwsRole {
+    /// Its name: `arn:aws:iam::123456789012:role/name`.
+    pub arn: String,
+    /// The name of the session in the audit log of AWS.
+    pub session_name: String,
+    /// What the role's owner asks for.
+    pub external_id: Option<String>,
+}
+
+impl AwsAuth {
+    /// Fixed keys, if they are used as they are.
+    pub(super) fn fixed(&self) -> Option<Issued> {
+        let keys = self.keys.as_ref().filter(|_| self.role.is_none())?;
+        Some(issued(keys.credential()))
+    }
+
+    pub(super) async fn fetch(&self, context: &Context) -> Result<Issued, CloudError> {
+        let source = self.source(context).await?;
+        match &self.role {
+            Some(role) => self.assume(context, source, role).await.map(issued),
+            None => Ok(issued(source)),
+        }
+    }
+
+    async fn assume(
+        &self,
+        context: &Context,
+        source: Credential,
+        role: &AwsRole,
+    ) -> Result<Credential, CloudError> {
+        let mut known =
+            StaticCredentialProvider::new(&source.access_key_id, &source.secret_access_key);
+        if let Some(token) = &source.session_token {
+            known = known.with_session_token(token);
+        }
+        let signer = RequestSigner::new("sts", &self.region);
+        let signer = Signer::new(context.clone(), known, signer);
+        let mut provider = AssumeRoleCredentialProvider::new(role.arn.clone(), signer)
+            .with_region(self.region.clone())
+            .with_regional_sts_endpoint()
+            .with_role_session_name(role.session_name.clone());
+        if let Some(id) = &role.external_id {
+            provider = provider.with_external_id(id.clone());
+        }
+        let assumed = provider.provide_credential(context).await?;
+        assumed.ok_or(CloudError::Missing)
+    }
+
+    /// The first credentials in the order of the SDKs. A source that is configured and fails
+    /// ends the search, so that no other identity is used instead.
+    async fn source(&self, context: &Context) -> Result<Credential, CloudError> {
+        if let Some(keys) = &self.keys {
+            return Ok(keys.credential());
+        }
+        if self.profile.is_none()
+            && let Some(found) = EnvCredentialProvider::new()
+                .provide_credential(context)
+                .await?
+        {
+            return Ok(found);
+        }
+        if let Some(found) = self.profile_credential(context).await? {
+            return Ok(found);
+        }
+        let local = DefaultCredentialProvider::builder()
+            .no_env()
+            .no_web_identity()
+            .no_process()
+            .no_ecs()
+            .no_imds();
+        let local = match &self.profile {
+            Some(profile) => local.with_profile(profile),
+            None => local,
+        };
+        if let Some(found) = local.build().provide_credential(context).await? {
+            return Ok(found);
+        }
+        if let Some(profile) = &self.profile {
+            return Err(CloudError::Profile(profile.clone()));
+        }
+        let web_identity = AssumeRoleWithWebIdentityCredentialProvider::new()
+            .with_region(self.region.clone())
+            .with_regional_sts_endpoint();
+        if let Some(found) = web_identity.provide_credential(context).await? {
+            return Ok(found);
+        }
+        let container = ECSCredentialProvider::new();
+        if let Some(found) = container.provide_credential(context).await? {
+            return Ok(found);
+        }
+        let instance = IMDSv2CredentialProvider::new();
+        let found = instance.provide_credential(context).await;
+        found
+            .map_err(CloudError::Metadata)?
+            .ok_or(CloudError::Missing)
+    }
+
+    /// Signs a request as it will be sent. Only headers that no proxy changes are signed.
+    pub(super) fn sign(
+        &self,
+        request: &mut Request<Full<Bytes>>,
+        credentials: &Credentials,
+        time: SystemTime,
+    ) -> Result<(), String> {
+        for name in REPLACED {
+            request.headers_mut().remove(name);
+        }
+        let host = request.uri().host().unwrap_or_default();
+        let region = region_in(host).unwrap_or(&self.region);
+        let service = self.service.as_deref().unwrap_or(service_in(host));
+        let identity = credentials.clone().into();
+        let params = v4::SigningParams::builder()
+            .identity(&identity)
+            .region(region)
+            .name(service)
+            .time(time)
+            .settings(SigningSettings::default())
+            .build()
+            .map_err(|error| error.to_string())?;
+        let body = request.body().clone().into_inner().unwrap_or_default();
+        let signable = SignableRequest::new(
+            request.method().as_str(),
+            request.uri().to_string(),
+            signed_headers(request.headers()),
+            SignableBody::Bytes(&body),
+        );
+        let signed = signable.and_then(|signable| sign(signable, &params.into()));
+        let (instructions, _) = signed.map_err(|error| error.to_string())?.into_parts();
+        for header in instructions.into_parts().0 {
+            let value = HeaderValue::from_str(header.value());
+            let mut value = value.map_err(|_| "the session token is not valid".to_owned())?;
+            value.set_sensitive(header.sensitive() || header.name() == header::AUTHORIZATION);
+            request.headers_mut().insert(header.name(), value);
+        }
+        Ok(())
+    }
+}
+
+impl AwsKeys {
+    fn credential(&self) -> Credential {
+        Credential {
+            access_key_id: self.access_key_id.expose().to_owned(),
+            secret_access_key: self.secret_access_key.expose().to_owned(),
+            session_token: (self.session_token.as_ref()).map(|token| token.expose().to_owned()),
+            expires_in: None,
+        }
+    }
+}
+
+/// AWS requires `host`, which the library adds, and its own headers.
+fn signed_headers(headers: &HeaderMap) -> impl Iterator<Item = (&str, &str)> {
+    let signed = headers
+        .iter()
+        .filter(|(name, _)| **name == header::CONTENT_TYPE || name.as_str().starts_with("x-amz"));
+    signed.filter_map(|(name, value)| Some((name.as_str(), value.to_str().ok()?)))
+}
+
+fn issued(credential: Credential) -> Issued {
+    let expires_at = credential.expires_in.map(|at| at.as_second());
+    let secrets = [
+        Some(&credential.access_key_id),
+        credential.session_token.as_ref(),
+    ];
+    let secrets = secrets.into_iter().flatten().cloned().map(Secret::new);
+    Issued {
+        secrets: secrets.collect(),
+        expires_at,
+        form: IssuedForm::Aws(Credentials::new(
+            credential.access_key_id,
+            credential.secret_access_key,
+            credential.session_token,
+            None,
+            "tyr",
+        )),
+    }
+}
+
+/// Returns the region in the name of an AWS endpoint, such as
+/// `bedrock-runtime.us-east-1.amazonaws.com`.
+pub fn region_in(host: &str) -> Option<&str> {
+    let is_aws = host.contains(".amazonaws.") || host.ends_with(".api.aws");
+    let found = host.split('.').find(|label| is_region(label));
+    found.filter(|_| is_aws)
+}
+
+/// Returns true for the names of regions, such as `us-east-1`.
+pub fn is_region(name: &str) -> bool {
+    let (area, number) = name.rsplit_once('-').unwrap_or_default();
+    let is_word = |word: &str| !word.is_empty() && word.bytes().all(|b| b.is_ascii_lowercase());
+    let is_number = matches!(number.len(), 1 | 2) && number.bytes().all(|b| b.is_ascii_digit());
+    is_number && area.contains('-') && area.split('-').all(is_word)
+}
+
+/// Returns the name under which requests to an endpoint of Bedrock are signed.
+fn service_in(host: &str) -> &'static str {
+    match host.split('.').any(|label| label == "bedrock-mantle") {
+        true => "bedrock-mantle",
+        false => "bedrock",
+    }
+}
+
+#[cfg(test)]
+mod tests;

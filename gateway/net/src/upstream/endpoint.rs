@@ -1,0 +1,264 @@
+//! One address of a provider: its connections, and what is known of its health.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use gateway_protocol::bedrock::StreamOperation;
+use http::uri::PathAndQuery;
+use http::{Request, Response, StatusCode, Uri, header};
+use http_body_util::Full;
+use policy::Nearness;
+use sha2::{Digest, Sha256};
+
+use super::answer_body::{AnswerBody, WireBody};
+use super::base_path::BasePath;
+use super::client::{Client, ClientKey};
+use super::cloud::CloudCredential;
+use super::cooldown::Cooldowns;
+use super::error::SendError;
+use super::health::TargetHealth;
+use super::send_progress::SendProgress;
+use crate::clock;
+
+/// An address of a provider, resolved from the configuration.
+#[derive(Clone, Debug)]
+pub struct EndpointConfig {
+    /// Scheme, host and path prefix of all paths, with or without the version.
+    pub base_url: Uri,
+    /// Its share of the requests among equal endpoints.
+    pub weight: u32,
+    /// Endpoints with a lower number come first.
+    pub priority: u32,
+    /// How near it is to this node.
+    pub nearness: Nearness,
+    /// It is in the node's zone, and so in its region.
+    pub is_in_zone: bool,
+}
+
+/// What is known of an endpoint. It outlives a change of the configuration.
+#[derive(Debug, Default)]
+pub struct EndpointState {
+    /// When it, or a credential at it, is unavailable.
+    pub cooldowns: Cooldowns,
+    /// How healthy it is.
+    pub health: TargetHealth,
+}
+
+/// The client of one endpoint. Created by `ClientPool`.
+#[derive(Clone, Debug)]
+pub struct Endpoint {
+    /// The resolved configuration.
+    pub config: EndpointConfig,
+    /// Identifies the address on every node.
+    pub id: u64,
+    /// Its health.
+    pub state: Arc<EndpointState>,
+    pub(super) key: ClientKey,
+    client: Arc<Client>,
+    base_path: BasePath,
+    /// Authorizes each request, if the provider signs in to a cloud.
+    cloud: Option<Arc<CloudCredential>>,
+}
+
+// === impl EndpointConfig ===
+
+impl EndpointConfig {
+    /// The only address of a provider.
+    pub fn only(base_url: Uri) -> Self {
+        EndpointConfig {
+            base_url,
+            weight: 1,
+            priority: 1,
+            nearness: Nearness::Anywhere,
+            is_in_zone: false,
+        }
+    }
+}
+
+// === impl Endpoint ===
+
+impl Endpoint {
+    pub(super) fn new(
+        config: EndpointConfig,
+        dialect: policy::Dialect,
+        key: ClientKey,
+        client: Arc<Client>,
+        state: Arc<EndpointState>,
+    ) -> Self {
+        let hash = Sha256::digest(config.base_url.to_string().as_bytes());
+        let id = hash.iter().take(8);
+        Endpoint {
+            base_path: BasePath::new(dialect, config.base_url.path()),
+            id: id.fold(0, |id, byte| id << 8 | u64::from(*byte)),
+            config,
+            state,
+            key,
+            client,
+            cloud: None,
+        }
+    }
+
+    /// The same address with the credential of a cloud.
+    pub(super) fn with_cloud(self, cloud: Option<Arc<CloudCredential>>) -> Self {
+        Endpoint { cloud, ..self }
+    }
+
+    /// The same address with connections of its own, so that requests do not use those of
+    /// another runtime.
+    pub(super) fn with_client(&self, client: Arc<Client>) -> Self {
+        Endpoint {
+            client,
+            ..self.clone()
+        }
+    }
+
+    /// Sends one request to `path`, as `send` does. `progress` shows if the request has
+    /// begun to leave, also after the future is dropped.
+    ///
+    /// If `base_url` is ambiguous about the version, a 404 is retried with the
+    /// alternative prefix, until one of them has worked. `prefix` replaces both.
+    pub async fn send_to(
+        &self,
+        mut request: Request<Full<Bytes>>,
+        prefix: Option<&str>,
+        path: &str,
+        query: Option<&str>,
+        progress: &SendProgress,
+    ) -> Result<Response<AnswerBody>, SendError> {
+        let alternative = self.base_path.alternative().filter(|_| prefix.is_none());
+        *request.uri_mut() = self.below(prefix.unwrap_or(self.base_path.path()), path, query);
+        match alternative {
+            None => self.dispatch(request, progress).await,
+            // Boxed: only the first requests need this.
+            Some(other) => {
+                let again = self.below(other, path, query);
+                Box::pin(self.send_to_either(request, again, progress)).await
+            }
+        }
+    }
+
+    /// Sends a request, and again to the URI `other` if there is nothing at the first one.
+    async fn send_to_either(
+        &self,
+        request: Request<Full<Bytes>>,
+        other: Uri,
+        progress: &SendProgress,
+    ) -> Result<Response<AnswerBody>, SendError> {
+        let mut again = request.clone();
+        let response = self.dispatch(request, progress).await?;
+        if response.status().is_success() {
+            self.base_path.learn(false);
+        }
+        if !is_nothing_there(response.status()) {
+            return Ok(response);
+        }
+        *again.uri_mut() = other;
+        let found = match self.dispatch(again, progress).await {
+            Ok(found) if !is_nothing_there(found.status()) => found,
+            // Neither prefix has it, so the 404 is due to the request itself.
+            _ => return Ok(response),
+        };
+        if found.status().is_success() {
+            self.base_path.learn(true);
+        }
+        Ok(found)
+    }
+
+    /// Sends one request whose URI came from `uri`. Returns the head of the
+    /// response and streams its body. Dropping the future, or the body before
+    /// its end, cancels the request at the provider. Only the connect timeout
+    /// applies here; the caller applies the others.
+    ///
+    /// An HTTP/1 connection returns to the pool when the body has been read to
+    /// its end.
+    pub async fn send(
+        &self,
+        mut request: Request<Full<Bytes>>,
+    ) -> Result<Response<AnswerBody>, SendError> {
+        // Web application firewalls refuse requests without one.
+        let agent = request.headers_mut().entry(http::header::USER_AGENT);
+        agent.or_insert(http::HeaderValue::from_static("tyr"));
+        // Boxed: the futures of its callers are large already.
+        Box::pin(self.dispatch(request, &SendProgress::default())).await
+    }
+
+    async fn dispatch(
+        &self,
+        mut request: Request<Full<Bytes>>,
+        progress: &SendProgress,
+    ) -> Result<Response<AnswerBody>, SendError> {
+        if let Some(cloud) = &self.cloud {
+            cloud.authorize(&mut request)?;
+        }
+        let operation = StreamOperation::of_path(request.uri().path());
+        let response = match &self.client.plain {
+            Some(plain) if plain.serves(&request) => {
+                let response = plain.send(request, progress).await;
+                response.map(|response| response.map(WireBody::Plain))
+            }
+            // Boxed: it keeps the request.
+            _ => Box::pin(self.send_by_hyper(request, progress)).await,
+        };
+        if let Err(SendError::Closed(_)) = response {
+            self.drain_connections();
+        }
+        Ok(AnswerBody::from_response(operation, response?))
+    }
+
+    /// Makes later requests open new connections, because a request has got no response.
+    pub fn drain_connections(&self) {
+        self.client.drain(clock::monotonic());
+    }
+
+    async fn send_by_hyper(
+        &self,
+        request: Request<Full<Bytes>>,
+        progress: &SendProgress,
+    ) -> Result<Response<WireBody>, SendError> {
+        let own = self.upgrade_client(&request);
+        let client = own.as_ref().unwrap_or(&self.client);
+        client.send(request, progress).await
+    }
+
+    /// The client of a request for another protocol, which needs a connection with HTTP/1.1 of its
+    /// own; `None` for other requests.
+    fn upgrade_client<B>(&self, request: &Request<B>) -> Option<Arc<Client>> {
+        let asks = request.headers().contains_key(header::UPGRADE);
+        // These settings have worked for the endpoint's client.
+        asks.then(|| self.client.for_upgrade().ok()).flatten()
+    }
+
+    /// Returns the URI of `path` (with its leading slash) below the base URL. An
+    /// invalid query is omitted.
+    pub fn uri(&self, path: &str, query: Option<&str>) -> Uri {
+        self.below(self.base_path.path(), path, query)
+    }
+
+    /// Returns the URI of `path` on the server, whatever the path of the base URL.
+    pub(super) fn server_uri(&self, path: &str) -> Uri {
+        self.below("", path, None)
+    }
+
+    fn below(&self, base: &str, path: &str, query: Option<&str>) -> Uri {
+        let base = gateway_protocol::rerank_prefix(base, path);
+        let target = match query {
+            Some(query) => format!("{base}{path}?{query}"),
+            None => format!("{base}{path}"),
+        };
+        let target = PathAndQuery::try_from(target)
+            .or_else(|_| PathAndQuery::try_from(format!("{base}{path}")))
+            .unwrap_or_else(|_| PathAndQuery::from_static("/"));
+        let mut parts = self.config.base_url.clone().into_parts();
+        parts.path_and_query = Some(target);
+        Uri::from_parts(parts).unwrap_or_else(|_| self.config.base_url.clone())
+    }
+}
+
+/// Returns true for the statuses with which servers answer an unknown path.
+fn is_nothing_there(status: StatusCode) -> bool {
+    status.is_redirection()
+        || matches!(
+            status,
+            StatusCode::NOT_FOUND | StatusCode::METHOD_NOT_ALLOWED
+        )
+}

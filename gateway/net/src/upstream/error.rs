@@ -1,0 +1,209 @@
+//! Failures between this node and a provider, before the head of a response.
+//!
+//! The cause is kept for the log. The variant alone shows if a retry makes sense.
+
+use std::error::Error;
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+use std::{fmt, io};
+
+use hyper_util::client::legacy;
+use thiserror::Error;
+
+/// The error of any HTTP client.
+pub(super) type BoxError = Box<dyn Error + Send + Sync>;
+
+/// Why a provider cannot be used as configured.
+#[derive(Debug, Error)]
+pub enum UpstreamError {
+    /// Requests cannot be sent to `base_url`.
+    #[error("base_url '{url}': {reason}")]
+    BaseUrl {
+        /// As configured.
+        url: String,
+        /// What is wrong with it.
+        reason: &'static str,
+    },
+    /// The additional certificate authorities cannot be read.
+    #[error("tls.ca: {0}")]
+    Ca(String),
+    /// The TLS library refused the settings.
+    #[error("invalid TLS settings: {0}")]
+    Tls(#[from] rustls::Error),
+}
+
+/// Why a request received no response. Only `Connect`, `ConnectTimeout`, `EgressDenied`
+/// and `Credential` guarantee that the provider has not received the request.
+#[derive(Debug, Error)]
+pub enum SendError {
+    /// No connection: DNS, TCP or TLS failed.
+    #[error("cannot connect: {}", Causes(.0.as_ref()))]
+    Connect(#[source] BoxError),
+    /// No connection within the connect timeout, TLS included.
+    #[error("no connection within the connect timeout")]
+    ConnectTimeout,
+    /// The name resolves to an address that the egress rule does not allow.
+    #[error("the address {address} is {why}")]
+    EgressDenied {
+        /// The address that was refused.
+        address: IpAddr,
+        /// What kind of address it is, and what would allow it.
+        why: &'static str,
+    },
+    /// The cloud has issued no credential, or it cannot be used for the request.
+    #[error("this gateway has no credential for it: {0}")]
+    Credential(String),
+    /// The connection ended before the head of a response.
+    #[error("the connection was closed before a response: {}", Causes(.0.as_ref()))]
+    Closed(#[source] BoxError),
+    /// The provider's response is not HTTP, or not that of an API.
+    #[error("the response is not valid: {}", Causes(.0.as_ref()))]
+    Protocol(#[source] BoxError),
+}
+
+impl SendError {
+    /// Returns true if another attempt at the same provider can succeed. After
+    /// `Closed` and `Protocol`, the provider may have processed the request; the
+    /// caller decides if that matters.
+    pub fn is_retryable(&self) -> bool {
+        !matches!(
+            self,
+            SendError::EgressDenied { .. } | SendError::Credential(_)
+        )
+    }
+
+    /// A short constant for metrics.
+    pub fn label(&self) -> &'static str {
+        match self {
+            SendError::Connect(_) => "connect",
+            SendError::ConnectTimeout => "connect_timeout",
+            SendError::EgressDenied { .. } => "egress_denied",
+            SendError::Credential(_) => "no_credential",
+            SendError::Closed(_) => "closed",
+            SendError::Protocol(_) => "protocol",
+        }
+    }
+}
+
+impl From<legacy::Error> for SendError {
+    fn from(error: legacy::Error) -> Self {
+        match find::<ConnectError>(&error) {
+            Some(ConnectError::TimedOut { .. }) => return SendError::ConnectTimeout,
+            Some(&ConnectError::Denied { address, why }) => {
+                return SendError::EgressDenied { address, why };
+            }
+            _ => {}
+        }
+        if error.is_connect() {
+            return SendError::Connect(error.into());
+        }
+        match find::<hyper::Error>(&error) {
+            Some(cause) if cause.is_parse() => SendError::Protocol(error.into()),
+            _ => SendError::Closed(error.into()),
+        }
+    }
+}
+
+impl From<ConnectError> for SendError {
+    fn from(error: ConnectError) -> Self {
+        match error {
+            ConnectError::TimedOut { .. } => SendError::ConnectTimeout,
+            ConnectError::Denied { address, why } => SendError::EgressDenied { address, why },
+            other => SendError::Connect(other.into()),
+        }
+    }
+}
+
+/// Why no connection was established.
+#[derive(Debug, Error)]
+pub(super) enum ConnectError {
+    #[error("the URL has no host")]
+    NoHost,
+    #[error("cannot resolve '{host}': {source}")]
+    Unresolved { host: String, source: io::Error },
+    #[error("'{host}' has no address")]
+    NoAddress { host: String },
+    #[error("{address} is not allowed")]
+    Denied { address: IpAddr, why: &'static str },
+    #[error("{address}: {source}")]
+    Dial {
+        address: SocketAddr,
+        source: io::Error,
+    },
+    #[error("no connection within {} ms", after.as_millis())]
+    TimedOut { after: Duration },
+}
+
+/// Returns true if an HTTP/2 server guarantees that it has not processed the request: it refused the
+/// stream, or began to close the connection before it (RFC 9113, section 8.7).
+pub(super) fn is_unprocessed(error: &legacy::Error) -> bool {
+    let Some(error) = find::<h2::Error>(error).filter(|error| error.is_remote()) else {
+        return false;
+    };
+    match error.reason() {
+        Some(h2::Reason::REFUSED_STREAM) => error.is_reset(),
+        Some(h2::Reason::NO_ERROR) => error.is_go_away(),
+        _ => false,
+    }
+}
+
+/// The first cause of type `T` in the chain.
+fn find<'a, T: Error + 'static>(error: &'a (dyn Error + 'static)) -> Option<&'a T> {
+    causes(error).find_map(|cause| cause.downcast_ref())
+}
+
+fn causes<'a>(error: &'a (dyn Error + 'static)) -> impl Iterator<Item = &'a (dyn Error + 'static)> {
+    std::iter::successors(Some(error), cause_of)
+}
+
+fn cause_of<'a>(error: &&'a (dyn Error + 'static)) -> Option<&'a (dyn Error + 'static)> {
+    let error: &'a (dyn Error + 'static) = *error;
+    // `io::Error::source` skips the error that it wraps and returns the source of
+    // that one, so the wrapped error is read first.
+    match error
+        .downcast_ref::<io::Error>()
+        .and_then(io::Error::get_ref)
+    {
+        Some(inner) => Some(inner),
+        None => error.source(),
+    }
+}
+
+/// Formats all causes on one line; the libraries show only the outermost one.
+#[derive(Debug)]
+pub struct Causes<'a>(pub &'a (dyn Error + 'static));
+
+impl fmt::Display for Causes<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut all = self.0.to_string();
+        for cause in causes(self.0).skip(1) {
+            let text = cause.to_string();
+            // Some errors include their cause.
+            if !all.ends_with(&text) {
+                all = format!("{all}: {text}");
+            }
+        }
+        f.write_str(&cluster::with_tls_advice(all))?;
+        let no_record = rustls::InvalidMessage::InvalidContentType;
+        if find::<rustls::Error>(self.0) == Some(&no_record.into()) {
+            f.write_str(" (the server does not use TLS: its URL may need http://)")?;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refused_connection_names_the_port_and_its_cause_once() {
+        let address = ([127, 0, 0, 1], 9001).into();
+        let source = io::Error::from(io::ErrorKind::ConnectionRefused);
+        let error = SendError::from(ConnectError::Dial { address, source });
+        assert_eq!(
+            error.to_string(),
+            "cannot connect: 127.0.0.1:9001: connection refused"
+        );
+    }
+}

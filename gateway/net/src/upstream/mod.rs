@@ -1,0 +1,320 @@
+//! The HTTP client for all requests to providers.
+//!
+//! A request goes only to the provider's own `base_url`: the resolved address is
+//! checked, redirects are not followed, proxy variables of the environment are
+//! ignored, and certificates are always verified. A response that arrives while
+//! the request is still being sent is delivered. Failures before the head of a
+//! response are `SendError`s.
+
+mod answer_body;
+mod base_path;
+mod client;
+pub mod cloud;
+mod connector;
+mod cooldown;
+mod egress;
+mod endpoint;
+mod error;
+mod grpc;
+mod health;
+mod health_check;
+mod http1;
+mod mantle;
+mod notice;
+mod oauth;
+mod pool;
+mod renewal;
+mod secret;
+mod send_progress;
+mod stream_balancer;
+mod stream_limit;
+#[cfg(test)]
+mod tests;
+
+use std::num::NonZeroU32;
+use std::sync::Arc;
+use std::time::Duration;
+
+pub use answer_body::{AnswerBody, AnswerError};
+pub use client::trust_authorities_in;
+use cloud::{CloudAuth, CloudCredential};
+pub use cooldown::{Availability, Cooldown, CooldownCause, CooldownReason, Cooldowns};
+pub use egress::{EgressRule, is_loopback_host};
+pub use endpoint::{Endpoint, EndpointConfig, EndpointState};
+pub use error::{Causes, SendError, UpstreamError};
+use gateway_protocol::vendor::ResponsesApi;
+pub use grpc::grpc_channel;
+use health::ExpectedLatency;
+pub use health::{ActiveRequest, HealthReport, TargetHealth};
+pub use health_check::{HealthCheckConfig, HealthChecks};
+use http::HeaderName;
+pub use mantle::is_mantle;
+pub use notice::{CooldownSharing, apply_notice};
+pub use oauth::{oauth_error_code, oauth_token_request};
+use policy::RetryPolicy;
+pub use pool::{ClientPool, OwnConnections};
+pub use renewal::{Renewal, token_seconds};
+pub use secret::{SECRET_MIN, Secret, mask_secrets};
+pub use send_progress::SendProgress;
+
+use crate::clock;
+
+/// Connection settings of one provider, resolved from the configuration.
+#[derive(Clone, Debug)]
+pub struct UpstreamConfig {
+    /// The provider's name, for logs and metrics.
+    pub name: Arc<str>,
+    /// The API that it implements.
+    pub dialect: policy::Dialect,
+    /// Its addresses; at least one.
+    pub endpoints: Vec<EndpointConfig>,
+    /// Regular checks of its endpoints.
+    pub health_check: Option<HealthCheckConfig>,
+    /// The header that identifies a conversation; `None` = conversations do not stay
+    /// with an endpoint.
+    pub session_header: Option<HeaderName>,
+    /// Which addresses its connections may have.
+    pub egress: EgressRule,
+    /// Its keys, in the order of the credentials in `policy::Provider`. With `auth`, the
+    /// placeholder of the credential that the cloud issues.
+    pub credentials: Vec<Secret>,
+    /// How it signs in to its cloud; `None`: it has keys.
+    pub auth: Option<CloudAuth>,
+    /// Its vendor's name in price lists, if its address or its name shows it.
+    pub vendor: Option<&'static str>,
+    /// True if it is known to be a vendor's service, and not a server of the operator.
+    pub is_hosted: bool,
+    /// Timeouts of an attempt.
+    pub timeouts: Timeouts,
+    /// Further attempts after a failure.
+    pub retries: Retries,
+    /// Whether it serves OpenAI's Responses API.
+    pub responses_api: ResponsesApi,
+    /// Requests usage in streams if the client did not.
+    pub usage_in_stream: bool,
+    /// Reads a response to its end after its client has disconnected; `None`: only for strict limits.
+    pub complete_on_disconnect: Option<bool>,
+    /// Forwards the client's own credential.
+    pub pass_client_credential: bool,
+    /// Forwards the headers that identify the end user.
+    pub forward_identity_headers: bool,
+    /// Additional certificate authorities, in PEM.
+    pub ca_pem: Option<Arc<[u8]>>,
+    /// HTTP version to use.
+    pub http2: Http2,
+}
+
+/// Timeouts of one attempt. The caller applies all except `connect`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Timeouts {
+    /// DNS, TCP and TLS together.
+    pub connect: Duration,
+    /// From the start of the request to the head of the response.
+    pub first_byte: ResponseTimeout,
+    /// Maximum time between two parts of a response.
+    pub idle: Duration,
+    /// The whole request.
+    pub total: ResponseTimeout,
+    /// A stream whose output begins more slowly is given up for another choice.
+    pub min_tokens_per_second: Option<NonZeroU32>,
+}
+
+impl Timeouts {
+    /// Timeouts of a service that is no provider: one for the connection and one for everything else.
+    pub fn simple(connect: Duration, exchange: Duration) -> Self {
+        Timeouts {
+            connect,
+            first_byte: ResponseTimeout::both(exchange),
+            idle: exchange,
+            total: ResponseTimeout::both(exchange),
+            min_tokens_per_second: None,
+        }
+    }
+}
+
+/// A timeout for each kind of response.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ResponseTimeout {
+    /// For a stream, whose head arrives before the output is generated.
+    pub stream: Duration,
+    /// For any other response, whose head arrives after the output is generated.
+    pub unary: Duration,
+}
+
+impl ResponseTimeout {
+    /// No limit: longer than any process runs, but small enough to add to a time.
+    pub const NEVER: Duration = Duration::from_secs(100 * 365 * 86_400);
+
+    /// The same timeout for both.
+    pub const fn both(length: Duration) -> Self {
+        ResponseTimeout {
+            stream: length,
+            unary: length,
+        }
+    }
+
+    /// Returns the timeout for a stream, or for any other response.
+    pub const fn select(self, stream: bool) -> Duration {
+        match stream {
+            true => self.stream,
+            false => self.unary,
+        }
+    }
+}
+
+/// Further attempts at the same provider.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Retries {
+    /// Attempts after the first.
+    pub max: u32,
+    /// First delay.
+    pub backoff_min: Duration,
+    /// Longest delay.
+    pub backoff_max: Duration,
+    /// What follows a failed attempt.
+    pub policy: RetryPolicy,
+}
+
+/// The HTTP version for a provider.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Http2 {
+    /// Negotiated by TLS; HTTP/1.1 without TLS.
+    Auto,
+    /// HTTP/2 without negotiation.
+    PriorKnowledge,
+    /// HTTP/1.1 only.
+    Never,
+}
+
+/// An endpoint, or a credential at an endpoint, that has failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FailedTarget {
+    /// `Endpoint::id`
+    pub endpoint: u64,
+    /// The number of the credential; `None` = the whole endpoint.
+    pub credential: Option<u64>,
+}
+
+/// The client of one provider. Created by `ClientPool::upstream`.
+#[derive(Clone, Debug)]
+pub struct Upstream {
+    /// The resolved configuration.
+    pub config: UpstreamConfig,
+    /// Its addresses; at least one.
+    pub endpoints: Arc<[Endpoint]>,
+    /// A number for each credential, which changes with its secret.
+    pub credential_ids: Vec<u64>,
+    /// The health of each credential.
+    pub credentials: Vec<Arc<TargetHealth>>,
+    /// The latency that is expected of it.
+    latency: Arc<ExpectedLatency>,
+    /// Regular checks of its endpoints, if they are configured.
+    checks: Option<Arc<HealthChecks>>,
+    /// The credential that a cloud issues, if it has no keys.
+    pub cloud: Option<Arc<CloudCredential>>,
+}
+
+impl Upstream {
+    fn new(
+        config: UpstreamConfig,
+        endpoints: Vec<Endpoint>,
+        credentials: Vec<Arc<TargetHealth>>,
+        checks: Option<HealthChecks>,
+        cloud: Option<Arc<CloudCredential>>,
+    ) -> Self {
+        Upstream {
+            cloud,
+            checks: checks.map(Arc::new),
+            endpoints: endpoints.into(),
+            credential_ids: config.credentials.iter().map(Secret::id).collect(),
+            credentials,
+            latency: Arc::default(),
+            config,
+        }
+    }
+
+    /// Returns true for Vertex AI. Behind a proxy, its name or its path shows that.
+    pub fn is_vertex(&self) -> bool {
+        let mut paths = self.endpoints.iter().map(|it| it.config.base_url.path());
+        self.config.vendor == Some("vertex_ai")
+            || self.config.name.contains("vertex")
+            || paths.any(|path| path.contains("/locations/") || path.contains("/publishers/"))
+    }
+
+    /// The texts of its credentials, which must not be shown.
+    pub fn secrets(&self) -> Vec<Secret> {
+        let issued = self.cloud.iter().flat_map(|cloud| cloud.secrets());
+        self.config
+            .credentials
+            .iter()
+            .cloned()
+            .chain(issued)
+            .collect()
+    }
+
+    /// The provider has refused our credential. If a cloud issued it, another one is fetched.
+    pub fn note_refused_credential(&self) {
+        if let Some(cloud) = &self.cloud {
+            cloud.note_refused();
+        }
+    }
+
+    /// Counts a request as in flight at an endpoint. `credential`: the place of ours, if
+    /// the request has one.
+    pub fn begin(&self, endpoint: &Endpoint, credential: Option<usize>) -> ActiveRequest {
+        let credential = credential.and_then(|place| self.credentials.get(place));
+        ActiveRequest {
+            endpoint: Arc::clone(&endpoint.state),
+            credential: credential.cloned(),
+            expected: Arc::clone(&self.latency),
+            latency: Duration::ZERO,
+        }
+        .begin()
+    }
+
+    /// Returns true if requests of this node to an endpoint, or with a credential, have
+    /// succeeded lately.
+    fn works(&self, endpoint: &Endpoint, credential: Option<u64>) -> bool {
+        let Some(credential) = credential else {
+            return endpoint.state.health.works();
+        };
+        let place = self.credential_ids.iter().position(|id| *id == credential);
+        let health = place.and_then(|place| self.credentials.get(place));
+        health.is_some_and(|health| health.works())
+    }
+
+    /// The checks of its endpoints, if they are due. `now`: a monotonic time.
+    pub fn due_checks(&self, now: Duration) -> Option<Arc<HealthChecks>> {
+        let checks = self.checks.as_ref()?;
+        checks.take_due(now).then(|| Arc::clone(checks))
+    }
+
+    /// Evaluates the health of all endpoints and credentials. `now`: a monotonic time.
+    /// Returns those that get no requests from now on.
+    pub fn evaluate(&self, now: Duration) -> Vec<FailedTarget> {
+        if let Some(cloud) = &self.cloud {
+            // The first lookup decides; requests may begin before the next evaluation.
+            let is_valid = cloud.is_valid(clock::monotonic()) || !cloud.has_tried();
+            let credentials = self.credentials.iter();
+            credentials.for_each(|credential| credential.set_passes_checks(is_valid));
+        }
+        let mut failed = Vec::new();
+        for endpoint in self.endpoints.iter() {
+            if endpoint.state.health.evaluate(now) {
+                failed.push(FailedTarget {
+                    endpoint: endpoint.id,
+                    credential: None,
+                });
+            }
+        }
+        for (credential, id) in self.credentials.iter().zip(&self.credential_ids) {
+            if credential.evaluate(now) {
+                failed.extend(self.endpoints.iter().map(|endpoint| FailedTarget {
+                    endpoint: endpoint.id,
+                    credential: Some(*id),
+                }));
+            }
+        }
+        failed
+    }
+}

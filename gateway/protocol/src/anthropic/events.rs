@@ -1,0 +1,82 @@
+//! Reads the events of a streamed message.
+
+use policy::Dialect;
+
+use crate::json_view as view;
+use crate::usage_accumulator::{UsageAccumulator, word};
+
+impl UsageAccumulator {
+    /// One event of a streamed Anthropic message.
+    pub(crate) fn messages(&mut self, name: &[u8], data: &[u8]) {
+        let mut kind = name;
+        let (mut message, mut usage, mut delta, mut block) = (None, None, None, None);
+        let mut error = false;
+        for (name, value) in view::fields(data) {
+            match name {
+                b"type" => kind = view::text(value).unwrap_or(kind),
+                b"message" => message = Some(value),
+                b"usage" => usage = Some(value),
+                b"delta" => delta = Some(value),
+                b"content_block" => block = Some(value),
+                b"error" => error = view::is_set(value),
+                _ => {}
+            }
+        }
+        match kind {
+            b"content_block_delta" => self.output_bytes += block_text(delta.unwrap_or(b"")),
+            b"content_block_start" => {
+                let block = block.unwrap_or(b"");
+                self.output_bytes += block_text(block);
+                self.refusals.read(view::field(block, b"trigger"));
+            }
+            b"message_start" => {
+                for (name, value) in view::fields(message.unwrap_or(b"")) {
+                    match name {
+                        b"usage" => self.message_usage(value),
+                        b"model" => self.serve_model(value),
+                        _ => {}
+                    }
+                }
+            }
+            b"message_delta" => {
+                self.message_usage(usage.unwrap_or(b""));
+                let stopped = delta.and_then(|delta| view::field(delta, b"stop_reason"));
+                if let Some(reason) = stopped.filter(|reason| view::is_set(reason)) {
+                    self.finish = true;
+                    self.stop_for(reason);
+                    let details = delta.and_then(|delta| view::field(delta, b"stop_details"));
+                    self.refusals.read(details);
+                    self.usage_is_final = usage.is_some() && self.usage.is_some();
+                }
+            }
+            b"message_stop" => {
+                self.terminal = true;
+                self.usage_is_final = self.usage.is_some();
+            }
+            b"error" => self.fail(),
+            b"" if error => self.fail(),
+            _ => {}
+        }
+    }
+
+    /// Reads the usage of an Anthropic message.
+    pub(crate) fn message_usage(&mut self, value: &[u8]) {
+        for (name, value) in view::fields(value) {
+            match (name, word(value)) {
+                (b"service_tier", Some(tier)) => self.terms.read_tier(tier, Dialect::Anthropic),
+                (b"speed", Some(speed)) => self.terms.read_speed(speed),
+                (b"inference_geo", Some(region)) => self.terms.read_region(region),
+                _ => self.message.merge_field(name, value),
+            }
+        }
+        self.usage = self.message.buckets();
+    }
+}
+
+/// Bytes of generated text in a content block or its delta.
+fn block_text(block: &[u8]) -> u64 {
+    view::fields(block)
+        .filter(|(name, _)| matches!(*name, b"text" | b"thinking" | b"partial_json" | b"name"))
+        .map(|(_, value)| view::text_len(value))
+        .sum()
+}

@@ -1,0 +1,21 @@
+//! Translates Anthropic Messages.
+
+mod citations;
+mod merge;
+pub(crate) mod output_schema;
+mod read_content;
+mod read_request;
+mod read_response;
+mod read_tools;
+#[cfg(test)]
+mod tests;
+mod write_content;
+mod write_request;
+mod write_response;
+
+pub(crate) use citations::without_foreign_citations;
+pub(crate) use merge::Merger;
+pub(crate) use read_request::read_request;
+pub(crate) use read_response::{Reader, read_response};
+pub(crate) use write_request::{stops_at, thinking_budget, write_request};
+pub(crate) use write_response::{Writer, write_response};

@@ -1,0 +1,477 @@
+//! Writes requests.
+
+use std::borrow::Cow;
+use std::collections::BTreeSet;
+
+use serde::Serialize;
+use serde_json::value::RawValue;
+
+use super::output_schema;
+use super::write_content::{Block, BlockKind, CacheControl, Turn, write_turns};
+use crate::anthropic::call_instruction;
+use crate::anthropic::model::Model;
+use crate::conversation::{
+    self, Content, Effort, Message, Notes, OutputFormat, Reasoning, Request, Role, Target, Tool,
+    ToolChoice, ToolKind, TranslationError, schema,
+};
+
+/// The longest id of an end user.
+const USER_MAX: usize = 256;
+
+/// The longest name of a tool.
+const NAME_MAX: usize = 128;
+
+/// The smallest budget for thinking.
+const BUDGET_MIN: u64 = 1_024;
+
+#[derive(Serialize)]
+struct Body<'a> {
+    model: &'a str,
+    max_tokens: u64,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    system: Vec<Block<'a>>,
+    messages: Vec<Turn<'a>>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    tools: Vec<ToolBody<'a>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    tool_choice: Option<ToolChoiceBody<'a>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    thinking: Option<Thinking>,
+    #[serde(skip_serializing_if = "OutputConfig::is_empty")]
+    output_config: OutputConfig,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    temperature: Option<f64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    top_p: Option<f64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    top_k: Option<u64>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    stop_sequences: Vec<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    metadata: Option<Metadata<'a>>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    stream: bool,
+}
+
+#[derive(Serialize)]
+struct ToolBody<'a> {
+    name: Cow<'a, str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    description: Option<&'a str>,
+    input_schema: Cow<'a, RawValue>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    cache_control: Option<CacheControl>,
+}
+
+#[derive(Serialize)]
+struct ToolChoiceBody<'a> {
+    #[serde(rename = "type")]
+    kind: &'static str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    name: Option<&'a str>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    disable_parallel_tool_use: bool,
+}
+
+#[derive(Serialize)]
+#[serde(tag = "type", rename_all = "snake_case")]
+enum Thinking {
+    Adaptive {
+        #[serde(skip_serializing_if = "Option::is_none")]
+        display: Option<&'static str>,
+    },
+    Enabled {
+        budget_tokens: u64,
+    },
+    Disabled,
+}
+
+#[derive(Default, Serialize)]
+struct OutputConfig {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    effort: Option<&'static str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    format: Option<Format>,
+}
+
+#[derive(Serialize)]
+#[serde(tag = "type", rename = "json_schema")]
+struct Format {
+    schema: Box<RawValue>,
+}
+
+#[derive(Serialize)]
+struct Metadata<'a> {
+    user_id: &'a str,
+}
+
+impl OutputConfig {
+    fn is_empty(&self) -> bool {
+        self.effort.is_none() && self.format.is_none()
+    }
+}
+
+/// Writes the body of `POST /v1/messages`.
+pub(crate) fn write_request(
+    request: &Request,
+    target: Target<'_>,
+    notes: &mut Notes,
+) -> Result<String, TranslationError> {
+    let model = Model::new(target.base_model);
+    let leading = request.messages.iter();
+    let leading = leading.take_while(|message| message.role == Role::System);
+    let (leading, messages) = request.messages.split_at(leading.count());
+    let mut system = write_system(leading)?;
+    let mut messages = write_turns(messages, model, notes)?;
+    set_ends(&mut messages, model);
+    let (tools, tool_choice) = write_tools(request, model, &messages, &mut system, notes)?;
+    let format = write_format(&request.format, model, &mut system, notes);
+
+    let max_tokens = request.max_output_tokens.or(target.max_output_tokens);
+    let max_tokens = max_tokens.unwrap_or(model.default_max_tokens());
+    let max_tokens = max_tokens.min(target.max_output_tokens.unwrap_or(u64::MAX));
+    let is_forced = matches!(&tool_choice, Some(choice) if matches!(choice.kind, "any" | "tool"));
+    let may_budget = !is_forced && may_begin_to_think(&messages);
+    let (thinking, effort) =
+        write_thinking(request.reasoning, model, max_tokens, may_budget, notes);
+
+    let mut body = Body {
+        model: target.model,
+        max_tokens,
+        system,
+        messages,
+        tools,
+        tool_choice,
+        thinking,
+        output_config: OutputConfig { effort, format },
+        temperature: None,
+        top_p: None,
+        top_k: None,
+        stop_sequences: Vec::new(),
+        metadata: None,
+        stream: request.stream,
+    };
+    write_sampling(request, model, &mut body, notes);
+    write_rest(request, &mut body, notes);
+    place_breakpoints(&mut body, notes);
+    serde_json::to_string(&body)
+        .map_err(|error| TranslationError::invalid("body", error.to_string()))
+}
+
+fn write_system(messages: &[Message]) -> Result<Vec<Block<'_>>, TranslationError> {
+    let mut system = Vec::new();
+    for part in messages.iter().flat_map(|message| &message.parts) {
+        match &part.content {
+            Content::Text(text) if text.trim().is_empty() => {}
+            Content::Text(text) => system.push(Block {
+                kind: BlockKind::text(text),
+                cache_control: part.cache.map(Into::into),
+            }),
+            _ => {
+                let reason = "system messages have text only";
+                return Err(TranslationError::unsupported("messages[].content", reason));
+            }
+        }
+    }
+    Ok(system)
+}
+
+/// A conversation starts with the user. It ends with the user, too, unless the model can continue
+/// its own message.
+fn set_ends(messages: &mut Vec<Turn<'_>>, model: Model) {
+    let say = |text: &'static str| Turn {
+        role: Turn::USER,
+        content: vec![BlockKind::text(text).into()],
+    };
+    if messages
+        .first()
+        .is_none_or(|first| first.role == Turn::ASSISTANT)
+    {
+        messages.insert(0, say("Begin."));
+    }
+    let Some(last) = messages
+        .last_mut()
+        .filter(|last| last.role == Turn::ASSISTANT)
+    else {
+        return;
+    };
+    if !model.takes_prefill() {
+        messages.push(say("Continue."));
+    } else if let Some(Block {
+        kind: BlockKind::Text { text },
+        ..
+    }) = last.content.last_mut()
+    {
+        *text = Cow::Owned(text.trim_end().to_owned());
+    }
+}
+
+/// Writes `tools` and `tool_choice`.
+fn write_tools<'a>(
+    request: &'a Request,
+    model: Model,
+    messages: &[Turn<'_>],
+    system: &mut Vec<Block<'a>>,
+    notes: &mut Notes,
+) -> Result<(Vec<ToolBody<'a>>, Option<ToolChoiceBody<'a>>), TranslationError> {
+    let allowed: Option<BTreeSet<&String>> = match &request.tool_choice {
+        ToolChoice::Allowed(allowed) => Some(allowed.names.iter().collect()),
+        _ => None,
+    };
+    let is_allowed = |tool: &&Tool| {
+        let mut allowed = allowed.iter();
+        allowed.all(|names| names.contains(&tool.name))
+    };
+    let tools = request.tools.iter().filter(is_allowed);
+    let tools: Result<Vec<_>, _> = tools.map(|tool| write_tool(tool, notes)).collect();
+    let mut tools = tools?;
+    let mut choice = ToolChoiceBody {
+        kind: "auto",
+        name: None,
+        disable_parallel_tool_use: request.parallel_tool_calls == Some(false),
+    };
+    match &request.tool_choice {
+        _ if tools.is_empty() => {
+            // Calls in the conversation need tools, even if the model may not call any more.
+            tools = past_tools(messages);
+            choice.kind = "none";
+        }
+        ToolChoice::Auto => {}
+        ToolChoice::None => choice.kind = "none",
+        ToolChoice::Required => choice.kind = "any",
+        ToolChoice::Allowed(allowed) if allowed.required => choice.kind = "any",
+        ToolChoice::Allowed(_) => {}
+        ToolChoice::Named(name) => (choice.kind, choice.name) = ("tool", Some(name.as_str())),
+    }
+    if matches!(choice.kind, "any" | "tool") && !model.takes_forced_tools() {
+        notes.ignore("tool_choice");
+        if let Some(name) = choice.name.take() {
+            system.push(BlockKind::text(call_instruction(name)).into());
+        }
+        choice.kind = "auto";
+    }
+    choice.disable_parallel_tool_use &= choice.kind != "none";
+    let is_default = choice.kind == "auto" && !choice.disable_parallel_tool_use;
+    let choice = (!tools.is_empty() && !is_default).then_some(choice);
+    Ok((tools, choice))
+}
+
+fn write_tool<'a>(tool: &'a Tool, notes: &mut Notes) -> Result<ToolBody<'a>, TranslationError> {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-');
+    if !tool.name.bytes().all(is_plain) || !(1..=NAME_MAX).contains(&tool.name.len()) {
+        let reason = format!("names have up to {NAME_MAX} letters, digits, '_' and '-'");
+        return Err(TranslationError::unsupported("tools[].name", reason));
+    }
+    let input_schema = match &tool.kind {
+        ToolKind::Function { parameters, strict } => {
+            // The API compiles strict schemas, and refuses requests in which they are too many or
+            // too complex. Claude keeps to schemas without that.
+            if *strict == Some(true) {
+                notes.ignore("tools[].strict");
+            }
+            schema::flat_object(parameters.as_deref())
+        }
+        ToolKind::Custom => schema::any_text(),
+    };
+    Ok(ToolBody {
+        name: Cow::Borrowed(&tool.name),
+        description: tool.description.as_deref().filter(|text| !text.is_empty()),
+        input_schema,
+        cache_control: tool.cache.map(Into::into),
+    })
+}
+
+/// The tools that were called in the conversation.
+fn past_tools<'a>(messages: &[Turn<'_>]) -> Vec<ToolBody<'a>> {
+    let blocks = messages.iter().flat_map(|turn| &turn.content);
+    let names: BTreeSet<&String> = blocks
+        .filter_map(|block| match &block.kind {
+            BlockKind::ToolUse { name, .. } => Some(name),
+            _ => None,
+        })
+        .collect();
+    let tools = names.into_iter().map(|name| ToolBody {
+        name: Cow::Owned(name.clone()),
+        description: None,
+        input_schema: schema::object(None),
+        cache_control: None,
+    });
+    tools.collect()
+}
+
+/// Writes the format of the response. What the API cannot guarantee becomes an instruction.
+fn write_format(
+    format: &OutputFormat,
+    model: Model,
+    system: &mut Vec<Block<'_>>,
+    notes: &mut Notes,
+) -> Option<Format> {
+    if let OutputFormat::JsonSchema {
+        schema,
+        description,
+        ..
+    } = format
+    {
+        if description.is_some() {
+            notes.ignore("response_format.description");
+        }
+        let accepted = model
+            .takes_schemas()
+            .then(|| output_schema::accepted(schema));
+        if let Some(schema) = accepted.flatten() {
+            return Some(Format { schema });
+        }
+        notes.ignore("response_format");
+    }
+    system.push(BlockKind::text(format.instruction()?).into());
+    None
+}
+
+/// Writes `thinking` and the effort. `may_budget`: thinking with a budget can begin here.
+fn write_thinking(
+    wanted: Reasoning,
+    model: Model,
+    max_tokens: u64,
+    may_budget: bool,
+    notes: &mut Notes,
+) -> (Option<Thinking>, Option<&'static str>) {
+    let effort = match wanted.budget_tokens {
+        Some(0) => Some(Effort::None),
+        Some(tokens) => {
+            let effort = wanted.effort.filter(|effort| *effort != Effort::None);
+            effort.or(Some(Effort::from_budget(tokens)))
+        }
+        None => wanted.effort,
+    };
+    if effort.is_none() && !wanted.is_shown {
+        return (None, None);
+    }
+    if effort == Some(Effort::None) {
+        if model.thinks_always() {
+            notes.ignore("reasoning");
+            return (None, Some("low"));
+        }
+        return (model.is_adaptive().then_some(Thinking::Disabled), None);
+    }
+    if model.is_adaptive() {
+        let effort = effort.map(|effort| match effort {
+            Effort::None | Effort::Minimal => Effort::Low,
+            Effort::XHigh if !model.takes_xhigh() => Effort::High,
+            other => other,
+        });
+        let display = wanted.is_shown.then_some("summarized");
+        let thinking = Thinking::Adaptive { display };
+        return (Some(thinking), effort.map(Effort::as_str));
+    }
+    let budget = thinking_budget(
+        wanted.budget_tokens,
+        effort.unwrap_or(Effort::Medium),
+        max_tokens,
+    );
+    let Some(budget_tokens) = budget.filter(|_| model.thinks() && may_budget) else {
+        notes.ignore("reasoning");
+        return (None, None);
+    };
+    (Some(Thinking::Enabled { budget_tokens }), None)
+}
+
+/// Returns the tokens for thinking: the client's `own` number if it fits, else one that leaves a quarter
+/// of `max_tokens` for the response. `None` if there is no room to think.
+pub(crate) fn thinking_budget(own: Option<u64>, effort: Effort, max_tokens: u64) -> Option<u64> {
+    let most = max_tokens - max_tokens / 4;
+    let own = own.filter(|tokens| *tokens < max_tokens);
+    let budget = own
+        .unwrap_or(effort.budget_tokens().min(most))
+        .max(BUDGET_MIN);
+    (budget <= most.max(own.unwrap_or(0))).then_some(budget)
+}
+
+/// Thinking with a budget cannot begin in the middle of the model's turn, which includes calls of
+/// tools and their results.
+fn may_begin_to_think(messages: &[Turn<'_>]) -> bool {
+    let thought = |turn: &Turn<'_>| {
+        let first = turn.content.first().map(|block| &block.kind);
+        matches!(
+            first,
+            Some(BlockKind::Thinking { .. } | BlockKind::RedactedThinking { .. })
+        )
+    };
+    let has_results = |turn: &Turn<'_>| {
+        let first = turn.content.first().map(|block| &block.kind);
+        matches!(first, Some(BlockKind::ToolResult { .. }))
+    };
+    // The model may think only before its first call.
+    let steps = messages.rchunks_exact(2);
+    let mut steps = steps.take_while(|step| has_results(&step[1])).peekable();
+    let ends_with_user = messages.last().is_none_or(|last| last.role == Turn::USER);
+    ends_with_user && (steps.peek().is_none() || steps.any(|step| thought(&step[0])))
+}
+
+/// Writes the sampling parameters that the model takes. Default values have no effect.
+fn write_sampling(request: &Request, model: Model, body: &mut Body<'_>, notes: &mut Notes) {
+    let thinks = matches!(
+        body.thinking,
+        Some(Thinking::Adaptive { .. } | Thinking::Enabled { .. })
+    );
+    let is_free = model.takes_sampling() && !thinks;
+    let temperature = request.temperature.filter(|value| *value != 1.0);
+    let top_p = request.top_p.filter(|value| *value < 1.0);
+    body.temperature = temperature.filter(|_| is_free).map(|value| value.min(1.0));
+    // The models take one of both.
+    body.top_p = top_p.filter(|_| is_free && temperature.is_none());
+    body.top_k = request.top_k.filter(|_| is_free);
+    for (name, is_kept) in [
+        ("temperature", body.temperature == temperature),
+        ("top_p", body.top_p == top_p),
+        ("top_k", body.top_k == request.top_k),
+    ] {
+        if !is_kept {
+            notes.ignore(name);
+        }
+    }
+}
+
+/// Returns true if Claude takes a stop sequence. It refuses white space.
+pub(crate) fn stops_at(sequence: &str) -> bool {
+    !sequence.trim().is_empty()
+}
+
+/// Writes the remaining parameters, and lists those that the API does not have.
+fn write_rest<'a>(request: &'a Request, body: &mut Body<'a>, notes: &mut Notes) {
+    let stop = request.stop.iter().map(String::as_str);
+    body.stop_sequences = stop.filter(|text| stops_at(text)).collect();
+    let user = request.user.as_deref().filter(|id| !id.is_empty());
+    // Email addresses are refused.
+    let user_id = user.filter(|id| id.chars().count() <= USER_MAX && !id.contains('@'));
+    body.metadata = user_id.map(|user_id| Metadata { user_id });
+    let is_set = |penalty: Option<f64>| penalty.is_some_and(|penalty| penalty != 0.0);
+    let tier = request.service_tier.as_deref();
+    for (name, is_left_out) in [
+        ("stop", body.stop_sequences.len() < request.stop.len()),
+        ("user", user_id != user),
+        ("presence_penalty", is_set(request.presence_penalty)),
+        ("frequency_penalty", is_set(request.frequency_penalty)),
+        ("seed", request.seed.is_some()),
+        (
+            "service_tier",
+            !matches!(tier, None | Some("auto" | "default")),
+        ),
+    ] {
+        if is_left_out {
+            notes.ignore(name);
+        }
+    }
+}
+
+fn place_breakpoints(body: &mut Body<'_>, notes: &mut Notes) {
+    let comes_again = !body.tools.is_empty() || body.messages.len() > 1;
+    let tools = body.tools.iter_mut().map(|tool| &mut tool.cache_control);
+    let system = body.system.iter_mut();
+    let turns = body.messages.iter_mut().flat_map(|turn| &mut turn.content);
+    let prefix = tools.chain(system.map(|block| &mut block.cache_control));
+    let mut marks: Vec<&mut Option<CacheControl>> = prefix.collect();
+    let prefix_len = marks.len();
+    marks.extend(turns.map(|block| &mut block.cache_control));
+    // Anthropic's own API counts a run of parallel calls as one block.
+    conversation::place_breakpoints(marks, (prefix_len, 0), comes_again, notes);
+}

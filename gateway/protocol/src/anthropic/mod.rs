@@ -1,0 +1,199 @@
+//! The Anthropic protocol: errors, limit headers, models, credentials, paths and service tiers.
+
+pub mod batch;
+mod events;
+pub(crate) mod messages;
+pub(crate) mod model;
+mod refusals;
+mod text;
+mod usage;
+
+use http::header::{HeaderName, HeaderValue, InvalidHeaderValue};
+use policy::{Capabilities, Capability, Timestamp, VisibleModel};
+pub(crate) use refusals::Refusals;
+use serde_json::{Value, json};
+pub(crate) use text::{prompt, response};
+pub(crate) use usage::AnthropicUsage;
+
+use crate::{ErrorBody, ErrorReason, JsonObject, LimitLevel, LimitUnit};
+
+/// The header that every Anthropic client sends.
+pub const VERSION_HEADER: HeaderName = HeaderName::from_static("anthropic-version");
+
+/// Its value when the client sends none.
+pub const DEFAULT_VERSION: &str = "2023-06-01";
+
+/// The field by which a request has the provider keep its conversation.
+pub const THREAD: &str = "thread";
+
+/// The field of a thread that names the message which a request continues.
+const PREVIOUS_MESSAGE: &str = "previous_message_id";
+
+/// Status and type of an error.
+#[rustfmt::skip]
+pub(crate) fn error(reason: ErrorReason) -> (u16, &'static str) {
+    const BAD: &str = "invalid_request_error";
+    match reason {
+        ErrorReason::InvalidRequest => (400, BAD),
+        ErrorReason::ContextTooLong => (400, BAD),
+        ErrorReason::UnsupportedMediaType => (415, BAD),
+        ErrorReason::Unauthenticated => (401, "authentication_error"),
+        ErrorReason::NoUser => (401, "authentication_error"),
+        ErrorReason::UnresolvedReference => (403, "permission_error"),
+        ErrorReason::Forbidden | ErrorReason::ApprovalRequired => (403, "permission_error"),
+        ErrorReason::ModelNotFound => (404, "not_found_error"),
+        ErrorReason::NotFound => (404, "not_found_error"),
+        ErrorReason::MethodNotAllowed => (405, BAD),
+        ErrorReason::UnsupportedEndpoint => (400, BAD),
+        ErrorReason::RequestTimeout => (408, BAD),
+        ErrorReason::BodyTooLarge => (413, "request_too_large"),
+        ErrorReason::UriTooLong => (414, BAD),
+        ErrorReason::HeadTooLarge => (431, BAD),
+        ErrorReason::UpgradeRefused => (426, BAD),
+        ErrorReason::RateLimited => (429, "rate_limit_error"),
+        ErrorReason::NodeQuotaUsed => (503, "overloaded_error"),
+        ErrorReason::BudgetSpent => (402, "billing_error"),
+        ErrorReason::LargerThanLimit => (429, "rate_limit_error"),
+        ErrorReason::UpstreamFailed => (500, "api_error"),
+        ErrorReason::UpstreamRateLimited => (429, "rate_limit_error"),
+        ErrorReason::UpstreamTimeout => (504, "timeout_error"),
+        ErrorReason::NotReady => (529, "overloaded_error"),
+        ErrorReason::Overloaded => (529, "overloaded_error"),
+        ErrorReason::Internal => (500, "api_error"),
+    }
+}
+
+pub(crate) fn error_body(error: &ErrorBody<'_>) -> Value {
+    let mut body = json!({
+        "type": "error",
+        "error": {"type": error.kind, "message": error.message},
+        "request_id": error.request_id,
+    });
+    if error.param == Some(THREAD) {
+        // The SDKs then send the whole conversation, without a thread.
+        body["error"]["details"] = json!({"error_code": "thread_unsupported_request"});
+    }
+    body
+}
+
+/// Returns true if the provider has the earlier messages of a request with this `thread`. One that
+/// cannot be parsed may be accepted there, such as one with a field that is given twice.
+pub fn continues_thread(thread: Option<&str>) -> bool {
+    let thread = thread.filter(|thread| thread.starts_with('{'));
+    thread.is_some_and(|it| {
+        JsonObject::parse(it).map_or(true, |it| it.value(PREVIOUS_MESSAGE).is_some())
+    })
+}
+
+/// The names of the headers for the amount of a limit, the rest and its reset.
+pub(crate) fn limit_header_names(unit: LimitUnit) -> [HeaderName; 3] {
+    match unit {
+        LimitUnit::Requests => {
+            const {
+                [
+                    HeaderName::from_static("anthropic-ratelimit-requests-limit"),
+                    HeaderName::from_static("anthropic-ratelimit-requests-remaining"),
+                    HeaderName::from_static("anthropic-ratelimit-requests-reset"),
+                ]
+            }
+        }
+        LimitUnit::Tokens => {
+            const {
+                [
+                    HeaderName::from_static("anthropic-ratelimit-tokens-limit"),
+                    HeaderName::from_static("anthropic-ratelimit-tokens-remaining"),
+                    HeaderName::from_static("anthropic-ratelimit-tokens-reset"),
+                ]
+            }
+        }
+    }
+}
+
+/// The headers of a limit. Reset times are RFC 3339 times.
+pub(crate) fn limit_headers(unit: LimitUnit, level: LimitLevel) -> [(HeaderName, String); 3] {
+    let [limit, remaining, reset] = limit_header_names(unit);
+    [
+        (limit, level.limit.to_string()),
+        (remaining, level.remaining.to_string()),
+        (reset, level.resets_at.to_rfc3339()),
+    ]
+}
+
+pub(crate) fn model(model: &VisibleModel, now: Timestamp) -> Value {
+    json!({
+        "type": "model",
+        "id": model.name,
+        "display_name": model.name,
+        "created_at": "1970-01-01T00:00:00Z",
+        "lifecycle": lifecycle(model.retires.as_deref(), now),
+        "retires_at": model.retires.as_ref().map(|day| format!("{day}T00:00:00Z")),
+        "max_input_tokens": model.max_input_tokens,
+        "max_tokens": model.max_output_tokens,
+        "capabilities": capabilities(model.capabilities),
+    })
+}
+
+/// Asks for a call of a tool, for the models that take no `tool_choice` which forces one.
+pub(crate) fn call_instruction(tool: &str) -> String {
+    format!("Answer with a call of the tool `{tool}`.")
+}
+
+/// What is known of the capabilities by Anthropic's names; null if nothing is.
+fn capabilities(known: Capabilities) -> Value {
+    let names = [
+        ("image_input", Capability::Vision),
+        ("pdf_input", Capability::PdfInput),
+        ("structured_outputs", Capability::StructuredOutput),
+        ("thinking", Capability::Reasoning),
+    ];
+    let known = names.into_iter().filter_map(|(name, capability)| {
+        let supported = known.supports(capability)?;
+        Some((name.to_owned(), json!({"supported": supported})))
+    });
+    let known: serde_json::Map<String, Value> = known.collect();
+    match known.is_empty() {
+        true => Value::Null,
+        false => Value::Object(known),
+    }
+}
+
+/// Anthropic's `lifecycle` value. A model whose vendor has set a retirement
+/// date is deprecated until that day.
+fn lifecycle(retires: Option<&str>, now: Timestamp) -> &'static str {
+    match retires {
+        None => "active",
+        // Both start with a date in the same format, so they compare as text.
+        Some(day) if *day > *now.to_rfc3339() => "deprecated",
+        Some(_) => "retired",
+    }
+}
+
+pub fn credential(credential: &str) -> Result<(HeaderName, HeaderValue), InvalidHeaderValue> {
+    let name = HeaderName::from_static("x-api-key");
+    Ok((name, HeaderValue::from_str(credential)?))
+}
+
+/// The path prefix of a provider. The endpoints bring their version themselves.
+pub(crate) fn base_path(path: &str, endpoint: Option<&str>) -> String {
+    let base = endpoint.unwrap_or(path);
+    base.strip_suffix("/v1").unwrap_or(base).to_owned()
+}
+
+/// The name under which a tier is priced; `None` for the standard price. `priority` is capacity that
+/// was paid for in advance, at the standard price.
+pub(crate) fn service_tier(word: &str) -> Option<&str> {
+    (word != "priority").then_some(word)
+}
+
+/// The event that ends an interrupted stream.
+pub fn stream_error(request_id: &str, message: &str) -> String {
+    let data = error_body(&ErrorBody {
+        status: 500,
+        message,
+        kind: "api_error",
+        param: None,
+        code: None,
+        request_id,
+    });
+    format!("event: error\ndata: {data}\n\n")
+}

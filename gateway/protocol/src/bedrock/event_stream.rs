@@ -1,0 +1,267 @@
+//! Decodes `application/vnd.amazon.eventstream`, the binary format of Bedrock's streams.
+//!
+//! A frame has a prelude (its length, the length of its headers, a CRC), headers, a payload and a
+//! CRC. Each frame becomes one server-sent event, so that the rest of Tyr reads one format.
+
+use std::borrow::Cow;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::json;
+
+use crate::json_view as view;
+
+/// The length of a frame, the length of its headers, and the CRC of both.
+const PRELUDE: usize = 12;
+
+/// The CRC at the end of a frame.
+const CRC: usize = 4;
+
+/// The longest frame: AWS allows 128 KiB of headers and 24 MiB of payload.
+const FRAME_MAX: usize = PRELUDE + 128 * 1024 + 24 * 1024 * 1024 + CRC;
+
+/// The operation that a stream answers. It decides how errors are written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StreamOperation {
+    /// `converse-stream`. Its events keep their names.
+    Converse,
+    /// `invoke-with-response-stream`. Its events are those of the model's own protocol, which is
+    /// Anthropic's.
+    Invoke,
+}
+
+impl StreamOperation {
+    /// The operation with this path.
+    pub fn of_path(path: &str) -> Self {
+        match path.ends_with("/converse-stream") {
+            true => StreamOperation::Converse,
+            false => StreamOperation::Invoke,
+        }
+    }
+}
+
+/// A stream that cannot be read any further.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum InvalidFrame {
+    /// The lengths of a frame are impossible.
+    #[error("a frame of {0} bytes")]
+    Length(usize),
+    /// Bytes were changed on the way.
+    #[error("a frame with a wrong checksum")]
+    Checksum,
+    /// Its headers are malformed.
+    #[error("a frame with malformed headers")]
+    Headers,
+    /// Its payload is not what its headers say.
+    #[error("a frame with a malformed payload")]
+    Payload,
+    /// The stream ended in the middle of a frame.
+    #[error("the stream ended within a frame")]
+    Truncated,
+}
+
+/// Turns frames into server-sent events as their bytes arrive.
+#[derive(Debug)]
+pub struct EventStreamDecoder {
+    operation: StreamOperation,
+    /// The beginning of a frame whose rest has not arrived.
+    partial: Vec<u8>,
+}
+
+impl EventStreamDecoder {
+    pub fn new(operation: StreamOperation) -> Self {
+        EventStreamDecoder {
+            operation,
+            partial: Vec::new(),
+        }
+    }
+
+    /// Reads the next bytes and appends the events that they complete to `out`. After an error the
+    /// events before the invalid frame are in `out`, and nothing more can be read.
+    pub fn push(&mut self, bytes: &[u8], out: &mut Vec<u8>) -> Result<(), InvalidFrame> {
+        self.partial.extend_from_slice(bytes);
+        let mut done = 0;
+        let result = loop {
+            let frame = match next_frame(&self.partial[done..]) {
+                Ok(Some(frame)) => frame,
+                Ok(None) => break Ok(()),
+                Err(error) => break Err(error),
+            };
+            if let Err(error) = write_frame(self.operation, frame, out) {
+                break Err(error);
+            }
+            done += frame.len();
+        };
+        self.partial.drain(..done);
+        result
+    }
+
+    /// Checks that the stream did not end within a frame.
+    pub fn end(&self) -> Result<(), InvalidFrame> {
+        match self.partial.is_empty() {
+            true => Ok(()),
+            false => Err(InvalidFrame::Truncated),
+        }
+    }
+}
+
+/// The frame at the start of `bytes`, with its checksums verified. `None` if it is not complete.
+fn next_frame(bytes: &[u8]) -> Result<Option<&[u8]>, InvalidFrame> {
+    if bytes.len() < PRELUDE {
+        return Ok(None);
+    }
+    // Lengths are only used after their own checksum, so that damaged ones are not waited for.
+    if crc32fast::hash(&bytes[..8]) != number(&bytes[8..PRELUDE]) {
+        return Err(InvalidFrame::Checksum);
+    }
+    let len = number(bytes) as usize;
+    let headers = number(&bytes[4..]) as usize;
+    if len > FRAME_MAX || len.checked_sub(PRELUDE + CRC) < Some(headers) {
+        return Err(InvalidFrame::Length(len));
+    }
+    let Some(frame) = bytes.get(..len) else {
+        return Ok(None);
+    };
+    let (content, crc) = frame.split_at(len - CRC);
+    match crc32fast::hash(content) == number(crc) {
+        true => Ok(Some(frame)),
+        false => Err(InvalidFrame::Checksum),
+    }
+}
+
+/// The 32-bit number at the start of `bytes`; 0 if they are too short.
+fn number(bytes: &[u8]) -> u32 {
+    bytes
+        .first_chunk()
+        .map_or(0, |first| u32::from_be_bytes(*first))
+}
+
+/// The headers that say what a frame is.
+#[derive(Debug, Default)]
+struct Headers<'a> {
+    message_type: &'a str,
+    event_type: &'a str,
+    exception_type: &'a str,
+    error_code: &'a str,
+    error_message: &'a str,
+}
+
+impl<'a> Headers<'a> {
+    fn read(mut bytes: &'a [u8]) -> Result<Self, InvalidFrame> {
+        let mut headers = Headers::default();
+        while !bytes.is_empty() {
+            let len = take(&mut bytes, 1)?[0];
+            let name = take(&mut bytes, len.into())?;
+            let kind = take(&mut bytes, 1)?[0];
+            let len = match kind {
+                // The two booleans have no value.
+                0 | 1 => 0,
+                2 => 1,
+                3 => 2,
+                4 => 4,
+                5 | 8 => 8,
+                6 | 7 => {
+                    let len = take(&mut bytes, 2)?;
+                    usize::from(len[0]) << 8 | usize::from(len[1])
+                }
+                9 => 16,
+                _ => return Err(InvalidFrame::Headers),
+            };
+            let value = take(&mut bytes, len)?;
+            let field = match name {
+                b":message-type" => &mut headers.message_type,
+                b":event-type" => &mut headers.event_type,
+                b":exception-type" => &mut headers.exception_type,
+                b":error-code" => &mut headers.error_code,
+                b":error-message" => &mut headers.error_message,
+                _ => continue,
+            };
+            *field = std::str::from_utf8(value).map_err(|_| InvalidFrame::Headers)?;
+        }
+        Ok(headers)
+    }
+}
+
+fn take<'a>(bytes: &mut &'a [u8], len: usize) -> Result<&'a [u8], InvalidFrame> {
+    let (taken, rest) = bytes.split_at_checked(len).ok_or(InvalidFrame::Headers)?;
+    *bytes = rest;
+    Ok(taken)
+}
+
+fn write_frame(
+    operation: StreamOperation,
+    frame: &[u8],
+    out: &mut Vec<u8>,
+) -> Result<(), InvalidFrame> {
+    let headers_end = PRELUDE + number(&frame[4..]) as usize;
+    let headers = Headers::read(&frame[PRELUDE..headers_end])?;
+    let payload = &frame[headers_end..frame.len() - CRC];
+    let (exception, payload) = match headers.message_type {
+        "exception" => (headers.exception_type, Cow::from(payload)),
+        // An error that the API does not define has no payload.
+        "error" => {
+            let message = format!("{}: {}", headers.error_code, headers.error_message);
+            let payload = json!({"message": message}).to_string().into_bytes();
+            ("internalServerException", Cow::from(payload))
+        }
+        _ if headers.event_type == "chunk" => return write_chunk(payload, out),
+        _ => return write_event(headers.event_type, payload, out),
+    };
+    let message = view::field(&payload, b"message").and_then(view::owned_text);
+    // Before any output, the type decides the status of the response.
+    let kind = anthropic_error(exception);
+    match operation {
+        StreamOperation::Converse => {
+            let error = json!({"type": kind, "message": message});
+            write_event(exception, error.to_string().as_bytes(), out)
+        }
+        StreamOperation::Invoke => {
+            let error = json!({"type": "error", "error": {"type": kind, "message": message}});
+            write_event("error", error.to_string().as_bytes(), out)
+        }
+    }
+}
+
+/// Writes the event of the model's own protocol that is in a `chunk`.
+fn write_chunk(payload: &[u8], out: &mut Vec<u8>) -> Result<(), InvalidFrame> {
+    let bytes = view::field(payload, b"bytes").and_then(view::owned_text);
+    let event = bytes.and_then(|bytes| STANDARD.decode(bytes).ok());
+    let event = event.ok_or(InvalidFrame::Payload)?;
+    let name = view::field(&event, b"type").and_then(view::owned_text);
+    write_event(&name.unwrap_or_default(), &event, out)
+}
+
+/// The type of an exception in Anthropic's protocol.
+fn anthropic_error(exception: &str) -> &'static str {
+    match exception {
+        "throttlingException" => "rate_limit_error",
+        "serviceUnavailableException" => "overloaded_error",
+        "modelTimeoutException" => "timeout_error",
+        "validationException" => "invalid_request_error",
+        _ => "api_error",
+    }
+}
+
+/// Appends an event; `name` may be empty.
+fn write_event(name: &str, data: &[u8], out: &mut Vec<u8>) -> Result<(), InvalidFrame> {
+    // A line break would begin another field.
+    if !name.bytes().all(|byte| byte.is_ascii_graphic()) {
+        return Err(InvalidFrame::Headers);
+    }
+    if !name.is_empty() {
+        out.extend_from_slice(b"event: ");
+        out.extend_from_slice(name.as_bytes());
+        out.push(b'\n');
+    }
+    // Each line of the data needs its own field. In JSON a line break is only space.
+    for line in data.split(|byte| matches!(byte, b'\n' | b'\r')) {
+        out.extend_from_slice(b"data: ");
+        out.extend_from_slice(line);
+        out.push(b'\n');
+    }
+    out.push(b'\n');
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests;

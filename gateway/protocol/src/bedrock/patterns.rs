@@ -1,0 +1,22 @@
+//! Regular expressions in the schemas of tools that some models refuse.
+
+use super::model::Model;
+use crate::JsonObject;
+use crate::conversation::{Notes, Request, schema};
+
+/// Removes the patterns that look ahead or behind if the model cannot compile them.
+pub(crate) fn remove_lookaround(request: &mut Request, model: &str, notes: &mut Notes) {
+    if !Model::new(model).takes_lookaround() && schema::edit_tools(request, "(?", remove) {
+        notes.ignore("tools[].parameters.pattern");
+    }
+}
+
+fn remove(schema: &mut JsonObject<'_>) {
+    let pattern = schema.text("pattern").unwrap_or_default();
+    if ["(?=", "(?!", "(?<=", "(?<!"]
+        .iter()
+        .any(|it| pattern.contains(it))
+    {
+        schema.take("pattern");
+    }
+}

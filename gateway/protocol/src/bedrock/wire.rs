@@ -1,0 +1,322 @@
+//! The JSON of a Converse request. Names and structure are those of the service's API model.
+
+use std::borrow::Cow;
+
+use serde::Serialize;
+use serde_json::value::RawValue;
+
+#[derive(Debug, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Body<'a> {
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) system: Vec<Block<'a>>,
+    pub(super) messages: Vec<Message<'a>>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) inference_config: InferenceConfig<'a>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) tool_config: Option<ToolConfig<'a>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) output_config: Option<OutputConfig<'a>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) service_tier: Option<ServiceTier>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) additional_model_request_fields: ModelFields<'a>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) additional_model_response_field_paths: Vec<&'static str>,
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Role {
+    User,
+    Assistant,
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct Message<'a> {
+    pub role: Role,
+    pub(super) content: Vec<Block<'a>>,
+}
+
+/// A part of a message, of the system prompt or of a tool's result. Each takes some of them.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) enum Block<'a> {
+    Text(Cow<'a, str>),
+    Image(File<'a>),
+    Document(File<'a>),
+    Video(File<'a>),
+    Audio(File<'a>),
+    ToolUse(ToolUse<'a>),
+    ToolResult(ToolResult<'a>),
+    ReasoningContent(Reasoning<'a>),
+    CachePoint(CachePoint),
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct File<'a> {
+    pub(super) format: &'static str,
+    /// Only documents have one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) name: Option<String>,
+    pub(super) source: Source<'a>,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) enum Source<'a> {
+    /// In base64.
+    Bytes(&'a str),
+}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct ToolUse<'a> {
+    pub(super) tool_use_id: Cow<'a, str>,
+    pub(super) name: Cow<'a, str>,
+    pub(super) input: ToolInput<'a>,
+}
+
+/// The arguments of a call: always an object.
+#[derive(Debug, Serialize)]
+#[serde(untagged)]
+pub(super) enum ToolInput<'a> {
+    /// As the model wrote them.
+    Given(&'a RawValue),
+    /// Text that is no object, and the input of a custom tool.
+    Text { input: &'a str },
+    /// None.
+    Empty {},
+}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct ToolResult<'a> {
+    pub(super) tool_use_id: Cow<'a, str>,
+    pub content: Vec<Block<'a>>,
+    /// `error`; absent: success.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) status: Option<&'static str>,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) enum Reasoning<'a> {
+    ReasoningText { text: &'a str, signature: &'a str },
+    RedactedContent(&'a str),
+}
+
+#[derive(Clone, Copy, Debug, Serialize)]
+pub(super) struct CachePoint {
+    pub(super) r#type: &'static str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) ttl: Option<&'static str>,
+}
+
+#[derive(Debug, Default, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct InferenceConfig<'a> {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) max_tokens: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) temperature: Option<f64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) top_p: Option<f64>,
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    pub(super) stop_sequences: &'a [String],
+}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct ToolConfig<'a> {
+    pub(super) tools: Vec<Tool<'a>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) tool_choice: Option<ToolChoice<'a>>,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) enum Tool<'a> {
+    ToolSpec(ToolSpec<'a>),
+    CachePoint(CachePoint),
+}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct ToolSpec<'a> {
+    pub(super) name: Cow<'a, str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) description: Option<&'a str>,
+    pub(super) input_schema: InputSchema<'a>,
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct InputSchema<'a> {
+    pub(super) json: Schema<'a>,
+}
+
+/// The schema of a tool's arguments: always that of an object.
+#[derive(Debug, Serialize)]
+#[serde(untagged)]
+pub(super) enum Schema<'a> {
+    /// As the caller wrote it.
+    Given(Cow<'a, RawValue>),
+    /// One string, `input`, for custom tools.
+    Text {
+        r#type: &'static str,
+        properties: TextProperties,
+        required: [&'static str; 1],
+    },
+    /// No arguments.
+    Empty {
+        r#type: &'static str,
+        properties: NoProperties,
+    },
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct TextProperties {
+    pub(super) input: PropertyType,
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct PropertyType {
+    pub(super) r#type: &'static str,
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct NoProperties {}
+
+impl Schema<'_> {
+    pub(super) const TEXT: Self = Schema::Text {
+        r#type: "object",
+        properties: TextProperties {
+            input: PropertyType { r#type: "string" },
+        },
+        required: ["input"],
+    };
+
+    pub(super) const EMPTY: Self = Schema::Empty {
+        r#type: "object",
+        properties: NoProperties {},
+    };
+}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum ToolChoice<'a> {
+    Any {},
+    Tool { name: &'a str },
+}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct OutputConfig<'a> {
+    pub(super) text_format: TextFormat<'a>,
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct TextFormat<'a> {
+    pub(super) r#type: &'static str,
+    pub(super) structure: FormatStructure<'a>,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct FormatStructure<'a> {
+    pub(super) json_schema: JsonSchema<'a>,
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct JsonSchema<'a> {
+    /// The text of the schema.
+    pub(super) schema: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) name: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) description: Option<&'a str>,
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct ServiceTier {
+    pub(super) r#type: &'static str,
+}
+
+/// Fields of the models' own protocols.
+#[derive(Debug, Default, PartialEq, Serialize)]
+pub(super) struct ModelFields<'a> {
+    /// Claude.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) thinking: Option<Thinking>,
+    /// Claude.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) output_config: Option<Effort>,
+    /// Claude. It replaces Converse's `toolChoice`, which has fewer options.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) tool_choice: Option<ClaudeToolChoice<'a>>,
+    /// Claude.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) top_k: Option<u64>,
+    /// Nova.
+    #[serde(rename = "inferenceConfig", skip_serializing_if = "Option::is_none")]
+    pub(super) inference_config: Option<NovaInference>,
+    /// Nova.
+    #[serde(rename = "reasoningConfig", skip_serializing_if = "Option::is_none")]
+    pub(super) nova_reasoning: Option<NovaReasoning>,
+    /// GPT and Grok.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) reasoning: Option<Effort>,
+    /// GPT-OSS, DeepSeek, GLM and Kimi.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) reasoning_effort: Option<&'static str>,
+    /// Qwen.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) reasoning_config: Option<&'static str>,
+}
+
+#[derive(Debug, PartialEq, Serialize)]
+#[serde(tag = "type", rename_all = "lowercase")]
+pub(super) enum Thinking {
+    Enabled {
+        budget_tokens: u64,
+    },
+    Adaptive {
+        #[serde(skip_serializing_if = "Option::is_none")]
+        display: Option<&'static str>,
+    },
+    Disabled,
+}
+
+#[derive(Debug, PartialEq, Serialize)]
+pub(super) struct Effort {
+    pub(super) effort: &'static str,
+    /// `auto`: GPT writes a summary of its reasoning.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) summary: Option<&'static str>,
+}
+
+#[derive(Debug, PartialEq, Serialize)]
+pub(super) struct ClaudeToolChoice<'a> {
+    pub(super) r#type: &'static str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) name: Option<&'a str>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) disable_parallel_tool_use: bool,
+}
+
+#[derive(Debug, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct NovaInference {
+    pub(super) top_k: u64,
+}
+
+#[derive(Debug, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct NovaReasoning {
+    pub(super) r#type: &'static str,
+    pub(super) max_reasoning_effort: &'static str,
+}

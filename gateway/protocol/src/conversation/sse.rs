@@ -1,0 +1,43 @@
+//! Events of a stream, as the specification of server-sent events defines them.
+
+use serde::Serialize;
+
+/// An event that was received.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Event<'a> {
+    /// The field `event`; empty if it is absent.
+    pub name: &'a str,
+    /// The field `data`.
+    pub data: &'a str,
+}
+
+/// Appends an event to `out`. `name`: the field `event`, if the protocol has names.
+pub(crate) fn write_event(out: &mut String, name: Option<&str>, data: &impl Serialize) {
+    if let Some(name) = name {
+        out.push_str("event: ");
+        out.push_str(name);
+        out.push('\n');
+    }
+    // Maps have text keys only, so that this cannot fail.
+    write_data(out, &serde_json::to_string(data).unwrap_or_default());
+}
+
+/// Appends JSON as one line of data, and ends the event. Google's SDK parses each line by itself, and
+/// also ends a line at the separators of Unicode.
+pub(super) fn write_data(out: &mut String, json: &str) {
+    out.push_str("data: ");
+    let mut written = 0;
+    for (at, found) in json.match_indices(['\n', '\r', '\u{85}', '\u{2028}', '\u{2029}']) {
+        out.push_str(&json[written..at]);
+        // JSON has the separators only inside strings, and line breaks only outside.
+        out.push_str(match found {
+            "\u{85}" => r"\u0085",
+            "\u{2028}" => r"\u2028",
+            "\u{2029}" => r"\u2029",
+            _ => " ",
+        });
+        written = at + found.len();
+    }
+    out.push_str(&json[written..]);
+    out.push_str("\n\n");
+}

@@ -1,0 +1,112 @@
+//! What a model accepts. Google's models differ, and refuse fields that others need.
+
+use serde::Serialize;
+
+use crate::conversation::{Effort, Reasoning};
+
+/// The rules of one model, by its name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Capabilities<'a> {
+    name: &'a str,
+    /// Major and minor version. `None`: not a Gemini model, such as Gemma.
+    version: Option<(u32, u32)>,
+}
+
+/// `thinkingConfig`.
+#[derive(Debug, Default, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Thinking {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    thinking_level: Option<&'static str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    thinking_budget: Option<u64>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    include_thoughts: bool,
+}
+
+impl<'a> Capabilities<'a> {
+    /// `model`: the name at the provider, such as `gemini-3.8-flash`.
+    pub(super) fn of(model: &'a str) -> Self {
+        let name = model.rsplit('/').next().unwrap_or(model);
+        let version = name.strip_prefix("gemini-").map(|rest| {
+            let mut numbers = rest.split('-').next().unwrap_or_default().splitn(2, '.');
+            let mut number = || numbers.next()?.parse().ok();
+            // A name without a version is an alias of the newest model.
+            number().map_or((u32::MAX, 0), |major| (major, number().unwrap_or(0)))
+        });
+        Capabilities { name, version }
+    }
+
+    fn is_since(self, major: u32, minor: u32) -> bool {
+        self.version
+            .is_some_and(|version| version >= (major, minor))
+    }
+
+    fn is(self, word: &str) -> bool {
+        self.name.contains(word)
+    }
+
+    /// Function calls need a signature, function responses may contain media, and functions work
+    /// together with JSON output.
+    pub(super) fn is_third_generation(self) -> bool {
+        self.is_since(3, 0)
+    }
+
+    /// Sampling parameters have no effect, and later will be refused.
+    pub(super) fn has_fixed_sampling(self) -> bool {
+        self.is_since(3, 6) || self.is_since(3, 5) && self.is("flash-lite")
+    }
+
+    /// The conversation may end with a message of the model, which it continues.
+    pub(super) fn can_continue(self) -> bool {
+        !self.has_fixed_sampling()
+    }
+
+    /// The configuration for an amount of reasoning. `None`: the default.
+    pub(super) fn thinking(self, reasoning: Reasoning) -> Option<Thinking> {
+        let is_default = reasoning == Reasoning::default();
+        if is_default || !self.is_since(2, 5) {
+            return None;
+        }
+        let mut thinking = Thinking::default();
+        if self.is_third_generation() {
+            let effort = reasoning.budget_tokens.map(Effort::from_budget);
+            let effort = effort.or(reasoning.effort);
+            thinking.thinking_level = effort.map(|effort| self.level(effort));
+        } else {
+            let budget = reasoning.effort.map(Effort::budget_tokens);
+            let budget = reasoning.budget_tokens.or(budget);
+            thinking.thinking_budget = budget.map(|budget| self.budget(budget));
+        }
+        thinking.include_thoughts = reasoning.is_shown && thinking.thinking_budget != Some(0);
+        Some(thinking)
+    }
+
+    /// The model has the thinking level `MINIMAL`.
+    pub(super) fn has_minimal(self) -> bool {
+        self.is("flash") && !self.is_since(3, 7)
+    }
+
+    /// The nearest level that the model has. None of them turns reasoning off.
+    fn level(self, effort: Effort) -> &'static str {
+        match effort {
+            Effort::None | Effort::Minimal if self.has_minimal() => "MINIMAL",
+            Effort::None | Effort::Minimal | Effort::Low => "LOW",
+            // The first one of its kind had two levels.
+            Effort::Medium if self.is("gemini-3-pro") => "HIGH",
+            Effort::Medium => "MEDIUM",
+            Effort::XHigh | Effort::Max if self.is("neon") || self.is("hydrogen") => "XHIGH",
+            Effort::High | Effort::XHigh | Effort::Max => "HIGH",
+        }
+    }
+
+    /// The nearest number of tokens that a model of version 2.5 takes.
+    fn budget(self, tokens: u64) -> u64 {
+        match tokens {
+            _ if self.is("pro") => tokens.clamp(128, 32_768),
+            0 => 0,
+            _ if self.is("lite") => tokens.clamp(512, 24_576),
+            _ => tokens.min(24_576),
+        }
+    }
+}

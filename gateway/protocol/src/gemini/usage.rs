@@ -1,0 +1,165 @@
+//! Converts Google's `usageMetadata` into Tyr's disjoint buckets, and back.
+//!
+//! The prompt's tokens include cached ones. Tokens of reasoning and of what hosted tools returned are
+//! counted beside the others.
+
+use policy::Usage;
+use serde::Serialize;
+
+use crate::json_view::{self as view, number, take};
+
+/// Tokens of one kind, as `…TokensDetails` lists them.
+#[derive(Default)]
+struct Modalities {
+    audio: u64,
+    image: u64,
+    video: u64,
+}
+
+impl Modalities {
+    fn add(&mut self, details: &[u8]) {
+        for detail in view::items(details) {
+            let tokens = view::field(detail, b"tokenCount").map_or(0, number);
+            let modality = view::field(detail, b"modality").and_then(view::text);
+            match modality {
+                Some(b"AUDIO") => self.audio = self.audio.saturating_add(tokens),
+                Some(b"IMAGE") => self.image = self.image.saturating_add(tokens),
+                Some(b"VIDEO") => self.video = self.video.saturating_add(tokens),
+                _ => {}
+            }
+        }
+    }
+}
+
+/// Reads `usageMetadata`. `None` if it has no known number.
+pub(crate) fn usage(metadata: &[u8]) -> Option<Usage> {
+    from_fields(view::fields(metadata))
+}
+
+/// The same without what hosted tools returned. `None` if that is nothing.
+pub(super) fn without_tool_results(metadata: &[u8]) -> Option<Usage> {
+    view::field(metadata, b"toolUsePromptTokenCount")?;
+    from_fields(view::fields(metadata).filter(|(name, _)| !name.starts_with(b"toolUse")))
+}
+
+fn from_fields<'a>(fields: impl Iterator<Item = (&'a [u8], &'a [u8])>) -> Option<Usage> {
+    let (mut prompt, mut output) = (None, None);
+    let (mut cached, mut tools, mut reasoning) = (0, 0, 0);
+    let (mut read, mut from_cache, mut written) = (
+        Modalities::default(),
+        Modalities::default(),
+        Modalities::default(),
+    );
+    for (name, value) in fields {
+        match name {
+            b"promptTokenCount" => prompt = view::count(value),
+            b"candidatesTokenCount" => output = view::count(value),
+            b"cachedContentTokenCount" => cached = number(value),
+            b"toolUsePromptTokenCount" => tools = number(value),
+            b"thoughtsTokenCount" => reasoning = number(value),
+            // Embeddings have the second spelling.
+            b"promptTokensDetails" | b"promptTokenDetails" | b"toolUsePromptTokensDetails" => {
+                read.add(value)
+            }
+            b"cacheTokensDetails" => from_cache.add(value),
+            b"candidatesTokensDetails" => written.add(value),
+            _ => {}
+        }
+    }
+    if prompt.is_none() && output.is_none() {
+        return None;
+    }
+    let mut input = prompt.unwrap_or(0).saturating_add(tools);
+    let mut cache_read = take(&mut input, cached);
+    let image_cache_read = take(&mut cache_read, from_cache.image);
+    let audio_input = take(&mut input, read.audio.saturating_sub(from_cache.audio));
+    let image_input = take(&mut input, read.image.saturating_sub(from_cache.image));
+    let video_input = take(&mut input, read.video.saturating_sub(from_cache.video));
+    let mut output = output.unwrap_or(0);
+    Some(Usage {
+        input,
+        cache_read,
+        image_cache_read,
+        audio_input,
+        image_input,
+        video_input,
+        audio_output: take(&mut output, written.audio),
+        image_output: take(&mut output, written.image),
+        video_output: take(&mut output, written.video),
+        output,
+        reasoning,
+        ..Usage::default()
+    })
+}
+
+/// `usageMetadata`, as responses write it.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Metadata {
+    prompt_token_count: u64,
+    #[serde(skip_serializing_if = "is_zero")]
+    cached_content_token_count: u64,
+    candidates_token_count: u64,
+    #[serde(skip_serializing_if = "is_zero")]
+    thoughts_token_count: u64,
+    total_token_count: u64,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    prompt_tokens_details: Vec<Detail>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    cache_tokens_details: Vec<Detail>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    candidates_tokens_details: Vec<Detail>,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Detail {
+    modality: &'static str,
+    token_count: u64,
+}
+
+impl From<Usage> for Metadata {
+    fn from(usage: Usage) -> Self {
+        let media = usage.media_input().saturating_add(usage.image_cache_read);
+        let image_input = usage.image_input.saturating_add(usage.image_cache_read);
+        Metadata {
+            prompt_token_count: usage.prompt(),
+            cached_content_token_count: usage.cache_read.saturating_add(usage.image_cache_read),
+            candidates_token_count: usage.answer().saturating_sub(usage.reasoning),
+            thoughts_token_count: usage.reasoning,
+            total_token_count: usage.total(),
+            prompt_tokens_details: details(
+                usage.prompt().saturating_sub(media),
+                usage.audio_input,
+                image_input,
+                usage.video_input,
+            ),
+            cache_tokens_details: details(usage.cache_read, 0, usage.image_cache_read, 0),
+            candidates_tokens_details: details(
+                usage.output,
+                usage.audio_output,
+                usage.image_output,
+                usage.video_output,
+            ),
+        }
+    }
+}
+
+fn details(text: u64, audio: u64, image: u64, video: u64) -> Vec<Detail> {
+    let all = [
+        ("TEXT", text),
+        ("AUDIO", audio),
+        ("IMAGE", image),
+        ("VIDEO", video),
+    ];
+    let known = all.into_iter().filter(|(_, tokens)| *tokens > 0);
+    let details = known.map(|(modality, token_count)| Detail {
+        modality,
+        token_count,
+    });
+    details.collect()
+}
+
+fn is_zero(number: &u64) -> bool {
+    *number == 0
+}

@@ -1,0 +1,553 @@
+//! An incremental scanner for a JSON response that arrives in chunks.
+//!
+//! It stores only the nesting and the top-level fields in `KEPT`, each up to
+//! its limit. The result does not depend on how the response is cut into
+//! chunks, and no input causes a panic. Nesting and punctuation are checked,
+//! the spelling of numbers and words is not. Input that does not begin with one
+//! JSON object reports nothing; what follows the object is ignored.
+
+use crate::anthropic::Refusals;
+use crate::gemini::{self, SearchCounter};
+use crate::openai::svg::{SVG_CALLS_MAX, SVG_USAGE, SVG_USAGE_MAX};
+
+/// Top-level fields whose values are kept, and the longest value of each.
+const KEPT: [(&[u8], usize); 18] = [
+    (b"id", 258),
+    (b"usage", 64 * 1024),
+    (b"model", 256),
+    (b"service_tier", 64),
+    (b"stop_reason", 64),
+    (b"status", 64),
+    (b"tool_usage", 4 * 1024),
+    (b"x_groq", 4 * 1024),
+    (b"usageMetadata", 16 * 1024),
+    (b"modelVersion", 256),
+    (b"promptFeedback", 4 * 1024),
+    (b"stopReason", 64),
+    (b"serviceTier", 256),
+    (b"additionalModelResponseFields", 4 * 1024),
+    (b"duration", 64),
+    (b"meta", 4 * 1024),
+    (b"stop_details", 16 * 1024),
+    (SVG_USAGE, SVG_USAGE_MAX),
+];
+/// The place of `id` in `KEPT`. It is kept only on request, because few responses can be read again.
+const ID: usize = 0;
+/// The deepest nesting followed.
+const MAX_DEPTH: usize = 1024;
+/// The nesting of Gemini's `candidates[].groundingMetadata.groundingChunks[]`.
+const GROUNDING_CHUNK_DEPTH: usize = 6;
+/// The nesting of Anthropic's `content[]` and of OpenAI's `output[]`.
+const BLOCK_DEPTH: usize = 3;
+/// Longer names match none of the known ones.
+const MAX_NAME: usize = 32;
+
+/// Scans one JSON response.
+#[derive(Debug)]
+pub(crate) struct JsonScanner {
+    next: Next,
+    depth: usize,
+    /// One bit a level: set where the container is an object.
+    objects: [u64; MAX_DEPTH / 64],
+    name: Name,
+    /// What the name says about strings below the response's output.
+    role: Role,
+    /// What the current top-level field is.
+    field: Field,
+    kept: [Vec<u8>; KEPT.len()],
+    keeps_id: bool,
+    output_bytes: u64,
+    /// The value of the `type` at hand.
+    kind: Name,
+    searches: u64,
+    /// Those of `searches` that only read a page.
+    page_reads: u64,
+    gemini_searches: SearchCounter,
+    has_billed_results: bool,
+    /// Within the `trigger` of one of Anthropic's fallbacks.
+    in_trigger: bool,
+    fallbacks: Refusals,
+    /// The values of `svg_usage` in the response's output.
+    svg_usages: Vec<Vec<u8>>,
+    /// The last of them is being read.
+    in_svg_usage: bool,
+    cites: bool,
+    /// The last `finish_reason` or `finishReason` below the response's output.
+    finish_reason: Name,
+    error: bool,
+}
+
+/// What the next byte may be.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Next {
+    /// The response's opening brace.
+    Start,
+    /// A name or `}` right after `{`.
+    NameOrEnd,
+    /// A name after a comma.
+    Name,
+    /// Inside a name; `escaped` after a backslash.
+    InName {
+        escaped: bool,
+    },
+    Colon,
+    /// A value after a colon or a comma.
+    Value,
+    /// A value or `]` right after `[`.
+    ValueOrEnd,
+    /// Inside a string value.
+    InString {
+        escaped: bool,
+    },
+    /// Inside a number, `true`, `false` or `null`.
+    InScalar,
+    /// A comma or the end of the container.
+    AfterValue,
+    /// The object is complete.
+    Done,
+    /// Not JSON, or too deep to follow.
+    Broken,
+}
+
+/// What a top-level field is read for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Field {
+    /// Its index in `KEPT`.
+    Kept(usize),
+    /// Generated text is inside.
+    Output,
+    Other,
+}
+
+/// What a string below the response's output is, by its name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Role {
+    Type,
+    FinishReason,
+    /// A search of Gemini.
+    Query,
+    /// Why Anthropic has fallen back to another model.
+    Category,
+    /// It describes the output.
+    Description,
+    Text,
+}
+
+impl Role {
+    fn of(name: &[u8]) -> Self {
+        match name {
+            b"type" => Role::Type,
+            b"finish_reason" | b"finishReason" => Role::FinishReason,
+            b"webSearchQueries" | b"imageSearchQueries" => Role::Query,
+            b"call_id" | b"encrypted_content" | b"id" | b"object" | b"role" | b"signature"
+            | b"status" | b"thoughtSignature" | b"token" | b"toolUseId" => Role::Description,
+            _ => Role::Text,
+        }
+    }
+}
+
+/// The name before the current value, cut at `MAX_NAME`.
+#[derive(Clone, Copy, Debug)]
+struct Name {
+    bytes: [u8; MAX_NAME],
+    /// May be larger than `MAX_NAME`.
+    len: usize,
+}
+
+impl Name {
+    const EMPTY: Self = Self {
+        bytes: [0; MAX_NAME],
+        len: 0,
+    };
+
+    fn extend(&mut self, part: &[u8]) {
+        let end = self.len.saturating_add(part.len());
+        if end <= MAX_NAME {
+            self.bytes[self.len..end].copy_from_slice(part);
+        }
+        self.len = end;
+    }
+
+    fn as_bytes(&self) -> &[u8] {
+        self.bytes.get(..self.len).unwrap_or(b"")
+    }
+}
+
+impl JsonScanner {
+    pub(crate) fn new() -> Self {
+        Self {
+            next: Next::Start,
+            depth: 0,
+            objects: [0; MAX_DEPTH / 64],
+            name: Name::EMPTY,
+            role: Role::Text,
+            field: Field::Other,
+            kept: Default::default(),
+            keeps_id: false,
+            output_bytes: 0,
+            kind: Name::EMPTY,
+            searches: 0,
+            page_reads: 0,
+            gemini_searches: SearchCounter::default(),
+            has_billed_results: false,
+            in_trigger: false,
+            fallbacks: Refusals::default(),
+            svg_usages: Vec::new(),
+            in_svg_usage: false,
+            cites: false,
+            finish_reason: Name::EMPTY,
+            error: false,
+        }
+    }
+
+    /// Keeps the `id` of the response too.
+    pub(crate) fn keeping_id() -> Self {
+        Self {
+            keeps_id: true,
+            ..Self::new()
+        }
+    }
+
+    /// Returns true after one complete object.
+    pub(crate) fn is_complete(&self) -> bool {
+        self.next == Next::Done
+    }
+
+    /// The raw value of a top-level field in `KEPT`, once the response is
+    /// complete.
+    pub(crate) fn field(&self, name: &[u8]) -> Option<&[u8]> {
+        let at = KEPT.iter().position(|(known, _)| *known == name)?;
+        let value = &self.kept[at];
+        (self.is_complete() && !value.is_empty()).then_some(value)
+    }
+
+    /// Web searches in the output of a response.
+    pub(crate) fn searches(&self) -> u64 {
+        self.searches.saturating_sub(self.page_reads) + self.gemini_searches.count()
+    }
+
+    /// Returns true if Gemini has run a tool whose results are billed as input.
+    pub(crate) fn has_billed_results(&self) -> bool {
+        self.has_billed_results
+    }
+
+    /// The refusals in a complete message of Anthropic.
+    pub(crate) fn refusals(&self) -> Refusals {
+        let mut refusals = self.fallbacks;
+        refusals.read(self.field(b"stop_details"));
+        refusals
+    }
+
+    /// The raw values of `svg_usage`, at the top level and in the output.
+    pub(crate) fn svg_usages(&self) -> impl Iterator<Item = &[u8]> {
+        let in_output = self.svg_usages.iter().map(Vec::as_slice);
+        in_output.chain(self.field(SVG_USAGE))
+    }
+
+    /// Returns true if the response cites pages that a search found.
+    pub(crate) fn cites(&self) -> bool {
+        self.cites
+    }
+
+    /// Why the model stopped, in a response with choices.
+    pub(crate) fn finish_reason(&self) -> Option<String> {
+        let reason = std::str::from_utf8(self.finish_reason.as_bytes()).ok()?;
+        (!reason.is_empty()).then(|| reason.to_owned())
+    }
+
+    /// Bytes of generated text so far, as written; an estimate.
+    pub(crate) fn output_bytes(&self) -> u64 {
+        self.output_bytes
+    }
+
+    /// Returns true if there is a top-level `error` other than `null`.
+    pub(crate) fn has_error(&self) -> bool {
+        self.error
+    }
+
+    /// Reads the next bytes of the response.
+    pub(crate) fn push(&mut self, chunk: &[u8]) {
+        let mut at = 0;
+        // Where the kept value at hand begins in this chunk.
+        let mut captured = self.captures().then_some(0);
+        while at < chunk.len() {
+            let from = at;
+            at = match self.next {
+                Next::Broken | Next::Done => return,
+                Next::InName { .. } | Next::InString { .. } => self.in_string(chunk, at),
+                Next::InScalar => self.in_scalar(chunk, at),
+                _ => {
+                    self.punctuation(chunk[at]);
+                    at + 1
+                }
+            };
+            captured = match (captured, self.captures()) {
+                (None, true) => Some(from),
+                (Some(start), false) => {
+                    self.capture(&chunk[start..at]);
+                    None
+                }
+                (captured, _) => captured,
+            };
+        }
+        if let Some(start) = captured {
+            self.capture(&chunk[start..]);
+        }
+    }
+
+    /// Returns true if the current bytes belong to a value that is kept.
+    fn captures(&self) -> bool {
+        if !matches!(self.field, Field::Kept(_)) {
+            return self.in_svg_usage && self.depth > BLOCK_DEPTH;
+        }
+        self.depth > 1 || matches!(self.next, Next::InString { .. } | Next::InScalar)
+    }
+
+    fn capture(&mut self, part: &[u8]) {
+        let Field::Kept(at) = self.field else {
+            if let Some(kept) = self.svg_usages.last_mut() {
+                let room = SVG_USAGE_MAX.saturating_sub(kept.len());
+                kept.extend_from_slice(&part[..part.len().min(room)]);
+            }
+            return;
+        };
+        let kept = &mut self.kept[at];
+        if kept.len() + part.len() > KEPT[at].1 {
+            self.field = Field::Other;
+            *kept = Vec::new();
+            return;
+        }
+        kept.extend_from_slice(part);
+    }
+
+    /// Moves to the end of a string or of the chunk.
+    fn in_string(&mut self, chunk: &[u8], from: usize) -> usize {
+        let (name, mut escaped) = match self.next {
+            Next::InName { escaped } => (true, escaped),
+            Next::InString { escaped } => (false, escaped),
+            _ => return from,
+        };
+        let mut at = from;
+        let mut ended = false;
+        while at < chunk.len() && !ended {
+            if escaped {
+                escaped = false;
+                at += 1;
+                continue;
+            }
+            match memchr::memchr2(b'"', b'\\', &chunk[at..]) {
+                None => at = chunk.len(),
+                Some(found) => {
+                    at += found + 1;
+                    ended = chunk[at - 1] == b'"';
+                    escaped = !ended;
+                }
+            }
+        }
+        let content = &chunk[from..at - usize::from(ended)];
+        if name {
+            // Below other fields than the output, names say nothing.
+            if self.depth == 1 || self.field == Field::Output {
+                self.name.extend(content);
+                if ended {
+                    self.end_of_name();
+                }
+            }
+        } else if self.field == Field::Output {
+            match self.role {
+                Role::Type => {
+                    self.kind.extend(content);
+                    if ended {
+                        self.end_of_type();
+                    }
+                }
+                Role::Category => {
+                    self.kind.extend(content);
+                    if ended {
+                        self.fallbacks.add(Some(self.kind.as_bytes()));
+                        self.kind.len = 0;
+                    }
+                }
+                Role::FinishReason => self.finish_reason.extend(content),
+                Role::Query => self.gemini_searches.push_query(content, ended),
+                // Any other string below the output is generated text.
+                Role::Text if self.depth > 1 => self.output_bytes += content.len() as u64,
+                Role::Text | Role::Description => {}
+            }
+        }
+        self.next = match (name, ended) {
+            (true, true) => Next::Colon,
+            (true, false) => Next::InName { escaped },
+            (false, true) => Next::AfterValue,
+            (false, false) => Next::InString { escaped },
+        };
+        at
+    }
+
+    /// Evaluates a complete name at the top level or below the response's output.
+    fn end_of_name(&mut self) {
+        let name = self.name.as_bytes();
+        self.role = Role::of(name);
+        self.has_billed_results |= gemini::has_billed_results(name);
+        match (self.depth, name) {
+            (GROUNDING_CHUNK_DEPTH, b"maps") => self.gemini_searches.cite_maps(),
+            (..=BLOCK_DEPTH, _) => {
+                self.in_trigger = name == b"trigger";
+                self.in_svg_usage = self.depth == BLOCK_DEPTH && name == SVG_USAGE;
+                if self.in_svg_usage {
+                    self.begin_svg_usage();
+                }
+            }
+            (_, b"category") if self.in_trigger => {
+                // A null is no string, and so adds nothing later.
+                self.fallbacks.add(None);
+                self.role = Role::Category;
+            }
+            _ => {}
+        }
+    }
+
+    fn begin_svg_usage(&mut self) {
+        // A null has left its place empty.
+        self.svg_usages.pop_if(|last| last.is_empty());
+        self.in_svg_usage = self.svg_usages.len() < SVG_CALLS_MAX;
+        self.svg_usages.extend(self.in_svg_usage.then(Vec::new));
+    }
+
+    /// Evaluates a complete `type` below the response's output.
+    fn end_of_type(&mut self) {
+        match self.kind.as_bytes() {
+            b"web_search_call" if self.depth == 3 => self.searches += 1,
+            b"open_page" | b"find_in_page" if self.depth == 4 => self.page_reads += 1,
+            b"url_citation" => self.cites = true,
+            _ => {}
+        }
+        self.kind.len = 0;
+    }
+
+    /// Moves to the end of a number or word, or of the chunk.
+    fn in_scalar(&mut self, chunk: &[u8], from: usize) -> usize {
+        let part = |byte: &u8| byte.is_ascii_alphanumeric() || matches!(byte, b'+' | b'-' | b'.');
+        match chunk[from..].iter().position(|byte| !part(byte)) {
+            Some(len) => {
+                self.next = Next::AfterValue;
+                from + len
+            }
+            None => chunk.len(),
+        }
+    }
+
+    fn punctuation(&mut self, byte: u8) {
+        if matches!(byte, b' ' | b'\n' | b'\r' | b'\t') {
+            return;
+        }
+        self.next = match (self.next, byte) {
+            (Next::Start, b'{') => self.open(true),
+            (Next::NameOrEnd | Next::Name, b'"') => {
+                self.name.len = 0;
+                Next::InName { escaped: false }
+            }
+            (Next::NameOrEnd, b'}') | (Next::ValueOrEnd, b']') => self.close(byte),
+            (Next::Colon, b':') => {
+                if self.depth == 1 {
+                    self.enter_field();
+                }
+                Next::Value
+            }
+            (Next::Value | Next::ValueOrEnd, _) => self.value(byte),
+            (Next::AfterValue, b',') => {
+                if self.depth == 1 {
+                    self.field = Field::Other;
+                }
+                match self.in_object() {
+                    true => Next::Name,
+                    false => Next::Value,
+                }
+            }
+            (Next::AfterValue, b'}' | b']') => self.close(byte),
+            _ => Next::Broken,
+        };
+    }
+
+    fn enter_field(&mut self) {
+        let name = self.name.as_bytes();
+        self.field = match KEPT.iter().position(|(known, _)| *known == name) {
+            Some(ID) if !self.keeps_id => Field::Other,
+            Some(at) => {
+                // If a name is given twice, the last value counts.
+                self.kept[at].clear();
+                Field::Kept(at)
+            }
+            None if matches!(name, b"choices" | b"content" | b"output" | b"candidates") => {
+                Field::Output
+            }
+            None => Field::Other,
+        };
+    }
+
+    fn value(&mut self, first: u8) -> Next {
+        self.error |= self.depth == 1 && first != b'n' && self.name.as_bytes() == b"error";
+        match first {
+            b'"' => {
+                if self.field == Field::Output && self.role == Role::FinishReason {
+                    self.finish_reason.len = 0;
+                }
+                Next::InString { escaped: false }
+            }
+            b'{' => self.open(true),
+            b'[' => self.open(false),
+            b'-' | b'0'..=b'9' | b't' | b'f' | b'n' => Next::InScalar,
+            _ => Next::Broken,
+        }
+    }
+
+    fn open(&mut self, object: bool) -> Next {
+        if self.depth == MAX_DEPTH {
+            return Next::Broken;
+        }
+        let (word, bit) = (self.depth / 64, 1_u64 << (self.depth % 64));
+        self.depth += 1;
+        if object {
+            self.objects[word] |= bit;
+            Next::NameOrEnd
+        } else {
+            self.objects[word] &= !bit;
+            Next::ValueOrEnd
+        }
+    }
+
+    /// Returns true if the innermost container is an object.
+    fn in_object(&self) -> bool {
+        let Some(level) = self.depth.checked_sub(1) else {
+            return false;
+        };
+        self.objects[level / 64] & (1 << (level % 64)) != 0
+    }
+
+    fn close(&mut self, byte: u8) -> Next {
+        if self.in_object() != (byte == b'}') {
+            return Next::Broken;
+        }
+        self.depth -= 1;
+        match self.depth {
+            0 => Next::Done,
+            _ => Next::AfterValue,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_kept_field_is_found() {
+        for (name, _) in KEPT {
+            let name = std::str::from_utf8(name).unwrap();
+            let mut scanner = JsonScanner::keeping_id();
+            scanner.push(format!(r#"{{"id": 1, "{name}": {{"a": 2}}}}"#).as_bytes());
+            let found = scanner.field(name.as_bytes());
+            assert_eq!(found, Some(br#"{"a": 2}"#.as_slice()), "{name}");
+        }
+    }
+}

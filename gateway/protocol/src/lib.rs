@@ -1,0 +1,571 @@
+//! The wire protocols of clients and providers.
+//!
+//! All that is particular to one protocol is in its folder; this file chooses between them.
+
+pub mod anthropic;
+mod base_url;
+mod batch_state;
+pub mod bedrock;
+pub mod conversation;
+mod error_reason;
+pub mod event_stream;
+#[cfg(fuzzing)]
+#[doc(hidden)]
+#[path = "../../../fuzz/private/gateway.rs"]
+pub mod fuzzing;
+pub mod gemini;
+pub mod header_text;
+mod json_object;
+mod json_scanner;
+pub mod json_size;
+pub mod json_view;
+pub mod meter;
+pub mod openai;
+mod output_bound;
+mod price_terms;
+mod prompt;
+pub mod provider_error;
+pub mod request;
+pub mod surrogates;
+mod text;
+pub mod translation;
+mod usage_accumulator;
+pub mod vendor;
+
+use std::borrow::Cow;
+use std::fmt::Write;
+
+pub use base_url::strip_base_path;
+pub use batch_state::BatchState;
+pub use error_reason::ErrorReason;
+use http::header::{HeaderMap, HeaderName, HeaderValue, InvalidHeaderValue};
+pub(crate) use json_object::FIELDS_MAX;
+pub use json_object::{JsonObject, json_text};
+pub(crate) use json_scanner::JsonScanner;
+pub use openai::rerank_prefix;
+pub use output_bound::OutputBound;
+use policy::{BillingUnit, Dialect, Timestamp, VisibleModel};
+pub use price_terms::PriceTerms;
+pub use prompt::{FieldTypeError, PromptMessage, PromptParameters, PromptRole, add_prompt};
+use serde_json::{Value, json};
+pub use surrogates::to_unicode;
+pub use text::{prompt_text, response_text};
+pub(crate) use usage_accumulator::UsageAccumulator;
+
+/// An API endpoint whose requests go to a provider.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Endpoint {
+    /// `POST /v1/chat/completions`
+    ChatCompletions,
+    /// `POST /v1/completions`
+    Completions,
+    /// `POST /v1/embeddings`
+    Embeddings,
+    /// `POST /v1/responses`
+    Responses,
+    /// `POST /v1/messages`
+    Messages,
+    /// `POST /v1/messages/count_tokens`
+    CountTokens,
+    /// `POST /v1beta/models/{model}:generateContent`, and `:streamGenerateContent`
+    GenerateContent,
+    /// `POST /model/{model}/converse`, and `/converse-stream`: only of providers
+    Converse,
+    /// `POST /v1/moderations`
+    Moderations,
+    /// `POST /v1/images/generations`
+    ImageGenerations,
+    /// `POST /v1/images/edits`
+    ImageEdits,
+    /// `POST /v1/images/variations`
+    ImageVariations,
+    /// `POST /v1/audio/speech`
+    Speech,
+    /// `POST /v1/audio/transcriptions`
+    Transcriptions,
+    /// `POST /v1/audio/translations`
+    Translations,
+    /// `POST /v1/rerank` and `/v2/rerank`
+    Rerank,
+    /// `POST /v1/responses/input_tokens`
+    InputTokens,
+    /// `POST /v1/responses/compact`
+    Compact,
+    /// Paths that name an object that the provider keeps, such as `GET /v1/responses/{id}`
+    StoredObjects,
+    /// `/v1/files` and the paths below it
+    Files,
+    /// `/v1/batches` and the paths below it
+    Batches,
+    /// `/v1/messages/batches` and the paths below it
+    MessageBatches,
+    /// `GET /v1/realtime`, a WebSocket
+    Realtime,
+    /// `/mcp`, whose requests go to MCP servers
+    Mcp,
+    /// `POST /v1beta/models/{model}:countTokens`
+    CountContentTokens,
+    /// `POST /v1beta/models/{model}:embedContent`
+    EmbedContent,
+    /// `POST /v1beta/models/{model}:batchEmbedContents`
+    BatchEmbedContents,
+    /// `POST /v1/decisions`
+    Decisions,
+}
+
+impl Endpoint {
+    /// All endpoints, in the order of their declaration.
+    pub const ALL: [Endpoint; 28] = [
+        Endpoint::ChatCompletions,
+        Endpoint::Completions,
+        Endpoint::Embeddings,
+        Endpoint::Responses,
+        Endpoint::Messages,
+        Endpoint::CountTokens,
+        Endpoint::GenerateContent,
+        Endpoint::Converse,
+        Endpoint::Moderations,
+        Endpoint::ImageGenerations,
+        Endpoint::ImageEdits,
+        Endpoint::ImageVariations,
+        Endpoint::Speech,
+        Endpoint::Transcriptions,
+        Endpoint::Translations,
+        Endpoint::Rerank,
+        Endpoint::InputTokens,
+        Endpoint::Compact,
+        Endpoint::StoredObjects,
+        Endpoint::Files,
+        Endpoint::Batches,
+        Endpoint::MessageBatches,
+        Endpoint::Realtime,
+        Endpoint::Mcp,
+        Endpoint::CountContentTokens,
+        Endpoint::EmbedContent,
+        Endpoint::BatchEmbedContents,
+        Endpoint::Decisions,
+    ];
+
+    /// The API dialect that a provider must speak to serve this endpoint.
+    pub fn dialect(self) -> Dialect {
+        match self {
+            Endpoint::Messages | Endpoint::CountTokens | Endpoint::MessageBatches => {
+                Dialect::Anthropic
+            }
+            Endpoint::GenerateContent
+            | Endpoint::CountContentTokens
+            | Endpoint::EmbedContent
+            | Endpoint::BatchEmbedContents => Dialect::Gemini,
+            Endpoint::Converse => Dialect::Bedrock,
+            _ => Dialect::OpenAi,
+        }
+    }
+
+    /// Returns true if its requests continue a conversation, and so can be translated for providers
+    /// with another protocol.
+    pub fn is_translated(self) -> bool {
+        matches!(
+            self,
+            Endpoint::ChatCompletions
+                | Endpoint::Responses
+                | Endpoint::Messages
+                | Endpoint::GenerateContent
+                | Endpoint::Converse
+        )
+    }
+
+    /// Returns true if its requests only count the tokens of a prompt, which is free.
+    pub fn counts_tokens(self) -> bool {
+        matches!(
+            self,
+            Endpoint::CountTokens | Endpoint::InputTokens | Endpoint::CountContentTokens
+        )
+    }
+
+    /// Returns true if only its prompts have tokens that count.
+    pub fn is_input_only(self) -> bool {
+        self.counts_tokens()
+            || matches!(
+                self,
+                Endpoint::Embeddings
+                    | Endpoint::EmbedContent
+                    | Endpoint::BatchEmbedContents
+                    | Endpoint::Moderations
+                    | Endpoint::Decisions
+            )
+    }
+
+    /// Returns true if its requests may refer to responses and conversations that OpenAI keeps.
+    pub(crate) fn refers_to_objects(self) -> bool {
+        matches!(
+            self,
+            Endpoint::Responses | Endpoint::InputTokens | Endpoint::Compact
+        )
+    }
+
+    /// What its requests are billed by if the provider reports no tokens.
+    pub fn unit(self) -> BillingUnit {
+        match self {
+            Endpoint::ImageGenerations | Endpoint::ImageEdits | Endpoint::ImageVariations => {
+                BillingUnit::Image
+            }
+            Endpoint::Speech => BillingUnit::Character,
+            Endpoint::Transcriptions | Endpoint::Translations => BillingUnit::AudioSecond,
+            Endpoint::Rerank => BillingUnit::Rerank,
+            _ => BillingUnit::Token,
+        }
+    }
+
+    /// Returns true if its requests may be forms with files.
+    pub fn takes_forms(self) -> bool {
+        matches!(
+            self,
+            Endpoint::ImageEdits
+                | Endpoint::ImageVariations
+                | Endpoint::Transcriptions
+                | Endpoint::Translations
+                | Endpoint::Files
+        )
+    }
+
+    /// Returns true if its requests may have many times the size of others.
+    pub fn takes_uploads(self) -> bool {
+        matches!(self, Endpoint::Files | Endpoint::MessageBatches)
+    }
+
+    /// The name in metrics, logs and usage records.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Endpoint::ChatCompletions => "chat_completions",
+            Endpoint::Completions => "completions",
+            Endpoint::Embeddings => "embeddings",
+            Endpoint::Responses => "responses",
+            Endpoint::Messages => "messages",
+            Endpoint::CountTokens => "count_tokens",
+            Endpoint::GenerateContent => "generate_content",
+            Endpoint::Converse => "converse",
+            Endpoint::Moderations => "moderations",
+            Endpoint::Decisions => "decisions",
+            Endpoint::ImageGenerations => "image_generations",
+            Endpoint::ImageEdits => "image_edits",
+            Endpoint::ImageVariations => "image_variations",
+            Endpoint::Speech => "speech",
+            Endpoint::Transcriptions => "transcriptions",
+            Endpoint::Translations => "translations",
+            Endpoint::Rerank => "rerank",
+            Endpoint::InputTokens => "input_tokens",
+            Endpoint::Compact => "compact",
+            Endpoint::StoredObjects => "stored_objects",
+            Endpoint::Files => "files",
+            Endpoint::Batches => "batches",
+            Endpoint::MessageBatches => "message_batches",
+            Endpoint::Realtime => "realtime",
+            Endpoint::Mcp => "mcp",
+            Endpoint::CountContentTokens => "count_content_tokens",
+            Endpoint::EmbedContent => "embed_content",
+            Endpoint::BatchEmbedContents => "batch_embed_contents",
+        }
+    }
+
+    /// The path to append to the provider's `base_url`. An OpenAI base URL ends
+    /// in `/v1`, the others do not.
+    pub fn upstream_path(self, model: &str, stream: bool) -> Cow<'static, str> {
+        Cow::Borrowed(match self {
+            Endpoint::ChatCompletions => "/chat/completions",
+            Endpoint::Completions => "/completions",
+            Endpoint::Embeddings => "/embeddings",
+            Endpoint::Responses => "/responses",
+            Endpoint::Messages => "/v1/messages",
+            Endpoint::CountTokens => "/v1/messages/count_tokens",
+            Endpoint::Moderations => "/moderations",
+            Endpoint::Decisions => "/decisions",
+            Endpoint::ImageGenerations => "/images/generations",
+            Endpoint::ImageEdits => "/images/edits",
+            Endpoint::ImageVariations => "/images/variations",
+            Endpoint::Speech => "/audio/speech",
+            Endpoint::Transcriptions => "/audio/transcriptions",
+            Endpoint::Translations => "/audio/translations",
+            Endpoint::Rerank => openai::RERANK,
+            Endpoint::InputTokens => "/responses/input_tokens",
+            Endpoint::Compact => "/responses/compact",
+            Endpoint::Realtime => "/realtime",
+            // These requests have paths of their own.
+            Endpoint::StoredObjects
+            | Endpoint::Files
+            | Endpoint::Batches
+            | Endpoint::MessageBatches
+            | Endpoint::Mcp => "",
+            Endpoint::GenerateContent
+            | Endpoint::CountContentTokens
+            | Endpoint::EmbedContent
+            | Endpoint::BatchEmbedContents => return gemini::path(self, model, stream).into(),
+            Endpoint::Converse => return bedrock::path(model, stream).into(),
+        })
+    }
+}
+
+/// The protocol in which a client reads error bodies and headers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum ClientProtocol {
+    /// `{"error": {"message", "type", "param", "code"}}`
+    OpenAi,
+    /// `{"type": "error", "error": {"type", "message"}, "request_id"}`
+    Anthropic,
+    /// `{"error": {"code", "message", "status"}}`
+    Gemini,
+}
+
+/// A name as one segment of a path (RFC 3986, unreserved characters stay).
+pub fn percent_encoded(name: &str) -> String {
+    let mut encoded = String::with_capacity(name.len());
+    for byte in name.bytes() {
+        if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
+            encoded.push(char::from(byte));
+        } else {
+            // Writing to a String does not fail.
+            let _ = write!(encoded, "%{byte:02X}");
+        }
+    }
+    encoded
+}
+
+/// An error for a client, before a protocol gives it its form.
+#[derive(Debug)]
+pub struct ErrorBody<'a> {
+    pub status: u16,
+    pub message: &'a str,
+    pub kind: &'a str,
+    /// The body's field at fault.
+    pub param: Option<&'a str>,
+    pub code: Option<&'a str>,
+    pub request_id: &'a str,
+}
+
+/// The units that limit headers exist for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LimitUnit {
+    Requests,
+    Tokens,
+}
+
+/// What limit headers say.
+#[derive(Clone, Copy, Debug)]
+pub struct LimitLevel {
+    pub limit: u64,
+    pub remaining: u64,
+    pub resets_at: Timestamp,
+    pub now: Timestamp,
+}
+
+/// Returns what is left of the provider's rate limits by the headers of a response, in
+/// thousandths of the limit; `None` if they do not say.
+pub fn rate_limit_left(headers: &HeaderMap) -> Option<u16> {
+    // Most responses have none of the names below.
+    let prefixes = ["x-ratelimit-", "anthropic-ratelimit-"];
+    let may_say = |name: &HeaderName| prefixes.iter().any(|it| name.as_str().starts_with(it));
+    if !headers.keys().any(may_say) {
+        return None;
+    }
+    let number = |name: HeaderName| {
+        let (_, value) = headers.iter().find(|(known, _)| **known == name)?;
+        value.to_str().ok()?.trim().parse::<u64>().ok()
+    };
+    let names = [LimitUnit::Requests, LimitUnit::Tokens]
+        .into_iter()
+        .flat_map(|unit| {
+            [
+                openai::limit_header_names(unit),
+                anthropic::limit_header_names(unit),
+            ]
+        });
+    let left = names.filter_map(|[limit, remaining, _]| {
+        let limit = number(limit).filter(|limit| *limit > 0)?;
+        let remaining = number(remaining)?.min(limit);
+        u16::try_from(u128::from(remaining) * 1_000 / u128::from(limit)).ok()
+    });
+    left.min()
+}
+
+/// The next number and the response's id of a Responses stream.
+pub(crate) type StreamPosition<'a> = (u64, Option<&'a str>);
+
+impl ClientProtocol {
+    /// Returns the status, type and code of an error.
+    pub fn error(self, reason: ErrorReason) -> (u16, &'static str, Option<&'static str>) {
+        match self {
+            ClientProtocol::OpenAi => openai::error(reason),
+            ClientProtocol::Anthropic => {
+                let (status, kind) = anthropic::error(reason);
+                (status, kind, None)
+            }
+            ClientProtocol::Gemini => {
+                let (status, kind) = gemini::error(reason);
+                (status, kind, None)
+            }
+        }
+    }
+
+    pub fn error_body(self, error: &ErrorBody<'_>) -> Value {
+        match self {
+            ClientProtocol::OpenAi => openai::error_body(error),
+            ClientProtocol::Anthropic => anthropic::error_body(error),
+            ClientProtocol::Gemini => gemini::error_body(error),
+        }
+    }
+
+    pub fn limit_headers(self, unit: LimitUnit, level: LimitLevel) -> [(HeaderName, String); 3] {
+        match self {
+            ClientProtocol::OpenAi | ClientProtocol::Gemini => openai::limit_headers(unit, level),
+            ClientProtocol::Anthropic => anthropic::limit_headers(unit, level),
+        }
+    }
+
+    /// Returns an entry of `GET /v1/models`.
+    pub fn model(self, model: &VisibleModel, now: Timestamp) -> Value {
+        match self {
+            ClientProtocol::OpenAi => openai::model(model),
+            ClientProtocol::Anthropic => anthropic::model(model, now),
+            ClientProtocol::Gemini => gemini::model(model),
+        }
+    }
+
+    /// Returns false for OpenAI, whose SDKs treat the first page of models as the whole list.
+    pub fn pages_models(self) -> bool {
+        self != ClientProtocol::OpenAi
+    }
+
+    /// Returns a page of `GET /v1/models`.
+    pub fn model_list(self, page: &[VisibleModel], has_more: bool, now: Timestamp) -> Value {
+        let entries: Vec<Value> = page.iter().map(|model| self.model(model, now)).collect();
+        let [first, last] = [page.first(), page.last()].map(|it| it.map(|model| &model.name));
+        if self == ClientProtocol::Gemini {
+            return json!({"models": entries, "nextPageToken": last.filter(|_| has_more)});
+        }
+        let mut list =
+            json!({"data": entries, "has_more": has_more, "first_id": first, "last_id": last});
+        if self == ClientProtocol::OpenAi {
+            list["object"] = json!("list");
+        }
+        list
+    }
+}
+
+/// Returns the header that carries a provider's credential.
+pub fn credential(
+    dialect: Dialect,
+    credential: &str,
+) -> Result<(HeaderName, HeaderValue), InvalidHeaderValue> {
+    match dialect {
+        Dialect::OpenAi => openai::credential(credential),
+        Dialect::Anthropic => anthropic::credential(credential),
+        Dialect::Gemini => gemini::credential(credential),
+        // Bedrock's API keys are bearer tokens.
+        Dialect::Bedrock => openai::credential(credential),
+    }
+}
+
+/// Returns the path prefix of a provider's endpoints, and an alternative if the URL is ambiguous.
+pub fn base_paths(
+    dialect: Dialect,
+    path: &str,
+    endpoint: Option<&str>,
+) -> (String, Option<String>) {
+    match dialect {
+        Dialect::OpenAi => openai::base_paths(path, endpoint),
+        Dialect::Anthropic => (anthropic::base_path(path, endpoint), None),
+        Dialect::Gemini => (gemini::base_path(path), None),
+        Dialect::Bedrock => (path.to_owned(), None),
+    }
+}
+
+/// Returns the name under which a service tier is priced; `None` for the standard price.
+pub(crate) fn service_tier(dialect: Dialect, word: &str) -> Option<&str> {
+    match dialect {
+        Dialect::OpenAi => Some(openai::service_tier(word)),
+        Dialect::Anthropic => anthropic::service_tier(word),
+        Dialect::Gemini | Dialect::Bedrock => {
+            Some(word).filter(|word| !matches!(*word, "standard" | "unspecified"))
+        }
+    }
+}
+
+/// Returns the events that end an interrupted stream, so that the official SDKs raise an error.
+/// `position` is that of a Responses stream: the events continue its numbering and id.
+pub fn stream_error(
+    endpoint: Endpoint,
+    request_id: &str,
+    why: &str,
+    position: Option<StreamPosition<'_>>,
+) -> String {
+    let message = format!("the response stream was interrupted: {why}");
+    match endpoint {
+        Endpoint::Messages | Endpoint::CountTokens => anthropic::stream_error(request_id, &message),
+        Endpoint::Responses => {
+            openai::responses_stream_error(request_id, &message, position.unwrap_or_default())
+        }
+        Endpoint::GenerateContent => gemini::stream_error(&message),
+        _ => openai::stream_error(&message),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn endpoints_are_listed_in_the_order_of_their_declaration() {
+        for (index, endpoint) in Endpoint::ALL.into_iter().enumerate() {
+            assert_eq!(endpoint as usize, index, "{endpoint:?}");
+        }
+    }
+
+    #[test]
+    fn each_protocol_has_its_own() {
+        for (endpoint, start, word) in [
+            (
+                Endpoint::ChatCompletions,
+                "data: {\"error\":",
+                "server_error",
+            ),
+            (
+                Endpoint::Completions,
+                "data: {\"error\":",
+                "upstream_stream_lost",
+            ),
+            (Endpoint::Messages, "event: error\ndata: {", "api_error"),
+            (
+                Endpoint::Responses,
+                "event: response.failed\ndata: {",
+                "\"failed\"",
+            ),
+        ] {
+            let event = stream_error(endpoint, "r1", "why", None);
+            let text = event.as_str();
+            assert!(text.starts_with(start) && text.contains(word), "{text}");
+            assert!(text.ends_with("\n\n") && !text.contains("[DONE]"));
+        }
+    }
+
+    #[test]
+    fn a_responses_stream_goes_on_with_its_numbers_and_id() {
+        for (position, number, id) in [
+            (None, 0, "resp_r1"),
+            (Some((7, None)), 7, "resp_r1"),
+            (Some((8, Some("resp_own"))), 8, "resp_own"),
+        ] {
+            let events = stream_error(Endpoint::Responses, "r1", "why", position);
+            let text = events.as_str();
+            let data = text.lines().filter_map(|line| line.strip_prefix("data: "));
+            let data: Vec<serde_json::Value> = data
+                .map(|data| serde_json::from_str(data).unwrap())
+                .collect();
+            let [failed, error] = &data[..] else {
+                panic!("two events: {text}");
+            };
+            assert_eq!(failed["sequence_number"], number);
+            assert_eq!(failed["response"]["id"], id);
+            assert_eq!(error["sequence_number"], number + 1);
+            assert_eq!(error["error"]["code"], "upstream_stream_lost");
+        }
+    }
+}

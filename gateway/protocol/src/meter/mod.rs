@@ -1,0 +1,494 @@
+//! Measures the usage of one provider response while it is relayed.
+//!
+//! The meter returns the provider's bytes unchanged, except that a usage chunk
+//! that only the gateway asked for is left out. Usage is reported in disjoint
+//! buckets. Memory is bounded, and no response causes a panic. If the usage
+//! cannot be read, `reported` returns `None` and `partial` returns an estimate.
+
+use bytes::Bytes;
+use policy::{BillingUnit, Tokens, Usage};
+
+use crate::{Endpoint, JsonScanner, PriceTerms, UsageAccumulator};
+
+mod digest;
+mod large_event;
+mod sse;
+#[cfg(test)]
+mod tests;
+mod whole_events;
+
+use large_event::LargeEvent;
+use sse::Event;
+pub use sse::{Batch, EventSplitter, Events};
+pub use whole_events::{EventTooLarge, WholeEvents};
+
+/// Bytes of output text that count as one token where no usage was reported.
+const BYTES_PER_TOKEN: u64 = 4;
+
+/// Most bytes of an unfinished event that a splitter should hold. Providers are
+/// read in pieces of this size, and larger events carry images or repeat a
+/// whole answer.
+pub const EVENT_HELD_MAX: usize = 64 * 1024;
+
+/// Which model served a call within a response.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ServedBy<'a> {
+    /// The requested model.
+    Requested,
+    /// A model that the response names.
+    Named(&'a str),
+    /// The model of the hosted image tool.
+    ImageTool,
+}
+
+/// Measures one provider response.
+#[derive(Debug)]
+pub struct Meter {
+    endpoint: Endpoint,
+    hide_usage_chunk: bool,
+    tally: UsageAccumulator,
+    source: MeterInput,
+    /// The event that is currently passing in parts.
+    large: Option<Box<LargeEvent>>,
+    /// The hidden chunk ended in CR: an LF that follows belongs to it.
+    hidden_cr: bool,
+    /// True after the first bytes of the stream.
+    began: bool,
+    /// Bytes of a response that is no stream.
+    body_bytes: u64,
+    /// The response so far, if it is exported.
+    copy: Option<Vec<u8>>,
+    /// The model that has written a transcript for the requested one.
+    transcriber: Option<String>,
+}
+
+/// Most bytes of a response that are kept for a trace.
+const COPY_MAX: usize = 256 * 1024;
+
+/// What `on_chunk` reads.
+#[derive(Debug)]
+enum MeterInput {
+    /// One JSON document.
+    Json(Box<JsonScanner>),
+    /// A decoded copy of a stream of events.
+    Events(EventSplitter),
+    /// Sound or plain text, which says nothing about usage.
+    Unread,
+}
+
+impl Meter {
+    /// For a stream of events. `hide_usage_chunk`: the client did not ask for
+    /// the usage chunk of chat and completions, the gateway did.
+    pub fn for_stream(endpoint: Endpoint, hide_usage_chunk: bool) -> Self {
+        Self {
+            endpoint,
+            hide_usage_chunk,
+            tally: UsageAccumulator::default(),
+            source: MeterInput::Events(EventSplitter::new(EVENT_HELD_MAX)),
+            large: None,
+            hidden_cr: false,
+            began: false,
+            body_bytes: 0,
+            copy: None,
+            transcriber: None,
+        }
+    }
+
+    /// For a transcript that `model` has written in a realtime session. Without `is_reported`, the
+    /// usage is an estimate.
+    pub fn for_transcript(model: String, usage: Usage, is_reported: bool) -> Self {
+        let mut meter = Self::for_bytes(Endpoint::Realtime);
+        meter.transcriber = Some(model);
+        meter.tally.usage = Some(usage);
+        meter.tally.usage_is_final = is_reported;
+        meter
+    }
+
+    /// Reads what the headers of the response say about its price.
+    pub fn on_headers(&mut self, headers: &http::HeaderMap) {
+        self.tally.terms.read_response_headers(headers);
+    }
+
+    /// Keeps the beginning of the response.
+    pub fn keep_copy(&mut self) {
+        self.copy = Some(Vec::new());
+    }
+
+    /// Returns what was kept of the response.
+    pub fn copy(&self) -> Option<&[u8]> {
+        self.copy.as_deref()
+    }
+
+    fn copy_part(&mut self, part: &[u8]) {
+        if let Some(copy) = &mut self.copy {
+            let room = COPY_MAX - copy.len().min(COPY_MAX);
+            copy.extend_from_slice(&part[..part.len().min(room)]);
+        }
+    }
+
+    /// For a response that is one JSON document.
+    pub fn for_json(endpoint: Endpoint) -> Self {
+        let scanner = match endpoint {
+            Endpoint::Responses => JsonScanner::keeping_id(),
+            _ => JsonScanner::new(),
+        };
+        Self {
+            source: MeterInput::Json(Box::new(scanner)),
+            ..Self::for_stream(endpoint, false)
+        }
+    }
+
+    /// For a response that is neither JSON nor a stream of events.
+    pub fn for_bytes(endpoint: Endpoint) -> Self {
+        Self {
+            source: MeterInput::Unread,
+            ..Self::for_stream(endpoint, false)
+        }
+    }
+
+    /// Reads a batch and returns the bytes for the client. A part of an event
+    /// always passes unchanged.
+    pub fn on_batch(&mut self, batch: Batch) -> Bytes {
+        match batch {
+            Batch::Events(events) => self.on_events(events),
+            Batch::Part { bytes, last } => {
+                self.copy_part(&bytes);
+                self.large.get_or_insert_default().push(&bytes);
+                if last {
+                    self.end_large_event();
+                }
+                bytes
+            }
+        }
+    }
+
+    fn end_large_event(&mut self) {
+        if let Some(event) = self.large.take() {
+            read_large(self.endpoint, &mut self.tally, &event);
+        }
+    }
+
+    /// Reads the last event of a stream that ended without its blank line. An
+    /// event that was cut off in the middle of its data does not count.
+    pub fn on_end(&mut self) {
+        if self.large.as_ref().is_some_and(|event| event.is_whole()) {
+            self.end_large_event();
+        }
+        if let MeterInput::Events(splitter) = &mut self.source
+            && let Some(rest) = splitter.take_remainder()
+            && is_whole(&rest)
+        {
+            self.on_events(rest);
+        }
+    }
+
+    /// Reads a batch of whole events and returns the bytes for the client: the
+    /// same `Bytes`, uncopied, unless a usage chunk is hidden; then they may be
+    /// empty. An event without its blank line (the remainder of a stream that
+    /// ended) is read like a whole one.
+    pub fn on_events(&mut self, whole_events: Bytes) -> Bytes {
+        let mut batch = whole_events;
+        self.copy_part(&batch);
+        if self.hidden_cr && !batch.is_empty() {
+            self.hidden_cr = false;
+            if batch[0] == b'\n' {
+                batch = batch.slice(1..);
+            }
+        }
+        let mut kept = Vec::new();
+        let mut kept_to = None;
+        let at_start = !batch.is_empty() && !std::mem::replace(&mut self.began, true);
+        for event in Events::new(&batch, at_start) {
+            if read(self.endpoint, &mut self.tally, &event) && self.hide_usage_chunk {
+                kept.extend_from_slice(&batch[kept_to.unwrap_or(0)..event.span.start]);
+                kept_to = Some(event.span.end);
+            }
+        }
+        let Some(from) = kept_to else {
+            return batch;
+        };
+        self.hidden_cr = from == batch.len() && batch[from - 1] == b'\r';
+        if kept.is_empty() {
+            return batch.slice(from..);
+        }
+        kept.extend_from_slice(&batch[from..]);
+        Bytes::from(kept)
+    }
+
+    /// Reads a batch only until `is_enough`. Returns the data of an error that comes before any
+    /// output.
+    pub fn on_first_events(
+        &mut self,
+        batch: Batch,
+        is_enough: impl Fn(&Self) -> bool,
+    ) -> Option<Vec<u8>> {
+        let Batch::Events(events) = batch else {
+            self.on_batch(batch);
+            return None;
+        };
+        for event in Events::new(&events, !std::mem::replace(&mut self.began, true)) {
+            if is_enough(self) {
+                break;
+            }
+            read(self.endpoint, &mut self.tally, &event);
+            if self.saw_error() && !self.output_seen() {
+                return Some(event.data.into_owned());
+            }
+        }
+        None
+    }
+
+    /// Reads the next bytes of a response that the client gets unchanged: a
+    /// JSON document, or the decoded copy of a compressed stream. Chunks may be
+    /// cut anywhere. A document reports nothing before it is complete.
+    pub fn on_chunk(&mut self, chunk: &[u8]) {
+        match &mut self.source {
+            MeterInput::Json(_) => return self.on_json(chunk),
+            MeterInput::Events(splitter) => splitter.push(Bytes::copy_from_slice(chunk)),
+            MeterInput::Unread => {
+                self.tally.has_media = true;
+                self.body_bytes += chunk.len() as u64;
+            }
+        }
+        while let MeterInput::Events(splitter) = &mut self.source
+            && let Some(batch) = splitter.next_batch()
+        {
+            self.on_batch(batch);
+        }
+    }
+
+    /// Reads an event of a realtime session, which is a message of its own.
+    pub fn on_message(&mut self, event: &[u8]) {
+        self.copy_part(event);
+        self.tally.realtime(event);
+    }
+
+    fn on_json(&mut self, chunk: &[u8]) {
+        self.copy_part(chunk);
+        let MeterInput::Json(json) = &mut self.source else {
+            return;
+        };
+        json.push(chunk);
+        self.body_bytes += chunk.len() as u64;
+        let tally = &mut self.tally;
+        tally.output_bytes = match has_text(self.endpoint) {
+            false => 0,
+            true => json.output_bytes(),
+        };
+        tally.terminal = json.is_complete();
+        tally.finish = json.is_complete();
+        tally.error = json.has_error();
+        if json.is_complete() {
+            // Space may follow a complete document, so this can be the second time.
+            tally.document(json, self.endpoint);
+        }
+    }
+
+    /// Returns true after the protocol's own end: `[DONE]`, `message_stop`,
+    /// `response.completed`, `.incomplete` or `.failed`, an error, or the end
+    /// of a JSON document.
+    pub fn saw_terminal(&self) -> bool {
+        self.tally.terminal
+    }
+
+    /// Returns true if every choice seen so far has its finish reason. This
+    /// marks the end of a chat stream if the server sends no `[DONE]`.
+    pub fn saw_finish(&self) -> bool {
+        self.tally.finish
+    }
+
+    /// Returns true if the response contained an error or `response.failed`.
+    pub fn saw_error(&self) -> bool {
+        self.tally.error
+    }
+
+    /// The provider's own usage for the whole response, with hosted tools but without
+    /// [`Meter::svg_calls`].
+    pub fn reported(&self) -> Option<Usage> {
+        let usage = self.tally.total().filter(|_| self.tally.usage_is_final);
+        usage.filter(|usage| !self.lacks_prompt(usage) && !self.lacks_answer(usage))
+    }
+
+    /// Returns true if the provider has not counted the prompt.
+    fn lacks_prompt(&self, usage: &Usage) -> bool {
+        usage.prompt() == 0 && (self.tally.missing.prompt || self.is_zero_missing())
+    }
+
+    /// Returns true if the provider has not counted an answer that it has sent.
+    fn lacks_answer(&self, usage: &Usage) -> bool {
+        let is_missing = || self.tally.missing.answer || self.is_zero_missing();
+        usage.answer() == 0 && self.tally.output_bytes > 0 && is_missing()
+    }
+
+    /// Returns true if a count of zero means that there is none. Google leaves out zeros, and servers
+    /// that translate into these protocols write them for what they do not know. Only a refusal is
+    /// really free.
+    fn is_zero_missing(&self) -> bool {
+        use Endpoint::{Converse, GenerateContent, Messages};
+        matches!(self.endpoint, Messages | GenerateContent | Converse)
+            && !matches!(
+                self.finish_reason(),
+                Some("refusal" | "guardrail_intervened")
+            )
+    }
+
+    /// The model calls that make up [`Meter::reported`], and [`Meter::svg_calls`], each billed by
+    /// itself, and who served them. Refusals that are free are left out.
+    pub fn calls(&self) -> impl Iterator<Item = (ServedBy<'_>, Usage)> {
+        let tally = &self.tally;
+        let calls = tally.message.calls().iter().map(|call| match &call.model {
+            Some(model) => (ServedBy::Named(model), call.usage),
+            None => (ServedBy::Requested, call.usage),
+        });
+        let rest = match tally.message.calls().is_empty() {
+            true => tally.billed().unwrap_or_default(),
+            false => tally.message.rest(),
+        };
+        let rest = (self.served_by(), tally.with_searches(rest));
+        let images = (ServedBy::ImageTool, tally.hosted.images);
+        let beside = [rest, images].into_iter();
+        let all = calls.chain(beside.filter(|(_, usage)| !usage.is_zero()));
+        all.skip_while(|(_, usage)| tally.refusals.are_free() && usage.answer() == 0)
+            .chain(self.svg_calls())
+    }
+
+    /// Who has served the usage that belongs to no call of its own.
+    pub fn served_by(&self) -> ServedBy<'_> {
+        let transcriber = self.transcriber.as_deref();
+        transcriber.map_or(ServedBy::Requested, ServedBy::Named)
+    }
+
+    /// The calls of text models that have written SVG. They are known even if the usage of the
+    /// response is not.
+    pub fn svg_calls(&self) -> impl Iterator<Item = (ServedBy<'_>, Usage)> {
+        let calls = self.tally.hosted.svg.iter();
+        calls.map(|(model, usage)| (ServedBy::Named(model), usage))
+    }
+
+    /// Returns true if the response consists of several model calls, billed or not.
+    pub fn has_several_calls(&self) -> bool {
+        self.tally.message.calls().len() > 1 || self.calls().count() > 1
+    }
+
+    /// What decides the price besides usage, as the provider reports it.
+    pub fn terms(&self) -> &PriceTerms {
+        &self.tally.terms
+    }
+
+    /// Returns true if the provider has reported any usage, final or not.
+    pub fn usage_seen(&self) -> bool {
+        self.tally.usage.is_some()
+    }
+
+    /// The usage so far of a response that broke off: the last running count of
+    /// the provider, or an estimate from the relayed output text if that is
+    /// larger. `prompt_estimate` is used until the provider reports the
+    /// prompt's tokens.
+    pub fn partial(&self, prompt_estimate: Tokens) -> Usage {
+        let mut usage = self.tally.total().unwrap_or(Usage {
+            input: prompt_estimate.0,
+            ..Usage::default()
+        });
+        if self.lacks_prompt(&usage) {
+            usage.input = prompt_estimate.0;
+        }
+        let estimate = match has_text(self.endpoint) {
+            false => 0,
+            true => self.relayed_output_bytes().div_ceil(BYTES_PER_TOKEN),
+        };
+        let output = estimate.saturating_sub(usage.answer() - usage.output);
+        usage.output = usage.output.max(output);
+        usage
+    }
+
+    /// Bytes of generated text so far, half a large event included.
+    fn relayed_output_bytes(&self) -> u64 {
+        let Some(half) = &self.large else {
+            return self.tally.output_bytes;
+        };
+        let (mut event, mut tally) = (half.clone(), self.tally.clone());
+        event.close();
+        read_large(self.endpoint, &mut tally, &event);
+        tally.output_bytes
+    }
+
+    /// Tokens of output so far: the provider's running count, or an estimate
+    /// from the relayed text if that is larger.
+    pub fn output_tokens(&self) -> u64 {
+        let told = self.tally.usage.map_or(0, |usage| usage.answer());
+        told.max(self.tally.output_bytes / BYTES_PER_TOKEN)
+    }
+
+    /// Returns true if generated text, pictures or sound have passed. Roles and
+    /// empty deltas do not count.
+    pub fn output_seen(&self) -> bool {
+        self.tally.output_bytes > 0 || self.tally.has_media
+    }
+
+    /// The length of the body, or of the text of a stream.
+    pub fn response_bytes(&self) -> u64 {
+        self.body_bytes.max(self.tally.output_bytes)
+    }
+
+    /// The position of a Responses stream: the `sequence_number` of the next
+    /// event, and the id of the response if it is known. `None` for other
+    /// streams and before the first event.
+    pub fn responses_position(&self) -> Option<(u64, Option<&str>)> {
+        let position = self.tally.position.as_ref()?;
+        Some((position.next, position.id.as_deref()))
+    }
+
+    /// The id of a response that can be read again.
+    pub fn response_id(&self) -> Option<&str> {
+        self.tally.position.as_ref()?.id.as_deref()
+    }
+
+    /// Why the model stopped, in the provider's word.
+    pub fn finish_reason(&self) -> Option<&str> {
+        self.tally.finish_reason.as_deref()
+    }
+
+    /// The model that the response names.
+    pub fn served_model(&self) -> Option<&str> {
+        self.tally.model.as_deref()
+    }
+}
+
+/// Returns true if `events` ends where an event may end, apart from the blank
+/// line.
+pub fn is_whole(events: &[u8]) -> bool {
+    let mut event = LargeEvent::default();
+    event.push(events);
+    event.is_whole()
+}
+
+/// Reads one event. Returns true for a chunk that contains nothing but usage.
+fn read(endpoint: Endpoint, tally: &mut UsageAccumulator, event: &Event<'_>) -> bool {
+    match endpoint {
+        Endpoint::ChatCompletions | Endpoint::Completions => {
+            return tally.chat(event.name, &event.data);
+        }
+        Endpoint::Responses | Endpoint::Compact => tally.responses(event.name, &event.data),
+        Endpoint::Messages => tally.messages(event.name, &event.data),
+        Endpoint::Realtime => tally.realtime(&event.data),
+        Endpoint::GenerateContent => tally.gemini(&event.data),
+        Endpoint::Converse => tally.converse(event.name, &event.data),
+        _ if endpoint.is_input_only() => {}
+        media => tally.media(media, event.name, &event.data),
+    }
+    false
+}
+
+/// Returns true if the endpoint's responses contain generated text.
+fn has_text(endpoint: Endpoint) -> bool {
+    endpoint.unit() == BillingUnit::Token && !endpoint.is_input_only()
+}
+
+fn read_large(endpoint: Endpoint, tally: &mut UsageAccumulator, event: &LargeEvent) {
+    let before = tally.output_bytes;
+    read(endpoint, tally, &event.as_event());
+    // Only the protocol knows whether the text is output or repeats it.
+    if tally.output_bytes > before {
+        tally.output_bytes += event.text_left_out();
+    }
+}

@@ -1,0 +1,25 @@
+//! Translates OpenAI Chat Completions.
+
+mod history;
+mod merge;
+mod provider;
+mod read_request;
+mod read_response;
+mod reasoning;
+mod write_request;
+mod write_response;
+
+pub use history::with_accepted_history;
+pub(crate) use merge::Merger;
+pub use provider::{
+    implies_tier, needs_max_tokens, refuses_stream_options, rules_name, serves_open_model,
+    with_known_bound,
+};
+pub use read_request::read_request;
+pub(crate) use read_response::Reader;
+pub use read_response::read_response;
+pub use write_request::write_request;
+pub(crate) use write_response::{Writer, write_response};
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,370 @@
+//! Reads the events of streams: chat, completions and the Responses API.
+
+use policy::{Dialect, Usage};
+
+use super::{image_tool, missing_counts, usage as read_usage};
+use crate::json_view as view;
+use crate::usage_accumulator::UsageAccumulator;
+
+impl UsageAccumulator {
+    /// One event of chat or completions; true when it is the usage chunk: no
+    /// choices, only usage.
+    pub(crate) fn chat(&mut self, name: &[u8], data: &[u8]) -> bool {
+        let data = data.trim_ascii();
+        if data == b"[DONE]" {
+            self.terminal = true;
+            self.usage_is_final = self.usage.is_some();
+            return false;
+        }
+        if name == b"error" {
+            self.fail();
+            return false;
+        }
+        let mut no_choices = false;
+        let mut usage = None;
+        let mut usage_of_choice = None;
+        for (name, value) in view::fields(data) {
+            match name {
+                b"choices" => {
+                    no_choices = true;
+                    for choice in view::items(value) {
+                        no_choices = false;
+                        usage_of_choice = self.choice(choice).or(usage_of_choice);
+                    }
+                }
+                b"usage" if view::is_set(value) => usage = self.openai_usage(value),
+                // Groq's place for it in a stream.
+                b"x_groq" => {
+                    let value = view::field(value, b"usage");
+                    usage = value.and_then(|it| self.openai_usage(it)).or(usage);
+                }
+                b"service_tier" => self.read_tier(value, Dialect::OpenAi),
+                b"model" => self.serve_model(value),
+                b"error" if view::is_set(value) => self.fail(),
+                _ => {}
+            }
+        }
+        let usage = usage.or(usage_of_choice);
+        let is_last = no_choices || self.finish;
+        match usage {
+            None => return false,
+            // Some servers fill the field with zeros while they do not count.
+            Some(usage) if usage.is_zero() && (self.output_bytes > 0 || !is_last) => {
+                return no_choices;
+            }
+            Some(_) => {}
+        }
+        self.usage = match (self.usage, usage) {
+            // A later report without the prompt is only a part of one.
+            (Some(known), Some(part)) if part.prompt() == 0 && known.prompt() > 0 => {
+                let more = part.answer().saturating_sub(known.answer());
+                let output = known.output.saturating_add(more);
+                Some(Usage { output, ..known })
+            }
+            _ => usage,
+        };
+        // Some servers count up in every chunk; only what comes with or after
+        // the finish is the whole.
+        self.usage_is_final = is_last;
+        no_choices
+    }
+
+    /// Reads a usage object, and notes which counts it lacks.
+    pub(crate) fn openai_usage(&mut self, value: &[u8]) -> Option<Usage> {
+        let usage = read_usage(value)?;
+        if usage.prompt() == 0 || usage.answer() == 0 {
+            self.missing = missing_counts(value);
+        }
+        // Mistral and Vertex AI report the service tier here.
+        for (name, value) in view::fields(value) {
+            match name {
+                b"service_tier" => self.read_tier(value, Dialect::OpenAi),
+                b"extra_properties" => {
+                    let google = view::field(value, b"google").unwrap_or_default();
+                    self.read_traffic_type(view::field(google, b"traffic_type"));
+                }
+                _ => {}
+            }
+        }
+        Some(usage)
+    }
+
+    /// Reads a choice; some servers put usage into the last one (Moonshot).
+    fn choice(&mut self, choice: &[u8]) -> Option<Usage> {
+        let mut index = 0;
+        let mut finished = false;
+        let mut usage = None;
+        for (name, value) in view::fields(choice) {
+            match name {
+                b"delta" => {
+                    self.output_bytes += chat_delta(value);
+                    self.cite(value);
+                }
+                b"usage" => usage = self.openai_usage(value),
+                b"text" => self.output_bytes += view::text_len(value),
+                b"index" => index = view::count(value).unwrap_or(0),
+                // Some servers have an empty one in every chunk.
+                b"finish_reason" if view::is_set(value) && value != b"\"\"" => {
+                    finished = true;
+                    self.stop_for(value);
+                }
+                _ => {}
+            }
+        }
+        self.choices.see(index, finished);
+        self.finish = self.choices.have_finished();
+        usage
+    }
+
+    /// Chat answers do not count searches: one that cites pages made one.
+    fn cite(&mut self, message: &[u8]) {
+        let cited = view::field(message, b"annotations")
+            .is_some_and(|annotations| view::items(annotations).next().is_some());
+        self.hosted.searches_seen |= u64::from(cited);
+    }
+
+    /// One event of the Responses API.
+    pub(crate) fn responses(&mut self, name: &[u8], data: &[u8]) {
+        let (mut kind, mut delta, mut response) = (name, None, None);
+        let (mut error, mut number) = (false, None);
+        let mut item: &[u8] = b"";
+        for (name, value) in view::fields(data) {
+            match name {
+                b"type" => kind = view::text(value).unwrap_or(kind),
+                b"sequence_number" => number = view::count(value),
+                b"delta" => delta = Some(value),
+                b"response" => response = Some(value),
+                b"item" => item = value,
+                b"error" => error = view::is_set(value),
+                _ => {}
+            }
+        }
+        self.advance(number.unwrap_or(0));
+        match kind {
+            b"response.completed" | b"response.incomplete" | b"response.failed" => {
+                self.terminal = true;
+                self.finish = true;
+                self.error |= kind == b"response.failed";
+                self.response(response.unwrap_or(b""));
+            }
+            b"response.created" | b"response.in_progress" => {
+                self.response_begins(response.unwrap_or(b""));
+            }
+            b"error" => self.fail(),
+            b"response.output_item.done" if is_search(item) => self.hosted.searches_seen += 1,
+            b"response.output_item.done" => self.hosted.svg.read_item(item),
+            // Audio, not text.
+            b"response.audio.delta" => {}
+            _ if kind.ends_with(b".delta") => {
+                self.output_bytes += delta.map_or(0, view::text_len);
+            }
+            b"" | b"message" if error => self.fail(),
+            _ => {}
+        }
+    }
+
+    /// One event of a realtime session.
+    pub(crate) fn realtime(&mut self, data: &[u8]) {
+        let (mut kind, mut delta, mut response): (&[u8], &[u8], &[u8]) = (b"", b"", b"");
+        for (name, value) in view::fields(data) {
+            match name {
+                b"type" => kind = view::text(value).unwrap_or_default(),
+                b"delta" => delta = value,
+                b"response" => response = value,
+                _ => {}
+            }
+        }
+        match kind {
+            b"response.created" => self.response_begins(response),
+            b"response.done" => {
+                self.terminal = true;
+                self.finish = true;
+                self.response(response);
+                self.error = self.finish_reason.as_deref() == Some("failed");
+            }
+            // Sound, whose transcript is in other events.
+            b"response.output_audio.delta" | b"response.audio.delta" => {}
+            _ if kind.ends_with(b".delta") => self.output_bytes += view::text_len(delta),
+            _ => {}
+        }
+    }
+
+    /// One more event of a Responses stream has passed.
+    fn advance(&mut self, number: u64) {
+        let position = self.position.get_or_insert_default();
+        // If a server does not number its events, they are counted here.
+        position.next = position.next.max(number).saturating_add(1);
+    }
+
+    fn response_begins(&mut self, body: &[u8]) {
+        for (name, value) in view::fields(body) {
+            match name {
+                b"id" => self.identify(value),
+                b"model" => self.serve_model(value),
+                _ => {}
+            }
+        }
+    }
+
+    fn response(&mut self, body: &[u8]) {
+        for (name, value) in view::fields(body) {
+            match name {
+                b"usage" => {
+                    self.usage = self.openai_usage(value).or(self.usage);
+                    self.usage_is_final = self.usage.is_some();
+                }
+                b"service_tier" => self.read_tier(value, Dialect::OpenAi),
+                b"tool_usage" => self.read_tool_usage(value),
+                b"output" => self.read_output(value),
+                b"model" => self.serve_model(value),
+                b"status" => self.stop_for(value),
+                b"id" => self.identify(value),
+                _ => {}
+            }
+        }
+    }
+
+    /// The last event of a stream repeats all output items. A resumed stream has skipped the first ones.
+    fn read_output(&mut self, output: &[u8]) {
+        self.hosted.svg.read_output(output);
+        if memchr::memmem::find(output, b"web_search_call").is_some() {
+            let searches = view::items(output).filter(|item| is_search(item)).count();
+            self.hosted.searches_seen = self.hosted.searches_seen.max(searches as u64);
+        }
+    }
+
+    /// Reads `tool_usage` of the Responses API.
+    pub(crate) fn read_tool_usage(&mut self, value: &[u8]) {
+        for (name, value) in view::fields(value) {
+            match name {
+                b"web_search" => {
+                    let billed = view::field(value, b"num_requests").and_then(view::count);
+                    self.hosted.searches_billed = billed.or(self.hosted.searches_billed);
+                }
+                b"image_gen" => self.hosted.images = image_tool(value),
+                _ => {}
+            }
+        }
+    }
+}
+
+/// Returns true if an item of a response is a web search. Reading a page that was found is free.
+fn is_search(item: &[u8]) -> bool {
+    let action = view::field(item, b"action").and_then(|action| view::field(action, b"type"));
+    view::field(item, b"type") == Some(b"\"web_search_call\"")
+        && !matches!(
+            action.and_then(view::text),
+            Some(b"open_page" | b"find_in_page")
+        )
+}
+
+/// Bytes of generated text in the `delta` of a chat choice.
+fn chat_delta(delta: &[u8]) -> u64 {
+    let mut bytes = 0;
+    let mut reasoning = 0;
+    for (name, value) in view::fields(delta) {
+        match name {
+            b"content" | b"refusal" => bytes += view::text_len(value),
+            // Two spellings of one text; some servers send both.
+            b"reasoning_content" | b"reasoning" => {
+                reasoning = view::text_len(value).max(reasoning);
+            }
+            b"tool_calls" => {
+                for call in view::items(value) {
+                    let function = view::field(call, b"function");
+                    bytes += function.map_or(0, function_text);
+                }
+            }
+            b"function_call" => bytes += function_text(value),
+            b"audio" => bytes += view::field(value, b"transcript").map_or(0, view::text_len),
+            _ => {}
+        }
+    }
+    bytes + reasoning
+}
+
+/// Bytes of a function's name and arguments.
+fn function_text(function: &[u8]) -> u64 {
+    view::fields(function)
+        .filter(|(name, _)| matches!(*name, b"name" | b"arguments"))
+        .map(|(_, value)| view::text_len(value))
+        .sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::json_scanner::JsonScanner;
+
+    #[test]
+    fn a_later_report_without_the_prompt_keeps_what_is_known() {
+        for (later, output) in [
+            (r#"{"completion_tokens":25}"#, 25),
+            (r#"{"prompt_tokens":0,"completion_tokens":0}"#, 20),
+        ] {
+            let mut seen = UsageAccumulator::default();
+            seen.chat(
+                b"",
+                br#"{"usage":{"prompt_tokens":100,"completion_tokens":20}}"#,
+            );
+            seen.chat(
+                b"",
+                format!(r#"{{"choices":[],"usage":{later}}}"#).as_bytes(),
+            );
+            let usage = seen.usage.expect("usage");
+            assert_eq!((usage.input, usage.output), (100, output), "{later}");
+        }
+    }
+
+    #[test]
+    fn zeros_beside_output_are_no_report() {
+        let mut seen = UsageAccumulator::default();
+        for choices in [r#"{"delta":{}}"#, r#"{"delta":{"content":"a"}}"#, ""] {
+            let chunk = format!(r#"{{"choices":[{choices}],"usage":{{"prompt_tokens":0}}}}"#);
+            assert_eq!(seen.chat(b"", chunk.as_bytes()), choices.is_empty());
+            assert_eq!(seen.usage, None, "{choices}");
+        }
+    }
+
+    #[test]
+    fn search_services_have_fields_of_their_own() {
+        for (more, expected) in [
+            (r#""search_context_size":"low""#, [10, 20, 0, 1]),
+            (
+                r#""num_search_queries":3,"reasoning_tokens":500,"citation_tokens":90"#,
+                [100, 20, 500, 3],
+            ),
+            (r#""reasoning_tokens":15"#, [10, 20, 0, 0]),
+            (
+                r#""tool_calls_details":{"search_web":{"invocation":3}}"#,
+                [10, 20, 0, 3],
+            ),
+            (
+                r#""server_tool_use_details":{"web_search_requests":5}"#,
+                [10, 20, 0, 5],
+            ),
+            (
+                r#""input_tokens_details":{"cache_read_input_tokens":9}"#,
+                [1, 20, 0, 0],
+            ),
+        ] {
+            let text = format!(
+                r#"{{"prompt_tokens":10,"completion_tokens":20,"total_tokens":30,{more}}}"#
+            );
+            let usage = read_usage(text.as_bytes()).expect("usage");
+            let read = [usage.input, usage.output, usage.reasoning, usage.web_search];
+            assert_eq!(read, expected, "{more}");
+        }
+    }
+
+    #[test]
+    fn reading_a_page_is_no_search() {
+        for (action, expected) in [("search", 1), ("open_page", 0), ("find_in_page", 0)] {
+            let item = format!(r#"{{"action":{{"type":"{action}"}},"type":"web_search_call"}}"#);
+            assert_eq!(u64::from(is_search(item.as_bytes())), expected, "{action}");
+            let mut scanner = JsonScanner::new();
+            scanner.push(format!(r#"{{"output":[{item}]}}"#).as_bytes());
+            assert_eq!(scanner.searches(), expected, "{action}");
+        }
+    }
+}

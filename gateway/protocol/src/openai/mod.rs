@@ -1,0 +1,266 @@
+//! The OpenAI protocol: errors, limit headers, models, credentials, paths and service tiers.
+
+mod annotations;
+pub mod azure;
+pub mod batch;
+pub mod chat;
+mod events;
+mod media;
+mod media_source;
+mod model;
+mod pictures;
+pub mod realtime;
+pub mod responses;
+mod schema;
+mod strict;
+pub(crate) mod svg;
+mod text;
+mod usage;
+
+use std::time::Duration;
+
+use http::header::{self, HeaderName, HeaderValue, InvalidHeaderValue};
+pub use media::rerank_prefix;
+pub(crate) use media::{RERANK, media_usage};
+pub use model::needs_responses_api;
+pub(crate) use model::takes_stop_sequences;
+pub use pictures::picture_tokens;
+use policy::{Capability, VisibleModel};
+pub(crate) use schema::adapt_schemas;
+pub use schema::remove_foreign_patterns;
+use serde_json::{Value, json};
+pub(crate) use strict::{prompt_for_other_schemas, relax_schemas};
+pub(crate) use text::{prompt, response};
+pub(crate) use usage::{embeddings, image_tool, missing_counts, openai as usage};
+
+use crate::{ErrorBody, ErrorReason, LimitLevel, LimitUnit, StreamPosition};
+
+/// The code of the error that ends an interrupted stream.
+const LOST: &str = "upstream_stream_lost";
+
+/// The usual path prefix of an OpenAI-compatible provider.
+const VERSION: &str = "/v1";
+
+/// Status, type and code of an error.
+#[rustfmt::skip]
+pub(crate) fn error(reason: ErrorReason) -> (u16, &'static str, Option<&'static str>) {
+    const BAD: &str = "invalid_request_error";
+    match reason {
+        ErrorReason::InvalidRequest => (400, BAD, None),
+        ErrorReason::ContextTooLong => (400, BAD, Some("context_length_exceeded")),
+        ErrorReason::UnsupportedMediaType => (415, BAD, Some("unsupported_media_type")),
+        ErrorReason::Unauthenticated => (401, BAD, Some("invalid_api_key")),
+        ErrorReason::NoUser => (401, BAD, Some("invalid_user")),
+        ErrorReason::UnresolvedReference => (403, "permission_denied", Some("unresolved_reference")),
+        ErrorReason::Forbidden | ErrorReason::ApprovalRequired => (403, "permission_denied", Some("permission_denied")),
+        ErrorReason::ModelNotFound => (404, BAD, Some("model_not_found")),
+        ErrorReason::NotFound => (404, BAD, Some("not_found")),
+        ErrorReason::MethodNotAllowed => (405, BAD, Some("method_not_allowed")),
+        ErrorReason::UnsupportedEndpoint => (400, BAD, Some("unsupported_endpoint")),
+        ErrorReason::RequestTimeout => (408, BAD, Some("request_timeout")),
+        ErrorReason::BodyTooLarge => (413, BAD, Some("request_too_large")),
+        ErrorReason::UriTooLong => (414, BAD, Some("uri_too_long")),
+        ErrorReason::HeadTooLarge => (431, BAD, Some("head_too_large")),
+        ErrorReason::UpgradeRefused => (426, BAD, Some("upgrade_not_supported")),
+        ErrorReason::RateLimited => (429, "rate_limit_exceeded", Some("rate_limit_exceeded")),
+        ErrorReason::NodeQuotaUsed => (503, "server_error", Some("node_quota_used")),
+        ErrorReason::BudgetSpent => (429, "insufficient_quota", Some("insufficient_quota")),
+        ErrorReason::LargerThanLimit => (429, "rate_limit_exceeded", Some("request_larger_than_limit")),
+        ErrorReason::UpstreamFailed => (502, "server_error", Some("upstream_failed")),
+        ErrorReason::UpstreamRateLimited => (429, "rate_limit_exceeded", Some("upstream_rate_limited")),
+        ErrorReason::UpstreamTimeout => (504, "server_error", Some("upstream_timeout")),
+        ErrorReason::NotReady => (503, "server_error", Some("not_ready")),
+        ErrorReason::Overloaded => (503, "server_error", Some("overloaded")),
+        ErrorReason::Internal => (500, "server_error", Some("internal_error")),
+    }
+}
+
+pub(crate) fn error_body(error: &ErrorBody<'_>) -> Value {
+    json!({"error": {
+        "message": error.message, "type": error.kind, "param": error.param, "code": error.code,
+    }})
+}
+
+/// The names of the headers for the amount of a limit, the rest and its reset.
+pub(crate) fn limit_header_names(unit: LimitUnit) -> [HeaderName; 3] {
+    match unit {
+        LimitUnit::Requests => {
+            const {
+                [
+                    HeaderName::from_static("x-ratelimit-limit-requests"),
+                    HeaderName::from_static("x-ratelimit-remaining-requests"),
+                    HeaderName::from_static("x-ratelimit-reset-requests"),
+                ]
+            }
+        }
+        LimitUnit::Tokens => {
+            const {
+                [
+                    HeaderName::from_static("x-ratelimit-limit-tokens"),
+                    HeaderName::from_static("x-ratelimit-remaining-tokens"),
+                    HeaderName::from_static("x-ratelimit-reset-tokens"),
+                ]
+            }
+        }
+    }
+}
+
+/// The headers of a limit. Reset times are durations (`6m0s`).
+pub(crate) fn limit_headers(unit: LimitUnit, level: LimitLevel) -> [(HeaderName, String); 3] {
+    let [limit, remaining, reset] = limit_header_names(unit);
+    [
+        (limit, level.limit.to_string()),
+        (remaining, level.remaining.to_string()),
+        (reset, duration(level.resets_at.since(level.now))),
+    ]
+}
+
+/// A duration as OpenAI writes it: `12ms`, `1s`, `6m0s`, `1h2m3s`.
+pub(crate) fn duration(duration: Duration) -> String {
+    let seconds = duration.as_secs();
+    let (hours, minutes, rest) = (seconds / 3600, seconds / 60 % 60, seconds % 60);
+    match (hours, minutes) {
+        (0, 0) if seconds == 0 => format!("{}ms", duration.subsec_millis()),
+        (0, 0) => format!("{rest}s"),
+        (0, _) => format!("{minutes}m{rest}s"),
+        _ => format!("{hours}h{minutes}m{rest}s"),
+    }
+}
+
+/// Limits and capabilities have the names of OpenRouter's list, which many clients read.
+/// What is unknown is left out.
+pub(crate) fn model(model: &VisibleModel) -> Value {
+    let mut shown = json!({
+        "id": model.name,
+        "object": "model",
+        "created": 0,
+        "owned_by": &*model.owned_by,
+        "shutdown_date": model.retires,
+    });
+    if let Some(tokens) = model.max_input_tokens {
+        shown["context_length"] = json!(tokens);
+    }
+    if let Some(tokens) = model.max_output_tokens {
+        shown["top_provider"] = json!({"max_completion_tokens": tokens});
+    }
+    if !model.capabilities.is_unknown() {
+        let supported = |names: &[(&'static str, Capability)]| -> Vec<&'static str> {
+            let known = names
+                .iter()
+                .filter(|(_, it)| model.capabilities.supports(*it) == Some(true));
+            known.map(|(name, _)| *name).collect()
+        };
+        let inputs = [&["text"][..], &supported(&INPUTS)].concat();
+        shown["architecture"] = json!({"input_modalities": inputs});
+        shown["supported_parameters"] = json!(supported(&PARAMETERS));
+    }
+    shown
+}
+
+/// Kinds of input, and the capabilities that they need.
+const INPUTS: [(&str, Capability); 3] = [
+    ("image", Capability::Vision),
+    ("audio", Capability::AudioInput),
+    ("file", Capability::PdfInput),
+];
+
+/// Parameters of requests, and the capabilities that they need.
+const PARAMETERS: [(&str, Capability); 5] = [
+    ("tools", Capability::Tools),
+    ("tool_choice", Capability::Tools),
+    ("parallel_tool_calls", Capability::ParallelTools),
+    ("reasoning", Capability::Reasoning),
+    ("structured_outputs", Capability::StructuredOutput),
+];
+
+pub fn credential(credential: &str) -> Result<(HeaderName, HeaderValue), InvalidHeaderValue> {
+    let bearer = format!("Bearer {credential}");
+    Ok((header::AUTHORIZATION, HeaderValue::from_str(&bearer)?))
+}
+
+/// The path prefix of a provider, and an alternative if the URL is ambiguous. `endpoint` is the path
+/// before an endpoint's, if the URL ends with one.
+pub fn base_paths(path: &str, endpoint: Option<&str>) -> (String, Option<String>) {
+    match endpoint {
+        Some(base) => (base.to_owned(), None),
+        None if path.split('/').any(is_version) => (path.to_owned(), None),
+        None if path.is_empty() => (VERSION.to_owned(), Some(String::new())),
+        None => (path.to_owned(), Some(format!("{path}{VERSION}"))),
+    }
+}
+
+/// `v1`, `v1beta`, `v4`.
+fn is_version(segment: &str) -> bool {
+    let digit = segment
+        .strip_prefix('v')
+        .and_then(|rest| rest.bytes().next());
+    digit.is_some_and(|byte| byte.is_ascii_digit())
+}
+
+/// The name under which a tier is priced, if it is another one.
+pub(crate) fn service_tier(word: &str) -> &str {
+    match word {
+        "fast" => "priority",
+        word => word,
+    }
+}
+
+/// The event that ends an interrupted stream of chat or completions. No `[DONE]` follows, because
+/// that means success.
+pub fn stream_error(message: &str) -> String {
+    let data = json!({"error": lost(message)});
+    format!("data: {data}\n\n")
+}
+
+/// The events that end an interrupted stream of the Responses API: `response.failed` for clients
+/// that track the response, and `error`, because the SDKs raise an error only for that.
+pub(crate) fn responses_stream_error(
+    request_id: &str,
+    message: &str,
+    (number, id): StreamPosition<'_>,
+) -> String {
+    let id = id.map_or_else(|| format!("resp_{request_id}"), str::to_owned);
+    let data = json!({
+        "type": "response.failed",
+        "sequence_number": number,
+        "response": {
+            "id": id,
+            "object": "response",
+            "status": "failed",
+            "error": {"code": "server_error", "message": message},
+            "output": [],
+        },
+    });
+    // The documented fields, and the nested object that OpenAI sends.
+    let error = json!({
+        "type": "error",
+        "sequence_number": number.saturating_add(1),
+        "code": LOST,
+        "message": message,
+        "param": null,
+        "error": lost(message),
+    });
+    format!("event: response.failed\ndata: {data}\n\nevent: error\ndata: {error}\n\n")
+}
+
+fn lost(message: &str) -> Value {
+    json!({"message": message, "type": "server_error", "param": null, "code": LOST})
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn durations() {
+        for (ms, text) in [
+            (12, "12ms"),
+            (1_000, "1s"),
+            (59_900, "59s"),
+            (360_000, "6m0s"),
+            (3_723_000, "1h2m3s"),
+        ] {
+            assert_eq!(duration(Duration::from_millis(ms)), text);
+        }
+    }
+}

@@ -1,0 +1,190 @@
+//! Reads complete responses.
+
+use crate::conversation::{
+    Citation, Content, Media, MediaSource, Part, ReasoningText, Response, Signature,
+    SignatureOrigin, StopReason, ToolCall,
+};
+use crate::json_view::{self as view, Json};
+use crate::openai::{annotations, usage};
+
+/// Words in the types of calls that the provider runs itself. These may have a name and arguments too.
+const HOSTED: [&str; 6] = ["search", "fetch", "mcp", "code", "image", "video"];
+
+/// Returns true for a response that has failed and reports no usage, so that repeating it costs nothing.
+pub fn has_failed_unbilled(body: &[u8]) -> bool {
+    view::field(body, b"status") == Some(b"\"failed\"")
+        && view::field(body, b"usage").and_then(usage).is_none()
+}
+
+/// A response.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Body<'a>(pub(super) Json<'a>);
+
+/// What one or more items of the output have for the client.
+#[derive(Debug, Default)]
+pub(super) struct Output {
+    pub(super) contents: Vec<Content>,
+    pub(super) citations: Vec<Citation>,
+    /// The characters of all text.
+    length: usize,
+}
+
+/// Reads a response. `None` if it is not a finished one.
+pub fn read_response(body: &[u8]) -> Option<Response> {
+    let body = Body(Json::validated(body)?);
+    let Output {
+        contents,
+        citations,
+        ..
+    } = body.output(body.is_json())?;
+    match body.0.at("status").word() {
+        "" | "completed" | "incomplete" => {}
+        "queued" | "in_progress" | "failed" | "cancelled" => return None,
+        _ if contents.is_empty() || body.0.at("error").is_set() => return None,
+        _ => {}
+    }
+    let has_refusal = contents.iter().any(|it| matches!(it, Content::Refusal(_)));
+    let has_call = contents.iter().any(|it| matches!(it, Content::ToolCall(_)));
+    Some(Response {
+        stop: body.stop_reason(has_refusal, has_call),
+        usage: body.usage(),
+        id: body.id(),
+        parts: contents.into_iter().map(Part::from).collect(),
+        citations,
+    })
+}
+
+impl Body<'_> {
+    pub(super) fn id(self) -> String {
+        self.0.at("id").text().unwrap_or_default()
+    }
+
+    /// `None` if the output is absent or not valid.
+    pub(super) fn output(self, is_json: bool) -> Option<Output> {
+        let items = self.0.at("output");
+        Output::read(items, is_json).filter(|_| items.is_list())
+    }
+
+    /// Returns true if JSON was requested.
+    pub(super) fn is_json(self) -> bool {
+        self.0
+            .at("text")
+            .at("format")
+            .at("type")
+            .word()
+            .starts_with("json_")
+    }
+
+    pub(super) fn usage(self) -> policy::Usage {
+        usage(self.0.at("usage").0).unwrap_or_default()
+    }
+
+    /// Why the model stopped. The API only gives reasons for incomplete responses.
+    pub(super) fn stop_reason(self, has_refusal: bool, has_call: bool) -> StopReason {
+        match self.0.at("incomplete_details").at("reason").word() {
+            "content_filter" => StopReason::Refusal,
+            "" if self.0.at("status").word() == "incomplete" => StopReason::MaxTokens,
+            "" if has_refusal => StopReason::Refusal,
+            "" if has_call => StopReason::ToolCalls,
+            "" => StopReason::End,
+            _ => StopReason::MaxTokens,
+        }
+    }
+}
+
+/// Returns true for a message before the final answer. Other protocols cannot mark it, so it would
+/// spoil an answer in JSON.
+pub(super) fn is_commentary(item: Json<'_>) -> bool {
+    item.at("type").word() == "message" && item.at("phase").word() == "commentary"
+}
+
+impl Output {
+    /// Reads one item or a list. The fields of an item decide if its type is unknown. `None`: a call
+    /// has no name.
+    pub(super) fn read(items: Json<'_>, is_json: bool) -> Option<Self> {
+        let mut output = Output::default();
+        for item in items.one_or_many() {
+            let [kind, call_id, name] = item.pick(["type", "call_id", "name"]).map(Json::word);
+            match kind {
+                _ if is_json && is_commentary(item) => {}
+                "message" => output.message(item),
+                "reasoning" => output.contents.extend(reasoning(item)),
+                "function_call" | "custom_tool_call" => output.contents.push(call(item)?),
+                "image_generation_call" => output.contents.extend(image(item)),
+                "compaction" => {}
+                _ if kind.ends_with("_output")
+                    || kind.split('_').any(|it| HOSTED.contains(&it)) => {}
+                _ if !call_id.is_empty() && !name.is_empty() => output.contents.push(call(item)?),
+                _ => output.message(item),
+            }
+        }
+        Some(output)
+    }
+
+    fn message(&mut self, item: Json<'_>) {
+        let content = Some(item.at("content")).filter(|it| it.is_set());
+        for part in content.unwrap_or(item).one_or_many() {
+            let [text, refusal, cited] = part.pick(["text", "refusal", "annotations"]);
+            self.citations
+                .extend(annotations::read(cited).map(|it| it.after(self.length)));
+            if let Some(text) = text.text().or_else(|| part.text()) {
+                self.length += text.chars().count();
+                self.contents.push(Content::Text(text));
+            }
+            self.contents.extend(refusal.text().map(Content::Refusal));
+        }
+    }
+}
+
+fn call(item: Json<'_>) -> Option<Content> {
+    let [kind, call_id, id, name, arguments, input] =
+        item.pick(["type", "call_id", "id", "name", "arguments", "input"]);
+    let (id, name) = (call_id.text().or_else(|| id.text()), name.text()?);
+    Some(Content::ToolCall(match kind.word() {
+        "custom_tool_call" => ToolCall {
+            arguments: input.arguments().unwrap_or_default(),
+            is_custom: true,
+            ..ToolCall::function(id, name, None)
+        },
+        _ => ToolCall::function(
+            id,
+            name,
+            arguments.arguments().or_else(|| input.arguments()),
+        ),
+    }))
+}
+
+fn image(item: Json<'_>) -> Option<Content> {
+    let [data, format] = item.pick(["result", "output_format"]).map(Json::text);
+    Some(Content::Media(Media::image(MediaSource::Inline {
+        media_type: format!("image/{}", format.as_deref().unwrap_or("png")),
+        data: data?,
+    })))
+}
+
+fn reasoning(item: Json<'_>) -> Option<Content> {
+    let [id, summary, content, encrypted] =
+        item.pick(["id", "summary", "content", "encrypted_content"]);
+    let joined = |parts: Json<'_>| {
+        let texts: Vec<_> = parts
+            .items()
+            .filter_map(|it| it.at("text").text())
+            .collect();
+        (!texts.is_empty()).then(|| texts.join("\n\n"))
+    };
+    let read = ReasoningText {
+        text: joined(summary)
+            .or_else(|| joined(content))
+            .unwrap_or_default(),
+        signature: signature(id.word(), encrypted.text()),
+    };
+    (read != ReasoningText::default()).then_some(Content::Reasoning(read))
+}
+
+/// What the provider needs to continue from its reasoning.
+fn signature(id: &str, encrypted: Option<String>) -> Option<Signature> {
+    Some(Signature {
+        origin: SignatureOrigin::Responses,
+        data: format!("{id}:{}", encrypted?),
+    })
+}

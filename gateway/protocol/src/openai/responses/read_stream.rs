@@ -1,0 +1,370 @@
+//! Reads streamed responses.
+
+use std::collections::BTreeSet;
+
+use policy::Usage;
+
+use super::read_response::{Body, Output, is_commentary};
+use crate::conversation::{
+    CITATIONS_MAX, Citation, Content, Event, ReasoningText, StreamError, StreamEvent, StreamReader,
+};
+use crate::json_view::{self as view, Json};
+use crate::openai::annotations;
+
+/// Reads the events of a stream.
+///
+/// Each item is repeated as a whole when it is done. So pieces of an item are only read while no
+/// other one is open, and what was not read of it is taken from the whole.
+#[derive(Debug, Default)]
+pub(crate) struct Reader {
+    has_started: bool,
+    has_content: bool,
+    is_over: bool,
+    has_refusal: bool,
+    has_cited: bool,
+    calls: usize,
+    /// The characters of all text so far, and of that before the item and the part that are read.
+    length: usize,
+    item_start: usize,
+    part_start: usize,
+    /// The citations of that item, in case it does not repeat them when it is done.
+    announced: Vec<Citation>,
+    /// JSON was requested, so commentary is left out.
+    is_json: bool,
+    /// The `output_index` of the item that is read.
+    index: Option<u64>,
+    /// The part of it that is read.
+    part: Option<OpenPart>,
+    /// Items that began while that one was open, and commentary on JSON. Their pieces are not read.
+    late: BTreeSet<u64>,
+    /// Those of them that are done already.
+    waiting: Vec<Output>,
+}
+
+/// The part that pieces are added to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct OpenPart {
+    kind: PartKind,
+    /// Its place in the item.
+    index: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum PartKind {
+    Text,
+    Refusal,
+    Summary,
+    Reasoning,
+    /// A call that has no arguments yet.
+    EmptyCall,
+    Call,
+}
+
+/// An event, as far as it is read.
+#[derive(Debug, Default)]
+struct EventBody<'a> {
+    kind: &'a str,
+    output_index: Option<u64>,
+    content_index: Option<u64>,
+    summary_index: Option<u64>,
+    delta: Json<'a>,
+    item: Json<'a>,
+    annotation: Json<'a>,
+    response: Json<'a>,
+}
+
+impl<'a> EventBody<'a> {
+    fn new(event: &Event<'a>) -> Self {
+        let mut body = EventBody {
+            kind: event.name,
+            ..Self::default()
+        };
+        for (name, value) in view::fields(event.data.as_bytes()) {
+            match name {
+                b"type" if view::is_set(value) => body.kind = Json(value).word(),
+                b"output_index" => body.output_index = view::count(value),
+                b"content_index" => body.content_index = view::count(value),
+                b"summary_index" => body.summary_index = view::count(value),
+                b"delta" => body.delta = Json(value),
+                b"item" => body.item = Json(value),
+                b"annotation" => body.annotation = Json(value),
+                b"response" => body.response = Json(value),
+                _ => {}
+            }
+        }
+        body
+    }
+}
+
+impl StreamReader for Reader {
+    fn read(&mut self, event: &Event<'_>, events: &mut Vec<StreamEvent>) {
+        if self.is_over {
+            return;
+        }
+        let body = EventBody::new(event);
+        match body.kind {
+            "response.created" | "response.in_progress" | "response.queued" => {
+                self.start(body.response, events);
+            }
+            "response.output_item.added" => self.begin_item(&body, events),
+            "response.output_item.done" => self.end_item(&body, events),
+            "response.output_text.delta" => self.read_piece(PartKind::Text, &body, events),
+            "response.output_text.annotation.added"
+                if !self.is_other(&body) && !self.is_late(&body) =>
+            {
+                let cited = annotations::read(body.annotation);
+                self.announced
+                    .extend(cited.map(|it| it.after(self.part_start)));
+                self.announced.truncate(CITATIONS_MAX);
+            }
+            "response.refusal.delta" => self.read_piece(PartKind::Refusal, &body, events),
+            "response.reasoning_summary_text.delta" => {
+                self.read_piece(PartKind::Summary, &body, events);
+            }
+            "response.reasoning_text.delta" => {
+                self.read_piece(PartKind::Reasoning, &body, events);
+            }
+            "response.function_call_arguments.delta" | "response.custom_tool_call_input.delta" => {
+                self.read_piece(PartKind::Call, &body, events);
+            }
+            "response.completed" | "response.incomplete" => self.finish(&body, events),
+            "response.failed" | "response.cancelled" | "error" => {
+                self.is_over = true;
+                events.push(StreamEvent::Error(read_error(Json(event.data.as_bytes()))));
+            }
+            _ => {}
+        }
+    }
+
+    fn end(&mut self, _: &mut Vec<StreamEvent>) {}
+}
+
+impl Reader {
+    fn start(&mut self, response: Json<'_>, events: &mut Vec<StreamEvent>) {
+        if !self.has_started {
+            self.has_started = true;
+            let response = Body(response);
+            self.is_json = response.is_json();
+            events.push(StreamEvent::Start {
+                id: response.id(),
+                usage: Usage::default(),
+            });
+        }
+    }
+
+    fn begin_item(&mut self, event: &EventBody<'_>, events: &mut Vec<StreamEvent>) {
+        if self.index.is_some() || self.is_json && is_commentary(event.item) {
+            self.late.extend(event.output_index);
+            return;
+        }
+        self.start(Json::default(), events);
+        self.index = event.output_index;
+        // Texts begin with their first piece.
+        let mut item = Output::read(event.item, self.is_json).unwrap_or_default();
+        if let Some(Content::ToolCall(mut call)) = item.contents.pop() {
+            call.arguments.clear();
+            self.begin(Content::ToolCall(call), PartKind::EmptyCall, 0, events);
+        }
+    }
+
+    fn begin(
+        &mut self,
+        content: Content,
+        kind: PartKind,
+        index: u64,
+        events: &mut Vec<StreamEvent>,
+    ) {
+        self.note(&content);
+        if self.part.is_none() {
+            self.item_start = self.length;
+        }
+        self.part_start = self.length;
+        self.part = Some(OpenPart { kind, index });
+        events.push(StreamEvent::Begin(content));
+    }
+
+    fn note(&mut self, content: &Content) {
+        self.has_content = true;
+        self.has_refusal |= matches!(content, Content::Refusal(_));
+        self.calls += usize::from(matches!(content, Content::ToolCall(_)));
+        if let Content::Text(text) = content {
+            self.length += text.chars().count();
+        }
+    }
+
+    fn read_piece(&mut self, kind: PartKind, event: &EventBody<'_>, events: &mut Vec<StreamEvent>) {
+        let piece = event.delta.text().unwrap_or_default();
+        if piece.is_empty() || self.is_other(event) || self.is_late(event) {
+            return;
+        }
+        self.start(Json::default(), events);
+        self.index = self.index.or(event.output_index);
+        let index = event.summary_index.or(event.content_index).unwrap_or(0);
+        let open = self.part;
+        match (kind, open.map(|part| part.kind)) {
+            (PartKind::Call, Some(PartKind::EmptyCall | PartKind::Call)) => {}
+            // A call that was not announced is read when it is done.
+            (PartKind::Call, _) => return,
+            // Some servers send the reasoning and a summary of it.
+            (PartKind::Summary, Some(PartKind::Reasoning))
+            | (PartKind::Reasoning, Some(PartKind::Summary)) => return,
+            _ if open == Some(OpenPart { kind, index }) => {}
+            (PartKind::Summary | PartKind::Reasoning, Some(known)) if known == kind => {
+                events.push(StreamEvent::Append("\n\n".to_owned()));
+            }
+            _ => {
+                let content = match kind {
+                    PartKind::Text => Content::Text(String::new()),
+                    PartKind::Refusal => Content::Refusal(String::new()),
+                    _ => Content::Reasoning(ReasoningText::default()),
+                };
+                self.begin(content, kind, index, events);
+            }
+        }
+        self.part = Some(OpenPart { kind, index });
+        if kind == PartKind::Text {
+            self.length += piece.chars().count();
+        }
+        events.push(StreamEvent::Append(piece));
+    }
+
+    /// Returns true if the event is about another item than the one that is read.
+    fn is_other(&self, event: &EventBody<'_>) -> bool {
+        let indexes = self.index.zip(event.output_index);
+        indexes.is_some_and(|(open, index)| open != index)
+    }
+
+    fn is_late(&self, event: &EventBody<'_>) -> bool {
+        event
+            .output_index
+            .is_some_and(|index| self.late.contains(&index))
+    }
+
+    fn end_item(&mut self, event: &EventBody<'_>, events: &mut Vec<StreamEvent>) {
+        let item = Output::read(event.item, self.is_json);
+        let has_begun = self.part.is_some() && !self.is_other(event);
+        let Some(item) = item.or_else(|| has_begun.then(Output::default)) else {
+            self.is_over = true;
+            events.push(StreamEvent::Error(StreamError {
+                message: "a tool call of the provider has no name".to_owned(),
+                kind: String::new(),
+            }));
+            return;
+        };
+        if self.is_other(event) {
+            self.waiting.push(item);
+        } else if self.is_late(event) {
+            self.read_whole(item, events);
+        } else {
+            self.close_item(item, events);
+        }
+    }
+
+    /// Ends the item that is read with what its pieces lacked, and adds those that waited for it.
+    fn close_item(&mut self, mut item: Output, events: &mut Vec<StreamEvent>) {
+        self.index = None;
+        let announced = std::mem::take(&mut self.announced);
+        if item.citations.is_empty() {
+            self.cite(announced, 0, events);
+        }
+        match self.part.take().map(|part| part.kind) {
+            None => self.read_whole(item, events),
+            Some(PartKind::EmptyCall) => {
+                if let Some(Content::ToolCall(call)) = item.contents.pop() {
+                    events.push(StreamEvent::Append(call.arguments));
+                }
+            }
+            Some(PartKind::Summary | PartKind::Reasoning) => {
+                if let Some(Content::Reasoning(reasoning)) = item.contents.pop() {
+                    events.extend(reasoning.signature.map(StreamEvent::Sign));
+                }
+            }
+            Some(PartKind::Text) => {
+                let streamed = self.length - self.item_start;
+                self.read_contents(unread(item.contents, streamed, 0), events);
+                self.cite(item.citations, self.item_start, events);
+            }
+            Some(PartKind::Refusal | PartKind::Call) => {}
+        }
+        for item in std::mem::take(&mut self.waiting) {
+            self.read_whole(item, events);
+        }
+    }
+
+    fn read_whole(&mut self, item: Output, events: &mut Vec<StreamEvent>) {
+        let offset = self.length;
+        self.read_contents(item.contents, events);
+        self.cite(item.citations, offset, events);
+    }
+
+    fn read_contents(&mut self, contents: Vec<Content>, events: &mut Vec<StreamEvent>) {
+        self.start(Json::default(), events);
+        for content in contents {
+            self.note(&content);
+            events.extend(content.into_events());
+        }
+    }
+
+    fn cite(&mut self, citations: Vec<Citation>, offset: usize, events: &mut Vec<StreamEvent>) {
+        self.has_cited |= !citations.is_empty();
+        events.extend(
+            citations
+                .into_iter()
+                .map(|it| StreamEvent::Cite(it.after(offset))),
+        );
+    }
+
+    /// Some servers send the output, or the rest of it, only in the last event.
+    fn finish(&mut self, event: &EventBody<'_>, events: &mut Vec<StreamEvent>) {
+        let response = Body(event.response);
+        self.start(event.response, events);
+        let mut items = (0..).zip(event.response.at("output").items());
+        let open = items.find(|(index, _)| Some(*index) == self.index);
+        let open = open.and_then(|(_, item)| Output::read(item, self.is_json));
+        self.close_item(open.unwrap_or_default(), events);
+        let output = response.output(self.is_json).unwrap_or_default();
+        let rest = match self.has_content {
+            true => unread(output.contents, self.length, self.calls),
+            false => output.contents,
+        };
+        self.read_contents(rest, events);
+        if !self.has_cited {
+            self.cite(output.citations, 0, events);
+        }
+        self.is_over = true;
+        events.push(StreamEvent::Finish {
+            stop: response.stop_reason(self.has_refusal, self.calls > 0),
+            usage: response.usage(),
+        });
+    }
+}
+
+/// Returns the texts and calls that follow those which were streamed.
+fn unread(mut contents: Vec<Content>, mut characters: usize, mut calls: usize) -> Vec<Content> {
+    contents.retain(|content| {
+        let (left, size) = match content {
+            Content::Text(text) => (&mut characters, text.chars().count()),
+            Content::ToolCall(_) => (&mut calls, 1),
+            _ => return false,
+        };
+        let is_unread = *left == 0;
+        *left = left.saturating_sub(size);
+        is_unread
+    });
+    contents
+}
+
+/// Reads the error of a response or of an event, which may be the event itself.
+fn read_error(event: Json<'_>) -> StreamError {
+    let error = match event.pick(["response", "error"]) {
+        [response, _] if response.is_set() => response.at("error"),
+        [_, error] if error.is_set() => error,
+        _ => event,
+    };
+    let [message, code, kind] = error.pick(["message", "code", "type"]);
+    let code = code.text().or_else(|| Some(code.index()?.to_string()));
+    StreamError {
+        message: message.text().unwrap_or_default(),
+        kind: code.or_else(|| kind.text()).unwrap_or_default(),
+    }
+}

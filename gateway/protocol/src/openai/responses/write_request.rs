@@ -1,0 +1,343 @@
+//! Writes requests.
+
+use std::borrow::Cow;
+
+use serde::Serialize;
+use serde_json::value::RawValue;
+
+use super::write_input::{ID_MAX, InputPart, Item, short_id, write_input};
+use crate::conversation::{
+    Content, Effort, Message, Notes, OutputFormat, Request, Role, StopFilter, Target, Tool,
+    ToolChoice, ToolKind, TranslationError, identifier, mentions_json, schema,
+};
+use crate::json_view;
+use crate::openai::model::ReasoningModel;
+
+/// The least that the API takes as a maximum.
+const OUTPUT_TOKENS_MIN: u64 = 16;
+
+/// The longest name of a tool, in bytes.
+const NAME_MAX: usize = 128;
+
+#[derive(Debug, Serialize)]
+struct Body<'a> {
+    model: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    instructions: Option<String>,
+    input: Vec<Item<'a>>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    tools: Vec<ToolBody<'a>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    tool_choice: Option<ChoiceBody<'a>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    parallel_tool_calls: Option<bool>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    max_output_tokens: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    temperature: Option<f64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    top_p: Option<f64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reasoning: Option<ReasoningBody>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    include: Vec<&'static str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    text: Option<TextBody<'a>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    user: Option<Cow<'a, str>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    service_tier: Option<&'a str>,
+    store: bool,
+    stream: bool,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(tag = "type", rename_all = "snake_case")]
+enum ToolBody<'a> {
+    Function {
+        name: &'a str,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        description: Option<&'a str>,
+        parameters: Cow<'a, RawValue>,
+        strict: bool,
+    },
+    Custom {
+        name: &'a str,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        description: Option<&'a str>,
+    },
+}
+
+#[derive(Debug, Serialize)]
+#[serde(untagged)]
+enum ChoiceBody<'a> {
+    Word(&'static str),
+    Tool(ToolRef<'a>),
+    Allowed {
+        r#type: &'static str,
+        mode: &'static str,
+        tools: Vec<ToolRef<'a>>,
+    },
+}
+
+#[derive(Debug, Serialize)]
+struct ToolRef<'a> {
+    r#type: &'static str,
+    name: &'a str,
+}
+
+#[derive(Debug, Serialize)]
+struct ReasoningBody {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    effort: Option<&'static str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    summary: Option<&'static str>,
+}
+
+#[derive(Debug, Serialize)]
+struct TextBody<'a> {
+    format: FormatBody<'a>,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(tag = "type", rename_all = "snake_case")]
+enum FormatBody<'a> {
+    JsonObject,
+    JsonSchema {
+        name: String,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        description: Option<&'a str>,
+        schema: &'a RawValue,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        strict: Option<bool>,
+    },
+}
+
+/// Writes a request.
+pub fn write_request(
+    request: &Request,
+    target: Target<'_>,
+    notes: &mut Notes,
+) -> Result<String, TranslationError> {
+    if !request.stop.is_empty() {
+        return Err(StopFilter::refusal());
+    }
+    let model = ReasoningModel::of(target.base_model);
+    let (reasoning, include) = write_reasoning(request, model, notes);
+    let (temperature, top_p) = write_sampling(request, model, reasoning.as_ref(), notes);
+    let (instructions, rest) = split_instructions(&request.messages);
+    let mut input = write_input(rest)?;
+    if matches!(request.format, OutputFormat::JsonObject)
+        && !mentions_json(rest)
+        && let Some(text) = request.format.instruction()
+    {
+        // The API refuses the format otherwise, and `instructions` do not count.
+        let text = text.into();
+        input.push(Item::Message {
+            role: "developer",
+            content: vec![InputPart::InputText { text }],
+        });
+    }
+    let has_tools = !request.tools.is_empty();
+    let body = Body {
+        model: target.model,
+        instructions,
+        input,
+        tools: request
+            .tools
+            .iter()
+            .map(write_tool)
+            .collect::<Result<_, _>>()?,
+        tool_choice: has_tools.then(|| write_choice(request)),
+        parallel_tool_calls: request.parallel_tool_calls.filter(|_| has_tools),
+        max_output_tokens: request.max_output_tokens.map(|asked| {
+            let most = target.max_output_tokens.unwrap_or(u64::MAX);
+            asked.min(most).max(OUTPUT_TOKENS_MIN)
+        }),
+        temperature,
+        top_p,
+        reasoning,
+        include,
+        text: write_format(&request.format),
+        user: request.user.as_deref().map(short_id),
+        service_tier: request.service_tier.as_deref(),
+        store: false,
+        stream: request.stream,
+    };
+    serde_json::to_string(&body)
+        .map_err(|error| TranslationError::invalid("body", error.to_string()))
+}
+
+/// Writes a request that was read from the chat completion `chat`, with the options that only these
+/// two protocols have.
+pub fn write_chat_request(
+    mut request: Request,
+    chat: &[u8],
+    target: Target<'_>,
+    notes: &mut Notes,
+) -> Result<String, TranslationError> {
+    // Chat completions have no summaries, and OpenAI refuses them to unverified organizations.
+    request.reasoning.is_shown = false;
+    let mut body = write_request(&request, target, notes)?;
+    // Not `prompt_cache_options`: breakpoints are not translated, so its explicit mode would cache nothing.
+    for name in ["prompt_cache_key", "prompt_cache_retention"] {
+        if let Some(value) = json_view::field(chat, name.as_bytes()) {
+            let field = format!(r#","{name}":{}"#, String::from_utf8_lossy(value));
+            body.insert_str(body.len() - "}".len(), &field);
+            notes.unlist(name);
+        }
+    }
+    Ok(body)
+}
+
+/// Separates the leading system messages. They are the beginning of every prompt, so that the
+/// provider's cache has them; later ones stay where they are.
+fn split_instructions(messages: &[Message]) -> (Option<String>, &[Message]) {
+    let end = messages
+        .iter()
+        .position(|message| message.role != Role::System);
+    // The API wants some input.
+    let (leading, rest) = messages.split_at(end.unwrap_or(0));
+    let parts = leading.iter().flat_map(|message| &message.parts);
+    let texts = parts.filter_map(|part| match &part.content {
+        Content::Text(text) if !text.is_empty() => Some(&**text),
+        _ => None,
+    });
+    let texts: Vec<&str> = texts.collect();
+    ((!texts.is_empty()).then(|| texts.join("\n\n")), rest)
+}
+
+fn write_reasoning(
+    request: &Request,
+    model: ReasoningModel,
+    notes: &mut Notes,
+) -> (Option<ReasoningBody>, Vec<&'static str>) {
+    let asked = request.reasoning;
+    let budget = asked.budget_tokens.map(Effort::from_budget);
+    let wanted = asked.effort.or(budget);
+    let effort = wanted.and_then(|effort| model.effort(effort));
+    if effort.is_none() && wanted.is_some_and(|effort| effort != Effort::None) {
+        notes.ignore("reasoning");
+    }
+    let reasons = match model {
+        ReasoningModel::Never => false,
+        ReasoningModel::Between(..) => true,
+        ReasoningModel::Unknown => wanted.is_some() || asked.is_shown,
+    };
+    if !reasons {
+        return (None, Vec::new());
+    }
+    let body = ReasoningBody {
+        effort: effort.map(Effort::as_str),
+        summary: asked.is_shown.then_some("auto"),
+    };
+    let is_empty = body.effort.is_none() && body.summary.is_none();
+    // Nothing is stored, so the client must return the reasoning with the next request.
+    let include = vec!["reasoning.encrypted_content"];
+    ((!is_empty).then_some(body), include)
+}
+
+/// Returns the temperature and `top_p`, and lists what the API does not have. Models that reason
+/// refuse any sampling.
+fn write_sampling(
+    request: &Request,
+    model: ReasoningModel,
+    reasoning: Option<&ReasoningBody>,
+    notes: &mut Notes,
+) -> (Option<f64>, Option<f64>) {
+    let is_off = reasoning.and_then(|it| it.effort) == Some(Effort::None.as_str());
+    let accepts = is_off || !matches!(model, ReasoningModel::Between(..));
+    let is_set = |value: Option<f64>, default: f64| value.is_some_and(|value| value != default);
+    for (name, is_lost) in [
+        ("temperature", !accepts && is_set(request.temperature, 1.0)),
+        ("top_p", !accepts && is_set(request.top_p, 1.0)),
+        ("top_k", request.top_k.is_some()),
+        ("seed", request.seed.is_some()),
+        ("presence_penalty", is_set(request.presence_penalty, 0.0)),
+        ("frequency_penalty", is_set(request.frequency_penalty, 0.0)),
+    ] {
+        if is_lost {
+            notes.ignore(name);
+        }
+    }
+    match accepts {
+        true => (request.temperature, request.top_p),
+        false => (None, None),
+    }
+}
+
+fn write_tool(tool: &Tool) -> Result<ToolBody<'_>, TranslationError> {
+    if !identifier::is_plain(&tool.name, NAME_MAX) {
+        let why = "names have up to 128 letters, digits, '_' and '-'";
+        return Err(TranslationError::unsupported("tools[].name", why));
+    }
+    let name = &*tool.name;
+    let description = tool.description.as_deref();
+    let ToolKind::Function { parameters, strict } = &tool.kind else {
+        return Ok(ToolBody::Custom { name, description });
+    };
+    let given = parameters.as_deref().filter(|schema| schema.get() != "{}");
+    let parameters = match given {
+        Some(_) => schema::object(given),
+        None => {
+            let empty =
+                r#"{"type":"object","properties":{},"additionalProperties":false}"#.to_owned();
+            let empty = RawValue::from_string(empty);
+            Cow::Owned(empty.map_err(|error| {
+                TranslationError::invalid("tools[].parameters", error.to_string())
+            })?)
+        }
+    };
+    Ok(ToolBody::Function {
+        name,
+        description,
+        parameters,
+        // The API's default is to refuse schemas with optional properties.
+        strict: strict.unwrap_or(false),
+    })
+}
+
+fn write_choice(request: &Request) -> ChoiceBody<'_> {
+    let tool_ref = |name| {
+        let mut tools = request.tools.iter();
+        let tool = tools.find(|tool| tool.name == name);
+        let is_custom = tool.is_some_and(|tool| matches!(tool.kind, ToolKind::Custom));
+        ToolRef {
+            r#type: if is_custom { "custom" } else { "function" },
+            name,
+        }
+    };
+    match &request.tool_choice {
+        ToolChoice::Auto => ChoiceBody::Word("auto"),
+        ToolChoice::None => ChoiceBody::Word("none"),
+        ToolChoice::Required => ChoiceBody::Word("required"),
+        ToolChoice::Named(name) => ChoiceBody::Tool(tool_ref(name)),
+        ToolChoice::Allowed(allowed) => ChoiceBody::Allowed {
+            r#type: "allowed_tools",
+            mode: if allowed.required { "required" } else { "auto" },
+            tools: allowed.names.iter().map(|name| tool_ref(name)).collect(),
+        },
+    }
+}
+
+fn write_format(format: &OutputFormat) -> Option<TextBody<'_>> {
+    let format = match format {
+        OutputFormat::Text => return None,
+        OutputFormat::JsonObject => FormatBody::JsonObject,
+        OutputFormat::JsonSchema {
+            name,
+            description,
+            schema,
+            strict,
+        } => {
+            let name = name.as_deref().filter(|name| !name.is_empty());
+            FormatBody::JsonSchema {
+                name: identifier::sanitized(name.unwrap_or("answer"), ID_MAX).into_owned(),
+                description: description.as_deref(),
+                schema,
+                strict: *strict,
+            }
+        }
+    };
+    Some(TextBody { format })
+}

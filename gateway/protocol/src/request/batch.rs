@@ -1,0 +1,364 @@
+//! Reads the requests of a batch, and writes the provider's names of their models.
+//!
+//! Each request is checked like one that is sent by itself. All that a batch keeps of it is where
+//! its model is named and what it will need, so a batch takes far less memory than its body.
+
+use std::borrow::Cow;
+use std::collections::HashSet;
+use std::ops::Range;
+
+use bytes::Bytes;
+use serde::Deserialize;
+
+use crate::request::form::{Separator, of_field};
+use crate::request::letter_case::miscased_in;
+use crate::request::{
+    Edit, ModelText, RequestBodyError, RequestFacts, fields, read_facts, stored, units,
+};
+use crate::{Endpoint, OutputBound, anthropic, json_view, openai};
+
+/// Most combinations of a model and parameters in one batch.
+const GROUPS_MAX: usize = 256;
+
+/// The longest name of a model, in bytes.
+const MODEL_MAX: usize = 4_096;
+
+/// The service tier under which batches are priced.
+pub const TIER: &str = "batch";
+
+/// The requests of a batch.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct BatchRequests {
+    pub groups: Vec<BatchGroup>,
+    pub items: Vec<BatchItem>,
+    /// The byte order mark in the body.
+    mark: Range<usize>,
+    /// The files that the requests refer to.
+    pub files: Vec<Box<str>>,
+    known_files: HashSet<Box<str>>,
+}
+
+/// Requests that differ in nothing but the lengths of prompt and output.
+#[derive(Clone, Debug, PartialEq)]
+pub struct BatchGroup {
+    endpoint: Endpoint,
+    /// The first of them, with the service tier of batches.
+    pub facts: RequestFacts,
+}
+
+/// One request of a batch.
+#[derive(Clone, Debug, PartialEq)]
+pub struct BatchItem {
+    /// Its index in [`BatchRequests::groups`].
+    pub group: usize,
+    pub prompt_bytes: u64,
+    pub max_output_tokens: Option<u64>,
+    /// Its body within that of the batch.
+    body: Range<usize>,
+    /// The name of the model within that of the batch.
+    model_span: Range<usize>,
+    model_text: ModelText,
+}
+
+/// An uploaded file and what it is for.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Upload<'a> {
+    pub purpose: &'a str,
+    /// Its content in the form.
+    pub content: Range<usize>,
+}
+
+impl<'a> Upload<'a> {
+    /// Finds the file in the form of an upload.
+    pub fn read(body: &'a [u8], form: &Separator) -> Result<Self, RequestBodyError> {
+        let (mut purpose, mut content) = (None, None);
+        for field in form.fields(body)? {
+            let is_second = match field.name {
+                "file" if field.is_file => content.replace(field.value).is_some(),
+                "purpose" if !field.is_file => purpose.replace(field.value).is_some(),
+                "file" => return Err(of_field("file", "it must be a file with a name")),
+                "purpose" => return Err(of_field("purpose", "it must be a text")),
+                _ => false,
+            };
+            if is_second {
+                return Err(of_field(field.name, "it is given twice"));
+            }
+        }
+        let purpose = purpose.and_then(|span| std::str::from_utf8(&body[span]).ok());
+        match (purpose.filter(|purpose| !purpose.is_empty()), content) {
+            (Some(purpose), Some(content)) => Ok(Self { purpose, content }),
+            (None, _) => Err(of_field("purpose", "it is missing")),
+            (_, None) => Err(of_field("file", "it is missing")),
+        }
+    }
+
+    /// Returns true if the file has the requests of a batch.
+    pub fn is_batch(&self) -> bool {
+        self.purpose == "batch"
+    }
+}
+
+impl BatchGroup {
+    pub fn endpoint(&self) -> Endpoint {
+        self.endpoint
+    }
+}
+
+impl BatchRequests {
+    /// Reads OpenAI's input file, which is the part `content` of the body.
+    pub fn from_file(
+        body: &[u8],
+        content: Range<usize>,
+        max_depth: usize,
+    ) -> Result<Self, RequestBodyError> {
+        let mut read = Self::default();
+        if body[content.clone()].starts_with(openai::batch::BYTE_ORDER_MARK) {
+            read.mark = content.start..content.start + openai::batch::BYTE_ORDER_MARK.len();
+        }
+        let lines = || openai::batch::lines(&body[content.clone()]);
+        // Counting is much faster than reading.
+        if lines().nth(openai::batch::REQUESTS_MAX).is_some() {
+            return Err(too_many(openai::batch::REQUESTS_MAX));
+        }
+        for (number, line) in lines() {
+            let place = || format!("line {number} of the file");
+            let request = read_line(line).map_err(|error| error.within(place()))?;
+            let (endpoint, text) = request;
+            read.add(body, text, endpoint, max_depth)
+                .map_err(|error| error.within(place()))?;
+        }
+        read.checked("the file has no requests")
+    }
+
+    /// Reads the body of Anthropic's `POST /v1/messages/batches`.
+    pub fn from_messages(body: &[u8], max_depth: usize) -> Result<Self, RequestBodyError> {
+        let parsed: anthropic::batch::BatchBody<'_> = read_object(body, &["requests"])?;
+        let list = parsed.requests.get().as_bytes();
+        if !list.starts_with(b"[") {
+            let (field, expected) = ("requests", "an array");
+            return Err(RequestBodyError::WrongType { field, expected });
+        }
+        // Counting is much faster than reading.
+        if json_view::items(list)
+            .nth(anthropic::batch::REQUESTS_MAX)
+            .is_some()
+        {
+            return Err(too_many(anthropic::batch::REQUESTS_MAX));
+        }
+        let mut read = Self::default();
+        for (index, item) in json_view::items(list).enumerate() {
+            let request: anthropic::batch::BatchRequest<'_> = read_object(item, &["params"])
+                .map_err(|error| error.within(format!("requests.{index}")))?;
+            read.add(body, request.params.get(), Endpoint::Messages, max_depth)
+                .map_err(|error| error.within(format!("requests.{index}.params")))?;
+        }
+        read.checked("'requests' is empty")
+    }
+
+    fn checked(self, why_empty: &'static str) -> Result<Self, RequestBodyError> {
+        match self.items.is_empty() {
+            true => Err(RequestBodyError::Batch {
+                why: why_empty.into(),
+            }),
+            false => Ok(self),
+        }
+    }
+
+    /// Adds the request with the body `text`, which is a part of `whole`.
+    fn add(
+        &mut self,
+        whole: &[u8],
+        text: &str,
+        endpoint: Endpoint,
+        max_depth: usize,
+    ) -> Result<(), RequestBodyError> {
+        let facts = read_facts(text.as_bytes(), endpoint, max_depth)?;
+        // They may belong to another virtual key, or be in another account.
+        if facts.stored.previous_response.is_some() || facts.stored.conversation.is_some() {
+            return Err(RequestBodyError::Unsupported {
+                field: "previous_response_id",
+                why: "requests of a batch cannot continue stored responses or conversations",
+            });
+        }
+        if facts.stored.compared_response.is_some() {
+            return Err(RequestBodyError::Unsupported {
+                field: "prompt_cache_options",
+                why: "requests of a batch cannot have a `comparison_response_id`",
+            });
+        }
+        if facts.stored.continues_thread {
+            let why = "requests of a batch cannot continue threads";
+            return Err(RequestBodyError::Unsupported {
+                field: "thread",
+                why,
+            });
+        }
+        if facts.model.len() > MODEL_MAX {
+            let (field, expected) = ("model", "the name of a model");
+            return Err(RequestBodyError::WrongType { field, expected });
+        }
+        for file in &facts.stored.files {
+            if self.known_files.insert(file.clone()) {
+                self.files.push(file.clone());
+            }
+        }
+        if self.files.len() > stored::FILES_MAX {
+            let limit = stored::FILES_MAX;
+            return Err(RequestBodyError::TooManyFiles { limit });
+        }
+        let start = text.as_ptr() as usize - whole.as_ptr() as usize;
+        let span = &facts.model_span;
+        let item = BatchItem {
+            group: self.group_of(&facts, endpoint)?,
+            prompt_bytes: facts.prompt_bytes,
+            max_output_tokens: facts.reserved_bound(),
+            body: start..start + text.len(),
+            model_span: start + span.start..start + span.end,
+            model_text: facts.model_text,
+        };
+        self.items.push(item);
+        Ok(())
+    }
+
+    fn group_of(
+        &mut self,
+        facts: &RequestFacts,
+        endpoint: Endpoint,
+    ) -> Result<usize, RequestBodyError> {
+        let mut terms = facts.terms.clone();
+        terms.tier = Some(TIER.into());
+        let is_same = |group: &BatchGroup| {
+            let first = &group.facts;
+            group.endpoint == endpoint
+                && first.model == facts.model
+                && first.named_models == facts.named_models
+                && first.named_terms == facts.named_terms
+                && first.choices_n == facts.choices_n
+                && first.has_media == facts.has_media
+                && first.answer == facts.answer
+                && first.units == facts.units
+                && first.terms == terms
+        };
+        // Most requests are like the one before.
+        let last = self.items.last().map(|item| item.group);
+        if let Some(last) = last.filter(|last| is_same(&self.groups[*last])) {
+            return Ok(last);
+        }
+        if let Some(known) = self.groups.iter().position(is_same) {
+            return Ok(known);
+        }
+        if self.groups.len() == GROUPS_MAX {
+            let why = format!("it has more than {GROUPS_MAX} combinations of model and parameters");
+            return Err(RequestBodyError::Batch { why: why.into() });
+        }
+        let mut facts = facts.clone();
+        facts.terms = terms;
+        self.groups.push(BatchGroup { endpoint, facts });
+        Ok(self.groups.len() - 1)
+    }
+
+    /// Returns the body with the provider's names of the models and without a byte order mark.
+    /// `names`: one for each group. Without a change they are the same `Bytes`. `bound_of` returns
+    /// the output bound for a request, if it needs one.
+    pub fn written(
+        &self,
+        body: &Bytes,
+        names: &[&str],
+        bound_of: impl Fn(&BatchItem) -> Option<OutputBound>,
+    ) -> Result<Bytes, RequestBodyError> {
+        let mut out = Vec::from(&body[..self.mark.start]);
+        let mut copied = self.mark.end;
+        for item in &self.items {
+            let (group, name) = (&self.groups[item.group], names[item.group]);
+            let edit = (group.facts.model != name).then(|| item.model_edit(body, name));
+            let edit = match bound_of(item) {
+                Some(bound) => item.bound_edit(body, edit.flatten(), group.endpoint, bound)?,
+                None => edit.flatten(),
+            };
+            let Some((span, text)) = edit else {
+                continue;
+            };
+            if out.len() <= self.mark.start {
+                out.reserve(body.len() + self.items.len() * name.len());
+            }
+            out.extend_from_slice(&body[copied..span.start]);
+            out.extend_from_slice(text.as_bytes());
+            copied = span.end;
+        }
+        if copied == 0 {
+            return Ok(body.clone());
+        }
+        out.extend_from_slice(&body[copied..]);
+        Ok(out.into())
+    }
+}
+
+impl BatchItem {
+    /// Returns an edit that does what `renaming` does and also writes an output bound.
+    fn bound_edit(
+        &self,
+        body: &[u8],
+        renaming: Option<Edit>,
+        endpoint: Endpoint,
+        bound: OutputBound,
+    ) -> Result<Option<Edit>, RequestBodyError> {
+        let Range { start, end } = self.body;
+        let request: Cow<'_, [u8]> = match &renaming {
+            Some((span, name)) => [
+                &body[start..span.start],
+                name.as_bytes(),
+                &body[span.end..end],
+            ]
+            .concat()
+            .into(),
+            None => body[start..end].into(),
+        };
+        let written = bound.write(endpoint, &request);
+        let written = written.map_err(|error| crate::request::not_json(&error))?;
+        Ok(written.map(|text| (start..end, text.into())).or(renaming))
+    }
+
+    fn model_edit(&self, body: &[u8], name: &str) -> Option<Edit> {
+        if self.model_text != ModelText::Missing {
+            return Some((self.model_span.clone(), fields::json_string(name)));
+        }
+        let text = std::str::from_utf8(&body[self.body.clone()]).ok()?;
+        let (at, field) = units::missing_model(text, name);
+        let at = self.body.start + at;
+        Some((at..at, Cow::Owned(field)))
+    }
+}
+
+/// The endpoint and the body of a line.
+fn read_line(line: &[u8]) -> Result<(Endpoint, &str), RequestBodyError> {
+    let line: openai::batch::BatchLine<'_> = read_object(line, &["url", "body"])?;
+    let endpoint = openai::batch::endpoint(&line.url).ok_or(RequestBodyError::Unsupported {
+        field: "url",
+        why: "batches cannot call this endpoint",
+    })?;
+    Ok((endpoint, line.body.get()))
+}
+
+/// Parses an object that has each of `names` in no other letter case.
+fn read_object<'a, T: Deserialize<'a>>(
+    bytes: &'a [u8],
+    names: &[&'static str],
+) -> Result<T, RequestBodyError> {
+    let text = std::str::from_utf8(bytes).map_err(|_| RequestBodyError::NotUtf8)?;
+    if !fields::is_object(text) {
+        return Err(RequestBodyError::NotAnObject);
+    }
+    let parsed = serde_json::from_str(text).map_err(|error| crate::request::not_json(&error))?;
+    match miscased_in(text, names) {
+        Some(field) => Err(RequestBodyError::LetterCase { field }),
+        None => Ok(parsed),
+    }
+}
+
+fn too_many(limit: usize) -> RequestBodyError {
+    let why = format!("it has more than {limit} requests");
+    RequestBodyError::Batch { why: why.into() }
+}
+
+#[cfg(test)]
+mod tests;

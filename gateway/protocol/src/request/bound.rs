@@ -1,0 +1,78 @@
+//! Reads the output bound of a request (`max_tokens` and the like).
+
+use serde::Deserialize;
+use serde_json::value::RawValue;
+
+use super::{KnownFields, RequestBodyError, RequestFacts, fields};
+use crate::{Endpoint, json_view};
+
+/// The smallest `max_output_tokens` that OpenAI's Responses API accepts.
+pub const RESPONSES_LEAST: u64 = 16;
+
+/// Returns the largest bound stated.
+pub(super) fn read(
+    endpoint: Endpoint,
+    known: &KnownFields<'_>,
+) -> Result<Option<u64>, RequestBodyError> {
+    let named: &[(&'static str, Option<&RawValue>)] = match endpoint {
+        Endpoint::ChatCompletions => &[
+            ("max_completion_tokens", known.max_completion_tokens),
+            ("max_tokens", known.max_tokens),
+        ],
+        Endpoint::Completions | Endpoint::Messages => &[("max_tokens", known.max_tokens)],
+        Endpoint::Responses => &[("max_output_tokens", known.max_output_tokens)],
+        Endpoint::Embeddings
+        | Endpoint::CountTokens
+        | Endpoint::InputTokens
+        | Endpoint::Compact
+        | Endpoint::GenerateContent
+        | Endpoint::Converse => &[],
+        _ => &[],
+    };
+    let mut largest = None;
+    for (field, raw) in named {
+        // If there are two bounds, servers differ in which one they use.
+        largest = largest.max(fields::count(field, *raw)?);
+    }
+    Ok(largest)
+}
+
+/// The smallest bound with which a provider accepts the request; `bound` is the
+/// one that the request states. This reads the body again, so it is called only
+/// before a bound is lowered.
+pub fn min_output_tokens(endpoint: Endpoint, body: &[u8], bound: Option<u64>) -> u64 {
+    #[derive(Deserialize)]
+    struct Budgets<'a> {
+        #[serde(borrow, default)]
+        thinking: Option<&'a RawValue>,
+        /// The form of Alibaba and others.
+        #[serde(borrow, default)]
+        thinking_budget: Option<&'a RawValue>,
+    }
+    let stated = || {
+        let read: Budgets<'_> = serde_json::from_slice(body).ok()?;
+        let nested = read
+            .thinking
+            .and_then(|it| json_view::field(it.get().as_bytes(), b"budget_tokens"));
+        let flat = read.thinking_budget.map(|it| it.get().as_bytes());
+        nested.into_iter().chain(flat).find_map(json_view::count)
+    };
+    let budget = match endpoint {
+        Endpoint::Responses => return RESPONSES_LEAST,
+        Endpoint::Messages | Endpoint::ChatCompletions => stated().unwrap_or(0),
+        _ => 0,
+    };
+    // Interleaved thinking may have a budget above the bound; then the two do not depend on each other.
+    let binds = bound.is_none_or(|bound| bound > budget);
+    if binds { budget.saturating_add(1) } else { 1 }
+}
+
+impl RequestFacts {
+    /// The stated bound, but at least 1: some servers take 0 for no bound, so they get 1.
+    pub fn reserved_bound(&self) -> Option<u64> {
+        self.max_output_tokens.map(|stated| stated.max(1))
+    }
+}
+
+#[cfg(test)]
+mod tests;

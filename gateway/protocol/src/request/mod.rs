@@ -1,0 +1,483 @@
+//! Reads request bodies, and edits the copies that providers receive.
+//!
+//! The whole body is checked (UTF-8, nesting, valid JSON with nothing after it)
+//! and never re-serialised. The copy made here equals it byte for byte except
+//! for the top-level `model` value, and for `stream_options.include_usage` on
+//! streams of chat and completions. Of forms only the fields are found (`form`),
+//! and files stay as they are.
+
+use std::borrow::Cow;
+use std::ops::Range;
+
+use bytes::Bytes;
+use policy::{BillingUnit, Dialect, Usage};
+use serde::Deserialize;
+use serde_json::value::RawValue;
+
+use crate::{Endpoint, PriceTerms, json_view};
+
+mod audio;
+pub mod batch;
+mod bound;
+mod error;
+mod fields;
+mod form;
+mod letter_case;
+mod media;
+mod named;
+mod path_model;
+mod prompt_size;
+mod reader;
+mod stored;
+#[cfg(test)]
+mod tests;
+mod text;
+mod units;
+
+pub use bound::{RESPONSES_LEAST, min_output_tokens};
+pub use error::RequestBodyError;
+pub use form::Separator;
+pub use letter_case::miscased_in;
+pub use named::{ANY_MODEL, DEFAULT_IMAGE_MODEL, NamedTerms};
+pub use path_model::PathModel;
+pub use reader::BodyReader;
+pub use stored::StoredState;
+
+/// What the gateway needs to know about one request body.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RequestFacts {
+    /// The top-level `model`, escapes resolved; never empty.
+    pub model: String,
+    /// The client asked for server-sent events.
+    pub stream: bool,
+    /// Bound on the output of one choice in tokens: the largest that the
+    /// endpoint's fields state. `None` when absent, null or negative (some
+    /// servers read -1 as "no bound").
+    pub max_output_tokens: Option<u64>,
+    /// How many choices the upstream will generate: the larger of `n` and
+    /// `best_of` for each prompt, at least 1.
+    pub choices_n: u64,
+    /// The client itself asked for the usage chunk of a stream.
+    pub include_usage: bool,
+    /// Bytes that stand for the prompt when its tokens are estimated: the text
+    /// of all strings with runs of spaces merged, and four bytes for each
+    /// number or word, but neither white space nor punctuation of the JSON.
+    /// Inlined media in a message (base64 of a known kind of file) counts as
+    /// [`INLINE_MEDIA_BYTES`], or a part of its length for sound and documents.
+    pub prompt_bytes: u64,
+    /// The prompt contains inlined media, whose bytes say little about its
+    /// tokens.
+    pub has_media: bool,
+    /// The requested kind of output.
+    pub answer: OutputModality,
+    /// The service tier, speed and region asked for.
+    pub terms: PriceTerms,
+    /// Additional models that the provider runs for this request.
+    pub named_models: Vec<Box<str>>,
+    /// What it states for them.
+    pub named_terms: NamedTerms,
+    /// The pictures, seconds, characters and searches that it asks for.
+    pub units: Usage,
+    /// What it says about objects that the provider keeps.
+    pub stored: StoredState,
+    model_span: Range<usize>,
+    model_text: ModelText,
+    usage_splice: UsageSplice,
+}
+
+/// What one inlined image counts as in `prompt_bytes`: about what the largest
+/// picture costs in tokens, at four bytes a token.
+pub(crate) const INLINE_MEDIA_BYTES: u64 = 6_400;
+
+/// The kind of output, as far as its price depends on it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum OutputModality {
+    /// Text, and whatever costs the same.
+    #[default]
+    Text,
+    /// Speech.
+    Audio,
+    /// Pictures.
+    Image,
+}
+
+impl OutputModality {
+    /// A prompt and a response of this kind, in tokens.
+    pub fn usage(self, input: u64, output: u64) -> Usage {
+        let mut usage = Usage {
+            input,
+            ..Usage::default()
+        };
+        match self {
+            OutputModality::Text => usage.output = output,
+            OutputModality::Audio => usage.audio_output = output,
+            OutputModality::Image => usage.image_output = output,
+        }
+        usage
+    }
+}
+
+/// How a body spells the model's name.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum ModelText {
+    /// As a JSON string.
+    #[default]
+    Json,
+    /// As it is.
+    Form,
+    /// Not at all: the provider has a default.
+    Missing,
+}
+
+/// What must change in a body so that its stream ends with usage.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum UsageSplice {
+    /// The client asked already, or the endpoint or request has no such field.
+    Nothing,
+    /// A new last field of the body, before the closing brace at this offset.
+    Field(usize),
+    /// `null` in place of the options object.
+    Options(Range<usize>),
+    /// A new last field of the options, before the closing brace at `at`.
+    OptionsField { at: usize, first: bool },
+    /// `false` or `null` in place of the flag.
+    Flag(Range<usize>),
+}
+
+/// The top-level fields that the gateway reads. Each value stays raw, so that
+/// its place in the body is known and a wrong type can be named.
+#[derive(Deserialize)]
+struct KnownFields<'a> {
+    #[serde(borrow, default, deserialize_with = "fields::raw")]
+    model: Option<&'a RawValue>,
+    #[serde(borrow, default, deserialize_with = "fields::raw")]
+    stream: Option<&'a RawValue>,
+    #[serde(borrow, default, deserialize_with = "fields::raw")]
+    max_tokens: Option<&'a RawValue>,
+    #[serde(borrow, default, deserialize_with = "fields::raw")]
+    max_completion_tokens: Option<&'a RawValue>,
+    #[serde(borrow, default, deserialize_with = "fields::raw")]
+    max_output_tokens: Option<&'a RawValue>,
+    #[serde(borrow, default, deserialize_with = "fields::raw")]
+    n: Option<&'a RawValue>,
+    #[serde(borrow, default, deserialize_with = "fields::raw")]
+    best_of: Option<&'a RawValue>,
+    #[serde(borrow, default, deserialize_with = "fields::raw")]
+    stream_options: Option<&'a RawValue>,
+    #[serde(borrow, default, deserialize_with = "fields::raw")]
+    modalities: Option<&'a RawValue>,
+    #[serde(borrow, default, deserialize_with = "fields::raw")]
+    service_tier: Option<&'a RawValue>,
+    #[serde(borrow, default, deserialize_with = "fields::raw")]
+    speed: Option<&'a RawValue>,
+    #[serde(borrow, default, deserialize_with = "fields::raw")]
+    inference_geo: Option<&'a RawValue>,
+    #[serde(borrow, default, deserialize_with = "fields::raw")]
+    background: Option<&'a RawValue>,
+    #[serde(borrow, default, deserialize_with = "fields::raw")]
+    background_options: Option<&'a RawValue>,
+    #[serde(borrow, default, deserialize_with = "fields::raw")]
+    conversation: Option<&'a RawValue>,
+    #[serde(borrow, default, deserialize_with = "fields::raw")]
+    prompt: Option<&'a RawValue>,
+    #[serde(borrow, default, deserialize_with = "fields::raw")]
+    previous_response_id: Option<&'a RawValue>,
+    #[serde(borrow, default, deserialize_with = "fields::raw")]
+    prompt_cache_options: Option<&'a RawValue>,
+    #[serde(borrow, default, deserialize_with = "fields::raw")]
+    store: Option<&'a RawValue>,
+    #[serde(borrow, default, deserialize_with = "fields::raw")]
+    thread: Option<&'a RawValue>,
+}
+
+const KNOWN: [&str; 20] = [
+    "model",
+    "stream",
+    "max_tokens",
+    "max_completion_tokens",
+    "max_output_tokens",
+    "n",
+    "best_of",
+    "stream_options",
+    "modalities",
+    "service_tier",
+    "speed",
+    "inference_geo",
+    "background",
+    "background_options",
+    "conversation",
+    "prompt",
+    "previous_response_id",
+    "prompt_cache_options",
+    "store",
+    "thread",
+];
+
+/// The part of `stream_options` that the gateway reads.
+#[derive(Deserialize)]
+struct StreamOptions<'a> {
+    #[serde(borrow, default, deserialize_with = "fields::raw")]
+    include_usage: Option<&'a RawValue>,
+}
+
+/// Checks a decoded request body and reads what the gateway needs from it.
+///
+/// `max_depth` is the deepest nesting accepted; the top-level object is 1.
+/// Fields that `endpoint` does not use are not checked, except that no known
+/// field may be given twice.
+pub fn read_facts(
+    body: &[u8],
+    endpoint: Endpoint,
+    max_depth: usize,
+) -> Result<RequestFacts, RequestBodyError> {
+    let text = std::str::from_utf8(body).map_err(|_| RequestBodyError::NotUtf8)?;
+    let size = prompt_size::measure(body, max_depth)?;
+    let known = parse_known(text)?;
+    let stored = stored::read(text, &known, endpoint, size.names)?;
+    let default = units::default_model(endpoint).filter(|_| known.model.is_none());
+    let (model, model_span, model_text) = match default {
+        Some(model) => (Cow::Borrowed(model), 0..0, ModelText::Missing),
+        None => {
+            let (model, span) = fields::model(body, known.model)?;
+            (model, span, ModelText::Json)
+        }
+    };
+    let streams = !endpoint.is_input_only()
+        && !matches!(
+            endpoint,
+            Endpoint::Compact | Endpoint::Speech | Endpoint::Rerank
+        );
+    let stream = streams && fields::flag("stream", known.stream)?.unwrap_or(false);
+    let max_output_tokens = bound::read(endpoint, &known)?;
+    let mut choices_n = 1;
+    if has_choices(endpoint) {
+        choices_n = fields::count("n", known.n)?.unwrap_or(1).max(1);
+    }
+    if endpoint == Endpoint::Completions {
+        choices_n = choices_n.max(fields::count("best_of", known.best_of)?.unwrap_or(1));
+        choices_n = choices_n.saturating_mul(fields::prompts(known.prompt));
+    }
+    let mut include_usage = false;
+    let mut usage_splice = UsageSplice::Nothing;
+    if has_choices(endpoint) {
+        (include_usage, usage_splice) = usage_request(body, known.stream_options)?;
+    }
+    if !stream {
+        usage_splice = UsageSplice::Nothing;
+    }
+    let named = named::models((text, endpoint), size.names, known.model.is_some())?;
+    let mut facts = RequestFacts {
+        model: model.into_owned(),
+        stream,
+        max_output_tokens,
+        choices_n,
+        include_usage,
+        prompt_bytes: size.prompt_bytes,
+        has_media: size.has_media,
+        answer: answer_kind(known.modalities),
+        terms: terms(&known, endpoint.dialect()),
+        named_models: named.names,
+        named_terms: named.terms,
+        units: Usage::default(),
+        stored,
+        model_span,
+        model_text,
+        usage_splice,
+    };
+    if endpoint.unit() != BillingUnit::Token {
+        let n = fields::count("n", known.n)?.unwrap_or(1).max(1);
+        units::read(text, endpoint, n, &mut facts)?;
+    }
+    Ok(facts)
+}
+
+/// The most expensive of the requested kinds of output.
+fn answer_kind(modalities: Option<&RawValue>) -> OutputModality {
+    /// A longer list is not searched for escapes, which would take long.
+    const LIST_MAX: usize = 1_024;
+    let list = modalities.map_or("", RawValue::get);
+    let escaped = || {
+        let items = json_view::items(list.as_bytes()).filter(|item| item.contains(&b'\\'));
+        items.filter_map(json_view::owned_text)
+    };
+    let asks_for =
+        |quoted: &str| list.contains(quoted) || escaped().any(|it| it == quoted.trim_matches('"'));
+    if list.len() > LIST_MAX || asks_for("\"audio\"") {
+        OutputModality::Audio
+    } else if asks_for("\"image\"") {
+        OutputModality::Image
+    } else {
+        OutputModality::Text
+    }
+}
+
+/// The requested terms; a value that is not a string is left to the provider.
+fn terms(known: &KnownFields<'_>, dialect: Dialect) -> PriceTerms {
+    let word = |value: Option<&RawValue>| {
+        value.and_then(|value| serde_json::from_str::<String>(value.get()).ok())
+    };
+    let mut terms = PriceTerms::default();
+    if let Some(tier) = word(known.service_tier) {
+        terms.read_requested_tier(&tier, dialect);
+    }
+    if let Some(speed) = word(known.speed) {
+        terms.read_speed(&speed);
+    }
+    if let Some(region) = word(known.inference_geo) {
+        terms.read_region(&region);
+    }
+    terms
+}
+
+/// Chat and completions: the endpoints with `n` and `stream_options`.
+fn has_choices(endpoint: Endpoint) -> bool {
+    matches!(endpoint, Endpoint::ChatCompletions | Endpoint::Completions)
+}
+
+fn parse_known(text: &str) -> Result<KnownFields<'_>, RequestBodyError> {
+    // serde would also read a struct from an array.
+    if !fields::is_object(text) {
+        return Err(match serde_json::from_str::<serde::de::IgnoredAny>(text) {
+            Ok(_) => RequestBodyError::NotAnObject,
+            Err(error) => not_json(&error),
+        });
+    }
+    serde_json::from_str(text).map_err(|error| {
+        let message = error.to_string();
+        let duplicate = fields::duplicate(&error, &message);
+        match duplicate.and_then(|name| KNOWN.into_iter().find(|known| *known == name)) {
+            Some(field) => RequestBodyError::DuplicateField { field },
+            None => not_json(&error),
+        }
+    })
+}
+
+fn not_json(error: &serde_json::Error) -> RequestBodyError {
+    RequestBodyError::NotJson {
+        message: error.to_string(),
+    }
+}
+
+/// Returns whether the client asked for usage, and the splice that asks for it
+/// if not.
+fn usage_request(
+    body: &[u8],
+    options: Option<&RawValue>,
+) -> Result<(bool, UsageSplice), RequestBodyError> {
+    const FLAG: &str = "stream_options.include_usage";
+    let Some(options) = options else {
+        let end = body
+            .iter()
+            .rposition(|byte| *byte == b'}')
+            .map_or(UsageSplice::Nothing, UsageSplice::Field);
+        return Ok((false, end));
+    };
+    let span = fields::span(body, options);
+    if options.get() == "null" {
+        return Ok((false, UsageSplice::Options(span)));
+    }
+    if !fields::is_object(options.get()) {
+        return Err(RequestBodyError::WrongType {
+            field: "stream_options",
+            expected: "an object",
+        });
+    }
+    // The object was checked with the body, so only a second flag can fail.
+    let parsed: StreamOptions<'_> = serde_json::from_str(options.get())
+        .map_err(|_| RequestBodyError::DuplicateField { field: FLAG })?;
+    if letter_case::miscased_in(options.get(), &["include_usage"]).is_some() {
+        return Err(RequestBodyError::LetterCase { field: FLAG });
+    }
+    let Some(flag) = parsed.include_usage else {
+        let inside = &options.get()[1..options.get().len() - 1];
+        return Ok((
+            false,
+            UsageSplice::OptionsField {
+                at: span.end - 1,
+                first: inside.trim_ascii().is_empty(),
+            },
+        ));
+    };
+    if fields::flag(FLAG, Some(flag))? == Some(true) {
+        return Ok((true, UsageSplice::Nothing));
+    }
+    Ok((false, UsageSplice::Flag(fields::span(body, flag))))
+}
+
+impl RequestFacts {
+    /// The edit that names another model.
+    fn model_edit(&self, body: &[u8], model: &str) -> Option<Edit> {
+        let span = self.model_span.clone();
+        match self.model_text {
+            ModelText::Missing => {
+                let text = std::str::from_utf8(body).ok()?;
+                let (at, field) = units::missing_model(text, model);
+                Some((at..at, field.into()))
+            }
+            // The path names the model if the body does not.
+            _ if span.is_empty() => None,
+            ModelText::Json => Some((span, fields::json_string(model))),
+            ModelText::Form => Some((span, model.to_owned().into())),
+        }
+    }
+
+    /// Returns true if an upstream that is asked for usage (`ask_usage` of
+    /// [`upstream_body`]) will send a usage chunk that must be hidden from the
+    /// client, because the client did not ask for it.
+    pub fn hides_usage(&self, ask_usage: bool) -> bool {
+        ask_usage && self.usage_splice != UsageSplice::Nothing
+    }
+}
+
+/// Builds the body for an upstream from the client's. The model becomes
+/// `upstream_model`. With `ask_usage`, streams of chat and completions ask for
+/// usage. Returns the same `Bytes` (no copy) if nothing changes.
+///
+/// # Panics
+/// When `facts` were read from another, longer body.
+pub fn upstream_body(
+    body: &Bytes,
+    facts: &RequestFacts,
+    upstream_model: &str,
+    ask_usage: bool,
+) -> Bytes {
+    let model = (facts.model != upstream_model).then(|| facts.model_edit(body, upstream_model));
+    let model = model.flatten();
+    let usage = ask_usage.then(|| facts.usage_splice.as_edit()).flatten();
+    let usage = usage.map(|(span, text)| (span, Cow::Borrowed(text)));
+    let mut edits: Vec<Edit> = model.into_iter().chain(usage).collect();
+    if edits.is_empty() {
+        return body.clone();
+    }
+    // Two insertions at one place keep their order.
+    edits.sort_by_key(|(span, _)| span.start);
+    let added: usize = edits.iter().map(|edit| edit.1.len()).sum();
+    let mut out = Vec::with_capacity(body.len() + added);
+    let mut copied = 0;
+    for (span, text) in &edits {
+        out.extend_from_slice(&body[copied..span.start]);
+        out.extend_from_slice(text.as_bytes());
+        copied = span.end;
+    }
+    out.extend_from_slice(&body[copied..]);
+    Bytes::from(out)
+}
+
+/// The bytes to replace, none where the span is empty, and their text.
+type Edit = (Range<usize>, Cow<'static, str>);
+
+impl UsageSplice {
+    /// The bytes to replace (none where the span is empty) and their text.
+    fn as_edit(&self) -> Option<(Range<usize>, &'static str)> {
+        Some(match self {
+            UsageSplice::Nothing => return None,
+            UsageSplice::Field(at) => (*at..*at, r#","stream_options":{"include_usage":true}"#),
+            UsageSplice::Options(span) => (span.clone(), r#"{"include_usage":true}"#),
+            UsageSplice::OptionsField { at, first: true } => (*at..*at, r#""include_usage":true"#),
+            UsageSplice::OptionsField { at, first: false } => {
+                (*at..*at, r#","include_usage":true"#)
+            }
+            UsageSplice::Flag(span) => (span.clone(), "true"),
+        })
+    }
+}

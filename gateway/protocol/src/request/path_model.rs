@@ -1,0 +1,257 @@
+//! Requests whose path names the model: those of Azure's and Google's SDKs.
+
+use bytes::Bytes;
+use policy::Dialect;
+use serde::Deserialize;
+use serde::de::{DeserializeOwned, IgnoredAny};
+use serde_json::value::RawValue;
+
+use super::{
+    ModelText, OutputModality, RequestBodyError, RequestFacts, UsageSplice, named, not_json,
+    parse_known, prompt_size, read_facts, units, upstream_body,
+};
+use crate::{Endpoint, JsonObject, PriceTerms, json_view};
+
+/// What the path of a request says about it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PathModel {
+    /// The model.
+    pub name: String,
+    /// The response is to be streamed. Only Google's paths say so.
+    pub stream: bool,
+}
+
+/// Returns the same body with the path's model in its field `model`.
+pub(super) fn with_model(
+    body: &Bytes,
+    endpoint: Endpoint,
+    model: &str,
+    max_depth: usize,
+) -> Result<Bytes, RequestBodyError> {
+    match read_facts(body, endpoint, max_depth) {
+        Ok(facts) => Ok(upstream_body(body, &facts, model, false)),
+        Err(RequestBodyError::MissingModel) => {
+            let text = std::str::from_utf8(body).map_err(|_| RequestBodyError::NotUtf8)?;
+            // The field may be empty.
+            let without = JsonObject::edited(text, |object| drop(object.take("model")));
+            let text = without.as_deref().unwrap_or(text);
+            let (at, field) = units::missing_model(text, model);
+            Ok([&text[..at], &field, &text[at..]].concat().into())
+        }
+        Err(other) => Err(other),
+    }
+}
+
+/// The part of a `generateContent` request that the gateway reads. Google's API takes both spellings
+/// of each name. Values stay text: parsed or quoted in an error, they can take many times their size.
+#[derive(Default, Deserialize)]
+struct GenerateContent<'a> {
+    #[serde(
+        borrow,
+        default,
+        alias = "generation_config",
+        rename = "generationConfig"
+    )]
+    config: Option<&'a RawValue>,
+    #[serde(borrow, default, alias = "service_tier", rename = "serviceTier")]
+    tier: Option<&'a RawValue>,
+}
+
+#[derive(Default, Deserialize)]
+struct GenerationConfig<'a> {
+    #[serde(
+        borrow,
+        default,
+        alias = "max_output_tokens",
+        rename = "maxOutputTokens"
+    )]
+    max_output_tokens: Option<&'a RawValue>,
+    #[serde(borrow, default, alias = "candidate_count", rename = "candidateCount")]
+    candidates: Option<&'a RawValue>,
+    #[serde(
+        borrow,
+        default,
+        alias = "response_modalities",
+        rename = "responseModalities"
+    )]
+    modalities: Option<&'a RawValue>,
+    #[serde(borrow, default, alias = "routing_config", rename = "routingConfig")]
+    routing: Option<&'a RawValue>,
+}
+
+/// Lets Vertex AI answer with another model than that of the path.
+#[derive(Deserialize)]
+struct RoutingConfig {
+    #[serde(default, alias = "manual_mode", rename = "manualMode")]
+    manual: Option<ManualRouting>,
+    #[serde(default, alias = "auto_mode", rename = "autoMode")]
+    automatic: Option<IgnoredAny>,
+}
+
+#[derive(Deserialize)]
+struct ManualRouting {
+    #[serde(default, alias = "model_name", rename = "modelName")]
+    model: Option<String>,
+}
+
+impl GenerationConfig<'_> {
+    fn named_models(&self) -> Result<Vec<Box<str>>, RequestBodyError> {
+        let routing: Option<RoutingConfig> = short("routingConfig", "an object", self.routing)?;
+        let mut names = Vec::new();
+        let Some(routing) = routing else {
+            return Ok(names);
+        };
+        let model = routing.manual.and_then(|manual| manual.model);
+        // It may be the name of a resource.
+        if let Some(name) = model.as_deref().and_then(|it| it.rsplit('/').next()) {
+            named::add_name(&mut names, name);
+        }
+        if routing.automatic.is_some() {
+            named::add_name(&mut names, named::ANY_MODEL);
+        }
+        Ok(names)
+    }
+}
+
+/// Checks the body of a request in Google's protocol and reads what the gateway needs from it.
+pub(crate) fn generate_content_facts<'a>(
+    body: &[u8],
+    path: &'a PathModel,
+    max_depth: usize,
+) -> Result<RequestFacts, RequestBodyError> {
+    let text = std::str::from_utf8(body).map_err(|_| RequestBodyError::NotUtf8)?;
+    let size = prompt_size::measure(body, max_depth)?;
+    parse_known(text)?;
+    let read: GenerateContent<'_> = serde_json::from_str(text).map_err(|error| not_json(&error))?;
+    let config: GenerationConfig<'_> = match read.config.map(RawValue::get) {
+        Some(config) if config.starts_with('{') => {
+            serde_json::from_str(config).map_err(|error| not_json(&error))?
+        }
+        Some(_) => return Err(wrong_type("generationConfig", "an object")),
+        None => GenerationConfig::default(),
+    };
+    let kinds: Option<Vec<String>> =
+        short("responseModalities", "a list of names", config.modalities)?;
+    let asks_for = |kind: &str| {
+        kinds
+            .iter()
+            .flatten()
+            .any(|it| it.eq_ignore_ascii_case(kind))
+    };
+    let most: Option<i64> = short("maxOutputTokens", "an integer", config.max_output_tokens)?;
+    let mut terms = PriceTerms::default();
+    if let Some(tier) = read
+        .tier
+        .and_then(|tier| json_view::owned_text(tier.get().as_bytes()))
+    {
+        terms.read_requested_tier(&tier.to_ascii_lowercase(), Dialect::Gemini);
+    }
+    Ok(RequestFacts {
+        model: path.name.to_string(),
+        stream: path.stream,
+        max_output_tokens: most.and_then(|it| u64::try_from(it).ok()),
+        choices_n: short("candidateCount", "an integer", config.candidates)?
+            .unwrap_or(1)
+            .max(1),
+        include_usage: true,
+        prompt_bytes: size.prompt_bytes,
+        has_media: size.has_media,
+        answer: match () {
+            () if asks_for("audio") => OutputModality::Audio,
+            () if asks_for("image") => OutputModality::Image,
+            () => OutputModality::Text,
+        },
+        terms,
+        named_models: config.named_models()?,
+        named_terms: super::NamedTerms::default(),
+        units: policy::Usage::default(),
+        stored: super::StoredState::default(),
+        model_span: 0..0,
+        model_text: ModelText::Json,
+        usage_splice: UsageSplice::Nothing,
+    })
+}
+
+/// Parses a value that has no reason to be long.
+fn short<T: DeserializeOwned>(
+    field: &'static str,
+    expected: &'static str,
+    value: Option<&RawValue>,
+) -> Result<Option<T>, RequestBodyError> {
+    let parse = |text: &str| (text.len() <= 1_024).then(|| serde_json::from_str(text).ok())?;
+    let parsed = value.map(|value| parse(value.get()).ok_or(wrong_type(field, expected)));
+    parsed.transpose()
+}
+
+fn wrong_type(field: &'static str, expected: &'static str) -> RequestBodyError {
+    RequestBodyError::WrongType { field, expected }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_path_decides_the_model() {
+        for (body, expected) in [
+            (r#"{"n":1}"#, r#"{"model":"a/b","n":1}"#),
+            (r#" { }"#, r#" {"model":"a/b" }"#),
+            (r#"{"model":"x","n":1}"#, r#"{"model":"a/b","n":1}"#),
+            (r#"{"model":"a/b"}"#, r#"{"model":"a/b"}"#),
+            (r#"{"model":"","n":1}"#, r#"{"model":"a/b","n":1}"#),
+        ] {
+            let body = Bytes::from_static(body.as_bytes());
+            let written = with_model(&body, Endpoint::ChatCompletions, "a/b", 64).unwrap();
+            assert_eq!(written, expected.as_bytes());
+        }
+        let wrong = with_model(&Bytes::from_static(b"[]"), Endpoint::Embeddings, "m", 64);
+        assert_eq!(wrong, Err(RequestBodyError::NotAnObject));
+    }
+
+    #[test]
+    fn generate_content_states_its_bounds() {
+        let path = PathModel {
+            name: "gemini-3-flash".to_owned(),
+            stream: true,
+        };
+        let body = br#"{"contents": [{"parts": [{"text": "hello"}]}],
+            "generation_config": {"maxOutputTokens": 50, "candidateCount": 2}}"#;
+        let facts = generate_content_facts(body, &path, 64).unwrap();
+        assert_eq!((facts.max_output_tokens, facts.choices_n), (Some(50), 2));
+        assert!(facts.stream && facts.prompt_bytes >= 5);
+        let body = Bytes::from_static(body);
+        assert_eq!(upstream_body(&body, &facts, "other", true), body);
+        assert!(generate_content_facts(b"{", &path, 64).is_err());
+    }
+
+    #[test]
+    fn generate_content_names_the_model_of_its_routing() {
+        let (name, stream) = ("m".to_owned(), false);
+        let path = PathModel { name, stream };
+        for (routing, expected) in [
+            (r#""routingConfig":{"manualMode":{"modelName":"a"}}"#, "a"),
+            (
+                r#""routing_config":{"manual_mode":{"model_name":"models/a"}}"#,
+                "a",
+            ),
+            (r#""routingConfig":{"autoMode":{}}"#, "default"),
+            (r#""routingConfig":null"#, ""),
+        ] {
+            let body = format!(r#"{{"generationConfig":{{{routing}}}}}"#);
+            let facts = generate_content_facts(body.as_bytes(), &path, 64).unwrap();
+            assert_eq!(facts.named_models.concat(), expected, "{routing}");
+        }
+    }
+
+    #[test]
+    fn generate_content_states_its_tier_and_its_media() {
+        let (name, stream) = ("m".to_owned(), false);
+        let path = PathModel { name, stream };
+        let photo = format!("_9j_4AAQSkZJRgAB{}", "Zm9v".repeat(100_000));
+        let body = serde_json::json!({"serviceTier": "priority",
+            "contents": [{"parts": [{"inlineData": {"mimeType": "image/jpeg", "data": photo}}]}]});
+        let facts = generate_content_facts(body.to_string().as_bytes(), &path, 64).unwrap();
+        assert_eq!(facts.terms.tier.as_deref(), Some("priority"));
+        assert!(facts.has_media && facts.prompt_bytes < 7_000);
+    }
+}

@@ -1,0 +1,138 @@
+//! Chooses the modules that translate between two protocols.
+
+mod adapt;
+mod checked_reader;
+mod citation_filter;
+mod code_fence;
+mod foreign_reasoning;
+mod response;
+mod response_editor;
+pub mod tool_choice;
+
+use std::sync::LazyLock;
+
+pub use adapt::{adapt_request, can_stream, take_stop_sequences, tool_name_rule};
+pub use foreign_reasoning::{without_foreign_reasoning, without_signed_reasoning};
+use memchr::memmem::Finder;
+pub use response::{ResponseTranslation, StreamTranslator};
+
+use crate::anthropic::messages;
+use crate::conversation::merge::{HiddenTools, ResponseMerger};
+use crate::conversation::{
+    Caller, Notes, Request, Response, Signature, StreamReader, StreamWriter, Target,
+    TranslationError, limits,
+};
+use crate::openai::{chat, responses};
+use crate::{Endpoint, bedrock, gemini};
+
+/// Reads the body of a request to `endpoint`.
+pub fn read_request(
+    endpoint: Endpoint,
+    body: &[u8],
+    notes: &mut Notes,
+) -> Result<Request, TranslationError> {
+    let body = &*crate::surrogates::replace_unpaired(body);
+    let request = match endpoint {
+        Endpoint::Responses => responses::read_request(body, notes),
+        Endpoint::Messages => messages::read_request(body, notes),
+        Endpoint::GenerateContent => gemini::read_request(body, notes),
+        _ => chat::read_request(body, notes),
+    }?;
+    limits::check(&request)?;
+    Ok(request)
+}
+
+/// Returns true if the body of a request has signatures of a provider with another protocol.
+pub fn has_foreign_signature(endpoint: Endpoint, body: &[u8]) -> bool {
+    static PLAIN: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(b"\"tyr."));
+    static BASE64: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(b"\"dHlyL"));
+    let (start, is_marked): (&Finder<'_>, fn(_) -> _) = match endpoint {
+        Endpoint::Messages | Endpoint::ChatCompletions | Endpoint::Responses => {
+            (&*PLAIN, Signature::is_marked)
+        }
+        Endpoint::GenerateContent => (&*BASE64, gemini::is_marked),
+        _ => return false,
+    };
+    // An escaped quote is inside a text.
+    let mut quotes = start.find_iter(body);
+    quotes.any(|at| !body[..at].ends_with(b"\\") && is_marked(&body[at + 1..]))
+}
+
+/// Returns the body of a request without the citations of other providers, if its own would refuse
+/// them.
+pub fn without_foreign_citations(endpoint: Endpoint, body: &[u8]) -> Option<String> {
+    match endpoint {
+        Endpoint::Messages | Endpoint::CountTokens => messages::without_foreign_citations(body),
+        _ => None,
+    }
+}
+
+/// Writes the body of a request to a provider's `endpoint`.
+pub fn write_request(
+    endpoint: Endpoint,
+    request: &Request,
+    target: Target<'_>,
+    notes: &mut Notes,
+) -> Result<String, TranslationError> {
+    match endpoint {
+        Endpoint::Responses => responses::write_request(request, target, notes),
+        Endpoint::Messages => messages::write_request(request, target, notes),
+        Endpoint::GenerateContent => gemini::write_request(request, target, notes),
+        Endpoint::Converse => bedrock::write_request(request, target, notes),
+        _ => chat::write_request(request, target, notes),
+    }
+}
+
+/// Reads a complete response of `endpoint`.
+pub fn read_response(endpoint: Endpoint, body: &[u8]) -> Option<Response> {
+    match endpoint {
+        Endpoint::Responses => responses::read_response(body),
+        Endpoint::Messages => messages::read_response(body),
+        Endpoint::GenerateContent => gemini::read_response(body),
+        Endpoint::Converse => bedrock::read_response(body),
+        _ => chat::read_response(body),
+    }
+}
+
+/// Writes a complete response of `endpoint`.
+pub(crate) fn write_response(endpoint: Endpoint, response: Response, caller: &Caller) -> String {
+    match endpoint {
+        Endpoint::Responses => responses::write_response(response, caller).to_string(),
+        Endpoint::Messages => messages::write_response(response, caller),
+        Endpoint::GenerateContent => gemini::write_response(response, caller),
+        _ => chat::write_response(response, caller).to_string(),
+    }
+}
+
+/// Reads the stream of `endpoint`.
+pub fn stream_reader(endpoint: Endpoint) -> Box<dyn StreamReader> {
+    Box::new(checked_reader::CheckedReader(match endpoint {
+        Endpoint::Responses => Box::<responses::Reader>::default(),
+        Endpoint::Messages => Box::<messages::Reader>::default(),
+        Endpoint::GenerateContent => Box::<gemini::Reader>::default(),
+        Endpoint::Converse => Box::<bedrock::Reader>::default(),
+        _ => Box::<chat::Reader>::default(),
+    }))
+}
+
+/// Writes a stream of `endpoint`.
+pub(crate) fn stream_writer(endpoint: Endpoint, caller: Caller) -> Box<dyn StreamWriter> {
+    match endpoint {
+        Endpoint::Responses => Box::new(responses::Writer::new(caller)),
+        Endpoint::Messages => Box::new(messages::Writer::new(caller)),
+        Endpoint::GenerateContent => Box::new(gemini::Writer::new(caller)),
+        _ => Box::new(chat::Writer::new(caller)),
+    }
+}
+
+/// Merges responses of `endpoint`, without the calls of `hidden` tools.
+pub fn response_merger(endpoint: Endpoint, hidden: HiddenTools) -> Box<dyn ResponseMerger> {
+    match endpoint {
+        Endpoint::Responses => Box::new(responses::Merger::new(hidden)),
+        Endpoint::Messages => Box::new(messages::Merger::new(hidden)),
+        _ => Box::new(chat::Merger::new(hidden)),
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,82 @@
+//! Fits a translated request to what the provider's endpoint and model accept.
+
+use std::collections::BTreeSet;
+
+use crate::anthropic::messages;
+use crate::conversation::{
+    Content, NameRule, Notes, Request, SignatureOrigin, StopFilter, call_ids, normalize_turns,
+    schema,
+};
+use crate::{Endpoint, bedrock, gemini, openai};
+
+/// Changes what clients of other protocols send, but the provider's `endpoint` refuses or bills more for.
+pub fn adapt_request(endpoint: Endpoint, request: &mut Request, model: &str, notes: &mut Notes) {
+    for part in request.messages.iter_mut().flat_map(|it| &mut it.parts) {
+        part.correct_image_type();
+        if let Content::Reasoning(it) = &mut part.content {
+            it.signature
+                .take_if(|it| it.origin == SignatureOrigin::Unsigned);
+        }
+    }
+    // Providers refuse two tools of one name.
+    let mut names = BTreeSet::new();
+    request.tools.retain(|tool| names.insert(tool.name.clone()));
+    schema::repair_tools(request);
+    let takes_any_id = matches!(endpoint, Endpoint::ChatCompletions | Endpoint::Converse);
+    match takes_any_id && model.to_ascii_lowercase().contains("kimi") {
+        true => call_ids::number(request),
+        false => call_ids::make_unique(request),
+    }
+    match endpoint {
+        Endpoint::ChatCompletions => {
+            openai::adapt_schemas(request, model, notes);
+            openai::relax_schemas(request, notes);
+            gemini::sign_foreign_calls(request, model);
+        }
+        Endpoint::Responses => {
+            openai::prompt_for_other_schemas(request, notes);
+            openai::adapt_schemas(request, model, notes);
+            openai::relax_schemas(request, notes);
+        }
+        Endpoint::Messages => normalize_turns(request),
+        Endpoint::Converse => {
+            normalize_turns(request);
+            bedrock::remove_lookaround(request, model, notes);
+            bedrock::place_cache_points(request, model, notes);
+        }
+        Endpoint::GenerateContent => gemini::fold_instructions(request, model),
+        _ => {}
+    }
+}
+
+/// Returns false if the provider's `endpoint` can answer a request only in one piece.
+pub fn can_stream(endpoint: Endpoint, request: &Request, model: &str) -> bool {
+    endpoint != Endpoint::Converse || request.tools.is_empty() || bedrock::streams_tools(model)
+}
+
+/// Takes the stop sequences out of a request that the provider's `endpoint` would refuse.
+pub fn take_stop_sequences(endpoint: Endpoint, request: &mut Request, model: &str) -> StopFilter {
+    let most = match endpoint {
+        Endpoint::Responses => 0,
+        Endpoint::ChatCompletions if !openai::takes_stop_sequences(model) => 0,
+        Endpoint::ChatCompletions => 4,
+        Endpoint::GenerateContent => 5,
+        _ => usize::MAX,
+    };
+    StopFilter::take_from(&mut request.stop, most, |sequence| match endpoint {
+        Endpoint::Messages => messages::stops_at(sequence),
+        Endpoint::Converse => bedrock::stops_at(model, sequence),
+        _ => true,
+    })
+}
+
+/// The names of tools that a provider's `endpoint` accepts.
+pub fn tool_name_rule(endpoint: Endpoint) -> NameRule {
+    NameRule {
+        max: match endpoint {
+            Endpoint::Messages => 128,
+            _ => 64,
+        },
+        needs_letter_first: endpoint == Endpoint::GenerateContent,
+    }
+}

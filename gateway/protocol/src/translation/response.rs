@@ -1,0 +1,163 @@
+//! Translates a provider's response for the client, whole or as a stream.
+
+use std::collections::BTreeSet;
+
+use super::response_editor::ResponseEditor;
+use super::{read_response, stream_reader, stream_writer, write_response};
+use crate::Endpoint;
+use crate::conversation::{
+    Caller, Event, Notes, Response, StopFilter, StreamError, StreamEvent, StreamReader,
+    StreamWriter,
+};
+
+/// How the response to a translated request is translated back.
+#[derive(Clone, Debug)]
+pub struct ResponseTranslation {
+    /// The provider's endpoint.
+    pub from: Endpoint,
+    /// The caller's.
+    pub to: Endpoint,
+    /// The request, as far as the response repeats it.
+    pub caller: Caller,
+    /// The ids of the calls in the request.
+    pub past_calls: BTreeSet<String>,
+    /// The stop sequences that the provider does not apply.
+    pub stop: StopFilter,
+    /// What was left out of the request.
+    pub notes: Notes,
+}
+
+impl ResponseTranslation {
+    /// The bytes of the names and ids that it keeps of the request.
+    pub fn kept_bytes(&self) -> usize {
+        let Caller {
+            custom_tools,
+            tool_names,
+            ..
+        } = &self.caller;
+        let kept = self
+            .past_calls
+            .iter()
+            .chain(custom_tools)
+            .chain(tool_names.values());
+        kept.map(String::len).sum()
+    }
+
+    /// Translates a complete response. `None`: the provider's is not valid.
+    pub fn document(&self, body: &[u8]) -> Option<String> {
+        let response = self.read(body)?;
+        Some(write_response(self.to, response, &self.caller))
+    }
+
+    /// Translates a complete response into a stream, for a provider that does not stream.
+    pub fn document_as_stream(&self, body: &[u8]) -> Option<String> {
+        Some(self.write_stream(self.read(body)?))
+    }
+
+    /// Translates a stream that was read to its end, into a stream or a complete response.
+    pub fn whole_stream<'a>(
+        &self,
+        events: impl Iterator<Item = Event<'a>>,
+        as_stream: bool,
+    ) -> Option<String> {
+        let (mut reader, mut read) = (stream_reader(self.from), Vec::new());
+        events.for_each(|event| reader.read(&event, &mut read));
+        reader.end(&mut read);
+        let response = self.edit(read)?;
+        Some(match as_stream {
+            true => self.write_stream(response),
+            false => write_response(self.to, response, &self.caller),
+        })
+    }
+
+    fn read(&self, body: &[u8]) -> Option<Response> {
+        self.edit(read_response(self.from, body)?.into_events())
+    }
+
+    fn edit(&self, events: Vec<StreamEvent>) -> Option<Response> {
+        Response::from_events(ResponseEditor::new(self).edit(events))
+    }
+
+    fn write_stream(&self, response: Response) -> String {
+        let mut writer = stream_writer(self.to, self.caller.clone());
+        let mut out = String::new();
+        for event in response.into_events() {
+            writer.write(event, &mut out);
+        }
+        out
+    }
+}
+
+/// Translates a stream, event by event.
+pub struct StreamTranslator {
+    reader: Box<dyn StreamReader>,
+    writer: Box<dyn StreamWriter>,
+    editor: ResponseEditor,
+    /// The client has the end of the response or an error.
+    has_ended: bool,
+    has_failed: bool,
+}
+
+impl StreamTranslator {
+    pub fn new(translation: &ResponseTranslation) -> Self {
+        StreamTranslator {
+            reader: stream_reader(translation.from),
+            writer: stream_writer(translation.to, translation.caller.clone()),
+            editor: ResponseEditor::new(translation),
+            has_ended: false,
+            has_failed: false,
+        }
+    }
+
+    /// Translates an event and appends the result to `out`.
+    pub fn push(&mut self, event: &Event<'_>, out: &mut String) {
+        let mut events = Vec::new();
+        self.reader.read(event, &mut events);
+        self.write(events, out);
+    }
+
+    /// The provider's stream is complete.
+    pub fn end(&mut self, out: &mut String) {
+        let mut events = Vec::new();
+        self.reader.end(&mut events);
+        self.write(events, out);
+    }
+
+    /// The provider's stream broke off. Ends the client's with an error.
+    pub fn fail(&mut self, message: &str, out: &mut String) {
+        let error = StreamError {
+            message: message.to_owned(),
+            kind: String::new(),
+        };
+        self.write(vec![StreamEvent::Error(error)], out);
+    }
+
+    /// Returns true if the client has the end of the response or an error.
+    pub fn has_ended(&self) -> bool {
+        self.has_ended
+    }
+
+    /// Returns true if the client has an error.
+    pub fn has_failed(&self) -> bool {
+        self.has_failed
+    }
+
+    fn write(&mut self, events: Vec<StreamEvent>, out: &mut String) {
+        for event in self.editor.edit(events) {
+            if self.has_ended {
+                return;
+            }
+            self.has_failed = matches!(event, StreamEvent::Error(_));
+            self.has_ended = self.has_failed || matches!(event, StreamEvent::Finish { .. });
+            self.writer.write(event, out);
+        }
+    }
+}
+
+impl std::fmt::Debug for StreamTranslator {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("StreamTranslator")
+            .field("has_ended", &self.has_ended)
+            .finish_non_exhaustive()
+    }
+}

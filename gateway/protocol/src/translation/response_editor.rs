@@ -1,0 +1,89 @@
+//! Changes the events of a translated response to what its client expects.
+
+use std::collections::BTreeSet;
+
+use super::ResponseTranslation;
+use super::citation_filter::CitationFilter;
+use super::code_fence::CodeFenceFilter;
+use crate::conversation::{
+    Caller, Content, Signature, SignatureOrigin, StopFilter, StreamEvent, call_ids,
+};
+use crate::{Endpoint, gemini};
+
+/// The state of one response.
+pub(super) struct ResponseEditor {
+    caller: Caller,
+    past_calls: BTreeSet<String>,
+    stop: StopFilter,
+    fence: CodeFenceFilter,
+    citations: CitationFilter,
+    /// The client is Gemini's, whose models refuse a message with calls and without a signature.
+    needs_signature: bool,
+    /// The client returns reasoning in a form that the providers of its protocol refuse without a
+    /// signature. A mark in its place makes Tyr translate the next request, which leaves it out.
+    marks_unsigned: bool,
+    /// The current part is reasoning without a signature; true once it has text.
+    unsigned: Option<bool>,
+}
+
+impl ResponseEditor {
+    pub(super) fn new(translation: &ResponseTranslation) -> Self {
+        let (from, to) = (translation.from, translation.to);
+        ResponseEditor {
+            caller: translation.caller.clone(),
+            past_calls: translation.past_calls.clone(),
+            stop: translation.stop.clone(),
+            fence: CodeFenceFilter::default(),
+            citations: CitationFilter::default(),
+            needs_signature: from != to && to == Endpoint::GenerateContent,
+            marks_unsigned: from != to && matches!(to, Endpoint::Messages | Endpoint::Responses),
+            unsigned: None,
+        }
+    }
+
+    /// Returns the events for the client.
+    pub(super) fn edit(&mut self, events: Vec<StreamEvent>) -> Vec<StreamEvent> {
+        let mut edited = Vec::with_capacity(events.len());
+        for mut event in events {
+            if let StreamEvent::Begin(content) = &mut event {
+                self.caller.restore_name(content);
+                if let Content::ToolCall(call) = content {
+                    call_ids::replace_repeated(call, &self.past_calls, &self.caller.request_id);
+                    if std::mem::take(&mut self.needs_signature) {
+                        let reasoning = Content::Reasoning(Default::default());
+                        self.stop.push(StreamEvent::Begin(reasoning), &mut edited);
+                        self.stop.push(
+                            StreamEvent::Sign(gemini::placeholder_signature()),
+                            &mut edited,
+                        );
+                    }
+                }
+            }
+            // The mark of another provider's signature has the same effect.
+            self.needs_signature &= !matches!(event, StreamEvent::Sign(_));
+            if self.ends_unsigned_reasoning(&event) && self.marks_unsigned {
+                let mark = Signature {
+                    origin: SignatureOrigin::Unsigned,
+                    data: String::new(),
+                };
+                self.stop.push(StreamEvent::Sign(mark), &mut edited);
+            }
+            self.stop.push(event, &mut edited);
+        }
+        self.citations.filter(match self.caller.wants_json {
+            true => self.fence.filter(edited),
+            false => edited,
+        })
+    }
+
+    fn ends_unsigned_reasoning(&mut self, event: &StreamEvent) -> bool {
+        let before = self.unsigned;
+        self.unsigned = match event {
+            StreamEvent::Begin(Content::Reasoning(_)) => Some(false),
+            StreamEvent::Append(text) => before.map(|has_text| has_text || !text.is_empty()),
+            StreamEvent::Cite(_) => before,
+            _ => None,
+        };
+        before == Some(true) && matches!(event, StreamEvent::Begin(_) | StreamEvent::Finish { .. })
+    }
+}

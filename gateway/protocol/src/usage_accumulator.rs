@@ -1,0 +1,244 @@
+//! Accumulates the usage and state of one response.
+//!
+//! Each protocol reads its own events into it: `openai/events.rs` and
+//! `anthropic/events.rs`.
+//!
+//! An event that cannot be read changes nothing.
+
+use policy::{BillingUnit, Dialect, Usage};
+
+use crate::anthropic::{AnthropicUsage, Refusals};
+use crate::json_scanner::JsonScanner;
+use crate::openai::svg::SvgCalls;
+use crate::{Endpoint, PriceTerms, json_view as view, openai};
+
+/// The longest name of a served model that is kept, in bytes.
+const MAX_MODEL: usize = 256;
+
+/// The longest id of a response that is kept, in bytes.
+const MAX_ID: usize = 256;
+
+/// The longest finish reason that is kept, in bytes.
+const MAX_REASON: usize = 64;
+
+/// What is known of one response so far.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct UsageAccumulator {
+    /// The last reported usage, final or not.
+    pub(crate) usage: Option<Usage>,
+    /// `usage` covers the whole response.
+    pub(crate) usage_is_final: bool,
+    pub(crate) missing: MissingCounts,
+    pub(crate) terminal: bool,
+    pub(crate) error: bool,
+    /// The text of the response is complete, in every choice seen so far.
+    pub(crate) finish: bool,
+    /// Bytes of generated text as written in the events, escapes included.
+    pub(crate) output_bytes: u64,
+    /// Pictures or sound have passed.
+    pub(crate) has_media: bool,
+    pub(crate) model: Option<String>,
+    /// Why the model stopped, in the provider's word.
+    pub(crate) finish_reason: Option<String>,
+    /// The position of a Responses stream; `None` before its first event.
+    pub(crate) position: Option<Position>,
+    /// What decides the price besides tokens, as the provider reports it.
+    pub(crate) terms: PriceTerms,
+    pub(crate) hosted: Hosted,
+    pub(crate) message: AnthropicUsage,
+    pub(crate) refusals: Refusals,
+    pub(crate) choices: Choices,
+}
+
+/// The counts that a provider has left out of its usage, where they stand as zero.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct MissingCounts {
+    pub(crate) prompt: bool,
+    pub(crate) answer: bool,
+}
+
+/// Tools that the provider ran, billed in addition to the model's tokens.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Hosted {
+    /// Web searches seen in the answer.
+    pub(crate) searches_seen: u64,
+    /// Web searches by the provider's count, which leaves out those that are
+    /// free.
+    pub(crate) searches_billed: Option<u64>,
+    /// What the image tool's own model used.
+    pub(crate) images: Usage,
+    /// What the authors of SVG used. It is no part of [`UsageAccumulator::total`].
+    pub(crate) svg: SvgCalls,
+    /// Gemini's usage without the results of its tools, if there are any.
+    pub(crate) without_results: Option<Box<Usage>>,
+    /// Gemini has run another tool than a search.
+    pub(crate) has_billed_results: bool,
+}
+
+/// The position of a Responses stream.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Position {
+    /// The `sequence_number` for an event after those seen.
+    pub(crate) next: u64,
+    /// The id of the response.
+    pub(crate) id: Option<String>,
+}
+
+/// Which choices of a chat stream were seen, and which of them have finished:
+/// one bit an index.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Choices {
+    seen: u128,
+    finished: u128,
+    /// An index without a bit was seen, so it is not known when all are done.
+    beyond: bool,
+}
+
+impl Choices {
+    pub(crate) fn see(&mut self, index: u64, finished: bool) {
+        match u32::try_from(index)
+            .ok()
+            .and_then(|i| 1_u128.checked_shl(i))
+        {
+            Some(bit) => {
+                self.seen |= bit;
+                self.finished |= if finished { bit } else { 0 };
+            }
+            None => self.beyond = true,
+        }
+    }
+
+    pub(crate) fn have_finished(self) -> bool {
+        !self.beyond && self.finished != 0 && self.finished == self.seen
+    }
+}
+
+impl UsageAccumulator {
+    /// Keeps the first model named. Azure's first chunk names an empty one.
+    pub(crate) fn serve_model(&mut self, value: &[u8]) {
+        if self.model.is_some() || value.len() > MAX_MODEL {
+            return;
+        }
+        self.model = view::owned_text(value);
+    }
+
+    /// Keeps the id of a response.
+    pub(crate) fn identify(&mut self, value: &[u8]) {
+        if value.len() <= MAX_ID {
+            let position = self.position.get_or_insert_default();
+            position.id = position.id.take().or_else(|| view::owned_text(value));
+        }
+    }
+
+    /// Keeps a finish reason; the last one counts.
+    pub(crate) fn stop_for(&mut self, value: &[u8]) {
+        if value.len() <= MAX_REASON {
+            self.finish_reason = view::owned_text(value).or(self.finish_reason.take());
+        }
+    }
+
+    pub(crate) fn fail(&mut self) {
+        self.error = true;
+        self.terminal = true;
+    }
+
+    /// Reads `service_tier`.
+    pub(crate) fn read_tier(&mut self, value: &[u8], dialect: Dialect) {
+        if let Some(tier) = word(value) {
+            self.terms.read_tier(tier, dialect);
+        }
+    }
+
+    /// Reads a complete response that is one JSON document.
+    pub(crate) fn document(&mut self, json: &JsonScanner, endpoint: Endpoint) {
+        let usage = json.field(b"usage").unwrap_or_default();
+        match endpoint {
+            Endpoint::GenerateContent | Endpoint::EmbedContent | Endpoint::BatchEmbedContents => {
+                self.gemini_usage(json.field(b"usageMetadata").unwrap_or_default());
+                self.hosted.searches_seen = json.searches();
+                self.hosted.has_billed_results = json.has_billed_results();
+            }
+            Endpoint::Converse => self.converse_document(|name| json.field(name)),
+            _ if endpoint.counts_tokens() => {}
+            // OpenAI does not bill the answers.
+            Endpoint::Decisions => {
+                self.usage = openai::usage(usage).map(|usage| Usage {
+                    output: 0,
+                    reasoning: 0,
+                    ..usage
+                });
+            }
+            Endpoint::Embeddings | Endpoint::Moderations => {
+                self.usage = openai::embeddings(usage);
+            }
+            _ if endpoint.unit() != BillingUnit::Token => {
+                let field = |name: &[u8]| json.field(name).unwrap_or_default();
+                self.usage = openai::media_usage(endpoint, field);
+            }
+            Endpoint::Messages => {
+                self.message_usage(usage);
+                self.refusals = json.refusals();
+            }
+            _ => {
+                let groq = json.field(b"x_groq").and_then(|x| view::field(x, b"usage"));
+                self.usage = self
+                    .openai_usage(usage)
+                    .or_else(|| self.openai_usage(groq?));
+                // Some servers fill the field with zeros, because they do not count.
+                let is_chat = matches!(endpoint, Endpoint::ChatCompletions | Endpoint::Completions);
+                self.usage.take_if(|usage| is_chat && usage.is_zero());
+                let cited = endpoint == Endpoint::ChatCompletions && json.cites();
+                self.hosted.searches_seen = json.searches().max(u64::from(cited));
+            }
+        }
+        self.usage_is_final = self.usage.is_some();
+        let field = |name: &[u8]| json.field(name).unwrap_or_default();
+        match endpoint {
+            Endpoint::Messages => self.stop_for(field(b"stop_reason")),
+            Endpoint::Responses => {
+                self.stop_for(field(b"status"));
+                self.identify(field(b"id"));
+            }
+            Endpoint::Converse => {}
+            _ => self.finish_reason = json.finish_reason(),
+        }
+        if endpoint.dialect() == Dialect::OpenAi {
+            self.read_tier(field(b"service_tier"), Dialect::OpenAi);
+            self.read_tool_usage(field(b"tool_usage"));
+            self.hosted.svg = json.svg_usages().collect();
+        }
+        self.serve_model(field(b"model"));
+        self.serve_model(field(b"modelVersion"));
+    }
+
+    /// All that was used, hosted tools included.
+    pub(crate) fn total(&self) -> Option<Usage> {
+        let usage = self.with_searches(self.billed()?);
+        Some(usage.plus(&self.hosted.images))
+    }
+
+    /// The part of `usage` that is billed. Google bills a search, but not what it finds.
+    pub(crate) fn billed(&self) -> Option<Usage> {
+        let hosted = &self.hosted;
+        let has_only_searched = hosted.searches_seen > 0 && !hosted.has_billed_results;
+        let without_results = hosted.without_results.as_deref().copied();
+        without_results.filter(|_| has_only_searched).or(self.usage)
+    }
+
+    /// Usage of the model itself, with the searches that it ran.
+    pub(crate) fn with_searches(&self, usage: Usage) -> Usage {
+        let seen = self
+            .hosted
+            .searches_billed
+            .unwrap_or(self.hosted.searches_seen);
+        Usage {
+            web_search: usage.web_search.max(seen),
+            ..usage
+        }
+    }
+}
+
+/// A plain word between quotes.
+pub(crate) fn word(value: &[u8]) -> Option<&str> {
+    std::str::from_utf8(view::text(value)?).ok()
+}

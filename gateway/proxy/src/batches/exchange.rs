@@ -1,0 +1,87 @@
+//! Requests whose answer is a short document, which is read before the client gets it.
+
+use bytes::{Bytes, BytesMut};
+use http::{HeaderMap, HeaderValue, Method, Response, header};
+use pingora_core::protocols::http::ServerSession;
+
+use crate::attempt::Body;
+use crate::context::RequestContext;
+use crate::encoding::Coding;
+use crate::error_reply::{ErrorReason, ErrorReply};
+use crate::objects::{self, ObjectAccount};
+use crate::request_error::RequestError;
+use crate::route::ObjectRequest;
+
+/// Longest document, in bytes. A batch may list an error for each of its requests.
+const DOCUMENT_MAX: usize = 16 * 1024 * 1024;
+
+/// The head of a client's request.
+pub(super) struct ClientHead {
+    pub(super) method: Method,
+    pub(super) headers: HeaderMap,
+    pub(super) query: Option<String>,
+}
+
+impl ClientHead {
+    pub(super) fn of(session: &ServerSession) -> Self {
+        let head = session.req_header();
+        ClientHead {
+            method: head.method.clone(),
+            headers: head.headers.clone(),
+            query: head.uri.query().map(str::to_owned),
+        }
+    }
+}
+
+/// Sends a request to an account and reads the answer, which may be an error for the client.
+pub(super) async fn exchange(
+    ctx: &RequestContext,
+    account: &ObjectAccount,
+    client: &ClientHead,
+    request: &ObjectRequest,
+    body: Bytes,
+) -> Result<Response<Bytes>, ErrorReply> {
+    let head = (client.method.clone(), &client.headers);
+    let target = (request, client.query.clone());
+    let response = objects::send(ctx, account, head, target, body).await?;
+    let lost = |why: &str| {
+        let provider = &account.upstream.config.name;
+        let message = format!("provider '{provider}': {why}");
+        ErrorReply::new(ErrorReason::UpstreamFailed, message)
+    };
+    let (mut parts, mut body) = response.into_parts();
+    let mut document = BytesMut::new();
+    let idle = account.upstream.config.timeouts.idle;
+    loop {
+        let frame = tokio::time::timeout(idle, body.frame()).await;
+        let Some(frame) = frame.map_err(|_| lost("the response stalled"))? else {
+            break;
+        };
+        let frame = frame.map_err(|()| lost("the response broke off"))?;
+        document.extend_from_slice(&frame.into_data().unwrap_or_default());
+        if document.len() > DOCUMENT_MAX {
+            return Err(lost("the response is too long"));
+        }
+    }
+    let coding = parts.headers.remove(header::CONTENT_ENCODING);
+    let coding = Coding::parse(coding.as_ref().map(HeaderValue::as_bytes));
+    let decoded = coding.map(|coding| coding.decode(&document.freeze(), DOCUMENT_MAX as u64));
+    match decoded {
+        Some(Ok(document)) => Ok(Response::from_parts(parts, document)),
+        _ => Err(lost("the response cannot be decoded")),
+    }
+}
+
+/// Sends the answer to the client.
+pub(super) async fn reply(
+    session: &mut ServerSession,
+    ctx: &RequestContext,
+    account: &ObjectAccount,
+    answer: Response<Bytes>,
+) -> Result<(), RequestError> {
+    let (mut parts, document) = answer.into_parts();
+    let length = HeaderValue::from(document.len());
+    parts.headers.insert(header::CONTENT_LENGTH, length);
+    let response = Response::from_parts(parts, Body::Whole(Some(document)));
+    objects::relay(session, ctx, response, account, (None, |_: &_| {})).await
+}

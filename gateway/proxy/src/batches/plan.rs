@@ -1,0 +1,300 @@
+//! Chooses the account for a batch and estimates what it will cost.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use gateway_config::live::LiveConfig;
+use gateway_protocol::request::batch::{BatchGroup, BatchItem, BatchRequests};
+use http::HeaderMap;
+use pingora_core::protocols::http::ServerSession;
+use policy::{
+    Candidate, Choice, Demand, Enforcement, LimitCheck, ModelId, NanoUsd, ProviderId, Unit,
+};
+use rand::RngExt;
+use serde::{Deserialize, Serialize};
+
+use crate::auth::CallerIdentity;
+use crate::context::{RequestContext, Services};
+use crate::demand::RequestProfile;
+use crate::error_reply::{ErrorReason, ErrorReply};
+use crate::objects::{ObjectAccount, ObjectHolder};
+use crate::offload::Offload;
+use crate::origin::Origin;
+use crate::pipeline::invalid_body;
+use crate::route_lookup::RouteLookup;
+use crate::rule_input::RuleInput;
+use crate::{named_models, output_bound};
+
+/// Most models of a batch. The store keeps their names.
+const MODELS_MAX: usize = 32;
+
+/// What a batch will need. Part of the store's format: add fields with a default, never rename them.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct BatchEstimate {
+    /// Its models, by the names that they have in Tyr. The first one costs most.
+    pub(crate) models: Vec<Box<str>>,
+    /// The models that the image tools of its requests may run.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) image_models: Vec<Box<str>>,
+    /// The path that its requests call, if all call the same one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) path: Option<Box<str>>,
+    pub(crate) requests: u64,
+    /// What it will probably cost, in nano-dollars.
+    pub(crate) cost: u64,
+    /// The most that it can cost.
+    pub(crate) strict_cost: u64,
+}
+
+impl BatchEstimate {
+    /// What it needs of budgets. The provider has other limits of requests and tokens for batches,
+    /// so those of Tyr do not apply before it has ended.
+    pub(crate) fn demand(&self) -> Demand {
+        Demand {
+            requests: 0,
+            cost: NanoUsd(self.cost),
+            strict_cost: NanoUsd(self.strict_cost),
+            ..Demand::default()
+        }
+    }
+}
+
+/// Plans a batch. Large ones take too long for the threads that serve requests, so it has all that
+/// it needs.
+pub(super) struct Planner {
+    services: Arc<Services>,
+    origin: Arc<Origin>,
+    live: Arc<LiveConfig>,
+    caller: CallerIdentity,
+    headers: HeaderMap,
+    query: Option<String>,
+    /// The account that has the files which the requests refer to.
+    pub(super) holder: Option<ObjectHolder>,
+}
+
+/// A batch that is ready for its provider.
+pub(super) struct PlannedBatch {
+    pub(super) account: ObjectAccount,
+    /// The client's body with the provider's names of the models.
+    pub(super) body: Bytes,
+    pub(super) estimate: BatchEstimate,
+}
+
+impl Planner {
+    pub(super) fn new(
+        session: &ServerSession,
+        ctx: &RequestContext,
+        caller: &CallerIdentity,
+    ) -> Self {
+        let head = session.req_header();
+        Planner {
+            services: ctx.services.clone(),
+            origin: ctx.origin.clone(),
+            live: ctx.live.clone(),
+            caller: caller.clone(),
+            headers: head.headers.clone(),
+            query: head.uri.query().map(str::to_owned),
+            holder: None,
+        }
+    }
+
+    /// The name of the virtual key.
+    pub(super) fn owner(&self) -> &str {
+        self.caller.owner()
+    }
+
+    /// Plans the batch with these requests, which are in `body`.
+    ///
+    /// # Errors
+    /// The virtual key may not use a model, or no provider has all of them.
+    pub(super) fn plan(
+        &self,
+        requests: &BatchRequests,
+        body: &Bytes,
+    ) -> Result<PlannedBatch, ErrorReply> {
+        let routes = requests.groups.iter().map(|group| self.route(group));
+        let routes = routes.collect::<Result<Vec<_>, _>>()?;
+        let chosen = self.choose_within_budget(requests, routes);
+        let (provider, credential, models) = chosen.ok_or_else(|| {
+            let message = "no provider serves all models of this batch; send a batch for each";
+            ErrorReply::new(ErrorReason::UnsupportedEndpoint, message).param(Some("model"))
+        })?;
+        let policy = &self.live.policy;
+        let names = models.iter().map(|id| &*policy.model(*id).upstream_name);
+        let names: Vec<&str> = names.collect();
+        let estimate = self.estimate(requests, &models);
+        if estimate.models.len() > MODELS_MAX {
+            let message = format!("the batch has more than {MODELS_MAX} models");
+            return Err(ErrorReply::new(ErrorReason::InvalidRequest, message));
+        }
+        let upstream = &self.live.upstreams[usize::from(provider.0)];
+        let is_strict =
+            estimate.strict_cost > 0 && models.iter().any(|id| self.has_strict_budget(*id));
+        let bound_of = |item: &BatchItem| {
+            let model = policy.model(models[item.group]);
+            is_strict
+                .then(|| output_bound::for_request(&profile(requests, item), model, upstream))?
+        };
+        Ok(PlannedBatch {
+            account: ObjectAccount::new(&self.live, provider, 0, credential),
+            body: requests
+                .written(body, &names, bound_of)
+                .map_err(invalid_body)?,
+            estimate,
+        })
+    }
+
+    fn has_strict_budget(&self, model: ModelId) -> bool {
+        let budgets = self.budgets(model, Demand::default());
+        budgets
+            .iter()
+            .any(|it| it.standing.enforcement == Enforcement::Strict)
+    }
+
+    /// The budgets that can refuse a batch for this model.
+    fn budgets(&self, model: ModelId, demand: Demand) -> Vec<LimitCheck> {
+        let user = self.caller.user_scope.as_ref();
+        let now = self.services.clock.now();
+        let candidate = Candidate { model, demand };
+        let mut checks =
+            policy::check_limits(&self.live.policy, &self.caller.key, user, &candidate, now);
+        checks.retain(|check| check.standing.unit == Unit::Usd && !check.shadow);
+        checks
+    }
+
+    /// Like `choose`, but takes free models if a budget has no room for the preferred ones.
+    fn choose_within_budget(
+        &self,
+        requests: &BatchRequests,
+        mut routes: Vec<Vec<Choice>>,
+    ) -> Option<(ProviderId, usize, Vec<ModelId>)> {
+        let preferred = self.choose(&routes)?;
+        for choices in &mut routes {
+            choices.retain(|choice| self.live.policy.model(choice.model).price.is_free());
+        }
+        let Some(free) = self.choose(&routes) else {
+            return Some(preferred);
+        };
+        let (_, _, models) = &preferred;
+        let demand = self.estimate(requests, models).demand();
+        let fits = models
+            .iter()
+            .flat_map(|id| self.budgets(*id, demand))
+            .all(|budget| budget.fits);
+        Some(if fits { preferred } else { free })
+    }
+
+    /// The upstream choices for one kind of requests.
+    fn route(&self, group: &BatchGroup) -> Result<Vec<Choice>, ErrorReply> {
+        let (live, caller) = (&self.live, &self.caller);
+        let input = RuleInput {
+            headers: &self.headers,
+            query: self.query.as_deref(),
+        };
+        let lookup = RouteLookup {
+            services: &self.services,
+            origin: &self.origin,
+            live,
+            caller,
+            input: &input,
+        };
+        let mut routed = lookup.route(&group.facts.model, group.endpoint(), false)?;
+        let mut terms = group.facts.named_terms.clone();
+        named_models::drop_unknown(live, &mut terms).map_err(invalid_body)?;
+        let named = (&group.facts.named_models[..], &terms);
+        named_models::keep_allowed(live, &caller.key, &mut routed.choices, named)?;
+        if let Some(holder) = &self.holder {
+            holder.keep_account(live, &mut routed.choices)?;
+        }
+        Ok(routed.choices)
+    }
+
+    /// Returns the first provider that has a model and a credential for each of `routes`, the
+    /// credential, and these models.
+    fn choose(&self, routes: &[Vec<Choice>]) -> Option<(ProviderId, usize, Vec<ModelId>)> {
+        let policy = &self.live.policy;
+        let provider_of = |choice: &Choice| policy.model(choice.model).provider;
+        routes.first()?.iter().find_map(|first| {
+            let provider = provider_of(first);
+            let at_provider = |choices: &'_ Vec<Choice>| {
+                let mut choices = choices.iter();
+                choices
+                    .find(|choice| provider_of(choice) == provider)
+                    .cloned()
+            };
+            let choices: Vec<Choice> = routes.iter().map(at_provider).collect::<Option<_>>()?;
+            let provider_config = policy.provider(provider);
+            let usable = provider_config.credentials.iter().map(|credential| {
+                u16::from(choices.iter().all(|choice| {
+                    let pinned = choice.credential.as_deref();
+                    pinned.is_none_or(|name| *name == *credential.name)
+                        && credential.models.allows(&policy.model(choice.model).name)
+                }))
+            });
+            let usable: Vec<u16> = usable.collect();
+            let (name, random) = (&policy.model(first.model).name, rand::rng().random());
+            let credential = policy::credential(provider_config, name, None, &[], &usable, random)?;
+            let models = choices.iter().map(|choice| choice.model).collect();
+            Some((provider, credential, models))
+        })
+    }
+
+    /// `models`: one for each group of requests.
+    fn estimate(&self, requests: &BatchRequests, models: &[ModelId]) -> BatchEstimate {
+        let policy = &self.live.policy;
+        let key = &self.caller.key.name;
+        let predict = |id: &ModelId| {
+            self.services
+                .predictor
+                .predict(key, &policy.model(*id).name)
+        };
+        let predicted: Vec<Option<u64>> = models.iter().map(predict).collect();
+        let mut costs = vec![NanoUsd::ZERO; models.len()];
+        let mut endpoints = requests.groups.iter().map(BatchGroup::endpoint);
+        let first = endpoints.next();
+        let endpoint = first.filter(|first| endpoints.all(|other| other == *first));
+        let mut estimate = BatchEstimate {
+            path: endpoint.map(|endpoint| endpoint.upstream_path("", false).into()),
+            requests: requests.items.len() as u64,
+            ..BatchEstimate::default()
+        };
+        for item in &requests.items {
+            let group = item.group;
+            let profile = profile(requests, item);
+            let model = policy.model(models[group]);
+            let dialect = policy.provider(model.provider).dialect;
+            let mut demand = profile.demand(model, dialect, predicted[group]);
+            let facts = &requests.groups[group].facts;
+            let named = (&facts.named_models[..], &facts.named_terms);
+            named_models::add_demand(&self.live, model, named, &profile, &mut demand);
+            costs[group] = costs[group].saturating_add(demand.cost);
+            estimate.cost = estimate.cost.saturating_add(demand.cost.0);
+            estimate.strict_cost = estimate.strict_cost.saturating_add(demand.strict_cost.0);
+        }
+        let terms = requests.groups.iter().map(|group| &group.facts.named_terms);
+        estimate.image_models = terms.flat_map(|it| it.image_models.clone()).collect();
+        estimate.image_models.sort_unstable();
+        estimate.image_models.dedup();
+        let mut order: Vec<usize> = (0..models.len()).collect();
+        order.sort_by_key(|group| std::cmp::Reverse(costs[*group]));
+        for group in order {
+            let name = &policy.model(models[group]).name;
+            if !estimate.models.iter().any(|known| **known == **name) {
+                estimate.models.push((&**name).into());
+            }
+        }
+        estimate
+    }
+}
+
+fn profile(requests: &BatchRequests, item: &BatchItem) -> RequestProfile {
+    let group = &requests.groups[item.group];
+    RequestProfile {
+        prompt_bytes: item.prompt_bytes,
+        max_output_tokens: item.max_output_tokens,
+        ..RequestProfile::from_body(group.endpoint(), &group.facts)
+    }
+}
+
+/// Reads the requests of large batches.
+pub(super) static READERS: Offload = Offload::new();

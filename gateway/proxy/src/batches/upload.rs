@@ -1,0 +1,108 @@
+//! `POST /v1/files`: uploads a file, and checks it if it has the requests of a batch.
+
+use bytes::Bytes;
+use cluster::StoredObject;
+use gateway_protocol::request::batch::{BatchRequests, Upload};
+use gateway_protocol::request::{Separator, StoredState};
+use pingora_core::protocols::http::ServerSession;
+
+use super::exchange::{ClientHead, exchange, reply};
+use super::files::StoredFile;
+use super::plan::{BatchEstimate, Planner, READERS};
+use super::read::id_of;
+use crate::auth::CallerIdentity;
+use crate::body;
+use crate::context::RequestContext;
+use crate::error_reply::{ErrorReason, ErrorReply};
+use crate::objects::{self, ObjectAccount};
+use crate::pipeline::invalid_body;
+use crate::request_error::{RequestError, until_disconnect};
+use crate::route::{ObjectKind, ObjectRequest};
+
+/// A file for a provider.
+struct PreparedUpload {
+    account: ObjectAccount,
+    body: Bytes,
+    batch: Option<BatchEstimate>,
+}
+
+pub(super) async fn serve(
+    session: &mut ServerSession,
+    ctx: &mut RequestContext,
+    request: &ObjectRequest,
+    caller: &CallerIdentity,
+) -> Result<(), RequestError> {
+    let client = ClientHead::of(session);
+    if !body::is_form(&client.headers) {
+        let message = "the content type must be multipart/form-data";
+        return Err(ErrorReply::new(ErrorReason::UnsupportedMediaType, message).into());
+    }
+    let form = Separator::read(&client.headers).map_err(invalid_body)?;
+    let body = body::read(session, ctx).await?;
+    let received = body.as_ptr() as usize;
+    let max_depth = ctx.live.bounds.max_json_depth;
+    let reading = READERS.run_if_large(body.len(), {
+        let body = body.clone();
+        move || {
+            let upload = Upload::read(&body, &form).map_err(invalid_body)?;
+            let requests = upload
+                .is_batch()
+                .then(|| BatchRequests::from_file(&body, upload.content, max_depth));
+            requests.transpose().map_err(invalid_body)
+        }
+    });
+    let PreparedUpload {
+        account,
+        body,
+        batch,
+    } = match reading.await? {
+        Some(requests) => {
+            let planner = Planner::new(session, ctx, caller);
+            plan(ctx, planner, requests, body).await?
+        }
+        None => PreparedUpload {
+            account: ObjectAccount::for_new(&ctx.live, &caller.key, ObjectKind::File)?,
+            body,
+            batch: None,
+        },
+    };
+    if body.as_ptr() as usize != received {
+        // The copy with other names of the models.
+        ctx.hold_bytes(body.len())?;
+    }
+    let sending = exchange(ctx, &account, &client, request, body);
+    let answer = until_disconnect(session, sending).await??;
+    let status = answer.status();
+    if let Some(id) = id_of(&answer) {
+        let owner = caller.owner();
+        let file = StoredObject {
+            body: StoredFile::write(answer.body(), batch),
+            ..account.object(ObjectKind::File, owner, &id, ctx.started_at)
+        };
+        objects::note(ctx, caller, vec![file], status.as_u16());
+    }
+    reply(session, ctx, &account, answer).await?;
+    objects::log(ctx, caller, request, &account, status.as_u16());
+    Ok(())
+}
+
+/// Chooses the account for a file with the requests of a batch.
+async fn plan(
+    ctx: &RequestContext,
+    mut planner: Planner,
+    requests: BatchRequests,
+    body: Bytes,
+) -> Result<PreparedUpload, ErrorReply> {
+    let stored = StoredState {
+        files: requests.files.clone(),
+        ..StoredState::default()
+    };
+    planner.holder = objects::holder(ctx, planner.owner(), &stored).await?;
+    let planning = READERS.run_if_large(body.len(), move || planner.plan(&requests, &body));
+    let planned = planning.await?;
+    Ok(PreparedUpload {
+        account: planned.account,
+        body: planned.body,
+        batch: Some(planned.estimate),
+    })
+}

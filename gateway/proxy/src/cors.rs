@@ -1,0 +1,134 @@
+//! Requests of web pages from other origins (Fetch standard, section 3.3).
+//!
+//! A browser lets a page read a response only if the response names the page's origin. Keys are
+//! sent in headers, so cookies and other credentials of the browser are never allowed.
+
+use http::header::{self, HeaderMap, HeaderName, HeaderValue};
+use http::{Method, StatusCode};
+use pingora_core::protocols::http::ServerSession;
+
+use crate::answer;
+use crate::context::RequestContext;
+use crate::request_error::RequestError;
+
+/// How long a browser keeps the answer to a preflight request, in seconds.
+const MAX_AGE: &str = "600";
+
+/// Headers that pages can read anyway, and those that are of no use to them.
+const NOT_EXPOSED: [HeaderName; 8] = [
+    header::CACHE_CONTROL,
+    header::CONTENT_LANGUAGE,
+    header::CONTENT_LENGTH,
+    header::CONTENT_TYPE,
+    header::TRANSFER_ENCODING,
+    header::VARY,
+    header::CONNECTION,
+    header::ACCESS_CONTROL_ALLOW_ORIGIN,
+];
+
+/// What the origin of a request means for its response.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct CrossOrigin {
+    /// Responses depend on the origin, which caches must know.
+    varies: bool,
+    /// The origin, if it is allowed.
+    allowed: Option<HeaderValue>,
+}
+
+impl CrossOrigin {
+    /// Looks the origin of a request up in `server.cors.origins`.
+    pub(crate) fn new(request: &HeaderMap, origins: &[HeaderValue]) -> Self {
+        let origin = request.get(header::ORIGIN);
+        let allowed = origin.filter(|origin| origins.contains(origin));
+        Self {
+            varies: !origins.is_empty(),
+            allowed: allowed.cloned(),
+        }
+    }
+
+    /// Returns true for a request of a page from a listed origin.
+    pub(crate) fn is_allowed(&self) -> bool {
+        self.allowed.is_some()
+    }
+
+    /// Returns true for a request that a browser sends to ask if it may send another one.
+    pub(crate) fn is_preflight(&self, method: &Method, request: &HeaderMap) -> bool {
+        let asks = request.contains_key(header::ACCESS_CONTROL_REQUEST_METHOD);
+        self.allowed.is_some() && method == Method::OPTIONS && asks
+    }
+
+    /// Adds the headers that let the page read the response with all its headers.
+    pub(crate) fn insert(&self, head: &mut HeaderMap) -> Option<()> {
+        if self.varies {
+            head.append(header::VARY, HeaderValue::from_static("origin"));
+        }
+        let Some(origin) = &self.allowed else {
+            return Some(());
+        };
+        let names = head.keys();
+        let exposed = names.filter(|name| !NOT_EXPOSED.contains(name));
+        let exposed: Vec<&str> = exposed.map(HeaderName::as_str).collect();
+        let exposed = exposed.join(", ");
+        let exposed = exposed.try_into().ok()?;
+        head.insert(header::ACCESS_CONTROL_EXPOSE_HEADERS, exposed);
+        head.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, origin.clone());
+        Some(())
+    }
+}
+
+/// Answers a preflight request: the page may send any header to any endpoint.
+pub(crate) async fn answer_preflight(
+    session: &mut ServerSession,
+    ctx: &RequestContext,
+) -> Result<(), RequestError> {
+    let asked = &session.req_header().headers;
+    let wanted = asked.get(header::ACCESS_CONTROL_REQUEST_HEADERS).cloned();
+    let mut head = HeaderMap::with_capacity(6);
+    let methods = HeaderValue::from_static("GET, HEAD, POST, DELETE");
+    head.insert(header::ACCESS_CONTROL_ALLOW_METHODS, methods);
+    let max_age = HeaderValue::from_static(MAX_AGE);
+    head.insert(header::ACCESS_CONTROL_MAX_AGE, max_age);
+    if let Some(wanted) = wanted {
+        head.insert(header::ACCESS_CONTROL_ALLOW_HEADERS, wanted);
+    }
+    let inserted = ctx.cross_origin.insert(&mut head);
+    head.remove(header::ACCESS_CONTROL_EXPOSE_HEADERS);
+    let head = inserted.map(|()| answer::with_status(StatusCode::NO_CONTENT, head));
+    answer::write_head(session, head).await?;
+    answer::write_body(session, bytes::Bytes::new(), true).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_listed_origins_may_read() {
+        let listed = [HeaderValue::from_static("https://app.example")];
+        for (origins, origin, allowed, vary) in [
+            (&listed[..], Some("https://app.example"), true, true),
+            (&listed, Some("https://app.example.evil"), false, true),
+            (&listed, Some("http://app.example"), false, true),
+            (&listed, Some("null"), false, true),
+            (&listed, None, false, true),
+            (&[], Some("https://app.example"), false, false),
+        ] {
+            let mut request = HeaderMap::new();
+            if let Some(origin) = origin {
+                request.insert(header::ORIGIN, origin.parse().expect("a value"));
+            }
+            let mut head = HeaderMap::new();
+            head.insert("x-request-id", HeaderValue::from_static("1"));
+            head.insert(header::VARY, HeaderValue::from_static("accept"));
+            let cross_origin = CrossOrigin::new(&request, origins);
+            cross_origin.insert(&mut head).expect("headers");
+            let named = head.get("access-control-allow-origin");
+            assert_eq!(named.is_some(), allowed, "{origin:?}");
+            let exposed = head.get("access-control-expose-headers");
+            assert_eq!(exposed.is_some_and(|it| it == "x-request-id"), allowed);
+            let varies = head.get_all("vary").iter().any(|it| it == "origin");
+            assert_eq!(varies, vary);
+            assert!(!head.contains_key("access-control-allow-credentials"));
+        }
+    }
+}

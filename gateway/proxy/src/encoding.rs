@@ -1,0 +1,279 @@
+//! Content codings of request and response bodies (RFC 9110, section 8.4).
+//!
+//! Request bodies are decoded up to a size limit before anything reads them.
+//! Responses pass unchanged; a decoded copy goes to the meter.
+
+use std::io::{self, Read, Write};
+
+use brotli_decompressor::{BrotliDecoderParameter, Decompressor, DecompressorWriter};
+use bytes::Bytes;
+use http::header::{CONTENT_ENCODING, HeaderMap, HeaderValue};
+
+/// A body is decoded in steps of this many bytes.
+const STEP: u64 = 64 * 1024;
+
+/// An extension of Brotli that `br` does not include (RFC 7932). The library accepts it by default,
+/// and fills a window of up to 1 GiB before it returns the first byte.
+const LARGE_WINDOW: BrotliDecoderParameter =
+    BrotliDecoderParameter::BROTLI_DECODER_PARAM_LARGE_WINDOW;
+
+/// A body that grows to more than this many times its size is measured before more of it is kept.
+const USUAL_RATIO: usize = 8;
+
+/// So is a body that grows beyond this many bytes.
+const UNMEASURED_MAX: usize = 512 * 1024;
+
+/// A coding that the gateway can decode.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Coding {
+    Identity,
+    Gzip,
+    Brotli,
+    Zstd,
+}
+
+/// Why a body could not be decoded.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum DecodeError {
+    /// The decoded body exceeds the limit.
+    #[error("the decoded body is larger than {limit} bytes")]
+    TooLarge { limit: u64 },
+    /// The caller has no memory for more of it.
+    #[error("there is no memory for the decoded body")]
+    NoMemory,
+    /// The body is not valid in its coding.
+    #[error("the body is not valid {coding}: {source}")]
+    Damaged {
+        coding: &'static str,
+        source: io::Error,
+    },
+}
+
+impl Coding {
+    /// The coding of a message with these headers; see [`Coding::parse`].
+    pub(crate) fn of(headers: &HeaderMap) -> Option<Coding> {
+        Self::parse(headers.get(CONTENT_ENCODING).map(HeaderValue::as_bytes))
+    }
+
+    /// The coding that a `content-encoding` value names; `None` if it is
+    /// unknown or names several codings.
+    pub(crate) fn parse(value: Option<&[u8]>) -> Option<Coding> {
+        let name = value.unwrap_or(b"identity").trim_ascii();
+        let known: [(&[u8], Coding); 6] = [
+            (b"", Coding::Identity),
+            (b"identity", Coding::Identity),
+            (b"gzip", Coding::Gzip),
+            (b"x-gzip", Coding::Gzip),
+            (b"br", Coding::Brotli),
+            (b"zstd", Coding::Zstd),
+        ];
+        known
+            .iter()
+            .find(|(text, _)| name.eq_ignore_ascii_case(text))
+            .map(|(_, coding)| *coding)
+    }
+
+    fn name(self) -> &'static str {
+        match self {
+            Coding::Identity => "identity",
+            Coding::Gzip => "gzip",
+            Coding::Brotli => "br",
+            Coding::Zstd => "zstd",
+        }
+    }
+
+    /// Decodes a whole body of at most `limit` decoded bytes.
+    pub(crate) fn decode(self, body: &Bytes, limit: u64) -> Result<Bytes, DecodeError> {
+        self.decode_while(body, limit, |_| true)
+    }
+
+    /// The same, as long as `hold` accepts the bytes of each step.
+    pub(crate) fn decode_while(
+        self,
+        body: &Bytes,
+        limit: u64,
+        mut hold: impl FnMut(usize) -> bool,
+    ) -> Result<Bytes, DecodeError> {
+        if self == Coding::Identity {
+            return Ok(body.clone());
+        }
+        let mut reader = self.reader(body)?;
+        let mut decoded = Vec::new();
+        let mut measure_above = body
+            .len()
+            .saturating_mul(USUAL_RATIO)
+            .clamp(STEP as usize, UNMEASURED_MAX);
+        loop {
+            let step = (&mut reader).take(STEP).read_to_end(&mut decoded);
+            match step.map_err(|source| self.damaged(source))? {
+                0 => return Ok(Bytes::from(decoded)),
+                _ if decoded.len() as u64 > limit => return Err(DecodeError::TooLarge { limit }),
+                added if !hold(added) => return Err(DecodeError::NoMemory),
+                _ if decoded.len() > measure_above => {
+                    // The rest is not kept, so that a bomb takes no more memory than its window.
+                    let kept = decoded.len() as u64;
+                    if kept + self.skip(&mut reader, (limit - kept).saturating_add(1))? > limit {
+                        return Err(DecodeError::TooLarge { limit });
+                    }
+                    reader = self.reader(body)?;
+                    self.skip(&mut reader, kept)?;
+                    measure_above = usize::MAX;
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// Discards up to `most` decoded bytes, and returns their number.
+    fn skip(self, reader: impl Read, most: u64) -> Result<u64, DecodeError> {
+        io::copy(&mut reader.take(most), &mut io::sink()).map_err(|source| self.damaged(source))
+    }
+
+    fn reader(self, body: &[u8]) -> Result<Box<dyn Read + '_>, DecodeError> {
+        Ok(match self {
+            Coding::Identity => Box::new(body),
+            Coding::Gzip => Box::new(flate2::read::MultiGzDecoder::new(body)),
+            Coding::Brotli => {
+                let mut reader = Decompressor::new(body, 4096);
+                reader.set_parameter(LARGE_WINDOW, 0);
+                Box::new(reader)
+            }
+            Coding::Zstd => {
+                let reader = zstd::stream::read::Decoder::new(body);
+                Box::new(reader.map_err(|source| self.damaged(source))?)
+            }
+        })
+    }
+
+    fn damaged(self, source: io::Error) -> DecodeError {
+        let coding = self.name();
+        DecodeError::Damaged { coding, source }
+    }
+}
+
+/// Decodes a copy of a response while it is relayed. An error ends the copy,
+/// never the response.
+pub(crate) struct ResponseDecoder {
+    decoder: Option<Box<dyn Decode>>,
+}
+
+trait Decode: Send + Sync {
+    /// Passes the decoded chunk to `take`, piece by piece.
+    fn push(&mut self, chunk: &[u8], take: &mut dyn FnMut(&[u8])) -> io::Result<()>;
+}
+
+/// Most bytes that are held of a decoded chunk.
+const TAP_PIECE_MAX: usize = 8 * 1024 * 1024;
+
+/// Most bytes that one chunk of a response may decode to.
+const TAP_CHUNK_MAX: usize = 64 * 1024 * 1024;
+
+/// A decoder that is written to and whose output is drained after each write.
+struct Writer<W> {
+    inner: W,
+    take: fn(&mut W) -> &mut Bounded,
+}
+
+/// Collects what a decoder writes, up to a limit.
+#[derive(Default)]
+struct Bounded(Vec<u8>);
+
+impl Write for Bounded {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.0.len() + bytes.len() > TAP_PIECE_MAX {
+            return Err(io::Error::other("a piece decodes to more than 8 MiB"));
+        }
+        self.0.extend_from_slice(bytes);
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+impl<W: Write + Send + Sync> Writer<W> {
+    /// Passes the decoded bytes to `take` and returns their number.
+    fn hand_over(&mut self, take: &mut dyn FnMut(&[u8])) -> usize {
+        let piece = &mut (self.take)(&mut self.inner).0;
+        let len = piece.len();
+        if len > 0 {
+            take(piece);
+        }
+        piece.clear();
+        len
+    }
+}
+
+impl<W: Write + Send + Sync> Decode for Writer<W> {
+    fn push(&mut self, chunk: &[u8], take: &mut dyn FnMut(&[u8])) -> io::Result<()> {
+        let (mut rest, mut decoded) = (chunk, 0);
+        while !rest.is_empty() {
+            let taken = self.inner.write(rest)?;
+            if taken == 0 {
+                return Err(io::ErrorKind::WriteZero.into());
+            }
+            rest = &rest[taken..];
+            decoded += self.hand_over(take);
+            if decoded > TAP_CHUNK_MAX {
+                return Err(io::Error::other("one chunk decodes to more than 64 MiB"));
+            }
+        }
+        self.inner.flush()?;
+        self.hand_over(take);
+        Ok(())
+    }
+}
+
+impl ResponseDecoder {
+    /// A decoder for `coding`; `None` if the bytes need none.
+    pub(crate) fn new(coding: Coding) -> Option<ResponseDecoder> {
+        let decoder: Box<dyn Decode> = match coding {
+            Coding::Identity => return None,
+            Coding::Gzip => Box::new(Writer {
+                inner: flate2::write::MultiGzDecoder::new(Bounded::default()),
+                take: |decoder| decoder.get_mut(),
+            }),
+            Coding::Brotli => {
+                let mut inner = DecompressorWriter::new(Bounded::default(), 4096);
+                inner.set_parameter(LARGE_WINDOW, 0);
+                Box::new(Writer {
+                    inner,
+                    take: |decoder| decoder.get_mut(),
+                })
+            }
+            Coding::Zstd => Box::new(Writer {
+                inner: zstd::stream::write::Decoder::new(Bounded::default()).ok()?,
+                take: |decoder| decoder.get_mut(),
+            }),
+        };
+        Some(ResponseDecoder {
+            decoder: Some(decoder),
+        })
+    }
+
+    /// Returns true if everything so far could be decoded.
+    pub(crate) fn is_sound(&self) -> bool {
+        self.decoder.is_some()
+    }
+
+    /// Decodes the next chunk and passes it to `take`, in pieces.
+    pub(crate) fn push(&mut self, chunk: &[u8], mut take: impl FnMut(&[u8])) {
+        let Some(decoder) = &mut self.decoder else {
+            return;
+        };
+        if let Err(error) = decoder.push(chunk, &mut take) {
+            tracing::debug!(%error, "cannot decode a response; usage is no longer read");
+            self.decoder = None;
+        }
+    }
+}
+
+impl std::fmt::Debug for ResponseDecoder {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("ResponseDecoder").finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,130 @@
+//! Rate limit headers: `x-ratelimit-*` and `anthropic-ratelimit-*`.
+//!
+//! They describe the tightest limit of all scopes, including those of the
+//! upstream choice. OpenAI's reset times are durations (`6m0s`), Anthropic's
+//! are RFC 3339 times. `x-tyr-limit` names the limit.
+
+use std::fmt::Write;
+
+use gateway_protocol::{ClientProtocol, LimitLevel, LimitUnit, header_text};
+use http::HeaderMap;
+use http::header::{HeaderName, HeaderValue};
+use policy::{LimitCheck, Rejection, Reservation, Standing, Timestamp, Unit};
+
+/// Adds the headers of the tightest limit of requests and of tokens.
+pub(crate) fn insert(
+    head: &mut HeaderMap,
+    reservation: &Reservation,
+    protocol: ClientProtocol,
+    now: Timestamp,
+) -> Option<()> {
+    let tightest = reservation.tightest_limits(now);
+    let shown = [
+        (LimitUnit::Requests, tightest.requests.as_ref()),
+        (LimitUnit::Tokens, tightest.tokens.as_ref()),
+    ];
+    for (unit, standing) in shown {
+        let Some(standing) = standing else { continue };
+        for (name, value) in of_standing(unit, standing, protocol, now) {
+            let value = HeaderValue::try_from(value).ok()?;
+            head.insert(name, value);
+        }
+    }
+    let all = shown.into_iter().filter_map(|(_, standing)| standing);
+    if let Some(standing) = tightest_of(all) {
+        head.insert(LIMIT, header_text::encode(label(standing)).try_into().ok()?);
+    }
+    Some(())
+}
+
+/// Names the limit that the numbers belong to.
+pub(crate) const LIMIT: HeaderName = HeaderName::from_static("x-tyr-limit");
+
+/// `scope/name/unit/every`, as refusals write it.
+fn label(standing: &Standing) -> String {
+    let mut label = String::with_capacity(64);
+    let (scope, unit) = (standing.scope.as_str(), standing.unit.as_str());
+    for part in [scope, "/", &standing.name, "/", unit] {
+        label.push_str(part);
+    }
+    if let Some(period) = &standing.period {
+        // Writing to a string cannot fail.
+        let _ = write!(label, "/{period}");
+    }
+    if let Some(name) = &standing.limit_name {
+        label.push('/');
+        label.push_str(name);
+    }
+    label
+}
+
+/// The limit with the smallest fraction left.
+fn tightest_of<'a>(all: impl Iterator<Item = &'a Standing>) -> Option<&'a Standing> {
+    all.min_by(|a, b| {
+        let part = |of: &Standing, other: &Standing| {
+            u128::from(of.remaining) * u128::from(other.limit.max(1))
+        };
+        part(a, b).cmp(&part(b, a))
+    })
+}
+
+fn of_standing(
+    unit: LimitUnit,
+    standing: &Standing,
+    protocol: ClientProtocol,
+    now: Timestamp,
+) -> impl Iterator<Item = (HeaderName, String)> + use<> {
+    let level = LimitLevel {
+        limit: standing.limit,
+        remaining: standing.remaining,
+        resets_at: standing.resets_at,
+        now,
+    };
+    protocol.limit_headers(unit, level).into_iter()
+}
+
+/// The headers of the tightest limits in the units that the limit which refused
+/// does not count.
+pub(crate) fn beside(
+    rejection: &Rejection,
+    judged: &[LimitCheck],
+    protocol: ClientProtocol,
+    now: Timestamp,
+) -> Vec<(HeaderName, String)> {
+    let mut headers = Vec::new();
+    for (unit, header) in [
+        (Unit::Requests, LimitUnit::Requests),
+        (Unit::Tokens, LimitUnit::Tokens),
+    ] {
+        let of_unit = judged
+            .iter()
+            .filter(|judged| judged.standing.unit == unit && !judged.shadow)
+            .map(|judged| &judged.standing);
+        if let Some(standing) = tightest_of(of_unit).filter(|_| unit != rejection.unit) {
+            headers.extend(of_standing(header, standing, protocol, now));
+        }
+    }
+    headers
+}
+
+/// The headers of the limit that refused; none for money and concurrency, for
+/// which neither protocol has headers.
+pub(crate) fn of_rejection(
+    rejection: &Rejection,
+    protocol: ClientProtocol,
+    now: Timestamp,
+) -> impl Iterator<Item = (HeaderName, String)> {
+    let unit = match rejection.unit {
+        Unit::Requests => Some(LimitUnit::Requests),
+        Unit::Tokens => Some(LimitUnit::Tokens),
+        Unit::Usd | Unit::Concurrent => None,
+    };
+    let level = LimitLevel {
+        limit: rejection.limit,
+        remaining: rejection.remaining,
+        resets_at: rejection.resets_at,
+        now,
+    };
+    let headers = unit.map(|unit| protocol.limit_headers(unit, level));
+    headers.into_iter().flatten()
+}

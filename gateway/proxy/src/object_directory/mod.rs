@@ -1,0 +1,188 @@
+//! Finds the objects that providers keep for virtual keys: whose they are, and which account has
+//! them.
+//!
+//! Recent objects are in memory. For any other the store is read, on threads of its own, so that
+//! only requests that name such an object wait. Other nodes upload their objects within about a
+//! second, so an unknown one is looked for several times.
+
+mod recent;
+
+use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+use std::{io, thread};
+
+use cluster::{StoreError, StoredObject, StoredObjects};
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+use self::recent::RecentObjects;
+
+/// Threads that read the store, and the most reads that wait for them.
+const THREADS: usize = 2;
+const QUEUE: usize = 256;
+
+/// How long a request waits for one read.
+const READ_WAIT: Duration = Duration::from_secs(2);
+
+/// How long an unknown object is looked for, and the first pause between two reads.
+const LOOK_FOR: Duration = Duration::from_secs(2);
+const FIRST_PAUSE: Duration = Duration::from_millis(50);
+
+type Job = Box<dyn FnOnce(&StoredObjects) + Send>;
+
+/// Where an object is.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum FoundObject {
+    /// It belongs to the caller.
+    Own(Arc<StoredObject>),
+    /// Only other virtual keys have an object with this id.
+    Foreign,
+    /// Tyr does not know it.
+    Unknown,
+}
+
+/// The store did not answer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum LookupError {
+    #[error("too many requests wait for the store")]
+    Busy,
+    #[error("the store cannot be reached")]
+    Unavailable,
+}
+
+/// See the module.
+#[derive(Debug)]
+pub struct ObjectDirectory {
+    recent: RecentObjects,
+    reads: SyncSender<Job>,
+    /// Other nodes write objects too.
+    is_shared: bool,
+}
+
+impl ObjectDirectory {
+    /// Starts the threads.
+    ///
+    /// # Errors
+    /// A thread could not be started.
+    pub fn start(stored: &StoredObjects) -> io::Result<Self> {
+        let (reads, queue) = sync_channel(QUEUE);
+        let queue = Arc::new(Mutex::new(queue));
+        for number in 0..THREADS {
+            let (queue, stored) = (Arc::clone(&queue), stored.clone());
+            thread::Builder::new()
+                .name(format!("tyr-objects-{number}"))
+                .spawn(move || work(&queue, &stored))?;
+        }
+        Ok(ObjectDirectory {
+            recent: RecentObjects::default(),
+            reads,
+            is_shared: stored.is_shared(),
+        })
+    }
+
+    /// Applies the new state of an object on this node. The usage record that has it brings it to
+    /// the store.
+    pub fn note(&self, object: StoredObject) {
+        self.recent.insert(Arc::new(object));
+    }
+
+    /// Returns true if this node has seen the owner's object lately.
+    pub fn is_recent(&self, owner: &str, id: &str) -> bool {
+        self.recent.get(owner, id).is_some()
+    }
+
+    /// Finds an object by its id.
+    ///
+    /// # Errors
+    /// It is not in memory, and the store does not answer.
+    pub async fn find(&self, owner: &str, id: &str) -> Result<FoundObject, LookupError> {
+        self.find_within(owner, id, LOOK_FOR).await
+    }
+
+    /// Finds an object by its id, without waiting for one that another node has just created.
+    ///
+    /// # Errors
+    /// It is not in memory, and the store does not answer.
+    pub(crate) async fn find_now(&self, owner: &str, id: &str) -> Result<FoundObject, LookupError> {
+        self.find_within(owner, id, Duration::ZERO).await
+    }
+
+    async fn find_within(
+        &self,
+        owner: &str,
+        id: &str,
+        look_for: Duration,
+    ) -> Result<FoundObject, LookupError> {
+        if let Some(object) = self.recent.get(owner, id) {
+            return Ok(match object.deleted {
+                true => FoundObject::Unknown,
+                false => FoundObject::Own(object),
+            });
+        }
+        let until = Instant::now() + look_for;
+        let mut pause = FIRST_PAUSE;
+        loop {
+            let name = id.to_owned();
+            let found = self.read(move |stored| stored.find(&name)).await?;
+            // Takes as long as for an unknown one, so that nobody learns of objects of others.
+            // The store learns of a new object a little later than this node.
+            let is_foreign = !found.is_empty() || self.recent.is_foreign(owner, id);
+            if let Some(own) = found.into_iter().find(|object| object.owner == owner) {
+                let own = Arc::new(own);
+                self.recent.insert(Arc::clone(&own));
+                return Ok(FoundObject::Own(own));
+            }
+            if !self.is_shared || Instant::now() + pause > until {
+                return Ok(match is_foreign {
+                    true => FoundObject::Foreign,
+                    false => FoundObject::Unknown,
+                });
+            }
+            tokio::time::sleep(pause).await;
+            pause *= 2;
+        }
+    }
+
+    /// Reads the store on another thread.
+    ///
+    /// # Errors
+    /// The store fails or is late, or too many reads wait.
+    pub async fn read<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&StoredObjects) -> Result<T, StoreError> + Send + 'static,
+    ) -> Result<T, LookupError> {
+        let (answer, found) = oneshot::channel();
+        let job: Job = Box::new(move |stored| {
+            // The request may have stopped waiting.
+            if !answer.is_closed() {
+                let _ = answer.send(read(stored));
+            }
+        });
+        match self.reads.try_send(job) {
+            Ok(()) => {}
+            Err(TrySendError::Full(_)) => return Err(LookupError::Busy),
+            Err(TrySendError::Disconnected(_)) => return Err(LookupError::Unavailable),
+        }
+        match tokio::time::timeout(READ_WAIT, found).await {
+            Ok(Ok(Ok(found))) => Ok(found),
+            Ok(Ok(Err(error))) => {
+                tracing::warn!(%error, "cannot read stored objects");
+                Err(LookupError::Unavailable)
+            }
+            Ok(Err(_)) | Err(_) => Err(LookupError::Unavailable),
+        }
+    }
+}
+
+fn work(queue: &Mutex<Receiver<Job>>, stored: &StoredObjects) {
+    loop {
+        // Only these threads share the lock; a panic cannot spoil a receiver.
+        let next = queue.lock().unwrap_or_else(PoisonError::into_inner).recv();
+        let Ok(job) = next else {
+            return;
+        };
+        // Its request sees that the answer is gone.
+        let _ = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| job(stored)));
+    }
+}

@@ -1,0 +1,264 @@
+//! Requests about objects that providers keep: stored responses and conversations. `batches` uses the
+//! same steps for files and batches.
+//!
+//! The store knows whose an object is and which account has it (`crate::object_directory`). A request that
+//! names one goes to that account. Another virtual key's object does not exist for the caller.
+//!
+//! To add a kind of object:
+//! - Add it to `ObjectKind`, and its paths to `route::object`.
+//! - *Create:* `exchange` remembers what `ObjectEffect::Create` returns, by the `id` of the answer.
+//!   Other requests put a `StoredObject` into their `UsageRecord::objects`, and pass it to
+//!   `ObjectDirectory::note` before the client learns the id.
+//! - *Find:* `find` returns the caller's object or a 404, `ObjectAccount::of` its account.
+//! - *List:* give the object a `body` and read pages with `ObjectDirectory::read` and
+//!   `StoredObjects::list`.
+//! - *Delete:* `ObjectEffect::Delete`, or a record with the object and `deleted: true`.
+//! - *Settle later:* give it a `job` (`crate::jobs`).
+
+mod account;
+mod reference;
+mod relay;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use cluster::{EndReason, StoredObject, UsageRecord};
+use gateway_net::clock;
+use gateway_protocol::Endpoint;
+use gateway_protocol::meter::Meter;
+use gateway_protocol::request::StoredState;
+use gateway_telemetry::FinishedRequest;
+use http::{HeaderMap, Method, Response};
+use pingora_core::protocols::http::ServerSession;
+
+pub(crate) use self::account::ObjectAccount;
+pub(crate) use self::reference::{ObjectHolder, holder};
+pub(crate) use self::relay::relay;
+use crate::attempt::Body;
+use crate::auth::{CallerIdentity, upstream_query};
+use crate::context::RequestContext;
+use crate::error_reply::{ErrorReason, ErrorReply};
+use crate::object_directory::{FoundObject, LookupError};
+use crate::pipeline::invalid_body;
+use crate::provider_error::ProviderError;
+use crate::record::empty_record;
+use crate::request_error::{RequestError, until_disconnect};
+use crate::route::{ObjectEffect, ObjectKind, ObjectRequest};
+use crate::{body, jobs};
+
+/// Retry delay while the store does not answer.
+const STORE_RETRY: Duration = Duration::from_secs(1);
+
+/// Serves a request about an object.
+pub(crate) async fn serve(
+    session: &mut ServerSession,
+    ctx: &mut RequestContext,
+    request: &ObjectRequest,
+    caller: &CallerIdentity,
+) -> Result<(), RequestError> {
+    let body = body::read(session, ctx).await?;
+    let object = match &request.id {
+        Some(id) => Some(find(ctx, caller.owner(), request.kind, id).await?),
+        None => None,
+    };
+    let named = StoredState::from_object_body(&body).map_err(invalid_body)?;
+    let holder = holder(ctx, caller.owner(), &named).await?;
+    let account = match object.as_ref().or(holder.as_ref().map(|it| &it.object)) {
+        Some(object) => ObjectAccount::of(&ctx.live, &caller.key, object)?,
+        None => ObjectAccount::for_new(&ctx.live, &caller.key, request.kind)?,
+    };
+    let ended = exchange(session, ctx, caller, (request, object), &account, body).await;
+    if let Ok(status) = ended {
+        log(ctx, caller, request, &account, status);
+    }
+    ended.map(drop)
+}
+
+/// Returns the caller's object.
+///
+/// # Errors
+/// There is none with this id, or the store does not answer.
+pub(crate) async fn find(
+    ctx: &RequestContext,
+    owner: &str,
+    kind: ObjectKind,
+    id: &str,
+) -> Result<Arc<StoredObject>, ErrorReply> {
+    match ctx.services.objects.find(owner, id).await {
+        Ok(FoundObject::Own(object)) if object.kind == kind.as_str() => Ok(object),
+        Ok(_) => {
+            let kind = kind.as_str().replace('_', " ");
+            let id = crate::error_reply::truncated_name(id);
+            let message = format!("no {kind} with the id '{id}' was found");
+            Err(ErrorReply::new(ErrorReason::NotFound, message))
+        }
+        Err(error) => Err(store_error(error)),
+    }
+}
+
+pub(crate) fn store_error(error: LookupError) -> ErrorReply {
+    let message = format!("the gateway cannot look up this object: {error}; retry in a second");
+    ErrorReply {
+        retry_after: Some(STORE_RETRY),
+        ..ErrorReply::new(ErrorReason::NotReady, message)
+    }
+}
+
+/// Sends the request to the account and relays the answer. Returns its status.
+async fn exchange(
+    session: &mut ServerSession,
+    ctx: &RequestContext,
+    caller: &CallerIdentity,
+    (request, object): (&ObjectRequest, Option<Arc<StoredObject>>),
+    account: &ObjectAccount,
+    body: Bytes,
+) -> Result<u16, RequestError> {
+    let head = session.req_header();
+    let (method, headers) = (head.method.clone(), head.headers.clone());
+    let query = head.uri.query().map(str::to_owned);
+    let pending = object.as_ref().filter(|object| object.job.is_some());
+    if let (ObjectEffect::Delete, Some(object)) = (request.effect, pending) {
+        // Afterwards nobody can learn what it has cost.
+        until_disconnect(session, jobs::poll_now(&ctx.services, object)).await?;
+    }
+    let response = send(ctx, account, (method, &headers), (request, query), body);
+    let response = until_disconnect(session, response).await??;
+    let status = response.status().as_u16();
+    if request.effect == ObjectEffect::Delete
+        && let Some(object) = &object
+    {
+        let gone = StoredObject {
+            deleted: true,
+            job: None,
+            ..StoredObject::clone(object)
+        };
+        note(ctx, caller, vec![gone], status);
+    }
+    let is_new = request.effect == ObjectEffect::Create;
+    let is_response = request.kind == ObjectKind::Response && pending.is_some();
+    let meter = (is_new || is_response).then(|| relay::meter(&response));
+    let on_whole = |meter: &Meter| match (&object, meter.response_id()) {
+        (Some(object), _) => jobs::on_answer(&ctx.services, object, meter),
+        (None, Some(id)) => {
+            let new = account.object(request.kind, caller.owner(), id, ctx.started_at);
+            note(ctx, caller, vec![new], status);
+        }
+        (None, None) => {}
+    };
+    relay::relay(session, ctx, response, account, (meter, on_whole)).await?;
+    Ok(status)
+}
+
+/// Sends a request. Returns the response, which may be an error that the client may see.
+pub(crate) async fn send(
+    ctx: &RequestContext,
+    account: &ObjectAccount,
+    (method, headers): (Method, &HeaderMap),
+    (request, query): (&ObjectRequest, Option<String>),
+    body: Bytes,
+) -> Result<Response<Body>, ErrorReply> {
+    let ids = (&*ctx.origin.request_id, &*ctx.live.users);
+    let outgoing = account.request(method, headers, ids, body)?;
+    let query = query.as_deref().and_then(upstream_query);
+    let target = (&*request.path, query.as_deref());
+    let response = account.send(outgoing, account.endpoint(), target).await?;
+    if response.status().is_success() {
+        return Ok(response.map(Body::Flowing));
+    }
+    let now = ctx.services.clock.now();
+    let error = ProviderError::read(response, &account.upstream, true, now).await;
+    // The provider's error as it came, unless it is about our account.
+    let provider = &account.upstream.config.name;
+    match error.into_response(provider, true) {
+        Ok((parts, body)) => Ok(Response::from_parts(parts, Body::Whole(Some(body)))),
+        Err(reply) => Err(*reply),
+    }
+}
+
+/// Brings the new state of objects to this node and, with a usage record, to the store. A request
+/// may do so once.
+pub(crate) fn note(
+    ctx: &RequestContext,
+    caller: &CallerIdentity,
+    objects: Vec<StoredObject>,
+    status: u16,
+) {
+    if let (Some(first), 200..300) = (objects.first(), status) {
+        let record = record_of(ctx, caller, first, status);
+        keep(ctx, objects, record);
+    }
+}
+
+/// Writes a record with the new state of objects.
+pub(crate) fn keep(ctx: &RequestContext, objects: Vec<StoredObject>, record: UsageRecord) {
+    for object in &objects {
+        ctx.services.objects.note(object.clone());
+    }
+    ctx.services
+        .recorder
+        .record(UsageRecord { objects, ..record });
+}
+
+/// The record of a request about an object, which costs nothing.
+pub(crate) fn record_of(
+    ctx: &RequestContext,
+    caller: &CallerIdentity,
+    object: &StoredObject,
+    status: u16,
+) -> UsageRecord {
+    let kind = ObjectKind::named(&object.kind);
+    let endpoint = kind.map_or(Endpoint::StoredObjects, ObjectKind::endpoint);
+    UsageRecord {
+        provider: Some(object.provider.clone()),
+        credential: Some(object.credential.clone()),
+        status,
+        duration_ms: u64::try_from(ctx.started.elapsed().as_millis()).unwrap_or(u64::MAX),
+        ..empty_record(&ctx.live, &ctx.origin, caller, endpoint, ctx.started_at)
+    }
+}
+
+pub(crate) fn log(
+    ctx: &RequestContext,
+    caller: &CallerIdentity,
+    request: &ObjectRequest,
+    account: &ObjectAccount,
+    status: u16,
+) {
+    let end = match status {
+        200..=299 => EndReason::Success,
+        _ => EndReason::UpstreamError,
+    };
+    let total = clock::monotonic().saturating_duration_since(ctx.started);
+    let series = ctx
+        .services
+        .metrics
+        .series(&account.upstream.config.name, "");
+    series.request(&FinishedRequest {
+        endpoint: request.kind.endpoint(),
+        status,
+        end: end.as_str(),
+        total,
+        first_byte: None,
+        overhead: None,
+    });
+    if !ctx.live.logs_request(end == EndReason::Success) {
+        return;
+    }
+    tracing::info!(
+        target: "tyr::access",
+        request_id = %ctx.origin.request_id,
+        record_id = %ctx.origin.record_id,
+        endpoint = request.kind.endpoint().as_str(),
+        client = ctx.origin.client.map(tracing::field::display),
+        key = %caller.key.name,
+        team = caller.key.team.as_deref(),
+        user = caller.user.as_deref(),
+        provider = %account.upstream.config.name,
+        kind = request.kind.as_str(),
+        status,
+        end = end.as_str(),
+        duration_ms = u64::try_from(total.as_millis()).unwrap_or(u64::MAX),
+        "request",
+    );
+}

@@ -1,0 +1,111 @@
+//! Holds a provider to the output that a strict limit has reserved.
+
+use bytes::Bytes;
+use gateway_net::upstream::Upstream;
+use gateway_protocol::conversation::TranslationError;
+use gateway_protocol::openai::chat;
+use gateway_protocol::{Endpoint, OutputBound};
+use policy::{Dialect, Model, Unit};
+
+use crate::demand::RequestProfile;
+use crate::provider_error::ProviderError;
+use crate::settle::RequestAccount;
+use crate::translate::ProviderRequest;
+
+/// What OpenAI generates for a legacy completion without a bound, in tokens.
+const COMPLETION_DEFAULT: u64 = 16;
+
+/// Returns the bound for a request under a strict limit; `None` if the provider keeps to the
+/// reservation by itself.
+pub(crate) fn for_request(
+    profile: &RequestProfile,
+    model: &Model,
+    upstream: &Upstream,
+) -> Option<OutputBound> {
+    let (config, base) = (&upstream.config, &*model.base_model);
+    let provider = chat::rules_name(&config.name, config.vendor, base);
+    let is_self_hosted = !config.is_hosted && chat::serves_open_model(provider, base);
+    let mut tokens = profile.most_output(model);
+    if !is_self_hosted
+        && profile
+            .max_output_tokens
+            .or(profile.clamp.of(model))
+            .is_none()
+    {
+        // A vendor enforces its own maximum, and may refuse a request that states it.
+        if model.max_output_tokens.is_none() || model.is_max_output_listed {
+            return None;
+        }
+        if profile.endpoint == Endpoint::Completions && config.vendor == Some("openai") {
+            tokens = tokens.min(COMPLETION_DEFAULT);
+        }
+    }
+    let has_chat = config.dialect == Dialect::OpenAi;
+    Some(OutputBound {
+        tokens,
+        needs_max_tokens: is_self_hosted
+            || has_chat && chat::needs_max_tokens(provider, base, true),
+    })
+}
+
+/// A body before a bound was written into it, in case the provider refuses the change.
+pub(crate) struct UnboundedBody {
+    body: Bytes,
+    bound: OutputBound,
+    /// The client has stated no bound.
+    is_added: bool,
+}
+
+impl ProviderRequest {
+    /// Writes the reserved output bound into the body if a strict limit relies on it.
+    pub(crate) fn bound_output(
+        &mut self,
+        account: &RequestAccount,
+        model: &Model,
+        upstream: &Upstream,
+    ) -> Result<(), TranslationError> {
+        let is_strict = account.has_strict_limit(Unit::Tokens)
+            || account.has_strict_limit(Unit::Usd) && account.is_paid();
+        let profile = &account.request.profile;
+        if !is_strict && profile.clamp.of(model).is_none() {
+            return Ok(());
+        }
+        let Some(bound) = for_request(profile, model, upstream) else {
+            return Ok(());
+        };
+        let written = bound.write(self.endpoint, &self.body);
+        let written =
+            written.map_err(|error| TranslationError::invalid("body", error.to_string()))?;
+        if let Some(body) = written {
+            self.unbounded = Some(Box::new(UnboundedBody {
+                body: std::mem::replace(&mut self.body, body.into()),
+                bound,
+                is_added: profile.max_output_tokens.is_none(),
+            }));
+        }
+        Ok(())
+    }
+
+    /// Changes a bound that was written here and refused. Returns true if the body has changed.
+    pub(crate) fn amend_bound(&mut self, error: &ProviderError) -> bool {
+        let Some(original) = &self.unbounded else {
+            return false;
+        };
+        let amended = if original.is_added && error.refuses_large_bound() {
+            // The provider's own maximum is below the reservation.
+            original.body.clone()
+        } else if error.refuses_max_tokens() {
+            let bound = OutputBound {
+                needs_max_tokens: false,
+                ..original.bound
+            };
+            let Ok(written) = bound.write(self.endpoint, &original.body) else {
+                return false;
+            };
+            written.map_or_else(|| original.body.clone(), Bytes::from)
+        } else {
+            return false;
+        };
+        std::mem::replace(&mut self.body, amended) != self.body
+    }
+}

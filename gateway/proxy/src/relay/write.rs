@@ -1,0 +1,94 @@
+//! Writes a relayed response to the client.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use bytes::Bytes;
+use cluster::EndReason;
+use gateway_net::clock;
+use gateway_protocol::Endpoint;
+use pingora::http::ResponseHeader;
+
+use super::{KEEP_ALIVE, ResponseRelay};
+use crate::answer;
+use crate::request_error::RequestError;
+
+/// How long a write may take after the deadline, so that an error event still
+/// reaches the client.
+const FINAL_WRITE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// [`KEEP_ALIVE`] after a CR. If the LF of that line end is still to come, it joins
+/// the comment's, where it would be a blank line after an LF.
+const KEEP_ALIVE_AFTER_CR: Bytes = Bytes::from_static(b": keep-alive\r");
+
+/// Google's SDKs take a comment for data. They skip blank lines.
+const BLANK_LINE: Bytes = Bytes::from_static(b"\n");
+
+impl ResponseRelay<'_> {
+    pub(super) async fn write_head(
+        &mut self,
+        head: Option<ResponseHeader>,
+    ) -> Result<(), RequestError> {
+        if self.account.is_client_gone {
+            return self.on_disconnect();
+        }
+        match answer::write_head(self.session, head).await {
+            Err(RequestError::ClientGone) => self.on_disconnect(),
+            written => written,
+        }
+    }
+
+    pub(super) async fn write_comment(&mut self) -> Result<(), RequestError> {
+        self.commented = true;
+        let comment = match self.after_cr {
+            _ if self.account.request.profile.endpoint == Endpoint::GenerateContent => BLANK_LINE,
+            true => KEEP_ALIVE_AFTER_CR,
+            false => KEEP_ALIVE,
+        };
+        self.write(comment).await
+    }
+
+    pub(super) async fn write(&mut self, bytes: Bytes) -> Result<(), RequestError> {
+        let Some(last) = bytes.last().filter(|_| !self.account.is_client_gone) else {
+            return Ok(());
+        };
+        self.after_cr = *last == b'\r';
+        // After the deadline there is still a moment to send an error event.
+        let deadline = self.deadline;
+        let limit = || (deadline - clock::monotonic()).max(FINAL_WRITE_TIMEOUT);
+        let sent = {
+            let writing = pin!(self.session.write_response_body(bytes, false));
+            clock::lazy_timeout(limit, writing).await
+        };
+        self.last_sent = clock::monotonic();
+        match sent {
+            Ok(sent) => sent.or_else(|_| self.on_disconnect()),
+            Err(_) => {
+                self.account.end = EndReason::Timeout;
+                Err(RequestError::Abort)
+            }
+        }
+    }
+
+    pub(super) async fn finish_whole(&mut self) -> Result<(), RequestError> {
+        let end = self.whole_end();
+        self.finish(end).await
+    }
+
+    pub(super) async fn finish(&mut self, end: EndReason) -> Result<(), RequestError> {
+        if self.account.is_client_gone {
+            let is_success = end == EndReason::Success;
+            self.account.settle(if is_success {
+                EndReason::ClientGone
+            } else {
+                end
+            });
+            return Err(RequestError::ClientGone);
+        }
+        self.account.end = end;
+        // Once the last event is relayed the request has succeeded, even if the
+        // client disconnects before the end of the framing.
+        self.account.settle(end);
+        answer::write_body(self.session, Bytes::new(), true).await
+    }
+}

@@ -1,0 +1,65 @@
+//! Paths that name the model: those of Azure's and Google's SDKs.
+
+use gateway_protocol::request::PathModel;
+use gateway_protocol::{Endpoint, gemini};
+
+use super::percent_decoded;
+
+/// What may follow the name of a deployment. The first match counts.
+const OPERATIONS: [(&str, Endpoint); 12] = [
+    ("/chat/completions", Endpoint::ChatCompletions),
+    ("/completions", Endpoint::Completions),
+    ("/embeddings", Endpoint::Embeddings),
+    ("/images/generations", Endpoint::ImageGenerations),
+    ("/images/edits", Endpoint::ImageEdits),
+    ("/images/variations", Endpoint::ImageVariations),
+    ("/audio/speech", Endpoint::Speech),
+    ("/audio/transcriptions", Endpoint::Transcriptions),
+    ("/audio/translations", Endpoint::Translations),
+    ("/moderations", Endpoint::Moderations),
+    ("/rerank", Endpoint::Rerank),
+    ("/responses", Endpoint::Responses),
+];
+
+/// `/deployments/{model}/chat/completions` and the like, as Azure's SDKs append them to `/openai`,
+/// and the older `/engines/{model}/…`. The name may contain slashes.
+pub(super) fn deployment(path: &str) -> Option<(Endpoint, PathModel)> {
+    let rest = path
+        .strip_prefix("/deployments/")
+        .or_else(|| path.strip_prefix("/engines/"))?;
+    let (name, endpoint) = OPERATIONS
+        .iter()
+        .find_map(|(end, endpoint)| Some((rest.strip_suffix(end)?, *endpoint)))?;
+    let name = percent_decoded(name)?;
+    Some((
+        endpoint,
+        PathModel {
+            name,
+            stream: false,
+        },
+    ))
+}
+
+/// `/v1beta/models/{model}:generateContent` and Google's other methods.
+pub(super) fn google_method(path: &str) -> Option<(Endpoint, PathModel)> {
+    let (name, method) = below_version(path)?.strip_prefix('/')?.rsplit_once(':')?;
+    let (endpoint, stream) = gemini::endpoint_of_method(method)?;
+    let name = percent_decoded(name)?;
+    Some((endpoint, PathModel { name, stream }))
+}
+
+/// Returns what follows `/models` in a path of the Gemini API or of Vertex AI. The version is optional.
+/// Project and location are ignored: those of the provider apply.
+pub(super) fn below_version(path: &str) -> Option<&str> {
+    const PUBLISHER: &str = "/publishers/google";
+    let versions = ["/v1beta1", "/v1beta", "/v1alpha", "/v1"];
+    let path = versions
+        .iter()
+        .find_map(|version| path.strip_prefix(version))
+        .unwrap_or(path);
+    let path = match path.starts_with("/projects/") || path.starts_with(PUBLISHER) {
+        true => path.split_once(PUBLISHER)?.1,
+        false => path,
+    };
+    path.strip_prefix("/models")
+}

@@ -1,0 +1,54 @@
+//! Usage of requests for pictures, sound and rankings.
+
+use cluster::{Basis, EndReason};
+use gateway_protocol::meter::Meter;
+use policy::{BillingUnit, Usage};
+
+use super::{AttemptTarget, RequestAccount};
+
+impl RequestAccount {
+    /// Returns true if the endpoint is billed by other units than tokens of text.
+    pub(super) fn is_media(&self) -> bool {
+        self.request.profile.endpoint.unit() != BillingUnit::Token
+    }
+
+    /// The usage, and how it is known. Providers do the whole work at once, so a request that the
+    /// client cancels costs as much as a complete one.
+    pub(super) fn media_usage(&self, end: EndReason) -> (Usage, Basis) {
+        let meter = self.meter.as_ref();
+        let has_output = meter.is_some_and(Meter::output_seen);
+        let has_failed = meter.is_some_and(Meter::saw_error) || end == EndReason::UpstreamError;
+        let reported = meter.and_then(Meter::reported);
+        let is_spent = self.is_prompt_spent(meter.is_some(), end);
+        match &self.served {
+            Some(served) if is_spent && (has_output || reported.is_some() || !has_failed) => {
+                let profile = &self.request.profile;
+                let complete = meter.filter(|_| end == EndReason::Success);
+                let bytes = complete.map_or(0, Meter::response_bytes);
+                let (usage, basis) = profile.billed_usage(served.model(), reported, bytes);
+                // What a cancelled request costs is known only if the provider has said it.
+                let is_known = end == EndReason::Success || reported.is_some();
+                (
+                    usage,
+                    if is_known {
+                        basis
+                    } else {
+                        Basis::PartialEstimate
+                    },
+                )
+            }
+            _ => (Usage::default(), Basis::None),
+        }
+    }
+
+    /// What a provider may bill for an attempt that timed out.
+    pub(super) fn abandoned_usage(&self, served: &AttemptTarget) -> Usage {
+        match self.is_media() {
+            true => self.request.profile.billed_usage(served.model(), None, 0).0,
+            false => Usage {
+                input: self.prompt_estimate.0,
+                ..Usage::default()
+            },
+        }
+    }
+}

@@ -1,0 +1,392 @@
+//! Writes requests for providers, in the protocol of each.
+//!
+//! A provider with the caller's protocol gets the original body, with a few bytes replaced and without
+//! the parts of earlier answers that it refuses. For any other, or if the body has signatures of another
+//! protocol, the request is translated, and its response is translated back by `relay`.
+
+use std::borrow::Cow;
+use std::sync::{Arc, OnceLock};
+
+use bytes::Bytes;
+use gateway_config::live::RequestBounds;
+use gateway_net::upstream::Upstream;
+use gateway_protocol::conversation::limits::{self, BodyLimits};
+use gateway_protocol::conversation::{
+    Caller, MediaKind, Notes, OutputFormat, Parameter, Request, Target, TranslationError, call_ids,
+    replace_tool_names,
+};
+use gateway_protocol::openai::chat::{self, needs_max_tokens, with_known_bound};
+use gateway_protocol::openai::{needs_responses_api, realtime, responses};
+use gateway_protocol::translation::{self, ResponseTranslation};
+use gateway_protocol::vendor::ResponsesApi;
+use gateway_protocol::{Endpoint, gemini, request};
+use policy::{Capability, Dialect, Model};
+
+use crate::attempt::OutgoingRequest;
+use crate::context::RequestContext;
+use crate::offload::Offload;
+use crate::output_bound::UnboundedBody;
+
+/// Reads and writes large requests, which can take a second.
+static TRANSLATORS: Offload = Offload::new();
+
+/// A request in the neutral model, and what it has lost on the way there.
+type NeutralRequest = Arc<(Request, Notes)>;
+
+/// A request as one provider gets it.
+pub(crate) struct ProviderRequest {
+    /// The provider's endpoint.
+    pub(crate) endpoint: Endpoint,
+    /// Replaces the path of the provider's `base_url`.
+    pub(crate) prefix: Option<&'static str>,
+    /// Relative to the provider's `base_url`.
+    pub(crate) path: Cow<'static, str>,
+    pub(crate) query: Option<String>,
+    /// The service tier, if it goes into Vertex AI's header.
+    pub(crate) vertex_tier: Option<&'static str>,
+    pub(crate) body: Bytes,
+    /// Set if a strict limit has changed the output bound in `body`.
+    pub(crate) unbounded: Option<Box<UnboundedBody>>,
+    /// The parameters that the provider has refused.
+    pub(crate) omitted: Vec<Parameter>,
+    /// The provider sends a usage chunk that the client did not ask for.
+    pub(crate) hides_usage: bool,
+    /// How to translate the response; `None` if it passes unmodified.
+    pub(crate) translation: Option<Arc<ResponseTranslation>>,
+}
+
+/// The caller's request, read once for all providers that it is translated for.
+#[derive(Debug)]
+pub(crate) struct ParsedRequest {
+    limits: BodyLimits,
+    read: OnceLock<Result<NeutralRequest, TranslationError>>,
+}
+
+impl ParsedRequest {
+    /// Reads nothing yet.
+    pub(crate) fn new(bounds: &RequestBounds) -> Self {
+        ParsedRequest {
+            limits: BodyLimits {
+                values: bounds.max_json_values,
+                depth: bounds.max_json_depth,
+            },
+            read: OnceLock::new(),
+        }
+    }
+}
+
+/// Refuses media and tools that the model is known not to take.
+fn check_capabilities(request: &Request, model: &Model) -> Result<(), TranslationError> {
+    let lacks = |capability| model.capabilities.lacks(capability);
+    if !request.tools.is_empty() && lacks(Capability::Tools) {
+        return Err(TranslationError::unsupported("tools", "it calls no tools"));
+    }
+    for media in request.media() {
+        let reason = match media.kind {
+            MediaKind::Image if lacks(Capability::Vision) => "it reads no images",
+            MediaKind::Audio if lacks(Capability::AudioInput) => "it takes no audio",
+            _ => continue,
+        };
+        return Err(TranslationError::unsupported("messages", reason));
+    }
+    Ok(())
+}
+
+/// The name of a model in the body of a request.
+fn model_name<'a>(upstream: &Upstream, model: &'a Model) -> Cow<'a, str> {
+    let path = upstream
+        .endpoints
+        .first()
+        .map_or("", |it| it.config.base_url.path());
+    gemini::name_at(path, &model.upstream_name)
+}
+
+fn rules_name<'a>(upstream: &'a Upstream, model: &str) -> &'a str {
+    chat::rules_name(&upstream.config.name, upstream.config.vendor, model)
+}
+
+impl ProviderRequest {
+    fn new(endpoint: Endpoint, path: Cow<'static, str>, body: Bytes) -> Self {
+        ProviderRequest {
+            endpoint,
+            prefix: None,
+            path,
+            query: None,
+            vertex_tier: None,
+            body,
+            unbounded: None,
+            omitted: Vec::new(),
+            hides_usage: false,
+            translation: None,
+        }
+    }
+
+    /// The handshake of a realtime session, whose query names the model.
+    fn for_session(model: &str, query: Option<&str>) -> Self {
+        let path = Endpoint::Realtime.upstream_path(model, true);
+        ProviderRequest {
+            query: Some(realtime::query(model, query)),
+            ..Self::new(Endpoint::Realtime, path, Bytes::new())
+        }
+    }
+
+    /// Applies what Google needs in the query and the headers of `generateContent`.
+    fn adapt_to_google(&mut self, upstream: &Upstream, stream: bool) {
+        // It streams an array of JSON documents unless it is asked for events.
+        if stream {
+            self.query = Some("alt=sse".to_owned());
+        }
+        if upstream.config.vendor == Some("vertex_ai")
+            && let Some((body, tier)) = gemini::take_tier(&self.body)
+        {
+            (self.body, self.vertex_tier) = (body.into(), tier);
+        }
+    }
+}
+
+/// The endpoint at which a provider serves a request that was sent to `caller`.
+pub(crate) fn provider_endpoint(
+    caller: Endpoint,
+    body: &[u8],
+    model: &Model,
+    upstream: &Upstream,
+) -> Endpoint {
+    let base = &*model.base_model;
+    if !caller.is_translated() {
+        return caller;
+    }
+    let can_stay_chat = || caller == Endpoint::ChatCompletions && !needs_responses_api(base, body);
+    match upstream.config.dialect {
+        Dialect::Anthropic => Endpoint::Messages,
+        Dialect::Gemini => Endpoint::GenerateContent,
+        Dialect::Bedrock => Endpoint::Converse,
+        Dialect::OpenAi => match upstream.responses_api_of(base) {
+            ResponsesApi::Missing => Endpoint::ChatCompletions,
+            _ if caller == Endpoint::Responses || model.is_responses_only => Endpoint::Responses,
+            ResponsesApi::Preferred if !can_stay_chat() => Endpoint::Responses,
+            _ => Endpoint::ChatCompletions,
+        },
+    }
+}
+
+impl OutgoingRequest<'_> {
+    /// The endpoint at which a provider serves this request.
+    pub(crate) fn provider_endpoint(&self, model: &Model, upstream: &Upstream) -> Endpoint {
+        provider_endpoint(self.endpoint, self.body, model, upstream)
+    }
+
+    /// Writes the request for a provider that has the model. A translation leaves out `omitted`.
+    pub(crate) async fn write_for(
+        &self,
+        ctx: &RequestContext,
+        model: &Model,
+        upstream: &Upstream,
+        omitted: Vec<Parameter>,
+    ) -> Result<ProviderRequest, TranslationError> {
+        let endpoint = self.provider_endpoint(model, upstream);
+        let name = &*model.upstream_name;
+        if endpoint == Endpoint::Realtime {
+            return Ok(ProviderRequest::for_session(name, self.query));
+        }
+        // A provider refuses the signatures of others from earlier in the conversation.
+        let is_native =
+            endpoint == self.endpoint && !translation::has_foreign_signature(endpoint, self.body);
+        let mut request = if is_native {
+            let path = endpoint.upstream_path(name, self.facts.stream);
+            ProviderRequest {
+                query: self.query.map(str::to_owned),
+                hides_usage: self.facts.hides_usage(upstream.config.usage_in_stream),
+                ..ProviderRequest::new(endpoint, path, self.body_for(ctx, upstream, model)?)
+            }
+        } else {
+            // Boxed, so that the futures of other requests stay small.
+            Box::pin(self.translate(ctx, endpoint, model, upstream, omitted)).await?
+        };
+        request.prefix = upstream.prefix_of(&model.base_model);
+        if endpoint == Endpoint::GenerateContent {
+            request.adapt_to_google(upstream, self.facts.stream);
+        }
+        if let Some(account) = &ctx.account {
+            request.bound_output(account, model, upstream)?;
+        }
+        Ok(request)
+    }
+
+    async fn translate(
+        &self,
+        ctx: &RequestContext,
+        to: Endpoint,
+        model: &Model,
+        upstream: &Upstream,
+        omitted: Vec<Parameter>,
+    ) -> Result<ProviderRequest, TranslationError> {
+        let parsed = self.parsed().await?;
+        let (request, _) = &*parsed;
+        check_capabilities(request, model)?;
+        // The owners of files are checked only in OpenAI's protocols.
+        if self.endpoint.dialect() != Dialect::OpenAi && request.has_stored_files() {
+            let reason = "it has no access to files stored elsewhere";
+            return Err(TranslationError::unsupported("messages", reason));
+        }
+        let writer = RequestWriter {
+            original: self.body.clone(),
+            from: self.endpoint,
+            to,
+            model: model_name(upstream, model).into_owned(),
+            base_model: model.base_model.to_string(),
+            max_output_tokens: model.max_output_tokens,
+            provider: rules_name(upstream, &model.base_model).to_owned(),
+            clamp: self.plan.clamp.of(model),
+            omitted,
+            caller: self.caller(ctx, request),
+        };
+        TRANSLATORS
+            .run_if_large(self.body.len(), move || writer.write(&parsed))
+            .await
+    }
+
+    /// What the response repeats of the request.
+    fn caller(&self, ctx: &RequestContext, request: &Request) -> Caller {
+        Caller {
+            model: self.facts.model.clone(),
+            request_id: ctx.origin.record_id.clone(),
+            created: ctx.started_at.millis() / 1_000,
+            include_usage: self.facts.include_usage,
+            wants_json: !matches!(request.format, OutputFormat::Text),
+            has_legacy_functions: request.has_legacy_functions,
+            custom_tools: request.custom_tools(),
+            ..Caller::default()
+        }
+    }
+
+    /// Refuses a request that the model is known not to serve, also if it needs no translation.
+    pub(crate) async fn check_model(&self, model: &Model) -> Result<(), TranslationError> {
+        // Most bodies need not be parsed: these words are in the names of such fields and types.
+        let may_lack = |(capability, word): (Capability, &str)| {
+            model.capabilities.lacks(capability)
+                && memchr::memmem::find(self.body, word.as_bytes()).is_some()
+        };
+        let words = [
+            (Capability::Tools, "tools"),
+            (Capability::Vision, "image"),
+            (Capability::AudioInput, "audio"),
+        ];
+        if !self.endpoint.is_translated() || !words.into_iter().any(may_lack) {
+            return Ok(());
+        }
+        // The provider may understand what cannot be translated.
+        let Ok(parsed) = Box::pin(self.parsed()).await else {
+            return Ok(());
+        };
+        check_capabilities(&parsed.0, model)
+    }
+
+    /// The body for a provider with the caller's protocol.
+    fn body_for(
+        &self,
+        ctx: &RequestContext,
+        upstream: &Upstream,
+        model: &Model,
+    ) -> Result<Bytes, TranslationError> {
+        let (name, base) = (&*model_name(upstream, model), &*model.base_model);
+        if self.endpoint.dialect() == Dialect::Gemini && self.endpoint.is_input_only() {
+            let renamed = gemini::with_model(self.body, name)?;
+            return Ok(renamed.map_or_else(|| self.body.clone(), Bytes::from));
+        }
+        let ask_usage = upstream.config.usage_in_stream;
+        let body = request::upstream_body(self.body, self.facts, name, ask_usage);
+        let body =
+            translation::without_foreign_reasoning(self.endpoint, &body).map_or(body, Bytes::from);
+        if self.endpoint != Endpoint::ChatCompletions {
+            let cleaned = translation::without_foreign_citations(self.endpoint, &body);
+            return Ok(cleaned.map_or(body, Bytes::from));
+        }
+        let provider = rules_name(upstream, base);
+        let adapted = chat::with_accepted_history(provider, base, &body, self.parsed.limits.values);
+        let body = adapted.map_or(body, Bytes::from);
+        // A prompt adds a bound before the provider is known.
+        let renames = ctx.prompt.is_some() || needs_max_tokens(provider, base, false);
+        Ok(match renames {
+            true => with_known_bound(provider, body)?,
+            false => body,
+        })
+    }
+
+    async fn parsed(&self) -> Result<NeutralRequest, TranslationError> {
+        if let Some(parsed) = self.parsed.read.get() {
+            return parsed.clone();
+        }
+        let (endpoint, body) = (self.endpoint, self.body.clone());
+        let (limits, stream) = (self.parsed.limits, self.facts.stream);
+        let read = move || {
+            limits::check_body(&body, &limits)?;
+            let mut notes = Notes::default();
+            let mut request = translation::read_request(endpoint, &body, &mut notes)?;
+            request.stream = stream;
+            Ok(Arc::new((request, notes)))
+        };
+        let parsed = TRANSLATORS.run_if_large(self.body.len(), read).await;
+        self.parsed.read.get_or_init(|| parsed).clone()
+    }
+}
+
+/// Writes a request in the protocol of a provider. It borrows nothing, so any thread can run it.
+struct RequestWriter {
+    original: Bytes,
+    from: Endpoint,
+    to: Endpoint,
+    model: String,
+    base_model: String,
+    max_output_tokens: Option<u64>,
+    /// The provider whose rules apply.
+    provider: String,
+    clamp: Option<u64>,
+    omitted: Vec<Parameter>,
+    caller: Caller,
+}
+
+impl RequestWriter {
+    fn write(self, parsed: &(Request, Notes)) -> Result<ProviderRequest, TranslationError> {
+        let (mut request, mut notes) = parsed.clone();
+        for parameter in &self.omitted {
+            parameter.remove_from(&mut request);
+            notes.ignore(parameter.name());
+        }
+        let (endpoint, mut caller) = (self.to, self.caller);
+        let (name, base) = (&*self.model, &*self.base_model);
+        caller.tool_names = replace_tool_names(&mut request, translation::tool_name_rule(endpoint));
+        let stop = translation::take_stop_sequences(endpoint, &mut request, base);
+        if let Some(clamp) = self.clamp {
+            let asked = request.max_output_tokens.unwrap_or(clamp);
+            request.max_output_tokens = Some(asked.min(clamp));
+        }
+        let target = Target {
+            model: name,
+            base_model: base,
+            provider: &self.provider,
+            max_output_tokens: self.max_output_tokens,
+        };
+        let stream = request.stream && translation::can_stream(endpoint, &request, base);
+        let past_calls = call_ids::all(&request);
+        translation::adapt_request(endpoint, &mut request, base, &mut notes);
+        let body = match (self.from, endpoint) {
+            (Endpoint::ChatCompletions, Endpoint::Responses) => {
+                responses::write_chat_request(request, &self.original, target, &mut notes)?
+            }
+            _ => translation::write_request(endpoint, &request, target, &mut notes)?,
+        };
+        let translation = ResponseTranslation {
+            from: endpoint,
+            to: self.from,
+            caller,
+            past_calls,
+            stop,
+            notes,
+        };
+        Ok(ProviderRequest {
+            omitted: self.omitted,
+            translation: Some(Arc::new(translation)),
+            ..ProviderRequest::new(endpoint, endpoint.upstream_path(name, stream), body.into())
+        })
+    }
+}

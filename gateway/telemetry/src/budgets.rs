@@ -1,0 +1,201 @@
+//! The metric of used budgets.
+//!
+//! One scrape shows at most [`MAX_SHOWN`] budgets, those with the highest used
+//! fraction, so a million virtual keys do not create a million series.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BinaryHeap};
+use std::sync::Arc;
+
+use policy::{CounterTable, Limit, Scope, Snapshot, Timestamp, Unit};
+use prometheus::GaugeVec;
+
+use crate::factory::MetricFactory;
+
+/// Maximum number of budgets in one scrape.
+const MAX_SHOWN: usize = 1_000;
+/// The used fraction of a budget is calculated in millionths.
+const WHOLE: u128 = 1_000_000;
+
+/// The gauge of budgets.
+#[derive(Debug)]
+pub(crate) struct BudgetMetrics {
+    used: GaugeVec,
+}
+
+impl BudgetMetrics {
+    pub(crate) fn new(make: &MetricFactory) -> Self {
+        let help = "Used and reserved fraction of a budget; 1 when nothing is left.";
+        BudgetMetrics {
+            used: make.real_gauges("tyr_budget_used_ratio", help, &["limit"]),
+        }
+    }
+
+    /// Updates the gauge with the budgets of `snapshot` at `now`.
+    pub(crate) fn refresh(&self, snapshot: &Snapshot, counters: &CounterTable, now: Timestamp) {
+        self.used.reset();
+        let scopes = scopes(snapshot, counters, MAX_SHOWN);
+        for (parts, limit) in fullest(of(&scopes), now, MAX_SHOWN) {
+            let label = limit.standing(now).id_text();
+            let gauge = self.used.with_label_values(&[&label]);
+            gauge.set(parts as f64 / WHOLE as f64);
+        }
+    }
+}
+
+/// Returns the budgets of these entities.
+pub fn of(scopes: &[Arc<Scope>]) -> impl Iterator<Item = &Limit> {
+    let limits = scopes.iter().flat_map(|scope| &scope.limits);
+    limits.filter(|limit| limit.id.unit == Unit::Usd)
+}
+
+/// Returns the limits of all entities but end users. There can be a million virtual keys, so of these
+/// it looks at those that have spent something, and at the first `most` others.
+pub fn scopes(snapshot: &Snapshot, counters: &CounterTable, most: usize) -> Vec<Arc<Scope>> {
+    let spent = counters.ids(|id| id.unit == Unit::Usd);
+    let spending = spent
+        .iter()
+        .filter_map(|id| snapshot.seen_key(id.virtual_key()?));
+    let keys = spending.chain(snapshot.keys().take(most));
+    let keys: BTreeMap<Arc<str>, _> = keys.map(|key| (Arc::clone(&key.name), key)).collect();
+    let keys = keys.values().flat_map(|key| key.scopes());
+    snapshot.base_scopes().chain(keys).cloned().collect()
+}
+
+/// Returns the `most` budgets with the highest used fraction, in millionths.
+pub fn fullest<'a>(
+    budgets: impl Iterator<Item = &'a Limit>,
+    now: Timestamp,
+    most: usize,
+) -> Vec<(u64, &'a Limit)> {
+    let mut heap = BinaryHeap::new();
+    let mut shown: Vec<&Limit> = Vec::new();
+    for limit in budgets {
+        let parts = used(limit, now);
+        if heap.len() < most {
+            heap.push(Reverse((parts, shown.len())));
+            shown.push(limit);
+        } else if let Some(mut least) = heap.peek_mut()
+            && parts > least.0.0
+        {
+            let place = least.0.1;
+            shown[place] = limit;
+            *least = Reverse((parts, place));
+        }
+    }
+    let found = heap.into_iter();
+    found
+        .map(|Reverse((parts, at))| (parts, shown[at]))
+        .collect()
+}
+
+fn used(limit: &Limit, now: Timestamp) -> u64 {
+    let standing = limit.standing(now);
+    let taken = u128::from(standing.used) + u128::from(standing.reserved);
+    match u128::from(standing.limit) {
+        // Nothing may be spent, so nothing is left.
+        0 => WHOLE as u64,
+        amount => u64::try_from(taken * WHOLE / amount).unwrap_or(u64::MAX),
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use policy::{
+        BaseConfig, CounterId, Customer, Enforcement, KeyHash, LimitCounter, OnTight, Period,
+        ScopeKind, VirtualKey, WindowKind,
+    };
+
+    use super::*;
+
+    /// A configuration with one budget of `amount` nano-dollars a day.
+    pub(crate) fn snapshot(amount: u64) -> Snapshot {
+        let customer = Customer {
+            name: "acme".into(),
+            scope: Some(scope(ScopeKind::Customer, "acme", amount, &Arc::default())),
+            tools: None,
+        };
+        let parts = BaseConfig {
+            customers: vec![customer],
+            ..BaseConfig::default()
+        };
+        Snapshot::new(1, parts, std::iter::empty())
+    }
+
+    type Table = Arc<CounterTable>;
+    fn scope(kind: ScopeKind, entity: &str, amount: u64, table: &Table) -> Arc<Scope> {
+        Arc::new(Scope {
+            kind,
+            entity: entity.into(),
+            limits: vec![budget(kind, entity, amount, table)],
+        })
+    }
+
+    fn budget(kind: ScopeKind, entity: &str, amount: u64, table: &Table) -> Limit {
+        let id = CounterId {
+            scope: kind,
+            entity: entity.into(),
+            unit: Unit::Usd,
+            period: Some("1d".parse::<Period>().unwrap()),
+            window: WindowKind::Calendar,
+            name: None,
+            generation: 0,
+        };
+        Limit {
+            counter: LimitCounter::new(table),
+            id,
+            amount,
+            enforcement: Enforcement::Eventual,
+            shadow: false,
+            on_tight: OnTight::Refuse,
+            overridden: None,
+        }
+    }
+
+    #[test]
+    fn the_fullest_budgets_are_shown_when_there_are_too_many() {
+        // With nothing used, only a budget of zero is full.
+        let kind = ScopeKind::Customer;
+        let budgets = (0..9).map(|n| budget(kind, "c", u64::from(n % 3 > 0), &Arc::default()));
+        let budgets: Vec<Limit> = budgets.collect();
+        let shown = fullest(budgets.iter(), Timestamp(0), 4);
+        let mut parts: Vec<u64> = shown.iter().map(|(parts, _)| *parts).collect();
+        parts.sort_unstable();
+        assert_eq!(parts, [0, 1_000_000, 1_000_000, 1_000_000]);
+        assert!(
+            shown
+                .iter()
+                .all(|(parts, it)| (*parts > 0) == (it.amount == 0))
+        );
+    }
+
+    #[test]
+    fn of_many_keys_those_that_spend_are_seen() {
+        let counters = Arc::new(CounterTable::new());
+        let key = |name: &str| VirtualKey {
+            name: name.into(),
+            hash: KeyHash::new(name.as_bytes()),
+            retiring: Vec::new(),
+            team: None,
+            customer: None,
+            grants: Vec::new(),
+            tools: None,
+            scope: Some(scope(ScopeKind::VirtualKey, name, 5, &counters)),
+            tags: BTreeMap::new(),
+            active: true,
+            not_before: None,
+            expires_at: None,
+        };
+        let keys = ["a", "b", "c", "d"].map(key);
+        let snapshot = Snapshot::new(1, BaseConfig::default(), keys);
+        let seen = |most| -> Vec<Arc<str>> {
+            let scopes = scopes(&snapshot, &counters, most);
+            scopes.iter().map(|scope| scope.entity.clone()).collect()
+        };
+        assert_eq!(seen(1), ["a".into()]);
+        // The first use makes the counter.
+        let spending = snapshot.seen_key("c").and_then(|key| key.scope.clone());
+        spending.expect("it has a budget").limits[0].counter();
+        assert_eq!(seen(1), ["a".into(), "c".into()]);
+    }
+}

@@ -1,0 +1,305 @@
+//! Metrics of the cluster, read from one [`ClusterView`] at each scrape.
+//!
+//! Series are bounded: a view contains at most 512 members and 200 limits, and
+//! those that are no longer in the view disappear with the next scrape. Counters
+//! never fall. Requests do not use these metrics.
+
+use std::fmt;
+use std::time::Duration;
+
+use cluster::view::{ClusterStats, MemberState};
+use cluster::{ClusterView, DegradedReason, LimitView, MemberView};
+use prometheus::{Gauge, GaugeVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec};
+
+use crate::factory::{MetricFactory, advance_to, saturating_i64};
+
+const STATES: [MemberState; 5] = [
+    MemberState::Up,
+    MemberState::Degraded,
+    MemberState::Suspect,
+    MemberState::Down,
+    MemberState::Left,
+];
+
+/// The state of the cluster as this node sees it.
+pub(crate) struct ClusterMetrics {
+    members: IntGaugeVec,
+    member_changes: IntCounterVec,
+    link_changes: IntCounterVec,
+    caught_up: IntGauge,
+    leader: IntGaugeVec,
+    leader_changes: IntCounter,
+    term: IntGaugeVec,
+    peer_up: IntGaugeVec,
+    peer_rtt: GaugeVec,
+    peer_lag: GaugeVec,
+    peer_clock_offset: GaugeVec,
+    peer_unacked: IntGaugeVec,
+    config_mismatch: IntGauge,
+    clock_correction: Gauge,
+    bytes: IntCounterVec,
+    packets: IntCounterVec,
+    packets_refused: IntCounter,
+    probes: IntCounterVec,
+    peers_over_tcp: IntGauge,
+    exchanges_failed: IntCounter,
+    rejoins: IntCounter,
+    frames_dropped: IntCounter,
+    discovery_failures: IntCounter,
+    discovery_ignored: IntCounter,
+    cells_moved: IntCounterVec,
+    cells_refused: IntCounterVec,
+    outcomes_refused: IntCounter,
+    gaps: IntCounter,
+    too_large: IntCounter,
+    cells: IntGauge,
+    origins: IntGauge,
+    unflushed: IntGauge,
+    flush_lag: Gauge,
+    sync_lag: Gauge,
+    overshoot_bound: GaugeVec,
+    overshoot_observed: GaugeVec,
+    free_rights: GaugeVec,
+    runway: GaugeVec,
+    stranded: GaugeVec,
+    lease_waits: IntCounter,
+    lease_failures: IntCounter,
+    lease_transactions: IntCounter,
+}
+
+impl ClusterMetrics {
+    #[rustfmt::skip] // one metric a line: this is the table of names
+    pub(crate) fn new(make: &MetricFactory) -> Self {
+        ClusterMetrics {
+            members: make.gauges("tyr_cluster_members", "Nodes of the cluster as this node sees them, itself included.", &["state"]),
+            member_changes: make.counters("tyr_cluster_member_changes_total", "Other nodes that came up, were found dead, or left.", &["to"]),
+            link_changes: make.counters("tyr_cluster_link_changes_total", "Connections to other nodes that came up or went down.", &["to"]),
+            caught_up: make.gauge("tyr_cluster_caught_up", "1 when this node knows the counters of the other nodes, else 0."),
+            leader: make.gauges("tyr_cluster_leader", "1 while this node is the leader, else 0.", &["scope"]),
+            leader_changes: make.counter("tyr_cluster_leader_changes_total", "Changes of a leader seen by this node."),
+            term: make.gauges("tyr_cluster_term", "Term of the lease under which this node leads a task.", &["task", "scope"]),
+            peer_up: make.gauges("tyr_cluster_peer_up", "1 while there is a connection to the node, else 0.", &["peer"]),
+            peer_rtt: make.real_gauges("tyr_cluster_peer_rtt_seconds", "Round-trip time to the node, lowest of the last eight measurements.", &["peer"]),
+            peer_lag: make.real_gauges("tyr_cluster_peer_lag_seconds", "Time from sending counters to the node to its acknowledgement, highest of the last seconds.", &["peer"]),
+            peer_clock_offset: make.real_gauges("tyr_cluster_clock_offset_seconds", "The node's clock minus this node's clock.", &["peer"]),
+            peer_unacked: make.gauges("tyr_cluster_peer_unacked", "Counter changes that the node has not acknowledged.", &["peer"]),
+            config_mismatch: make.gauge("tyr_cluster_config_mismatch", "1 while another node's configuration file differs from this node's, else 0."),
+            clock_correction: make.real_gauge("tyr_cluster_clock_correction_seconds", "Correction of this node's clock to the common time."),
+            bytes: make.counters("tyr_cluster_bytes_total", "Bytes exchanged with other nodes.", &["channel", "direction"]),
+            packets: make.counters("tyr_cluster_packets_total", "Gossip datagrams.", &["direction"]),
+            packets_refused: make.counter("tyr_cluster_packets_refused_total", "Gossip datagrams refused because they are not of this cluster or were repeated."),
+            probes: make.counters("tyr_cluster_probes_total", "Direct gossip probes of other nodes.", &["outcome"]),
+            peers_over_tcp: make.gauge("tyr_cluster_peers_over_tcp", "Nodes reached by gossip over TCP because datagrams do not arrive."),
+            exchanges_failed: make.counter("tyr_cluster_exchanges_failed_total", "Failed exchanges of member lists."),
+            rejoins: make.counter("tyr_cluster_rejoins_total", "Times that other nodes declared this live node dead."),
+            frames_dropped: make.counter("tyr_cluster_frames_dropped_total", "Messages that did not fit into a connection's queue. The connection is renewed and the content sent again."),
+            discovery_failures: make.counter("tyr_cluster_discovery_failures_total", "Failed attempts to discover nodes."),
+            discovery_ignored: make.counter("tyr_cluster_discovery_ignored_total", "Discovered addresses outside of allowed_address_space or beyond 1000."),
+            cells_moved: make.counters("tyr_cluster_cells_total", "Counter values sent to and received from other nodes.", &["direction"]),
+            cells_refused: make.counters("tyr_cluster_cells_refused_total", "Counter values of other nodes that this node refused.", &["reason"]),
+            outcomes_refused: make.counter("tyr_cluster_outcomes_refused_total", "Results of leaders refused because they were damaged or sent under an unknown term."),
+            gaps: make.counter("tyr_cluster_gaps_total", "Gaps in the messages of other nodes. The lost messages are requested again."),
+            too_large: make.counter("tyr_cluster_revisions_too_large_total", "Entity changes too large for a connection. Other nodes read them from the store."),
+            cells: make.gauge("tyr_cluster_cells", "Counter values of all nodes in memory."),
+            origins: make.gauge("tyr_cluster_origins", "Processes whose counter values are in memory."),
+            unflushed: make.gauge("tyr_cluster_unflushed_cells", "Counter values of this node that are not in the store yet."),
+            flush_lag: make.real_gauge("tyr_cluster_flush_lag_seconds", "Age of the oldest counter value that is not in the store yet."),
+            sync_lag: make.real_gauge("tyr_cluster_sync_lag_seconds", "Time until all nodes know of an admission, highest measured value."),
+            overshoot_bound: make.real_gauges("tyr_cluster_overshoot_bound", "Maximum overshoot of a limit, from measured rates and delays.", &["limit"]),
+            overshoot_observed: make.real_gauges("tyr_cluster_overshoot_observed", "Observed overshoot of a limit in its current window.", &["limit"]),
+            free_rights: make.real_gauges("tyr_cluster_free_rights", "What this node has left of its lease of a strict limit.", &["limit"]),
+            runway: make.real_gauges("tyr_cluster_rights_runway_seconds", "How long the lease of this node lasts at the present rate.", &["limit"]),
+            stranded: make.real_gauges("tyr_cluster_stranded_leases", "Amount of a strict limit that counts as used because failed nodes had leased it.", &["limit"]),
+            lease_waits: make.counter("tyr_cluster_lease_waits_total", "Times that a request has waited for a lease."),
+            lease_failures: make.counter("tyr_cluster_lease_failures_total", "Waits for a lease that ended without a response from the store or the other nodes."),
+            lease_transactions: make.counter("tyr_cluster_lease_transactions_total", "Transactions in the store that take, renew or return leases."),
+        }
+    }
+
+    /// Updates all metrics from a view. Call it before a scrape, not concurrently.
+    pub(crate) fn observe(&self, view: &ClusterView) {
+        for state in STATES {
+            let many = view.members.iter().filter(|member| member.state == state);
+            let gauge = self.members.with_label_values(&[state_word(state)]);
+            gauge.set(i64::try_from(many.count()).unwrap_or(i64::MAX));
+        }
+        self.caught_up.set(i64::from(view.caught_up));
+        let leads = |of: fn(&MemberView) -> bool| view.members.iter().any(|m| m.is_self && of(m));
+        let cluster = self.leader.with_label_values(&["cluster"]);
+        cluster.set(i64::from(leads(|member| member.leader)));
+        let region = self.leader.with_label_values(&["region"]);
+        region.set(i64::from(leads(|member| member.regional_leader)));
+        self.term.reset();
+        for term in &view.terms {
+            let gauge = self.term.with_label_values(&[&term.task, &term.scope]);
+            gauge.set(saturating_i64(term.term));
+        }
+        self.observe_peers(view);
+        self.observe_limits(&view.limits);
+        self.observe_leases(view);
+        let differs = |reason: &DegradedReason| {
+            matches!(reason, DegradedReason::ConfigurationMismatch { .. })
+        };
+        let differs = view.degraded.iter().any(differs);
+        self.config_mismatch.set(i64::from(differs));
+        self.clock_correction.set(seconds_of(view.clock_offset_ms));
+        self.observe_figures(&view.figures);
+    }
+
+    fn observe_peers(&self, view: &ClusterView) {
+        self.peer_up.reset();
+        self.peer_rtt.reset();
+        self.peer_lag.reset();
+        self.peer_clock_offset.reset();
+        self.peer_unacked.reset();
+        for member in view.members.iter().filter(|member| !member.is_self) {
+            let label = [member.node.as_str()];
+            let set = |gauges: &GaugeVec, value: Option<f64>| {
+                if let Some(value) = value {
+                    gauges.with_label_values(&label).set(value);
+                }
+            };
+            let up = self.peer_up.with_label_values(&label);
+            up.set(i64::from(member.link_up));
+            let unacked = self.peer_unacked.with_label_values(&label);
+            unacked.set(saturating_i64(member.unacked));
+            set(&self.peer_rtt, member.rtt.map(|rtt| rtt.as_secs_f64()));
+            set(&self.peer_lag, member.lag.map(|lag| lag.as_secs_f64()));
+            set(
+                &self.peer_clock_offset,
+                member.clock_offset_ms.map(seconds_of),
+            );
+        }
+    }
+
+    fn observe_limits(&self, limits: &[LimitView]) {
+        self.overshoot_bound.reset();
+        self.overshoot_observed.reset();
+        self.free_rights.reset();
+        self.runway.reset();
+        for limit in limits {
+            let name = limit.counter.without_generation().to_string();
+            let label = [name.as_str()];
+            if let Some(bound) = limit.overshoot_bound {
+                let gauge = self.overshoot_bound.with_label_values(&label);
+                gauge.set(bound as f64);
+            }
+            let observed = self.overshoot_observed.with_label_values(&label);
+            observed.set(limit.overshoot_observed as f64);
+            if let Some(own) = limit.leases.iter().find(|lease| lease.is_self) {
+                let free = self.free_rights.with_label_values(&label);
+                free.set(own.free as f64);
+                if let Some(runway) = own.runway() {
+                    let gauge = self.runway.with_label_values(&label);
+                    gauge.set(runway.as_secs_f64());
+                }
+            }
+        }
+    }
+
+    fn observe_leases(&self, view: &ClusterView) {
+        let stats = view.figures.leases;
+        advance_to(&self.lease_waits, stats.waits);
+        advance_to(&self.lease_failures, stats.failures);
+        advance_to(&self.lease_transactions, stats.calls);
+        self.stranded.reset();
+        let of_limits = view
+            .stranded
+            .chunk_by(|one, other| one.counter == other.counter);
+        for lease in of_limits.take(cluster::view::VIEW_LIMITS).flatten() {
+            let name = lease.counter.without_generation().to_string();
+            self.stranded
+                .with_label_values(&[name])
+                .add(lease.amount as f64);
+        }
+    }
+
+    fn observe_figures(&self, figures: &ClusterStats) {
+        let moved = [
+            ("gossip", "sent", figures.gossip_bytes_sent),
+            ("gossip", "received", figures.gossip_bytes_received),
+            ("link", "sent", figures.link_bytes_sent),
+            ("link", "received", figures.link_bytes_received),
+        ];
+        for (channel, direction, total) in moved {
+            let labels = [channel, direction];
+            advance_to(&self.bytes.with_label_values(&labels), total);
+        }
+        let directions = [
+            ("sent", figures.gossip_packets_sent, figures.cells_sent),
+            (
+                "received",
+                figures.gossip_packets_received,
+                figures.cells_received,
+            ),
+        ];
+        for (direction, packets, cells) in directions {
+            advance_to(&self.packets.with_label_values(&[direction]), packets);
+            advance_to(&self.cells_moved.with_label_values(&[direction]), cells);
+        }
+        let refused = [
+            ("full", figures.cells_refused),
+            ("ahead", figures.cells_ahead),
+        ];
+        for (reason, total) in refused {
+            advance_to(&self.cells_refused.with_label_values(&[reason]), total);
+        }
+        advance_to(&self.outcomes_refused, figures.outcomes_refused);
+        advance_to(&self.packets_refused, figures.gossip_packets_refused);
+        let probes = [
+            ("answered", figures.probes_answered),
+            ("lost", figures.probes_lost),
+        ];
+        for (outcome, total) in probes {
+            advance_to(&self.probes.with_label_values(&[outcome]), total);
+        }
+        self.peers_over_tcp
+            .set(saturating_i64(figures.peers_over_tcp));
+        advance_to(&self.exchanges_failed, figures.exchanges_failed);
+        advance_to(&self.rejoins, figures.rejoins);
+        advance_to(&self.frames_dropped, figures.link_frames_dropped);
+        advance_to(&self.discovery_failures, figures.discovery_failures);
+        advance_to(&self.discovery_ignored, figures.discovery_ignored);
+        advance_to(&self.leader_changes, figures.leader_changes);
+        let changes = [
+            ("up", figures.members_up),
+            ("down", figures.members_down),
+            ("left", figures.members_left),
+        ];
+        for (to, total) in changes {
+            advance_to(&self.member_changes.with_label_values(&[to]), total);
+        }
+        for (to, total) in [("up", figures.links_up), ("down", figures.links_down)] {
+            advance_to(&self.link_changes.with_label_values(&[to]), total);
+        }
+        advance_to(&self.gaps, figures.gaps);
+        advance_to(&self.too_large, figures.revisions_too_large);
+        self.cells.set(saturating_i64(figures.cells));
+        self.origins.set(saturating_i64(figures.origins));
+        self.unflushed.set(saturating_i64(figures.unflushed));
+        self.flush_lag.set(figures.flush_lag.as_secs_f64());
+        self.sync_lag.set(figures.sync_lag.as_secs_f64());
+    }
+}
+
+impl fmt::Debug for ClusterMetrics {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ClusterMetrics").finish_non_exhaustive()
+    }
+}
+
+fn seconds_of(millis: i64) -> f64 {
+    let length = Duration::from_millis(millis.unsigned_abs()).as_secs_f64();
+    if millis < 0 { -length } else { length }
+}
+
+/// The word for a state.
+pub fn state_word(state: MemberState) -> &'static str {
+    match state {
+        MemberState::Up => "up",
+        MemberState::Degraded => "degraded",
+        MemberState::Suspect => "suspect",
+        MemberState::Down => "down",
+        MemberState::Left => "left",
+    }
+}

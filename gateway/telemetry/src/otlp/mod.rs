@@ -1,0 +1,392 @@
+//! Exports traces and metrics of requests to an OpenTelemetry collector.
+//!
+//! A request hands over what is known of it when it ends, and never waits: it is dropped if the
+//! queue is full. Spans are made and sent on a thread of their own.
+
+mod content;
+mod context;
+mod instruments;
+mod span;
+#[cfg(test)]
+mod tests;
+mod transport;
+
+use std::io;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+pub use content::{Content, Redaction};
+pub use context::{TRACEPARENT, TraceContext};
+use gateway_net::upstream::{ClientPool, UpstreamError};
+use gateway_protocol::Endpoint;
+use http::{HeaderMap, HeaderName, HeaderValue, Uri};
+use instruments::Instruments;
+use opentelemetry_otlp::{ExporterBuildError, SpanExporter};
+use opentelemetry_sdk::Resource;
+use opentelemetry_sdk::metrics::SdkMeterProvider;
+use opentelemetry_sdk::trace::SpanExporter as _;
+use policy::{Dialect, NanoUsd, Timestamp, Usage};
+use tokio::runtime::Runtime;
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, timeout, timeout_at};
+
+use crate::Metrics;
+use crate::tags::Tags;
+
+/// Maximum number of requests that wait to be exported.
+const QUEUE: usize = 4_096;
+/// Maximum number of requests in one message to the collector.
+const BATCH: usize = 512;
+/// Maximum size of the prompts and responses in one message, unless they are of one request. Collectors
+/// accept 4 MiB by default.
+const BATCH_CONTENT: usize = 2 * 1024 * 1024;
+/// How long requests wait for others, to be sent in one message.
+const PAUSE: Duration = Duration::from_secs(1);
+/// Longest time for one export of spans, with its retries.
+const EXPORT_DEADLINE: Duration = Duration::from_secs(30);
+/// Maximum time for the last requests when the process ends.
+const LAST_EXPORT: Duration = Duration::from_secs(5);
+/// Maximum size of all prompts and responses in the queue.
+const MAX_CONTENT: usize = 32 * 1024 * 1024;
+
+/// The collector, and what it gets.
+#[derive(Clone, Debug, PartialEq)]
+pub struct OtlpSettings {
+    /// Its URL, without the path of a signal.
+    pub endpoint: Uri,
+    /// How to send.
+    pub protocol: OtlpProtocol,
+    /// Sent with each message, for authentication.
+    pub headers: Vec<(HeaderName, HeaderValue)>,
+    /// The part of the traces that begin here, from 0 to 1.
+    pub sample: f64,
+    /// What is removed from prompts and responses. `None`: these are not exported.
+    pub content: Option<Redaction>,
+}
+
+// `sample` is always a number.
+impl Eq for OtlpSettings {}
+
+/// The transport of OTLP.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OtlpProtocol {
+    /// gRPC, usually on port 4317.
+    Grpc,
+    /// HTTP with Protobuf, usually on port 4318.
+    Http,
+}
+
+/// The exporter could not be started.
+#[derive(Debug, thiserror::Error)]
+pub enum OtlpError {
+    /// No thread.
+    #[error("cannot start the thread for OpenTelemetry")]
+    Thread(#[from] io::Error),
+    /// The URL cannot be used.
+    #[error("telemetry.otlp.endpoint")]
+    Endpoint(#[from] UpstreamError),
+    /// The library refuses the settings.
+    #[error("cannot export to OpenTelemetry")]
+    Exporter(#[from] ExporterBuildError),
+}
+
+/// What is exported of one request.
+#[derive(Debug)]
+pub struct FinishedRequest {
+    /// Its trace.
+    pub trace: TraceContext,
+    /// When it began.
+    pub started_at: Timestamp,
+    /// Until its end.
+    pub duration: Duration,
+    /// The endpoint that the client called.
+    pub endpoint: Endpoint,
+    /// The id that the client sees.
+    pub request_id: String,
+    /// The id of the usage record.
+    pub record_id: String,
+    /// The status that the client got.
+    pub status: u16,
+    /// How it ended, as in the usage record.
+    pub end: &'static str,
+    /// Why the client got an error.
+    pub reason: Option<&'static str>,
+    /// The limit that refused it.
+    pub limit: Option<String>,
+    /// The client's address.
+    pub client: Option<IpAddr>,
+    /// The virtual key.
+    pub key: Option<Arc<str>>,
+    /// The team of the key.
+    pub team: Option<Arc<str>>,
+    /// The end user.
+    pub user: Option<Arc<str>>,
+    /// Its labels.
+    pub tags: Tags,
+    /// The routing rule that decided.
+    pub rule: Option<Arc<str>>,
+    /// The model that the client asked for.
+    pub model: String,
+    /// True for a stream.
+    pub stream: bool,
+    /// What providers were asked, in order.
+    pub attempts: Vec<Attempt>,
+    /// The usage of the last attempt.
+    pub usage: Usage,
+    /// The cost of all attempts.
+    pub cost: NanoUsd,
+    /// From the beginning until the first output.
+    pub first_byte: Option<Duration>,
+    /// Why the model stopped, in the provider's word.
+    pub finish_reason: Option<String>,
+    /// The model that the response names.
+    pub response_model: Option<String>,
+    /// Prompt and response, if they are exported.
+    pub content: Option<Content>,
+}
+
+/// One attempt at a provider.
+#[derive(Debug)]
+pub struct Attempt {
+    /// The provider's name in the configuration.
+    pub provider: Arc<str>,
+    /// The API of the provider; `None` for an MCP server.
+    pub dialect: Option<Dialect>,
+    /// The model's name at the provider.
+    pub model: String,
+    /// The name of the provider's key.
+    pub credential: Arc<str>,
+    /// From the beginning of the request.
+    pub began: Duration,
+    /// `None`: until the end of the request.
+    pub duration: Option<Duration>,
+    /// `answered`, or how it failed.
+    pub outcome: &'static str,
+}
+
+/// Takes finished requests.
+#[derive(Debug)]
+pub struct RequestExporter {
+    queue: mpsc::Sender<FinishedRequest>,
+    content_bytes: Arc<AtomicUsize>,
+    metrics: Arc<Metrics>,
+    sample: f64,
+    has_content: bool,
+}
+
+impl RequestExporter {
+    /// The trace of a request: that of the client, or a new one.
+    pub fn trace(&self, headers: &HeaderMap) -> TraceContext {
+        TraceContext::of_request(headers, self.sample)
+    }
+
+    /// Returns true if prompts and responses are exported.
+    pub fn has_content(&self) -> bool {
+        self.has_content
+    }
+
+    /// Exports a request soon, or drops it. Never waits.
+    pub fn export(&self, mut request: FinishedRequest) {
+        let size = request.content.as_ref().map_or(0, Content::size);
+        let held = self.content_bytes.fetch_add(size, Ordering::AcqRel);
+        if held.saturating_add(size) > MAX_CONTENT && request.content.take().is_some() {
+            self.content_bytes.fetch_sub(size, Ordering::AcqRel);
+        }
+        if let Err(error) = self.queue.try_send(request) {
+            let (mpsc::error::TrySendError::Full(request)
+            | mpsc::error::TrySendError::Closed(request)) = error;
+            self.release(&request);
+            self.metrics.exported("dropped", 1);
+        }
+    }
+
+    fn release(&self, request: &FinishedRequest) {
+        let size = request.content.as_ref().map_or(0, Content::size);
+        self.content_bytes.fetch_sub(size, Ordering::AcqRel);
+    }
+}
+
+/// The thread that exports.
+#[derive(Debug)]
+pub struct OtlpExport {
+    runtime: Runtime,
+    task: JoinHandle<()>,
+    stop: watch::Sender<bool>,
+    meters: SdkMeterProvider,
+}
+
+impl OtlpExport {
+    /// Exports what is left, for at most some seconds.
+    pub fn stop(self) {
+        self.stop.send_replace(true);
+        let rest = async { timeout(LAST_EXPORT, self.task).await.is_ok() };
+        let is_done = self.runtime.block_on(rest);
+        let meters = self.meters.shutdown_with_timeout(LAST_EXPORT);
+        if !is_done || meters.is_err() {
+            tracing::warn!("the last traces or metrics did not reach the OpenTelemetry collector");
+        }
+        self.runtime.shutdown_background();
+    }
+}
+
+/// Starts to export. Connects with the first message.
+pub fn start(
+    settings: &OtlpSettings,
+    node: &str,
+    clients: &ClientPool,
+    metrics: &Arc<Metrics>,
+) -> Result<(RequestExporter, OtlpExport), OtlpError> {
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(1)
+        .thread_name("tyr-otlp")
+        .enable_all()
+        .build()?;
+    let resource = Resource::builder()
+        .with_service_name("tyr")
+        .with_attribute(opentelemetry::KeyValue::new(
+            "service.version",
+            env!("CARGO_PKG_VERSION"),
+        ))
+        .with_attribute(opentelemetry::KeyValue::new(
+            "service.instance.id",
+            node.to_owned(),
+        ))
+        .build();
+    let (mut spans, metric_exporter) = {
+        let _inside = runtime.enter();
+        transport::connect(settings, clients)?
+    };
+    spans.set_resource(&resource);
+    let meters = instruments::provider(metric_exporter, runtime.handle(), resource);
+    let (queue, received) = mpsc::channel(QUEUE);
+    let (stop, stopped) = watch::channel(false);
+    let content_bytes = Arc::new(AtomicUsize::new(0));
+    let worker = Worker {
+        instruments: Instruments::new(&meters),
+        spans,
+        redaction: settings.content.clone().unwrap_or_default(),
+        content_bytes: Arc::clone(&content_bytes),
+        metrics: Arc::clone(metrics),
+        is_failing: false,
+    };
+    let task = runtime.spawn(worker.run(received, stopped));
+    let requests = RequestExporter {
+        queue,
+        content_bytes,
+        metrics: Arc::clone(metrics),
+        sample: settings.sample,
+        has_content: settings.content.is_some(),
+    };
+    let export = OtlpExport {
+        runtime,
+        task,
+        stop,
+        meters,
+    };
+    Ok((requests, export))
+}
+
+/// Makes spans of finished requests and sends them.
+struct Worker {
+    spans: SpanExporter,
+    instruments: Instruments,
+    redaction: Redaction,
+    content_bytes: Arc<AtomicUsize>,
+    metrics: Arc<Metrics>,
+    /// The last message did not reach the collector.
+    is_failing: bool,
+}
+
+impl Worker {
+    async fn run(
+        mut self,
+        mut received: mpsc::Receiver<FinishedRequest>,
+        mut stopped: watch::Receiver<bool>,
+    ) {
+        let mut is_last = false;
+        while !is_last {
+            let mut batch = Vec::new();
+            is_last = tokio::select! {
+                () = collect(&mut received, &mut batch) => false,
+                _ = stopped.wait_for(|stopped| *stopped) => true,
+            };
+            // Without a request, the queue is closed.
+            is_last |= batch.is_empty();
+            self.export(batch).await;
+        }
+        // Nothing is added any more.
+        received.close();
+        loop {
+            let mut batch = Vec::new();
+            if received.recv_many(&mut batch, BATCH).await == 0 {
+                return;
+            }
+            self.export(batch).await;
+        }
+    }
+
+    async fn export(&mut self, batch: Vec<FinishedRequest>) {
+        let mut rest = &batch[..];
+        while !rest.is_empty() {
+            let (message, later) = rest.split_at(message_len(rest));
+            self.send(message).await;
+            rest = later;
+        }
+    }
+
+    async fn send(&mut self, batch: &[FinishedRequest]) {
+        let mut spans = Vec::new();
+        for request in batch {
+            self.instruments.record(request);
+            if request.trace.is_sampled() {
+                spans.extend(span::of_request(request, &self.redaction));
+            }
+            let size = request.content.as_ref().map_or(0, Content::size);
+            self.content_bytes.fetch_sub(size, Ordering::AcqRel);
+        }
+        if spans.is_empty() {
+            return;
+        }
+        let traces = batch.iter().filter(|request| request.trace.is_sampled());
+        let traces = traces.count() as u64;
+        let sent = transport::within(EXPORT_DEADLINE, self.spans.export(spans)).await;
+        let result = if sent.is_ok() { "sent" } else { "failed" };
+        self.metrics.exported(result, traces);
+        if std::mem::replace(&mut self.is_failing, sent.is_err()) == sent.is_err() {
+            return;
+        }
+        match sent {
+            Ok(()) => tracing::info!("the OpenTelemetry collector accepts traces again"),
+            Err(error) => {
+                tracing::warn!(%error, "cannot send traces to the OpenTelemetry collector")
+            }
+        }
+    }
+}
+
+/// Returns how many of these requests fit into the next message: at least one.
+fn message_len(requests: &[FinishedRequest]) -> usize {
+    let mut bytes = 0;
+    let fitting = requests.iter().take_while(|request| {
+        bytes += request.content.as_ref().map_or(0, Content::size);
+        bytes <= BATCH_CONTENT
+    });
+    fitting.count().max(1)
+}
+
+/// Waits for requests until there are many, or until the first one has waited for a while.
+async fn collect(received: &mut mpsc::Receiver<FinishedRequest>, batch: &mut Vec<FinishedRequest>) {
+    if received.recv_many(batch, BATCH).await == 0 {
+        return;
+    }
+    let until = Instant::now() + PAUSE;
+    while batch.len() < BATCH {
+        let more = received.recv_many(batch, BATCH - batch.len());
+        if !matches!(timeout_at(until, more).await, Ok(1..)) {
+            return;
+        }
+    }
+}

@@ -1,0 +1,304 @@
+//! The spans of a request, by the semantic conventions for HTTP and for generative AI.
+//!
+//! The request is a server span, each attempt at a provider a client span below it. Names that the
+//! conventions lack begin with `tyr.`.
+
+use std::borrow::Cow;
+use std::time::{Duration, SystemTime};
+
+use gateway_protocol::Endpoint;
+use opentelemetry::trace::{SpanContext, SpanId, SpanKind, Status};
+use opentelemetry::{InstrumentationScope, KeyValue, StringValue, Value};
+use opentelemetry_sdk::trace::{SpanData, SpanEvents, SpanLinks};
+use policy::Dialect;
+
+use super::content::Redaction;
+use super::{Attempt, FinishedRequest};
+use crate::secret_detector;
+
+/// The outcome of an attempt whose response was relayed.
+const ANSWERED: &str = "answered";
+
+/// All spans of one request.
+pub(super) fn of_request(request: &FinishedRequest, redaction: &Redaction) -> Vec<SpanData> {
+    let mut spans = vec![server_span(request)];
+    let last = request.attempts.len();
+    for (index, attempt) in request.attempts.iter().enumerate() {
+        let mut span = attempt_span(request, attempt, index + 1);
+        if index + 1 == last {
+            describe_response(request, attempt, &mut span.attributes);
+            if let Some(content) = &request.content {
+                let finish = request.finish_reason.as_deref();
+                let texts = content.attributes(request.endpoint, finish, redaction);
+                span.attributes.extend(texts);
+            }
+        }
+        spans.push(span);
+    }
+    spans
+}
+
+/// The value of `gen_ai.operation.name`.
+pub(super) fn operation(endpoint: Endpoint) -> &'static str {
+    match endpoint {
+        Endpoint::ChatCompletions
+        | Endpoint::Responses
+        | Endpoint::Compact
+        | Endpoint::Realtime
+        | Endpoint::Messages
+        | Endpoint::Converse => "chat",
+        Endpoint::GenerateContent => "generate_content",
+        Endpoint::Completions => "text_completion",
+        Endpoint::Embeddings | Endpoint::EmbedContent | Endpoint::BatchEmbedContents => {
+            "embeddings"
+        }
+        Endpoint::CountTokens | Endpoint::InputTokens | Endpoint::CountContentTokens => {
+            "count_tokens"
+        }
+        Endpoint::Moderations => "moderation",
+        Endpoint::Decisions => "decision",
+        Endpoint::ImageGenerations | Endpoint::ImageEdits | Endpoint::ImageVariations => {
+            "image_generation"
+        }
+        Endpoint::Speech => "speech",
+        Endpoint::Transcriptions | Endpoint::Translations => "transcription",
+        Endpoint::Rerank => "rerank",
+        Endpoint::StoredObjects => "stored_objects",
+        Endpoint::Files => "files",
+        Endpoint::Batches | Endpoint::MessageBatches => "batches",
+        Endpoint::Mcp => "execute_tool",
+    }
+}
+
+/// The value of `gen_ai.provider.name`: the API, as configured names may be any.
+pub(super) fn provider_name(dialect: Dialect) -> &'static str {
+    match dialect {
+        Dialect::OpenAi => "openai",
+        Dialect::Anthropic => "anthropic",
+        Dialect::Gemini => "gcp.gemini",
+        Dialect::Bedrock => "aws.bedrock",
+    }
+}
+
+impl FinishedRequest {
+    /// The value of `error.type`.
+    pub(super) fn error(&self) -> Option<&'static str> {
+        let failed = self.status >= 400 || self.end != "success";
+        failed.then(|| self.reason.unwrap_or(self.end))
+    }
+
+    fn time(&self, since_start: Duration) -> SystemTime {
+        SystemTime::UNIX_EPOCH + Duration::from_millis(self.started_at.0) + since_start
+    }
+}
+
+fn server_span(request: &FinishedRequest) -> SpanData {
+    let route = route(request.endpoint);
+    let mut own = vec![
+        KeyValue::new("http.request.method", "POST"),
+        KeyValue::new("http.route", route),
+        KeyValue::new("http.response.status_code", i64::from(request.status)),
+        KeyValue::new("tyr.request_id", request.request_id.clone()),
+        KeyValue::new("tyr.record_id", request.record_id.clone()),
+        KeyValue::new("tyr.model", request.model.clone()),
+        KeyValue::new("tyr.stream", request.stream),
+        KeyValue::new("tyr.end", request.end),
+        KeyValue::new("tyr.attempts", number(request.attempts.len() as u64)),
+        KeyValue::new("tyr.input_tokens", number(request.usage.prompt())),
+        KeyValue::new("tyr.output_tokens", number(request.usage.answer())),
+        KeyValue::new("tyr.cost_nano_usd", number(request.cost.0)),
+    ];
+    let client = request.client.map(|client| client.to_string().into());
+    let texts: [(&'static str, Option<StringValue>); 9] = [
+        ("client.address", client),
+        ("tyr.virtual_key", request.key.clone().map(Into::into)),
+        ("tyr.team", request.team.clone().map(Into::into)),
+        ("user.id", request.user.clone().map(Into::into)),
+        ("tyr.rule", request.rule.clone().map(Into::into)),
+        ("tyr.limit", request.limit.clone().map(Into::into)),
+        ("error.type", request.error().map(Into::into)),
+        (
+            "tyr.finish_reason",
+            request.finish_reason.clone().map(Into::into),
+        ),
+        (
+            "tyr.provider",
+            request
+                .attempts
+                .last()
+                .map(|last| last.provider.clone().into()),
+        ),
+    ];
+    let texts = texts.into_iter();
+    own.extend(texts.filter_map(|(name, value)| Some(KeyValue::new(name, value?))));
+    if let Some(first) = request.first_byte {
+        own.push(KeyValue::new("tyr.time_to_first_byte", first.as_secs_f64()));
+    }
+    for (name, value) in &request.tags {
+        own.push(KeyValue::new(format!("tyr.tag.{name}"), value.clone()));
+    }
+    SpanData {
+        parent_span_id: request.trace.parent(),
+        parent_span_is_remote: request.trace.parent() != SpanId::INVALID,
+        span_kind: SpanKind::Server,
+        // An error of the client is none of the server.
+        status: match request.error() {
+            Some(error) if request.status >= 500 || request.status < 400 => Status::error(error),
+            _ => Status::Unset,
+        },
+        ..span(
+            request.trace.own().clone(),
+            format!("POST {route}"),
+            (request.time(Duration::ZERO), request.time(request.duration)),
+            own,
+        )
+    }
+}
+
+fn attempt_span(request: &FinishedRequest, attempt: &Attempt, number: usize) -> SpanData {
+    let operation = operation(request.endpoint);
+    let mut own = vec![
+        KeyValue::new("gen_ai.operation.name", operation),
+        KeyValue::new("tyr.provider", attempt.provider.clone()),
+    ];
+    own.extend(match attempt.dialect {
+        Some(dialect) => vec![
+            KeyValue::new("gen_ai.provider.name", provider_name(dialect)),
+            KeyValue::new("gen_ai.request.model", attempt.model.clone()),
+            KeyValue::new("gen_ai.request.stream", request.stream),
+            KeyValue::new("tyr.credential", attempt.credential.clone()),
+        ],
+        None => vec![KeyValue::new("gen_ai.tool.name", attempt.model.clone())],
+    });
+    let is_last = number == request.attempts.len();
+    let error = match attempt.outcome {
+        ANSWERED if is_last => request.error(),
+        ANSWERED => None,
+        failure => Some(failure),
+    };
+    own.extend(error.map(|error| KeyValue::new("error.type", error)));
+    // The response of the last attempt was relayed until the end of the request.
+    let duration = attempt
+        .duration
+        .filter(|_| !is_last || attempt.outcome != ANSWERED);
+    let ended = duration.map_or(request.duration, |duration| attempt.began + duration);
+    SpanData {
+        parent_span_id: request.trace.own().span_id(),
+        span_kind: SpanKind::Client,
+        status: error.map_or(Status::Unset, Status::error),
+        ..span(
+            request.trace.of_attempt(number),
+            format!("{operation} {}", attempt.model),
+            (request.time(attempt.began), request.time(ended)),
+            own,
+        )
+    }
+}
+
+/// Adds what is known of the response. Only one span of a request has tokens and cost by these
+/// names, so that tools which add them up count them once.
+fn describe_response(request: &FinishedRequest, attempt: &Attempt, own: &mut Vec<KeyValue>) {
+    let usage = &request.usage;
+    for (name, tokens) in [
+        ("gen_ai.usage.input_tokens", usage.prompt()),
+        ("gen_ai.usage.output_tokens", usage.answer()),
+        (
+            "gen_ai.usage.cache_read.input_tokens",
+            usage.cache_read + usage.image_cache_read,
+        ),
+        (
+            "gen_ai.usage.cache_creation.input_tokens",
+            usage.cache_write + usage.cache_write_1h,
+        ),
+        ("gen_ai.usage.reasoning.output_tokens", usage.reasoning),
+    ] {
+        if tokens > 0 {
+            own.push(KeyValue::new(name, number(tokens)));
+        }
+    }
+    // Not in the conventions, but read by Langfuse and others: US dollars.
+    let dollars = request.cost.0 as f64 / 1e9;
+    own.push(KeyValue::new("gen_ai.usage.cost", dollars));
+    if let Some(model) = &request.response_model {
+        own.push(KeyValue::new("gen_ai.response.model", model.clone()));
+    }
+    if let Some(reason) = &request.finish_reason {
+        let reasons = Value::Array(vec![StringValue::from(reason.clone())].into());
+        own.push(KeyValue::new("gen_ai.response.finish_reasons", reasons));
+    }
+    if let Some(first) = request.first_byte {
+        let first = first.saturating_sub(attempt.began).as_secs_f64();
+        own.push(KeyValue::new("gen_ai.response.time_to_first_chunk", first));
+    }
+}
+
+fn span(
+    context: SpanContext,
+    name: String,
+    (start_time, end_time): (SystemTime, SystemTime),
+    mut attributes: Vec<KeyValue>,
+) -> SpanData {
+    // Clients choose the model, the user and the tags, and may put a key there by mistake.
+    for attribute in &mut attributes {
+        if let Value::String(text) = &attribute.value
+            && let Cow::Owned(redacted) = secret_detector::redact(text.as_str())
+        {
+            attribute.value = redacted.into();
+        }
+    }
+    SpanData {
+        span_context: context,
+        parent_span_id: SpanId::INVALID,
+        parent_span_is_remote: false,
+        span_kind: SpanKind::Internal,
+        name: secret_detector::redact(&name).into_owned().into(),
+        start_time,
+        end_time,
+        attributes,
+        dropped_attributes_count: 0,
+        events: SpanEvents::default(),
+        links: SpanLinks::default(),
+        status: Status::Unset,
+        instrumentation_scope: InstrumentationScope::builder("tyr")
+            .with_version(env!("CARGO_PKG_VERSION"))
+            .build(),
+    }
+}
+
+/// The path that clients call.
+fn route(endpoint: Endpoint) -> &'static str {
+    match endpoint {
+        Endpoint::ChatCompletions => "/v1/chat/completions",
+        Endpoint::Completions => "/v1/completions",
+        Endpoint::Embeddings => "/v1/embeddings",
+        Endpoint::Responses => "/v1/responses",
+        Endpoint::Messages => "/v1/messages",
+        Endpoint::CountTokens => "/v1/messages/count_tokens",
+        Endpoint::GenerateContent => "/v1beta/models/{model}:generateContent",
+        Endpoint::CountContentTokens => "/v1beta/models/{model}:countTokens",
+        Endpoint::EmbedContent => "/v1beta/models/{model}:embedContent",
+        Endpoint::BatchEmbedContents => "/v1beta/models/{model}:batchEmbedContents",
+        Endpoint::Converse => "/model/{model}/converse",
+        Endpoint::Moderations => "/v1/moderations",
+        Endpoint::Decisions => "/v1/decisions",
+        Endpoint::ImageGenerations => "/v1/images/generations",
+        Endpoint::ImageEdits => "/v1/images/edits",
+        Endpoint::ImageVariations => "/v1/images/variations",
+        Endpoint::Speech => "/v1/audio/speech",
+        Endpoint::Transcriptions => "/v1/audio/transcriptions",
+        Endpoint::Translations => "/v1/audio/translations",
+        Endpoint::Rerank => "/v1/rerank",
+        Endpoint::InputTokens => "/v1/responses/input_tokens",
+        Endpoint::Compact => "/v1/responses/compact",
+        Endpoint::StoredObjects => "/v1/{objects}/{id}",
+        Endpoint::Files => "/v1/files",
+        Endpoint::Batches => "/v1/batches",
+        Endpoint::MessageBatches => "/v1/messages/batches",
+        Endpoint::Realtime => "/v1/realtime",
+        Endpoint::Mcp => "/mcp",
+    }
+}
+
+fn number(value: u64) -> i64 {
+    i64::try_from(value).unwrap_or(i64::MAX)
+}

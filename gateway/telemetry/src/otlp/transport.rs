@@ -1,0 +1,130 @@
+//! Sends OTLP under the egress rule of the gateway: private addresses are allowed, metadata services
+//! of clouds are not.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use gateway_net::upstream::{ClientPool, Endpoint, Timeouts, grpc_channel};
+use http::{HeaderMap, Request, Response, Uri};
+use http_body_util::{BodyExt, Full, Limited};
+use opentelemetry_http::{HttpClient, HttpError};
+use opentelemetry_otlp::{
+    MetricExporter, Protocol, SpanExporter, WithExportConfig, WithHttpConfig, WithTonicConfig,
+};
+use opentelemetry_sdk::error::{OTelSdkError, OTelSdkResult};
+use tonic::metadata::MetadataMap;
+
+use super::{OtlpError, OtlpProtocol, OtlpSettings};
+
+/// Maximum time for one message, with its retries.
+pub(super) const EXPORT_TIME: Duration = Duration::from_secs(10);
+const CONNECT_TIME: Duration = Duration::from_secs(3);
+/// Maximum size of the collector's response.
+const ANSWER_MAX: usize = 64 * 1024;
+
+/// Prepares both exporters. Must run in the runtime that will export.
+pub(super) fn connect(
+    settings: &OtlpSettings,
+    clients: &ClientPool,
+) -> Result<(SpanExporter, MetricExporter), OtlpError> {
+    match settings.protocol {
+        OtlpProtocol::Grpc => {
+            let channel = grpc_channel(&settings.endpoint, CONNECT_TIME, EXPORT_TIME)?;
+            let headers: HeaderMap = settings.headers.iter().cloned().collect();
+            let spans = SpanExporter::builder()
+                .with_tonic()
+                .with_channel(channel.clone())
+                .with_metadata(MetadataMap::from_headers(headers.clone()))
+                .with_timeout(EXPORT_TIME);
+            let metrics = MetricExporter::builder()
+                .with_tonic()
+                .with_channel(channel)
+                .with_metadata(MetadataMap::from_headers(headers))
+                .with_timeout(EXPORT_TIME);
+            Ok((spans.build()?, metrics.build()?))
+        }
+        OtlpProtocol::Http => {
+            let collector = Collector::new(&settings.endpoint, clients)?;
+            let text = |value: &http::HeaderValue| value.to_str().unwrap_or_default().to_owned();
+            let headers = settings.headers.iter();
+            let headers = headers.map(|(name, value)| (name.to_string(), text(value)));
+            let headers: HashMap<String, String> = headers.collect();
+            let spans = SpanExporter::builder()
+                .with_http()
+                .with_http_client(collector.clone())
+                .with_protocol(Protocol::HttpBinary)
+                .with_endpoint(url(&settings.endpoint, "v1/traces"))
+                .with_headers(headers.clone())
+                .with_timeout(EXPORT_TIME);
+            let metrics = MetricExporter::builder()
+                .with_http()
+                .with_http_client(collector)
+                .with_protocol(Protocol::HttpBinary)
+                .with_endpoint(url(&settings.endpoint, "v1/metrics"))
+                .with_headers(headers)
+                .with_timeout(EXPORT_TIME);
+            Ok((spans.build()?, metrics.build()?))
+        }
+    }
+}
+
+/// Limits the time of an export. The timeout of a gRPC call ends with the head of its response, so a
+/// response without trailers would block all later exports.
+pub(super) async fn within(
+    limit: Duration,
+    export: impl Future<Output = OTelSdkResult>,
+) -> OTelSdkResult {
+    let result = tokio::time::timeout(limit, export).await;
+    result.unwrap_or(Err(OTelSdkError::Timeout(limit)))
+}
+
+/// The URL of a signal. People also set that of traces.
+fn url(endpoint: &Uri, path: &str) -> String {
+    let text = endpoint.to_string();
+    let base = text.trim_end_matches('/').trim_end_matches("/v1/traces");
+    format!("{base}/{path}")
+}
+
+/// Sends with the HTTP client of the gateway.
+#[derive(Clone, Debug)]
+struct Collector(Endpoint);
+
+impl Collector {
+    fn new(uri: &Uri, clients: &ClientPool) -> Result<Self, OtlpError> {
+        let timeouts = Timeouts::simple(CONNECT_TIME, EXPORT_TIME);
+        Ok(Collector(clients.documents("otlp", uri, true, timeouts)?))
+    }
+}
+
+#[async_trait]
+impl HttpClient for Collector {
+    async fn send_bytes(&self, request: Request<Bytes>) -> Result<Response<Bytes>, HttpError> {
+        let exchange = async {
+            let response = self.0.send(request.map(Full::new)).await?;
+            let (parts, body) = response.into_parts();
+            let body = Limited::new(body, ANSWER_MAX).collect().await?.to_bytes();
+            Ok(Response::from_parts(parts, body))
+        };
+        tokio::time::timeout(EXPORT_TIME, exchange).await?
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn signals_have_their_own_paths() {
+        for endpoint in ["http://c:4318", "http://c:4318/", "http://c:4318/v1/traces"] {
+            let endpoint = Uri::from_static(endpoint);
+            assert_eq!(url(&endpoint, "v1/metrics"), "http://c:4318/v1/metrics");
+        }
+        let below = Uri::from_static("https://langfuse.example/api/public/otel");
+        assert_eq!(
+            url(&below, "v1/traces"),
+            "https://langfuse.example/api/public/otel/v1/traces"
+        );
+    }
+}
