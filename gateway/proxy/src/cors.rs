@@ -3,13 +3,8 @@
 //! A browser lets a page read a response only if the response names the page's origin. Keys are
 //! sent in headers, so cookies and other credentials of the browser are never allowed.
 
+use http::Method;
 use http::header::{self, HeaderMap, HeaderName, HeaderValue};
-use http::{Method, StatusCode};
-use pingora_core::protocols::http::ServerSession;
-
-use crate::answer;
-use crate::context::RequestContext;
-use crate::request_error::RequestError;
 
 /// How long a browser keeps the answer to a preflight request, in seconds.
 const MAX_AGE: &str = "600";
@@ -57,6 +52,23 @@ impl CrossOrigin {
         self.allowed.is_some() && method == Method::OPTIONS && asks
     }
 
+    /// The headers of the response to a preflight request: the page may send any header to any endpoint.
+    pub(crate) fn preflight_headers(&self, request: &HeaderMap) -> Option<HeaderMap> {
+        let mut head = HeaderMap::with_capacity(6);
+        let methods = HeaderValue::from_static("GET, HEAD, POST, DELETE");
+        head.insert(header::ACCESS_CONTROL_ALLOW_METHODS, methods);
+        head.insert(
+            header::ACCESS_CONTROL_MAX_AGE,
+            HeaderValue::from_static(MAX_AGE),
+        );
+        if let Some(wanted) = request.get(header::ACCESS_CONTROL_REQUEST_HEADERS) {
+            head.insert(header::ACCESS_CONTROL_ALLOW_HEADERS, wanted.clone());
+        }
+        self.insert(&mut head)?;
+        head.remove(header::ACCESS_CONTROL_EXPOSE_HEADERS);
+        Some(head)
+    }
+
     /// Adds the headers that let the page read the response with all its headers.
     pub(crate) fn insert(&self, head: &mut HeaderMap) -> Option<()> {
         if self.varies {
@@ -74,28 +86,6 @@ impl CrossOrigin {
         head.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, origin.clone());
         Some(())
     }
-}
-
-/// Answers a preflight request: the page may send any header to any endpoint.
-pub(crate) async fn answer_preflight(
-    session: &mut ServerSession,
-    ctx: &RequestContext,
-) -> Result<(), RequestError> {
-    let asked = &session.req_header().headers;
-    let wanted = asked.get(header::ACCESS_CONTROL_REQUEST_HEADERS).cloned();
-    let mut head = HeaderMap::with_capacity(6);
-    let methods = HeaderValue::from_static("GET, HEAD, POST, DELETE");
-    head.insert(header::ACCESS_CONTROL_ALLOW_METHODS, methods);
-    let max_age = HeaderValue::from_static(MAX_AGE);
-    head.insert(header::ACCESS_CONTROL_MAX_AGE, max_age);
-    if let Some(wanted) = wanted {
-        head.insert(header::ACCESS_CONTROL_ALLOW_HEADERS, wanted);
-    }
-    let inserted = ctx.cross_origin.insert(&mut head);
-    head.remove(header::ACCESS_CONTROL_EXPOSE_HEADERS);
-    let head = inserted.map(|()| answer::with_status(StatusCode::NO_CONTENT, head));
-    answer::write_head(session, head).await?;
-    answer::write_body(session, bytes::Bytes::new(), true).await
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 pub(crate) use gateway_protocol::ErrorReason;
+use gateway_protocol::request::RequestBodyError;
 use gateway_protocol::{ClientProtocol, ErrorBody, header_text};
 use http::StatusCode;
 use http::header::{self, HeaderName};
@@ -20,6 +21,9 @@ const WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// The wait for requests in flight, whose end is unknown.
 const WAIT_FOR_RESERVATIONS: Duration = Duration::from_secs(1);
+
+/// Retry delay for a request that was shed.
+pub(crate) const SHED_RETRY: Duration = Duration::from_secs(1);
 
 const RETRY_AFTER_MS: HeaderName = HeaderName::from_static("retry-after-ms");
 pub(crate) const SHOULD_RETRY: HeaderName = HeaderName::from_static("x-should-retry");
@@ -64,8 +68,8 @@ pub(crate) struct ErrorReply {
     pub should_retry: Option<bool>,
     /// `scope/name/unit/every` of the limit that refused.
     pub limit: Option<String>,
-    /// Rate limit headers of the limit that refused.
-    pub standing: Vec<(HeaderName, String)>,
+    /// Further headers, such as those of rate limits.
+    pub extra_headers: Vec<(HeaderName, String)>,
     /// Overrides the status of the table.
     pub status: Option<u16>,
     /// The connection cannot be used again.
@@ -73,6 +77,11 @@ pub(crate) struct ErrorReply {
 }
 
 impl ErrorReply {
+    /// The reply after a bug in the gateway.
+    pub(crate) fn internal() -> Self {
+        Self::new(ErrorReason::Internal, "internal error of the gateway").closing()
+    }
+
     /// A refusal with nothing but its reason and message.
     pub(crate) fn new(reason: ErrorReason, message: impl Into<String>) -> Self {
         ErrorReply {
@@ -82,7 +91,7 @@ impl ErrorReply {
             retry_after: None,
             should_retry: None,
             limit: None,
-            standing: Vec::new(),
+            extra_headers: Vec::new(),
             status: None,
             close: false,
         }
@@ -131,7 +140,7 @@ impl ErrorReply {
             retry_after: has_end.then_some(rejection.retry_after),
             should_retry,
             limit: Some(rejection.limit_label()),
-            standing: limit_headers::of_rejection(rejection, protocol, now).collect(),
+            extra_headers: limit_headers::of_rejection(rejection, protocol, now).collect(),
             status: budget_status.filter(|_| reason == ErrorReason::BudgetSpent),
             ..ErrorReply::new(reason, rejection.to_string())
         };
@@ -171,7 +180,7 @@ impl ErrorReply {
         if let Some(limit) = &self.limit {
             headers.push((limit_headers::LIMIT, header_text::encode(limit.clone())));
         }
-        headers.extend(self.standing.iter().cloned());
+        headers.extend(self.extra_headers.iter().cloned());
         if self.reason == ErrorReason::UpgradeRefused {
             headers.push((header::UPGRADE, "h2c".to_owned()));
         }
@@ -197,6 +206,11 @@ pub(crate) fn retry_headers(wait: Option<Duration>, again: bool) -> Vec<(HeaderN
 /// Shortens a name that a client sent, for use in replies and logs.
 pub(crate) fn truncated_name(name: &str) -> String {
     name.chars().take(128).collect()
+}
+
+pub(crate) fn invalid_body(problem: RequestBodyError) -> ErrorReply {
+    let refusal = ErrorReply::new(ErrorReason::InvalidRequest, problem.to_string());
+    refusal.param(problem.param())
 }
 
 #[cfg(test)]

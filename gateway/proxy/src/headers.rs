@@ -10,12 +10,19 @@ use std::borrow::Cow;
 
 use gateway_config::users::UserResolver;
 use gateway_protocol::anthropic;
+use http::Method;
 use http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use pingora::http::RequestHeader;
 use policy::Dialect;
 
 use self::personal::PersonalHeader;
 use crate::auth::{KEY_HEADERS, SentKey, TYR_KEY_HEADER, is_key_header};
+
+/// `x-tyr-prompt: greeting@production`. In responses: the version that was used.
+pub(crate) const PROMPT: HeaderName = HeaderName::from_static("x-tyr-prompt");
+
+/// A request with this header gets a response with the same one, which lists the attempts.
+pub(crate) const ATTEMPTS_HEADER: HeaderName = HeaderName::from_static("x-tyr-attempts");
 
 /// The id of a request. Names that every request needs are constants, so that none is parsed again.
 pub(crate) const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
@@ -257,6 +264,22 @@ pub(crate) fn accepted_request_id(client: &HeaderMap) -> Option<&str> {
     let id = id?.to_str().ok()?;
     let safe = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.:".contains(&byte);
     ((1..=128).contains(&id.len()) && id.bytes().all(safe)).then_some(id)
+}
+
+/// Returns true if a request wants to open a WebSocket.
+pub(crate) fn is_handshake(method: &Method, headers: &HeaderMap) -> bool {
+    let upgrade = headers.get(header::UPGRADE);
+    *method == Method::GET
+        && upgrade.is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"websocket"))
+}
+
+/// Turns a request with the client's headers into a WebSocket handshake.
+pub(crate) fn make_handshake<B>(request: &mut http::Request<B>) {
+    *request.method_mut() = Method::GET;
+    let headers = request.headers_mut();
+    headers.remove(header::CONTENT_TYPE);
+    headers.insert(header::CONNECTION, HeaderValue::from_static("upgrade"));
+    headers.insert(header::UPGRADE, HeaderValue::from_static("websocket"));
 }
 
 #[cfg(test)]

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use crate::context::{SHED_RETRY, Services};
-use crate::error_reply::{ErrorReason, ErrorReply};
+use crate::error_reply::{ErrorReason, ErrorReply, SHED_RETRY};
+use crate::services::Services;
 
 /// A part of the bytes of all bodies. It counts until it is released or dropped.
 #[derive(Debug)]

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use gateway_net::edge::TrustedProxies;
 use gateway_telemetry::otlp::{RequestExporter, TraceContext};
+use http::Method;
 use pingora_core::protocols::http::ServerSession;
 use policy::Timestamp;
 use uuid::{ContextV7, Uuid};
@@ -23,6 +24,7 @@ pub(crate) struct Origin {
     pub record_id: String,
     /// The address that a trusted load balancer reports, else the connection's.
     pub client: Option<IpAddr>,
+    pub method: Method,
     /// Its trace, if traces are exported.
     pub trace: Option<TraceContext>,
 }
@@ -44,6 +46,7 @@ impl Origin {
         Origin {
             request_id,
             record_id,
+            method: session.req_header().method.clone(),
             client: peer_address(session).map(|sender| trusted.client_of(sender, headers)),
             trace: exporter.map(|exporter| exporter.trace(headers)),
         }

@@ -7,9 +7,9 @@ use gateway_protocol::openai::chat;
 use gateway_protocol::{Endpoint, OutputBound};
 use policy::{Dialect, Model, Unit};
 
+use crate::account::RequestAccount;
 use crate::demand::RequestProfile;
 use crate::provider_error::ProviderError;
-use crate::settle::RequestAccount;
 use crate::translate::ProviderRequest;
 
 /// What OpenAI generates for a legacy completion without a bound, in tokens.

@@ -20,8 +20,7 @@ use pingora_core::protocols::http::ServerSession;
 use queue::{AdmissionQueue, Verdict};
 use tokio::sync::oneshot;
 
-use crate::context::{RequestContext, SHED_RETRY};
-use crate::error_reply::{ErrorReason, ErrorReply};
+use crate::error_reply::{ErrorReason, ErrorReply, SHED_RETRY};
 use crate::request_error::RequestError;
 
 /// Linux's `TCP_CLOSE` and `TCP_CLOSE_WAIT`: the client has reset or closed the connection.
@@ -94,11 +93,11 @@ pub fn delays_accept(open: usize) -> bool {
 /// kernel's backlog for so long that the clients behind them leave too.
 pub(crate) async fn admit(
     session: &ServerSession,
-    ctx: &RequestContext,
+    overload: &Overload,
+    running: u64,
+    bounds: &RequestBounds,
 ) -> Result<(), RequestError> {
-    let (services, bounds) = (&ctx.services, &ctx.live.bounds);
-    let running = services.metrics.in_flight_now();
-    if let Some(message) = services.overload.reason(running, bounds) {
+    if let Some(message) = overload.reason(running, bounds) {
         return Err(refusal(message).into());
     }
     if QUEUE.with(|queue| queue.lock().try_admit()) {

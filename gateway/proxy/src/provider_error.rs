@@ -19,9 +19,9 @@ use http_body_util::{BodyExt, Limited};
 use policy::{FailedAttempt, Fault, Timestamp};
 use serde_json::Value;
 
-use crate::attempt::Body;
 use crate::encoding::Coding;
 use crate::error_reply::{self, ErrorReason, ErrorReply};
+use crate::upstream_response::Body;
 
 /// Most bytes of an error body that are read; some quote the request.
 const BODY_MAX: usize = 1024 * 1024;

@@ -1,75 +1,62 @@
 //! Gets the upstream choices for a model from `policy::route`, and reports what the rules did.
 
-use gateway_config::live::LiveConfig;
 use gateway_protocol::Endpoint;
 use policy::{RouteDecision, RouteRefusal, RuleOutcome, RuleStep, Timestamp};
 use rand::RngExt;
 
-use crate::auth::CallerIdentity;
-use crate::context::Services;
+use crate::context::CallContext;
 use crate::error_reply::{ErrorReason, ErrorReply, truncated_name};
-use crate::origin::Origin;
 use crate::rule_input::RuleInput;
 
-/// Routes the model of a request, or those of a batch.
-pub(crate) struct RouteLookup<'a> {
-    pub services: &'a Services,
-    pub origin: &'a Origin,
-    pub live: &'a LiveConfig,
-    pub caller: &'a CallerIdentity,
-    pub input: &'a RuleInput<'a>,
+/// With `is_translated`, providers with another protocol are choices too.
+pub(crate) fn find_route(
+    call: &CallContext,
+    input: &RuleInput<'_>,
+    model: &str,
+    endpoint: Endpoint,
+    is_translated: bool,
+) -> Result<RouteDecision, ErrorReply> {
+    let now = call.services.clock.now();
+    let rule_fields = input.rule_fields(&call.live.policy);
+    let request = policy::RouteRequest {
+        model,
+        request_type: endpoint.as_str(),
+        dialect: endpoint.dialect(),
+        is_translated,
+        unit: endpoint.unit(),
+        headers: &rule_fields.headers,
+        params: &rule_fields.params(),
+        user: call.caller.user.as_deref(),
+        user_scope: call.caller.user_scope.as_ref(),
+        random: rand::rng().random(),
+        now,
+    };
+    let routed = policy::route(&call.live.policy, &call.caller.key, &request)
+        .map_err(|refusal| route_error_reply(refusal, model))?;
+    record_rule_matches(call, &routed.trace, now);
+    Ok(routed)
 }
 
-impl RouteLookup<'_> {
-    /// With `is_translated`, providers with another protocol are choices too.
-    pub(crate) fn route(
-        &self,
-        model: &str,
-        endpoint: Endpoint,
-        is_translated: bool,
-    ) -> Result<RouteDecision, ErrorReply> {
-        let now = self.services.clock.now();
-        let rule_fields = self.input.rule_fields(&self.live.policy);
-        let request = policy::RouteRequest {
-            model,
-            request_type: endpoint.as_str(),
-            dialect: endpoint.dialect(),
-            is_translated,
-            unit: endpoint.unit(),
-            headers: &rule_fields.headers,
-            params: &rule_fields.params(),
-            user: self.caller.user.as_deref(),
-            user_scope: self.caller.user_scope.as_ref(),
-            random: rand::rng().random(),
-            now,
-        };
-        let routed = policy::route(&self.live.policy, &self.caller.key, &request)
-            .map_err(|refusal| route_error_reply(refusal, model))?;
-        self.record_rule_matches(&routed.trace, now);
-        Ok(routed)
-    }
-
-    /// Counts the matches of rules. Failures of a rule are logged once a minute.
-    fn record_rule_matches(&self, trace: &[RuleStep], now: Timestamp) {
-        let governance = self.services.metrics.governance();
-        for step in trace {
-            let why = match &step.outcome {
-                RuleOutcome::Matched => {
-                    governance.rule_matched(&step.rule, false);
-                    continue;
-                }
-                RuleOutcome::Shadowed => {
-                    governance.rule_matched(&step.rule, true);
-                    continue;
-                }
-                RuleOutcome::NotMatched => continue,
-                RuleOutcome::Failed(why) => why,
-                RuleOutcome::DepthExceeded => "the chain of rules is too long",
-            };
-            if governance.rule_failed(&step.rule, now) {
-                tracing::warn!(rule = %step.rule, %why, request_id = %self.origin.request_id,
-                    "a routing rule failed and counts as no match");
+/// Counts the matches of rules. Failures of a rule are logged once a minute.
+fn record_rule_matches(call: &CallContext, trace: &[RuleStep], now: Timestamp) {
+    let governance = call.services.metrics.governance();
+    for step in trace {
+        let why = match &step.outcome {
+            RuleOutcome::Matched => {
+                governance.rule_matched(&step.rule, false);
+                continue;
             }
+            RuleOutcome::Shadowed => {
+                governance.rule_matched(&step.rule, true);
+                continue;
+            }
+            RuleOutcome::NotMatched => continue,
+            RuleOutcome::Failed(why) => why,
+            RuleOutcome::DepthExceeded => "the chain of rules is too long",
+        };
+        if governance.rule_failed(&step.rule, now) {
+            tracing::warn!(rule = %step.rule, %why, request_id = %call.origin.request_id,
+                    "a routing rule failed and counts as no match");
         }
     }
 }

@@ -7,8 +7,6 @@ use http::header::{self, HeaderName, HeaderValue};
 use pingora_core::protocols::http::ServerSession;
 use pingora_core::protocols::http::subrequest::server::{HttpSession, SubrequestHandle};
 
-use crate::context::RequestContext;
-use crate::pipeline;
 use crate::request_error::RequestError;
 
 /// Headers that describe the client's own request. Each subrequest gets an id of its own.
@@ -52,13 +50,4 @@ pub(crate) async fn with_body(
     let inserted = head.insert_header(header::CONTENT_LENGTH, HeaderValue::from(length));
     inserted.map_err(|_| RequestError::Abort)?;
     Ok((request, handle))
-}
-
-/// Answers and settles a subrequest. No `async fn`, because the answer of a request may contain this one.
-pub(crate) fn run(mut request: ServerSession, mut ctx: RequestContext) -> RunningRequest {
-    Box::pin(async move {
-        // Errors are logged, and end the response.
-        let _ = pipeline::answer(&mut request, &mut ctx).await;
-        pipeline::settle_rest(&mut ctx);
-    })
 }

@@ -17,12 +17,15 @@ use gateway_protocol::conversation::{
 };
 use gateway_protocol::openai::chat::{self, needs_max_tokens, with_known_bound};
 use gateway_protocol::openai::{needs_responses_api, realtime, responses};
+use gateway_protocol::request::RequestFacts;
 use gateway_protocol::translation::{self, ResponseTranslation};
 use gateway_protocol::vendor::ResponsesApi;
 use gateway_protocol::{Endpoint, gemini, request};
-use policy::{Capability, Dialect, Model};
+use http::HeaderMap;
+use policy::{Capability, Choice, Dialect, Model};
 
-use crate::attempt::OutgoingRequest;
+use crate::account::RequestAccount;
+use crate::clamp::Clamp;
 use crate::context::RequestContext;
 use crate::offload::Offload;
 use crate::output_bound::UnboundedBody;
@@ -32,6 +35,32 @@ static TRANSLATORS: Offload = Offload::new();
 
 /// A request in the neutral model, and what it has lost on the way there.
 type NeutralRequest = Arc<(Request, Notes)>;
+
+/// The upstream choices of an admitted request.
+#[derive(Debug)]
+pub(crate) struct UpstreamPlan {
+    /// In order of preference.
+    pub choices: Vec<Choice>,
+    /// Index of the first choice with room; the limits of those before it are
+    /// used up.
+    pub first: usize,
+    /// The output bounds that limits have set.
+    pub clamp: Clamp,
+}
+
+/// The parts of a request that all its attempts share.
+pub(crate) struct OutgoingRequest<'a> {
+    /// The endpoint that the client called.
+    pub endpoint: Endpoint,
+    pub body: &'a Bytes,
+    pub facts: &'a RequestFacts,
+    pub client_headers: &'a HeaderMap,
+    pub query: Option<&'a str>,
+    pub plan: &'a UpstreamPlan,
+    /// The provider's address that has the objects which the request refers to.
+    pub held_at: Option<u64>,
+    pub parsed: ParsedRequest,
+}
 
 /// A request as one provider gets it.
 pub(crate) struct ProviderRequest {
@@ -179,6 +208,7 @@ impl OutgoingRequest<'_> {
     pub(crate) async fn write_for(
         &self,
         ctx: &RequestContext,
+        account: &RequestAccount,
         model: &Model,
         upstream: &Upstream,
         omitted: Vec<Parameter>,
@@ -206,9 +236,7 @@ impl OutgoingRequest<'_> {
         if endpoint == Endpoint::GenerateContent {
             request.adapt_to_google(upstream, self.facts.stream);
         }
-        if let Some(account) = &ctx.account {
-            request.bound_output(account, model, upstream)?;
-        }
+        request.bound_output(account, model, upstream)?;
         Ok(request)
     }
 

@@ -16,6 +16,7 @@ mod charged_attempts;
 mod harness;
 
 mod access;
+mod accounting;
 mod adjust;
 mod admin;
 mod alerts;

@@ -35,10 +35,10 @@ const CHAT: &str = "/v1/chat/completions";
 
 /// What a collector has received.
 #[derive(Clone, Default)]
-struct Received(Arc<Mutex<(Vec<Span>, BTreeSet<String>)>>);
+pub struct Received(Arc<Mutex<(Vec<Span>, BTreeSet<String>)>>);
 
 impl Received {
-    fn spans(&self) -> Vec<Span> {
+    pub fn spans(&self) -> Vec<Span> {
         self.0.lock().expect("no panic holds it").0.clone()
     }
 
@@ -100,7 +100,7 @@ fn grpc(received: &Received) -> (Runtime, SocketAddr) {
     (runtime, address)
 }
 
-fn http(received: &Received) -> Upstream {
+pub fn http(received: &Received) -> Upstream {
     let received = received.clone();
     Upstream::start(move |exchange| {
         let body = exchange.seen.body.as_slice();
@@ -135,7 +135,7 @@ fn conf(providers: &[SocketAddr], otlp: &str) -> Conf {
 }
 
 /// An attribute as text.
-fn text(span: &Span, name: &str) -> String {
+pub fn text(span: &Span, name: &str) -> String {
     let found = span.attributes.iter().find(|it| it.key == name);
     let value = found.and_then(|it| it.value.as_ref()?.value.as_ref());
     match value {

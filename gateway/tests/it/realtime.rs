@@ -11,7 +11,7 @@ use crate::websocket::{Client, upgrade};
 
 const PATH: &str = "/v1/realtime?model=gpt-4o-mini";
 
-fn handshake() -> Ask {
+pub fn handshake() -> Ask {
     upgrade(PATH).bearer(KEY)
 }
 
@@ -26,7 +26,7 @@ fn send(client: &mut Client, event: &Value) {
     sent.expect("the session is open");
 }
 
-fn respond(client: &mut Client, text: &str) {
+pub fn respond(client: &mut Client, text: &str) {
     let content = json!([{"type": "input_text", "text": text}]);
     let item = json!({"type": "message", "role": "user", "content": content});
     send(

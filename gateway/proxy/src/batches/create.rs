@@ -3,29 +3,26 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use cluster::UsageRecord;
 use gateway_protocol::request::batch::BatchRequests;
 use gateway_protocol::request::{RequestBodyError, miscased_in};
 use pingora_core::protocols::http::ServerSession;
-use policy::{
-    ActualUsage, Candidate, Demand, ModelId, NanoUsd, Rejection, RejectionKind, Reservation, Unit,
-};
+use policy::{Candidate, Demand, ModelId, NanoUsd, RejectionKind, Reservation, Snapshot, Unit};
 use serde::Deserialize;
 
 use super::exchange::{ClientHead, exchange, reply};
 use super::files::StoredFile;
 use super::plan::{PlannedBatch, Planner, READERS};
 use super::read::{id_of, listed, result_files, shown_batch};
+use crate::admission::{Admission, Refusal};
 use crate::auth::CallerIdentity;
 use crate::body;
-use crate::context::RequestContext;
-use crate::error_reply::{ErrorReason, ErrorReply};
-use crate::jobs::{Job, JobDetails};
-use crate::lease_wait::with_leases;
+use crate::context::{CallContext, RequestContext};
+use crate::error_reply::{ErrorReason, ErrorReply, invalid_body};
+use crate::guard::RequestGuard;
 use crate::named_models::has_own_limit;
 use crate::objects::{self, ObjectAccount};
-use crate::pipeline::invalid_body;
-use crate::request_error::RequestError;
+use crate::pending_jobs::{BatchEstimate, Job, JobDetails};
+use crate::request_error::{RequestError, until_disconnect};
 use crate::route::{ObjectKind, ObjectRequest};
 
 /// The body of `POST /v1/batches`, as far as Tyr reads it.
@@ -34,19 +31,10 @@ struct BatchBody {
     input_file_id: String,
 }
 
-/// What a batch reserves.
-struct BatchReservation {
-    /// The model that costs most.
-    model: ModelId,
-    /// The request that starts the batch.
-    request: Reservation,
-    /// The cost, until the batch has ended.
-    cost: Reservation,
-}
-
 pub(super) async fn serve(
     session: &mut ServerSession,
     ctx: &mut RequestContext,
+    guard: &mut RequestGuard,
     request: &ObjectRequest,
     caller: &CallerIdentity,
 ) -> Result<(), RequestError> {
@@ -54,7 +42,7 @@ pub(super) async fn serve(
     let body = body::read(session, ctx).await?;
     let planned = match request.kind {
         ObjectKind::MessageBatch => {
-            let planner = Planner::new(session, ctx, caller);
+            let planner = Planner::new(session, ctx.call()?);
             plan_messages(ctx, planner, body).await?
         }
         _ => from_file(ctx, caller, body).await?,
@@ -64,36 +52,22 @@ pub(super) async fn serve(
         body,
         estimate,
     } = planned;
-    let reserved = reserve(ctx, caller, &account, &estimate).await?;
-    // Also if the client leaves, because the provider may have started the batch.
+    let cost = admit(ctx.call()?, guard, &account, &estimate);
+    let cost = until_disconnect(session, cost).await??;
+    // Even if the client leaves, because the provider may have started the batch.
     let answer = exchange(ctx, &account, &client, request, body).await?;
-    let status = answer.status().as_u16();
-    let now = ctx.services.clock.now();
-    let actual = ActualUsage {
-        requests: 1,
-        ..ActualUsage::default()
+    objects::on_response(guard, &account, answer.status());
+    guard.outcome.charge.requests = 1;
+    let Some(id) = id_of(&answer) else {
+        guard.settle();
+        return reply(session, ctx, &account, answer).await;
     };
-    let charges = reserved.request.settle(&actual, now);
-    let model = ctx.live.policy.model(reserved.model).name.to_string();
     let owner = caller.owner();
-    let id = id_of(&answer);
-    let mut batch = account.object(request.kind, owner, id.as_deref().unwrap_or_default(), now);
-    let record = UsageRecord {
-        model_requested: model.clone(),
-        model_served: Some(model),
-        charges,
-        ..objects::record_of(ctx, caller, &batch, status)
-    };
-    if id.is_none() {
-        objects::keep(ctx, Vec::new(), record);
-        reply(session, ctx, &account, answer).await?;
-        objects::log(ctx, caller, request, &account, status);
-        return Ok(());
-    }
+    let mut batch = account.object(request.kind, owner, &id, ctx.services.clock.now());
     let mut files = result_files(ctx, &account, owner, request.kind, answer.body()).await;
     let answer = answer.map(|shown| shown_batch(request.kind, &shown));
     let details = JobDetails {
-        record: record.clone().bounded(),
+        record: guard.record().bounded(),
         image_models: Vec::new(),
         completion_window: None,
         prompt_tokens: 0,
@@ -104,15 +78,13 @@ pub(super) async fn serve(
     batch.body = listed(answer.body());
     batch.job = details.to_text();
     files.push(batch.clone());
-    objects::keep(ctx, files, record);
+    objects::store(guard, files);
     let job = Job {
         object: Arc::new(batch),
         details: Arc::new(details),
     };
-    ctx.services.jobs.add(job, reserved.cost);
-    reply(session, ctx, &account, answer).await?;
-    objects::log(ctx, caller, request, &account, status);
-    Ok(())
+    ctx.services.jobs.add(job, cost);
+    reply(session, ctx, &account, answer).await
 }
 
 /// Anthropic's requests are in the body.
@@ -161,14 +133,7 @@ async fn from_file(
         ErrorReply::new(ErrorReason::InvalidRequest, message).param(field)
     })?;
     // The virtual key may have changed since the upload.
-    let policy = &ctx.live.policy;
-    for name in &estimate.models {
-        let model = policy.model_of(&file.provider, name);
-        if model.is_none_or(|id| policy.grant_of(&caller.key, policy.model(id)).is_none()) {
-            let message = format!("this key may not use the model '{name}' any more");
-            return Err(ErrorReply::new(ErrorReason::Forbidden, message).param(field));
-        }
-    }
+    authorize(&ctx.call()?, &file.provider, &estimate).map_err(|reply| reply.param(field))?;
     let account = ObjectAccount::of(&ctx.live, &caller.key, &file)?;
     Ok(PlannedBatch {
         account,
@@ -177,15 +142,75 @@ async fn from_file(
     })
 }
 
-/// Reserves one request, and the estimated cost of the batch.
-async fn reserve(
-    ctx: &RequestContext,
-    caller: &CallerIdentity,
+fn authorize(
+    call: &CallContext,
+    provider: &str,
+    estimate: &BatchEstimate,
+) -> Result<(), ErrorReply> {
+    let policy = &call.live.policy;
+    for name in &estimate.models {
+        let model = policy.model_of(provider, name);
+        if model.is_none_or(|id| {
+            policy
+                .grant_of(&call.caller.key, policy.model(id))
+                .is_none()
+        }) {
+            let message = format!("this key may not use the model '{name}' any more");
+            return Err(ErrorReply::new(ErrorReason::Forbidden, message));
+        }
+    }
+    Ok(())
+}
+
+/// Reserves the request that creates the batch in `guard`. Returns a second reservation for the
+/// estimated cost, which stays until the batch has ended.
+async fn admit(
+    mut call: CallContext,
+    guard: &mut RequestGuard,
     account: &ObjectAccount,
-    estimate: &super::BatchEstimate,
-) -> Result<BatchReservation, ErrorReply> {
-    let policy = &ctx.live.policy;
+    estimate: &BatchEstimate,
+) -> Result<Reservation, ErrorReply> {
     let provider = &account.upstream.config.name;
+    let services = call.services.clone();
+    let mut admission = Admission::new(&services);
+    loop {
+        let model = charged_model(&call.live.policy, provider, estimate)?;
+        let reserve = |demand| {
+            let user = call.caller.user_scope.as_ref();
+            let candidates = [Candidate { model, demand }];
+            let now = services.clock.now();
+            policy::admit(&call.live.policy, &call.caller.key, user, &candidates, now).into_result()
+        };
+        let reserved = reserve(Demand::default()).and_then(|request| {
+            let mut cost = reserve(estimate.demand())?;
+            // A budget sees only the cost, and other limits only the request.
+            cost.shadowed.retain(|it| it.unit == Unit::Usd);
+            cost.shadowed.extend(
+                request
+                    .shadowed
+                    .into_iter()
+                    .filter(|it| it.unit != Unit::Usd),
+            );
+            guard.admit(request.reservation);
+            Ok(cost)
+        });
+        let decision = admission.decide(&mut call, reserved).await;
+        if let Some(cost) = decision.map_err(|refusal| explain(*refusal))? {
+            let name = &call.live.policy.model(model).name;
+            guard.outcome.model = Some(name.to_string());
+            guard.outcome.served_model = Some(name.clone());
+            return Ok(cost.reservation);
+        }
+        authorize(&call, provider, estimate)?;
+    }
+}
+
+/// The model that costs most.
+fn charged_model(
+    policy: &Snapshot,
+    provider: &str,
+    estimate: &BatchEstimate,
+) -> Result<ModelId, ErrorReply> {
     let main = estimate.models.first();
     let model = main.and_then(|name| policy.model_of(provider, name));
     let model = model.ok_or_else(|| {
@@ -202,50 +227,19 @@ async fn reserve(
             format!("the model '{name}' has a budget of its own; send a separate batch for it");
         return Err(ErrorReply::new(ErrorReason::InvalidRequest, message).param(Some("model")));
     }
-    let admit = |demand| {
-        let (user, now) = (caller.user_scope.as_ref(), ctx.services.clock.now());
-        policy::admit(
-            policy,
-            &caller.key,
-            user,
-            &[Candidate { model, demand }],
-            now,
-        )
-        .into_result()
-    };
-    let both = || Ok((admit(Demand::default())?, admit(estimate.demand())?));
-    let admitted = with_leases(&ctx.services, both).await;
-    let (request, cost) = admitted.map_err(|rejection| refusal(ctx, &rejection))?;
-    // A budget sees only the cost, and other limits only the request.
-    let of_request = request.shadowed.iter().filter(|it| it.unit != Unit::Usd);
-    for would in of_request.chain(cost.shadowed.iter().filter(|it| it.unit == Unit::Usd)) {
-        ctx.services
-            .metrics
-            .governance()
-            .shadow_refused(would.scope, would.unit);
-    }
-    Ok(BatchReservation {
-        model,
-        request: request.reservation,
-        cost: cost.reservation,
-    })
+    Ok(model)
 }
 
-fn refusal(ctx: &RequestContext, rejection: &Rejection) -> ErrorReply {
-    let governance = ctx.services.metrics.governance();
-    governance.limit_refused(rejection.scope, rejection.unit);
-    let now = ctx.services.clock.now();
-    let refusal = ErrorReply::from_rejection(rejection, ctx.live.budget_status, ctx.protocol, now);
-    match rejection.kind {
-        RejectionKind::TooLargeForLimit { .. } => ErrorReply {
-            message: format!(
-                "this batch may cost {}, more than the whole budget {}; send fewer requests, or \
-                 set the most tokens of each response",
-                NanoUsd(rejection.requested),
-                rejection.limit_label(),
-            ),
-            ..refusal
-        },
-        _ => refusal,
+fn explain(mut refusal: Refusal) -> ErrorReply {
+    if let Some(rejection) = refusal.rejection
+        && matches!(rejection.kind, RejectionKind::TooLargeForLimit { .. })
+    {
+        refusal.reply.message = format!(
+            "this batch may cost {}, more than the whole budget {}; send fewer requests, or set the \
+             most tokens of each response",
+            NanoUsd(rejection.requested),
+            rejection.limit_label(),
+        );
     }
+    refusal.reply
 }

@@ -4,13 +4,13 @@ use bytes::{Bytes, BytesMut};
 use http::{HeaderMap, HeaderValue, Method, Response, header};
 use pingora_core::protocols::http::ServerSession;
 
-use crate::attempt::Body;
 use crate::context::RequestContext;
 use crate::encoding::Coding;
 use crate::error_reply::{ErrorReason, ErrorReply};
 use crate::objects::{self, ObjectAccount};
 use crate::request_error::RequestError;
 use crate::route::ObjectRequest;
+use crate::upstream_response::Body;
 
 /// Longest document, in bytes. A batch may list an error for each of its requests.
 const DOCUMENT_MAX: usize = 16 * 1024 * 1024;

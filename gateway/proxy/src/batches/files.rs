@@ -10,10 +10,10 @@ use policy::Timestamp;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use super::plan::BatchEstimate;
-use crate::context::Services;
 use crate::objects::ObjectAccount;
+use crate::pending_jobs::BatchEstimate;
 use crate::route::ObjectKind;
+use crate::services::Services;
 
 /// How long the description of a file is waited for.
 const DESCRIPTION_WAIT: Duration = Duration::from_secs(5);

@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use cluster::{ObjectQuery, StoredObject};
 use futures_util::future::join_all;
-use http::{Method, StatusCode};
+use http::Method;
 use pingora_core::protocols::http::ServerSession;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
@@ -14,12 +14,12 @@ use serde_json::{Value, json};
 use super::exchange::{ClientHead, exchange};
 use super::files::StoredFile;
 use super::read::shown_batch;
-use crate::answer;
 use crate::auth::CallerIdentity;
 use crate::context::RequestContext;
 use crate::error_reply::ErrorReply;
 use crate::objects::{self, ObjectAccount};
 use crate::request_error::{RequestError, until_disconnect};
+use crate::response;
 use crate::route::{ObjectEffect, ObjectKind, ObjectRequest};
 use crate::rule_input::RuleInput;
 
@@ -101,7 +101,7 @@ pub(super) async fn serve(
     if request.kind != ObjectKind::MessageBatch {
         list["object"] = json!("list");
     }
-    answer::send_json(session, ctx, StatusCode::OK, &[], list.to_string().into()).await
+    response::send_json(session, ctx, list.to_string().into()).await
 }
 
 /// Reads a page from the store. Returns also if there are more objects.

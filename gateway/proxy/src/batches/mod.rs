@@ -15,15 +15,16 @@ mod plan;
 mod read;
 mod upload;
 
+use cluster::EndReason;
 pub(crate) use files::described_file;
 use gateway_protocol::ClientProtocol;
 use pingora_core::protocols::http::ServerSession;
-pub(crate) use plan::BatchEstimate;
 pub(crate) use read::{listed, shown_batch, state_of};
 
 use crate::auth::CallerIdentity;
 use crate::context::RequestContext;
 use crate::error_reply::{ErrorReason, ErrorReply};
+use crate::guard::RequestGuard;
 use crate::objects;
 use crate::request_error::RequestError;
 use crate::route::{ObjectEffect, ObjectKind, ObjectRequest};
@@ -32,6 +33,7 @@ use crate::route::{ObjectEffect, ObjectKind, ObjectRequest};
 pub(crate) async fn serve(
     session: &mut ServerSession,
     ctx: &mut RequestContext,
+    guard: &mut RequestGuard,
     request: &ObjectRequest,
     caller: &CallerIdentity,
 ) -> Result<(), RequestError> {
@@ -40,15 +42,20 @@ pub(crate) async fn serve(
         return Err(ErrorReply::new(ErrorReason::UnsupportedEndpoint, message).into());
     }
     match (request.effect, request.kind) {
-        (ObjectEffect::List, _) => list::serve(session, ctx, request, caller).await,
-        (ObjectEffect::Create, ObjectKind::File) => {
-            upload::serve(session, ctx, request, caller).await
+        (ObjectEffect::List, _) => {
+            list::serve(session, ctx, request, caller).await?;
+            guard.status = 200;
+            guard.end = EndReason::Success;
+            Ok(())
         }
-        (ObjectEffect::Create, _) => create::serve(session, ctx, request, caller).await,
+        (ObjectEffect::Create, ObjectKind::File) => {
+            upload::serve(session, ctx, guard, request, caller).await
+        }
+        (ObjectEffect::Create, _) => create::serve(session, ctx, guard, request, caller).await,
         (
             ObjectEffect::Read | ObjectEffect::Change,
             ObjectKind::Batch | ObjectKind::MessageBatch,
-        ) => read::serve(session, ctx, request, caller).await,
-        _ => objects::serve(session, ctx, request, caller).await,
+        ) => read::serve(session, ctx, guard, request, caller).await,
+        _ => objects::serve(session, ctx, guard, request, caller).await,
     }
 }

@@ -1,9 +1,6 @@
 //! Chooses the account for a batch and estimates what it will cost.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
-use gateway_config::live::LiveConfig;
 use gateway_protocol::request::batch::{BatchGroup, BatchItem, BatchRequests};
 use http::HeaderMap;
 use pingora_core::protocols::http::ServerSession;
@@ -11,61 +8,24 @@ use policy::{
     Candidate, Choice, Demand, Enforcement, LimitCheck, ModelId, NanoUsd, ProviderId, Unit,
 };
 use rand::RngExt;
-use serde::{Deserialize, Serialize};
 
-use crate::auth::CallerIdentity;
-use crate::context::{RequestContext, Services};
+use crate::context::CallContext;
 use crate::demand::RequestProfile;
-use crate::error_reply::{ErrorReason, ErrorReply};
+use crate::error_reply::{ErrorReason, ErrorReply, invalid_body};
 use crate::objects::{ObjectAccount, ObjectHolder};
 use crate::offload::Offload;
-use crate::origin::Origin;
-use crate::pipeline::invalid_body;
-use crate::route_lookup::RouteLookup;
+use crate::pending_jobs::BatchEstimate;
+use crate::route_lookup::find_route;
 use crate::rule_input::RuleInput;
 use crate::{named_models, output_bound};
 
 /// Most models of a batch. The store keeps their names.
 const MODELS_MAX: usize = 32;
 
-/// What a batch will need. Part of the store's format: add fields with a default, never rename them.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(crate) struct BatchEstimate {
-    /// Its models, by the names that they have in Tyr. The first one costs most.
-    pub(crate) models: Vec<Box<str>>,
-    /// The models that the image tools of its requests may run.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) image_models: Vec<Box<str>>,
-    /// The path that its requests call, if all call the same one.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) path: Option<Box<str>>,
-    pub(crate) requests: u64,
-    /// What it will probably cost, in nano-dollars.
-    pub(crate) cost: u64,
-    /// The most that it can cost.
-    pub(crate) strict_cost: u64,
-}
-
-impl BatchEstimate {
-    /// What it needs of budgets. The provider has other limits of requests and tokens for batches,
-    /// so those of Tyr do not apply before it has ended.
-    pub(crate) fn demand(&self) -> Demand {
-        Demand {
-            requests: 0,
-            cost: NanoUsd(self.cost),
-            strict_cost: NanoUsd(self.strict_cost),
-            ..Demand::default()
-        }
-    }
-}
-
 /// Plans a batch. Large ones take too long for the threads that serve requests, so it has all that
 /// it needs.
 pub(super) struct Planner {
-    services: Arc<Services>,
-    origin: Arc<Origin>,
-    live: Arc<LiveConfig>,
-    caller: CallerIdentity,
+    call: CallContext,
     headers: HeaderMap,
     query: Option<String>,
     /// The account that has the files which the requests refer to.
@@ -81,17 +41,10 @@ pub(super) struct PlannedBatch {
 }
 
 impl Planner {
-    pub(super) fn new(
-        session: &ServerSession,
-        ctx: &RequestContext,
-        caller: &CallerIdentity,
-    ) -> Self {
+    pub(super) fn new(session: &ServerSession, call: CallContext) -> Self {
         let head = session.req_header();
         Planner {
-            services: ctx.services.clone(),
-            origin: ctx.origin.clone(),
-            live: ctx.live.clone(),
-            caller: caller.clone(),
+            call,
             headers: head.headers.clone(),
             query: head.uri.query().map(str::to_owned),
             holder: None,
@@ -100,7 +53,7 @@ impl Planner {
 
     /// The name of the virtual key.
     pub(super) fn owner(&self) -> &str {
-        self.caller.owner()
+        self.call.caller.owner()
     }
 
     /// Plans the batch with these requests, which are in `body`.
@@ -119,7 +72,7 @@ impl Planner {
             let message = "no provider serves all models of this batch; send a batch for each";
             ErrorReply::new(ErrorReason::UnsupportedEndpoint, message).param(Some("model"))
         })?;
-        let policy = &self.live.policy;
+        let policy = &self.call.live.policy;
         let names = models.iter().map(|id| &*policy.model(*id).upstream_name);
         let names: Vec<&str> = names.collect();
         let estimate = self.estimate(requests, &models);
@@ -127,7 +80,7 @@ impl Planner {
             let message = format!("the batch has more than {MODELS_MAX} models");
             return Err(ErrorReply::new(ErrorReason::InvalidRequest, message));
         }
-        let upstream = &self.live.upstreams[usize::from(provider.0)];
+        let upstream = &self.call.live.upstreams[usize::from(provider.0)];
         let is_strict =
             estimate.strict_cost > 0 && models.iter().any(|id| self.has_strict_budget(*id));
         let bound_of = |item: &BatchItem| {
@@ -136,7 +89,7 @@ impl Planner {
                 .then(|| output_bound::for_request(&profile(requests, item), model, upstream))?
         };
         Ok(PlannedBatch {
-            account: ObjectAccount::new(&self.live, provider, 0, credential),
+            account: ObjectAccount::new(&self.call.live, provider, 0, credential),
             body: requests
                 .written(body, &names, bound_of)
                 .map_err(invalid_body)?,
@@ -153,11 +106,16 @@ impl Planner {
 
     /// The budgets that can refuse a batch for this model.
     fn budgets(&self, model: ModelId, demand: Demand) -> Vec<LimitCheck> {
-        let user = self.caller.user_scope.as_ref();
-        let now = self.services.clock.now();
+        let user = self.call.caller.user_scope.as_ref();
+        let now = self.call.services.clock.now();
         let candidate = Candidate { model, demand };
-        let mut checks =
-            policy::check_limits(&self.live.policy, &self.caller.key, user, &candidate, now);
+        let mut checks = policy::check_limits(
+            &self.call.live.policy,
+            &self.call.caller.key,
+            user,
+            &candidate,
+            now,
+        );
         checks.retain(|check| check.standing.unit == Unit::Usd && !check.shadow);
         checks
     }
@@ -170,7 +128,7 @@ impl Planner {
     ) -> Option<(ProviderId, usize, Vec<ModelId>)> {
         let preferred = self.choose(&routes)?;
         for choices in &mut routes {
-            choices.retain(|choice| self.live.policy.model(choice.model).price.is_free());
+            choices.retain(|choice| self.call.live.policy.model(choice.model).price.is_free());
         }
         let Some(free) = self.choose(&routes) else {
             return Some(preferred);
@@ -186,19 +144,18 @@ impl Planner {
 
     /// The upstream choices for one kind of requests.
     fn route(&self, group: &BatchGroup) -> Result<Vec<Choice>, ErrorReply> {
-        let (live, caller) = (&self.live, &self.caller);
+        let (live, caller) = (&self.call.live, &self.call.caller);
         let input = RuleInput {
             headers: &self.headers,
             query: self.query.as_deref(),
         };
-        let lookup = RouteLookup {
-            services: &self.services,
-            origin: &self.origin,
-            live,
-            caller,
-            input: &input,
-        };
-        let mut routed = lookup.route(&group.facts.model, group.endpoint(), false)?;
+        let mut routed = find_route(
+            &self.call,
+            &input,
+            &group.facts.model,
+            group.endpoint(),
+            false,
+        )?;
         let mut terms = group.facts.named_terms.clone();
         named_models::drop_unknown(live, &mut terms).map_err(invalid_body)?;
         let named = (&group.facts.named_models[..], &terms);
@@ -212,7 +169,7 @@ impl Planner {
     /// Returns the first provider that has a model and a credential for each of `routes`, the
     /// credential, and these models.
     fn choose(&self, routes: &[Vec<Choice>]) -> Option<(ProviderId, usize, Vec<ModelId>)> {
-        let policy = &self.live.policy;
+        let policy = &self.call.live.policy;
         let provider_of = |choice: &Choice| policy.model(choice.model).provider;
         routes.first()?.iter().find_map(|first| {
             let provider = provider_of(first);
@@ -241,10 +198,11 @@ impl Planner {
 
     /// `models`: one for each group of requests.
     fn estimate(&self, requests: &BatchRequests, models: &[ModelId]) -> BatchEstimate {
-        let policy = &self.live.policy;
-        let key = &self.caller.key.name;
+        let policy = &self.call.live.policy;
+        let key = &self.call.caller.key.name;
         let predict = |id: &ModelId| {
-            self.services
+            self.call
+                .services
                 .predictor
                 .predict(key, &policy.model(*id).name)
         };
@@ -266,7 +224,7 @@ impl Planner {
             let mut demand = profile.demand(model, dialect, predicted[group]);
             let facts = &requests.groups[group].facts;
             let named = (&facts.named_models[..], &facts.named_terms);
-            named_models::add_demand(&self.live, model, named, &profile, &mut demand);
+            named_models::add_demand(&self.call.live, model, named, &profile, &mut demand);
             costs[group] = costs[group].saturating_add(demand.cost);
             estimate.cost = estimate.cost.saturating_add(demand.cost.0);
             estimate.strict_cost = estimate.strict_cost.saturating_add(demand.strict_cost.0);

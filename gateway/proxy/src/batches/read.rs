@@ -13,6 +13,7 @@ use super::exchange::{ClientHead, exchange, reply};
 use super::files::described_file;
 use crate::auth::CallerIdentity;
 use crate::context::RequestContext;
+use crate::guard::RequestGuard;
 use crate::objects::{self, ObjectAccount};
 use crate::request_error::{RequestError, until_disconnect};
 use crate::route::{ObjectKind, ObjectRequest};
@@ -24,6 +25,7 @@ const SETTLE_WAIT: Duration = Duration::from_secs(5);
 pub(super) async fn serve(
     session: &mut ServerSession,
     ctx: &mut RequestContext,
+    guard: &mut RequestGuard,
     request: &ObjectRequest,
     caller: &CallerIdentity,
 ) -> Result<(), RequestError> {
@@ -42,17 +44,15 @@ pub(super) async fn serve(
         Ok::<_, RequestError>((answer, files))
     };
     let (answer, files) = until_disconnect(session, asking).await??;
-    let status = answer.status().as_u16();
+    objects::on_response(guard, &account, answer.status());
     let has_ended = answer.status().is_success() && state_of(kind, answer.body()).has_ended;
     if has_ended && ctx.services.jobs.hasten(&batch) {
         // The client may delete the results next, which say what the batch has cost.
         let _ = tokio::time::timeout(SETTLE_WAIT, jobs::poll_now(&ctx.services, &batch)).await;
     }
-    objects::note(ctx, caller, files, status);
+    objects::store(guard, files);
     let answer = answer.map(|shown| shown_batch(kind, &shown));
-    reply(session, ctx, &account, answer).await?;
-    objects::log(ctx, caller, request, &account, status);
-    Ok(())
+    reply(session, ctx, &account, answer).await
 }
 
 /// Reads a batch object.

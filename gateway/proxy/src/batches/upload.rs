@@ -8,14 +8,15 @@ use pingora_core::protocols::http::ServerSession;
 
 use super::exchange::{ClientHead, exchange, reply};
 use super::files::StoredFile;
-use super::plan::{BatchEstimate, Planner, READERS};
+use super::plan::{Planner, READERS};
 use super::read::id_of;
 use crate::auth::CallerIdentity;
 use crate::body;
 use crate::context::RequestContext;
-use crate::error_reply::{ErrorReason, ErrorReply};
+use crate::error_reply::{ErrorReason, ErrorReply, invalid_body};
+use crate::guard::RequestGuard;
 use crate::objects::{self, ObjectAccount};
-use crate::pipeline::invalid_body;
+use crate::pending_jobs::BatchEstimate;
 use crate::request_error::{RequestError, until_disconnect};
 use crate::route::{ObjectKind, ObjectRequest};
 
@@ -29,6 +30,7 @@ struct PreparedUpload {
 pub(super) async fn serve(
     session: &mut ServerSession,
     ctx: &mut RequestContext,
+    guard: &mut RequestGuard,
     request: &ObjectRequest,
     caller: &CallerIdentity,
 ) -> Result<(), RequestError> {
@@ -57,7 +59,7 @@ pub(super) async fn serve(
         batch,
     } = match reading.await? {
         Some(requests) => {
-            let planner = Planner::new(session, ctx, caller);
+            let planner = Planner::new(session, ctx.call()?);
             plan(ctx, planner, requests, body).await?
         }
         None => PreparedUpload {
@@ -72,18 +74,16 @@ pub(super) async fn serve(
     }
     let sending = exchange(ctx, &account, &client, request, body);
     let answer = until_disconnect(session, sending).await??;
-    let status = answer.status();
+    objects::on_response(guard, &account, answer.status());
     if let Some(id) = id_of(&answer) {
         let owner = caller.owner();
         let file = StoredObject {
             body: StoredFile::write(answer.body(), batch),
             ..account.object(ObjectKind::File, owner, &id, ctx.started_at)
         };
-        objects::note(ctx, caller, vec![file], status.as_u16());
+        objects::store(guard, vec![file]);
     }
-    reply(session, ctx, &account, answer).await?;
-    objects::log(ctx, caller, request, &account, status.as_u16());
-    Ok(())
+    reply(session, ctx, &account, answer).await
 }
 
 /// Chooses the account for a file with the requests of a batch.

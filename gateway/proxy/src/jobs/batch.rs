@@ -16,14 +16,14 @@ use http::StatusCode;
 use http_body_util::BodyExt;
 use policy::{BillingUnit, NanoUsd, Price, Usage};
 
-use super::Job;
 use super::poll::get;
 use super::settle::JobResult;
-use crate::batches::{BatchEstimate, described_file, listed, shown_batch, state_of};
-use crate::context::Services;
+use crate::account::{AttemptTarget, RequestCost, StatedTerms};
+use crate::batches::{described_file, listed, shown_batch, state_of};
 use crate::objects::ObjectAccount;
+use crate::pending_jobs::{BatchEstimate, Job};
 use crate::route::ObjectKind;
-use crate::settle::{AttemptTarget, RequestCost, StatedTerms};
+use crate::services::Services;
 
 /// Longest result that is read, in bytes. The usage of longer ones is estimated.
 const LINE_MAX: usize = 8 * 1024 * 1024;

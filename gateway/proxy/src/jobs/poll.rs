@@ -10,9 +10,10 @@ use http::StatusCode;
 use http_body_util::{BodyExt, Limited};
 
 use super::settle::{JobResult, settle};
-use super::{Job, batch, response};
-use crate::context::Services;
+use super::{batch, response};
 use crate::objects::ObjectAccount;
+use crate::pending_jobs::Job;
+use crate::services::Services;
 
 /// Most bytes of an answer that are read. A response repeats its instructions and has the output.
 const BODY_MAX: usize = 32 * 1024 * 1024;

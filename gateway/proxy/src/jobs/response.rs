@@ -9,9 +9,9 @@ use gateway_protocol::{Endpoint, PriceTerms};
 use policy::{NanoUsd, Tokens, Usage};
 
 use super::settle::{JobResult, settle};
-use super::{Job, JobDetails};
-use crate::context::Services;
-use crate::settle::{AttemptTarget, RequestCost, StatedTerms};
+use crate::account::{AttemptTarget, RequestCost, StatedTerms};
+use crate::pending_jobs::{Job, JobDetails};
+use crate::services::Services;
 
 /// Settles the job of a response whose owner has just read that it has ended.
 pub(crate) fn on_answer(services: &Services, object: &Arc<StoredObject>, meter: &Meter) {

@@ -3,8 +3,8 @@
 use cluster::{Basis, EndReason, StoredObject, UsageDetails, UsageRecord};
 use policy::{ActualUsage, NanoUsd, Reservation, Usage};
 
-use super::Job;
-use crate::context::Services;
+use crate::pending_jobs::Job;
+use crate::services::Services;
 
 /// How a job ended.
 #[derive(Debug)]

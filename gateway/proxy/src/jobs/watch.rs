@@ -11,9 +11,9 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, MissedTickBehavior};
 
 use super::poll::{give_up, poll};
-use super::{Job, WATCHED_MAX};
-use crate::context::Services;
 use crate::objects::ObjectAccount;
+use crate::pending_jobs::{Job, WATCHED_MAX};
+use crate::services::Services;
 
 /// How often due jobs are looked for.
 const LOOK_EVERY: Duration = Duration::from_millis(250);

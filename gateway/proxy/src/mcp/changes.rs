@@ -14,11 +14,12 @@ use policy::VirtualKey;
 use tokio::sync::watch;
 use tokio::time::{Interval, MissedTickBehavior};
 
-use crate::answer::{self, ResponseRecipient};
 use crate::auth::{self, CallerIdentity};
-use crate::context::{RequestContext, Services};
+use crate::context::RequestContext;
 use crate::error_reply::{ErrorReason, ErrorReply};
 use crate::request_error::{RequestError, client_disconnected};
+use crate::response::{self, ResponseRecipient};
+use crate::services::Services;
 
 /// What earlier versions get for a change. It is not known which list has changed.
 const EVENTS: Bytes = Bytes::from_static(
@@ -125,10 +126,10 @@ pub(super) async fn stream(
     response.headers_mut().insert(header::CONTENT_TYPE, events);
     let (parts, ()) = response.into_parts();
     let recipient = ResponseRecipient::new(ctx);
-    let head = answer::relayed_head(session, None, &parts, true, recipient, ctx.started_at);
-    answer::write_head(session, head).await?;
+    let head = response::relayed_head(session, None, &parts, true, recipient, ctx.started_at);
+    response::write_head(session, head).await?;
     // Clients wait for the first bytes behind some proxies.
-    answer::write_body(session, KEEP_ALIVE, false).await?;
+    response::write_body(session, KEEP_ALIVE, false).await?;
     let mut changes = ListChanges::new(&ctx.services, caller);
     loop {
         let next = tokio::time::timeout(ctx.live.bounds.keep_alive, changes.next());
@@ -141,7 +142,7 @@ pub(super) async fn stream(
             },
             () = client_disconnected(session) => return Err(RequestError::ClientGone),
         };
-        answer::write_body(session, events, false).await?;
+        response::write_body(session, events, false).await?;
     }
-    answer::write_body(session, Bytes::new(), true).await
+    response::write_body(session, Bytes::new(), true).await
 }

@@ -21,8 +21,9 @@ use rmcp::{ErrorData, RoleServer, ServerHandler};
 
 use super::changes::ListChanges;
 use super::page::MergedList;
-use super::server_call::{CallContext, ServerCall, forbidden, not_approved};
+use super::server_call::{ServerCall, forbidden, not_approved, refuse};
 use super::{call_error, names};
+use crate::context::CallContext;
 use crate::error_reply::{ErrorReason, ErrorReply, truncated_name};
 
 /// See the module.
@@ -59,8 +60,10 @@ impl GatewayServer {
 
     /// The same for a further request to a server. `None` if the virtual key is gone.
     pub(super) fn as_new_request(&self) -> Option<Self> {
+        let mut call = self.call.next();
+        call.reauthenticate().ok()?;
         Some(GatewayServer {
-            call: self.call.as_new_request()?,
+            call,
             headers: self.headers.clone(),
             only: self.only.clone(),
         })
@@ -74,7 +77,7 @@ impl GatewayServer {
     ) -> Result<T, ErrorData> {
         tokio::select! {
             answered = AssertUnwindSafe(answer).catch_unwind() => answered.unwrap_or_else(|_| {
-                tracing::error!(request_id = %self.call.request_id(), "a request panicked");
+                tracing::error!(request_id = %self.call.origin.request_id, "a request panicked");
                 Err(ErrorData::internal_error("internal error of the gateway", None))
             }),
             () = context.ct.cancelled() => {
@@ -197,7 +200,7 @@ impl GatewayServer {
         let shown = truncated_name(name);
         let message = format!("unknown {what}: {shown}");
         let reply = ErrorReply::new(ErrorReason::NotFound, message);
-        self.call.refuse(name, &reply)
+        refuse(&self.call, name, &reply)
     }
 
     /// Runs a tool within the limits of the caller.
@@ -237,7 +240,7 @@ impl GatewayServer {
         match self.find(name, prompts).await {
             None => Err(self.unknown("prompt", name)),
             Some((server, _)) if !self.may_use_all(&server) => {
-                Err(self.call.refuse(name, &forbidden(name)))
+                Err(refuse(&self.call, name, &forbidden(name)))
             }
             Some(found) => Ok(found),
         }
@@ -280,10 +283,12 @@ impl GatewayServer {
             let (policy, key) = (&call.live.policy, &call.caller.key);
             match policy.may_use_tool_server(key, server) {
                 true => Ok(NanoUsd::ZERO),
-                false => Err(call.refuse(server, &forbidden(server))),
+                false => Err(refuse(call, server, &forbidden(server))),
             }
         };
-        ServerCall::admit(&self.call, (server, method), authorize).await
+        let mut call = ServerCall::admit(&self.call, (server, method), authorize).await?;
+        call.guard.outcome.mcp_method = Some(method.to_owned());
+        Ok(call)
     }
 }
 
@@ -295,7 +300,7 @@ fn authorize_tool(
 ) -> Result<NanoUsd, ErrorData> {
     let (live, key) = (&context.live, &context.caller.key);
     if !live.policy.may_use_tool(key, server, tool) {
-        return Err(context.refuse(&params.name, &forbidden(&params.name)));
+        return Err(refuse(context, &params.name, &forbidden(&params.name)));
     }
     let Some(policy) = live.policy.tool_server(server) else {
         return Ok(NanoUsd::ZERO);
@@ -304,7 +309,7 @@ fn authorize_tool(
     let call = (&*key.name, &*name);
     let now = context.services.clock.now();
     if policy.needs_approval(tool) && !live.approves(call, params.arguments.as_ref(), now) {
-        let refused = context.refuse(&name, &not_approved(&params.name));
+        let refused = refuse(context, &name, &not_approved(&params.name));
         return Err(call_error::with_wanted_approval(refused, call, params));
     }
     Ok(policy.price_of(tool))

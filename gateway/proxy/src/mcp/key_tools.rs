@@ -6,6 +6,7 @@ use futures_util::future::BoxFuture;
 use gateway_protocol::conversation::{
     Content, Media, MediaKind, MediaSource, Part, Tool, ToolCall, ToolKind, ToolResult,
 };
+use gateway_protocol::{ClientProtocol, Endpoint};
 use http::HeaderMap;
 use policy::ChatTools;
 use rmcp::model::{
@@ -16,10 +17,7 @@ use serde_json::Value;
 use serde_json::value::to_raw_value;
 
 use super::gateway_server::GatewayServer;
-use super::server_call::CallContext;
-use crate::auth::CallerIdentity;
-use crate::context::RequestContext;
-use crate::tool_loop::ToolRunner;
+use crate::context::{CallContext, RequestContext};
 
 /// The types of pictures that providers commonly accept.
 const PICTURES: [&str; 5] = [
@@ -30,6 +28,18 @@ const PICTURES: [&str; 5] = [
     "image/webp",
 ];
 
+/// The tools of a caller.
+pub(crate) trait ToolRunner: Send + Sync {
+    /// Their names, descriptions and parameters.
+    fn tools(&self) -> &[Tool];
+
+    /// Most rounds with calls.
+    fn max_rounds(&self) -> u32;
+
+    /// Runs a call. What goes wrong is the result.
+    fn call<'a>(&'a self, call: &'a ToolCall) -> BoxFuture<'a, ToolResult>;
+}
+
 /// The tools that Tyr adds to a request.
 pub(crate) struct KeyTools {
     server: GatewayServer,
@@ -39,13 +49,13 @@ pub(crate) struct KeyTools {
 
 impl KeyTools {
     /// Returns the tools of the caller's key; `None` if its requests get none.
-    pub(crate) async fn of(
-        ctx: &RequestContext,
-        caller: &CallerIdentity,
-        headers: &HeaderMap,
-    ) -> Option<Self> {
-        let options = caller.key.tools.as_ref()?.chat?;
-        let call = CallContext::new(ctx, caller.clone());
+    pub(crate) async fn for_request(ctx: &RequestContext, headers: &HeaderMap) -> Option<Self> {
+        let options = ctx.caller.as_ref()?.key.tools.as_ref()?.chat?;
+        let call = CallContext {
+            endpoint: Endpoint::Mcp,
+            protocol: ClientProtocol::OpenAi,
+            ..ctx.call().ok()?
+        };
         let server = GatewayServer::new(call, headers.clone());
         let tools = server.tools().await.into_values();
         let tools: Vec<Tool> = tools.into_iter().map(tool).collect();
@@ -54,11 +64,6 @@ impl KeyTools {
             options,
             tools,
         })
-    }
-
-    /// The caller whom the calls are charged to.
-    pub(crate) fn caller_mut(&mut self) -> &mut CallerIdentity {
-        &mut self.server.call.caller
     }
 }
 

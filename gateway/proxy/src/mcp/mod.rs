@@ -19,9 +19,8 @@ use std::convert::Infallible;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use gateway_net::clock;
-use gateway_protocol::{Endpoint, json_view, to_unicode};
-use gateway_telemetry::FinishedRequest;
+use cluster::EndReason;
+use gateway_protocol::{json_view, to_unicode};
 use http::{HeaderValue, Method, Request, Response, header};
 use http_body::Body;
 use http_body_util::combinators::BoxBody;
@@ -33,20 +32,20 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use self::gateway_server::GatewayServer;
-pub(crate) use self::key_tools::KeyTools;
-use self::server_call::CallContext;
-use crate::answer::{self, ResponseRecipient};
-use crate::auth::CallerIdentity;
+pub(crate) use self::key_tools::{KeyTools, ToolRunner};
 use crate::body;
 use crate::context::RequestContext;
 use crate::error_reply::{ErrorReason, ErrorReply};
+use crate::guard::RequestGuard;
 use crate::relay::cut_off;
 use crate::request_error::{RequestError, client_disconnected};
+use crate::response::{self, ResponseRecipient};
 
 /// The request that stays open for notifications.
 const LISTEN: &str = "subscriptions/listen";
-/// The request that `server_call` reports.
 const CALL: &str = "tools/call";
+/// The requests that go to a server. `server_call` reports them.
+const FORWARDED: [&str; 4] = [CALL, "prompts/get", "resources/read", "completion/complete"];
 
 /// The method of a message.
 #[derive(Deserialize)]
@@ -59,7 +58,6 @@ struct Message<'a> {
 pub(crate) async fn serve(
     session: &mut ServerSession,
     ctx: &mut RequestContext,
-    caller: CallerIdentity,
     only: Option<Box<str>>,
 ) -> Result<(), RequestError> {
     if only
@@ -71,7 +69,7 @@ pub(crate) async fn serve(
     }
     if session.req_header().method == Method::GET {
         ctx.stop_counting();
-        return changes::stream(session, ctx, &caller).await;
+        return changes::stream(session, ctx, ctx.caller()?).await;
     }
     let body = body::read(session, ctx).await?;
     let body = match to_unicode(&body) {
@@ -95,8 +93,7 @@ pub(crate) async fn serve(
         false => body,
     };
     let request = request(session, body);
-    let call = CallContext::new(ctx, caller.clone());
-    let server = GatewayServer::new(call, request.headers().clone()).restricted_to(only);
+    let server = GatewayServer::new(ctx.call()?, request.headers().clone()).restricted_to(only);
     let service = StreamableHttpService::new(
         move || Ok(server.clone()),
         Arc::new(NeverSessionManager::default()),
@@ -112,8 +109,12 @@ pub(crate) async fn serve(
     };
     let status = response.status().as_u16();
     relay(session, ctx, response).await?;
-    if method != CALL {
-        log(ctx, &caller, &method, status);
+    if !FORWARDED.contains(&method.as_str()) {
+        let mut guard = RequestGuard::for_request(ctx);
+        guard.status = status;
+        guard.end = EndReason::Success;
+        guard.outcome.mcp_method = Some(method.chars().take(64).collect());
+        guard.finish();
     }
     Ok(())
 }
@@ -171,8 +172,8 @@ async fn relay(
     }
     let events = gateway_protocol::event_stream::is_labelled(&parts.headers);
     let recipient = ResponseRecipient::new(ctx);
-    let head = answer::relayed_head(session, None, &parts, events, recipient, ctx.started_at);
-    answer::write_head(session, head).await?;
+    let head = response::relayed_head(session, None, &parts, events, recipient, ctx.started_at);
+    response::write_head(session, head).await?;
     let mut cut = ctx.services.cut.clone();
     loop {
         let frame = tokio::select! {
@@ -185,42 +186,8 @@ async fn relay(
         if let Ok(data) = frame.into_data()
             && !data.is_empty()
         {
-            answer::write_body(session, data, false).await?;
+            response::write_body(session, data, false).await?;
         }
     }
-    answer::write_body(session, Bytes::new(), true).await
-}
-
-/// Counts and logs a request that the gateway has answered itself.
-fn log(ctx: &RequestContext, caller: &CallerIdentity, method: &str, status: u16) {
-    let total = clock::monotonic().saturating_duration_since(ctx.started);
-    ctx.services
-        .metrics
-        .series("", "")
-        .request(&FinishedRequest {
-            endpoint: Endpoint::Mcp,
-            status,
-            end: cluster::EndReason::Success.as_str(),
-            total,
-            first_byte: None,
-            overhead: None,
-        });
-    if !ctx.live.logs_request(status < 400) {
-        return;
-    }
-    let method: String = method.chars().take(64).collect();
-    tracing::info!(
-        target: "tyr::access",
-        request_id = %ctx.origin.request_id,
-        record_id = %ctx.origin.record_id,
-        endpoint = Endpoint::Mcp.as_str(),
-        client = ctx.origin.client.map(tracing::field::display),
-        key = %caller.key.name,
-        team = caller.key.team.as_deref(),
-        user = caller.user.as_deref(),
-        method,
-        status,
-        duration_ms = u64::try_from(total.as_millis()).unwrap_or(u64::MAX),
-        "request",
-    );
+    response::write_body(session, Bytes::new(), true).await
 }

@@ -13,17 +13,17 @@ use http_body_util::Full;
 use policy::{Dialect, ProviderId, Timestamp, VirtualKey};
 use rand::RngExt;
 
-use crate::attempt_error::AttemptError;
+use crate::attempt::error::AttemptError;
+use crate::attempt::target::Target;
 use crate::error_reply::{ErrorReason, ErrorReply};
 use crate::headers::{self, UpstreamHeaderOptions};
 use crate::route::ObjectKind;
-use crate::target::Target;
 
 /// See the module.
 #[derive(Debug)]
 pub(crate) struct ObjectAccount {
     pub(crate) upstream: Arc<Upstream>,
-    credential: Arc<str>,
+    pub(super) credential: Arc<str>,
     target: Target,
 }
 

@@ -7,7 +7,7 @@
 //! To add a kind of object:
 //! - Add it to `ObjectKind`, and its paths to `route::object`.
 //! - *Create:* `exchange` remembers what `ObjectEffect::Create` returns, by the `id` of the answer.
-//!   Other requests put a `StoredObject` into their `UsageRecord::objects`, and pass it to
+//!   Other requests put a `StoredObject` into their `Outcome::objects`, and pass it to
 //!   `ObjectDirectory::note` before the client learns the id.
 //! - *Find:* `find` returns the caller's object or a 404, `ObjectAccount::of` its account.
 //! - *List:* give the object a `body` and read pages with `ObjectDirectory::read` and
@@ -23,28 +23,24 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster::{EndReason, StoredObject, UsageRecord};
-use gateway_net::clock;
-use gateway_protocol::Endpoint;
+use cluster::{EndReason, StoredObject};
 use gateway_protocol::meter::Meter;
 use gateway_protocol::request::StoredState;
-use gateway_telemetry::FinishedRequest;
-use http::{HeaderMap, Method, Response};
+use http::{HeaderMap, Method, Response, StatusCode};
 use pingora_core::protocols::http::ServerSession;
 
 pub(crate) use self::account::ObjectAccount;
 pub(crate) use self::reference::{ObjectHolder, holder};
 pub(crate) use self::relay::relay;
-use crate::attempt::Body;
 use crate::auth::{CallerIdentity, upstream_query};
 use crate::context::RequestContext;
-use crate::error_reply::{ErrorReason, ErrorReply};
+use crate::error_reply::{ErrorReason, ErrorReply, invalid_body};
+use crate::guard::RequestGuard;
 use crate::object_directory::{FoundObject, LookupError};
-use crate::pipeline::invalid_body;
 use crate::provider_error::ProviderError;
-use crate::record::empty_record;
 use crate::request_error::{RequestError, until_disconnect};
 use crate::route::{ObjectEffect, ObjectKind, ObjectRequest};
+use crate::upstream_response::Body;
 use crate::{body, jobs};
 
 /// Retry delay while the store does not answer.
@@ -54,6 +50,7 @@ const STORE_RETRY: Duration = Duration::from_secs(1);
 pub(crate) async fn serve(
     session: &mut ServerSession,
     ctx: &mut RequestContext,
+    guard: &mut RequestGuard,
     request: &ObjectRequest,
     caller: &CallerIdentity,
 ) -> Result<(), RequestError> {
@@ -68,11 +65,7 @@ pub(crate) async fn serve(
         Some(object) => ObjectAccount::of(&ctx.live, &caller.key, object)?,
         None => ObjectAccount::for_new(&ctx.live, &caller.key, request.kind)?,
     };
-    let ended = exchange(session, ctx, caller, (request, object), &account, body).await;
-    if let Ok(status) = ended {
-        log(ctx, caller, request, &account, status);
-    }
-    ended.map(drop)
+    exchange(session, ctx, guard, request, object, &account, body).await
 }
 
 /// Returns the caller's object.
@@ -105,15 +98,17 @@ pub(crate) fn store_error(error: LookupError) -> ErrorReply {
     }
 }
 
-/// Sends the request to the account and relays the answer. Returns its status.
+/// Sends the request to the account and relays the response.
 async fn exchange(
     session: &mut ServerSession,
     ctx: &RequestContext,
-    caller: &CallerIdentity,
-    (request, object): (&ObjectRequest, Option<Arc<StoredObject>>),
+    guard: &mut RequestGuard,
+    request: &ObjectRequest,
+    object: Option<Arc<StoredObject>>,
     account: &ObjectAccount,
     body: Bytes,
-) -> Result<u16, RequestError> {
+) -> Result<(), RequestError> {
+    let caller = ctx.caller()?;
     let head = session.req_header();
     let (method, headers) = (head.method.clone(), head.headers.clone());
     let query = head.uri.query().map(str::to_owned);
@@ -124,7 +119,7 @@ async fn exchange(
     }
     let response = send(ctx, account, (method, &headers), (request, query), body);
     let response = until_disconnect(session, response).await??;
-    let status = response.status().as_u16();
+    on_response(guard, account, response.status());
     if request.effect == ObjectEffect::Delete
         && let Some(object) = &object
     {
@@ -133,7 +128,7 @@ async fn exchange(
             job: None,
             ..StoredObject::clone(object)
         };
-        note(ctx, caller, vec![gone], status);
+        store(guard, vec![gone]);
     }
     let is_new = request.effect == ObjectEffect::Create;
     let is_response = request.kind == ObjectKind::Response && pending.is_some();
@@ -142,12 +137,11 @@ async fn exchange(
         (Some(object), _) => jobs::on_answer(&ctx.services, object, meter),
         (None, Some(id)) => {
             let new = account.object(request.kind, caller.owner(), id, ctx.started_at);
-            note(ctx, caller, vec![new], status);
+            store(guard, vec![new]);
         }
         (None, None) => {}
     };
-    relay::relay(session, ctx, response, account, (meter, on_whole)).await?;
-    Ok(status)
+    relay::relay(session, ctx, response, account, (meter, on_whole)).await
 }
 
 /// Sends a request. Returns the response, which may be an error that the client may see.
@@ -176,89 +170,26 @@ pub(crate) async fn send(
     }
 }
 
-/// Brings the new state of objects to this node and, with a usage record, to the store. A request
-/// may do so once.
-pub(crate) fn note(
-    ctx: &RequestContext,
-    caller: &CallerIdentity,
-    objects: Vec<StoredObject>,
-    status: u16,
-) {
-    if let (Some(first), 200..300) = (objects.first(), status) {
-        let record = record_of(ctx, caller, first, status);
-        keep(ctx, objects, record);
-    }
-}
-
-/// Writes a record with the new state of objects.
-pub(crate) fn keep(ctx: &RequestContext, objects: Vec<StoredObject>, record: UsageRecord) {
-    for object in &objects {
-        ctx.services.objects.note(object.clone());
-    }
-    ctx.services
-        .recorder
-        .record(UsageRecord { objects, ..record });
-}
-
-/// The record of a request about an object, which costs nothing.
-pub(crate) fn record_of(
-    ctx: &RequestContext,
-    caller: &CallerIdentity,
-    object: &StoredObject,
-    status: u16,
-) -> UsageRecord {
-    let kind = ObjectKind::named(&object.kind);
-    let endpoint = kind.map_or(Endpoint::StoredObjects, ObjectKind::endpoint);
-    UsageRecord {
-        provider: Some(object.provider.clone()),
-        credential: Some(object.credential.clone()),
-        status,
-        duration_ms: u64::try_from(ctx.started.elapsed().as_millis()).unwrap_or(u64::MAX),
-        ..empty_record(&ctx.live, &ctx.origin, caller, endpoint, ctx.started_at)
-    }
-}
-
-pub(crate) fn log(
-    ctx: &RequestContext,
-    caller: &CallerIdentity,
-    request: &ObjectRequest,
-    account: &ObjectAccount,
-    status: u16,
-) {
-    let end = match status {
-        200..=299 => EndReason::Success,
-        _ => EndReason::UpstreamError,
+/// Records the response of a provider account as the outcome of the request.
+pub(crate) fn on_response(guard: &mut RequestGuard, account: &ObjectAccount, status: StatusCode) {
+    guard.status = status.as_u16();
+    guard.end = match status.is_success() {
+        true => EndReason::Success,
+        false => EndReason::UpstreamError,
     };
-    let total = clock::monotonic().saturating_duration_since(ctx.started);
-    let series = ctx
-        .services
-        .metrics
-        .series(&account.upstream.config.name, "");
-    series.request(&FinishedRequest {
-        endpoint: request.kind.endpoint(),
-        status,
-        end: end.as_str(),
-        total,
-        first_byte: None,
-        overhead: None,
-    });
-    if !ctx.live.logs_request(end == EndReason::Success) {
-        return;
+    guard.outcome.provider = Some(account.upstream.config.name.clone());
+    guard.outcome.credential = Some(account.credential.clone());
+    guard.outcome.attempts = 1;
+}
+
+/// Settles the request, and stores the new state of objects if it has succeeded. Call it before the
+/// client learns their ids.
+pub(crate) fn store(guard: &mut RequestGuard, objects: Vec<StoredObject>) {
+    if guard.end == EndReason::Success {
+        for object in &objects {
+            guard.services.objects.note(object.clone());
+        }
+        guard.outcome.objects = objects;
     }
-    tracing::info!(
-        target: "tyr::access",
-        request_id = %ctx.origin.request_id,
-        record_id = %ctx.origin.record_id,
-        endpoint = request.kind.endpoint().as_str(),
-        client = ctx.origin.client.map(tracing::field::display),
-        key = %caller.key.name,
-        team = caller.key.team.as_deref(),
-        user = caller.user.as_deref(),
-        provider = %account.upstream.config.name,
-        kind = request.kind.as_str(),
-        status,
-        end = end.as_str(),
-        duration_ms = u64::try_from(total.as_millis()).unwrap_or(u64::MAX),
-        "request",
-    );
+    guard.settle();
 }

@@ -7,12 +7,12 @@ use http::Response;
 use pingora_core::protocols::http::ServerSession;
 
 use super::ObjectAccount;
-use crate::answer::{self, ResponseRecipient};
-use crate::attempt::Body;
 use crate::context::RequestContext;
 use crate::encoding::Coding;
 use crate::relay::cut_off;
 use crate::request_error::{RequestError, client_disconnected};
+use crate::response::{self, ResponseRecipient};
+use crate::upstream_response::Body;
 
 /// A meter for a response object, which comes whole or as a stream of events.
 pub(super) fn meter(response: &Response<Body>) -> Meter {
@@ -38,8 +38,8 @@ pub(crate) async fn relay(
         meter = None;
     }
     let recipient = ResponseRecipient::new(ctx);
-    let head = answer::relayed_head(session, None, &parts, events, recipient, ctx.started_at);
-    answer::write_head(session, head).await?;
+    let head = response::relayed_head(session, None, &parts, events, recipient, ctx.started_at);
+    response::write_head(session, head).await?;
     let idle = account.upstream.config.timeouts.idle;
     let mut cut = ctx.services.cut.clone();
     let mut on_whole = Some(on_whole);
@@ -65,8 +65,8 @@ pub(crate) async fn relay(
             }
         }
         if !data.is_empty() {
-            answer::write_body(session, data, false).await?;
+            response::write_body(session, data, false).await?;
         }
     }
-    answer::write_body(session, Bytes::new(), true).await
+    response::write_body(session, Bytes::new(), true).await
 }

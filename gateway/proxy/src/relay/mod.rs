@@ -34,13 +34,13 @@ use translated::EventTranslator;
 pub(crate) use wait::cut_off;
 use wait::{EARLY_END, Progress, RelayEvent, UpstreamLost};
 
-use crate::attempt::{Body, UpstreamResponse};
+use crate::account::RequestAccount;
 use crate::context::RequestContext;
 use crate::encoding::{Coding, ResponseDecoder};
 use crate::error_reply::{ErrorReason, ErrorReply};
 use crate::request_error::RequestError;
-use crate::settle::RequestAccount;
-use crate::{answer, provider_error};
+use crate::upstream_response::{Body, UpstreamResponse};
+use crate::{provider_error, response};
 
 /// If a client disconnects between the finish reason and the usage, the rest of
 /// the stream is read for this long and this far, to learn the usage.
@@ -92,22 +92,14 @@ struct MeteredBody {
 /// Relays a response from its head to its end.
 pub(crate) async fn relay(
     session: &mut ServerSession,
-    ctx: &mut RequestContext,
+    ctx: &RequestContext,
+    account: &mut RequestAccount,
     from: UpstreamResponse,
 ) -> Result<(), RequestError> {
     let keep_alive = ctx.live.bounds.keep_alive;
-    let caller = answer::ResponseRecipient {
-        protocol: ctx.protocol,
-        request: &ctx.origin.request_id,
-        record: &ctx.origin.record_id,
-        prompt: ctx.prompt.as_deref(),
-        cross_origin: &ctx.cross_origin,
-    };
+    let caller = response::ResponseRecipient::new(ctx);
     let _stream = ctx.services.metrics.stream();
     let (cut, now) = (ctx.services.cut.clone(), ctx.services.clock.now());
-    let Some(account) = &mut ctx.account else {
-        return Err(RequestError::Abort);
-    };
     let (mut parts, body) = (from.parts, from.body);
     account.active = from.active;
     let coding = Coding::of(&parts.headers);
@@ -144,7 +136,7 @@ pub(crate) async fn relay(
     }
     let metered = relay.meter_ahead(coding, events);
     let account = Some(&*relay.account);
-    let head = answer::relayed_head(relay.session, account, &parts, events, caller, now);
+    let head = response::relayed_head(relay.session, account, &parts, events, caller, now);
     let has_end = events || is_json(&parts.headers);
     drop(parts);
     if ctx.services.readiness.is_draining() {
@@ -247,7 +239,7 @@ impl ResponseRelay<'_> {
         hide_usage: bool,
     ) {
         let account = &mut self.account;
-        account.status = parts.status.as_u16();
+        account.guard.status = parts.status.as_u16();
         account.upstream_request_id = crate::headers::upstream_request_id(&parts.headers)
             .and_then(|id| id.to_str().ok())
             .map(str::to_owned);
@@ -344,7 +336,7 @@ impl ResponseRelay<'_> {
             why = lost.why,
             "an upstream stream was lost"
         );
-        self.account.end = lost.end;
+        self.account.guard.end = lost.end;
         if let Some(translator) = &mut self.translator {
             let error = translator.fail(lost.why);
             self.write(error).await?;
@@ -489,7 +481,7 @@ impl ResponseRelay<'_> {
             why,
             "an upstream response was lost"
         );
-        self.account.end = lost.end;
+        self.account.guard.end = lost.end;
         RequestError::Abort
     }
 
@@ -545,7 +537,7 @@ impl ResponseRelay<'_> {
     /// The end of a response that was relayed completely; it may be an error.
     fn whole_end(&mut self) -> EndReason {
         let failed = self.account.meter.as_ref().is_some_and(Meter::saw_error);
-        if failed || !(200..=299).contains(&self.account.status) {
+        if failed || !(200..=299).contains(&self.account.guard.status) {
             return EndReason::UpstreamError;
         }
         if self.translator.as_ref().is_some_and(|it| it.has_failed()) {

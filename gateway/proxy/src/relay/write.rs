@@ -10,8 +10,8 @@ use gateway_protocol::Endpoint;
 use pingora::http::ResponseHeader;
 
 use super::{KEEP_ALIVE, ResponseRelay};
-use crate::answer;
 use crate::request_error::RequestError;
+use crate::response;
 
 /// How long a write may take after the deadline, so that an error event still
 /// reaches the client.
@@ -32,7 +32,7 @@ impl ResponseRelay<'_> {
         if self.account.is_client_gone {
             return self.on_disconnect();
         }
-        match answer::write_head(self.session, head).await {
+        match response::write_head(self.session, head).await {
             Err(RequestError::ClientGone) => self.on_disconnect(),
             written => written,
         }
@@ -64,7 +64,7 @@ impl ResponseRelay<'_> {
         match sent {
             Ok(sent) => sent.or_else(|_| self.on_disconnect()),
             Err(_) => {
-                self.account.end = EndReason::Timeout;
+                self.account.guard.end = EndReason::Timeout;
                 Err(RequestError::Abort)
             }
         }
@@ -85,10 +85,10 @@ impl ResponseRelay<'_> {
             });
             return Err(RequestError::ClientGone);
         }
-        self.account.end = end;
+        self.account.guard.end = end;
         // Once the last event is relayed the request has succeeded, even if the
         // client disconnects before the end of the framing.
         self.account.settle(end);
-        answer::write_body(self.session, Bytes::new(), true).await
+        response::write_body(self.session, Bytes::new(), true).await
     }
 }

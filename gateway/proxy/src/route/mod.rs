@@ -5,7 +5,7 @@ use gateway_protocol::{ClientProtocol, Endpoint, anthropic, strip_base_path};
 use http::{HeaderMap, Method};
 use policy::Dialect;
 
-use crate::websocket::is_handshake;
+use crate::headers::is_handshake;
 
 mod model_path;
 mod nearest;

@@ -10,30 +10,19 @@ mod round;
 
 use bytes::Bytes;
 use conversation::Conversation;
-use futures_util::future::{BoxFuture, join_all};
+use futures_util::future::join_all;
 use gateway_protocol::Endpoint;
-use gateway_protocol::conversation::{Content, Response, Tool, ToolCall, ToolResult};
+use gateway_protocol::conversation::{Content, Response, ToolCall, ToolResult};
 use pingora_core::protocols::http::ServerSession;
 use reply::Reply;
 
 use crate::context::RequestContext;
+use crate::mcp::ToolRunner;
 use crate::request_error::RequestError;
 use crate::{body, message_thread};
 
 /// Most calls of one message that run. The others fail, which the model learns.
 const CALLS_MAX: usize = 32;
-
-/// The tools of a caller.
-pub(crate) trait ToolRunner: Send + Sync {
-    /// Their names, descriptions and parameters.
-    fn tools(&self) -> &[Tool];
-
-    /// Most rounds with calls.
-    fn max_rounds(&self) -> u32;
-
-    /// Runs a call. What goes wrong is the result.
-    fn call<'a>(&'a self, call: &'a ToolCall) -> BoxFuture<'a, ToolResult>;
-}
 
 /// Returns true if the gateway can add tools to requests to this endpoint.
 pub(crate) fn supports(endpoint: Endpoint) -> bool {

@@ -17,7 +17,7 @@ use crate::context::RequestContext;
 use crate::error_reply::{ErrorReason, ErrorReply};
 use crate::relay::KEEP_ALIVE;
 use crate::request_error::{RequestError, until_disconnect};
-use crate::{answer, prompt};
+use crate::response;
 
 /// The response to the client.
 pub(super) struct Reply {
@@ -96,13 +96,13 @@ impl Reply {
 
     /// Keeps the head of a response for the client's. Returns true if it is that of a stream.
     pub(super) fn set_head(&mut self, mut head: ResponseHeader) -> bool {
-        let round = head.remove_header(&answer::COST);
+        let round = head.remove_header(&response::COST);
         let round = round.and_then(|it| NanoUsd::from_decimal(it.to_str().ok()?).ok());
         self.cost = self
             .cost
             .zip(round)
             .map(|(sum, round)| sum.saturating_add(round));
-        self.prompt = head.headers.get(prompt::HEADER).cloned();
+        self.prompt = head.headers.get(crate::headers::PROMPT).cloned();
         self.is_stream = event_stream::is_labelled(&head.headers);
         if !self.has_begun {
             self.head = Some(head);
@@ -133,7 +133,7 @@ impl Reply {
         self.has_begun = true;
         self.last_sent = Instant::now();
         self.send_head(session, None).await?;
-        answer::write_body(session, out, false).await
+        response::write_body(session, out, false).await
     }
 
     async fn send_head(
@@ -150,10 +150,10 @@ impl Reply {
             set.map_err(|_| RequestError::Abort)?;
         }
         if let Some(cost) = self.cost {
-            let set = head.insert_header(answer::COST, cost.to_decimal());
+            let set = head.insert_header(response::COST, cost.to_decimal());
             set.map_err(|_| RequestError::Abort)?;
         }
-        answer::pass_head(session, head).await
+        response::pass_head(session, head).await
     }
 
     /// Waits for tools while the client is kept from giving up.
@@ -209,7 +209,7 @@ impl Reply {
         session: &mut ServerSession,
     ) -> Result<(), RequestError> {
         self.send_head(session, None).await?;
-        answer::write_body(session, std::mem::take(&mut self.pending).into(), true).await
+        response::write_body(session, std::mem::take(&mut self.pending).into(), true).await
     }
 
     /// Sends a response that is not streamed.
@@ -219,7 +219,7 @@ impl Reply {
     ) -> Result<(), RequestError> {
         let document = std::mem::take(&mut self.document);
         self.send_head(session, Some(document.len())).await?;
-        answer::write_body(session, document, true).await
+        response::write_body(session, document, true).await
     }
 
     /// Ends the response with an error.

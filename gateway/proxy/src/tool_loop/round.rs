@@ -13,11 +13,10 @@ use pingora_core::protocols::http::{HttpTask, ServerSession};
 
 use super::conversation::Conversation;
 use super::reply::Reply;
-use crate::answer::{pass_head, write_body};
 use crate::context::RequestContext;
 use crate::error_reply::SHOULD_RETRY;
-use crate::prompt;
 use crate::request_error::{RequestError, until_disconnect};
+use crate::response::{pass_head, write_body};
 use crate::subrequest::{self, RunningRequest};
 
 /// Largest response.
@@ -59,13 +58,13 @@ async fn begin(
     let head = request.req_header_mut();
     // The response has to be read.
     head.remove_header(&header::ACCEPT_ENCODING);
-    if let Some(prompt) = prompt.filter(|_| head.headers.contains_key(prompt::HEADER)) {
-        let inserted = head.insert_header(prompt::HEADER, prompt.clone());
+    if let Some(prompt) = prompt.filter(|_| head.headers.contains_key(crate::headers::PROMPT)) {
+        let inserted = head.insert_header(crate::headers::PROMPT, prompt.clone());
         inserted.map_err(|_| RequestError::Abort)?;
     }
     let mut round = RequestContext::new(&ctx.services);
     round.is_round = true;
-    Ok((subrequest::run(request, round), handle))
+    Ok((crate::service::run_subrequest(request, round), handle))
 }
 
 async fn pass_response(

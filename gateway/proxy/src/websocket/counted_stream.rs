@@ -10,8 +10,8 @@ use std::task::{Context, Poll, ready};
 use pingora_core::protocols::Stream;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use crate::context::Services;
 use crate::held_bytes;
+use crate::services::Services;
 
 /// Most pings of a connection: almost three a second for its whole life. Their answers wait in memory
 /// if the peer does not read.

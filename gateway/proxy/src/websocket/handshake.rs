@@ -2,8 +2,8 @@
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use http::header::{SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_VERSION, UPGRADE};
-use http::{HeaderMap, Method};
+use http::HeaderMap;
+use http::header::{SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_VERSION};
 use pingora_core::protocols::Stream;
 use pingora_core::protocols::http::ServerSession;
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
@@ -21,13 +21,6 @@ pub(crate) struct Socket {
     pub(super) stream: Stream,
     /// The request that opened it, for the requests of its messages.
     pub(super) opening: ServerSession,
-}
-
-/// Returns true if a request wants to open a WebSocket.
-pub(crate) fn is_handshake(method: &Method, headers: &HeaderMap) -> bool {
-    let upgrade = headers.get(UPGRADE);
-    *method == Method::GET
-        && upgrade.is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"websocket"))
 }
 
 /// Returns the key of a handshake.

@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::context::Services;
 use crate::held_bytes::{self, HeldBytes};
+use crate::services::Services;
 
 /// Most responses that a connection keeps.
 const RESPONSES_MAX: usize = 33;

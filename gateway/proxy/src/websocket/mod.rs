@@ -26,11 +26,11 @@ use gateway_protocol::conversation::Caller;
 use gateway_protocol::openai::responses::websocket::{
     ClientMessage, CreateMessage, InvalidMessage, empty_response, error_message, read_message,
 };
-pub(crate) use handshake::{Socket, accept, is_handshake};
+pub(crate) use handshake::{Socket, accept};
 use history::{History, Previous};
 use http::HeaderMap;
 use pingora_core::protocols::http::ServerSession;
-pub(crate) use realtime::{make_handshake, move_key, serve_session};
+pub(crate) use realtime::{move_key, read_handshake, serve_session};
 use response::Recipient;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::sync::{mpsc, watch};
@@ -41,9 +41,9 @@ use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Role, WebSocketConfig
 use tokio_tungstenite::tungstenite::{Error, Message};
 use uuid::Uuid;
 
-use crate::context::Services;
 use crate::error_reply::{ErrorReason, ErrorReply};
 use crate::held_bytes::HeldBytes;
+use crate::services::Services;
 
 /// Most responses that run at the same time on a connection, as at OpenAI.
 const RUNNING_MAX: usize = 16;

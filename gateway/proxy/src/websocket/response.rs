@@ -19,9 +19,10 @@ use tokio::sync::mpsc;
 use tokio_tungstenite::tungstenite::Message;
 
 use super::history::History;
-use crate::context::{RequestContext, Services};
+use crate::context::RequestContext;
 use crate::held_bytes::HeldBytes;
 use crate::request_error::RequestError;
+use crate::services::Services;
 use crate::subrequest;
 
 /// For how long a provider may keep its stream open after the last event.
@@ -78,7 +79,7 @@ pub(super) async fn respond(
     request: MessageRequest,
     recipient: &Recipient,
 ) {
-    let run = subrequest::run(session, RequestContext::new(&services));
+    let run = crate::service::run_subrequest(session, RequestContext::new(&services));
     let messages = ResponseMessages {
         recipient,
         input: Some(request.input),

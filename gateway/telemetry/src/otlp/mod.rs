@@ -104,6 +104,8 @@ pub struct FinishedRequest {
     pub duration: Duration,
     /// The endpoint that the client called.
     pub endpoint: Endpoint,
+    /// The HTTP method.
+    pub method: http::Method,
     /// The id that the client sees.
     pub request_id: String,
     /// The id of the usage record.

@@ -95,7 +95,7 @@ impl FinishedRequest {
 fn server_span(request: &FinishedRequest) -> SpanData {
     let route = route(request.endpoint);
     let mut own = vec![
-        KeyValue::new("http.request.method", "POST"),
+        KeyValue::new("http.request.method", request.method.to_string()),
         KeyValue::new("http.route", route),
         KeyValue::new("http.response.status_code", i64::from(request.status)),
         KeyValue::new("tyr.request_id", request.request_id.clone()),
@@ -148,7 +148,7 @@ fn server_span(request: &FinishedRequest) -> SpanData {
         },
         ..span(
             request.trace.own().clone(),
-            format!("POST {route}"),
+            format!("{} {route}", request.method),
             (request.time(Duration::ZERO), request.time(request.duration)),
             own,
         )

@@ -4,6 +4,7 @@ use super::*;
 
 fn request(content: Option<Content>) -> FinishedRequest {
     FinishedRequest {
+        method: http::Method::POST,
         trace: TraceContext::of_request(&HeaderMap::new(), 1.0),
         started_at: Timestamp(1_000),
         duration: Duration::from_millis(50),

@@ -1,6 +1,6 @@
 //! Realtime sessions: a WebSocket to the provider's own endpoint.
 //!
-//! A session is admitted and sent to a provider like a request (`open`), and stays in flight until
+//! A session is admitted and sent to a provider like a request, and stays in flight until
 //! it ends. Its messages pass unmodified in both directions (`relay`). Each response is a request of
 //! its own for limits, usage records and metrics (`responses`).
 
@@ -10,9 +10,9 @@ mod transcripts;
 
 use bytes::Bytes;
 use gateway_protocol::Endpoint;
-use gateway_protocol::request::{BodyReader, OutputModality};
+use gateway_protocol::request::{OutputModality, read_facts};
 use http::header::{self, SEC_WEBSOCKET_ACCEPT, SEC_WEBSOCKET_EXTENSIONS, SEC_WEBSOCKET_PROTOCOL};
-use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
+use http::{HeaderMap, HeaderValue, Response, StatusCode};
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
 use pingora::http::RequestHeader;
@@ -20,17 +20,16 @@ use pingora_core::protocols::http::ServerSession;
 use relay::Relay;
 use responses::Responses;
 
-use super::handshake::{self, is_handshake};
-use crate::admit::{self, AdmissionRequest};
-use crate::attempt::{self, OutgoingRequest, UpstreamResponse};
-use crate::auth::{CallerIdentity, KEY_PARAMETERS};
+use super::handshake;
+use crate::account::RequestAccount;
+use crate::auth::KEY_PARAMETERS;
 use crate::context::RequestContext;
-use crate::error_reply::{ErrorReason, ErrorReply};
-use crate::pipeline::invalid_body;
+use crate::error_reply::{ErrorReason, ErrorReply, invalid_body};
+use crate::headers::is_handshake;
 use crate::relay as http_relay;
+use crate::request::ModelRequest;
 use crate::request_error::RequestError;
-use crate::rule_input::RuleInput;
-use crate::translate::ParsedRequest;
+use crate::upstream_response::UpstreamResponse;
 
 /// The subprotocol of sessions.
 const PROTOCOL: &str = "realtime";
@@ -39,93 +38,34 @@ const VERSION_PREFIX: &str = "openai-beta.";
 /// The subprotocol with which web pages send a key, because they cannot set headers.
 const KEY_PREFIX: &str = "openai-insecure-api-key.";
 
-/// What a client asks for.
-struct Handshake {
-    model: String,
-    /// The other parameters.
-    query: Option<String>,
-    /// For the provider.
-    headers: HeaderMap,
-    /// The subprotocol to confirm.
-    protocol: Option<&'static str>,
-}
-
 /// Serves a session to its end.
 pub(crate) async fn serve_session(
     session: &mut ServerSession,
-    ctx: &mut RequestContext,
-    caller: CallerIdentity,
+    ctx: &RequestContext,
+    account: &mut RequestAccount,
+    answer: UpstreamResponse,
 ) -> Result<(), RequestError> {
-    let asked = Handshake::read(session.req_header())?;
-    let answer = open(session, ctx, &caller, &asked).await?;
+    let headers = session.req_header().headers.clone();
     match answer.parts.status {
         StatusCode::SWITCHING_PROTOCOLS => {}
         status if status.is_success() => return Err(not_a_socket(&answer).into()),
         // The provider's error.
-        _ => return http_relay::relay(session, ctx, answer).await,
+        _ => return http_relay::relay(session, ctx, account, answer).await,
     }
     let (refused, active) = (not_a_socket(&answer), answer.active);
     let head = Response::from_parts(answer.parts, ());
-    let provider = upgraded(head, &asked.headers).await.ok_or(refused)?;
-    if let Some(account) = &mut ctx.account {
-        account.begin_session(active);
-    }
-    let id = ctx.origin.request_id.clone();
-    let client = handshake::accept(session, &id, asked.protocol).await?;
-    let responses = Responses::new(ctx, caller, asked.headers);
+    let provider = upgraded(head, &headers).await.ok_or(refused)?;
+    account.begin_session(active);
+    let protocol = protocols(&headers).find(|name| *name == PROTOCOL);
+    let client = handshake::accept(session, &ctx.origin.request_id, protocol).await?;
+    let responses = Responses::new(ctx.call()?, account, headers);
     let mut responses = responses.ok_or(RequestError::Abort)?;
     let mut relay = Relay::new(client.stream, provider, &ctx.services).await;
     let ending = relay.run(&mut responses).await;
     // Before the connections are closed, so that the client can open another session at once.
-    if let Some(account) = &mut ctx.account {
-        account.settle(ending.end);
-    }
+    account.settle(ending.end);
     relay.close(ending).await;
     Ok(())
-}
-
-/// Admits the session and opens it at a provider.
-async fn open(
-    session: &mut ServerSession,
-    ctx: &mut RequestContext,
-    caller: &CallerIdentity,
-    asked: &Handshake,
-) -> Result<UpstreamResponse, RequestError> {
-    let body = serde_json::json!({"model": asked.model, "stream": true}).to_string();
-    let body = Bytes::from(body);
-    let reader = BodyReader {
-        endpoint: Endpoint::Realtime,
-        named: None,
-        form: None,
-        max_depth: ctx.live.bounds.max_json_depth,
-    };
-    let mut facts = reader.facts(&body).map_err(invalid_body)?;
-    // Sessions speak unless they are told not to.
-    facts.answer = OutputModality::Audio;
-    facts.has_media = true;
-    facts.prompt_bytes = 0;
-    let request = AdmissionRequest {
-        endpoint: Endpoint::Realtime,
-        body: &body,
-        facts: &facts,
-        input: RuleInput {
-            headers: &asked.headers,
-            query: asked.query.as_deref(),
-        },
-        holder: None,
-    };
-    let plan = admit::admit(session, ctx, caller.clone(), &request).await?;
-    let outgoing = OutgoingRequest {
-        endpoint: Endpoint::Realtime,
-        body: &body,
-        facts: &facts,
-        client_headers: &asked.headers,
-        query: asked.query.as_deref(),
-        plan: &plan,
-        held_at: None,
-        parsed: ParsedRequest::new(&ctx.live.bounds),
-    };
-    attempt::send_with_failover(session, ctx, &outgoing).await
 }
 
 /// Returns the connection to the provider; `None` if it has not accepted the client's key.
@@ -142,15 +82,6 @@ fn not_a_socket(answer: &UpstreamResponse) -> ErrorReply {
     let provider = &answer.upstream.config.name;
     let message = format!("provider '{provider}': it has not opened a WebSocket");
     ErrorReply::new(ErrorReason::UpstreamFailed, message)
-}
-
-/// Turns a request with the client's headers into a handshake.
-pub(crate) fn make_handshake<B>(request: &mut Request<B>) {
-    *request.method_mut() = Method::GET;
-    let headers = request.headers_mut();
-    headers.remove(header::CONTENT_TYPE);
-    headers.insert(header::CONNECTION, HeaderValue::from_static("upgrade"));
-    headers.insert(header::UPGRADE, HeaderValue::from_static("websocket"));
 }
 
 /// Adds the header `authorization` if the key is in a subprotocol.
@@ -171,36 +102,42 @@ fn protocols(headers: &HeaderMap) -> impl Iterator<Item = &str> {
     lists.flat_map(|list| list.split(',')).map(str::trim)
 }
 
-impl Handshake {
-    fn read(head: &RequestHeader) -> Result<Self, ErrorReply> {
-        if !is_handshake(&head.method, &head.headers) {
-            return Err(invalid(
-                "this path is a WebSocket: send 'upgrade: websocket'",
-                None,
-            ));
-        }
-        handshake::key(&head.headers)?;
-        let (model, query) = read_query(head.uri.query().unwrap_or_default())?;
-        let offered = protocols(&head.headers);
-        let passed = |name: &&str| *name == PROTOCOL || name.starts_with(VERSION_PREFIX);
-        let offered: Vec<&str> = offered.filter(passed).collect();
-        let mut headers = head.headers.clone();
-        // The gateway has checked the page.
-        headers.remove(header::ORIGIN);
-        headers.remove(SEC_WEBSOCKET_EXTENSIONS);
-        headers.remove(SEC_WEBSOCKET_PROTOCOL);
-        if let Ok(passed) = HeaderValue::from_str(&offered.join(", "))
-            && !offered.is_empty()
-        {
-            headers.insert(SEC_WEBSOCKET_PROTOCOL, passed);
-        }
-        Ok(Handshake {
-            model,
-            query,
-            headers,
-            protocol: offered.contains(&PROTOCOL).then_some(PROTOCOL),
-        })
+/// Returns a request that stands for the first response of the session.
+pub(crate) fn read_handshake(head: &RequestHeader) -> Result<ModelRequest, ErrorReply> {
+    if !is_handshake(&head.method, &head.headers) {
+        return Err(invalid(
+            "this path is a WebSocket: send 'upgrade: websocket'",
+            None,
+        ));
     }
+    handshake::key(&head.headers)?;
+    let (model, query) = read_query(head.uri.query().unwrap_or_default())?;
+    let offered = protocols(&head.headers);
+    let passed = |name: &&str| *name == PROTOCOL || name.starts_with(VERSION_PREFIX);
+    let offered: Vec<&str> = offered.filter(passed).collect();
+    let mut headers = head.headers.clone();
+    // The gateway has checked the page.
+    headers.remove(header::ORIGIN);
+    headers.remove(SEC_WEBSOCKET_EXTENSIONS);
+    headers.remove(SEC_WEBSOCKET_PROTOCOL);
+    if let Ok(passed) = HeaderValue::from_str(&offered.join(", "))
+        && !offered.is_empty()
+    {
+        headers.insert(SEC_WEBSOCKET_PROTOCOL, passed);
+    }
+    let body = Bytes::from(serde_json::json!({"model": model, "stream": true}).to_string());
+    let mut facts = read_facts(&body, Endpoint::Realtime, usize::MAX).map_err(invalid_body)?;
+    // Sessions produce audio by default.
+    facts.answer = OutputModality::Audio;
+    facts.has_media = true;
+    facts.prompt_bytes = 0;
+    Ok(ModelRequest {
+        body,
+        headers,
+        query,
+        facts: Some(facts),
+        ..ModelRequest::default()
+    })
 }
 
 /// Returns the model and the other parameters.

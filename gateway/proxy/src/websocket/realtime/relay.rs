@@ -31,9 +31,9 @@ use super::super::{
     open, reason_to_close,
 };
 use super::responses::{RequestedResponses, Responses};
-use crate::context::Services;
 use crate::error_reply::ErrorReply;
 use crate::provider_error;
+use crate::services::Services;
 
 /// Longest wait for the usage of transcripts, and of responses that are cancelled.
 const USAGE_WAIT: Duration = Duration::from_secs(2);

@@ -9,7 +9,6 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 
 use cluster::{Basis, EndReason};
-use gateway_net::clock;
 use gateway_net::upstream::Upstream;
 use gateway_protocol::meter::Meter;
 use gateway_protocol::openai::realtime::{
@@ -18,17 +17,15 @@ use gateway_protocol::openai::realtime::{
 use gateway_protocol::request::{NamedTerms, StoredState};
 use gateway_protocol::{ClientProtocol, Endpoint};
 use http::{HeaderMap, StatusCode};
-use policy::{Candidate, Demand, Model, ModelId, Rejection, Reservation, Usage};
+use policy::{Candidate, Demand, Model, ModelId, Reservation, Usage};
 use tokio::sync::watch;
 
 use super::transcripts::{Transcript, Transcripts};
-use crate::auth::{self, CallerIdentity};
-use crate::context::{RequestContext, Services};
+use crate::account::{AdmittedRequest, AttemptTarget, RequestAccount};
+use crate::admission::{Reserved, conclude, with_leases};
+use crate::context::CallContext;
 use crate::demand::{self, RequestProfile};
 use crate::error_reply::{ErrorReason, ErrorReply};
-use crate::lease_wait::with_leases;
-use crate::origin::{Origin, new_record_id};
-use crate::settle::{AdmittedRequest, AttemptTarget, RequestAccount};
 
 /// Most responses at the same time.
 const RUNNING_MAX: usize = 16;
@@ -84,17 +81,18 @@ impl Verdict {
 }
 
 fn note_refusal(account: &mut RequestAccount, refusal: &ErrorReply) {
-    account.note_refusal(refusal.reason.label(), refusal.limit.as_deref());
-    account.status = refusal.status(ClientProtocol::OpenAi).as_u16();
+    account
+        .guard
+        .refuse(refusal.reason, refusal.limit.as_deref());
+    account.guard.status = refusal.status(ClientProtocol::OpenAi).as_u16();
 }
 
 /// The responses of one session.
 pub(super) struct Responses {
-    services: Arc<Services>,
-    caller: CallerIdentity,
+    call: CallContext,
     /// Those of the handshake.
     headers: HeaderMap,
-    origin: Arc<Origin>,
+
     served: AttemptTarget,
     model_requested: String,
     rule: Option<Arc<str>>,
@@ -110,18 +108,16 @@ pub(super) struct Responses {
 }
 
 impl Responses {
-    /// `ctx`: the request that has opened the session; `None` if it has reached no provider.
+    /// `account` is that of the session. Returns `None` if it has reached no provider.
     pub(super) fn new(
-        ctx: &RequestContext,
-        caller: CallerIdentity,
+        call: CallContext,
+        account: &RequestAccount,
         headers: HeaderMap,
     ) -> Option<Self> {
-        let account = ctx.account.as_ref()?;
         Some(Responses {
-            services: ctx.services.clone(),
-            caller,
+            call,
             headers,
-            origin: ctx.origin.clone(),
+
             served: account.served.clone()?,
             model_requested: account.request.model_requested.clone(),
             rule: account.request.rule.clone(),
@@ -205,7 +201,7 @@ impl Responses {
         }
         account.top_up();
         if stage == ResponseStage::Ends {
-            let end = match account.status {
+            let end = match account.guard.status {
                 200 if has_failed => EndReason::UpstreamError,
                 200 => self.cut.unwrap_or(EndReason::Success),
                 _ => EndReason::Refused,
@@ -271,7 +267,7 @@ impl Responses {
         let verdict = refusal.map_or(verdict, |refusal| Verdict::Refused(refusal.into()));
         let request = AdmittedRequest {
             profile,
-            caller: self.caller.clone(),
+            caller: self.call.caller.clone(),
             model_requested: self.model_requested.clone(),
             stream: true,
             rule: self.rule.clone(),
@@ -280,18 +276,16 @@ impl Responses {
             named_terms: NamedTerms::default(),
             stored: StoredState::default(),
         };
-        let mut account = RequestAccount::open(
-            &self.services,
-            &self.served.live,
-            &self.origin_of_response(),
-            (clock::monotonic(), self.services.clock.now()),
-            request,
-            (reservation, 0),
-        );
+        let mut call = self.call.next();
+        // The model may be missing from a newer configuration.
+        call.live = self.served.live.clone();
+        let exporter = call.services.exporter.as_ref();
+        Arc::make_mut(&mut call.origin).trace = exporter.map(|it| it.trace(&self.headers));
+        let mut account = RequestAccount::open(call, request, reservation, 0);
         account.begin_attempt(self.served.clone());
         account.end_attempt("answered");
         account.meter = Some(Meter::for_stream(Endpoint::Realtime, false));
-        account.status = StatusCode::OK.as_u16();
+        account.guard.status = StatusCode::OK.as_u16();
         if let Verdict::Refused(refusal) = &verdict {
             note_refusal(&mut account, refusal);
         }
@@ -300,19 +294,21 @@ impl Responses {
 
     /// Reserves what the next response probably needs, or nothing if a limit has no room or no lease.
     fn reserve(&self, profile: &RequestProfile) -> (Reservation, Vec<Candidate>, Verdict) {
-        let now = self.services.clock.now();
+        let now = self.call.services.clock.now();
         let (live, model) = (&self.served.live, self.served.model);
-        let (key, user) = (&self.caller.key, self.caller.user_scope.as_ref());
-        let predictor = &self.services.predictor;
+        let (key, user) = (&self.call.caller.key, self.call.caller.user_scope.as_ref());
+        let predictor = &self.call.services.predictor;
         let mut candidates =
             demand::candidates(&live.policy, predictor, &key.name, profile, [model]);
         for candidate in &mut candidates {
             candidate.demand.is_part = true;
         }
-        let verdict = match self.admit(&candidates) {
-            Ok(reservation) => return (reservation, candidates, Verdict::Admitted),
+        let verdict = match self.try_reserve(&candidates) {
             Err(rejection) if rejection.shortfall.is_some() => Verdict::LacksLease,
-            Err(rejection) => Verdict::Refused(self.refusal(&rejection).into()),
+            reserved => match conclude(&self.call, reserved) {
+                Ok(admitted) => return (admitted.reservation, candidates, Verdict::Admitted),
+                Err(refusal) => Verdict::Refused(refusal.reply.into()),
+            },
         };
         let nothing = Demand {
             requests: 0,
@@ -322,22 +318,11 @@ impl Responses {
         (reservation, candidates, verdict)
     }
 
-    fn admit(&self, candidates: &[Candidate]) -> Result<Reservation, Box<Rejection>> {
-        let (key, user) = (&self.caller.key, self.caller.user_scope.as_ref());
-        let (policy, now) = (&self.served.live.policy, self.services.clock.now());
-        let admitted = policy::admit(policy, key, user, candidates, now).into_result()?;
-        for would in &admitted.shadowed {
-            let governance = self.services.metrics.governance();
-            governance.shadow_refused(would.scope, would.unit);
-        }
-        Ok(admitted.reservation)
-    }
-
-    fn refusal(&self, rejection: &Rejection) -> ErrorReply {
-        let governance = self.services.metrics.governance();
-        governance.limit_refused(rejection.scope, rejection.unit);
-        let (status, now) = (self.served.live.budget_status, self.services.clock.now());
-        ErrorReply::from_rejection(rejection, status, ClientProtocol::OpenAi, now)
+    fn try_reserve(&self, candidates: &[Candidate]) -> Reserved {
+        let caller = &self.call.caller;
+        let user = caller.user_scope.as_ref();
+        let now = self.call.services.clock.now();
+        policy::admit(&self.served.live.policy, &caller.key, user, candidates, now).into_result()
     }
 
     /// Completes the admission of a response that has begun without a lease, or returns its refusal.
@@ -345,21 +330,22 @@ impl Responses {
     pub(super) async fn await_lease(&mut self) -> Option<Box<ErrorReply>> {
         let place = self.running.iter().position(|it| it.lacks_lease)?;
         let candidates = &self.running[place].account.request.candidates;
-        let admitted = with_leases(&self.services, || self.admit(candidates)).await;
-        let admitted = admitted.map_err(|rejection| Box::new(self.refusal(&rejection)));
+        let admitted = with_leases(&self.call.services, || self.try_reserve(candidates)).await;
+        let admitted = conclude(&self.call, admitted).map_err(|refusal| Box::new(refusal.reply));
         let response = &mut self.running[place];
         response.lacks_lease = false;
         let account = &mut response.account;
-        let refusal = admitted.map(|it| account.replace_reservation(it)).err()?;
+        let refusal = admitted
+            .map(|it| account.guard.admit(it.reservation))
+            .err()?;
         note_refusal(account, &refusal);
         Some(refusal)
     }
 
     /// Takes over the present configuration. The key and the model must still be in it.
     fn refresh(&mut self) -> Result<(), ErrorReply> {
-        let live = self.services.live.load_full();
-        let now = self.services.clock.now();
-        self.caller = auth::renew(&live, &self.caller, now)?;
+        self.call.reauthenticate()?;
+        let live = self.call.live.clone();
         let name = &self.served.model().name;
         let provider = live.policy.provider_named(&self.served.provider);
         let mut models = live.policy.models().iter();
@@ -372,7 +358,7 @@ impl Responses {
         let model = ModelId(model);
         if live
             .policy
-            .grant_of(&self.caller.key, live.policy.model(model))
+            .grant_of(&self.call.caller.key, live.policy.model(model))
             .is_none()
         {
             let message = format!("this key may not use the model '{name}' any more");
@@ -381,16 +367,6 @@ impl Responses {
         self.served.model = model;
         self.served.live = live;
         Ok(())
-    }
-
-    /// The id of the session, and those of a new record and trace.
-    fn origin_of_response(&self) -> Arc<Origin> {
-        let exporter = self.services.exporter.as_ref();
-        Arc::new(Origin {
-            record_id: new_record_id(self.services.clock.now()),
-            trace: exporter.map(|exporter| exporter.trace(&self.headers)),
-            ..Origin::clone(&self.origin)
-        })
     }
 }
 

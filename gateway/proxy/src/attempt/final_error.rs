@@ -1,0 +1,97 @@
+//! What the client receives when every attempt has failed.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use gateway_net::clock;
+use gateway_net::upstream::Upstream;
+use policy::ModelId;
+
+use crate::account::RequestAccount;
+use crate::attempt::error::AttemptError;
+use crate::context::RequestContext;
+use crate::request_error::RequestError;
+use crate::translate::OutgoingRequest;
+use crate::upstream_response::{Body, UpstreamResponse};
+
+/// An upstream choice whose attempts have all failed.
+pub(super) struct FailedChoice {
+    pub model: ModelId,
+    pub failure: AttemptError,
+    pub upstream: Arc<Upstream>,
+    pub deadline: Instant,
+}
+
+/// What the client receives after the last attempt at a provider with another protocol.
+fn translated_error(
+    account: &RequestAccount,
+    failure: AttemptError,
+    upstream: &Upstream,
+) -> RequestError {
+    let running = account.has_timed_out();
+    let name = &upstream.config.name;
+    let mut reply = match failure {
+        AttemptError::ErrorResponse(error) => error.into_reply(name),
+        other => other.reply(name),
+    };
+    if running {
+        reply.should_retry = Some(false);
+    }
+    RequestError::Reply(Box::new(reply))
+}
+
+/// What the client receives after the last attempt: the provider's own error if
+/// it may be shown, else an error reply.
+pub(crate) fn final_response(
+    ctx: &RequestContext,
+    account: &mut RequestAccount,
+    outgoing: &OutgoingRequest<'_>,
+    last: FailedChoice,
+) -> Result<UpstreamResponse, RequestError> {
+    let FailedChoice {
+        model,
+        failure,
+        upstream,
+        deadline,
+    } = last;
+    let endpoint = outgoing.endpoint;
+    if outgoing.provider_endpoint(ctx.live.policy.model(model), &upstream) != endpoint {
+        return Err(translated_error(account, failure, &upstream));
+    }
+    // A provider may still run a timed-out attempt, and would bill a retry too.
+    let running = account.has_timed_out();
+    let reason = failure.reason();
+    let as_it_is = |(parts, body)| UpstreamResponse {
+        parts,
+        body,
+        upstream: upstream.clone(),
+        active: None,
+        hide_usage: false,
+        endpoint,
+        translation: None,
+        deadline,
+        head_at: clock::monotonic(),
+    };
+    let error = match failure {
+        AttemptError::ErrorResponse(mut error) => match error.stream.take() {
+            // The client finds the error in the stream.
+            Some(stream) => return Ok(as_it_is(stream)),
+            None => error,
+        },
+        AttemptError::StreamLost(stream) => return Ok(as_it_is(*stream)),
+        other => {
+            let mut reply = other.reply(&upstream.config.name);
+            if running {
+                reply.should_retry = Some(false);
+            }
+            return Err(RequestError::Reply(Box::new(reply)));
+        }
+    };
+    let (parts, body) = error
+        .into_response(&upstream.config.name, !running)
+        .map_err(RequestError::Reply)?;
+    if let Some(reason) = reason {
+        account.guard.refuse(reason, None);
+    }
+    Ok(as_it_is((parts, Body::Whole(Some(body)))))
+}

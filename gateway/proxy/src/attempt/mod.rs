@@ -1,0 +1,553 @@
+//! The loop over upstream choices: retries and failover.
+//!
+//! After a failure before the first byte to the client, the original body is
+//! sent again, with the next credential or to the next choice; `error`
+//! decides. The loop returns the response to relay, which may be the last
+//! provider's error, or a reply that describes the last failure.
+
+mod amend;
+mod availability;
+mod choice_queue;
+pub(crate) mod error;
+mod final_error;
+mod opening;
+pub(crate) mod target;
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use gateway_config::live::LiveConfig;
+use gateway_net::clock;
+use gateway_net::upstream::{AnswerBody, SendError, SendProgress, Upstream};
+use gateway_protocol::{Endpoint, PriceTerms};
+use gateway_telemetry::otlp::TRACEPARENT;
+use http::header::CONTENT_LENGTH;
+use http::response::Parts;
+use http::{HeaderValue, Method, Request, Response, StatusCode};
+use http_body::Body as _;
+use http_body_util::Full;
+use pingora_core::protocols::http::ServerSession;
+use policy::{BillingUnit, Choice, ModelId, RetryAction};
+
+use self::amend::AMENDMENTS_MAX;
+use self::availability::{record_attempt, record_disconnect};
+use self::choice_queue::{ChoiceQueue, Priority};
+use self::error::AttemptError;
+use self::final_error::{FailedChoice, final_response};
+use self::opening::Opening;
+use self::target::{NextTarget, Target, TargetSelector};
+use crate::account::{AttemptTarget, RequestAccount};
+use crate::context::RequestContext;
+use crate::headers::{self, UpstreamHeaderOptions};
+use crate::provider_error::{self, ProviderError};
+use crate::request_error::{RequestError, until_cancel, until_disconnect};
+use crate::translate::{OutgoingRequest, ProviderRequest};
+use crate::upstream_response::{Body, UpstreamResponse};
+
+/// An upstream choice to try.
+struct ChoiceTarget<'a> {
+    choice: &'a Choice,
+    upstream: &'a Arc<Upstream>,
+    deadline: Instant,
+    is_last_resort: bool,
+    /// Another choice is left, so a slow one can be given up.
+    has_alternative: bool,
+}
+
+/// One attempt, ready to be sent.
+struct PreparedAttempt<'a> {
+    target: Target,
+    request: Request<Full<Bytes>>,
+    written: &'a ProviderRequest,
+    served: AttemptTarget,
+}
+
+/// What an attempt leads to.
+type AttemptResult = Result<UpstreamResponse, AttemptError>;
+
+/// Sends the request to one upstream choice after another until one responds.
+/// Choices that are likely to fail come last.
+pub(crate) async fn send_with_failover(
+    session: &mut ServerSession,
+    ctx: &mut RequestContext,
+    account: &mut RequestAccount,
+    outgoing: &OutgoingRequest<'_>,
+) -> Result<UpstreamResponse, RequestError> {
+    let live = ctx.live.clone();
+    let start = clock::monotonic();
+    let mut last = None;
+    // The choice that the reservation is for.
+    let mut reserved = Some(outgoing.plan.first);
+    let choices = &outgoing.plan.choices;
+    let provider_of = |index: usize| live.policy.model(choices[index].model).provider;
+    let mut queue = ChoiceQueue::new(outgoing.plan.first..choices.len());
+    while let Some((index, priority)) = queue.pop() {
+        let (choice, provider) = (&choices[index], provider_of(index));
+        let upstream = live.upstreams[usize::from(provider.0)].clone();
+        let is_last_resort = priority != Priority::Planned;
+        if !is_last_resort {
+            let targets = TargetSelector::new(&live, outgoing, choice, &upstream, false);
+            if let Some(priority) = targets.lowered_priority() {
+                queue.defer(index, priority);
+                continue;
+            }
+        }
+        // The reservation moves along; a choice whose limits are used up is
+        // skipped.
+        if reserved != Some(index) {
+            reserved = account.move_to(index).await.then_some(index);
+            if reserved.is_none() {
+                continue;
+            }
+        }
+        let deadline = start + upstream.config.timeouts.total.select(outgoing.facts.stream);
+        let target = ChoiceTarget {
+            choice,
+            upstream: &upstream,
+            deadline,
+            is_last_resort,
+            has_alternative: !queue.is_empty(),
+        };
+        let failure = match try_choice(session, ctx, account, outgoing, target).await? {
+            Ok(answer) => return Ok(answer),
+            Err(AttemptError::Avoided) if !is_last_resort => {
+                queue.defer(index, Priority::LastResort);
+                continue;
+            }
+            Err(failure) => failure,
+        };
+        if failure.closes_provider() {
+            queue.remove(|other| provider_of(other) == provider);
+        }
+        let ends = failure.action(&upstream.config.retries.policy) == RetryAction::Stop;
+        // The answer of a provider says more than a choice that was not tried.
+        if last.is_none() || !matches!(failure, AttemptError::Paused(_)) {
+            last = Some(FailedChoice {
+                model: choice.model,
+                failure,
+                upstream,
+                deadline,
+            });
+        }
+        if ends {
+            break;
+        }
+    }
+    match last {
+        Some(last) => final_response(ctx, account, outgoing, last),
+        None => Err(RequestError::Reply(Box::new(
+            AttemptError::NoCredential.reply(""),
+        ))),
+    }
+}
+
+/// Makes all attempts at one choice.
+async fn try_choice(
+    session: &mut ServerSession,
+    ctx: &mut RequestContext,
+    account: &mut RequestAccount,
+    outgoing: &OutgoingRequest<'_>,
+    target: ChoiceTarget<'_>,
+) -> Result<AttemptResult, RequestError> {
+    let ChoiceTarget {
+        choice,
+        upstream,
+        is_last_resort,
+        has_alternative,
+        ..
+    } = target;
+    let live = ctx.live.clone();
+    let model = live.policy.model(choice.model);
+    // The price list may be wrong, so the provider of the last choice decides itself.
+    if has_alternative && let Err(error) = outgoing.check_model(model).await {
+        return Ok(Err(AttemptError::Untranslatable(error)));
+    }
+    let mut written = match outgoing
+        .write_for(ctx, account, model, upstream, Vec::new())
+        .await
+    {
+        Ok(written) => written,
+        Err(error) => return Ok(Err(AttemptError::Untranslatable(error))),
+    };
+    if written.body.as_ptr() != outgoing.body.as_ptr() {
+        ctx.hold_bytes(written.body.len())?;
+    }
+    let mut targets = TargetSelector::new(&live, outgoing, choice, upstream, is_last_resort);
+    let mut last = AttemptError::NoCredential;
+    let mut attempt = 0;
+    while attempt <= upstream.config.retries.max {
+        let next = match targets.next(has_alternative) {
+            NextTarget::Attempt(next) => next,
+            NextTarget::Paused(pause) if attempt == 0 => {
+                if pause > upstream.config.retries.backoff_max {
+                    return Ok(Err(AttemptError::Paused(pause)));
+                }
+                wait(session, pause).await?;
+                targets.note_waited();
+                continue;
+            }
+            NextTarget::Avoided if attempt == 0 => return Ok(Err(AttemptError::Avoided)),
+            NextTarget::Paused(_) | NextTarget::Avoided | NextTarget::None => break,
+        };
+        if attempt > 0 {
+            let retries = &upstream.config.retries;
+            let Some(delay) = last.retry_delay(retries, attempt, &next) else {
+                break;
+            };
+            wait(session, delay).await?;
+            if !account.reserve_attempt().await {
+                break;
+            }
+        }
+        attempt += 1;
+        match try_target(
+            session,
+            ctx,
+            account,
+            outgoing,
+            &target,
+            next.target,
+            &mut written,
+        )
+        .await?
+        {
+            Ok(response) => return Ok(Ok(response)),
+            Err(AttemptError::BadHeader) => return Ok(Err(AttemptError::BadHeader)),
+            // No client waits for another attempt.
+            Err(_) if account.is_client_gone => {
+                return Err(RequestError::ClientGone);
+            }
+            Err(failure) => {
+                targets.note_failure(next.target, &failure);
+                last = failure;
+            }
+        }
+    }
+    Ok(Err(last))
+}
+
+/// Sends a request with one credential to one endpoint, and again if it can be amended.
+async fn try_target(
+    session: &mut ServerSession,
+    ctx: &mut RequestContext,
+    account: &mut RequestAccount,
+    outgoing: &OutgoingRequest<'_>,
+    choice: &ChoiceTarget<'_>,
+    target: Target,
+    written: &mut ProviderRequest,
+) -> Result<AttemptResult, RequestError> {
+    let mut amendments = 0;
+    loop {
+        let served = served(&ctx.live, choice.choice.model, choice.upstream, target);
+        let Some(next) = prepare(
+            ctx,
+            account,
+            outgoing,
+            choice.upstream,
+            target,
+            served,
+            written,
+        ) else {
+            return Ok(Err(AttemptError::BadHeader));
+        };
+        let result = send_once(session, ctx, account, next, choice).await?;
+        let Err(AttemptError::ErrorResponse(error)) = result else {
+            return Ok(result);
+        };
+
+        let model = ctx.live.policy.model(choice.choice.model);
+        // Boxed, so that the futures of other requests stay small.
+        if account.is_client_gone
+            || amendments == AMENDMENTS_MAX
+            || !Box::pin(outgoing.amend(ctx, account, model, choice.upstream, written, &error))
+                .await
+        {
+            return Ok(Err(AttemptError::ErrorResponse(error)));
+        }
+        ctx.hold_bytes(written.body.len())?;
+        amendments += 1;
+    }
+}
+
+/// Waits, unless the client disconnects first.
+async fn wait(session: &mut ServerSession, delay: Duration) -> Result<(), RequestError> {
+    if delay.is_zero() {
+        return Ok(());
+    }
+    until_disconnect(session, tokio::time::sleep(delay)).await
+}
+
+fn served(
+    live: &Arc<LiveConfig>,
+    model: ModelId,
+    upstream: &Upstream,
+    target: Target,
+) -> AttemptTarget {
+    let provider = live.policy.provider(live.policy.model(model).provider);
+    AttemptTarget {
+        live: live.clone(),
+        model,
+        provider: upstream.config.name.clone(),
+        credential: provider.credentials[target.credential].name.clone(),
+        endpoint: upstream.endpoints[target.endpoint].id,
+    }
+}
+
+/// Makes one attempt.
+async fn send_once(
+    session: &mut ServerSession,
+    ctx: &mut RequestContext,
+    account: &mut RequestAccount,
+    prepared: PreparedAttempt<'_>,
+    choice: &ChoiceTarget<'_>,
+) -> Result<AttemptResult, RequestError> {
+    let (upstream, deadline) = (choice.upstream, choice.deadline);
+    let PreparedAttempt {
+        target,
+        request,
+        written,
+        served,
+    } = prepared;
+    let now = clock::monotonic();
+    if now >= deadline {
+        return Ok(Err(AttemptError::TotalTimeout));
+    }
+    account.begin_attempt(served);
+    let stream = account.request.stream;
+    let first_byte = now + upstream.config.timeouts.first_byte.select(stream);
+    let send = SendProgress::default();
+    let has_own_credential = request.headers().values().any(HeaderValue::is_sensitive);
+    let endpoint = &upstream.endpoints[target.endpoint];
+    let mut active = upstream.begin(endpoint, has_own_credential.then_some(target.credential));
+    let query = written.query.as_deref();
+    let calling = endpoint.send_to(request, written.prefix, &written.path, query, &send);
+    let sending = tokio::time::timeout_at(first_byte.min(deadline).into(), calling);
+    let mut is_gone = false;
+    let must_complete = || send.started() && account.must_complete();
+    let responses = endpoint.state.cooldowns.responses();
+    let on_disconnect = || {
+        if has_own_credential && let Some((served, _)) = target_and_terms(account) {
+            record_disconnect(served, endpoint, responses, now);
+        }
+        must_complete()
+    };
+    let sent = until_cancel(session, &mut is_gone, on_disconnect, pin!(sending)).await?;
+    let tried = match sent {
+        Ok(Ok(response)) if is_answer(response.status(), written.endpoint) => {
+            if let Some(left) = gateway_protocol::rate_limit_left(response.headers()) {
+                active.note_rate_limit(left);
+            }
+
+            let opening = pin!(open(
+                ctx,
+                account,
+                choice,
+                response,
+                written.endpoint,
+                has_own_credential
+            ));
+            until_cancel(session, &mut is_gone, must_complete, opening).await?
+        }
+        Ok(Ok(response)) => {
+            let now = ctx.services.clock.now();
+            let error = Box::pin(ProviderError::read(
+                response,
+                upstream,
+                has_own_credential,
+                now,
+            ))
+            .await;
+            Err(AttemptError::ErrorResponse(Box::new(error)))
+        }
+        Ok(Err(error)) => Err(AttemptError::Send(error)),
+        Err(_) => Err(on_timeout(endpoint, &send, deadline <= first_byte)),
+    };
+    let failure = tried.as_ref().err();
+    end_attempt(ctx, account, upstream, failure, is_gone);
+    if has_own_credential && let Some(sent) = target_and_terms(account) {
+        let at = (endpoint, &active);
+        record_attempt(upstream, at, target.credential, sent, failure, now);
+    }
+    if let Some(failure) = failure {
+        on_failure(ctx, account, upstream, failure);
+    }
+    active.latency = now.elapsed();
+    Ok(tried.map(|(parts, body)| UpstreamResponse {
+        parts,
+        body,
+        active: Some(active),
+        upstream: upstream.clone(),
+        hide_usage: written.hides_usage,
+        endpoint: written.endpoint,
+        translation: written.translation.clone(),
+        deadline,
+        head_at: clock::monotonic(),
+    }))
+}
+
+/// Returns the failure of an attempt whose time is over. Its connection may be broken, like the others.
+fn on_timeout(
+    endpoint: &gateway_net::upstream::Endpoint,
+    send: &SendProgress,
+    is_total: bool,
+) -> AttemptError {
+    endpoint.drain_connections();
+    match (send.started(), is_total) {
+        (false, _) => AttemptError::Send(SendError::ConnectTimeout),
+        (true, true) => AttemptError::TotalTimeout,
+        (true, false) => AttemptError::FirstByteTimeout,
+    }
+}
+
+fn end_attempt(
+    ctx: &mut RequestContext,
+    account: &mut RequestAccount,
+    upstream: &Upstream,
+    failure: Option<&AttemptError>,
+    is_client_gone: bool,
+) {
+    let outcome = failure.map_or("answered", AttemptError::label);
+    ctx.services.metrics.attempt(&upstream.config.name, outcome);
+    account.end_attempt(outcome);
+    account.is_client_gone = is_client_gone;
+}
+
+fn target_and_terms(account: &RequestAccount) -> Option<(&AttemptTarget, &PriceTerms)> {
+    let served = account.served.as_ref()?;
+    Some((served, served.terms(&account.request.profile)))
+}
+
+/// Returns true for a response without an error, or the upgrade that a session asked for.
+fn is_answer(status: StatusCode, endpoint: Endpoint) -> bool {
+    let upgrades = endpoint == Endpoint::Realtime && status == StatusCode::SWITCHING_PROTOCOLS;
+    upgrades || status.is_success()
+}
+
+/// Reads the beginning of a response, which may be an error or break off.
+async fn open(
+    ctx: &RequestContext,
+    account: &RequestAccount,
+    choice: &ChoiceTarget<'_>,
+    response: Response<AnswerBody>,
+    endpoint: Endpoint,
+    has_own_credential: bool,
+) -> Result<(Parts, Body), AttemptError> {
+    let upstream = choice.upstream;
+    let (parts, body) = response.into_parts();
+    let is_stream = account.request.stream;
+    // Sound is played while it arrives.
+    let is_stream = is_stream || endpoint == Endpoint::Speech;
+    let is_text = endpoint.unit() == BillingUnit::Token;
+    let has_events = opening::is_readable(&parts);
+    let (begins, body) = match has_events {
+        true => {
+            let min_rate = upstream.config.timeouts.min_tokens_per_second;
+            let min_rate = min_rate.filter(|_| choice.has_alternative && is_text);
+            // Boxed: large beside what a response in one piece needs.
+            Box::pin(opening::read(body, endpoint, min_rate)).await
+        }
+        false if is_stream && !opening::is_html(&parts) && !body.is_end_stream() => {
+            return Ok((parts, Body::Flowing(body)));
+        }
+        false => opening::read_whole(&parts, body, endpoint).await,
+    };
+    let now = ctx.services.clock.now();
+    Err(match begins {
+        Opening::Output => return Ok((parts, body)),
+        Opening::Slow => AttemptError::Slow,
+        Opening::Invalid => {
+            let why = "it is empty or a web page; check `base_url`";
+            AttemptError::Send(SendError::Protocol(why.into()))
+        }
+        Opening::Lost => AttemptError::StreamLost(Box::new((parts, body))),
+        Opening::Error(event) => {
+            let mut error =
+                ProviderError::in_stream(event.clone(), upstream, has_own_credential, now);
+            error.stream = Some(match has_events {
+                true => (parts, body),
+                false => whole_response(parts, provider_error::masked(upstream, event)),
+            });
+            AttemptError::ErrorResponse(Box::new(error))
+        }
+    })
+}
+
+fn whole_response(mut parts: Parts, body: Bytes) -> (Parts, Body) {
+    parts.headers.insert(CONTENT_LENGTH, body.len().into());
+    (parts, Body::Whole(Some(body)))
+}
+
+/// Updates the request's account after a failed attempt, and reports the failure.
+fn on_failure(
+    ctx: &mut RequestContext,
+    account: &mut RequestAccount,
+    upstream: &Upstream,
+    failure: &AttemptError,
+) {
+    match failure {
+        AttemptError::FirstByteTimeout | AttemptError::TotalTimeout | AttemptError::Slow => {
+            account.on_timeout();
+        }
+        AttemptError::StreamLost(_) => account.on_broken_response(),
+        other => account.on_failure(!other.is_before_sending()),
+    }
+    if failure.is_request_error() {
+        return;
+    }
+    let outcome = failure.label();
+    let served = account.served.as_ref();
+    let credential = served.map(|served| &*served.credential);
+    if let (AttemptError::ErrorResponse(error), Some(credential)) = (failure, credential)
+        && error.is_credential_error()
+    {
+        let failures = ctx.services.metrics.credentials();
+        failures.failed(&upstream.config.name, credential, outcome);
+    }
+    tracing::warn!(request_id = %ctx.origin.request_id, provider = %upstream.config.name,
+        credential, outcome, detail = %failure.text(), "an upstream attempt failed");
+}
+
+fn prepare<'a>(
+    ctx: &RequestContext,
+    account: &RequestAccount,
+    outgoing: &OutgoingRequest<'_>,
+    upstream: &Upstream,
+    target: Target,
+    served: AttemptTarget,
+    written: &'a ProviderRequest,
+) -> Option<PreparedAttempt<'a>> {
+    let secret = upstream.config.credentials.get(target.credential)?;
+    let sender = UpstreamHeaderOptions {
+        dialect: upstream.config.dialect,
+        is_translated: written.translation.is_some(),
+        credential: Some(secret.expose()),
+        pass_client_credential: upstream.config.pass_client_credential,
+        forward_identity_headers: upstream.config.forward_identity_headers,
+        request_id: &ctx.origin.request_id,
+        users: &ctx.live.users,
+    };
+    let mut headers = headers::towards_provider(outgoing.client_headers, sender).ok()?;
+    if let Some(tier) = written.vertex_tier.map(HeaderValue::from_static) {
+        headers
+            .entry(gateway_protocol::gemini::VERTEX_TIER)
+            .or_insert(tier);
+    }
+    if let Some(trace) = &ctx.origin.trace {
+        let number = account.next_attempt();
+        headers.insert(TRACEPARENT, trace.header_of_attempt(number)?);
+    }
+    let mut request = Request::new(Full::new(written.body.clone()));
+    *request.method_mut() = Method::POST;
+    *request.headers_mut() = headers;
+    if written.endpoint == Endpoint::Realtime {
+        headers::make_handshake(&mut request);
+    }
+    Some(PreparedAttempt {
+        target,
+        request,
+        written,
+        served,
+    })
+}

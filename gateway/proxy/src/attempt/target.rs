@@ -1,0 +1,304 @@
+//! Chooses the endpoint and the credential of each attempt at an upstream choice.
+
+use std::cell::OnceCell;
+use std::time::{Duration, Instant};
+
+use gateway_config::live::LiveConfig;
+use gateway_net::clock;
+use gateway_net::upstream::Upstream;
+use policy::{Choice, EndpointCandidate, Model, Provider};
+use rand::RngExt;
+
+use crate::affinity::conversation;
+use crate::attempt::availability::UsableCredentials;
+use crate::attempt::choice_queue::Priority;
+use crate::attempt::error::AttemptError;
+use crate::auth::TYR_KEY_HEADER;
+use crate::translate::OutgoingRequest;
+
+/// After so many attempts, a request without another choice also uses endpoints in a cooldown.
+const ATTEMPTS_BEFORE_AVOIDED: usize = 2;
+
+/// Where an attempt goes: places among the endpoints and credentials of a provider.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Target {
+    pub(crate) endpoint: usize,
+    pub(crate) credential: usize,
+}
+
+/// The next attempt at an upstream choice.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct NextAttempt {
+    pub(crate) target: Target,
+    /// The credential was not tried at this endpoint.
+    pub(crate) is_new: bool,
+    /// No credential was.
+    pub(crate) is_new_endpoint: bool,
+}
+
+/// What to do next at an upstream choice.
+pub(crate) enum NextTarget {
+    /// An attempt.
+    Attempt(NextAttempt),
+    /// The provider wants no request before this time has passed.
+    Paused(Duration),
+    /// The endpoints are likely to fail; another upstream choice comes first.
+    Avoided,
+    /// No credential may be used for the model.
+    None,
+}
+
+/// The attempts of one request at one upstream choice.
+pub(crate) struct TargetSelector<'a> {
+    outgoing: &'a OutgoingRequest<'a>,
+    upstream: &'a Upstream,
+    provider: &'a Provider,
+    model: &'a Model,
+    pinned: Option<&'a str>,
+    /// Targets that are likely to fail are used, because there is nothing else.
+    is_last_resort: bool,
+    /// The request carries the client's credential, not one of ours.
+    is_passed: bool,
+    /// A requested pause was waited for.
+    has_waited: bool,
+    tried: Vec<Target>,
+    failed_endpoints: Vec<usize>,
+    /// They were not tried, because they are in a cooldown.
+    avoided_endpoints: Vec<usize>,
+    refused_credentials: Vec<usize>,
+    /// One for each failure that may be due to the credential as well as to the endpoint.
+    failed_credentials: Vec<usize>,
+    conversation: OnceCell<Option<u64>>,
+}
+
+impl<'a> TargetSelector<'a> {
+    pub(crate) fn new(
+        live: &'a LiveConfig,
+        outgoing: &'a OutgoingRequest<'a>,
+        choice: &'a Choice,
+        upstream: &'a Upstream,
+        is_last_resort: bool,
+    ) -> Self {
+        let model = live.policy.model(choice.model);
+        let passes = upstream.config.pass_client_credential;
+        TargetSelector {
+            outgoing,
+            upstream,
+            provider: live.policy.provider(model.provider),
+            model,
+            pinned: choice.credential.as_deref(),
+            is_last_resort,
+            is_passed: passes && outgoing.client_headers.contains_key(TYR_KEY_HEADER),
+            has_waited: false,
+            tried: Vec::new(),
+            failed_endpoints: Vec::new(),
+            avoided_endpoints: Vec::new(),
+            refused_credentials: Vec::new(),
+            failed_credentials: Vec::new(),
+            conversation: OnceCell::new(),
+        }
+    }
+
+    /// Returns `None` if an endpoint with a usable credential is likely to respond, so that the
+    /// choice keeps its place. A provider that recovers keeps it for only a part of the requests.
+    pub(crate) fn lowered_priority(&self) -> Option<Priority> {
+        let now = clock::monotonic();
+        let endpoints = self.upstream.endpoints.iter().enumerate();
+        let available = endpoints.filter(|(place, endpoint)| {
+            endpoint.state.cooldowns.is_open(now) && self.have_credential(*place)
+        });
+        let kept = available.map(|(_, endpoint)| endpoint.state.health.kept_part());
+        match kept.max() {
+            None | Some(0) => Some(Priority::LastResort),
+            Some(policy::FULL_LOAD) => None,
+            Some(part) if rand::rng().random_range(0..policy::FULL_LOAD) < part => None,
+            Some(_) => Some(Priority::Recovering),
+        }
+    }
+
+    /// `has_alternative`: another upstream choice is left.
+    pub(crate) fn next(&mut self, has_alternative: bool) -> NextTarget {
+        let uses_avoided = !has_alternative && self.tried.len() >= ATTEMPTS_BEFORE_AVOIDED;
+        if uses_avoided {
+            self.avoided_endpoints.clear();
+        }
+        loop {
+            let now = clock::monotonic();
+            let (mut candidates, mut resumes_at) = self.candidates(&self.failed_endpoints, now);
+            if candidates.is_empty() && !self.failed_endpoints.is_empty() {
+                (candidates, resumes_at) = self.candidates(&[], now);
+            }
+            let affinity = match candidates.len() {
+                0 | 1 => None,
+                _ => self.conversation(),
+            };
+            let random = rand::rng().random();
+            let Some(place) = policy::endpoint(&candidates, affinity, random) else {
+                return match resumes_at {
+                    Some(at) => NextTarget::Paused(at.saturating_duration_since(now)),
+                    None => NextTarget::None,
+                };
+            };
+            let endpoint = &self.upstream.endpoints[place];
+            let is_new_endpoint = self.tried.iter().all(|it| it.endpoint != place);
+            // After a cooldown, one request shows if the endpoint responds again. If this one has
+            // failed there, its failure says if it may be repeated.
+            let needs_leave = is_new_endpoint && !self.is_last_resort && !uses_avoided;
+            if needs_leave && !endpoint.state.cooldowns.admits(now) {
+                self.avoided_endpoints.push(place);
+                match self.avoided_endpoints.len() == self.upstream.endpoints.len() {
+                    true => return NextTarget::Avoided,
+                    false => continue,
+                }
+            }
+            let tried = self.tried.iter().filter(|it| it.endpoint == place);
+            let tried = tried.map(|it| it.credential);
+            let tried: Vec<usize> = tried
+                .chain(self.refused_credentials.iter().copied())
+                .collect();
+            let Some(credential) = self.pick_credential(place, &tried) else {
+                return NextTarget::None;
+            };
+            let target = Target {
+                endpoint: place,
+                credential,
+            };
+            self.tried.push(target);
+            return NextTarget::Attempt(NextAttempt {
+                target,
+                is_new: !tried.contains(&credential),
+                is_new_endpoint,
+            });
+        }
+    }
+
+    /// Prefers a credential that has failed at no endpoint, then one that is not in `tried`.
+    fn pick_credential(&self, place: usize, tried: &[usize]) -> Option<usize> {
+        let health = self.credentials(place).health;
+        let pick = |tried: &[usize]| {
+            let (name, random) = (&self.model.name, rand::rng().random());
+            policy::credential(self.provider, name, self.pinned, tried, &health, random)
+        };
+        let used = [tried, &self.failed_credentials].concat();
+        // One failure may be the endpoint's, which is no reason to use a credential with weight 0.
+        let is_due = |credential: usize| {
+            self.provider.credentials[credential].weight > 0 || self.failed_credentials.len() > 1
+        };
+        let unused = pick(&used).filter(|found| !used.contains(found) && is_due(*found));
+        unused.or_else(|| pick(tried))
+    }
+
+    /// The provider's pause is over.
+    pub(crate) fn note_waited(&mut self) {
+        self.has_waited = true;
+    }
+
+    /// Excludes what another attempt should not use again.
+    pub(crate) fn note_failure(&mut self, target: Target, failure: &AttemptError) {
+        if failure.is_of_endpoint() {
+            self.failed_endpoints.push(target.endpoint);
+        }
+        if failure.is_credential_refused() {
+            self.refused_credentials.push(target.credential);
+        }
+        if failure.may_be_of_credential() {
+            self.failed_credentials.push(target.credential);
+        }
+    }
+
+    /// The endpoints that the next attempt may use, and when the first paused credential
+    /// can be used again.
+    fn candidates(
+        &self,
+        left_out: &[usize],
+        now: Instant,
+    ) -> (Vec<EndpointCandidate>, Option<Instant>) {
+        let endpoints = &self.upstream.endpoints;
+        let mut resumes_at: Option<Instant> = None;
+        let mut candidates = Vec::with_capacity(endpoints.len());
+        for (place, endpoint) in endpoints.iter().enumerate() {
+            if left_out.contains(&place) {
+                continue;
+            }
+            if self.avoided_endpoints.contains(&place) || self.held_elsewhere(endpoint.id) {
+                continue;
+            }
+            let credentials = self.credentials(place);
+            if !credentials.leave_any(self.provider, self.model, self.pinned) {
+                resumes_at = resumes_at.into_iter().chain(credentials.resumes_at).min();
+                continue;
+            }
+            let is_open = endpoint.state.cooldowns.is_open(now);
+            candidates.push(EndpointCandidate {
+                place,
+                id: endpoint.id,
+                priority: endpoint.config.priority,
+                nearness: endpoint.config.nearness,
+                weight: endpoint.config.weight,
+                health: if is_open {
+                    endpoint.state.health.part()
+                } else {
+                    0
+                },
+                in_flight: endpoint.state.health.in_flight(),
+            });
+        }
+        self.prefer_zone(&mut candidates);
+        (candidates, resumes_at)
+    }
+
+    /// Returns true if another endpoint has the objects that the request refers to.
+    fn held_elsewhere(&self, endpoint: u64) -> bool {
+        let Some(held_at) = self.outgoing.held_at else {
+            return false;
+        };
+        let mut endpoints = self.upstream.endpoints.iter();
+        endpoint != held_at && endpoints.any(|known| known.id == held_at)
+    }
+
+    /// Leaves out endpoints that are as good as one in the node's zone but for the zone.
+    fn prefer_zone(&self, candidates: &mut Vec<EndpointCandidate>) {
+        let is_near =
+            |one: &EndpointCandidate| self.upstream.endpoints[one.place].config.is_in_zone;
+        if !candidates.iter().any(is_near) {
+            return;
+        }
+        let level = |one: &EndpointCandidate| (one.priority, one.nearness);
+        let working = candidates
+            .iter()
+            .filter(|one| one.weight > 0 && one.health > 0);
+        let best = working.min_by_key(|one| (level(one), !is_near(one)));
+        if let Some(best) = best.copied().filter(is_near) {
+            candidates.retain(|one| is_near(one) || level(one) != level(&best));
+        }
+    }
+
+    fn credentials(&self, place: usize) -> UsableCredentials {
+        // What is known of ours does not apply to the client's.
+        if self.is_passed || self.has_waited {
+            return UsableCredentials::default();
+        }
+        let endpoint = &self.upstream.endpoints[place];
+        let mut usable =
+            UsableCredentials::new(self.upstream, endpoint, self.model, self.is_last_resort);
+        // If one that has failed for this request may be tried again, the failure says so.
+        for tried in self.tried.iter().filter(|tried| tried.endpoint == place) {
+            if let Some(health) = usable.health.get_mut(tried.credential) {
+                *health = (*health).max(1);
+            }
+        }
+        usable
+    }
+
+    fn have_credential(&self, place: usize) -> bool {
+        let usable = self.credentials(place);
+        usable.leave_any(self.provider, self.model, self.pinned)
+    }
+
+    fn conversation(&self) -> Option<u64> {
+        *self.conversation.get_or_init(|| {
+            let header = self.upstream.config.session_header.as_ref()?;
+            conversation(self.outgoing.body, self.outgoing.client_headers.get(header))
+        })
+    }
+}

@@ -1,0 +1,55 @@
+//! Reads what a request asks of a model.
+
+use gateway_net::clock;
+use gateway_protocol::request::{BodyReader, Separator};
+use pingora_core::protocols::http::ServerSession;
+
+use crate::error_reply::invalid_body;
+use crate::hooks::{Flow, HookResult};
+use crate::request::ProxyRequest;
+use crate::{body, headers, named_models, websocket};
+
+pub(super) async fn read_body(
+    session: &mut ServerSession,
+    request: &mut ProxyRequest,
+) -> HookResult {
+    let started = clock::monotonic();
+    request.model.body = body::read(session, &mut request.ctx).await?;
+    request.model.upload_time = started.elapsed();
+    Ok(Flow::Continue)
+}
+
+/// Validates the body, and finds the model, the size of the prompt and the output bound. Hooks that
+/// change the body must run earlier, because the result has offsets into it.
+pub(super) async fn parse(session: &mut ServerSession, request: &mut ProxyRequest) -> HookResult {
+    let head = session.req_header();
+    let live = &request.ctx.live;
+    let form = body::is_form(&head.headers).then(|| Separator::read(&head.headers));
+    let reader = BodyReader {
+        endpoint: request.endpoint()?,
+        named: request.model.path_model.clone(),
+        form: form.transpose().map_err(invalid_body)?,
+        max_depth: live.bounds.max_json_depth,
+    };
+    let model = &mut request.model;
+    model.body = reader
+        .with_model(std::mem::take(&mut model.body))
+        .map_err(invalid_body)?;
+    let mut facts = reader.facts(&model.body).map_err(invalid_body)?;
+    let image_models = headers::image_models(&head.headers);
+    facts.add_image_models(image_models).map_err(invalid_body)?;
+    named_models::drop_unknown(live, &mut facts.named_terms).map_err(invalid_body)?;
+    model.facts = Some(facts);
+    model.headers = head.headers.clone();
+    model.query = head.uri.query().map(str::to_owned);
+    Ok(Flow::Continue)
+}
+
+/// A realtime session has no body. It is routed and admitted like its first response.
+pub(super) async fn read_handshake(
+    session: &mut ServerSession,
+    request: &mut ProxyRequest,
+) -> HookResult {
+    request.model = websocket::read_handshake(session.req_header())?;
+    Ok(Flow::Continue)
+}

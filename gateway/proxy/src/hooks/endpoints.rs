@@ -1,0 +1,73 @@
+//! Serves the requests that are not one call to one model.
+
+use gateway_protocol::Endpoint;
+use pingora_core::protocols::http::ServerSession;
+
+use crate::guard::RequestGuard;
+use crate::hooks::{Flow, HookResult};
+use crate::mcp::KeyTools;
+use crate::request::ProxyRequest;
+use crate::route::RequestTarget;
+use crate::{batches, mcp, models, objects, response, tool_loop, usage, websocket};
+
+/// Serves an endpoint without a model.
+pub(super) async fn serve(session: &mut ServerSession, request: &mut ProxyRequest) -> HookResult {
+    let ctx = &mut request.ctx;
+    let caller = ctx.caller()?.clone();
+    let policy = &ctx.live.policy;
+    let now = ctx.services.clock.now();
+    match &request.target {
+        RequestTarget::Object(object) => {
+            let guard = request
+                .guard
+                .insert(Box::new(RequestGuard::for_request(ctx)));
+            guard.outcome.object_kind = Some(object.kind.as_str());
+            match object.kind.endpoint() {
+                Endpoint::StoredObjects => {
+                    objects::serve(session, ctx, guard, object, &caller).await?
+                }
+                _ => batches::serve(session, ctx, guard, object, &caller).await?,
+            }
+        }
+        RequestTarget::Mcp(server) => mcp::serve(session, ctx, server.clone()).await?,
+        RequestTarget::WebSocket => {
+            let socket = websocket::accept(session, &ctx.origin.request_id, None).await?;
+            // Each message is a request of its own.
+            ctx.stop_counting();
+            websocket::serve(socket, &ctx.services).await;
+        }
+        RequestTarget::Model(id) => {
+            let model = models::one(policy, &caller.key, (ctx.protocol, now), id)?;
+            response::send_json(session, ctx, model).await?;
+        }
+        RequestTarget::Models => {
+            let query = session.req_header().uri.query().unwrap_or_default();
+            let list = models::list(policy, &caller.key, (ctx.protocol, now), query);
+            response::send_json(session, ctx, list).await?;
+        }
+        RequestTarget::Usage => {
+            response::send_json(session, ctx, usage::document(policy, &caller, now)).await?;
+        }
+        _ => return Ok(Flow::Continue),
+    }
+    Ok(Flow::Responded)
+}
+
+/// Serves a request whose key gets MCP tools. Each round passes all hooks as a subrequest.
+pub(super) async fn run_tools(
+    session: &mut ServerSession,
+    request: &mut ProxyRequest,
+) -> HookResult {
+    let endpoint = request.endpoint()?;
+    let ctx = &mut request.ctx;
+    if ctx.is_round || !tool_loop::supports(endpoint) {
+        return Ok(Flow::Continue);
+    }
+    let Some(tools) = KeyTools::for_request(ctx, &session.req_header().headers).await else {
+        return Ok(Flow::Continue);
+    };
+    let body = std::mem::take(&mut request.model.body);
+    // Boxed, because most requests pass this hook without tools.
+    Box::pin(tool_loop::serve(session, ctx, endpoint, body, &tools)).await?;
+    Ok(Flow::Responded)
+}

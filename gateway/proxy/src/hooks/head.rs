@@ -1,0 +1,148 @@
+//! The steps that need only the head of a request, and no virtual key.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use gateway_net::edge::{HEADERS_MAX, URI_MAX};
+use gateway_protocol::openai::azure;
+use gateway_protocol::{Endpoint, ErrorReason};
+use http::StatusCode;
+use http::header::{ALLOW, UPGRADE};
+use pingora_core::protocols::http::ServerSession;
+
+use crate::cors::CrossOrigin;
+use crate::error_reply::ErrorReply;
+use crate::hooks::{Flow, HookResult};
+use crate::origin::Origin;
+use crate::request::ProxyRequest;
+use crate::route::{RequestTarget, route};
+use crate::{auth, headers, overload, response, websocket};
+
+/// Normalizes the head, and finds the origin and the route of the request.
+pub(crate) fn read(session: &mut ServerSession, request: &mut ProxyRequest) {
+    let ctx = &mut request.ctx;
+    if ctx.services.readiness.is_draining() {
+        session.set_keepalive(None);
+    }
+    session.set_write_timeout(Some(ctx.live.bounds.write_stall));
+    headers::drop_underscored(session.req_header_mut());
+    auth::adopt_alias_headers(session.req_header_mut(), &ctx.live);
+    if let Some(uri) = azure::standard_uri(&session.req_header().uri) {
+        session.req_header_mut().set_uri(uri);
+    }
+    let services = &ctx.services;
+    let origin = Origin::from_session(
+        session,
+        &services.trusted_proxies,
+        services.exporter.as_ref(),
+        ctx.started_at,
+    );
+    ctx.origin = Arc::new(origin);
+    let head = session.req_header();
+    ctx.cross_origin = CrossOrigin::new(&head.headers, &ctx.live.cors);
+    let found = route(&head.method, head.uri.path(), &head.headers);
+    if found.target == RequestTarget::Upstream(Endpoint::Realtime) && ctx.cross_origin.is_allowed()
+    {
+        websocket::move_key(session.req_header_mut());
+    }
+    ctx.protocol = found.protocol;
+    ctx.endpoint = match &found.target {
+        RequestTarget::Upstream(endpoint) => Some(*endpoint),
+        RequestTarget::Mcp(_) => Some(Endpoint::Mcp),
+        RequestTarget::Object(object) => Some(object.kind.endpoint()),
+        _ => None,
+    };
+    request.target = found.target;
+    request.model.path_model = found.named;
+}
+
+/// Browsers send a preflight request without the key.
+pub(super) async fn cors_preflight(
+    session: &mut ServerSession,
+    request: &mut ProxyRequest,
+) -> HookResult {
+    let head = session.req_header();
+    let cross_origin = &request.ctx.cross_origin;
+    if !cross_origin.is_preflight(&head.method, &head.headers) {
+        return Ok(Flow::Continue);
+    }
+    let headers = cross_origin.preflight_headers(&head.headers);
+    let head = headers.map(|it| response::with_status(StatusCode::NO_CONTENT, it));
+    response::write_head(session, head).await?;
+    response::write_body(session, Bytes::new(), true).await?;
+    Ok(Flow::Responded)
+}
+
+/// Delays or refuses requests that an overloaded node could not serve in time.
+pub(super) async fn shed_load(
+    session: &mut ServerSession,
+    request: &mut ProxyRequest,
+) -> HookResult {
+    let ctx = &request.ctx;
+    if ctx.endpoint.is_some() {
+        let running = ctx.services.metrics.in_flight_now();
+        overload::admit(session, &ctx.services.overload, running, &ctx.live.bounds).await?;
+    }
+    Ok(Flow::Continue)
+}
+
+/// Refuses oversized heads, unknown paths and wrong methods.
+pub(super) async fn validate(
+    session: &mut ServerSession,
+    request: &mut ProxyRequest,
+) -> HookResult {
+    validate_http2_head(session)?;
+    match &request.target {
+        // Some clients probe this path before their first request.
+        RequestTarget::Root => {
+            let body = Bytes::from_static(br#"{"service":"tyr"}"#);
+            response::send_json(session, &request.ctx, body).await?;
+            Ok(Flow::Responded)
+        }
+        RequestTarget::Unknown { nearest } => Err(path_not_found(nearest.as_deref()).into()),
+        RequestTarget::WrongMethod { allow } => Err(wrong_method(session, allow).into()),
+        _ => Ok(Flow::Continue),
+    }
+}
+
+/// Checks the size of HTTP/2 heads. The edge checks those of HTTP/1 as bytes.
+fn validate_http2_head(session: &ServerSession) -> Result<(), ErrorReply> {
+    if !session.is_http2() {
+        return Ok(());
+    }
+    let head = session.req_header();
+    let uri = &head.uri;
+    let length = uri.path().len() + uri.query().map_or(0, |query| query.len() + 1);
+    if length > URI_MAX {
+        let message = format!("the path and query are longer than {URI_MAX} bytes");
+        return Err(ErrorReply::new(ErrorReason::UriTooLong, message));
+    }
+    if head.headers.len() > HEADERS_MAX {
+        let message = format!("the request has more than {HEADERS_MAX} headers");
+        return Err(ErrorReply::new(ErrorReason::HeadTooLarge, message));
+    }
+    Ok(())
+}
+
+fn path_not_found(nearest: Option<&str>) -> ErrorReply {
+    let message = match nearest {
+        Some(path) => format!("this path does not exist; did you mean {path}?"),
+        None => {
+            "this path does not exist; /api/, /readyz and /metrics are on the admin port".to_owned()
+        }
+    };
+    ErrorReply::new(ErrorReason::NotFound, message)
+}
+
+fn wrong_method(session: &ServerSession, allow: &str) -> ErrorReply {
+    // Clients that prefer a WebSocket fall back to POST on this response.
+    let mut reply = if session.req_header().headers.contains_key(UPGRADE) {
+        let message = "protocol upgrades are not supported; use POST";
+        ErrorReply::new(ErrorReason::UpgradeRefused, message)
+    } else {
+        let message = format!("this path accepts only {allow}");
+        ErrorReply::new(ErrorReason::MethodNotAllowed, message)
+    };
+    reply.extra_headers.push((ALLOW, allow.to_owned()));
+    reply
+}

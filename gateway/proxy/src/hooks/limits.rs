@@ -1,0 +1,266 @@
+//! Reserves what a request to a model needs, from all its limits or from none.
+//!
+//! If a strict limit is nearly used up, the tokens of the prompt are counted. If such a limit has
+//! `on_tight: clamp`, the response is limited to what is left. If a budget refuses the request, its
+//! free choices remain.
+
+use std::cell::LazyCell;
+use std::pin::pin;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use gateway_protocol::request::{RESPONSES_LEAST, RequestFacts};
+use gateway_protocol::{Endpoint, request};
+use pingora_core::protocols::http::ServerSession;
+use policy::{
+    AdmissionDecision, Admitted, Candidate, Choice, Dialect, LeaseDenials, OnTight, RouteDecision,
+};
+
+use super::routing;
+use crate::account::{AdmittedRequest, RequestAccount};
+use crate::admission::{Admission, Refusal, Reserved};
+use crate::context::CallContext;
+use crate::demand::RequestProfile;
+use crate::error_reply::ErrorReply;
+use crate::hooks::{Flow, HookResult};
+use crate::request::{ModelRequest, ProxyRequest};
+use crate::request_error::until_disconnect;
+use crate::translate::{UpstreamPlan, provider_endpoint};
+use crate::{clamp, demand, limit_headers, message_thread, named_models};
+
+/// Admits the request and opens its account.
+pub(super) async fn reserve(session: &mut ServerSession, request: &mut ProxyRequest) -> HookResult {
+    let route = request
+        .model
+        .route
+        .take()
+        .ok_or_else(ErrorReply::internal)?;
+    let admitting = admit(request.ctx.call()?, &request.model, route);
+    // A client that leaves gives up its place in a queue.
+    let (estimate, admitted) = until_disconnect(session, pin!(admitting)).await??;
+    let Estimate {
+        call,
+        facts,
+        route,
+        profile,
+        candidates,
+        ..
+    } = estimate;
+    let clamp = profile.clamp;
+    let chosen = route.choices.get(admitted.chosen);
+    if chosen.is_some_and(|choice| clamp.of(call.live.policy.model(choice.model)).is_some()) {
+        call.services.metrics.governance().clamped();
+    }
+    let details = AdmittedRequest {
+        profile,
+        model_requested: facts.model.clone(),
+        stream: facts.stream,
+        caller: call.caller.clone(),
+        rule: route.decided_by().cloned(),
+        candidates,
+        named_models: facts.named_models.clone(),
+        named_terms: facts.named_terms.clone(),
+        stored: facts.stored.clone(),
+    };
+    request.ctx.live = call.live.clone();
+    request.account = Some(RequestAccount::open(
+        call,
+        details,
+        admitted.reservation,
+        admitted.chosen,
+    ));
+    request.model.plan = Some(UpstreamPlan {
+        choices: route.choices,
+        first: admitted.chosen,
+        clamp,
+    });
+    Ok(Flow::Continue)
+}
+
+async fn admit(
+    call: CallContext,
+    request: &ModelRequest,
+    route: RouteDecision,
+) -> Result<(Estimate<'_>, Admitted), ErrorReply> {
+    let services = call.services.clone();
+    let mut admission = Admission::new(&services);
+    let mut estimate = Estimate::new(call, request, route).await?;
+    loop {
+        let routed_with = estimate.call.live.clone();
+        let reserved = estimate.reserve(admission.denials());
+        let decision = admission.decide(&mut estimate.call, reserved).await;
+        if let Some(admitted) = decision.map_err(|refusal| estimate.reply(*refusal))? {
+            return Ok((estimate, admitted));
+        }
+        // A request is judged by the configuration at the moment of its reservation.
+        if !Arc::ptr_eq(&routed_with, &estimate.call.live) {
+            let route = routing::route(&estimate.call, request)?;
+            estimate = Estimate::new(estimate.call, request, route).await?;
+        }
+    }
+}
+
+/// What a request needs of each of its upstream choices.
+struct Estimate<'a> {
+    call: CallContext,
+    body: &'a Bytes,
+    facts: &'a RequestFacts,
+    route: RouteDecision,
+    profile: RequestProfile,
+    candidates: Vec<Candidate>,
+}
+
+impl<'a> Estimate<'a> {
+    async fn new(
+        call: CallContext,
+        request: &'a ModelRequest,
+        route: RouteDecision,
+    ) -> Result<Self, ErrorReply> {
+        let facts = request.facts()?;
+        let profile = RequestProfile {
+            vertex_terms: facts.terms.at_vertex(&request.headers).map(Box::new),
+            ..RequestProfile::from_body(call.endpoint, facts)
+        };
+        if facts.stored.continues_thread {
+            let now = call.services.clock.now();
+            message_thread::check_room(
+                &call.live.policy,
+                &call.caller,
+                &route.choices,
+                &profile,
+                now,
+            )?;
+        }
+        let mut estimate = Estimate {
+            call,
+            body: &request.body,
+            facts,
+            route,
+            profile,
+            candidates: Vec::new(),
+        };
+        estimate.raise_tiny_bound();
+        estimate.candidates = estimate.estimate_demand();
+        estimate.count_if_tight().await;
+        Ok(estimate)
+    }
+
+    fn estimate_demand(&self) -> Vec<Candidate> {
+        if self.profile.vertex_terms.is_none() {
+            return self.estimate(&self.profile, &self.route.choices);
+        }
+        let on_its_terms = |choice: &Choice| {
+            let profile = RequestProfile {
+                terms: self.profile.terms_at(&self.call.live, choice.model).clone(),
+                ..self.profile.clone()
+            };
+            self.estimate(&profile, std::slice::from_ref(choice))
+        };
+        self.route.choices.iter().flat_map(on_its_terms).collect()
+    }
+
+    fn estimate(&self, profile: &RequestProfile, choices: &[Choice]) -> Vec<Candidate> {
+        let mut candidates = demand::candidates(
+            &self.call.live.policy,
+            &self.call.services.predictor,
+            &self.call.caller.key.name,
+            profile,
+            choices.iter().map(|choice| choice.model),
+        );
+        let named = (&self.facts.named_models[..], &self.facts.named_terms);
+        named_models::add_to_candidates(&self.call.live, named, profile, &mut candidates);
+        candidates
+    }
+
+    /// The smallest output bound that every choice accepts. A translation raises a smaller one.
+    fn least_of_choices(&self) -> u64 {
+        let uses_responses = self.route.choices.iter().any(|choice| {
+            let model = self.call.live.policy.model(choice.model);
+            let upstream = &self.call.live.upstreams[usize::from(model.provider.0)];
+            provider_endpoint(self.call.endpoint, self.body, model, upstream) == Endpoint::Responses
+        });
+        if uses_responses { RESPONSES_LEAST } else { 1 }
+    }
+
+    /// Makes the reservation cover the bound that providers will get.
+    fn raise_tiny_bound(&mut self) {
+        if let Some(stated @ ..RESPONSES_LEAST) = self.profile.max_output_tokens
+            && self.call.endpoint != Endpoint::Responses
+        {
+            self.profile.max_output_tokens = Some(stated.max(self.least_of_choices()));
+        }
+    }
+
+    /// Counts the tokens of the prompt if a strict limit is so close that the
+    /// estimate by bytes could decide wrongly.
+    async fn count_if_tight(&mut self) {
+        let policy = &self.call.live.policy;
+        let counts = |choice: &Choice| {
+            policy.provider(policy.model(choice.model).provider).dialect == Dialect::OpenAi
+        };
+        // Media has far more bytes than tokens and is estimated by its kind.
+        if self.facts.has_media || !self.route.choices.iter().any(counts) {
+            return;
+        }
+        let (key, user) = (&self.call.caller.key, self.call.caller.user_scope.as_ref());
+        let now = self.call.services.clock.now();
+        if !policy::is_near_strict_limit(policy, key, user, &self.candidates, now) {
+            return;
+        }
+        let counted = self.call.services.tokens.count(self.body).await;
+        let outcome = match &counted {
+            Ok(_) => "exact",
+            Err(why) => why.label(),
+        };
+        let governance = self.call.services.metrics.governance();
+        governance.prompt_counted(outcome);
+        self.profile.counted = counted.ok();
+        self.candidates = self.estimate_demand();
+    }
+
+    /// Reserves what the request needs. Lowers its output bound for limits with
+    /// `on_tight: clamp`, but never below what the provider accepts. If a budget
+    /// still refuses, only the free choices are kept.
+    fn reserve(&mut self, denials: &LeaseDenials) -> Reserved {
+        let least_of_body = LazyCell::new(|| {
+            let stated = self.facts.max_output_tokens;
+            request::min_output_tokens(self.call.endpoint, self.body, stated)
+        });
+        loop {
+            let now = self.call.services.clock.now();
+            let (key, user) = (&self.call.caller.key, self.call.caller.user_scope.as_ref());
+            let policy = &self.call.live.policy;
+            let rejection =
+                match policy::admit_after(denials, policy, key, user, &self.candidates, now) {
+                    AdmissionDecision::Admit(admitted) => return Ok(admitted),
+                    AdmissionDecision::Reject(rejection) => Box::new(rejection),
+                };
+            if rejection.shortfall.is_some() {
+                return Err(rejection);
+            }
+            let clamps = rejection.on_tight == OnTight::Clamp;
+            let least = clamps.then(|| self.least_of_choices().max(*least_of_body));
+            if !least.is_some_and(|least| self.profile.lower_bound(&rejection, least))
+                && clamp::remove_paid(&mut self.route.choices, &self.candidates, &rejection)
+                    .is_empty()
+            {
+                return Err(rejection);
+            }
+            self.candidates = self.estimate_demand();
+        }
+    }
+
+    /// The reply for a refusal, with headers for the caller's other limits.
+    fn reply(&self, mut refusal: Refusal) -> ErrorReply {
+        if let (Some(rejection), Some(candidate)) = (refusal.rejection, self.candidates.first()) {
+            let call = &self.call;
+            let now = call.services.clock.now();
+            let user = call.caller.user_scope.as_ref();
+            let checks =
+                policy::check_limits(&call.live.policy, &call.caller.key, user, candidate, now);
+            let others = limit_headers::beside(&rejection, &checks, call.protocol, now);
+            refusal.reply.extra_headers.extend(others);
+        }
+        refusal.reply
+    }
+}

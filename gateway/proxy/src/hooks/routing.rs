@@ -1,0 +1,62 @@
+//! Finds the upstream choices of a request, by the key's allow-list and the routing rules.
+
+use std::sync::Arc;
+
+use pingora_core::protocols::http::ServerSession;
+use policy::RouteDecision;
+
+use crate::context::CallContext;
+use crate::error_reply::ErrorReply;
+use crate::hooks::{Flow, HookResult};
+use crate::request::{ModelRequest, ProxyRequest};
+use crate::route_lookup::find_route;
+use crate::rule_input::RuleInput;
+use crate::{named_models, objects};
+
+/// A request that refers to a stored object can go only to the provider account that has it.
+pub(super) async fn find_stored_objects(
+    _: &mut ServerSession,
+    request: &mut ProxyRequest,
+) -> HookResult {
+    let ctx = &request.ctx;
+    let stored = &request.model.facts()?.stored;
+    request.model.holder = objects::holder(ctx, ctx.caller()?.owner(), stored).await?;
+    Ok(Flow::Continue)
+}
+
+pub(super) async fn apply_rules(_: &mut ServerSession, request: &mut ProxyRequest) -> HookResult {
+    let mut call = request.ctx.call()?;
+    // The key may have been revoked while the body arrived.
+    if !Arc::ptr_eq(&call.live, &call.services.live.load()) {
+        call.reauthenticate()?;
+        request.ctx.live = call.live.clone();
+        request.ctx.caller = Some(call.caller.clone());
+    }
+    request.model.route = Some(route(&call, &request.model)?);
+    Ok(Flow::Continue)
+}
+
+pub(super) fn route(
+    call: &CallContext,
+    request: &ModelRequest,
+) -> Result<RouteDecision, ErrorReply> {
+    let facts = request.facts()?;
+    let input = RuleInput {
+        headers: &request.headers,
+        query: request.query.as_deref(),
+    };
+    let endpoint = call.endpoint;
+    let mut route = find_route(
+        call,
+        &input,
+        &facts.model,
+        endpoint,
+        endpoint.is_translated(),
+    )?;
+    if let Some(holder) = &request.holder {
+        holder.keep_account(&call.live, &mut route.choices)?;
+    }
+    let named = (&facts.named_models[..], &facts.named_terms);
+    named_models::keep_allowed(&call.live, &call.caller.key, &mut route.choices, named)?;
+    Ok(route)
+}

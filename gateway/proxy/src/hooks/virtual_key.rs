@@ -1,0 +1,48 @@
+//! Authenticates the virtual key.
+
+use std::time::Duration;
+
+use gateway_protocol::ErrorReason;
+use pingora_core::protocols::http::ServerSession;
+
+use super::end_user;
+use crate::context::RequestContext;
+use crate::error_reply::ErrorReply;
+use crate::hooks::{Flow, HookResult};
+use crate::request::ProxyRequest;
+use crate::{auth, origin};
+
+/// Retry delay while a node that has just started catches up; most need less.
+const NOT_READY_RETRY_AFTER: Duration = Duration::from_secs(1);
+
+pub(super) async fn authenticate(
+    session: &mut ServerSession,
+    request: &mut ProxyRequest,
+) -> HookResult {
+    let ctx = &mut request.ctx;
+    check_readiness(ctx)?;
+    // Whether to trust headers that name a user depends on the peer, not on a forwarded address.
+    let peer = origin::peer_address(session);
+    let headers = &session.req_header().headers;
+    ctx.caller = Some(auth::identify(
+        &ctx.live,
+        headers,
+        peer,
+        ctx.services.clock.now(),
+    )?);
+    end_user::check_head(ctx)?;
+    Ok(Flow::Continue)
+}
+
+/// Refuses requests while the node catches up: it does not know yet what the
+/// other nodes have counted, and may lack some keys.
+fn check_readiness(ctx: &RequestContext) -> Result<(), ErrorReply> {
+    if !ctx.services.readiness.is_catching_up() {
+        return Ok(());
+    }
+    let message = "this node has just started and is still loading usage data; retry in a second";
+    Err(ErrorReply {
+        retry_after: Some(NOT_READY_RETRY_AFTER),
+        ..ErrorReply::new(ErrorReason::NotReady, message)
+    })
+}

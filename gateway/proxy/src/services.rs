@@ -1,0 +1,65 @@
+//! The services that all requests share.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+
+use arc_swap::ArcSwap;
+use cluster::Recorder;
+use gateway_config::live::LiveConfig;
+use gateway_mcp::McpServerPool;
+use gateway_net::edge::TrustedProxies;
+use gateway_telemetry::metrics::Metrics;
+use gateway_telemetry::otlp::RequestExporter;
+use gateway_telemetry::readiness::Readiness;
+use gateway_telemetry::tool_audit::ToolCallAudit;
+use policy::{Clock, OutputLengthPredictor};
+use tokio::sync::watch;
+
+use crate::object_directory::ObjectDirectory;
+use crate::overload::Overload;
+use crate::pending_jobs::PendingJobs;
+use crate::tokenizer::TokenCounter;
+use crate::wait_queue::WaitQueues;
+
+/// The services that all requests share.
+#[derive(Debug)]
+pub struct Services {
+    /// The current configuration. A request keeps the one it began with.
+    pub live: Arc<ArcSwap<LiveConfig>>,
+    /// Wall time.
+    pub clock: Arc<dyn Clock>,
+    /// Writes usage records.
+    pub recorder: Recorder,
+    /// Counters and histograms; also knows how many requests are in flight.
+    pub metrics: Arc<Metrics>,
+    /// Whether the node is ready, catching up or draining.
+    pub readiness: Arc<Readiness>,
+    /// Predicts the length of responses from earlier ones.
+    pub predictor: Arc<OutputLengthPredictor>,
+    /// Counts the tokens of prompts when a strict limit is nearly used up.
+    pub tokens: TokenCounter,
+    /// Bytes of request bodies in memory.
+    pub held_bytes: AtomicU64,
+    /// Requests that wait for a limit.
+    pub queues: WaitQueues,
+    /// The leases of strict limits, in a cluster.
+    pub leases: Option<cluster::LeaseClient>,
+    /// The objects that providers keep for virtual keys.
+    pub objects: ObjectDirectory,
+    /// What providers still work on.
+    pub jobs: PendingJobs,
+    /// The connections to MCP servers.
+    pub mcp: Arc<McpServerPool>,
+    /// Writes their calls to the audit log.
+    pub tool_audit: ToolCallAudit,
+    /// What shows an overload.
+    pub overload: Overload,
+    /// Proxies that may report the address of a client.
+    pub trusted_proxies: TrustedProxies,
+    /// Takes finished requests for OpenTelemetry, if there is a collector.
+    pub exporter: Option<RequestExporter>,
+    /// Becomes `true` when the requests that still run must end.
+    pub cut: watch::Receiver<bool>,
+    /// Becomes `true` when idle connections must end.
+    pub leaving: watch::Receiver<bool>,
+}

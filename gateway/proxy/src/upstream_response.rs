@@ -1,0 +1,69 @@
+//! A provider's response on its way from the attempts to the relay.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Instant;
+
+use bytes::Bytes;
+use gateway_net::upstream::{ActiveRequest, AnswerBody, Upstream};
+use gateway_protocol::Endpoint;
+use gateway_protocol::translation::ResponseTranslation;
+use http::response::Parts;
+use http_body::{Body as _, Frame};
+use http_body_util::BodyExt;
+
+/// A provider's response of which the head was received and nothing was sent to
+/// the client yet.
+pub(crate) struct UpstreamResponse {
+    pub parts: Parts,
+    pub body: Body,
+    pub upstream: Arc<Upstream>,
+    /// Counts the request as in flight; `None` for an error.
+    pub active: Option<ActiveRequest>,
+    pub hide_usage: bool,
+    /// The provider's endpoint.
+    pub endpoint: Endpoint,
+    /// How to translate the response; `None` if it passes unmodified.
+    pub translation: Option<Arc<ResponseTranslation>>,
+    /// When the timeout of the whole request expires.
+    pub deadline: Instant,
+    /// When the head was received.
+    pub head_at: Instant,
+}
+
+/// The body of a response to relay.
+#[derive(Debug)]
+pub(crate) enum Body {
+    Flowing(AnswerBody),
+    /// A stream whose first events were read already.
+    Opened {
+        ahead: VecDeque<Result<Bytes, ()>>,
+        rest: AnswerBody,
+    },
+    /// A short one that was read to its end first; `None` once it is returned.
+    Whole(Option<Bytes>),
+}
+
+impl Body {
+    /// Returns true if the last part is known to have been returned. Never
+    /// waits.
+    pub(crate) fn is_over(&self) -> bool {
+        match self {
+            Body::Flowing(body) => body.is_end_stream(),
+            Body::Opened { ahead, rest } => ahead.is_empty() && rest.is_end_stream(),
+            Body::Whole(bytes) => bytes.is_none(),
+        }
+    }
+
+    /// The next part, like `BodyExt::frame`. Cancel-safe.
+    pub(crate) async fn frame(&mut self) -> Option<Result<Frame<Bytes>, ()>> {
+        match self {
+            Body::Flowing(body) => Some(body.frame().await?.map_err(|_| ())),
+            Body::Opened { ahead, rest } => match ahead.pop_front() {
+                Some(read) => Some(read.map(Frame::data)),
+                None => Some(rest.frame().await?.map_err(|_| ())),
+            },
+            Body::Whole(bytes) => bytes.take().map(|bytes| Ok(Frame::data(bytes))),
+        }
+    }
+}
