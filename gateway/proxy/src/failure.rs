@@ -6,16 +6,35 @@ use bytes::Bytes;
 use cluster::EndReason;
 use gateway_protocol::ErrorReason;
 use pingora_core::protocols::http::ServerSession;
+use pingora_core::{Error, ErrorType};
 
 use crate::error_reply::{ErrorReply, truncated_name};
 use crate::guard::RequestGuard;
 use crate::request::ProxyRequest;
-use crate::request_error::RequestError;
+use crate::request_error::{Flow, RequestError};
 use crate::{body, overload, response};
+
+/// Handles the result of a phase. Returns an error if the connection must be closed.
+pub(crate) async fn conclude(
+    session: &mut ServerSession,
+    request: &mut ProxyRequest,
+    result: std::thread::Result<Result<Flow, RequestError>>,
+) -> pingora_core::Result<Flow> {
+    let error = match result {
+        Ok(Ok(flow)) => return Ok(flow),
+        Ok(Err(error)) => error,
+        Err(_) => on_panic(session, request),
+    };
+    // Boxed, so that successful requests do not carry its state.
+    match Box::pin(respond(session, request, error)).await {
+        true => Ok(Flow::Responded),
+        false => Error::err(ErrorType::ConnectionClosed),
+    }
+}
 
 /// Sends the error reply, if a response can still be sent. Returns false if the client has no
 /// complete response, so that the connection must be closed.
-pub(crate) async fn respond(
+async fn respond(
     session: &mut ServerSession,
     request: &mut ProxyRequest,
     error: RequestError,
@@ -41,7 +60,7 @@ pub(crate) async fn respond(
 }
 
 /// Returns the error for a request whose task has panicked.
-pub(crate) fn on_panic(session: &ServerSession, request: &mut ProxyRequest) -> RequestError {
+fn on_panic(session: &ServerSession, request: &mut ProxyRequest) -> RequestError {
     tracing::error!(request_id = %request.ctx.origin.request_id, "a request panicked");
     set_end(request, EndReason::Panic);
     match session.response_written() {

@@ -8,7 +8,7 @@ use crate::context::RequestContext;
 use crate::error_reply::ErrorReply;
 use crate::headers::ATTEMPTS_HEADER;
 use crate::request::{ModelRequest, ProxyRequest};
-use crate::request_error::{RequestError, check_connected};
+use crate::request_error::{Flow, RequestError, check_connected};
 use crate::translate::{OutgoingRequest, ParsedRequest};
 use crate::upstream_response::UpstreamResponse;
 use crate::{attempt, auth, relay, websocket};
@@ -16,7 +16,7 @@ use crate::{attempt, auth, relay, websocket};
 pub(crate) async fn forward(
     session: &mut ServerSession,
     request: &mut ProxyRequest,
-) -> Result<(), RequestError> {
+) -> Result<Flow, RequestError> {
     let ProxyRequest {
         ctx,
         model,
@@ -29,13 +29,15 @@ pub(crate) async fn forward(
     *model = ModelRequest::default();
     ctx.release_bytes();
     if ctx.endpoint == Some(Endpoint::Realtime) {
-        return Box::pin(websocket::serve_session(session, ctx, account, response)).await;
+        Box::pin(websocket::serve_session(session, ctx, account, response)).await?;
+        return Ok(Flow::Responded);
     }
     if let Some(translation) = &response.translation {
         // Its reader and writer have copies. The response goes on even without room: it is paid for.
         let _ = ctx.hold_bytes(3 * translation.kept_bytes());
     }
-    relay::relay(session, ctx, account, response).await
+    relay::relay(session, ctx, account, response).await?;
+    Ok(Flow::Responded)
 }
 
 /// Returns the response as soon as it is known to be the one to relay.

@@ -64,7 +64,7 @@ pub use explain::explain;
 pub use jobs::watch_jobs;
 pub use overload::{Overload, delays_accept};
 pub use pending_jobs::PendingJobs;
-pub use service::Proxy;
+pub use service::{Proxy, proxy_service};
 pub use services::Services;
 pub use tokenizer::TokenCounter;
 pub use wait_queue::WaitQueues;

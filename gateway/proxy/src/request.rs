@@ -16,7 +16,7 @@ use crate::objects::ObjectHolder;
 use crate::route::RequestTarget;
 use crate::translate::UpstreamPlan;
 /// One request to the data port.
-pub(crate) struct ProxyRequest {
+pub struct ProxyRequest {
     pub(crate) ctx: RequestContext,
     pub(crate) target: RequestTarget,
     pub(crate) model: ModelRequest,

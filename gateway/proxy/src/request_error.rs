@@ -82,3 +82,11 @@ pub(crate) async fn client_disconnected(session: &mut ServerSession) {
     }
     std::future::pending().await
 }
+
+/// What follows a hook or a phase.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Flow {
+    Continue,
+    /// The client has a complete response.
+    Responded,
+}

@@ -1,123 +1,151 @@
-//! The life of a request.
+//! The life of a request, in the phases of Pingora's proxy.
+//!
+//! | phase | work |
+//! |---|---|
+//! | `new_ctx` | takes the snapshot of the configuration |
+//! | `early_request_filter` | finds the origin and the route |
+//! | `request_filter` | runs the governance hooks: key, rules and admission |
+//! | `proxy_upstream_filter` | makes the attempts and relays the response |
+//! | `logging` | settles what is still open, and writes the access log and the trace |
+//!
+//! Tyr makes the attempts itself. Pingora's forwarding cannot resend a body over 64 KiB, and cannot
+//! hold back a response head until the first event shows whether to fail over.
 
-use std::panic::AssertUnwindSafe;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::Path;
 use std::sync::Arc;
 
 use async_trait::async_trait;
 use futures_util::FutureExt;
 use gateway_net::edge::EdgeBounds;
-use http::{Method, StatusCode};
-use pingora_core::ErrorType;
-use pingora_core::apps::{
-    HttpPersistentSettings, HttpServerApp, HttpServerOptions, ReusedHttpStream,
-};
+use pingora_core::modules::http::HttpModules;
 use pingora_core::protocols::http::ServerSession;
-use pingora_core::protocols::http::v2::server::H2Options;
-use pingora_core::server::ShutdownWatch;
+use pingora_core::server::configuration::ServerConf;
+use pingora_core::upstreams::peer::HttpPeer;
+use pingora_core::{Error, ErrorType, Result};
+use pingora_proxy::{FailToProxy, HttpProxy, ProxyHttp, Session};
 
 use crate::context::RequestContext;
 use crate::forward::forward;
-use crate::hooks::Flow;
 use crate::request::ProxyRequest;
+use crate::request_error::Flow;
 use crate::services::Services;
 use crate::subrequest::RunningRequest;
 use crate::{failure, hooks};
 
-/// The application behind the edge, which answers every request.
+/// The filters of Tyr's proxy service.
 #[derive(Debug)]
 pub struct Proxy {
     services: Arc<Services>,
-    server_options: HttpServerOptions,
-    h2_options: H2Options,
-}
-
-impl Proxy {
-    /// Creates the proxy. `bounds`: the limits of client connections.
-    pub fn new(services: Arc<Services>, bounds: &EdgeBounds) -> Self {
-        Proxy {
-            services,
-            server_options: bounds.server_options(),
-            h2_options: bounds.h2_options(),
-        }
-    }
 }
 
 #[async_trait]
-impl HttpServerApp for Proxy {
-    async fn process_new_http(
-        self: &Arc<Self>,
-        mut session: ServerSession,
-        shutdown: &ShutdownWatch,
-    ) -> Option<ReusedHttpStream> {
-        if !read_head(&mut session).await {
-            return None;
-        }
-        // The head would keep the connection open.
-        if *shutdown.borrow() {
-            session.set_keepalive(None);
-        }
-        let is_complete = serve(&mut session, RequestContext::new(&self.services)).await;
-        if !is_complete {
-            return None;
-        }
-        let settings = HttpPersistentSettings::for_session(&session);
-        let stream = session.finish().await.ok().flatten()?;
-        Some(ReusedHttpStream::from_reusable_stream(stream, settings))
+impl ProxyHttp for Proxy {
+    // Boxed, because Pingora's future has room for several copies.
+    type CTX = Box<ProxyRequest>;
+
+    fn new_ctx(&self) -> Self::CTX {
+        ProxyRequest::new(RequestContext::new(&self.services))
     }
 
-    fn server_options(&self) -> Option<&HttpServerOptions> {
-        Some(&self.server_options)
+    async fn early_request_filter(
+        &self,
+        session: &mut Session,
+        request: &mut Self::CTX,
+    ) -> Result<()> {
+        let read = catch_unwind(AssertUnwindSafe(|| hooks::head::read(session, request)));
+        if let Err(panic) = read {
+            failure::conclude(session, request, Err(panic)).await?;
+            // This phase can end a request only with an error.
+            return Error::err(ErrorType::InternalError);
+        }
+        Ok(())
     }
 
-    fn h2_options(&self) -> Option<H2Options> {
-        Some(self.h2_options.clone())
+    async fn request_filter(&self, session: &mut Session, request: &mut Self::CTX) -> Result<bool> {
+        let result = AssertUnwindSafe(hooks::run(session, request))
+            .catch_unwind()
+            .await;
+        Ok(failure::conclude(session, request, result).await? == Flow::Responded)
     }
+
+    async fn proxy_upstream_filter(
+        &self,
+        session: &mut Session,
+        request: &mut Self::CTX,
+    ) -> Result<bool> {
+        let result = AssertUnwindSafe(forward(session, request))
+            .catch_unwind()
+            .await;
+        failure::conclude(session, request, result).await?;
+        match session.response_written() {
+            Some(_) => Ok(false),
+            // A WebSocket has taken the connection. Pingora would try to send a 502.
+            None => Error::err(ErrorType::ConnectionClosed),
+        }
+    }
+
+    async fn logging(&self, _: &mut Session, _: Option<&Error>, request: &mut Self::CTX) {
+        request.finish();
+    }
+
+    /// An error means that the response is incomplete. Only a closed connection shows that.
+    async fn fail_to_proxy(&self, _: &mut Session, _: &Error, _: &mut Self::CTX) -> FailToProxy {
+        FailToProxy {
+            error_code: 0,
+            can_reuse_downstream: false,
+        }
+    }
+
+    async fn upstream_peer(&self, _: &mut Session, _: &mut Self::CTX) -> Result<Box<HttpPeer>> {
+        Error::e_explain(
+            ErrorType::InternalError,
+            "proxy_upstream_filter ends every request",
+        )
+    }
+
+    /// The access log has the failure. Pingora's line would show the query, which may have a key.
+    fn suppress_error_log(&self, _: &Session, _: &Self::CTX, _: &Error) -> bool {
+        true
+    }
+
+    /// Responses pass unmodified, so the default module for compression is left out.
+    fn init_downstream_modules(&self, _: &mut HttpModules) {}
 }
 
-/// Reads the head of a request. Returns false if there is none to serve.
-async fn read_head(session: &mut ServerSession) -> bool {
-    let status = match session.read_request().await {
-        // Such a request has no path.
-        Ok(true) if session.req_header().method == Method::CONNECT => {
-            StatusCode::METHOD_NOT_ALLOWED
-        }
-        Ok(true) => return true,
-        Ok(false) => return false,
-        Err(error) if *error.etype() == ErrorType::InvalidHTTPHeader => StatusCode::BAD_REQUEST,
-        Err(_) => {
-            session.shutdown().await;
-            return false;
-        }
+/// Creates the proxy service for the data port.
+pub fn proxy_service(
+    services: Arc<Services>,
+    bounds: &EdgeBounds,
+    threads: usize,
+) -> HttpProxy<Proxy> {
+    let conf = ServerConf {
+        threads,
+        // Pingora's unused connector would load the system's CAs, and panic if they are unreadable.
+        ca_file: Some("/dev/null".to_owned()).filter(|empty| Path::new(empty).exists()),
+        ..ServerConf::default()
     };
-    // If it cannot be sent, the client has left.
-    let _ = session.respond_error(status.as_u16()).await;
-    session.shutdown().await;
-    false
+    let mut proxy = pingora_proxy::http_proxy(&Arc::new(conf), Proxy { services });
+    proxy.server_options = Some(bounds.server_options());
+    proxy.h2_options = Some(bounds.h2_options());
+    proxy
 }
 
-/// Returns false if the response is not complete.
-async fn serve(session: &mut ServerSession, ctx: RequestContext) -> bool {
-    let mut request = ProxyRequest::new(ctx);
-    let phases = async {
-        hooks::head::read(session, &mut request);
-        match hooks::run(session, &mut request).await? {
-            Flow::Continue => forward(session, &mut request).await,
-            Flow::Responded => Ok(()),
-        }
-    };
-    let result = AssertUnwindSafe(phases).catch_unwind().await;
-    let is_complete = match result.unwrap_or_else(|_| Err(failure::on_panic(session, &mut request)))
-    {
-        Ok(()) => true,
-        Err(error) => failure::respond(session, &mut request, error).await,
-    };
-    request.finish();
-    is_complete
-}
-
-/// Serves a WebSocket message or a round of a tool loop. Boxed, because a hook calls it.
+/// Runs the same phases for a WebSocket message or a round of a tool loop. The future is boxed,
+/// because a hook calls this function.
 pub(crate) fn run_subrequest(mut session: ServerSession, ctx: RequestContext) -> RunningRequest {
     Box::pin(async move {
-        serve(&mut session, ctx).await;
+        let mut request = ProxyRequest::new(ctx);
+        let phases = async {
+            hooks::head::read(&mut session, &mut request);
+            match hooks::run(&mut session, &mut request).await? {
+                Flow::Continue => forward(&mut session, &mut request).await,
+                Flow::Responded => Ok(Flow::Responded),
+            }
+        };
+        let result = AssertUnwindSafe(phases).catch_unwind().await;
+        // The reader notices an incomplete response when the session is dropped.
+        let _ = failure::conclude(&mut session, &mut request, result).await;
+        request.finish();
     })
 }

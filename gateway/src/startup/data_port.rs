@@ -12,7 +12,7 @@ use gateway_net::edge::{
     ConnectionLimiter, DataPorts, DataService, EdgeApp, EdgeBounds, EdgeObserver, ListeningSockets,
     Liveness, NO_PROXY_HEADER, PortError, bind_shareable,
 };
-use gateway_proxy::{Proxy, delays_accept};
+use gateway_proxy::delays_accept;
 use gateway_telemetry::Metrics;
 use pingora_core::listeners::{L4BufferSettings, ListenerConfig};
 use pingora_core::server::Server;
@@ -111,7 +111,11 @@ fn data_port(
     };
     let mut server = Server::new_with_opt_and_conf(None, conf);
     let bounds = bounds(startup);
-    let proxy = Proxy::new(parts.services.clone(), &bounds);
+    let proxy = gateway_proxy::proxy_service(
+        parts.services.clone(),
+        &bounds,
+        server.configuration.threads,
+    );
     let observer = Arc::new(Observer {
         metrics: parts.metrics.clone(),
         logged: Mutex::default(),

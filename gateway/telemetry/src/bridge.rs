@@ -12,9 +12,10 @@ use tracing_subscriber::filter::LevelFilter;
 
 /// Crates that log whole heads or bodies below `info`, credentials included. They
 /// are capped at `info`, whatever the filter says.
-pub(crate) const WIRE_TARGETS: [&str; 12] = [
+pub(crate) const WIRE_TARGETS: [&str; 13] = [
     "pingora_core",
     "pingora_http",
+    "pingora_proxy",
     "hyper",
     "hyper_util",
     "h2",
@@ -28,7 +29,7 @@ pub(crate) const WIRE_TARGETS: [&str; 12] = [
 ];
 
 /// Target and start of the messages that are noise.
-const NOISE: [(&str, &str); 6] = [
+const NOISE: [(&str, &str); 8] = [
     // Every hot upgrade waits for the old process. If it waits in vain, that is another error.
     ("pingora_core::server", "No incoming socket transfer"),
     // A pooled connection was taken while it was released; Pingora opens another.
@@ -45,6 +46,8 @@ const NOISE: [(&str, &str); 6] = [
         "pingora_core::apps",
         "HTTP server fails to write to downstream",
     ),
+    ("pingora_proxy", "Fail to proxy"),
+    ("pingora_proxy", "failed to send error response"),
     ("pingora_core::apps", "H2 handshake error"),
     ("pingora_core::services", "Downstream handshake"),
 ];

@@ -92,6 +92,7 @@ fn filters_of_earlier_versions_select_the_same_code() {
 fn no_level_of_detail_shows_heads() {
     let lines = logged("trace,pingora_core=trace,h2=trace", || {
         tracing::trace!(target: "pingora_core", "Request header: canary");
+        tracing::trace!(target: "pingora_proxy", "Request header: canary");
         tracing::debug!(target: "h2::codec", "canary");
         tracing::trace!(target: "gateway::proxy", "shown");
     });

@@ -229,7 +229,11 @@ async fn a_request_that_panics_gets_a_500_and_holds_nothing() {
     let conf = CONF.replace("https://provider.example/v1", &base_url);
     let clock = Arc::new(FaultyClock::default());
     let world = world_with(&conf, clock.clone());
-    let proxy = Arc::new(Proxy::new(world.services.clone(), &EdgeBounds::default()));
+    let proxy = Arc::new(crate::proxy_service(
+        world.services.clone(),
+        &EdgeBounds::default(),
+        1,
+    ));
     let body = r#"{"model": "m", "messages": []}"#;
     let request = format!(
         "POST /v1/chat/completions HTTP/1.1\r\nhost: a\r\ncontent-length: {}\r\n\

@@ -9,7 +9,7 @@ use gateway_protocol::Endpoint;
 use pingora_core::protocols::http::ServerSession;
 
 use crate::request::ProxyRequest;
-use crate::request_error::RequestError;
+use crate::request_error::{Flow, RequestError};
 use crate::route::RequestTarget;
 mod content;
 mod end_user;
@@ -47,14 +47,6 @@ const HOOKS: &[Hook] = &[
     hook!(Model, routing::apply_rules),
     hook!(Model, limits::reserve),
 ];
-
-/// What follows a hook.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Flow {
-    Continue,
-    /// The client has a complete response.
-    Responded,
-}
 
 pub(crate) type HookResult = Result<Flow, RequestError>;
 
