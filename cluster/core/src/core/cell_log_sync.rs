@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use policy::CounterId;
 
+use super::{Core, CounterSync, Effect, LocalNode, Now};
 use crate::cell::CellKey;
-use crate::core::{Core, Effect, Now};
 use crate::lease_message::Claim;
 use crate::message::WireCell;
 use crate::origin::Origin;
@@ -31,8 +31,6 @@ pub(super) struct CellLogSync {
     pub(super) restored_usage: Vec<(Origin, WireCell)>,
 }
 
-// === impl CellLogSync ===
-
 impl CellLogSync {
     pub(super) fn mark_dirty(&mut self, key: CellKey) {
         self.dirty.insert(key);
@@ -44,39 +42,47 @@ impl CellLogSync {
     }
 }
 
-// === impl Core ===
-
 impl Core {
     /// Adds what earlier processes of this node left in the cell log.
     pub fn restore_cells(&mut self, cells: Vec<(Origin, WireCell)>, now: Now) {
-        let claims = claims_of_killed_old_processes(&cells, &self.config.name, now);
+        let claims = claims_of_killed_old_processes(&cells, &self.local.config.name, now);
         self.leases.learn(claims, now);
         let is_usage = |(_, cell): &(Origin, WireCell)| cell.counter.parse::<CounterId>().is_ok();
         let (usage, others) = cells.into_iter().partition(is_usage);
         self.cell_log.restored_usage = usage;
         self.store_sync.keep(others);
     }
+}
 
-    pub(super) fn poll_cell_log(&mut self, now: Now) {
-        let log = &self.cell_log;
-        let has_news = !log.dirty.is_empty()
-            || now.mono >= log.next_remote && self.counter_sync.has_unlogged();
-        if !log.is_writing
-            && log
+impl CellLogSync {
+    pub(super) fn poll_cell_log(
+        &mut self,
+        now: Now,
+        counter_sync: &mut CounterSync,
+        local: &mut LocalNode,
+    ) {
+        let has_news =
+            !self.dirty.is_empty() || now.mono >= self.next_remote && counter_sync.has_unlogged();
+        if !self.is_writing
+            && self
                 .failed_at
                 .map_or(has_news, |at| now.mono >= at + RETRY_AFTER)
         {
-            self.write_cell_log(now);
+            self.write_cell_log(now, counter_sync, local);
         }
     }
 
-    pub(super) fn write_cell_log(&mut self, now: Now) {
-        let mut cells = self.counter_sync.take_unlogged();
-        let own = std::mem::take(&mut self.cell_log.dirty).into_iter();
-        cells
-            .extend(own.filter_map(|key| Some((self.config.me, self.counter_sync.own_cell(key)?))));
-        self.effects.push(Effect::LogCells(cells));
-        (self.cell_log.is_writing, self.cell_log.next_remote) = (true, now.mono + REMOTE_EVERY);
+    pub(super) fn write_cell_log(
+        &mut self,
+        now: Now,
+        counter_sync: &mut CounterSync,
+        local: &mut LocalNode,
+    ) {
+        let mut cells = counter_sync.take_unlogged();
+        let own = std::mem::take(&mut self.dirty).into_iter();
+        cells.extend(own.filter_map(|key| Some((local.config.me, counter_sync.own_cell(key)?))));
+        local.effects.push(Effect::LogCells(cells));
+        (self.is_writing, self.next_remote) = (true, now.mono + REMOTE_EVERY);
     }
 }
 

@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use policy::Timestamp;
 
-use crate::core::Now;
-use crate::core::peer_links::peer::signed;
+use super::Now;
+use super::peer_links::peer::signed;
 use crate::time::CLOCK_TOLERANCE_MS;
 
 /// Smallest difference between wall clock and monotonic clock that is a step and not drift.
@@ -42,8 +42,6 @@ pub(crate) struct ClockSync {
     #[cfg(test)]
     pub(crate) newest: Timestamp,
 }
-
-// === impl ClockSync ===
 
 impl ClockSync {
     pub(crate) fn new() -> Self {

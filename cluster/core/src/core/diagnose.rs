@@ -1,7 +1,8 @@
 //! Checks the connections to all members and reports one finding per check.
 
 use super::effect::Diagnosis;
-use super::{Core, Effect, Now};
+use super::status_view::mismatch;
+use super::{Core, Effect, HeartbeatTable, LocalNode, Now, StoreSync};
 use crate::membership::Member;
 use crate::reachability::MemberState;
 
@@ -9,21 +10,27 @@ impl Core {
     pub(super) fn diagnose(&mut self, id: u64, now: Now) {
         if !self.round_trips.has_room() {
             let detail = "too many diagnoses are running: try again in a few seconds".to_owned();
-            let diagnosis = self.finding_of_me("diagnosis", false, detail);
-            self.effects.push(Effect::Diagnosed { id, diagnosis });
-            self.effects.push(Effect::DiagnosisEnded { id });
+            let diagnosis = finding_of_me("diagnosis", false, detail, &self.local);
+            self.local.effects.push(Effect::Diagnosed { id, diagnosis });
+            self.local.effects.push(Effect::DiagnosisEnded { id });
             return;
         }
         let mut findings = vec![
-            self.finding_of_me("store", self.store_sync.is_ok(), self.store_detail(now)),
-            self.finding_of_me(
+            finding_of_me(
+                "store",
+                self.store_sync.is_ok(),
+                store_detail(now, &self.store_sync, &self.heartbeats),
+                &self.local,
+            ),
+            finding_of_me(
                 "clock",
                 self.clock.offset_ms().unsigned_abs() <= 100,
                 format!("offset from cluster time: {} ms", -self.clock.offset_ms()),
+                &self.local,
             ),
         ];
-        self.diagnose_strangers(now, &mut findings);
-        let members = self.membership.members();
+        diagnose_strangers(now, &mut findings, &self.heartbeats, &self.local);
+        let members = self.local.membership.members();
         let members = members.filter(|member| member.state != MemberState::Left);
         let mut asked = Vec::new();
         for member in members {
@@ -35,27 +42,10 @@ impl Core {
             ));
         }
         for diagnosis in findings {
-            self.effects.push(Effect::Diagnosed { id, diagnosis });
+            self.local.effects.push(Effect::Diagnosed { id, diagnosis });
         }
-        self.begin_round_trips(id, asked, now);
-    }
-
-    /// Reports the nodes that use the store and are no members.
-    fn diagnose_strangers(&self, now: Now, findings: &mut Vec<Diagnosis>) {
-        let foreign = self.heartbeats.foreign().map(|name| {
-            (
-                name.as_str(),
-                "uses this database with another cluster.secret or cluster.type",
-            )
-        });
-        let missing = self.non_members().filter(|(key, it)| {
-            it.is_missing(now.mono) && self.heartbeats.is_fresh(it.origin(*key), now.mono)
-        });
-        let missing = missing.map(|(_, it)| (it.name(), "uses this database but has not joined"));
-        findings.extend(foreign.chain(missing).map(|(node, detail)| Diagnosis {
-            node: node.to_owned(),
-            ..self.finding_of_me("gossip", false, detail.to_owned())
-        }));
+        self.round_trips
+            .begin_round_trips(id, asked, now, &mut self.local);
     }
 
     /// Reports what this node already knows about a member.
@@ -77,7 +67,7 @@ impl Core {
             member.state, member.identity.addr
         );
         find("gossip", live, state.to_lowercase(), None);
-        let Some(peer) = self.peers.get(&member.identity.node) else {
+        let Some(peer) = self.local.peers.get(&member.identity.node) else {
             return;
         };
         let Some(link) = peer.link() else {
@@ -90,7 +80,7 @@ impl Core {
         }
         let unacked = link
             .sync
-            .unacked(self.counter_sync.cells().seen(self.config.me));
+            .unacked(self.counter_sync.cells().seen(self.local.config.me));
         let lag = link.sync.lag(now.mono);
         let in_time = lag.is_none_or(|lag| lag.as_secs() < 1);
         find("cells", in_time, format!("{unacked} updates pending"), lag);
@@ -100,7 +90,7 @@ impl Core {
             format!("version {}", link.protocol()),
             None,
         );
-        match self.mismatch(peer.entities.configuration()) {
+        match mismatch(peer.entities.configuration(), &self.entity_sync) {
             Some(parts) => {
                 find(
                     "configuration",
@@ -118,25 +108,53 @@ impl Core {
             .map_or_else(|| "none".to_owned(), |revision| revision.to_string());
         find("entities", !behind, format!("revision {applied}"), None);
     }
+}
 
-    pub(super) fn finding_of_me(&self, check: &'static str, ok: bool, detail: String) -> Diagnosis {
-        Diagnosis {
-            node: self.config.name.clone(),
-            check,
-            ok,
-            detail,
-            took: None,
-        }
+/// Reports the nodes that use the store and are no members.
+fn diagnose_strangers(
+    now: Now,
+    findings: &mut Vec<Diagnosis>,
+    heartbeats: &HeartbeatTable,
+    local: &LocalNode,
+) {
+    let foreign = heartbeats.foreign().map(|name| {
+        (
+            name.as_str(),
+            "uses this database with another cluster.secret or cluster.type",
+        )
+    });
+    let missing = heartbeats.non_members().filter(|(key, it)| {
+        it.is_missing(now.mono) && heartbeats.is_fresh(it.origin(*key), now.mono)
+    });
+    let missing = missing.map(|(_, it)| (it.name(), "uses this database but has not joined"));
+    findings.extend(foreign.chain(missing).map(|(node, detail)| Diagnosis {
+        node: node.to_owned(),
+        ..finding_of_me("gossip", false, detail.to_owned(), local)
+    }));
+}
+
+pub(super) fn finding_of_me(
+    check: &'static str,
+    ok: bool,
+    detail: String,
+    local: &LocalNode,
+) -> Diagnosis {
+    Diagnosis {
+        node: local.config.name.clone(),
+        check,
+        ok,
+        detail,
+        took: None,
     }
+}
 
-    fn store_detail(&self, now: Now) -> String {
-        let waiting = self.store_sync.unflushed();
-        match self.heartbeats.renewed() {
-            None => format!("no heartbeat written yet; {waiting} updates pending"),
-            Some(at) => {
-                let ago = now.mono.saturating_sub(at).as_secs();
-                format!("last heartbeat written {ago} s ago; {waiting} updates pending")
-            }
+fn store_detail(now: Now, store_sync: &StoreSync, heartbeats: &HeartbeatTable) -> String {
+    let waiting = store_sync.unflushed();
+    match heartbeats.renewed() {
+        None => format!("no heartbeat written yet; {waiting} updates pending"),
+        Some(at) => {
+            let ago = now.mono.saturating_sub(at).as_secs();
+            format!("last heartbeat written {ago} s ago; {waiting} updates pending")
         }
     }
 }

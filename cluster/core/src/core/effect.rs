@@ -144,8 +144,6 @@ pub enum StoreRequest {
     },
 }
 
-// === impl StoreRequest ===
-
 impl StoreRequest {
     /// Returns the reply for a request that was not sent or whose result is unknown.
     pub fn failed(self) -> StoreReply {

@@ -10,7 +10,7 @@ use policy::Counter;
 
 use crate::cell::Slot;
 use crate::core::peer_links::peer::Peer;
-use crate::core::{Core, Now};
+use crate::core::{Core, CounterSync, LocalNode, Now, StoreSync};
 use crate::lease::LeaseInput;
 use crate::message::HandoverBatch;
 use crate::origin::Origin;
@@ -26,23 +26,19 @@ pub(super) struct HandoverState {
     in_flight: BTreeMap<Slot, (Arc<Counter>, u64)>,
 }
 
-// === impl HandoverState ===
-
 impl HandoverState {
     pub(super) fn awaits_log(&self) -> bool {
         self.awaits_log
     }
 }
 
-// === impl Core, in the old process ===
-
 impl Core {
     /// Returns the cells of this process that have changed after a version.
     pub fn cells_for_successor(&mut self, after: u64, now: Now) -> HandoverBatch {
         // The links are closed by now.
-        self.peers.clear();
+        self.local.peers.clear();
         self.publish_all(now);
-        let origin = self.config.me;
+        let origin = self.local.config.me;
         let own = self.counter_sync.cells().origin(origin).into_iter();
         let changed = own.flat_map(|cells| cells.newer(after));
         let cells = changed.filter_map(|(key, _)| self.counter_sync.own_cell(key));
@@ -58,13 +54,10 @@ impl Core {
         self.publish_all(now);
         self.tick_leases(now);
         self.on_lease_input(LeaseInput::Close, now);
-        self.flush_last(now.mono);
+        self.store_sync
+            .flush_last(now.mono, &self.counter_sync, &mut self.local);
     }
-}
 
-// === impl Core, in the new process ===
-
-impl Core {
     /// Keeps this process from serving before the first [`super::Input::HandoverLog`].
     /// `predecessor`: the process that still runs, if any.
     pub fn expect_handover_log(&mut self, predecessor: Option<Origin>) {
@@ -76,35 +69,41 @@ impl Core {
     pub fn knows_clock(&self) -> bool {
         self.ready.knows_clock()
     }
+}
 
-    pub(super) fn on_handover_log(&mut self, batches: &[HandoverBatch], is_last: bool, now: Now) {
+impl HandoverState {
+    pub(super) fn on_handover_log(
+        &mut self,
+        batches: &[HandoverBatch],
+        is_last: bool,
+        now: Now,
+        store_sync: &mut StoreSync,
+        counter_sync: &mut CounterSync,
+        local: &mut LocalNode,
+    ) {
         for batch in batches {
-            self.merge_handover_batch(batch, now);
+            let origin = batch.origin;
+            let known = counter_sync.cells().seen(origin);
+            counter_sync.merge_cells_up_to(origin, &batch.cells, batch.version, now, local);
+            store_sync.mark_adopted_cells(origin, &batch.cells, now, counter_sync);
+            for link in local.peers.values_mut().filter_map(Peer::link_mut) {
+                link.sync.forward(origin, known, batch.version);
+            }
         }
-        let has_ended = self.handover.predecessor.take_if(|_| is_last).is_some();
-        let is_first = std::mem::take(&mut self.handover.awaits_log);
+        let has_ended = self.predecessor.take_if(|_| is_last).is_some();
+        let is_first = std::mem::take(&mut self.awaits_log);
         if is_first || has_ended || !batches.is_empty() {
-            self.count_requests_of_predecessor(now);
-        }
-    }
-
-    fn merge_handover_batch(&mut self, batch: &HandoverBatch, now: Now) {
-        let origin = batch.origin;
-        let known = self.counter_sync.cells().seen(origin);
-        self.merge_cells_up_to(origin, &batch.cells, batch.version, now);
-        self.mark_adopted_cells(origin, &batch.cells, now);
-        for link in self.peers.values_mut().filter_map(Peer::link_mut) {
-            link.sync.forward(origin, known, batch.version);
+            self.count_requests_of_predecessor(now, counter_sync);
         }
     }
 
     /// The reservations of a process that has left would otherwise count nowhere.
-    fn count_requests_of_predecessor(&mut self, now: Now) {
-        let predecessor = self.handover.predecessor.into_iter();
-        let open = predecessor.flat_map(|process| self.counter_sync.requests_in_flight(process));
+    fn count_requests_of_predecessor(&mut self, now: Now, counter_sync: &CounterSync) {
+        let predecessor = self.predecessor.into_iter();
+        let open = predecessor.flat_map(|process| counter_sync.requests_in_flight(process));
         let open: BTreeMap<_, _> = open.collect();
-        let mut before = std::mem::replace(&mut self.handover.in_flight, open);
-        for (slot, (counter, amount)) in &self.handover.in_flight {
+        let mut before = std::mem::replace(&mut self.in_flight, open);
+        for (slot, (counter, amount)) in &self.in_flight {
             let counted = before.remove(slot).map_or(0, |(_, counted)| counted);
             counter.change_remote(0, counted, *amount, now.wall);
         }

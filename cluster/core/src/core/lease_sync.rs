@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::core::peer_links::peer::Peer;
-use crate::core::{Core, Effect, Now};
+use crate::core::{Core, Effect, HeartbeatTable, LocalNode, Now};
 use crate::lease::{Fleet, LeaseEffect, LeaseInput};
 use crate::lease_message::SavedLeases;
 use crate::membership::Member;
@@ -43,11 +43,15 @@ impl Core {
         for effect in self.leases.take_effects() {
             match effect {
                 LeaseEffect::Send { to, message } => {
-                    if self.link(to.node).is_some_and(|link| link.origin() == to) {
-                        self.send(to.node, Frame::Lease(message));
+                    if self
+                        .local
+                        .link(to.node)
+                        .is_some_and(|link| link.origin() == to)
+                    {
+                        self.local.send(to.node, Frame::Lease(message));
                     }
                 }
-                effect => self.effects.push(Effect::Lease(effect)),
+                effect => self.local.effects.push(Effect::Lease(effect)),
             }
         }
     }
@@ -55,46 +59,46 @@ impl Core {
     fn refresh_fleet(&mut self, max_age: Duration, now: Now) {
         if self.fleet_at.is_none_or(|at| now.mono >= at + max_age) {
             self.fleet_at = Some(now.mono);
-            let fleet = LeaseInput::Fleet(self.fleet(now));
+            let fleet = LeaseInput::Fleet(fleet(now, &self.heartbeats, &self.local));
             self.leases.handle(fleet, &self.counter_sync, now);
         }
     }
+}
 
-    /// Silence alone proves nothing, however long: this node may be the one that is cut off.
-    fn may_hold_leases(&self, member: &Member) -> bool {
-        member.is_live() || !self.is_gone(member) && !self.heartbeats.is_stale(member.origin())
-    }
+/// Silence alone proves nothing, however long: this node may be the one that is cut off.
+fn may_hold_leases(member: &Member, heartbeats: &HeartbeatTable, local: &LocalNode) -> bool {
+    member.is_live() || !heartbeats.is_gone(member, local) && !heartbeats.is_stale(member.origin())
+}
 
-    fn fleet(&self, now: Now) -> Fleet {
-        let mut fleet = Fleet {
-            // After a handover this process learns of no new node, not even of its successor.
-            is_complete: self.heartbeats.were_read() && !self.left,
-            configured: self.config.configured_nodes,
-            ..Fleet::default()
-        };
-        for link in self.peers.values().filter_map(Peer::link) {
-            let hello = link.hello();
-            if hello.caps & CAP_LEASES != 0 && !link.is_quiet(now.mono) {
-                fleet.reachable.insert(hello.origin, hello.name.clone());
-                let round_trip = link.best_sample().map(|sample| sample.rtt);
-                fleet.round_trip = fleet.round_trip.max(round_trip.unwrap_or_default());
-            }
+fn fleet(now: Now, heartbeats: &HeartbeatTable, local: &LocalNode) -> Fleet {
+    let mut fleet = Fleet {
+        // After a handover this process learns of no new node, not even of its successor.
+        is_complete: heartbeats.were_read() && !local.left,
+        configured: local.config.configured_nodes,
+        ..Fleet::default()
+    };
+    for link in local.peers.values().filter_map(Peer::link) {
+        let hello = link.hello();
+        if hello.caps & CAP_LEASES != 0 && !link.is_quiet(now.mono) {
+            fleet.reachable.insert(hello.origin, hello.name.clone());
+            let round_trip = link.best_sample().map(|sample| sample.rtt);
+            fleet.round_trip = fleet.round_trip.max(round_trip.unwrap_or_default());
         }
-        for member in self.membership.members() {
-            let name = member.identity.name.clone();
-            if member.state == MemberState::Left {
-                fleet.departed.insert(name);
-            } else if self.may_hold_leases(member) {
-                fleet.has_old_nodes |= member.identity.caps & CAP_LEASES == 0;
-                fleet.members.insert(name);
-            }
-        }
-        let non_members = self.non_members();
-        let running = non_members.filter(|(key, it)| !self.heartbeats.is_stale(it.origin(*key)));
-        let names = running.map(|(_, it)| it.name().to_owned());
-        fleet
-            .members
-            .extend(names.chain([self.config.name.clone()]));
-        fleet
     }
+    for member in local.membership.members() {
+        let name = member.identity.name.clone();
+        if member.state == MemberState::Left {
+            fleet.departed.insert(name);
+        } else if may_hold_leases(member, heartbeats, local) {
+            fleet.has_old_nodes |= member.identity.caps & CAP_LEASES == 0;
+            fleet.members.insert(name);
+        }
+    }
+    let non_members = heartbeats.non_members();
+    let running = non_members.filter(|(key, it)| !heartbeats.is_stale(it.origin(*key)));
+    let names = running.map(|(_, it)| it.name().to_owned());
+    fleet
+        .members
+        .extend(names.chain([local.config.name.clone()]));
+    fleet
 }

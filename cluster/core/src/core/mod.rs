@@ -17,6 +17,7 @@ mod input;
 mod leader_task;
 mod lease_sync;
 mod limits;
+mod local_node;
 mod partition;
 mod peer_links;
 mod ready;
@@ -42,27 +43,27 @@ pub use self::clock::STEP_MS;
 use self::clock::{ClockSync, LEAP_MS};
 pub use self::counter_sync::cell_expiry::is_ahead;
 use self::counter_sync::state::CounterSync;
-pub use self::effect::{ClusterEvent, Diagnosis};
-pub use self::effect::{Effect, StoreRequest};
+pub use self::effect::{ClusterEvent, Diagnosis, Effect, StoreRequest};
 use self::entity_sync::state::EntitySync;
 use self::handover::HandoverState;
 use self::heartbeats::state::HeartbeatTable;
-pub use self::input::Command;
-pub use self::input::{Input, StoreReply};
+pub use self::input::{Command, Input, StoreReply};
 use self::leader_task::state::LeaderTasks;
 use self::limits::state::LimitEvaluator;
+use self::local_node::LocalNode;
 use self::partition::state::PartitionState;
+use self::peer_links::AntiEntropy;
 use self::peer_links::peer::Peer;
 use self::ready::state::StartupState;
 use self::revocation_sync::state::RevocationSync;
 use self::round_trips::state::RoundTrips;
 use self::store_sync::state::StoreSync;
 use crate::config::{LeaseConfig, PartitionPolicy, Task};
-use crate::leader_election::LeaderElection;
+use crate::core::entity_sync::announce;
 use crate::lease::{LeaseInput, Leases};
 use crate::membership::{Identity, Membership, MembershipConfig};
 use crate::message::{CAP_HOLDS, Frame, Hello, PROTOCOL_MIN};
-use crate::origin::{NodeKey, Origin};
+use crate::origin::Origin;
 pub use crate::time::Now;
 use crate::view::ClusterStats;
 
@@ -107,42 +108,30 @@ const LATE: Duration = Duration::from_millis(250);
 /// After a gap this long, the usage of other nodes is read from the store: they may be paused now.
 const PAUSED: Duration = Duration::from_secs(1);
 
-/// The state machine of one member.
+/// One member. It passes each input to the state machines that it concerns, and coordinates the steps
+/// that involve several of them.
 #[derive(Debug)]
 pub struct Core {
-    config: CoreConfig,
-    rng: StdRng,
-    membership: Membership,
+    local: LocalNode,
+    anti_entropy: AntiEntropy,
     clock: ClockSync,
     counter_sync: CounterSync,
     limit_evaluator: LimitEvaluator,
-    evaluate_all_limits: bool,
     leases: Leases,
     /// When the leases were last told about the members.
     fleet_at: Option<Duration>,
     cell_log: CellLogSync,
     handover: HandoverState,
-    peers: BTreeMap<NodeKey, Peer>,
     partition: PartitionState,
     heartbeats: HeartbeatTable,
-    leaders: LeaderElection,
-    members_changed: bool,
     leader_tasks: LeaderTasks,
     revocations: RevocationSync,
     entity_sync: EntitySync,
     ready: StartupState,
     store_sync: StoreSync,
     round_trips: RoundTrips,
-    figures: ClusterStats,
-    draining: bool,
-    left: bool,
-    name_taken: Option<Origin>,
     ticked: Duration,
     next_maintenance: Duration,
-    next_digest: Duration,
-    hurried_digests: u32,
-    next_relay_request: Duration,
-    effects: Vec<Effect>,
 }
 
 impl Core {
@@ -162,7 +151,6 @@ impl Core {
             mono,
         );
         Self {
-            membership,
             clock: ClockSync::new(),
             leases: Leases::new(
                 config.leases,
@@ -173,32 +161,32 @@ impl Core {
             fleet_at: None,
             counter_sync: CounterSync::new(config.me, counters, mono),
             limit_evaluator: LimitEvaluator::new(),
-            evaluate_all_limits: false,
             cell_log: CellLogSync::default(),
             handover: HandoverState::default(),
-            peers: BTreeMap::new(),
             partition: PartitionState::default(),
             heartbeats: HeartbeatTable::new(mono),
-            leaders: LeaderElection::new(),
-            members_changed: true,
             leader_tasks: LeaderTasks::new(&config.tasks, &config.region),
             revocations: RevocationSync::default(),
             entity_sync: EntitySync::default(),
             ready: StartupState::new(mono),
             store_sync: StoreSync::new(mono),
             round_trips: RoundTrips::default(),
-            figures: ClusterStats::default(),
-            draining: false,
-            left: false,
-            name_taken: None,
             ticked: mono,
             next_maintenance: mono,
-            next_digest: mono + peer_links::DIGEST_EVERY,
-            hurried_digests: 0,
-            next_relay_request: mono,
-            effects: Vec::new(),
-            rng,
-            config,
+            anti_entropy: AntiEntropy::new(mono),
+            local: LocalNode {
+                config,
+                rng,
+                membership,
+                peers: BTreeMap::new(),
+                effects: Vec::new(),
+                figures: ClusterStats::default(),
+                draining: false,
+                left: false,
+                name_taken: None,
+                members_changed: true,
+                evaluate_all_limits: false,
+            },
         }
     }
 
@@ -206,25 +194,34 @@ impl Core {
     pub fn handle(&mut self, input: Input, now: Now) {
         let now = self.remove_clock_step(now);
         match input {
-            Input::Datagram(bytes) => self.membership.on_datagram(&bytes, now.mono),
+            Input::Datagram(bytes) => self.local.membership.on_datagram(&bytes, now.mono),
             Input::ExchangeRequested { exchange, bytes } => {
-                self.on_exchange_request(exchange, &bytes, now)
+                self.local.on_exchange_request(exchange, &bytes, now)
             }
             Input::ExchangeCompleted { to, result } => {
                 self.on_exchange_response(to, result.as_deref().map_err(|error| *error), now);
             }
             Input::LinkUp { link, hello } => self.on_link_up(link, hello, now),
             Input::LinkDown { link, node } => self.on_link_down(link, node, now),
-            Input::DialFailed { node, refused } => self.dial_failed(node, refused, now),
+            Input::DialFailed { node, refused } => self.local.dial_failed(node, refused, now),
             Input::Frame { link, node, frame } => self.on_frame(link, node, frame, now),
             Input::Probed { node, outcome } => {
-                self.membership.on_link_probed(node, outcome, now.mono);
+                self.local
+                    .membership
+                    .on_link_probed(node, outcome, now.mono);
             }
             Input::Store(reply) => self.on_store_reply(reply, now),
             Input::CellsLogged { ok } => self.cell_log.on_written(ok, now.mono),
             Input::Lease(input) => self.on_lease_input(input, now),
-            Input::HandoverLog { batches, is_last } => self.on_handover_log(&batches, is_last, now),
-            Input::EntitiesRead { revision } => self.entities_read(revision),
+            Input::HandoverLog { batches, is_last } => self.handover.on_handover_log(
+                &batches,
+                is_last,
+                now,
+                &mut self.store_sync,
+                &mut self.counter_sync,
+                &mut self.local,
+            ),
+            Input::EntitiesRead { revision } => self.entity_sync.entities_read(revision),
             Input::Command(command) => self.run_command(command, now),
         }
         self.apply_membership_effects(now);
@@ -234,24 +231,32 @@ impl Core {
         match command {
             Command::SetSeeds(seeds) => {
                 self.ready.note_seeds();
-                self.membership.set_seeds(&seeds);
+                self.local.membership.set_seeds(&seeds);
             }
             Command::SetConfigured { nodes } => {
-                self.config.configured_nodes = nodes;
-                self.config.seeds_expected = nodes > 1;
+                self.local.config.configured_nodes = nodes;
+                self.local.config.seeds_expected = nodes > 1;
             }
-            Command::Announce(entities) => self.announce(entities),
-            Command::Revoke { hash, change } => self.revoke(&hash, &change),
-            Command::RevocationApplied { hash } => self.revocation_applied(&hash),
-            Command::RevocationPersisted { hash } => self.revocation_persisted(&hash),
-            Command::Applied { revision } => self.on_applied(revision),
-            Command::Configuration(mark) => self.set_configuration(mark),
-            Command::Notify(notice) => self.send_region(&Frame::Notice(notice)),
+            Command::Announce(entities) => announce(entities, &mut self.local),
+            Command::Revoke { hash, change } => {
+                self.revocations.revoke(&hash, &change, &mut self.local)
+            }
+            Command::RevocationApplied { hash } => {
+                self.revocations.revocation_applied(&hash, &mut self.local)
+            }
+            Command::RevocationPersisted { hash } => self.revocations.revocation_persisted(&hash),
+            Command::Applied { revision } => self.entity_sync.on_applied(revision, &mut self.local),
+            Command::Configuration(mark) => {
+                self.entity_sync.set_configuration(mark, &mut self.local)
+            }
+            Command::Notify(notice) => self.local.send_region(&Frame::Notice(notice)),
             Command::Drain => self.drain(now),
             Command::Leave => self.leave(now),
             Command::Diagnose { id } => self.diagnose(id, now),
-            Command::TaskDone(outcome) => self.task_done(outcome, now),
-            Command::TaskFailed { task, term } => self.task_failed(&task, term, now),
+            Command::TaskDone(outcome) => {
+                self.leader_tasks.task_done(outcome, now, &mut self.local)
+            }
+            Command::TaskFailed { task, term } => self.leader_tasks.task_failed(&task, term, now),
         }
     }
 
@@ -261,19 +266,19 @@ impl Core {
         let passed = now.mono.saturating_sub(self.ticked);
         self.ticked = now.mono;
         if passed >= LATE {
-            self.membership.note_lateness(passed, now.mono);
+            self.local.membership.note_lateness(passed, now.mono);
             // Data that arrived meanwhile is still unread, so it does not count as silence of a
             // link.
-            let links = self.peers.values_mut().filter_map(Peer::link_mut);
+            let links = self.local.peers.values_mut().filter_map(Peer::link_mut);
             links.for_each(|link| link.excuse_silence(passed, now.mono));
         }
         if passed >= PAUSED {
             self.store_sync.note_pause(now.mono);
-            self.evaluate_all_limits = true;
+            self.local.evaluate_all_limits = true;
         }
-        self.membership.tick(now.mono);
+        self.local.membership.tick(now.mono);
         self.apply_membership_effects(now);
-        if self.left {
+        if self.local.left {
             // After a handover, the process still serves the connections that it has.
             self.counter_sync.collect(now.wall);
             return self.tick_leases(now);
@@ -288,47 +293,51 @@ impl Core {
         }
         self.sync_cells(now);
         self.evaluate_limits(now);
-        self.poll_cell_log(now);
+        self.cell_log
+            .poll_cell_log(now, &mut self.counter_sync, &mut self.local);
         self.tick_leases(now);
     }
 
     fn maintain(&mut self, now: Now) {
         self.update_partition(now);
-        self.trust_own_clock();
+        self.clock.trust_own_clock(&self.local);
         self.update_clock_readiness(now);
-        self.watch_predecessors(&[]);
+        self.counter_sync.watch_predecessors(&[], &self.local);
         self.update_readiness(now);
         self.maintain_quota_record(now);
-        let holds = self.lacking(CAP_HOLDS).is_empty();
-        self.counter_sync.set_holds(holds, self.config.me, now.wall);
+        let holds = self.local.lacking(CAP_HOLDS).is_empty();
+        self.counter_sync
+            .set_holds(holds, self.local.config.me, now.wall);
         self.maintain_links(now);
-        self.request_missing_entities(now);
-        self.run_leader_tasks(now);
-        self.verify_outcomes(now);
+        self.entity_sync
+            .request_missing_entities(now, &mut self.local);
+        self.leader_tasks
+            .run_leader_tasks(now, &self.ready, &self.heartbeats, &mut self.local);
+        self.leader_tasks.verify_outcomes(now, &mut self.local);
         self.poll_store(now);
-        self.forget_peers();
-        self.poll_round_trips(now);
+        self.local.forget_peers();
+        self.round_trips.poll_round_trips(now, &mut self.local);
         self.apply_membership_effects(now);
     }
 
     /// Returns the pending effects, in the order in which to apply them.
     pub fn take_effects(&mut self) -> Vec<Effect> {
-        std::mem::take(&mut self.effects)
+        std::mem::take(&mut self.local.effects)
     }
 
     /// Returns the first frame that this node sends on a link.
     pub fn hello(&self) -> Hello {
         Hello {
-            origin: self.config.me,
-            name: self.config.name.clone(),
-            cluster: self.config.cluster.clone(),
-            region: self.config.region.clone(),
-            zone: self.config.zone.clone(),
-            build: self.config.build.clone(),
+            origin: self.local.config.me,
+            name: self.local.config.name.clone(),
+            cluster: self.local.config.cluster.clone(),
+            region: self.local.config.region.clone(),
+            zone: self.local.config.zone.clone(),
+            build: self.local.config.build.clone(),
             proto_min: PROTOCOL_MIN,
-            proto_max: self.config.proto_max,
-            caps: self.config.caps,
-            grpc_port: self.config.grpc_port,
+            proto_max: self.local.config.proto_max,
+            caps: self.local.config.caps,
+            grpc_port: self.local.config.grpc_port,
         }
     }
 
@@ -356,19 +365,19 @@ impl Core {
                 ms = step,
                 "the wall clock jumped: check the time synchronization of this host"
             );
-            let links = self.peers.values_mut().filter_map(Peer::link_mut);
+            let links = self.local.peers.values_mut().filter_map(Peer::link_mut);
             links.for_each(|link| link.shift_clock(step));
         }
         now
     }
 
     fn drain(&mut self, now: Now) {
-        if !std::mem::replace(&mut self.draining, true) {
-            self.membership.announce_drain();
-            self.send_all(&crate::message::Frame::Drain, None);
-            self.release_terms();
+        if !std::mem::replace(&mut self.local.draining, true) {
+            self.local.membership.announce_drain();
+            self.local.send_all(&crate::message::Frame::Drain, None);
+            self.leader_tasks.release_terms(&mut self.local);
             self.on_lease_input(LeaseInput::Drain, now);
-            self.members_changed = true;
+            self.local.members_changed = true;
         }
     }
 
@@ -376,18 +385,21 @@ impl Core {
         // The latest counts come first, so that a node that knows of the end has them.
         self.publish_all(now);
         // Without a drain before, another process of this node takes over, and this one goes on serving.
-        if self.draining {
+        if self.local.draining {
             self.tick_leases(now);
             self.on_lease_input(LeaseInput::Close, now);
         }
-        self.write_cell_log(now);
+        self.cell_log
+            .write_cell_log(now, &mut self.counter_sync, &mut self.local);
         self.drain(now);
-        self.flush_last(now.mono);
-        self.request_store(StoreRequest::FinalHeartbeat);
-        self.flush_all_again(now.mono);
-        self.end_round_trips();
-        self.membership.leave(now.mono);
-        self.left = true;
+        self.store_sync
+            .flush_last(now.mono, &self.counter_sync, &mut self.local);
+        self.local.request_store(StoreRequest::FinalHeartbeat);
+        self.store_sync
+            .flush_all_again(now.mono, &self.counter_sync, &mut self.local);
+        self.round_trips.end_round_trips(&mut self.local);
+        self.local.membership.leave(now.mono);
+        self.local.left = true;
     }
 }
 

@@ -5,9 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use policy::{Counter, Enforcement};
 
-use super::{Core, Now};
-use crate::core::limits::limit_state::LimitState;
-use crate::core::peer_links::peer::Peer;
+use super::limits::limit_state::LimitState;
+use super::limits::timing;
+use super::peer_links::peer::Peer;
+use super::{
+    Core, CounterSync, EntitySync, HeartbeatTable, LeaderTasks, Leases, LocalNode, Now,
+    StartupState,
+};
 use crate::membership::{Identity, Member};
 use crate::message::{CAP_HOLDS, ConfigurationMark};
 use crate::origin::NodeKey;
@@ -33,19 +37,20 @@ impl Core {
     /// Returns the cluster as this node sees it.
     pub fn view(&self, now: Now) -> ClusterView {
         let live: BTreeSet<NodeKey> = self
+            .local
             .live_peers()
             .map(|member| member.identity.node)
             .collect();
-        let leaders = self.leaders.current();
+        let leaders = self.leader_tasks.leaders.current();
         let held = self.leader_tasks.held(now.mono);
         ClusterView {
-            cluster: self.config.cluster.clone(),
-            node: self.config.name.clone(),
+            cluster: self.local.config.cluster.clone(),
+            node: self.local.config.name.clone(),
             members: self.member_views(now),
             caught_up: self.ready.is_caught_up(),
             degraded: self.degraded(),
-            waiting: self.waiting_features(),
-            protocol: self.common_protocol(),
+            waiting: waiting_features(&self.local),
+            protocol: common_protocol(&self.local),
             divided_among: self
                 .leases
                 .is_available(now)
@@ -85,26 +90,26 @@ impl Core {
     /// of a partition has the whole, others may have this node's quota, or it may have theirs.
     #[cfg(test)]
     pub(crate) fn goes_alone(&self) -> bool {
-        let is_free = self.config.partition == crate::config::PartitionPolicy::Available;
+        let is_free = self.local.config.partition == crate::config::PartitionPolicy::Available;
         self.partition.affects_limits(is_free)
     }
 
     /// Returns the revision of entities that each linked process is known to have applied.
     #[cfg(test)]
     pub(crate) fn applied_by(&self) -> Vec<(Origin, u64)> {
-        let peers = self.peers.iter();
+        let peers = self.local.peers.iter();
         peers
             .filter_map(|(node, peer)| {
-                let origin = self.membership.by_node(*node)?.origin();
+                let origin = self.local.membership.by_node(*node)?.origin();
                 Some((origin, peer.entities.applied()?))
             })
             .collect()
     }
 
     fn member_views(&self, now: Now) -> Vec<MemberView> {
-        let live = self.live_peers().map(|member| &member.identity);
+        let live = self.local.live_peers().map(|member| &member.identity);
         let live: BTreeMap<&str, NodeKey> = live
-            .chain([self.membership.me()])
+            .chain([self.local.membership.me()])
             .map(|identity| (identity.name.as_str(), identity.node))
             .collect();
         // A node with a new data folder has a new key. Its old one would look like a failed node.
@@ -113,104 +118,48 @@ impl Core {
             matches!(member.state, MemberState::Down | MemberState::Left)
                 && key.is_some_and(|key| *key != member.identity.node)
         };
-        let mut members = vec![self.view_of_me()];
+        let mut members = vec![view_of_me(
+            &self.entity_sync,
+            &self.leader_tasks,
+            &self.local,
+        )];
         members.extend(
-            self.membership
+            self.local
+                .membership
                 .members()
                 .filter(|member| !is_replaced(member))
                 .take(VIEW_MEMBERS - 1)
-                .map(|member| self.view_of(member, now)),
+                .map(|member| {
+                    view_of(
+                        member,
+                        now,
+                        &self.leader_tasks,
+                        &self.counter_sync,
+                        &self.local,
+                    )
+                }),
         );
         members.sort_by(|left, right| (&left.node, left.key).cmp(&(&right.node, right.key)));
         members
     }
 
-    fn view_of_me(&self) -> MemberView {
-        let me = self.membership.me();
-        let mark = self.entity_sync.configuration();
-        MemberView {
-            boot: self.config.me.boot,
-            state: MemberState::Up,
-            version: self.config.build.clone(),
-            is_self: true,
-            link_up: true,
-            clock_offset_ms: Some(0),
-            configuration_hash: mark.map(|mark| mark.hash),
-            configuration_revision: mark.and_then(|mark| mark.revision),
-            applied_revision: self.entity_sync.applied(),
-            ..self.place(me, None)
-        }
-    }
-
-    fn view_of(&self, member: &Member, now: Now) -> MemberView {
-        let identity = &member.identity;
-        let peer = self.peers.get(&identity.node);
-        let link = peer.and_then(Peer::link);
-        let best = link.and_then(|link| link.best_sample());
-        let head = self.counter_sync.cells().seen(self.config.me);
-        let mark = peer.and_then(|peer| peer.entities.configuration());
-        MemberView {
-            state: member.state,
-            link_up: link.is_some(),
-            rtt: best.map(|sample| sample.rtt),
-            lag: link.and_then(|link| link.sync.lag(now.mono)),
-            unacked: link.map_or(0, |link| link.sync.unacked(head)),
-            clock_offset_ms: best.map(|sample| sample.offset_ms),
-            configuration_hash: mark.map(|mark| mark.hash),
-            configuration_revision: mark.and_then(|mark| mark.revision),
-            applied_revision: peer.and_then(|peer| peer.entities.applied()),
-            silent_for: peer
-                .and_then(Peer::heard)
-                .map(|heard| now.mono.saturating_sub(heard)),
-            ..self.place(identity, peer)
-        }
-    }
-
-    /// Returns the part of a member's view that its identity and the leaders determine.
-    fn place(&self, identity: &Identity, peer: Option<&Peer>) -> MemberView {
-        let leaders = self.leaders.current();
-        let name = Some(&identity.name);
-        MemberView {
-            node: identity.name.clone(),
-            key: identity.node,
-            boot: identity.boot,
-            state: MemberState::Down,
-            region: identity.region.clone(),
-            zone: identity.zone.clone(),
-            version: peer.map(|peer| peer.build().to_owned()).unwrap_or_default(),
-            protocol: identity.proto_max,
-            capabilities: identity.caps,
-            address: identity.addr,
-            leader: leaders.cluster.as_ref() == name,
-            regional_leader: leaders.by_region.get(&identity.region) == name,
-            is_self: false,
-            link_up: false,
-            rtt: None,
-            lag: None,
-            unacked: 0,
-            clock_offset_ms: None,
-            configuration_hash: None,
-            configuration_revision: None,
-            applied_revision: None,
-            silent_for: None,
-        }
-    }
-
     fn degraded(&self) -> Vec<DegradedReason> {
         let mut reasons = Vec::new();
-        if self.ready.is_caught_up() && self.is_without_peers() {
+        if self.ready.is_caught_up() && is_without_peers(&self.ready, &self.heartbeats, &self.local)
+        {
             reasons.push(DegradedReason::Peers);
         }
         if !self.store_sync.is_ok() {
             reasons.push(DegradedReason::Store);
         }
-        for member in self.live_peers() {
+        for member in self.local.live_peers() {
             let node = member.identity.name.clone();
             if member.state == MemberState::Degraded {
                 reasons.push(DegradedReason::StreamsBlocked { node: node.clone() });
             }
-            let peer = self.peers.get(&member.identity.node);
-            if let Some(parts) = peer.and_then(|peer| self.mismatch(peer.entities.configuration()))
+            let peer = self.local.peers.get(&member.identity.node);
+            if let Some(parts) =
+                peer.and_then(|peer| mismatch(peer.entities.configuration(), &self.entity_sync))
             {
                 let node = node.clone();
                 reasons.push(DegradedReason::ConfigurationMismatch { node, parts });
@@ -229,14 +178,14 @@ impl Core {
         let own = [-self.clock.target_ms(), self.clock.offset_ms()];
         if let Some(ms) = own.into_iter().find(|ms| ms.unsigned_abs() > SKEW_MS) {
             reasons.push(DegradedReason::ClockSkew {
-                node: self.config.name.clone(),
+                node: self.local.config.name.clone(),
                 ms,
             });
         }
-        if let Some(by) = self.name_taken {
+        if let Some(by) = self.local.name_taken {
             reasons.push(DegradedReason::NameTaken { by: by.node });
         }
-        if let Some(duplicate) = self.membership.duplicate_identity() {
+        if let Some(duplicate) = self.local.membership.duplicate_identity() {
             let at = duplicate.addr;
             reasons.push(match duplicate.is_first {
                 true => DegradedReason::KeyTaken { at },
@@ -261,57 +210,6 @@ impl Core {
         reasons
     }
 
-    /// Returns true if other nodes are expected but none is reachable or merged, or if neither the
-    /// store nor a peer has sent any counts.
-    fn is_without_peers(&self) -> bool {
-        let others = self.config.seeds_expected || self.non_members().next().is_some();
-        let merged = self.ready.has_merged() && self.live_peers().next().is_some();
-        others && !merged || self.ready.has_no_counts()
-    }
-
-    /// Returns which parts of a peer's configuration differ; `None` if it is the same, or unknown.
-    pub(super) fn mismatch(&self, theirs: Option<&ConfigurationMark>) -> Option<Vec<String>> {
-        let (mine, theirs) = (self.entity_sync.configuration()?, theirs?);
-        if mine.hash == theirs.hash {
-            return None;
-        }
-        let all = mine.parts.iter().chain(&theirs.parts);
-        let differs =
-            |part: &&(String, [u8; 32])| !mine.parts.contains(part) || !theirs.parts.contains(part);
-        let names: BTreeSet<String> = all.filter(differs).map(|(name, _)| name.clone()).collect();
-        Some(names.into_iter().collect())
-    }
-
-    /// Returns the names of live members without a capability, this node included.
-    pub(super) fn lacking(&self, capability: u64) -> Vec<String> {
-        let mut names: Vec<String> = self
-            .live_peers()
-            .filter(|member| member.identity.caps & capability == 0)
-            .map(|member| member.identity.name.clone())
-            .collect();
-        if self.config.caps & capability == 0 {
-            names.push(self.config.name.clone());
-        }
-        names
-    }
-
-    fn waiting_features(&self) -> Vec<WaitingFeature> {
-        let nodes = self.lacking(CAP_HOLDS);
-        if nodes.is_empty() {
-            return Vec::new();
-        }
-        vec![WaitingFeature {
-            feature: "holds".to_owned(),
-            nodes,
-        }]
-    }
-
-    fn common_protocol(&self) -> u8 {
-        self.live_peers()
-            .map(|member| member.identity.proto_max)
-            .fold(self.config.proto_max, u8::min)
-    }
-
     fn limit_views(&self, now: Now) -> Vec<LimitView> {
         let mut views: Vec<LimitView> = self
             .limit_evaluator
@@ -331,7 +229,7 @@ impl Core {
                     rate: limited.rate(now.mono),
                     overshoot_bound: fleet.overshoot_bound,
                     overshoot_observed: counter.overshoot_observed(),
-                    leases: self.lease_views(counter, limited, now),
+                    leases: lease_views(counter, limited, now, &self.leases, &self.local),
                 })
             })
             .collect();
@@ -345,38 +243,12 @@ impl Core {
         views
     }
 
-    fn lease_views(&self, counter: &Counter, limited: &LimitState, now: Now) -> Vec<LeaseView> {
-        if !matches!(counter.last_limit(), Some((_, Enforcement::Strict))) {
-            return Vec::new();
-        }
-        let (free, others) = self.leases.of(counter.text(), now);
-        let own = LeaseView {
-            node: self.config.name.clone(),
-            is_self: true,
-            free,
-            rate: limited.rate_of(None, now.mono),
-            reachable: true,
-        };
-        let others = others.iter().filter(|it| !it.is_stranded).map(|lease| {
-            let key = lease.holder.node;
-            let member = self.membership.by_node(key);
-            LeaseView {
-                node: member.map_or_else(|| key.to_string(), |it| it.identity.name.clone()),
-                is_self: false,
-                free: lease.unused,
-                rate: limited.rate_of(Some(key), now.mono),
-                reachable: self.reports_directly(lease.holder, now),
-            }
-        });
-        std::iter::once(own).chain(others).collect()
-    }
-
     fn figures_now(&self, now: Now) -> ClusterStats {
-        let timing = self.timing(now.mono);
-        let gossip = self.membership.stats();
+        let timing = timing(now.mono, &self.clock, &self.local);
+        let gossip = self.local.membership.stats();
         ClusterStats {
             leases: self.leases.stats(),
-            leader_changes: self.leaders.changes(),
+            leader_changes: self.leader_tasks.leaders.changes(),
             cells: self.counter_sync.cells().len() as u64,
             origins: self.counter_sync.cells().origins().count() as u64,
             unflushed: self.store_sync.unflushed(),
@@ -385,13 +257,168 @@ impl Core {
                 ..=1 => std::time::Duration::ZERO,
                 _ => timing.staleness(),
             },
-            gossip_local_health: self.membership.local_health(),
-            peers_over_tcp: self.membership.peers_over_tcp() as u64,
+            gossip_local_health: self.local.membership.local_health(),
+            peers_over_tcp: self.local.membership.peers_over_tcp() as u64,
             probes_answered: gossip.probes_answered,
             probes_lost: gossip.probes_lost,
             exchanges_failed: gossip.exchanges_failed,
             rejoins: gossip.rejoins,
-            ..self.figures.clone()
+            ..self.local.figures.clone()
         }
     }
+}
+
+fn view_of_me(
+    entity_sync: &EntitySync,
+    leader_tasks: &LeaderTasks,
+    local: &LocalNode,
+) -> MemberView {
+    let me = local.membership.me();
+    let mark = entity_sync.configuration();
+    MemberView {
+        boot: local.config.me.boot,
+        state: MemberState::Up,
+        version: local.config.build.clone(),
+        is_self: true,
+        link_up: true,
+        clock_offset_ms: Some(0),
+        configuration_hash: mark.map(|mark| mark.hash),
+        configuration_revision: mark.and_then(|mark| mark.revision),
+        applied_revision: entity_sync.applied(),
+        ..place(me, None, leader_tasks)
+    }
+}
+
+fn view_of(
+    member: &Member,
+    now: Now,
+    leader_tasks: &LeaderTasks,
+    counter_sync: &CounterSync,
+    local: &LocalNode,
+) -> MemberView {
+    let identity = &member.identity;
+    let peer = local.peers.get(&identity.node);
+    let link = peer.and_then(Peer::link);
+    let best = link.and_then(|link| link.best_sample());
+    let head = counter_sync.cells().seen(local.config.me);
+    let mark = peer.and_then(|peer| peer.entities.configuration());
+    MemberView {
+        state: member.state,
+        link_up: link.is_some(),
+        rtt: best.map(|sample| sample.rtt),
+        lag: link.and_then(|link| link.sync.lag(now.mono)),
+        unacked: link.map_or(0, |link| link.sync.unacked(head)),
+        clock_offset_ms: best.map(|sample| sample.offset_ms),
+        configuration_hash: mark.map(|mark| mark.hash),
+        configuration_revision: mark.and_then(|mark| mark.revision),
+        applied_revision: peer.and_then(|peer| peer.entities.applied()),
+        silent_for: peer
+            .and_then(Peer::heard)
+            .map(|heard| now.mono.saturating_sub(heard)),
+        ..place(identity, peer, leader_tasks)
+    }
+}
+
+/// Returns the part of a member's view that its identity and the leaders determine.
+fn place(identity: &Identity, peer: Option<&Peer>, leader_tasks: &LeaderTasks) -> MemberView {
+    let leaders = leader_tasks.leaders.current();
+    let name = Some(&identity.name);
+    MemberView {
+        node: identity.name.clone(),
+        key: identity.node,
+        boot: identity.boot,
+        state: MemberState::Down,
+        region: identity.region.clone(),
+        zone: identity.zone.clone(),
+        version: peer.map(|peer| peer.build().to_owned()).unwrap_or_default(),
+        protocol: identity.proto_max,
+        capabilities: identity.caps,
+        address: identity.addr,
+        leader: leaders.cluster.as_ref() == name,
+        regional_leader: leaders.by_region.get(&identity.region) == name,
+        is_self: false,
+        link_up: false,
+        rtt: None,
+        lag: None,
+        unacked: 0,
+        clock_offset_ms: None,
+        configuration_hash: None,
+        configuration_revision: None,
+        applied_revision: None,
+        silent_for: None,
+    }
+}
+
+/// Returns true if other nodes are expected but none is reachable or merged, or if neither the
+/// store nor a peer has sent any counts.
+fn is_without_peers(ready: &StartupState, heartbeats: &HeartbeatTable, local: &LocalNode) -> bool {
+    let others = local.config.seeds_expected || heartbeats.non_members().next().is_some();
+    let merged = ready.has_merged() && local.live_peers().next().is_some();
+    others && !merged || ready.has_no_counts()
+}
+
+/// Returns which parts of a peer's configuration differ; `None` if it is the same, or unknown.
+pub(super) fn mismatch(
+    theirs: Option<&ConfigurationMark>,
+    entity_sync: &EntitySync,
+) -> Option<Vec<String>> {
+    let (mine, theirs) = (entity_sync.configuration()?, theirs?);
+    if mine.hash == theirs.hash {
+        return None;
+    }
+    let all = mine.parts.iter().chain(&theirs.parts);
+    let differs =
+        |part: &&(String, [u8; 32])| !mine.parts.contains(part) || !theirs.parts.contains(part);
+    let names: BTreeSet<String> = all.filter(differs).map(|(name, _)| name.clone()).collect();
+    Some(names.into_iter().collect())
+}
+
+fn waiting_features(local: &LocalNode) -> Vec<WaitingFeature> {
+    let nodes = local.lacking(CAP_HOLDS);
+    if nodes.is_empty() {
+        return Vec::new();
+    }
+    vec![WaitingFeature {
+        feature: "holds".to_owned(),
+        nodes,
+    }]
+}
+
+fn common_protocol(local: &LocalNode) -> u8 {
+    local
+        .live_peers()
+        .map(|member| member.identity.proto_max)
+        .fold(local.config.proto_max, u8::min)
+}
+
+fn lease_views(
+    counter: &Counter,
+    limited: &LimitState,
+    now: Now,
+    leases: &Leases,
+    local: &LocalNode,
+) -> Vec<LeaseView> {
+    if !matches!(counter.last_limit(), Some((_, Enforcement::Strict))) {
+        return Vec::new();
+    }
+    let (free, others) = leases.of(counter.text(), now);
+    let own = LeaseView {
+        node: local.config.name.clone(),
+        is_self: true,
+        free,
+        rate: limited.rate_of(None, now.mono),
+        reachable: true,
+    };
+    let others = others.iter().filter(|it| !it.is_stranded).map(|lease| {
+        let key = lease.holder.node;
+        let member = local.membership.by_node(key);
+        LeaseView {
+            node: member.map_or_else(|| key.to_string(), |it| it.identity.name.clone()),
+            is_self: false,
+            free: lease.unused,
+            rate: limited.rate_of(Some(key), now.mono),
+            reachable: local.reports_directly(lease.holder, now),
+        }
+    });
+    std::iter::once(own).chain(others).collect()
 }

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use policy::{Counter, Timestamp, Unit};
 
 use crate::cell::{Amounts, Slot};
-use crate::core::Core;
+use crate::core::LocalNode;
 use crate::core::counter_sync::state::CounterSync;
 use crate::heartbeat::HeartbeatRow;
 use crate::lease::KnownUsage;
@@ -128,16 +128,16 @@ impl KnownUsage for CounterSync {
     }
 }
 
-impl Core {
+impl CounterSync {
     /// Finds earlier runs of this node in the member list and in the heartbeats.
-    pub(in crate::core) fn watch_predecessors(&mut self, rows: &[HeartbeatRow]) {
-        let name = &self.config.name;
+    pub(in crate::core) fn watch_predecessors(&mut self, rows: &[HeartbeatRow], local: &LocalNode) {
+        let name = &local.config.name;
         let rows = rows.iter().filter(|row| row.name == *name);
-        let members = self.membership.members();
+        let members = local.membership.members();
         let members = members.filter(|member| member.identity.name == *name && !member.is_live());
         let origins = rows
             .map(|row| row.origin)
             .chain(members.map(Member::origin));
-        self.counter_sync.predecessors.extend(origins);
+        self.predecessors.extend(origins);
     }
 }

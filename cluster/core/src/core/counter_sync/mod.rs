@@ -6,13 +6,17 @@ pub(super) mod quota_usage;
 pub(super) mod state;
 pub(super) mod tracked_counter;
 
+use crate::cell::CellKey;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::cell::{MOST_CELLS, Merged, Slot};
 use crate::core::limits::limit_state::LimitState;
+use crate::core::limits::timing;
 use crate::core::peer_links::peer::Peer;
-use crate::core::{Core, Effect, Now};
+use crate::core::{
+    Core, CounterSync, Effect, HeartbeatTable, LocalNode, Now, StartupState, StoreSync,
+};
 use crate::enforcement;
 use crate::message::{CellBatch, Frame, WireCell};
 use crate::origin::{NodeKey, Origin};
@@ -23,8 +27,6 @@ const STILL_SAYING: Duration = Duration::from_millis(1_500);
 
 /// A process that was heard this recently over its own link reports its cells itself.
 const SPEAKING: Duration = Duration::from_secs(2);
-
-// === impl Core ===
 
 impl Core {
     /// Publishes and sends the counters that are due.
@@ -37,12 +39,14 @@ impl Core {
             self.publish_due(due, now);
         }
         if due {
-            self.counter_sync.next_sync = now.mono + self.config.sync_interval;
-            let live = self.live_origins();
-            self.counter_sync.sweep(self.config.me, &live, now.wall);
+            self.counter_sync.next_sync = now.mono + self.local.config.sync_interval;
+            let live = self.local.live_origins();
+            self.counter_sync
+                .sweep(self.local.config.me, &live, now.wall);
         }
-        self.pump(now);
-        self.send_keepalives(now);
+        self.counter_sync
+            .pump(now, &self.ready, &self.heartbeats, &mut self.local);
+        self.counter_sync.send_keepalives(now, &mut self.local);
     }
 
     /// Publishes and sends all counters that changed.
@@ -50,19 +54,30 @@ impl Core {
         self.counter_sync.collect(now.wall);
         let dirty: Vec<Slot> = self.counter_sync.dirty.iter().copied().collect();
         for slot in dirty {
-            let (keys, _) = self.counter_sync.publish(self.config.me, slot, now);
-            self.store_sync.mark_dirty(self.config.me, &keys, now.mono);
-            self.record_quota_usage(&keys);
+            let (keys, _) = self.counter_sync.publish(self.local.config.me, slot, now);
+            self.persist(&keys, now);
         }
-        self.pump(now);
+        self.counter_sync
+            .pump(now, &self.ready, &self.heartbeats, &mut self.local);
+    }
+
+    /// Queues cells that were just published for the store and for the local log.
+    fn persist(&mut self, keys: &[CellKey], now: Now) {
+        let local = &self.local;
+        self.store_sync.mark_dirty(local.config.me, keys, now.mono);
+        self.partition
+            .record_quota_usage(keys, &mut self.cell_log, &mut self.counter_sync, local);
     }
 
     fn publish_due(&mut self, on_time: bool, now: Now) {
-        let nodes = self.timing(now.mono).nodes;
+        let nodes = timing(now.mono, &self.clock, &self.local).nodes;
         let dirty: Vec<Slot> = self.counter_sync.dirty.iter().copied().collect();
         for slot in dirty {
-            if self.is_due(slot, on_time, nodes, now) {
-                let (keys, grown) = self.counter_sync.publish(self.config.me, slot, now);
+            if self
+                .counter_sync
+                .is_due(slot, on_time, nodes, now, &self.local)
+            {
+                let (keys, grown) = self.counter_sync.publish(self.local.config.me, slot, now);
                 if !keys.is_empty() {
                     self.counter_sync.last_published = Some(now.mono);
                 }
@@ -72,14 +87,15 @@ impl Core {
                     limited.add_own(grown, now.mono);
                 }
                 self.counter_sync.stale.insert(slot);
-                self.store_sync.mark_dirty(self.config.me, &keys, now.mono);
-                self.record_quota_usage(&keys);
+                self.persist(&keys, now);
             }
         }
     }
+}
 
-    fn is_due(&self, slot: Slot, on_time: bool, nodes: u64, now: Now) -> bool {
-        let Some(tracked) = self.counter_sync.counters.at(slot) else {
+impl CounterSync {
+    fn is_due(&self, slot: Slot, on_time: bool, nodes: u64, now: Now, local: &LocalNode) -> bool {
+        let Some(tracked) = self.counters.at(slot) else {
             return true;
         };
         let Some(counter) = &tracked.counter else {
@@ -93,7 +109,7 @@ impl Core {
         }
         let limit = tracked.limit_state().map(LimitState::limit);
         let total = counter.total(now.wall);
-        let base = self.config.sync_interval;
+        let base = local.config.sync_interval;
         let interval = enforcement::publish_interval(base, total, limit, nodes);
         // Rounds are not exact to the millisecond.
         if on_time && now.mono + base / 2 >= published_at + interval {
@@ -106,19 +122,21 @@ impl Core {
     }
 
     /// Sends as many cells as each link accepts.
-    pub(super) fn pump(&mut self, now: Now) {
-        let knows =
-            self.ready.is_caught_up() || !self.ready.has_no_counts() && !self.is_locked_out();
-        for peer in self.peers.values_mut() {
+    pub(super) fn pump(
+        &self,
+        now: Now,
+        ready: &StartupState,
+        heartbeats: &HeartbeatTable,
+        local: &mut LocalNode,
+    ) {
+        let knows = ready.is_caught_up()
+            || !ready.has_no_counts() && !heartbeats.is_locked_out(ready, local);
+        for peer in local.peers.values_mut() {
             let Some(link) = peer.link_mut() else {
                 continue;
             };
             link.sync.resend_overdue(now.mono);
-            let batches = link.sync.pump(
-                &self.counter_sync.store,
-                &self.counter_sync.counters,
-                now.mono,
-            );
+            let batches = link.sync.pump(&self.store, &self.counters, now.mono);
             if !batches.is_empty() {
                 link.note_sent();
             }
@@ -126,23 +144,23 @@ impl Core {
                 if link.protocol() < 2 {
                     batch.cells.iter_mut().for_each(|cell| cell.held = 0);
                 }
-                self.figures.batches_sent += 1;
-                self.figures.cells_sent += batch.cells.len() as u64;
-                self.effects.push(Effect::Frame {
+                local.figures.batches_sent += 1;
+                local.figures.cells_sent += batch.cells.len() as u64;
+                local.effects.push(Effect::Frame {
                     link: link.id(),
                     frame: Frame::Cells(batch),
                 });
             }
             // A node without counts of its own has nothing complete to offer.
             if knows && link.sync.take_caught_up() {
-                self.effects.push(Effect::Frame {
+                local.effects.push(Effect::Frame {
                     link: link.id(),
                     frame: Frame::CaughtUp,
                 });
             }
-            let acks = link.sync.take_acks(&self.counter_sync.store);
+            let acks = link.sync.take_acks(&self.store);
             if !acks.is_empty() {
-                self.effects.push(Effect::Frame {
+                local.effects.push(Effect::Frame {
                     link: link.id(),
                     frame: Frame::Ack(acks),
                 });
@@ -151,28 +169,27 @@ impl Core {
     }
 
     /// Sends empty batches for some time after the last change.
-    fn send_keepalives(&mut self, now: Now) {
-        let counter_sync = &mut self.counter_sync;
-        let Some(last) = counter_sync.last_published else {
+    fn send_keepalives(&mut self, now: Now, local: &mut LocalNode) {
+        let Some(last) = self.last_published else {
             return;
         };
         let quiet = now.mono.saturating_sub(last);
-        if now.mono < counter_sync.next_nothing
-            || quiet < self.config.sync_interval
+        if now.mono < self.next_nothing
+            || quiet < local.config.sync_interval
             || quiet > STILL_SAYING
         {
             return;
         }
-        counter_sync.next_nothing = now.mono + self.config.sync_interval;
-        let links = self.peers.values_mut().filter_map(Peer::link_mut);
+        self.next_nothing = now.mono + local.config.sync_interval;
+        let links = local.peers.values_mut().filter_map(Peer::link_mut);
         for link in links {
             if let Some(batch) = link
                 .sync
-                .empty_batch(&counter_sync.store)
+                .empty_batch(&self.store)
                 .filter(|_| link.sync.is_open())
             {
                 link.note_sent();
-                self.effects.push(Effect::Frame {
+                local.effects.push(Effect::Frame {
                     link: link.id(),
                     frame: Frame::Cells(batch),
                 });
@@ -181,48 +198,55 @@ impl Core {
     }
 
     /// Merges a batch from the node `from`.
-    pub(super) fn on_cells(&mut self, from: NodeKey, batch: &CellBatch, now: Now) {
-        self.figures.batches_received += 1;
-        self.figures.cells_received += batch.cells.len() as u64;
+    pub(super) fn on_cells(
+        &mut self,
+        from: NodeKey,
+        batch: &CellBatch,
+        now: Now,
+        store_sync: &mut StoreSync,
+        local: &mut LocalNode,
+    ) {
+        local.figures.batches_received += 1;
+        local.figures.cells_received += batch.cells.len() as u64;
         let origin = batch.origin;
-        if origin == self.config.me {
+        if origin == local.config.me {
             // Only this process knows its own cells.
             return;
         }
-        if origin.node != from && self.reports_directly(origin, now) {
+        if origin.node != from && local.reports_directly(origin, now) {
             // The batch is acknowledged, so that it is not sent again, but not merged.
-            if let Some(link) = self.link_mut(from) {
+            if let Some(link) = local.link_mut(from) {
                 link.sync.declined(batch);
             }
             return;
         }
-        let first_hand = self
+        let first_hand = local
             .link(from)
             .is_some_and(|link| link.origin() == origin && link.is_caught_up());
         for cell in &batch.cells {
-            match self.counter_sync.merge(origin, cell, now.wall) {
+            match self.merge(origin, cell, now.wall) {
                 Ok(Some((slot, grown))) if first_hand && grown > 0 => {
-                    if let Some(tracked) = self.counter_sync.counters.at_mut(slot)
+                    if let Some(tracked) = self.counters.at_mut(slot)
                         && let Some(limited) = tracked.limited()
                     {
                         limited.add_other(from, grown, now.mono);
                     }
                 }
                 Ok(Some(_)) => {}
-                Ok(None) | Err(Merged::Expired) => self.figures.cells_stale += 1,
-                Err(refused) => self.cell_refused(refused),
+                Ok(None) | Err(Merged::Expired) => local.figures.cells_stale += 1,
+                Err(refused) => self.cell_refused(refused, local),
             }
         }
-        let seen = self.counter_sync.store.seen(origin);
-        let Some(link) = self.peers.get_mut(&from).and_then(Peer::link_mut) else {
+        let seen = self.store.seen(origin);
+        let Some(link) = local.peers.get_mut(&from).and_then(Peer::link_mut) else {
             return;
         };
         let received = link.sync.received(batch, seen);
-        self.figures.gaps += u64::from(received.gap);
+        local.figures.gaps += u64::from(received.gap);
         if let Some(seen) = received.seen {
-            self.counter_sync.store.advance(origin, seen);
+            self.store.advance(origin, seen);
         }
-        self.mark_adopted_cells(origin, &batch.cells, now);
+        store_sync.mark_adopted_cells(origin, &batch.cells, now, self);
     }
 
     /// Merges cells with which those of an earlier process are complete up to a version.
@@ -232,59 +256,68 @@ impl Core {
         cells: &[WireCell],
         version: u64,
         now: Now,
+        local: &mut LocalNode,
     ) {
         let mut is_complete = true;
         for cell in cells {
             if let Err(refused @ (Merged::Refused | Merged::Ahead)) =
-                self.counter_sync.merge(origin, cell, now.wall)
+                self.merge(origin, cell, now.wall)
             {
                 is_complete = false;
-                self.cell_refused(refused);
+                self.cell_refused(refused, local);
             }
         }
         if is_complete {
-            self.counter_sync.store.advance(origin, version);
+            self.store.advance(origin, version);
         }
     }
 
-    /// Returns true if a process reports its cells itself, so that those from other nodes are
-    /// ignored.
-    pub(super) fn reports_directly(&self, origin: Origin, now: Now) -> bool {
-        self.link(origin.node)
-            .is_some_and(|link| link.origin() == origin && link.silent_for(now.mono) < SPEAKING)
-    }
-
     /// Merges the cells of the store.
-    pub(super) fn on_stored_cells(&mut self, cells: &[(Origin, WireCell)], now: Now) {
-        let me = self.config.me;
+    pub(super) fn on_stored_cells(
+        &mut self,
+        cells: &[(Origin, WireCell)],
+        now: Now,
+        local: &mut LocalNode,
+    ) {
+        let me = local.config.me;
         let mut grown = BTreeSet::new();
         for (origin, cell) in cells.iter().filter(|(origin, _)| *origin != me) {
-            match self.counter_sync.merge(*origin, cell, now.wall) {
-                Err(refused @ (Merged::Refused | Merged::Ahead)) => self.cell_refused(refused),
+            match self.merge(*origin, cell, now.wall) {
+                Err(refused @ (Merged::Refused | Merged::Ahead)) => {
+                    self.cell_refused(refused, local)
+                }
                 Ok(Some(_)) if origin.node == me.node => drop(grown.insert(*origin)),
                 _ => {}
             }
         }
-        let links = self.peers.values_mut();
+        let links = local.peers.values_mut();
         for link in links.filter_map(Peer::link_mut) {
             for origin in &grown {
-                link.sync
-                    .on_predecessor_updated(*origin, &self.counter_sync.store);
+                link.sync.on_predecessor_updated(*origin, &self.store);
             }
         }
     }
 
-    fn cell_refused(&mut self, why: Merged) {
+    fn cell_refused(&mut self, why: Merged, local: &mut LocalNode) {
         if why == Merged::Ahead {
-            self.figures.cells_ahead += 1;
+            local.figures.cells_ahead += 1;
             return;
         }
-        self.figures.cells_refused += 1;
-        if !std::mem::replace(&mut self.counter_sync.refused, true) {
+        local.figures.cells_refused += 1;
+        if !std::mem::replace(&mut self.refused, true) {
             tracing::error!(
                 most = MOST_CELLS,
                 "too many counters from other nodes: new ones are ignored; use fewer limits"
             );
         }
+    }
+}
+
+impl LocalNode {
+    /// Returns true if a process reports its cells itself, so that those from other nodes are
+    /// ignored.
+    pub(super) fn reports_directly(&self, origin: Origin, now: Now) -> bool {
+        self.link(origin.node)
+            .is_some_and(|link| link.origin() == origin && link.silent_for(now.mono) < SPEAKING)
     }
 }

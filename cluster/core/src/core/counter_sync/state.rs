@@ -58,8 +58,6 @@ pub(crate) struct CounterSync {
     pub(super) first: bool,
 }
 
-// === impl CounterSync ===
-
 impl CounterSync {
     pub(crate) fn new(me: Origin, table: Arc<CounterTable>, now: Duration) -> Self {
         Self {

@@ -31,8 +31,6 @@ pub(crate) struct TrackedCounter {
     pub(super) limited: Option<Box<LimitState>>,
 }
 
-// === impl TrackedCounter ===
-
 impl TrackedCounter {
     pub(crate) fn new(counter: Option<Arc<Counter>>) -> Self {
         Self {

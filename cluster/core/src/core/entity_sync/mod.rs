@@ -5,11 +5,12 @@
 
 pub(super) mod state;
 
+use crate::peer_entity_changes::bytes_of;
 use std::time::Duration;
 
 use rand::RngExt;
 
-use crate::core::{ClusterEvent, Core, Effect, Now, StoreRequest};
+use super::{ClusterEvent, Effect, EntitySync, LocalNode, Now, StoreRequest};
 use crate::entity::Entity;
 use crate::message::{ConfigurationMark, EntityBatch, Frame, MessageId};
 use crate::origin::NodeKey;
@@ -27,81 +28,55 @@ const FRAME_BYTES: usize = 1 << 20;
 /// Largest revision that is sent, in bytes: a link accepts no larger frame.
 const MOST_BYTES: usize = 3 << 20;
 
-// === impl Core ===
-
-impl Core {
-    /// Sends entities that were just written on this node to all peers.
-    pub(super) fn announce(&mut self, entities: Vec<Entity>) {
-        let Some(first) = entities.first() else {
-            return;
-        };
-        let after = first.revision.saturating_sub(1);
-        for batch in self.batches(after, entities) {
-            self.send_all(&Frame::Entities(batch), None);
-        }
-    }
-
-    /// Splits the changes after a revision into consecutive batches.
-    fn batches(&mut self, mut after: u64, entities: Vec<Entity>) -> Vec<EntityBatch> {
-        let mut batches = Vec::new();
-        let (frames, too_large) = in_frames(entities);
-        if let Some(revision) = too_large {
-            self.figures.revisions_too_large += 1;
-            tracing::error!(
-                revision,
-                "entity change too large to send: peers read it, and later ones, from the store"
-            );
-        }
-        for entities in frames {
-            let last = entities.last().map_or(after, |entity| entity.revision);
-            let id = MessageId(self.rng.random());
-            batches.push(EntityBatch {
-                id,
-                after,
-                entities,
-            });
-            after = last;
-        }
-        batches
-    }
-
-    pub(super) fn on_entities(&mut self, from: NodeKey, batch: EntityBatch) {
-        self.figures.entities_received += batch.entities.len() as u64;
-        self.send(from, Frame::Received(batch.id));
+impl EntitySync {
+    pub(super) fn on_entities(&mut self, from: NodeKey, batch: EntityBatch, local: &mut LocalNode) {
+        local.figures.entities_received += batch.entities.len() as u64;
+        local.send(from, Frame::Received(batch.id));
         if let Some(last) = batch.entities.last() {
-            self.entity_sync.brought = self.entity_sync.brought.max(Some(last.revision));
-            self.effects.push(Effect::Offer {
+            self.brought = self.brought.max(Some(last.revision));
+            local.effects.push(Effect::Offer {
                 after: batch.after,
                 entities: batch.entities,
             });
-            self.effects
+            local
+                .effects
                 .push(Effect::ClusterEvent(ClusterEvent::EntitiesChanged));
         }
     }
 
-    pub(super) fn on_entities_requested(&mut self, node: NodeKey, after: u64) {
-        if let Some(peer) = self.peers.get_mut(&node) {
+    pub(super) fn on_entities_requested(
+        &mut self,
+        node: NodeKey,
+        after: u64,
+        local: &mut LocalNode,
+    ) {
+        if let Some(peer) = local.peers.get_mut(&node) {
             peer.entities.wants = Some(after);
         }
-        self.load_entities_for_peers();
+        self.load_entities_for_peers(local);
     }
 
     /// Reads the entities that peers requested. Only one request to the store is pending at a time
     /// and serves all peers that wait for the same revision, because many ask after an outage.
-    fn load_entities_for_peers(&mut self) {
-        let linked = self.peers.values().filter(|peer| peer.link().is_some());
+    fn load_entities_for_peers(&mut self, local: &mut LocalNode) {
+        let linked = local.peers.values().filter(|peer| peer.link().is_some());
         let Some(after) = linked.filter_map(|peer| peer.entities.wants).min() else {
             return;
         };
-        if !std::mem::replace(&mut self.entity_sync.asking, true) {
-            self.request_store(StoreRequest::EntitiesSince { after });
+        if !std::mem::replace(&mut self.asking, true) {
+            local.request_store(StoreRequest::EntitiesSince { after });
         }
     }
 
     /// Sends the entities to the peers that requested them. After a failure the peers ask again.
-    pub(super) fn entities_found(&mut self, after: u64, found: Result<Vec<Entity>, ()>) {
-        self.entity_sync.asking = false;
-        let asked = self.peers.iter_mut();
+    pub(super) fn entities_found(
+        &mut self,
+        after: u64,
+        found: Result<Vec<Entity>, ()>,
+        local: &mut LocalNode,
+    ) {
+        self.asking = false;
+        let asked = local.peers.iter_mut();
         let asked: Vec<NodeKey> = asked
             .filter_map(|(node, peer)| {
                 peer.entities
@@ -110,64 +85,66 @@ impl Core {
                     .map(|_| *node)
             })
             .collect();
-        for batch in self.batches(after, found.unwrap_or_default()) {
+        for batch in batches(after, found.unwrap_or_default(), local) {
             for node in &asked {
-                self.send(*node, Frame::Entities(batch.clone()));
+                local.send(*node, Frame::Entities(batch.clone()));
             }
         }
-        self.load_entities_for_peers();
+        self.load_entities_for_peers(local);
     }
 
     /// Records that this node has applied the entities up to `revision`, and informs the peers.
-    pub(super) fn on_applied(&mut self, revision: u64) {
+    pub(super) fn on_applied(&mut self, revision: u64, local: &mut LocalNode) {
         self.entities_read(revision);
-        if self.entity_sync.applied != Some(revision) {
-            self.entity_sync.applied = Some(revision);
-            self.send_all(&Frame::Applied { revision }, None);
+        if self.applied != Some(revision) {
+            self.applied = Some(revision);
+            local.send_all(&Frame::Applied { revision }, None);
         }
     }
 
     /// Records that the entity log has delivered everything up to `revision`. If peers have sent
     /// nothing newer, a peer that is still ahead is asked for more at once.
     pub(super) fn entities_read(&mut self, revision: u64) {
-        let entity_sync = &mut self.entity_sync;
-        entity_sync.read = entity_sync.read.max(revision);
-        if entity_sync
-            .brought
-            .take_if(|last| *last <= revision)
-            .is_some()
-        {
-            entity_sync.next_ask = Duration::ZERO;
+        self.read = self.read.max(revision);
+        if self.brought.take_if(|last| *last <= revision).is_some() {
+            self.next_ask = Duration::ZERO;
         }
     }
 
     /// Returns true if a linked peer has applied newer entities than this node.
-    pub(super) fn is_behind(&self) -> bool {
-        let linked = self.peers.values().filter(|peer| peer.link().is_some());
+    pub(super) fn is_behind(&self, local: &LocalNode) -> bool {
+        let linked = local.peers.values().filter(|peer| peer.link().is_some());
         linked
             .filter_map(|peer| peer.entities.applied)
-            .any(|theirs| theirs > self.entity_sync.applied.unwrap_or(0))
+            .any(|theirs| theirs > self.applied.unwrap_or(0))
     }
 
-    pub(super) fn on_peer_applied(&mut self, node: NodeKey, revision: u64, now: Now) {
-        let mine = self.entity_sync.known();
-        let Some(peer) = self.peers.get_mut(&node) else {
+    pub(super) fn on_peer_applied(
+        &self,
+        node: NodeKey,
+        revision: u64,
+        now: Now,
+        local: &mut LocalNode,
+    ) {
+        let mine = self.known();
+        let Some(peer) = local.peers.get_mut(&node) else {
             return;
         };
         peer.entities.applied = Some(revision);
         if revision > mine && peer.entities.ahead_since.is_none() {
             peer.entities.ahead_since = Some(now.mono);
-            self.effects.push(Effect::PeerAhead { revision });
-            self.effects
+            local.effects.push(Effect::PeerAhead { revision });
+            local
+                .effects
                 .push(Effect::ClusterEvent(ClusterEvent::EntitiesChanged));
         }
     }
 
     /// Requests entities from a peer that has been ahead for too long.
-    pub(super) fn request_missing_entities(&mut self, now: Now) {
-        let mine = self.entity_sync.known();
+    pub(super) fn request_missing_entities(&mut self, now: Now, local: &mut LocalNode) {
+        let mine = self.known();
         let mut ahead = None;
-        for (node, peer) in &mut self.peers {
+        for (node, peer) in &mut local.peers {
             if peer.entities.applied.is_none_or(|theirs| theirs <= mine) || peer.link().is_none() {
                 peer.entities.ahead_since = None;
             } else if peer
@@ -179,17 +156,52 @@ impl Core {
             }
         }
         if let Some((_, node)) = ahead
-            && now.mono >= self.entity_sync.next_ask
+            && now.mono >= self.next_ask
         {
-            self.entity_sync.next_ask = now.mono + ASK_EVERY;
-            self.send(node, Frame::EntitiesWanted { after: mine });
+            self.next_ask = now.mono + ASK_EVERY;
+            local.send(node, Frame::EntitiesWanted { after: mine });
         }
     }
 
-    pub(super) fn set_configuration(&mut self, mark: ConfigurationMark) {
-        self.send_all(&Frame::Configuration(mark.clone()), None);
-        self.entity_sync.mark = Some(mark);
+    pub(super) fn set_configuration(&mut self, mark: ConfigurationMark, local: &mut LocalNode) {
+        local.send_all(&Frame::Configuration(mark.clone()), None);
+        self.mark = Some(mark);
     }
+}
+
+/// Sends entities that were just written on this node to all peers.
+pub(super) fn announce(entities: Vec<Entity>, local: &mut LocalNode) {
+    let Some(first) = entities.first() else {
+        return;
+    };
+    let after = first.revision.saturating_sub(1);
+    for batch in batches(after, entities, local) {
+        local.send_all(&Frame::Entities(batch), None);
+    }
+}
+
+/// Splits the changes after a revision into consecutive batches.
+fn batches(mut after: u64, entities: Vec<Entity>, local: &mut LocalNode) -> Vec<EntityBatch> {
+    let mut batches = Vec::new();
+    let (frames, too_large) = in_frames(entities);
+    if let Some(revision) = too_large {
+        local.figures.revisions_too_large += 1;
+        tracing::error!(
+            revision,
+            "entity change too large to send: peers read it, and later ones, from the store"
+        );
+    }
+    for entities in frames {
+        let last = entities.last().map_or(after, |entity| entity.revision);
+        let id = MessageId(local.rng.random());
+        batches.push(EntityBatch {
+            id,
+            after,
+            entities,
+        });
+        after = last;
+    }
+    batches
 }
 
 /// Splits a list between revisions, so that each part fits into a frame. A revision that is too
@@ -204,7 +216,7 @@ fn in_frames(entities: Vec<Entity>) -> (Vec<Vec<Entity>>, Option<u64>) {
         while let Some(next) = entities.next_if(|next| next.revision == revision) {
             same.push(next);
         }
-        let size: usize = same.iter().map(weight).sum();
+        let size: usize = same.iter().map(bytes_of).sum();
         if size > MOST_BYTES {
             too_large = Some(revision);
             break;
@@ -220,11 +232,6 @@ fn in_frames(entities: Vec<Entity>) -> (Vec<Vec<Entity>>, Option<u64>) {
         frames.push(frame);
     }
     (frames, too_large)
-}
-
-fn weight(entity: &Entity) -> usize {
-    let body = entity.body.as_ref().map_or(0, |body| body.len());
-    entity.kind.len() + entity.name.len() + body + 64
 }
 
 #[cfg(test)]

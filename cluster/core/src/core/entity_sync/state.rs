@@ -30,8 +30,6 @@ pub(crate) struct PeerEntities {
     pub(super) ahead_since: Option<Duration>,
 }
 
-// === impl PeerEntities ===
-
 impl PeerEntities {
     pub(crate) fn applied(&self) -> Option<u64> {
         self.applied
@@ -50,8 +48,6 @@ impl PeerEntities {
         self.ahead_since = None;
     }
 }
-
-// === impl EntitySync ===
 
 impl EntitySync {
     /// Returns the revision of entities that this node has applied.

@@ -15,33 +15,37 @@ pub(super) mod state;
 use std::time::Duration;
 
 use crate::core::heartbeats::state::{EVERY, MOST, NonMember, STALE};
-use crate::core::{Core, Now, StoreRequest};
+use crate::core::{HeartbeatTable, LocalNode, Now, StartupState, StoreRequest};
 use crate::heartbeat::{DEPARTED_NAME, HeartbeatRow};
-use crate::origin::NodeKey;
+use crate::membership::Member;
+use crate::origin::{NodeKey, Origin};
 
-impl Core {
+impl HeartbeatTable {
     /// Renews this node's row and reads all others. They are read even if all members are
     /// reachable: nodes whose seed lists have no node in common find each other only here.
-    pub(super) fn refresh_heartbeats(&mut self, now: Duration) {
-        let beats = &mut self.heartbeats;
-        if now < beats.next {
+    pub(super) fn refresh_heartbeats(&mut self, now: Duration, local: &mut LocalNode) {
+        if now < self.next {
             return;
         }
-        if beats.asked.is_some() || beats.reading {
+        if self.asked.is_some() || self.reading {
             return;
         }
-        beats.next = now + EVERY;
-        beats.asked = Some(now);
-        beats.reading = true;
-        self.request_store(StoreRequest::RenewHeartbeat);
-        self.request_store(StoreRequest::ReadHeartbeats);
+        self.next = now + EVERY;
+        self.asked = Some(now);
+        self.reading = true;
+        local.request_store(StoreRequest::RenewHeartbeat);
+        local.request_store(StoreRequest::ReadHeartbeats);
     }
 
     /// Returns the rows of this cluster's nodes, and reports the others.
-    pub(super) fn authentic_rows(&mut self, rows: Vec<HeartbeatRow>) -> Vec<HeartbeatRow> {
+    pub(super) fn authentic_rows(
+        &mut self,
+        rows: Vec<HeartbeatRow>,
+        local: &LocalNode,
+    ) -> Vec<HeartbeatRow> {
         let is_known = |row: &HeartbeatRow| {
-            let member = self.membership.by_node(row.origin.node);
-            row.origin.node == self.config.me.node
+            let member = local.membership.by_node(row.origin.node);
+            row.origin.node == local.config.me.node
                 || member.is_some_and(|member| member.identity.boot == row.origin.boot)
         };
         let (ours, foreign): (Vec<_>, Vec<_>) = rows
@@ -49,13 +53,13 @@ impl Core {
             .partition(|row| row.is_authentic || is_known(row));
         let running = foreign.iter();
         let running = running.filter(|row| row.stale_for < STALE && row.name != DEPARTED_NAME);
-        let is_older = |row: &HeartbeatRow| row.origin.boot < self.config.me.boot;
-        self.heartbeats.has_older_foreign = running.clone().any(is_older);
+        let is_older = |row: &HeartbeatRow| row.origin.boot < local.config.me.boot;
+        self.has_older_foreign = running.clone().any(is_older);
         let unknown = running.map(|row| row.name.clone()).take(MOST).collect();
         // Gossip may not know a process of an older build yet when its row is first read.
-        let before = std::mem::replace(&mut self.heartbeats.unknown, unknown);
-        let names = &before & &self.heartbeats.unknown;
-        if self.heartbeats.foreign != names {
+        let before = std::mem::replace(&mut self.unknown, unknown);
+        let names = &before & &self.unknown;
+        if self.foreign != names {
             if !names.is_empty() {
                 tracing::warn!(
                     nodes = Vec::from_iter(names.iter().map(String::as_str)).join(", "),
@@ -63,43 +67,74 @@ impl Core {
                      database: correct them, or give them a database of their own"
                 );
             }
-            self.heartbeats.foreign = names;
+            self.foreign = names;
         }
         ours
     }
 
     /// Returns true if nodes with another secret used the store first, and this node has joined none. If
     /// it served, each side would spend the whole of every eventual limit.
-    pub(super) fn is_locked_out(&self) -> bool {
-        self.config.seeds_expected && self.heartbeats.has_older_foreign && !self.ready.has_merged()
+    pub(super) fn is_locked_out(&self, ready: &StartupState, local: &LocalNode) -> bool {
+        local.config.seeds_expected && self.has_older_foreign && !ready.has_merged()
     }
 
     /// Updates which processes with a row are no members.
-    pub(super) fn update_non_members(&mut self, now: Now) {
-        let mut non_members = std::mem::take(&mut self.heartbeats.non_members);
+    pub(super) fn update_non_members(&mut self, now: Now, local: &LocalNode) {
+        let mut non_members = std::mem::take(&mut self.non_members);
         for (node, non_member) in &mut non_members {
-            let known = self.is_known(*node, non_member);
+            let known = is_known(*node, non_member, local);
             non_member.since = match known {
                 true => None,
                 false => non_member.since.or(Some(now.mono)),
             };
         }
-        self.heartbeats.non_members = non_members;
+        self.non_members = non_members;
     }
 
     /// Returns the processes with a row that are no members.
     pub(super) fn non_members(&self) -> impl Iterator<Item = (NodeKey, &NonMember)> {
-        let non_members = self.heartbeats.non_members.iter();
+        let non_members = self.non_members.iter();
         non_members
             .filter(|(_, non_member)| non_member.since.is_some())
             .map(|(node, non_member)| (*node, non_member))
     }
 
-    /// Returns true if membership knows the state of this process, or if a later one has its key or
-    /// its name.
-    fn is_known(&self, node: NodeKey, non_member: &NonMember) -> bool {
-        let member = self.membership.by_node(node);
-        member.is_some_and(|member| member.is_live() || member.identity.boot >= non_member.boot)
-            || self.is_named_later(&non_member.name, non_member.boot)
+    /// Returns true if a process can no longer be a member: a later one of its node has replaced
+    /// it, or no member list has it and its heartbeat is stale.
+    pub(super) fn is_defunct(&self, origin: Origin, local: &LocalNode) -> bool {
+        let me = local.config.me;
+        let listed = local.membership.by_node(origin.node);
+        let known = match origin.node == me.node {
+            true => Some(me.boot),
+            false => listed.map(|member| member.identity.boot),
+        };
+        self.is_replaced(origin)
+            || match known {
+                Some(boot) => boot > origin.boot,
+                None => self.was_old(origin),
+            }
     }
+
+    /// Returns true if an unreachable member is certainly no longer part of the cluster.
+    pub(super) fn is_gone(&self, member: &Member, local: &LocalNode) -> bool {
+        use crate::reachability::MemberState::{Down, Left};
+        let identity = &member.identity;
+        match member.state {
+            Left => true,
+            Down => {
+                member.announced_drain
+                    || self.is_replaced(member.origin())
+                    || local.is_named_later(&identity.name, identity.boot)
+            }
+            _ => false,
+        }
+    }
+}
+
+/// Returns true if membership knows the state of this process, or if a later one has its key or
+/// its name.
+fn is_known(node: NodeKey, non_member: &NonMember, local: &LocalNode) -> bool {
+    let member = local.membership.by_node(node);
+    member.is_some_and(|member| member.is_live() || member.identity.boot >= non_member.boot)
+        || local.is_named_later(&non_member.name, non_member.boot)
 }

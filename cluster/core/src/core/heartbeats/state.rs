@@ -68,8 +68,6 @@ pub(crate) struct NonMember {
     young: Duration,
 }
 
-// === impl HeartbeatTable ===
-
 impl HeartbeatTable {
     pub(crate) fn new(now: Duration) -> Self {
         Self {
@@ -185,8 +183,6 @@ impl HeartbeatTable {
         self.rows.as_ref()?.get(&node)
     }
 }
-
-// === impl NonMember ===
 
 impl NonMember {
     pub(crate) fn name(&self) -> &str {

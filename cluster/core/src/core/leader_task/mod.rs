@@ -13,7 +13,9 @@ use std::time::Duration;
 use crate::config::TaskScope;
 use crate::core::leader_task::outcome_tracker::OutcomeStatus;
 use crate::core::leader_task::state::{CLUSTER, LeaderTask, SEAL, SEAL_EVERY};
-use crate::core::{ClusterEvent, Core, Effect, Now, StoreRequest};
+use crate::core::{
+    ClusterEvent, Effect, HeartbeatTable, LeaderTasks, LocalNode, Now, StartupState, StoreRequest,
+};
 use crate::leader_election::{LeaderCandidate, elect_leaders};
 use crate::message::{Frame, OUTCOME_BYTES, Outcome};
 use crate::reachability::MemberState;
@@ -33,59 +35,50 @@ const WITHOUT_STORE: Duration = Duration::from_secs(60);
 /// Wait before a failed task runs again.
 const AFTER_FAILURE: Duration = Duration::from_secs(60);
 
-// === impl Core ===
-
-impl Core {
+impl LeaderTasks {
     /// Updates the leaders, renews terms, and starts the tasks that are due.
-    pub(super) fn run_leader_tasks(&mut self, now: Now) {
-        self.watch_store(now);
-        let changed = std::mem::take(&mut self.members_changed);
-        if changed || now.mono >= self.leaders.due() {
-            self.evaluate_leaders(now);
+    pub(super) fn run_leader_tasks(
+        &mut self,
+        now: Now,
+        ready: &StartupState,
+        heartbeats: &HeartbeatTable,
+        local: &mut LocalNode,
+    ) {
+        // Informs the others when this node can no longer renew a term, and when it can again.
+        let away = has_lost_store(now.mono, ready, heartbeats);
+        if std::mem::replace(&mut self.store_away, away) != away {
+            local.members_changed = true;
+            local.send_all(&Frame::StoreAway { away }, None);
         }
-        for at in 0..self.leader_tasks.list.len() {
-            let leads = self.leads(&self.leader_tasks.list[at]) && self.ready.is_caught_up();
+        let changed = std::mem::take(&mut local.members_changed);
+        if changed || now.mono >= self.leaders.due() {
+            self.evaluate_leaders(now, ready, local);
+        }
+        for at in 0..self.list.len() {
+            let leads = self.leads(&self.list[at], local) && ready.is_caught_up();
             if leads {
-                self.renew_term(at, now);
-                self.start_task(at, now);
+                self.renew_term(at, now, local);
+                self.start_task(at, now, local);
             } else {
-                self.release_term(at);
+                self.release_term(at, local);
             }
         }
     }
 
-    /// Informs the others when this node can no longer renew a term, and when it can again.
-    fn watch_store(&mut self, now: Now) {
-        let away = self.has_lost_store(now.mono);
-        if std::mem::replace(&mut self.leader_tasks.store_away, away) != away {
-            self.members_changed = true;
-            self.send_all(&Frame::StoreAway { away }, None);
-        }
-    }
-
-    /// Returns true if this node's heartbeat was not renewed for longer than a term lasts.
-    fn has_lost_store(&self, now: Duration) -> bool {
-        let passed = match self.heartbeats.renewed() {
-            Some(at) => now.saturating_sub(at),
-            None => self.ready.runs_for(now),
-        };
-        passed >= LEASE
-    }
-
-    fn evaluate_leaders(&mut self, now: Now) {
+    fn evaluate_leaders(&mut self, now: Now, ready: &StartupState, local: &LocalNode) {
         let me = LeaderCandidate {
-            name: &self.config.name,
-            region: &self.config.region,
-            eligible: !self.draining
-                && self.ready.is_caught_up()
-                && self.name_taken.is_none()
-                && self
+            name: &local.config.name,
+            region: &local.config.region,
+            eligible: !local.draining
+                && ready.is_caught_up()
+                && local.name_taken.is_none()
+                && local
                     .membership
                     .duplicate_identity()
                     .is_none_or(|duplicate| !duplicate.is_first),
         };
-        let others = self.live_peers().map(|member| {
-            let peer = self.peers.get(&member.identity.node);
+        let others = local.live_peers().map(|member| {
+            let peer = local.peers.get(&member.identity.node);
             let candidate = LeaderCandidate {
                 name: &member.identity.name,
                 region: &member.identity.region,
@@ -93,7 +86,7 @@ impl Core {
             };
             (candidate, peer.is_some_and(|peer| peer.has_lost_store()))
         });
-        let mut all: Vec<_> = others.chain([(me, self.leader_tasks.store_away)]).collect();
+        let mut all: Vec<_> = others.chain([(me, self.store_away)]).collect();
         // If no candidate reaches the store, all remain eligible, for tasks that need no term.
         if all.iter().any(|(one, away)| one.eligible && !away) {
             for (one, away) in &mut all {
@@ -107,35 +100,35 @@ impl Core {
         }
     }
 
-    fn leads(&self, leader_task: &LeaderTask) -> bool {
+    fn leads(&self, leader_task: &LeaderTask, local: &LocalNode) -> bool {
         let leaders = self.leaders.current();
         let leader = match leader_task.task.scope {
             TaskScope::Cluster => leaders.cluster.as_ref(),
             TaskScope::Region => leaders.by_region.get(&leader_task.scope),
         };
         // A node that drains stays the leader for a moment, but has released its terms for good.
-        leader == Some(&self.config.name) && !self.draining
+        leader == Some(&local.config.name) && !local.draining
     }
 
-    fn renew_term(&mut self, at: usize, now: Now) {
-        let leader_task = &mut self.leader_tasks.list[at];
+    fn renew_term(&mut self, at: usize, now: Now, local: &mut LocalNode) {
+        let leader_task = &mut self.list[at];
         if now.mono >= leader_task.next_ask && leader_task.asked.is_none() {
             leader_task.asked = Some(now.mono);
             leader_task.next_ask = now.mono + RENEW;
             let (scope, task) = (leader_task.scope.clone(), leader_task.task.name.clone());
-            self.request_store(StoreRequest::TakeTerm { scope, task });
+            local.request_store(StoreRequest::TakeTerm { scope, task });
         }
     }
 
-    fn release_term(&mut self, at: usize) {
-        let leader_task = &mut self.leader_tasks.list[at];
+    fn release_term(&mut self, at: usize, local: &mut LocalNode) {
+        let leader_task = &mut self.list[at];
         leader_task.store_away = None;
         leader_task.running = None;
         // A node that leads again has no term to renew, so it asks at once.
         leader_task.next_ask = Duration::ZERO;
         if let Some((term, _)) = leader_task.held.take() {
             let (scope, task) = (leader_task.scope.clone(), leader_task.task.name.clone());
-            self.request_store(StoreRequest::ReleaseTerm { scope, task, term });
+            local.request_store(StoreRequest::ReleaseTerm { scope, task, term });
         }
     }
 
@@ -145,23 +138,24 @@ impl Core {
         task: &str,
         result: Result<Option<u64>, ()>,
         now: Now,
+        local: &mut LocalNode,
     ) {
-        let Some(at) =
-            self.leader_tasks.list.iter().position(|leader_task| {
-                leader_task.task.name == task && leader_task.scope == scope
-            })
+        let Some(at) = self
+            .list
+            .iter()
+            .position(|leader_task| leader_task.task.name == task && leader_task.scope == scope)
         else {
             return;
         };
-        let leads = self.leads(&self.leader_tasks.list[at]);
-        let leader_task = &mut self.leader_tasks.list[at];
+        let leads = self.leads(&self.list[at], local);
+        let leader_task = &mut self.list[at];
         // The lease began between the request and its answer.
         let asked = leader_task.asked.take().unwrap_or(now.mono);
         match result {
             Ok(Some(term)) => {
                 leader_task.held = Some((term, asked + (LEASE - MARGIN)));
                 leader_task.store_away = None;
-                self.set_granted_term(&(task.to_owned(), scope.to_owned()), term);
+                self.set_granted_term(&(task.to_owned(), scope.to_owned()), term, local);
             }
             Ok(None) => {
                 leader_task.held = None;
@@ -173,17 +167,17 @@ impl Core {
             }
         }
         if !leads {
-            self.release_term(at);
+            self.release_term(at, local);
         }
     }
 
-    fn start_task(&mut self, at: usize, now: Now) {
-        let leader_task = &self.leader_tasks.list[at];
+    fn start_task(&mut self, at: usize, now: Now, local: &mut LocalNode) {
+        let leader_task = &self.list[at];
         if now.mono < leader_task.next_run || leader_task.runs(now.mono) {
             return;
         }
         let key = (leader_task.task.name.clone(), leader_task.scope.clone());
-        let known = self.leader_tasks.outcomes.newest(&key.0, &key.1);
+        let known = self.outcomes.newest(&key.0, &key.1);
         // The previous leader may have run it shortly before.
         let every = u64::try_from(leader_task.task.every.as_millis()).unwrap_or(u64::MAX);
         // An outcome that is further in the future comes from a wrong clock.
@@ -199,13 +193,14 @@ impl Core {
             None if without_store => known.map_or(0, |known| known.term),
             None => return,
         };
-        let leader_task = &mut self.leader_tasks.list[at];
+        let leader_task = &mut self.list[at];
         leader_task.running = Some((term, now.mono));
         let (task, scope) = key;
         if task == SEAL {
-            self.request_store(StoreRequest::SealWindows { term });
+            local.request_store(StoreRequest::SealWindows { term });
         } else {
-            self.effects
+            local
+                .effects
                 .push(Effect::ClusterEvent(ClusterEvent::RunTask {
                     task,
                     scope,
@@ -215,7 +210,7 @@ impl Core {
     }
 
     pub(super) fn windows_sealed(&mut self, term: u64, ok: bool, now: Now) {
-        if let Some(leader_task) = self.leader_tasks.find(SEAL, CLUSTER)
+        if let Some(leader_task) = self.find(SEAL, CLUSTER)
             && leader_task
                 .running
                 .is_some_and(|(running, _)| running == term)
@@ -227,8 +222,8 @@ impl Core {
     }
 
     /// Handles the outcome of a task that this node ran.
-    pub(super) fn task_done(&mut self, outcome: Outcome, now: Now) {
-        let Some(leader_task) = self.leader_tasks.find(&outcome.task, &outcome.scope) else {
+    pub(super) fn task_done(&mut self, outcome: Outcome, now: Now, local: &mut LocalNode) {
+        let Some(leader_task) = self.find(&outcome.task, &outcome.scope) else {
             return;
         };
         if leader_task
@@ -261,10 +256,10 @@ impl Core {
             );
             return;
         }
-        if self.leader_tasks.outcomes.keep(&outcome) == OutcomeStatus::New {
-            self.send_all(&Frame::Outcome(outcome.clone()), None);
+        if self.outcomes.keep(&outcome) == OutcomeStatus::New {
+            local.send_all(&Frame::Outcome(outcome.clone()), None);
         }
-        self.request_store(StoreRequest::SaveOutcome(outcome));
+        local.request_store(StoreRequest::SaveOutcome(outcome));
     }
 
     pub(super) fn task_failed(&mut self, task: &str, term: u64, now: Now) {
@@ -274,7 +269,7 @@ impl Core {
                     .running
                     .is_some_and(|(running, _)| running == term)
         };
-        if let Some(leader_task) = self.leader_tasks.list.iter_mut().find(failed) {
+        if let Some(leader_task) = self.list.iter_mut().find(failed) {
             leader_task.running = None;
             leader_task.next_run = now.mono + AFTER_FAILURE.min(leader_task.task.every);
         }
@@ -288,7 +283,7 @@ impl Core {
         result: Result<bool, ()>,
     ) {
         if result == Ok(false)
-            && let Some(leader_task) = self.leader_tasks.find(task, scope)
+            && let Some(leader_task) = self.find(task, scope)
         {
             tracing::warn!(task, term, "task outcome not stored: the term has passed");
             leader_task.held = None;
@@ -296,9 +291,18 @@ impl Core {
     }
 
     /// Releases all terms, because this node is about to leave.
-    pub(super) fn release_terms(&mut self) {
-        for at in 0..self.leader_tasks.list.len() {
-            self.release_term(at);
+    pub(super) fn release_terms(&mut self, local: &mut LocalNode) {
+        for at in 0..self.list.len() {
+            self.release_term(at, local);
         }
     }
+}
+
+/// Returns true if this node's heartbeat was not renewed for longer than a term lasts.
+fn has_lost_store(now: Duration, ready: &StartupState, heartbeats: &HeartbeatTable) -> bool {
+    let passed = match heartbeats.renewed() {
+        Some(at) => now.saturating_sub(at),
+        None => ready.runs_for(now),
+    };
+    passed >= LEASE
 }

@@ -38,8 +38,6 @@ pub(crate) enum OutcomeStatus {
     Stale,
 }
 
-// === impl OutcomeTracker ===
-
 impl OutcomeTracker {
     pub(crate) fn newest(&self, task: &str, scope: &str) -> Option<&Outcome> {
         self.newest.get(&(task.to_owned(), scope.to_owned()))

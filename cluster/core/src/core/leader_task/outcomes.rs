@@ -15,7 +15,7 @@ use std::time::Duration;
 use crate::core::leader_task::outcome_tracker::{
     ASK_EVERY, Key, MOST_OUTCOMES, OutcomeStatus, key_of,
 };
-use crate::core::{ClusterEvent, Core, Effect, Now, StoreRequest};
+use crate::core::{ClusterEvent, Effect, LeaderTasks, LocalNode, Now, StoreRequest};
 use crate::message::{Frame, OUTCOME_BYTES, Outcome};
 use crate::origin::NodeKey;
 
@@ -24,21 +24,29 @@ const NAME_BYTES: usize = 128;
 /// Most outcomes that wait for a check: one per sender, task and scope.
 const MOST_WAITING: usize = 64;
 
-// === impl Core ===
-
-impl Core {
+impl LeaderTasks {
     /// Handles an outcome from a peer.
-    pub(in crate::core) fn on_outcome(&mut self, from: NodeKey, outcome: Outcome, now: Now) {
-        self.figures.outcomes_received += 1;
+    pub(in crate::core) fn on_outcome(
+        &mut self,
+        from: NodeKey,
+        outcome: Outcome,
+        now: Now,
+        local: &mut LocalNode,
+    ) {
+        local.figures.outcomes_received += 1;
         if !is_valid(&outcome) {
-            self.outcome_refused(&outcome, "it is too large or does not match its hash");
+            outcome_refused(
+                &outcome,
+                "it is too large or does not match its hash",
+                local,
+            );
             return;
         }
-        let outcomes = &mut self.leader_tasks.outcomes;
+        let outcomes = &mut self.outcomes;
         let less = outcomes.is_less(&outcome);
-        self.figures.outcomes_stale += u64::from(less);
+        local.figures.outcomes_stale += u64::from(less);
         if !less && outcomes.is_given(&outcome) {
-            self.accept_outcome(&outcome);
+            self.accept_outcome(&outcome, local);
             return;
         }
         let key = key_of(&outcome);
@@ -51,29 +59,28 @@ impl Core {
         if !less && outcomes.asked.get(&key).is_none_or(answered)
             || outcomes.may_ask(&key, now.mono)
         {
-            self.read_granted_term(key, now);
+            self.read_granted_term(key, now, local);
         }
     }
 
     /// Handles outcomes from the store, which has granted all of their terms.
-    pub(in crate::core) fn outcomes_loaded(&mut self, outcomes: Vec<Outcome>) {
+    pub(in crate::core) fn outcomes_loaded(
+        &mut self,
+        outcomes: Vec<Outcome>,
+        local: &mut LocalNode,
+    ) {
         for outcome in outcomes.iter().filter(|outcome| is_valid(outcome)) {
-            self.figures.outcomes_received += 1;
-            let row = self
-                .leader_tasks
-                .outcomes
-                .rows
-                .entry(key_of(outcome))
-                .or_default();
+            local.figures.outcomes_received += 1;
+            let row = self.outcomes.rows.entry(key_of(outcome)).or_default();
             *row = outcome.term.max(*row);
-            self.accept_outcome(outcome);
+            self.accept_outcome(outcome, local);
         }
     }
 
     /// Checks outcomes that were accepted while the store was unreachable, and those that arrived
     /// too soon after the last check.
-    pub(in crate::core) fn verify_outcomes(&mut self, now: Now) {
-        let outcomes = &self.leader_tasks.outcomes;
+    pub(in crate::core) fn verify_outcomes(&mut self, now: Now, local: &mut LocalNode) {
+        let outcomes = &self.outcomes;
         let waiting = outcomes.waiting.keys().map(|(key, _)| key);
         let due: BTreeSet<Key> = waiting
             .chain(&outcomes.unverified)
@@ -81,18 +88,18 @@ impl Core {
             .cloned()
             .collect();
         for key in due {
-            self.read_granted_term(key, now);
+            self.read_granted_term(key, now, local);
         }
     }
 
-    fn read_granted_term(&mut self, key: Key, now: Now) {
+    fn read_granted_term(&mut self, key: Key, now: Now, local: &mut LocalNode) {
         let (task, scope) = key.clone();
-        let asked = &mut self.leader_tasks.outcomes.asked;
+        let asked = &mut self.outcomes.asked;
         if asked.len() >= MOST_OUTCOMES * 2 {
             asked.retain(|_, (at, _)| now.mono.saturating_sub(*at) < ASK_EVERY);
         }
         asked.insert(key, (now.mono, false));
-        self.request_store(StoreRequest::ReadTerm { scope, task });
+        local.request_store(StoreRequest::ReadTerm { scope, task });
     }
 
     /// Handles the last term that the store granted for a task.
@@ -102,33 +109,34 @@ impl Core {
         task: String,
         result: Result<Option<u64>, ()>,
         now: Now,
+        local: &mut LocalNode,
     ) {
         let key = (task, scope);
-        let told = self.leader_tasks.outcomes.take_waiting(&key);
+        let told = self.outcomes.take_waiting(&key);
         if let Ok(row) = result {
-            self.set_granted_term(&key, row.unwrap_or(0));
+            self.set_granted_term(&key, row.unwrap_or(0), local);
         }
         for (from, outcome, before) in told {
             if result.is_err() {
-                if self.accept_outcome(&outcome) {
-                    self.leader_tasks.outcomes.unverified.insert(key.clone());
+                if self.accept_outcome(&outcome, local) {
+                    self.outcomes.unverified.insert(key.clone());
                 }
-            } else if self.leader_tasks.outcomes.is_given(&outcome) {
-                self.accept_outcome(&outcome);
+            } else if self.outcomes.is_given(&outcome) {
+                self.accept_outcome(&outcome, local);
             } else if before {
-                self.outcome_refused(&outcome, "the store never granted its term");
+                outcome_refused(&outcome, "the store never granted its term", local);
             } else {
                 // Its term may have been granted since the request.
-                let waiting = &mut self.leader_tasks.outcomes.waiting;
+                let waiting = &mut self.outcomes.waiting;
                 waiting.insert((key.clone(), from), (outcome, now.mono));
-                self.read_granted_term(key.clone(), now);
+                self.read_granted_term(key.clone(), now, local);
             }
         }
     }
 
     /// Records the last granted term of a task, and drops an outcome with a larger one.
-    pub(in crate::core) fn set_granted_term(&mut self, key: &Key, row: u64) {
-        let outcomes = &mut self.leader_tasks.outcomes;
+    pub(in crate::core) fn set_granted_term(&mut self, key: &Key, row: u64, local: &mut LocalNode) {
+        let outcomes = &mut self.outcomes;
         outcomes.unverified.remove(key);
         if outcomes.rows.len() < MOST_OUTCOMES || outcomes.rows.contains_key(key) {
             outcomes.rows.insert(key.clone(), row);
@@ -137,39 +145,34 @@ impl Core {
         if known.is_some_and(|known| known.term > row)
             && let Some(lie) = outcomes.newest.remove(key)
         {
-            self.outcome_refused(&lie, "the store never granted its term");
-            self.request_store(StoreRequest::LoadOutcomes);
+            outcome_refused(&lie, "the store never granted its term", local);
+            local.request_store(StoreRequest::LoadOutcomes);
         }
     }
 
     /// Keeps an outcome if it is the newest one, and emits an event. Returns true if it did.
-    fn accept_outcome(&mut self, outcome: &Outcome) -> bool {
-        let news = self.leader_tasks.outcomes.keep(outcome) == OutcomeStatus::New;
+    fn accept_outcome(&mut self, outcome: &Outcome, local: &mut LocalNode) -> bool {
+        let news = self.outcomes.keep(outcome) == OutcomeStatus::New;
         if news {
-            self.effects
+            local
+                .effects
                 .push(Effect::ClusterEvent(ClusterEvent::Outcome(outcome.clone())));
         }
         news
     }
 
-    fn outcome_refused(&mut self, outcome: &Outcome, why: &'static str) {
-        self.figures.outcomes_refused += 1;
-        let task: String = outcome.task.chars().take(NAME_BYTES).collect();
-        tracing::warn!(task, term = outcome.term, why, "task outcome rejected");
-    }
-
-    pub(in crate::core) fn send_outcomes(&mut self, node: NodeKey) {
-        let outcomes: Vec<Outcome> = self
-            .leader_tasks
-            .outcomes
-            .newest
-            .values()
-            .cloned()
-            .collect();
+    pub(in crate::core) fn send_outcomes(&self, node: NodeKey, local: &mut LocalNode) {
+        let outcomes: Vec<Outcome> = self.outcomes.newest.values().cloned().collect();
         for outcome in outcomes {
-            self.send(node, Frame::Outcome(outcome));
+            local.send(node, Frame::Outcome(outcome));
         }
     }
+}
+
+fn outcome_refused(outcome: &Outcome, why: &'static str, local: &mut LocalNode) {
+    local.figures.outcomes_refused += 1;
+    let task: String = outcome.task.chars().take(NAME_BYTES).collect();
+    tracing::warn!(task, term = outcome.term, why, "task outcome rejected");
 }
 
 fn is_valid(outcome: &Outcome) -> bool {

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use crate::config::{Task, TaskScope};
 use crate::core::leader_task::outcome_tracker::OutcomeTracker;
+use crate::leader_election::LeaderElection;
 
 /// A task without an outcome after this time is started again.
 const UNANSWERED: Duration = Duration::from_secs(300);
@@ -37,13 +38,12 @@ pub(crate) struct LeaderTask {
 /// All tasks, and their outcomes on any node.
 #[derive(Debug)]
 pub(crate) struct LeaderTasks {
+    pub(crate) leaders: LeaderElection,
     pub(super) list: Vec<LeaderTask>,
     /// This node has not reached the store for longer than a term lasts.
     pub(super) store_away: bool,
     pub(in crate::core) outcomes: OutcomeTracker,
 }
-
-// === impl LeaderTasks ===
 
 impl LeaderTasks {
     pub(crate) fn new(tasks: &[Task], region: &str) -> Self {
@@ -61,6 +61,7 @@ impl LeaderTasks {
         Self {
             list,
             store_away: false,
+            leaders: LeaderElection::new(),
             outcomes: OutcomeTracker::default(),
         }
     }
@@ -98,8 +99,6 @@ impl LeaderTasks {
         })
     }
 }
-
-// === impl LeaderTask ===
 
 impl LeaderTask {
     fn new(task: Task, region: &str) -> Self {

@@ -34,8 +34,6 @@ pub(crate) struct ReservationOverrun {
     pub(super) largest: u64,
 }
 
-// === impl LimitState ===
-
 impl LimitState {
     pub(crate) fn new(limit: u64, enforcement: Enforcement) -> Self {
         Self {
@@ -106,8 +104,6 @@ impl LimitState {
         }
     }
 }
-
-// === impl ReservationOverrun ===
 
 impl ReservationOverrun {
     /// Records the total. Growth counts once the total has been at `ceiling` for longer than

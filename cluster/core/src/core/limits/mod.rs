@@ -12,7 +12,9 @@ use crate::config::StrictFallback;
 use crate::core::limits::limit_state::LimitState;
 use crate::core::limits::state::{LimitDecision, PeerReachability};
 use crate::core::peer_links::peer::Peer;
-use crate::core::{Core, Now, TICK};
+use crate::core::{
+    ClockSync, Core, CounterSync, LimitEvaluator, LocalNode, Now, PartitionState, TICK,
+};
 use crate::enforcement::{self, ClusterTiming};
 use crate::origin::NodeKey;
 use crate::view::VIEW_LIMITS;
@@ -35,38 +37,16 @@ const NEAR_TENTHS: u128 = 5;
 /// The delay D until one was measured.
 const FIRST_DELAY: Duration = Duration::from_millis(50);
 
-// === impl Core ===
-
 impl Core {
-    /// Returns the timing of the cluster, from measured delays and clocks.
-    pub(super) fn timing(&self, now: Duration) -> ClusterTiming {
-        let links = self.peers.values().filter_map(Peer::link);
-        let mut delay = None;
-        let mut skew = self.clock.error();
-        for link in links {
-            delay = delay.max(link.sync.lag(now));
-            if let Some(best) = link.best_sample() {
-                skew = skew.max(self.clock.error() + best.rtt / 2);
-            }
-        }
-        ClusterTiming {
-            nodes: 1 + self.live_peers().count() as u64,
-            interval: self.config.sync_interval,
-            delay: delay.unwrap_or(FIRST_DELAY) + TICK,
-            tick: TICK,
-            skew,
-        }
-    }
-
     /// Evaluates the counters that changed, those that are nearly exhausted, and a part of all
     /// others.
     pub(super) fn evaluate_limits(&mut self, now: Now) {
         self.set_common_quota(now);
-        if std::mem::take(&mut self.evaluate_all_limits) {
+        if std::mem::take(&mut self.local.evaluate_all_limits) {
             self.limit_evaluator.begin_round();
         }
-        let timing = self.timing(now.mono);
-        let peers = self.peer_reachability(now.mono);
+        let timing = timing(now.mono, &self.clock, &self.local);
+        let peers = peer_reachability(now.mono, &self.partition, &self.local);
         let limit_evaluator = &mut self.limit_evaluator;
         let mut due = self
             .counter_sync
@@ -87,7 +67,8 @@ impl Core {
                 self.limit_evaluator.round_began = now.mono;
             }
             for slot in &some {
-                self.note_nearest(*slot, now);
+                self.limit_evaluator
+                    .note_nearest(*slot, now, &self.counter_sync);
                 if self.counter_sync.give_up_idle(*slot) {
                     due.remove(slot);
                     self.limit_evaluator.near.remove(slot);
@@ -97,7 +78,7 @@ impl Core {
             }
             self.limit_evaluator.next = next.unwrap_or(Slot::FIRST);
             if next.is_none() {
-                self.end_round();
+                self.limit_evaluator.end_round();
             }
         }
         for slot in due {
@@ -114,7 +95,8 @@ impl Core {
     ) {
         let staleness = timing.staleness();
         let counted = self.counter_sync.counts_holds();
-        self.load_limit_of_used_quota(slot, now.wall);
+        self.partition
+            .load_limit_of_used_quota(slot, now.wall, &self.counter_sync);
         let Some(tracked) = self.counter_sync.counter_mut(slot) else {
             self.limit_evaluator.near.remove(&slot);
             return;
@@ -129,12 +111,14 @@ impl Core {
         }
         // Also for counters without requests on this node: their quota depends on what the others
         // left.
-        self.update_baseline(slot, now);
+        self.partition
+            .update_baseline(slot, now, &mut self.counter_sync, &self.local);
         if !is_limited {
             return;
         }
         let seen = counter.total(now.wall);
-        self.update_unreachable_usage(slot, &counter, now);
+        self.partition
+            .update_unreachable_usage(slot, &counter, now, &mut self.counter_sync);
         let decision = self.decide(slot, &counter, seen, timing, peers, now);
         let Some(limited) = self.counter_sync.limit_mut(slot) else {
             return;
@@ -183,11 +167,15 @@ impl Core {
         peers: &PeerReachability,
         now: Now,
     ) -> LimitDecision {
-        let silent = self.silent_rates(slot, peers);
-        let quota = self.quota_of(slot, counter, now);
+        let silent = silent_rates(slot, peers, &self.counter_sync);
+        let quota = self
+            .partition
+            .quota_of(slot, counter, now, &self.counter_sync, &self.local);
         let elsewhere = self.usage_on_other_sides(slot, counter, now);
-        let of_dead = self.usage_of_dead_nodes(slot, counter, now);
-        let me = self.config.me.node;
+        let of_dead =
+            self.partition
+                .usage_of_dead_nodes(slot, counter, now, &self.counter_sync, &self.local);
+        let me = self.local.config.me.node;
         let (detection_delay, deaths) = (self.partition.detection_delay(), self.partition.deaths());
         let Some(limited) = self.counter_sync.limit_mut(slot) else {
             return LimitDecision::open(0);
@@ -211,7 +199,8 @@ impl Core {
         bound = bound.saturating_add(apart);
         if limited.enforcement == Enforcement::Strict {
             // A node that is unreachable may have fallen back.
-            let falls_back = self.config.leases.fallback == StrictFallback::Eventual && apart > 0;
+            let falls_back =
+                self.local.config.leases.fallback == StrictFallback::Eventual && apart > 0;
             return LimitDecision::strict(limited, bound, falls_back || self.leases.are_bypassed());
         }
         if let Some(quota) = quota {
@@ -237,54 +226,11 @@ impl Core {
         }
         decision
     }
+}
 
-    /// Returns the live peers, and which of them have been silent for too long.
-    pub(super) fn peer_reachability(&self, now: Duration) -> PeerReachability {
-        let silence_timeout = self.config.sync_interval * 3;
-        let live: Vec<NodeKey> = self
-            .live_peers()
-            .map(|member| member.identity.node)
-            .collect();
-        let is_unreachable = |node: &NodeKey| self.partition.is_unreachable(*node);
-        let reachable: Vec<NodeKey> = live
-            .iter()
-            .filter(|node| !is_unreachable(node))
-            .copied()
-            .collect();
-        let silent = reachable
-            .iter()
-            .filter_map(|node| {
-                let heard = self.peers.get(node)?.heard()?;
-                let silence = now.saturating_sub(heard);
-                (silence >= silence_timeout).then_some((*node, heard, silence))
-            })
-            .collect();
-        PeerReachability {
-            live,
-            reachable,
-            silent,
-        }
-    }
-
-    /// Returns the last rate of each silent peer, and the length of its silence.
-    fn silent_rates(&self, slot: Slot, peers: &PeerReachability) -> Vec<(f64, Duration)> {
-        let tracked = self.counter_sync.counter(slot);
-        let Some(limited) = tracked.and_then(|tracked| tracked.limit_state()) else {
-            return Vec::new();
-        };
-        let silent = peers.silent.iter();
-        silent
-            .filter_map(|(node, heard, silence)| {
-                let rate = limited.others.get(node)?;
-                // A peer that had stopped before its silence is assumed to be idle.
-                let active = heard.saturating_sub(rate.grew_at()?) < Duration::from_secs(1);
-                active.then(|| (rate.at_time(*heard), *silence))
-            })
-            .collect()
-    }
-
-    fn note_nearest(&mut self, slot: Slot, now: Now) {
-        let Some(tracked) = self.counter_sync.counter(slot) else {
+impl LimitEvaluator {
+    fn note_nearest(&mut self, slot: Slot, now: Now, counter_sync: &CounterSync) {
+        let Some(tracked) = counter_sync.counter(slot) else {
             return;
         };
         let (Some(counter), Some(limited)) = (tracked.counter(), tracked.limit_state()) else {
@@ -292,25 +238,97 @@ impl Core {
         };
         let parts =
             u128::from(counter.total(now.wall)) * 1_000_000 / u128::from(limited.limit.max(1));
-        self.limit_evaluator
-            .found
+        self.found
             .push((u64::try_from(parts).unwrap_or(u64::MAX), slot));
-        if self.limit_evaluator.found.len() >= VIEW_LIMITS * 8 {
+        if self.found.len() >= VIEW_LIMITS * 8 {
             self.shorten_found();
         }
     }
 
     fn shorten_found(&mut self) {
-        let found = &mut self.limit_evaluator.found;
+        let found = &mut self.found;
         found.sort_unstable_by(|left, right| right.0.cmp(&left.0).then(left.1.cmp(&right.1)));
         found.truncate(VIEW_LIMITS);
     }
 
     fn end_round(&mut self) {
         self.shorten_found();
-        let found = std::mem::take(&mut self.limit_evaluator.found);
-        self.limit_evaluator.nearest = found.into_iter().map(|(_, slot)| slot).collect();
+        let found = std::mem::take(&mut self.found);
+        self.nearest = found.into_iter().map(|(_, slot)| slot).collect();
     }
+}
+
+/// Returns the timing of the cluster, from measured delays and clocks.
+pub(super) fn timing(now: Duration, clock: &ClockSync, local: &LocalNode) -> ClusterTiming {
+    let links = local.peers.values().filter_map(Peer::link);
+    let mut delay = None;
+    let mut skew = clock.error();
+    for link in links {
+        delay = delay.max(link.sync.lag(now));
+        if let Some(best) = link.best_sample() {
+            skew = skew.max(clock.error() + best.rtt / 2);
+        }
+    }
+    ClusterTiming {
+        nodes: 1 + local.live_peers().count() as u64,
+        interval: local.config.sync_interval,
+        delay: delay.unwrap_or(FIRST_DELAY) + TICK,
+        tick: TICK,
+        skew,
+    }
+}
+
+/// Returns the live peers, and which of them have been silent for too long.
+pub(super) fn peer_reachability(
+    now: Duration,
+    partition: &PartitionState,
+    local: &LocalNode,
+) -> PeerReachability {
+    let silence_timeout = local.config.sync_interval * 3;
+    let live: Vec<NodeKey> = local
+        .live_peers()
+        .map(|member| member.identity.node)
+        .collect();
+    let is_unreachable = |node: &NodeKey| partition.is_unreachable(*node);
+    let reachable: Vec<NodeKey> = live
+        .iter()
+        .filter(|node| !is_unreachable(node))
+        .copied()
+        .collect();
+    let silent = reachable
+        .iter()
+        .filter_map(|node| {
+            let heard = local.peers.get(node)?.heard()?;
+            let silence = now.saturating_sub(heard);
+            (silence >= silence_timeout).then_some((*node, heard, silence))
+        })
+        .collect();
+    PeerReachability {
+        live,
+        reachable,
+        silent,
+    }
+}
+
+/// Returns the last rate of each silent peer, and the length of its silence.
+fn silent_rates(
+    slot: Slot,
+    peers: &PeerReachability,
+    counter_sync: &CounterSync,
+) -> Vec<(f64, Duration)> {
+    let tracked = counter_sync.counter(slot);
+    let Some(limited) = tracked.and_then(|tracked| tracked.limit_state()) else {
+        return Vec::new();
+    };
+    let silent = peers.silent.iter();
+    silent
+        .filter_map(|(node, heard, silence)| {
+            let rate = limited.others.get(node)?;
+            // A peer that had stopped before its silence is assumed to be idle.
+            let active = heard.saturating_sub(rate.grew_at()?) < Duration::from_secs(1);
+            active.then(|| (rate.at_time(*heard), *silence))
+        })
+        .collect()
 }
 
 /// Returns the ceiling of this node in the guard band: the known total plus its part of the rest.

@@ -52,8 +52,6 @@ pub(crate) struct PeerReachability {
     pub(super) silent: Vec<(NodeKey, Duration, Duration)>,
 }
 
-// === impl LimitEvaluator ===
-
 impl LimitEvaluator {
     pub(crate) fn new() -> Self {
         Self {
@@ -94,8 +92,6 @@ impl LimitEvaluator {
         self.found.clear();
     }
 }
-
-// === impl LimitDecision ===
 
 impl LimitDecision {
     /// Leases enforce a strict limit. `eventual_bound` applies while some node does without them.

@@ -23,7 +23,7 @@ use std::time::Duration;
 use crate::config::PartitionPolicy;
 use crate::core::partition::state::UnreachableNodes;
 use crate::core::peer_links::peer::Peer;
-use crate::core::{Core, Now};
+use crate::core::{Core, HeartbeatTable, LocalNode, Now, PartitionState, StartupState};
 use crate::membership::Member;
 use crate::origin::{NodeKey, Origin};
 
@@ -43,16 +43,16 @@ const QUIET_INTERVALS: u32 = 5;
 /// Lower bound of that time, and the time for a member without a link.
 const QUIET: Duration = Duration::from_millis(500);
 
-// === impl Core ===
-
 impl Core {
     /// Updates the reachability of all members.
     pub(super) fn update_partition(&mut self, now: Now) {
-        let live: BTreeSet<Origin> = self.live_peers().map(Member::origin).collect();
+        let live: BTreeSet<Origin> = self.local.live_peers().map(Member::origin).collect();
         self.heartbeats.mark_alive(&live);
-        self.update_non_members(now);
-        let mut unreachable_nodes = self.find_unreachable(now);
-        let configured = self.config.configured_nodes;
+        self.heartbeats.update_non_members(now, &self.local);
+        let mut unreachable_nodes =
+            self.partition
+                .find_unreachable(now, &self.heartbeats, &self.local);
+        let configured = self.local.config.configured_nodes;
         let unreachable = unreachable_nodes.nodes();
         let heard = live
             .iter()
@@ -61,13 +61,21 @@ impl Core {
         let may_take = self.partition.has_half(&unreachable, heard, configured);
         let lost = std::mem::take(&mut unreachable_nodes.lost);
         let (declared_dead, lost) = lost.into_iter().partition(|(origin, _, silent)| {
-            self.is_declared_dead(*origin, *silent, may_take, now)
+            self.partition.is_declared_dead(
+                *origin,
+                *silent,
+                may_take,
+                now,
+                &self.heartbeats,
+                &self.local,
+            )
         });
         unreachable_nodes.lost = lost;
-        self.record_declared_dead(&declared_dead);
+        self.partition
+            .record_declared_dead(&declared_dead, &mut self.local);
         let mut gone = std::mem::take(&mut unreachable_nodes.gone);
         gone.extend(&self.partition.declared_dead);
-        let is_defunct = |origin: &Origin| self.is_defunct(*origin);
+        let is_defunct = |origin: &Origin| self.heartbeats.is_defunct(*origin, &self.local);
         let origins = self
             .counter_sync
             .cells()
@@ -76,48 +84,62 @@ impl Core {
         gone.extend(origins.filter(is_defunct));
         self.counter_sync.set_gone(gone, now.wall);
         let live = live.into_iter().map(|origin| origin.node);
-        let live = live.chain([self.config.me.node]).collect();
-        self.update_unreachable(&unreachable_nodes, live, now);
+        let live = live.chain([self.local.config.me.node]).collect();
+        self.partition.update_unreachable(
+            &unreachable_nodes,
+            live,
+            now,
+            &self.ready,
+            &self.heartbeats,
+            &mut self.local,
+        );
         let mut missing = unreachable_nodes.unlinked;
         let lost = unreachable_nodes.lost.into_iter();
         missing.extend(lost.map(|(origin, name, _)| (origin.node, name)));
-        self.note_missing(missing);
+        self.partition.note_missing(missing, &self.local);
     }
+}
 
+impl PartitionState {
     /// Returns the nodes that this node does not hear.
-    fn find_unreachable(&self, now: Now) -> UnreachableNodes {
+    fn find_unreachable(
+        &self,
+        now: Now,
+        heartbeats: &HeartbeatTable,
+        local: &LocalNode,
+    ) -> UnreachableNodes {
         let mut unreachable_nodes = UnreachableNodes {
             heard: now.mono,
             ..UnreachableNodes::default()
         };
-        for member in self.membership.members() {
+        for member in local.membership.members() {
             let (node, name) = (member.identity.node, &member.identity.name);
-            if self.is_gone(member) {
+            if heartbeats.is_gone(member, local) {
                 unreachable_nodes.gone.insert(member.origin());
             } else if !member.is_live() {
                 let silent = now.mono.saturating_sub(member.since);
                 unreachable_nodes
                     .lost
                     .push((member.origin(), name.clone(), silent));
-            } else if self.is_unlinked(member, now.mono) {
+            } else if self.is_unlinked(member, now.mono, local) {
                 unreachable_nodes.unlinked.insert(node, name.clone());
-            } else if self.is_quiet(member, now.mono) {
+            } else if self.is_quiet(member, now.mono, local) {
                 unreachable_nodes.quiet.insert(node);
             }
             if member.is_live()
-                && let Some(at) = self.peers.get(&node).and_then(Peer::heard)
+                && let Some(at) = local.peers.get(&node).and_then(Peer::heard)
             {
                 unreachable_nodes.heard = unreachable_nodes.heard.min(at);
             }
         }
-        for (node, non_member) in self.non_members() {
+        for (node, non_member) in heartbeats.non_members() {
             // A new process of an unreachable node is unreachable at once.
-            if non_member.is_missing(now.mono) || self.partition.unreachable.contains(&node) {
+            if non_member.is_missing(now.mono) || self.unreachable.contains(&node) {
                 let (origin, silent) = (non_member.origin(node), non_member.silent_for(now.mono));
                 unreachable_nodes
                     .lost
                     .push((origin, non_member.name().to_owned(), silent));
-                if !self.partition.unreachable.contains(&node) {
+                if !self.unreachable.contains(&node) {
                     let unnoticed = non_member.unnoticed_for(now.mono);
                     unreachable_nodes.unnoticed = unreachable_nodes.unnoticed.max(unnoticed);
                 }
@@ -128,45 +150,55 @@ impl Core {
 
     /// Returns true if a process that has been silent for this long counts as dead, although it did
     /// not announce its shutdown.
-    fn is_declared_dead(&self, origin: Origin, silent: Duration, may_take: bool, now: Now) -> bool {
-        let beats = &self.heartbeats;
-        beats.is_stale(origin) && (may_take || self.partition.declared_dead.contains(&origin))
-            || silent >= self.config.forget_after && !beats.is_fresh(origin, now.mono)
+    fn is_declared_dead(
+        &self,
+        origin: Origin,
+        silent: Duration,
+        may_take: bool,
+        now: Now,
+        heartbeats: &HeartbeatTable,
+        local: &LocalNode,
+    ) -> bool {
+        heartbeats.is_stale(origin) && (may_take || self.declared_dead.contains(&origin))
+            || silent >= local.config.forget_after && !heartbeats.is_fresh(origin, now.mono)
     }
 
     /// Records the dead processes. What they may have used meanwhile is added to the overshoot
     /// bounds.
-    fn record_declared_dead(&mut self, declared_dead: &[(Origin, String, Duration)]) {
-        let unreachable = &self.partition.unreachable;
+    fn record_declared_dead(
+        &mut self,
+        declared_dead: &[(Origin, String, Duration)],
+        local: &mut LocalNode,
+    ) {
+        let unreachable = &self.unreachable;
         if declared_dead
             .iter()
             .any(|(origin, ..)| unreachable.contains(&origin.node))
         {
-            self.partition.deaths += 1;
-            self.evaluate_all_limits = true;
+            self.deaths += 1;
+            local.evaluate_all_limits = true;
         }
-        self.partition.declared_dead = declared_dead.iter().map(|(origin, ..)| *origin).collect();
+        self.declared_dead = declared_dead.iter().map(|(origin, ..)| *origin).collect();
         let silences = declared_dead.iter().map(|(.., silent)| *silent);
-        let recent = silences.filter(|silent| *silent < self.config.forget_after);
-        self.partition.recently_dead = recent.clone().count() as u64;
-        self.partition.dead_for = recent.max().unwrap_or_default();
+        let recent = silences.filter(|silent| *silent < local.config.forget_after);
+        self.recently_dead = recent.clone().count() as u64;
+        self.dead_for = recent.max().unwrap_or_default();
     }
 
-    fn note_missing(&mut self, missing: BTreeMap<NodeKey, String>) {
-        let partition = &mut self.partition;
-        if partition.missing.keys().ne(missing.keys()) {
+    fn note_missing(&mut self, missing: BTreeMap<NodeKey, String>, local: &LocalNode) {
+        if self.missing.keys().ne(missing.keys()) {
             if missing.is_empty() {
                 tracing::info!("all members are reachable");
             } else {
                 let names: Vec<&str> = missing.values().map(String::as_str).collect();
-                let limits = match self.config.partition {
+                let limits = match local.config.partition {
                     PartitionPolicy::Share => "each node has a quota of what was left",
                     PartitionPolicy::Available => "each side may use what was left",
                 };
                 tracing::warn!(missing = names.join(", "), limits, "members unreachable");
             }
         }
-        partition.missing = missing;
+        self.missing = missing;
     }
 
     fn update_unreachable(
@@ -174,31 +206,33 @@ impl Core {
         unreachable_nodes: &UnreachableNodes,
         live: BTreeSet<NodeKey>,
         now: Now,
+        ready: &StartupState,
+        heartbeats: &HeartbeatTable,
+        local: &mut LocalNode,
     ) {
         let unreachable = unreachable_nodes.nodes();
-        let isolated = self.is_isolated(&unreachable, now.mono);
+        let isolated = self.detects_isolation(&unreachable, now.mono, ready, heartbeats, local);
         // Of newly unreachable nodes only; the others were noticed before.
-        let new = unreachable.difference(&self.partition.unreachable);
-        let heard = new.map(|node| match self.partition.unreachable.is_empty() {
-            true => self.partition.heard,
+        let new = unreachable.difference(&self.unreachable);
+        let heard = new.map(|node| match self.unreachable.is_empty() {
+            true => self.heard,
             false => {
-                let heard = self.peers.get(node).and_then(Peer::heard);
-                heard.unwrap_or(self.partition.heard)
+                let heard = local.peers.get(node).and_then(Peer::heard);
+                heard.unwrap_or(self.heard)
             }
         });
         let silence = heard.map(|at| now.mono.saturating_sub(at)).max();
         let silence = silence.unwrap_or_default();
-        let partition = &mut self.partition;
-        if partition.unreachable != unreachable {
-            partition.changes += 1;
-            partition.detection_delay = partition
+        if self.unreachable != unreachable {
+            self.changes += 1;
+            self.detection_delay = self
                 .detection_delay
                 .max(silence)
                 .max(unreachable_nodes.unnoticed);
-            self.evaluate_all_limits = true;
+            local.evaluate_all_limits = true;
         }
-        if partition.isolated != isolated {
-            self.evaluate_all_limits = true;
+        if self.isolated != isolated {
+            local.evaluate_all_limits = true;
             if isolated {
                 tracing::warn!(
                     "most other nodes and the store are unreachable: the others may have \
@@ -206,99 +240,49 @@ impl Core {
                 );
             }
         }
-        partition.isolated = isolated;
-        partition.unreachable = unreachable;
-        if partition.unreachable.is_empty() {
-            partition.full_membership = live;
-            partition.heard = unreachable_nodes.heard;
-            partition.detection_delay = Duration::ZERO;
+        self.isolated = isolated;
+        self.unreachable = unreachable;
+        if self.unreachable.is_empty() {
+            self.full_membership = live;
+            self.heard = unreachable_nodes.heard;
+            self.detection_delay = Duration::ZERO;
         }
     }
 
     /// Returns true if the others may have declared this node dead. Always false with
     /// [`PartitionPolicy::Available`], which has no quotas.
-    fn is_isolated(&self, unreachable: &BTreeSet<NodeKey>, now: Duration) -> bool {
-        if self.config.partition == PartitionPolicy::Available {
+    fn detects_isolation(
+        &self,
+        unreachable: &BTreeSet<NodeKey>,
+        now: Duration,
+        ready: &StartupState,
+        heartbeats: &HeartbeatTable,
+        local: &LocalNode,
+    ) -> bool {
+        if local.config.partition == PartitionPolicy::Available {
             return false;
         }
         if unreachable.is_empty() {
-            return self.knows_of_nobody(now);
+            return knows_of_nobody(now, ready, heartbeats, local);
         }
-        let (visible, members) = self
-            .partition
-            .visible_and_total(unreachable, self.config.configured_nodes);
-        visible * 2 <= members && self.heartbeats.is_late(now)
-    }
-
-    /// Returns true if other nodes are expected, but neither they nor the store have responded
-    /// since this node started.
-    pub(super) fn knows_of_nobody(&self, now: Duration) -> bool {
-        self.config.seeds_expected
-            && self.ready.is_caught_up()
-            && !self.heartbeats.were_read()
-            && !self.ready.has_merged()
-            && self.live_peers().next().is_none()
-            && self.ready.runs_for(now) < self.config.forget_after
-    }
-
-    /// Returns true if a process can no longer be a member: a later one of its node has replaced
-    /// it, or no member list has it and its heartbeat is stale.
-    fn is_defunct(&self, origin: Origin) -> bool {
-        let me = self.config.me;
-        let listed = self.membership.by_node(origin.node);
-        let known = match origin.node == me.node {
-            true => Some(me.boot),
-            false => listed.map(|member| member.identity.boot),
-        };
-        self.heartbeats.is_replaced(origin)
-            || match known {
-                Some(boot) => boot > origin.boot,
-                None => self.heartbeats.was_old(origin),
-            }
-    }
-
-    /// Returns true if an unreachable member is certainly no longer part of the cluster.
-    pub(super) fn is_gone(&self, member: &Member) -> bool {
-        use crate::reachability::MemberState::{Down, Left};
-        let identity = &member.identity;
-        match member.state {
-            Left => true,
-            Down => {
-                member.announced_drain
-                    || self.heartbeats.is_replaced(member.origin())
-                    || self.is_named_later(&identity.name, identity.boot)
-            }
-            _ => false,
-        }
-    }
-
-    /// Returns true if a later live process has this name.
-    pub(super) fn is_named_later(&self, name: &str, boot: u64) -> bool {
-        let me = (self.config.name == name).then_some(self.config.me.boot);
-        let same = self
-            .membership
-            .members()
-            .filter(|other| other.is_live() && other.identity.name == name)
-            .map(|other| other.identity.boot);
-        same.chain(me).any(|later| later > boot)
+        let (visible, members) = self.visible_and_total(unreachable, local.config.configured_nodes);
+        visible * 2 <= members && heartbeats.is_late(now)
     }
 
     /// Returns true if no data has arrived over the member's link for too long.
-    fn is_unlinked(&self, member: &Member, now: Duration) -> bool {
+    fn is_unlinked(&self, member: &Member, now: Duration, local: &LocalNode) -> bool {
         if member.announced_drain {
             return false;
         }
         let node = member.identity.node;
-        let peer = self.peers.get(&node);
+        let peer = local.peers.get(&node);
         match peer.and_then(Peer::link) {
             Some(link) => {
                 link.silent_for(now) >= SILENT
                     // A returning member is missing until its cells are merged.
-                    || self.partition.missing.contains_key(&node) && !link.is_caught_up()
+                    || self.missing.contains_key(&node) && !link.is_caught_up()
             }
-            None if self.partition.full_membership.contains(&node)
-                || self.partition.missing.contains_key(&node) =>
-            {
+            None if self.full_membership.contains(&node) || self.missing.contains_key(&node) => {
                 let heard = peer.and_then(Peer::heard).unwrap_or(member.since);
                 now.saturating_sub(heard) >= UNLINKED
             }
@@ -307,26 +291,42 @@ impl Core {
     }
 
     /// Returns true if a live member may be cut off, although it is too early to call it missing.
-    fn is_quiet(&self, member: &Member, now: Duration) -> bool {
+    fn is_quiet(&self, member: &Member, now: Duration, local: &LocalNode) -> bool {
         if member.announced_drain {
             return false;
         }
         let node = member.identity.node;
-        let was_unreachable = self.partition.unreachable.contains(&node);
-        let peer = self.peers.get(&node);
+        let was_unreachable = self.unreachable.contains(&node);
+        let peer = local.peers.get(&node);
         match peer.and_then(Peer::link) {
             Some(link) => {
                 link.is_quiet(now)
                     // Its latest cells may still be on their way.
                     || was_unreachable && !link.is_steady()
             }
-            None if was_unreachable || self.partition.full_membership.contains(&node) => {
+            None if was_unreachable || self.full_membership.contains(&node) => {
                 let heard = peer.and_then(Peer::heard).unwrap_or(member.since);
                 now.saturating_sub(heard) >= QUIET
             }
             None => false,
         }
     }
+}
+
+/// Returns true if other nodes are expected, but neither they nor the store have responded
+/// since this node started.
+pub(super) fn knows_of_nobody(
+    now: Duration,
+    ready: &StartupState,
+    heartbeats: &HeartbeatTable,
+    local: &LocalNode,
+) -> bool {
+    local.config.seeds_expected
+        && ready.is_caught_up()
+        && !heartbeats.were_read()
+        && !ready.has_merged()
+        && local.live_peers().next().is_none()
+        && ready.runs_for(now) < local.config.forget_after
 }
 
 /// Returns how long a member with a link may be silent before it counts as unreachable.

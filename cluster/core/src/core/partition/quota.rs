@@ -26,8 +26,6 @@ pub(crate) struct QuotaFraction {
     pub(super) theirs: u64,
 }
 
-// === impl QuotaFraction ===
-
 impl QuotaFraction {
     pub(crate) const WHOLE: Self = Self {
         parts: 1,
@@ -35,8 +33,6 @@ impl QuotaFraction {
         theirs: 0,
     };
 }
-
-// === impl Quota ===
 
 impl Quota {
     /// Returns the maximum of this node's own usage.

@@ -38,8 +38,6 @@ pub(crate) struct PartitionState {
     pub(super) at_start: Option<QuotasAtStart>,
 }
 
-// === impl PartitionState ===
-
 impl PartitionState {
     /// Returns the names of the missing members.
     pub(crate) fn missing_names(&self) -> impl Iterator<Item = &String> {
@@ -135,8 +133,6 @@ pub(crate) struct UnreachableNodes {
     /// How long a node that was never heard may have been running.
     pub(super) unnoticed: Duration,
 }
-
-// === impl UnreachableNodes ===
 
 impl UnreachableNodes {
     pub(crate) fn nodes(&self) -> BTreeSet<NodeKey> {

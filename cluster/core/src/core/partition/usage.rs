@@ -54,8 +54,6 @@ pub(crate) struct BaselineUsage {
     pub(super) all: u64,
 }
 
-// === impl UnreachableUsage ===
-
 impl UnreachableUsage {
     /// Returns true if the set of unreachable nodes changed.
     pub(crate) fn update(&mut self, partition_changes: u64, sum: u64) -> bool {
@@ -67,8 +65,6 @@ impl UnreachableUsage {
         self.sum
     }
 }
-
-// === impl Baseline ===
 
 impl Baseline {
     /// Returns true if every member has been heard since the last candidate. `heard` is when the
@@ -100,8 +96,6 @@ impl Baseline {
         BaselineUsage { own, all }
     }
 }
-
-// === impl PartitionOvershoot ===
 
 impl PartitionOvershoot {
     /// Updates the overshoot. During a partition, `partition` has both results of

@@ -6,46 +6,50 @@ use policy::Timestamp;
 
 use crate::core::partition::silence_timeout;
 use crate::core::peer_links::peer::Peer;
-use crate::core::{ClusterEvent, Core, Effect, Now};
+use crate::core::{ClockSync, ClusterEvent, Core, Effect, LocalNode, Now};
 use crate::lease::LeaseInput;
 use crate::message::Frame;
 use crate::origin::{NodeKey, Origin};
 
 impl Core {
+    #[expect(clippy::too_many_lines, reason = "one arm for each kind of frame")]
     pub(in crate::core) fn on_frame(&mut self, id: u64, node: NodeKey, frame: Frame, now: Now) {
-        let silence_timeout = silence_timeout(self.config.sync_interval);
-        let Some(link) = self.link_mut(node).filter(|link| link.id == id) else {
+        let silence_timeout = silence_timeout(self.local.config.sync_interval);
+        let Some(link) = self.local.link_mut(node).filter(|link| link.id == id) else {
             // The link was closed meanwhile.
             return;
         };
         link.note_heard(silence_timeout, now.mono);
         let origin = link.hello.origin;
-        if let Some(peer) = self.peers.get_mut(&node) {
+        if let Some(peer) = self.local.peers.get_mut(&node) {
             peer.note_heard(now.mono);
         }
-        self.membership.on_link_activity(origin, now.mono);
+        self.local.membership.on_link_activity(origin, now.mono);
         match frame {
             Frame::Hello(_) => {}
             Frame::Digest(has) => {
-                let peer = self.peers.get_mut(&node);
+                let peer = self.local.peers.get_mut(&node);
                 if let Some(link) = peer.and_then(Peer::link_mut) {
                     link.sync.digest(&has, self.counter_sync.cells());
                 }
             }
             Frame::Relay(wanted) => {
-                if let Some(link) = self.link_mut(node) {
+                if let Some(link) = self.local.link_mut(node) {
                     link.sync.relay(&wanted, now.mono);
                 }
             }
             Frame::CaughtUp => {
-                if let Some(link) = self.link_mut(node) {
+                if let Some(link) = self.local.link_mut(node) {
                     link.note_caught_up();
                 }
                 self.ready.note_merged();
             }
-            Frame::Cells(batch) => self.on_cells(node, &batch, now),
+            Frame::Cells(batch) => {
+                self.counter_sync
+                    .on_cells(node, &batch, now, &mut self.store_sync, &mut self.local)
+            }
             Frame::Ack(acks) => self.on_acks(node, acks, now),
-            Frame::Ping { number, sent } => self.send(
+            Frame::Ping { number, sent } => self.local.send(
                 node,
                 Frame::Pong {
                     number,
@@ -59,28 +63,70 @@ impl Core {
                 wall,
             } => {
                 self.on_pong(node, echoed, wall, now);
-                self.link_answered(node, number, now);
+                self.round_trips
+                    .link_answered(node, number, now, &mut self.local);
             }
             Frame::Suspect { about } => {
-                let gone = self.membership.considers_gone(about);
-                self.send(node, Frame::Verdict { about, gone });
+                let gone = self.local.membership.considers_gone(about);
+                self.local.send(node, Frame::Verdict { about, gone });
             }
             Frame::Verdict { about, gone } => {
-                self.membership.on_peer_verdict(about, node, gone, now.mono);
+                self.local
+                    .membership
+                    .on_peer_verdict(about, node, gone, now.mono);
             }
             Frame::Lease(message) => {
                 let from = origin;
                 self.on_lease_input(LeaseInput::Message { from, message }, now);
             }
-            other => self.on_state_frame(node, other, now),
+
+            Frame::Entities(batch) => self.entity_sync.on_entities(node, batch, &mut self.local),
+            Frame::EntitiesWanted { after } => {
+                self.entity_sync
+                    .on_entities_requested(node, after, &mut self.local)
+            }
+            Frame::Revocations { id, revocations } => {
+                self.revocations
+                    .on_revocations(node, id, revocations, &mut self.local);
+            }
+            Frame::Received(id) => self
+                .revocations
+                .on_revocations_acked(node, id, &mut self.local),
+            Frame::Applied { revision } => {
+                self.entity_sync
+                    .on_peer_applied(node, revision, now, &mut self.local)
+            }
+            Frame::Outcome(outcome) => {
+                self.leader_tasks
+                    .on_outcome(node, outcome, now, &mut self.local)
+            }
+            Frame::StoreAway { away } => {
+                if let Some(peer) = self.local.peers.get_mut(&node) {
+                    peer.store_away = away;
+                }
+                self.local.members_changed = true;
+            }
+            Frame::Drain => {
+                self.local.on_peer_drain(node, now);
+                self.local.members_changed = true;
+            }
+            Frame::Configuration(mark) => {
+                if let Some(peer) = self.local.peers.get_mut(&node) {
+                    peer.entities.set_configuration(mark);
+                }
+            }
+            Frame::Notice(notice) => {
+                let event = ClusterEvent::Notice(notice);
+                self.local.effects.push(Effect::ClusterEvent(event));
+            }
         }
     }
 
     fn on_acks(&mut self, node: NodeKey, acks: Vec<(Origin, u64)>, now: Now) {
-        self.figures.acks_received += 1;
-        let me = self.config.me;
+        self.local.figures.acks_received += 1;
+        let me = self.local.config.me;
         let head = self.counter_sync.cells().seen(me);
-        if let Some(link) = self.link_mut(node) {
+        if let Some(link) = self.local.link_mut(node) {
             for (origin, ver) in acks {
                 // A peer cannot have more cells of this process than exist.
                 let ver = if origin == me { ver.min(head) } else { ver };
@@ -92,46 +138,15 @@ impl Core {
     fn on_pong(&mut self, node: NodeKey, echoed: Duration, wall: Timestamp, now: Now) {
         let raw = self.clock.raw(now);
         let rtt = now.mono.saturating_sub(echoed);
-        if let Some(link) = self.link_mut(node) {
+        if let Some(link) = self.local.link_mut(node) {
             link.note_echo(echoed);
             link.samples.add(rtt, wall, raw);
         }
-        self.update_clock_target();
+        self.clock.update_clock_target(&self.local);
     }
+}
 
-    fn on_state_frame(&mut self, node: NodeKey, frame: Frame, now: Now) {
-        match frame {
-            Frame::Entities(batch) => self.on_entities(node, batch),
-            Frame::EntitiesWanted { after } => self.on_entities_requested(node, after),
-            Frame::Revocations { id, revocations } => {
-                self.on_revocations(node, id, revocations);
-            }
-            Frame::Received(id) => self.on_revocations_acked(node, id),
-            Frame::Applied { revision } => self.on_peer_applied(node, revision, now),
-            Frame::Outcome(outcome) => self.on_outcome(node, outcome, now),
-            Frame::StoreAway { away } => {
-                if let Some(peer) = self.peers.get_mut(&node) {
-                    peer.store_away = away;
-                }
-                self.members_changed = true;
-            }
-            Frame::Drain => {
-                self.on_peer_drain(node, now);
-                self.members_changed = true;
-            }
-            Frame::Configuration(mark) => {
-                if let Some(peer) = self.peers.get_mut(&node) {
-                    peer.entities.set_configuration(mark);
-                }
-            }
-            Frame::Notice(notice) => {
-                let event = ClusterEvent::Notice(notice);
-                self.effects.push(Effect::ClusterEvent(event));
-            }
-            _ => {}
-        }
-    }
-
+impl LocalNode {
     /// Records that a peer is about to leave. Gossip reports it too, but may be lost.
     fn on_peer_drain(&mut self, node: NodeKey, now: Now) {
         if let Some(origin) = self.link(node).map(|link| link.hello.origin) {
@@ -139,21 +154,23 @@ impl Core {
         }
     }
 
-    fn update_clock_target(&mut self) {
-        let offsets = self.other_clocks().collect();
-        self.clock.set_target(offsets);
-    }
-
     fn other_clocks(&self) -> impl Iterator<Item = i64> {
         let links = self.peers.values().filter_map(Peer::link);
         let samples = links.filter_map(|link| link.samples.best());
         samples.map(|sample| sample.offset_ms)
     }
+}
+
+impl ClockSync {
+    fn update_clock_target(&mut self, local: &LocalNode) {
+        let offsets = local.other_clocks().collect();
+        self.set_target(offsets);
+    }
 
     /// Accepts steps of the wall clock while there is no other clock to compare with.
-    pub(in crate::core) fn trust_own_clock(&mut self) {
-        if self.live_peers().next().is_none() && self.other_clocks().next().is_none() {
-            self.clock.accept_steps();
+    pub(in crate::core) fn trust_own_clock(&mut self, local: &LocalNode) {
+        if local.live_peers().next().is_none() && local.other_clocks().next().is_none() {
+            self.accept_steps();
         }
     }
 }

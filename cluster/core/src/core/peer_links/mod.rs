@@ -13,7 +13,9 @@ use std::time::Duration;
 use rand::RngExt;
 
 use crate::core::peer_links::peer::{Peer, PeerLink};
-use crate::core::{Core, Effect, MAINTENANCE_INTERVAL, Now};
+use crate::core::{
+    Core, CounterSync, Effect, LocalNode, MAINTENANCE_INTERVAL, Now, PartitionState, StartupState,
+};
 use crate::membership::{DuplicateIdentity, Member, MembershipEffect};
 use crate::message::{Frame, Hello, PROTOCOL_MIN};
 use crate::origin::{NodeKey, Origin};
@@ -39,18 +41,247 @@ const SAY_WITHIN: u32 = 2;
 const DEAD: Duration = Duration::from_secs(5);
 
 /// Interval between digests to a random peer.
-pub(super) const DIGEST_EVERY: Duration = Duration::from_secs(10);
+const DIGEST_EVERY: Duration = Duration::from_secs(10);
 
 /// Interval and number of digests while cells may be missing, as after a member went down.
 const HURRY: Duration = Duration::from_millis(500);
 const HURRIED: u32 = 8;
 
 impl Core {
-    /// Live members besides this node.
-    pub(super) fn live_peers(&self) -> impl Iterator<Item = &Member> {
-        self.membership.members().filter(|member| member.is_live())
+    pub(super) fn on_link_up(&mut self, id: u64, hello: Hello, now: Now) {
+        let node = hello.origin.node;
+        let protocol = hello.proto_max.min(self.local.config.proto_max);
+        let fits = hello.proto_min <= protocol && PROTOCOL_MIN <= protocol;
+        let older = self
+            .local
+            .link(node)
+            .is_some_and(|link| link.hello.origin.boot > hello.origin.boot);
+        let foreign =
+            node == self.local.config.me.node || hello.cluster != self.local.config.cluster;
+        if foreign || !fits || older || self.local.is_named_otherwise(&hello) {
+            tracing::warn!(
+                node = hello.name,
+                cluster = hello.cluster,
+                protocols = %format_args!("{}-{}", hello.proto_min, hello.proto_max),
+                "link rejected: the peer's cluster, protocol or identity does not match"
+            );
+            self.local.effects.push(Effect::CloseLink { link: id });
+            if let Some(peer) = self.local.peers.get_mut(&node) {
+                peer.dial.pending = None;
+                peer.dial.not_before = now.mono + REDIAL_MOST;
+            }
+            return;
+        }
+        if let Some(old) = self.local.link(node) {
+            let (old, origin) = (old.id, old.hello.origin);
+            self.local.effects.push(Effect::CloseLink { link: old });
+            self.local.membership.on_link_down(origin, now.mono);
+        }
+        self.local.figures.links_up += 1;
+        let origin = hello.origin;
+        let me = self.local.config.me;
+        let peer = self.local.peers.entry(node).or_default();
+        peer.build.clone_from(&hello.build);
+        peer.note_heard(now.mono);
+        peer.dial = Default::default();
+        peer.entities.on_link_up();
+        peer.store_away = false;
+        let link = PeerLink::new(id, me, hello, protocol, now.mono);
+        peer.set_link(link);
+        self.local.membership.on_link_up(origin, now.mono);
+        self.send_initial_state(node, now);
     }
 
+    /// Sends the first frames of a new link.
+    fn send_initial_state(&mut self, node: NodeKey, now: Now) {
+        if self.ready.knows_clock() {
+            let digest = self.counter_sync.digest();
+            self.local.send(node, Frame::Digest(digest));
+        } else if let Some(link) = self.local.link_mut(node) {
+            // Its cells are requested once the clocks are compared.
+            link.pings += 1;
+            let number = link.pings;
+            let sent = now.mono;
+            self.local.send(node, Frame::Ping { number, sent });
+        }
+        if let Some(revision) = self.entity_sync.applied() {
+            self.local.send(node, Frame::Applied { revision });
+        }
+        if let Some(mark) = self.entity_sync.configuration().cloned() {
+            self.local.send(node, Frame::Configuration(mark));
+        }
+        if self.local.draining {
+            self.local.send(node, Frame::Drain);
+        }
+        if self.leader_tasks.has_lost_store() {
+            self.local.send(node, Frame::StoreAway { away: true });
+        }
+        self.revocations.send_revocations(node, &mut self.local);
+        self.leader_tasks.send_outcomes(node, &mut self.local);
+    }
+
+    pub(super) fn on_link_down(&mut self, id: u64, node: NodeKey, now: Now) {
+        let Some(peer) = self.local.peers.get_mut(&node) else {
+            return;
+        };
+        let Some(link) = peer.take_link(id) else {
+            return;
+        };
+        self.local.figures.links_down += 1;
+        peer.dial.not_before = now.mono;
+        self.local
+            .membership
+            .on_link_down(link.hello.origin, now.mono);
+        self.revocations.unlinked(node);
+    }
+
+    /// Dials members, sends pings and digests, and closes links that are dead.
+    pub(super) fn maintain_links(&mut self, now: Now) {
+        self.local.dial_members(now);
+        let mut dead = Vec::new();
+        let mut pings = Vec::new();
+        let every = match self.local.peers.len() {
+            ..=SMALL => PING_SMALL,
+            _ => PING,
+        };
+        let silence =
+            (self.local.config.sync_interval * SAY_WITHIN).saturating_sub(MAINTENANCE_INTERVAL);
+        for (node, peer) in &mut self.local.peers {
+            let Some(link) = peer.link_mut() else {
+                continue;
+            };
+            let due = link.has_been_silent(silence, now.mono) || now.mono >= link.next_ping;
+            if link.silent_for(now.mono) >= DEAD {
+                dead.push((*node, link.id));
+            } else if due {
+                link.next_ping = now.mono + every;
+                link.pings += 1;
+                pings.push((*node, link.pings));
+            }
+        }
+        for (node, link) in dead {
+            self.local.effects.push(Effect::CloseLink { link });
+            self.on_link_down(link, node, now);
+        }
+        for (node, number) in pings {
+            let sent = now.mono;
+            self.local.send(node, Frame::Ping { number, sent });
+        }
+        if now.mono >= self.anti_entropy.next_digest {
+            let hurried = self.anti_entropy.hurried_digests > 0;
+            self.anti_entropy.hurried_digests = self.anti_entropy.hurried_digests.saturating_sub(1);
+            self.anti_entropy.next_digest = now.mono + if hurried { HURRY } else { DIGEST_EVERY };
+            send_digest_to_one(&self.ready, &self.counter_sync, &mut self.local);
+        }
+        self.anti_entropy
+            .request_relays(now, &self.partition, &self.counter_sync, &mut self.local);
+    }
+
+    /// Restarts every link and reads the store again. Cluster time jumped ahead, so cells may have
+    /// been rejected before because they seemed too far ahead.
+    pub(super) fn resync_all(&mut self, now: Now) {
+        self.counter_sync.mark_incomplete();
+        self.store_sync.reload_at(now.mono);
+        for node in self.local.linked() {
+            if let Some(link) = self.local.link(node).map(|link| link.id) {
+                self.local.effects.push(Effect::CloseLink { link });
+                self.on_link_down(link, node, now);
+            }
+        }
+    }
+
+    pub(super) fn on_exchange_response(
+        &mut self,
+        to: SocketAddr,
+        result: Result<&[u8], ExchangeFailure>,
+        now: Now,
+    ) {
+        if let Err(failure) = result {
+            self.round_trips
+                .exchange_failed(to, failure, &mut self.local);
+        }
+        self.local
+            .membership
+            .on_exchange_response(to, result, now.mono);
+    }
+
+    /// Applies the effects of membership.
+    pub(super) fn apply_membership_effects(&mut self, now: Now) {
+        for effect in self.local.membership.take_effects() {
+            match effect {
+                MembershipEffect::Datagram { to, bytes } => {
+                    self.local.effects.push(Effect::Datagram { to, bytes });
+                }
+                MembershipEffect::Exchange { to, bytes } => {
+                    self.local.effects.push(Effect::Exchange { to, bytes });
+                }
+                MembershipEffect::ProbeLink { node, addr } => {
+                    self.local.effects.push(Effect::ProbeLink { node, addr });
+                }
+                MembershipEffect::AskOthers { about } => {
+                    self.local
+                        .send_all(&Frame::Suspect { about }, Some(about.node));
+                }
+                MembershipEffect::Up(origin) => self.on_member_up(origin, now),
+                MembershipEffect::Down { origin, left } => self.on_member_down(origin, left, now),
+                MembershipEffect::Changed(_) => self.local.members_changed = true,
+                MembershipEffect::NameTaken { by, name } => {
+                    tracing::error!(
+                        %by,
+                        name,
+                        "another live node has the same cluster.node_id: change one of the two"
+                    );
+                    self.local.name_taken = Some(by);
+                }
+                MembershipEffect::Answered(ping) => {
+                    self.round_trips.ping_answered(ping, now, &mut self.local)
+                }
+                MembershipEffect::KeyTaken(duplicate) => {
+                    self.local.on_duplicate_identity(duplicate)
+                }
+            }
+        }
+    }
+
+    fn on_member_up(&mut self, origin: Origin, now: Now) {
+        self.local.figures.members_up += 1;
+        // Failures from before it was up do not matter now.
+        self.local.peers.entry(origin.node).or_default().dial = Default::default();
+        self.local.members_changed = true;
+        self.local.name_taken = self.local.membership.name_taken_by();
+        let mut origins = self.counter_sync.cells().origins().map(|(known, _)| known);
+        if origins.any(|known| known.node == origin.node && known.boot < origin.boot) {
+            // Its last run may have stored more than it sent.
+            self.store_sync
+                .reload_at(now.mono + crate::core::store_sync::RELOAD_AFTER_DEATH);
+        }
+    }
+
+    fn on_member_down(&mut self, origin: Origin, left: bool, now: Now) {
+        tracing::info!(%origin, left, "a member is gone");
+        match left {
+            true => self.local.figures.members_left += 1,
+            false => self.local.figures.members_down += 1,
+        }
+        self.local.members_changed = true;
+        self.local.name_taken = self.local.membership.name_taken_by();
+        self.anti_entropy.hurry_digests(now.mono);
+        // A member that leaves closes its links itself: its last cells may still be on their way.
+        let closing = self
+            .local
+            .link(origin.node)
+            .filter(|link| link.hello.origin == origin && !left)
+            .map(|link| link.id);
+        if let Some(link) = closing {
+            self.local.effects.push(Effect::CloseLink { link });
+            self.on_link_down(link, origin.node, now);
+        }
+        self.store_sync
+            .reload_at(now.mono + crate::core::store_sync::RELOAD_AFTER_DEATH);
+    }
+}
+
+impl LocalNode {
     pub(super) fn live_origins(&self) -> BTreeSet<Origin> {
         let links = self.peers.values().filter_map(Peer::link);
         let linked = links.map(|link| link.hello.origin);
@@ -58,14 +289,6 @@ impl Core {
             .map(Member::origin)
             .chain(linked)
             .collect()
-    }
-
-    pub(super) fn link(&self, node: NodeKey) -> Option<&PeerLink> {
-        self.peers.get(&node)?.link()
-    }
-
-    pub(super) fn link_mut(&mut self, node: NodeKey) -> Option<&mut PeerLink> {
-        self.peers.get_mut(&node)?.link_mut()
     }
 
     /// Sends a frame to a node, if there is a link.
@@ -103,48 +326,6 @@ impl Core {
         }
     }
 
-    pub(super) fn on_link_up(&mut self, id: u64, hello: Hello, now: Now) {
-        let node = hello.origin.node;
-        let protocol = hello.proto_max.min(self.config.proto_max);
-        let fits = hello.proto_min <= protocol && PROTOCOL_MIN <= protocol;
-        let older = self
-            .link(node)
-            .is_some_and(|link| link.hello.origin.boot > hello.origin.boot);
-        let foreign = node == self.config.me.node || hello.cluster != self.config.cluster;
-        if foreign || !fits || older || self.is_named_otherwise(&hello) {
-            tracing::warn!(
-                node = hello.name,
-                cluster = hello.cluster,
-                protocols = %format_args!("{}-{}", hello.proto_min, hello.proto_max),
-                "link rejected: the peer's cluster, protocol or identity does not match"
-            );
-            self.effects.push(Effect::CloseLink { link: id });
-            if let Some(peer) = self.peers.get_mut(&node) {
-                peer.dial.pending = None;
-                peer.dial.not_before = now.mono + REDIAL_MOST;
-            }
-            return;
-        }
-        if let Some(old) = self.link(node) {
-            let (old, origin) = (old.id, old.hello.origin);
-            self.effects.push(Effect::CloseLink { link: old });
-            self.membership.on_link_down(origin, now.mono);
-        }
-        self.figures.links_up += 1;
-        let origin = hello.origin;
-        let me = self.config.me;
-        let peer = self.peers.entry(node).or_default();
-        peer.build.clone_from(&hello.build);
-        peer.note_heard(now.mono);
-        peer.dial = Default::default();
-        peer.entities.on_link_up();
-        peer.store_away = false;
-        let link = PeerLink::new(id, me, hello, protocol, now.mono);
-        peer.set_link(link);
-        self.membership.on_link_up(origin, now.mono);
-        self.send_initial_state(node, now);
-    }
-
     /// Returns true if the node is known by another name than its certificate has: then it is a
     /// different node. A renamed node returns with a later boot, after its last link has ended.
     fn is_named_otherwise(&self, hello: &Hello) -> bool {
@@ -153,57 +334,6 @@ impl Core {
         let member = member.filter(|member| member.identity.boot >= hello.origin.boot);
         linked.is_some_and(|link| link.hello.name != hello.name)
             || member.is_some_and(|member| member.identity.name != hello.name)
-    }
-
-    /// Sends the first frames of a new link.
-    fn send_initial_state(&mut self, node: NodeKey, now: Now) {
-        if self.ready.knows_clock() {
-            let digest = self.digest();
-            self.send(node, Frame::Digest(digest));
-        } else if let Some(link) = self.link_mut(node) {
-            // Its cells are requested once the clocks are compared.
-            link.pings += 1;
-            let number = link.pings;
-            let sent = now.mono;
-            self.send(node, Frame::Ping { number, sent });
-        }
-        if let Some(revision) = self.entity_sync.applied() {
-            self.send(node, Frame::Applied { revision });
-        }
-        if let Some(mark) = self.entity_sync.configuration().cloned() {
-            self.send(node, Frame::Configuration(mark));
-        }
-        if self.draining {
-            self.send(node, Frame::Drain);
-        }
-        if self.leader_tasks.has_lost_store() {
-            self.send(node, Frame::StoreAway { away: true });
-        }
-        self.send_revocations(node);
-        self.send_outcomes(node);
-    }
-
-    /// Returns the known version of each origin. It is 0 for cells from the store, which have no
-    /// version.
-    pub(super) fn digest(&self) -> Vec<(Origin, u64)> {
-        self.counter_sync
-            .cells()
-            .origins()
-            .map(|(origin, cells)| (origin, cells.seen()))
-            .collect()
-    }
-
-    pub(super) fn on_link_down(&mut self, id: u64, node: NodeKey, now: Now) {
-        let Some(peer) = self.peers.get_mut(&node) else {
-            return;
-        };
-        let Some(link) = peer.take_link(id) else {
-            return;
-        };
-        self.figures.links_down += 1;
-        peer.dial.not_before = now.mono;
-        self.membership.on_link_down(link.hello.origin, now.mono);
-        self.revocations.unlinked(node);
     }
 
     pub(super) fn dial_failed(&mut self, node: NodeKey, refused: bool, now: Now) {
@@ -221,106 +351,6 @@ impl Core {
             false => ProbeOutcome::Silent,
         };
         self.membership.on_link_probed(node, outcome, now.mono);
-    }
-
-    /// Dials members, sends pings and digests, and closes links that are dead.
-    pub(super) fn maintain_links(&mut self, now: Now) {
-        self.dial_members(now);
-        let mut dead = Vec::new();
-        let mut pings = Vec::new();
-        let every = match self.peers.len() {
-            ..=SMALL => PING_SMALL,
-            _ => PING,
-        };
-        let silence = (self.config.sync_interval * SAY_WITHIN).saturating_sub(MAINTENANCE_INTERVAL);
-        for (node, peer) in &mut self.peers {
-            let Some(link) = peer.link_mut() else {
-                continue;
-            };
-            let due = link.has_been_silent(silence, now.mono) || now.mono >= link.next_ping;
-            if link.silent_for(now.mono) >= DEAD {
-                dead.push((*node, link.id));
-            } else if due {
-                link.next_ping = now.mono + every;
-                link.pings += 1;
-                pings.push((*node, link.pings));
-            }
-        }
-        for (node, link) in dead {
-            self.effects.push(Effect::CloseLink { link });
-            self.on_link_down(link, node, now);
-        }
-        for (node, number) in pings {
-            let sent = now.mono;
-            self.send(node, Frame::Ping { number, sent });
-        }
-        if now.mono >= self.next_digest {
-            let hurried = self.hurried_digests > 0;
-            self.hurried_digests = self.hurried_digests.saturating_sub(1);
-            self.next_digest = now.mono + if hurried { HURRY } else { DIGEST_EVERY };
-            self.send_digest_to_one();
-        }
-        self.request_relays(now);
-    }
-
-    /// Asks all peers for the cells of members that are alive but have no link to this node.
-    fn request_relays(&mut self, now: Now) {
-        if now.mono < self.next_relay_request {
-            return;
-        }
-        let origins = self.live_peers().map(Member::origin);
-        let unlinked = origins.filter(|origin| {
-            self.partition.is_unreachable(origin.node) && !self.reports_directly(*origin, now)
-        });
-        let wanted = unlinked.map(|origin| (origin, self.counter_sync.cells().seen(origin)));
-        let wanted: Vec<(Origin, u64)> = wanted.take(MOST_RELAYED).collect();
-        if !wanted.is_empty() {
-            self.next_relay_request = now.mono + HURRY;
-            self.send_all(&Frame::Relay(wanted), None);
-        }
-    }
-
-    /// Sends the next digests sooner, because this node or another one may lack cells.
-    pub(super) fn hurry_digests(&mut self, now: Duration) {
-        self.hurried_digests = HURRIED;
-        self.next_digest = self.next_digest.min(now + HURRY);
-    }
-
-    fn linked(&self) -> Vec<NodeKey> {
-        let linked = self.peers.iter().filter(|(_, peer)| peer.link().is_some());
-        linked.map(|(node, _)| *node).collect()
-    }
-
-    /// Sends a digest to every linked node, which responds with what this node lacks.
-    pub(super) fn send_digest_to_all(&mut self) {
-        for node in self.linked() {
-            let digest = self.digest();
-            self.send(node, Frame::Digest(digest));
-        }
-    }
-
-    /// Restarts every link and reads the store again. Cluster time jumped ahead, so cells may have
-    /// been rejected before because they seemed too far ahead.
-    pub(super) fn resync_all(&mut self, now: Now) {
-        self.counter_sync.mark_incomplete();
-        self.store_sync.reload_at(now.mono);
-        for node in self.linked() {
-            if let Some(link) = self.link(node).map(|link| link.id) {
-                self.effects.push(Effect::CloseLink { link });
-                self.on_link_down(link, node, now);
-            }
-        }
-    }
-
-    fn send_digest_to_one(&mut self) {
-        let linked = self.linked();
-        if linked.is_empty() || !self.ready.knows_clock() {
-            return;
-        }
-        let node = linked[self.rng.random_range(0..linked.len())];
-        let digest = self.digest();
-        self.figures.digests_sent += 1;
-        self.send(node, Frame::Digest(digest));
     }
 
     fn dial_members(&mut self, now: Now) {
@@ -360,51 +390,6 @@ impl Core {
         }
     }
 
-    pub(super) fn on_exchange_response(
-        &mut self,
-        to: SocketAddr,
-        result: Result<&[u8], ExchangeFailure>,
-        now: Now,
-    ) {
-        if let Err(failure) = result {
-            self.exchange_failed(to, failure);
-        }
-        self.membership.on_exchange_response(to, result, now.mono);
-    }
-
-    /// Applies the effects of membership.
-    pub(super) fn apply_membership_effects(&mut self, now: Now) {
-        for effect in self.membership.take_effects() {
-            match effect {
-                MembershipEffect::Datagram { to, bytes } => {
-                    self.effects.push(Effect::Datagram { to, bytes });
-                }
-                MembershipEffect::Exchange { to, bytes } => {
-                    self.effects.push(Effect::Exchange { to, bytes });
-                }
-                MembershipEffect::ProbeLink { node, addr } => {
-                    self.effects.push(Effect::ProbeLink { node, addr });
-                }
-                MembershipEffect::AskOthers { about } => {
-                    self.send_all(&Frame::Suspect { about }, Some(about.node));
-                }
-                MembershipEffect::Up(origin) => self.on_member_up(origin, now),
-                MembershipEffect::Down { origin, left } => self.on_member_down(origin, left, now),
-                MembershipEffect::Changed(_) => self.members_changed = true,
-                MembershipEffect::NameTaken { by, name } => {
-                    tracing::error!(
-                        %by,
-                        name,
-                        "another live node has the same cluster.node_id: change one of the two"
-                    );
-                    self.name_taken = Some(by);
-                }
-                MembershipEffect::Answered(ping) => self.ping_answered(ping, now),
-                MembershipEffect::KeyTaken(duplicate) => self.on_duplicate_identity(duplicate),
-            }
-        }
-    }
-
     fn on_duplicate_identity(&mut self, duplicate: Option<DuplicateIdentity>) {
         self.members_changed = true;
         match duplicate {
@@ -419,42 +404,6 @@ impl Core {
         }
     }
 
-    fn on_member_up(&mut self, origin: Origin, now: Now) {
-        self.figures.members_up += 1;
-        // Failures from before it was up do not matter now.
-        self.peers.entry(origin.node).or_default().dial = Default::default();
-        self.members_changed = true;
-        self.name_taken = self.membership.name_taken_by();
-        let mut origins = self.counter_sync.cells().origins().map(|(known, _)| known);
-        if origins.any(|known| known.node == origin.node && known.boot < origin.boot) {
-            // Its last run may have stored more than it sent.
-            self.store_sync
-                .reload_at(now.mono + crate::core::store_sync::RELOAD_AFTER_DEATH);
-        }
-    }
-
-    fn on_member_down(&mut self, origin: Origin, left: bool, now: Now) {
-        tracing::info!(%origin, left, "a member is gone");
-        match left {
-            true => self.figures.members_left += 1,
-            false => self.figures.members_down += 1,
-        }
-        self.members_changed = true;
-        self.name_taken = self.membership.name_taken_by();
-        self.hurry_digests(now.mono);
-        // A member that leaves closes its links itself: its last cells may still be on their way.
-        let closing = self
-            .link(origin.node)
-            .filter(|link| link.hello.origin == origin && !left)
-            .map(|link| link.id);
-        if let Some(link) = closing {
-            self.effects.push(Effect::CloseLink { link });
-            self.on_link_down(link, origin.node, now);
-        }
-        self.store_sync
-            .reload_at(now.mono + crate::core::store_sync::RELOAD_AFTER_DEATH);
-    }
-
     /// Removes peers that membership has forgotten.
     pub(super) fn forget_peers(&mut self) {
         let membership = &self.membership;
@@ -462,4 +411,81 @@ impl Core {
             peer.link().is_some() || membership.by_node(*node).is_some()
         });
     }
+}
+
+impl CounterSync {
+    /// Returns the known version of each origin. It is 0 for cells from the store, which have no
+    /// version.
+    pub(super) fn digest(&self) -> Vec<(Origin, u64)> {
+        self.cells()
+            .origins()
+            .map(|(origin, cells)| (origin, cells.seen()))
+            .collect()
+    }
+
+    /// Sends a digest to every linked node, which responds with what this node lacks.
+    pub(super) fn send_digest_to_all(&self, local: &mut LocalNode) {
+        for node in local.linked() {
+            let digest = self.digest();
+            local.send(node, Frame::Digest(digest));
+        }
+    }
+}
+
+/// Schedules the digests and relay requests that repair missed cells.
+#[derive(Debug)]
+pub(super) struct AntiEntropy {
+    next_digest: Duration,
+    hurried_digests: u32,
+    next_relay_request: Duration,
+}
+
+impl AntiEntropy {
+    pub(super) fn new(now: Duration) -> Self {
+        Self {
+            next_digest: now + DIGEST_EVERY,
+            hurried_digests: 0,
+            next_relay_request: now,
+        }
+    }
+
+    /// Asks all peers for the cells of members that are alive but have no link to this node.
+    fn request_relays(
+        &mut self,
+        now: Now,
+        partition: &PartitionState,
+        counter_sync: &CounterSync,
+        local: &mut LocalNode,
+    ) {
+        if now.mono < self.next_relay_request {
+            return;
+        }
+        let origins = local.live_peers().map(Member::origin);
+        let unlinked = origins.filter(|origin| {
+            partition.is_unreachable(origin.node) && !local.reports_directly(*origin, now)
+        });
+        let wanted = unlinked.map(|origin| (origin, counter_sync.cells().seen(origin)));
+        let wanted: Vec<(Origin, u64)> = wanted.take(MOST_RELAYED).collect();
+        if !wanted.is_empty() {
+            self.next_relay_request = now.mono + HURRY;
+            local.send_all(&Frame::Relay(wanted), None);
+        }
+    }
+
+    /// Sends the next digests sooner, because this node or another one may lack cells.
+    pub(super) fn hurry_digests(&mut self, now: Duration) {
+        self.hurried_digests = HURRIED;
+        self.next_digest = self.next_digest.min(now + HURRY);
+    }
+}
+
+fn send_digest_to_one(ready: &StartupState, counter_sync: &CounterSync, local: &mut LocalNode) {
+    let linked = local.linked();
+    if linked.is_empty() || !ready.knows_clock() {
+        return;
+    }
+    let node = linked[local.rng.random_range(0..linked.len())];
+    let digest = counter_sync.digest();
+    local.figures.digests_sent += 1;
+    local.send(node, Frame::Digest(digest));
 }

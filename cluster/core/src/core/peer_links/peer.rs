@@ -77,8 +77,6 @@ pub(crate) struct Sample {
     pub(crate) offset_ms: i64,
 }
 
-// === impl Peer ===
-
 impl Peer {
     pub(crate) fn link(&self) -> Option<&PeerLink> {
         self.link.as_ref()
@@ -121,8 +119,6 @@ impl Peer {
         self.dial.failures
     }
 }
-
-// === impl PeerLink ===
 
 impl PeerLink {
     pub(crate) fn new(id: u64, me: Origin, hello: Hello, protocol: u8, now: Duration) -> Self {
@@ -242,8 +238,6 @@ impl PeerLink {
         now.saturating_sub(self.heard)
     }
 }
-
-// === impl Samples ===
 
 impl Samples {
     /// Adds the answer to a ping; `raw` is this node's own wall clock now.

@@ -10,9 +10,8 @@ pub(super) mod state;
 
 use std::time::Duration;
 
-use crate::core::peer_links::peer::Peer;
-use crate::core::peer_links::peer::PeerLink;
-use crate::core::{Core, Now};
+use crate::core::peer_links::peer::{Peer, PeerLink};
+use crate::core::{Core, EntitySync, HeartbeatTable, LocalNode, Now, PartitionState, StartupState};
 use crate::time::CLOCK_TOLERANCE_MS;
 
 /// Longest wait for the first measurement of another clock.
@@ -32,7 +31,7 @@ impl Core {
     /// of its own, and its time could not go back once they join. If the store's clock is the wrong
     /// one, this node's time jumps ahead then.
     pub fn compare_clock_with_store(&mut self, ahead: Duration) {
-        if self.config.seeds_expected && ahead > Duration::from_millis(CLOCK_TOLERANCE_MS) {
+        if self.local.config.seeds_expected && ahead > Duration::from_millis(CLOCK_TOLERANCE_MS) {
             let ms = i64::try_from(ahead.as_millis()).unwrap_or(i64::MAX);
             tracing::warn!(
                 ms,
@@ -45,7 +44,7 @@ impl Core {
     /// Keeps this node from starting in windows that have ended, if its own clock or that of the only
     /// peer is far behind. `offset_ms` leads to a time that the store's clock and its records have reached.
     pub fn start_no_earlier_than(&mut self, offset_ms: i64) {
-        if !self.config.seeds_expected {
+        if !self.local.config.seeds_expected {
             return;
         }
         if offset_ms > CLOCK_TOLERANCE_MS.cast_signed() {
@@ -57,35 +56,24 @@ impl Core {
         self.clock.set_least_start(offset_ms);
     }
 
-    /// Returns true if this node has entities to serve with: from an earlier run, or as new as
-    /// those of its peers.
-    fn has_entities(&self) -> bool {
-        if !self.ready.starts_empty {
-            return true;
-        }
-        let linked = self.peers.values().filter(|peer| peer.link().is_some());
-        match linked.filter_map(|peer| peer.entities.applied()).max() {
-            Some(theirs) => self.entity_sync.applied().unwrap_or(0) >= theirs,
-            // Without a peer, they must come from the store.
-            None => self.ready.loaded && self.entity_sync.applied().is_some(),
-        }
-    }
-
     /// Requests what was counted before, as soon as cluster time is known.
     pub(super) fn update_clock_readiness(&mut self, now: Now) {
         if self.ready.clock_known {
             return;
         }
         let is_measured = |link: &PeerLink| link.best_sample().is_some();
-        let links = self.peers.values().filter_map(Peer::link);
+        let links = self.local.peers.values().filter_map(Peer::link);
         let known = links.filter(|link| is_measured(link)).count() as u64;
         if known > 0 {
             self.ready.measured.get_or_insert(now.mono);
         }
-        let expected = self.config.configured_nodes.saturating_sub(1);
-        let of = |node| self.link(node).is_some_and(is_measured);
-        let all =
-            known >= expected.max(1) && self.live_peers().all(|member| of(member.identity.node));
+        let expected = self.local.config.configured_nodes.saturating_sub(1);
+        let of = |node| self.local.link(node).is_some_and(is_measured);
+        let all = known >= expected.max(1)
+            && self
+                .local
+                .live_peers()
+                .all(|member| of(member.identity.node));
         let since = |at: Duration| now.mono.saturating_sub(at);
         let enough = self
             .ready
@@ -93,44 +81,35 @@ impl Core {
             .is_some_and(|at| since(at) >= CLOCK_MORE);
         let waited = since(self.ready.began) >= CLOCK_AT_MOST;
         // The ports of nodes that start together are closed for a moment.
-        let started = !self.config.seeds_expected || since(self.ready.began) >= CLOCK_MORE;
-        if all || enough || waited || started && self.is_alone() {
+        let started = !self.local.config.seeds_expected || since(self.ready.began) >= CLOCK_MORE;
+        if all || enough || waited || started && self.ready.is_alone(&self.local) {
             self.ready.clock_known = true;
             self.clock.disable_stepping();
-            self.send_digest_to_all();
+            self.counter_sync.send_digest_to_all(&mut self.local);
             let kept = self.store_sync.take_kept();
-            self.on_stored_cells(&kept, now);
+            self.counter_sync
+                .on_stored_cells(&kept, now, &mut self.local);
         }
-    }
-
-    /// Returns true if there is no other node to ask.
-    fn is_alone(&self) -> bool {
-        let expects = self.config.seeds_expected;
-        let settled = || self.ready.seeds_known && self.membership.seeds_settled();
-        self.live_peers().next().is_none() && (!expects || settled())
-    }
-
-    /// Returns true if a reachable node has yet to send all that it knows. Only one node may know
-    /// what an earlier run of this node used last.
-    fn awaits_counts(&self) -> bool {
-        let nodes = self.live_peers().map(|member| member.identity.node);
-        let mut reachable = nodes.filter(|node| !self.partition.is_unreachable(*node));
-        reachable.any(|node| !self.link(node).is_some_and(PeerLink::is_caught_up))
     }
 
     pub(super) fn update_readiness(&mut self, now: Now) {
-        if self.ready.caught_up || self.is_locked_out() {
+        if self.ready.caught_up || self.heartbeats.is_locked_out(&self.ready, &self.local) {
             return;
         }
-        let alone = self.is_alone() && self.knows_non_members(now);
-        let behind = self.is_behind() || self.awaits_counts() || self.handover.awaits_log();
-        if self.ready.may_serve(alone, behind, now.mono) && self.has_entities() {
+        let alone = self.ready.is_alone(&self.local)
+            && knows_non_members(now, &self.heartbeats, &self.local);
+        let behind = self.entity_sync.is_behind(&self.local)
+            || awaits_counts(&self.partition, &self.local)
+            || self.handover.awaits_log();
+        if self.ready.may_serve(alone, behind, now.mono)
+            && self.ready.has_entities(&self.entity_sync, &self.local)
+        {
             self.ready.caught_up = true;
             // The node may become a leader from now on.
-            self.members_changed = true;
+            self.local.members_changed = true;
             if !self.ready.loaded {
                 // A peer may have read the store since it answered this node's first digest.
-                self.hurry_digests(now.mono);
+                self.anti_entropy.hurry_digests(now.mono);
             }
             tracing::info!(
                 loaded = self.ready.loaded,
@@ -141,13 +120,42 @@ impl Core {
     }
 }
 
-impl Core {
-    /// Returns true if this node knows which nodes have a heartbeat in the store but are
-    /// unreachable. Limits are shared with them.
-    fn knows_non_members(&self, now: Now) -> bool {
-        let mut non_members = self.non_members();
-        !self.config.seeds_expected
-            || self.heartbeats.were_read()
-                && non_members.all(|(_, non_member)| non_member.is_missing(now.mono))
+impl StartupState {
+    /// Returns true if this node has entities to serve with: from an earlier run, or as new as
+    /// those of its peers.
+    fn has_entities(&self, entity_sync: &EntitySync, local: &LocalNode) -> bool {
+        if !self.starts_empty {
+            return true;
+        }
+        let linked = local.peers.values().filter(|peer| peer.link().is_some());
+        match linked.filter_map(|peer| peer.entities.applied()).max() {
+            Some(theirs) => entity_sync.applied().unwrap_or(0) >= theirs,
+            // Without a peer, they must come from the store.
+            None => self.loaded && entity_sync.applied().is_some(),
+        }
     }
+
+    /// Returns true if there is no other node to ask.
+    fn is_alone(&self, local: &LocalNode) -> bool {
+        let expects = local.config.seeds_expected;
+        let settled = || self.seeds_known && local.membership.seeds_settled();
+        local.live_peers().next().is_none() && (!expects || settled())
+    }
+}
+
+/// Returns true if a reachable node has yet to send all that it knows. Only one node may know
+/// what an earlier run of this node used last.
+fn awaits_counts(partition: &PartitionState, local: &LocalNode) -> bool {
+    let nodes = local.live_peers().map(|member| member.identity.node);
+    let mut reachable = nodes.filter(|node| !partition.is_unreachable(*node));
+    reachable.any(|node| !local.link(node).is_some_and(PeerLink::is_caught_up))
+}
+
+/// Returns true if this node knows which nodes have a heartbeat in the store but are
+/// unreachable. Limits are shared with them.
+fn knows_non_members(now: Now, heartbeats: &HeartbeatTable, local: &LocalNode) -> bool {
+    let mut non_members = heartbeats.non_members();
+    !local.config.seeds_expected
+        || heartbeats.were_read()
+            && non_members.all(|(_, non_member)| non_member.is_missing(now.mono))
 }

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 
 use rand::RngExt;
 
-use crate::core::{ClusterEvent, Core, Effect};
+use crate::core::{ClusterEvent, Effect, LocalNode, RevocationSync};
 use crate::entity::Change;
 use crate::message::{Frame, MessageId, Revocation};
 use crate::origin::NodeKey;
@@ -28,31 +28,29 @@ const AWAITED: usize = 4_096;
 /// and are sent again over the next link.
 const OWED: usize = 4_096;
 
-// === impl Core ===
-
-impl Core {
+impl RevocationSync {
     /// Distributes the revocation of a key on this node.
-    pub(super) fn revoke(&mut self, hash: &str, change: &Change) {
-        if self.revocations.add(hash, change, true) {
-            self.spread(vec![hash.to_owned()], None);
+    pub(super) fn revoke(&mut self, hash: &str, change: &Change, local: &mut LocalNode) {
+        if self.add(hash, change, true) {
+            self.spread(vec![hash.to_owned()], None, local);
         } else {
-            self.revocation_applied(hash);
+            self.revocation_applied(hash, local);
         }
     }
 
     /// Records that a revocation is in force on this node, and acknowledges it.
-    pub(super) fn revocation_applied(&mut self, hash: &str) {
-        if let Some(entry) = self.revocations.by_hash.get_mut(hash) {
+    pub(super) fn revocation_applied(&mut self, hash: &str, local: &mut LocalNode) {
+        if let Some(entry) = self.by_hash.get_mut(hash) {
             entry.in_force = true;
         }
-        for (_, _, open) in &mut self.revocations.pending_acks {
+        for (_, _, open) in &mut self.pending_acks {
             open.remove(hash);
         }
-        self.send_pending_acks();
+        self.send_pending_acks(local);
     }
 
     pub(super) fn revocation_persisted(&mut self, hash: &str) {
-        if let Some(entry) = self.revocations.by_hash.get_mut(hash) {
+        if let Some(entry) = self.by_hash.get_mut(hash) {
             entry.persisted = true;
         }
     }
@@ -62,22 +60,24 @@ impl Core {
         from: NodeKey,
         id: MessageId,
         revocations: Vec<Revocation>,
+        local: &mut LocalNode,
     ) {
-        self.figures.revocations_received += revocations.len() as u64;
+        local.figures.revocations_received += revocations.len() as u64;
         let mut news = Vec::new();
         let mut open = BTreeSet::new();
         for Revocation { hash, change } in revocations {
-            if self.revocations.add(&hash, &change, false) {
+            if self.add(&hash, &change, false) {
                 news.push(hash.clone());
             }
-            if let Some(entry) = self.revocations.by_hash.get_mut(&hash) {
+            if let Some(entry) = self.by_hash.get_mut(&hash) {
                 // The sender has it.
                 entry.on.insert(from);
             }
-            if !self.revocations.is_in_force(&hash) {
+            if !self.is_in_force(&hash) {
                 // Repeated until it is in force, because the event may have been dropped the first
                 // time.
-                self.effects
+                local
+                    .effects
                     .push(Effect::ClusterEvent(ClusterEvent::Revoked {
                         hash: hash.clone(),
                         change,
@@ -85,25 +85,30 @@ impl Core {
                 open.insert(hash);
             }
         }
-        let pending_acks = &mut self.revocations.pending_acks;
+        let pending_acks = &mut self.pending_acks;
         if pending_acks.len() >= OWED {
             pending_acks.remove(0);
         }
         pending_acks.push((from, id, open));
-        self.send_pending_acks();
+        self.send_pending_acks(local);
         if !news.is_empty() {
             // The sender may not reach all peers of this node.
-            self.spread(news, Some(from));
+            self.spread(news, Some(from), local);
         }
     }
 
-    pub(super) fn on_revocations_acked(&mut self, node: NodeKey, id: MessageId) {
-        self.send_unsent(node);
-        let Some((_, hashes)) = self.revocations.sent.remove(&id) else {
+    pub(super) fn on_revocations_acked(
+        &mut self,
+        node: NodeKey,
+        id: MessageId,
+        local: &mut LocalNode,
+    ) {
+        self.send_unsent(node, local);
+        let Some((_, hashes)) = self.sent.remove(&id) else {
             return;
         };
         for hash in hashes {
-            if let Some(entry) = self.revocations.by_hash.get_mut(&hash) {
+            if let Some(entry) = self.by_hash.get_mut(&hash) {
                 entry.on.insert(node);
             }
         }
@@ -111,34 +116,33 @@ impl Core {
 
     /// Sends a new peer the revocations that the store does not have, and the newest ones. Each
     /// acknowledgement is followed by the next part.
-    pub(super) fn send_revocations(&mut self, node: NodeKey) {
-        let set = &self.revocations;
-        let newest: BTreeSet<&String> = set.order.iter().rev().take(NEWEST).collect();
-        let open: Vec<String> = set
+    pub(super) fn send_revocations(&mut self, node: NodeKey, local: &mut LocalNode) {
+        let newest: BTreeSet<&String> = self.order.iter().rev().take(NEWEST).collect();
+        let open: Vec<String> = self
             .by_hash
             .iter()
             .filter(|(hash, entry)| !entry.persisted || newest.contains(hash))
             .map(|(hash, _)| hash.clone())
             .collect();
-        self.revocations.unsent.insert(node, open);
-        self.send_unsent(node);
+        self.unsent.insert(node, open);
+        self.send_unsent(node, local);
     }
 
-    fn send_unsent(&mut self, node: NodeKey) {
-        let Some(unsent) = self.revocations.unsent.get_mut(&node) else {
+    fn send_unsent(&mut self, node: NodeKey, local: &mut LocalNode) {
+        let Some(unsent) = self.unsent.get_mut(&node) else {
             return;
         };
         let some = unsent.split_off(unsent.len().saturating_sub(PER_FRAME));
         if unsent.is_empty() {
-            self.revocations.unsent.remove(&node);
+            self.unsent.remove(&node);
         }
         if !some.is_empty() {
-            self.send_some(node, some);
+            self.send_some(node, some, local);
         }
     }
 
-    fn spread(&mut self, hashes: Vec<String>, except: Option<NodeKey>) {
-        let linked: Vec<NodeKey> = self
+    fn spread(&mut self, hashes: Vec<String>, except: Option<NodeKey>, local: &mut LocalNode) {
+        let linked: Vec<NodeKey> = local
             .peers
             .iter()
             .filter(|(node, peer)| peer.link().is_some() && Some(**node) != except)
@@ -146,39 +150,38 @@ impl Core {
             .collect();
         for node in linked {
             for some in hashes.chunks(PER_FRAME) {
-                self.send_some(node, some.to_vec());
+                self.send_some(node, some.to_vec(), local);
             }
         }
     }
 
-    fn send_some(&mut self, node: NodeKey, hashes: Vec<String>) {
-        let id = MessageId(self.rng.random());
-        let set = &mut self.revocations;
+    fn send_some(&mut self, node: NodeKey, hashes: Vec<String>, local: &mut LocalNode) {
+        let id = MessageId(local.rng.random());
         let revocations = hashes
             .iter()
             .filter_map(|hash| {
-                let change = set.by_hash.get(hash)?.change.clone();
+                let change = self.by_hash.get(hash)?.change.clone();
                 let hash = hash.clone();
                 Some(Revocation { hash, change })
             })
             .collect();
-        if set.sent_order.len() >= AWAITED
-            && let Some(oldest) = set.sent_order.pop_front()
+        if self.sent_order.len() >= AWAITED
+            && let Some(oldest) = self.sent_order.pop_front()
         {
-            set.sent.remove(&oldest);
+            self.sent.remove(&oldest);
         }
-        set.sent_order.push_back(id);
-        set.sent.insert(id, (node, hashes));
-        self.send(node, Frame::Revocations { id, revocations });
+        self.sent_order.push_back(id);
+        self.sent.insert(id, (node, hashes));
+        local.send(node, Frame::Revocations { id, revocations });
     }
 
-    fn send_pending_acks(&mut self) {
-        let pending_acks = std::mem::take(&mut self.revocations.pending_acks);
+    fn send_pending_acks(&mut self, local: &mut LocalNode) {
+        let pending_acks = std::mem::take(&mut self.pending_acks);
         for (node, id, open) in pending_acks {
             if open.is_empty() {
-                self.send(node, Frame::Received(id));
+                local.send(node, Frame::Received(id));
             } else {
-                self.revocations.pending_acks.push((node, id, open));
+                self.pending_acks.push((node, id, open));
             }
         }
     }

@@ -36,8 +36,6 @@ pub(crate) struct KnownRevocation {
     pub(super) on: BTreeSet<NodeKey>,
 }
 
-// === impl RevocationSync ===
-
 impl RevocationSync {
     /// Adds a revocation. Returns true if it was unknown.
     pub(crate) fn add(&mut self, hash: &str, change: &Change, in_force: bool) -> bool {

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use crate::core::effect::Diagnosis;
 use crate::core::round_trips::state::{Channel, DEADLINE, PendingPing, PingRound};
-use crate::core::{Core, Effect, Now};
+use crate::core::{Effect, LocalNode, Now, RoundTrips};
 use crate::membership::{PINGS, Ping};
 use crate::message::Frame;
 use crate::origin::NodeKey;
@@ -23,23 +23,22 @@ const AGAIN: Duration = Duration::from_millis(500);
 /// Most datagrams per member.
 const TRIES: u8 = PINGS - 1;
 
-// === impl Core ===
-
-impl Core {
+impl RoundTrips {
     /// Sends a ping to each member over each channel.
     pub(super) fn begin_round_trips(
         &mut self,
         id: u64,
         members: Vec<(NodeKey, String, SocketAddr)>,
         now: Now,
+        local: &mut LocalNode,
     ) {
         let mut round = PingRound {
             until: now.mono + DEADLINE,
-            first: self.membership.ping_numbers(),
+            first: local.membership.ping_numbers(),
             awaited: Vec::new(),
         };
         for (node, name, addr) in members {
-            let link = self.link(node);
+            let link = local.link(node);
             let up = link.map_or(Duration::ZERO, |link| link.up_for(now.mono));
             for channel in Channel::ALL {
                 let mut awaited = PendingPing {
@@ -51,111 +50,91 @@ impl Core {
                     sent: Vec::new(),
                 };
                 let sent = match channel {
-                    Channel::Udp => self.ping_by_gossip(node, false, round.over_udp(1), now),
-                    Channel::Tcp => self.ping_by_gossip(node, true, round.first, now),
-                    Channel::Grpc => self.ping_by_link(node, now),
+                    Channel::Udp => ping_by_gossip(node, false, round.over_udp(1), now, local),
+                    Channel::Tcp => ping_by_gossip(node, true, round.first, now, local),
+                    Channel::Grpc => ping_by_link(node, now, local),
                 };
                 match sent {
                     Ok(number) => {
                         awaited.sent.push((number, now.mono));
                         round.awaited.push(awaited);
                     }
-                    Err(detail) => self.report_round_trip(id, awaited, Err(detail)),
+                    Err(detail) => report_round_trip(id, awaited, Err(detail), local),
                 }
             }
         }
-        self.round_trips.0.insert(id, round);
-        self.close_rounds();
-    }
-
-    fn ping_by_gossip(
-        &mut self,
-        to: NodeKey,
-        by_tcp: bool,
-        number: u8,
-        now: Now,
-    ) -> Result<u64, String> {
-        let ping = Ping { to, by_tcp, number };
-        match self.membership.ping(ping, now.mono) {
-            true => Ok(number.into()),
-            false => Err("not sent: too many exchanges with this member are pending".to_owned()),
-        }
-    }
-
-    fn ping_by_link(&mut self, node: NodeKey, now: Now) -> Result<u64, String> {
-        let Some(link) = self.link_mut(node) else {
-            return Err(self.why_no_link(node));
-        };
-        let (number, sent) = (link.new_ping(), now.mono);
-        self.send(node, Frame::Ping { number, sent });
-        Ok(number)
-    }
-
-    fn why_no_link(&self, node: NodeKey) -> String {
-        if node < self.config.me.node {
-            let port = self.config.grpc_port;
-            return format!("no gRPC connection from the member to port {port} of this node");
-        }
-        let failures = self.peers.get(&node).map_or(0, |peer| peer.dial_failures());
-        match self.membership.by_node(node) {
-            Some(member) => {
-                let addr = member.identity.link_addr();
-                format!("no gRPC connection: {failures} attempts to reach {addr} failed")
-            }
-            None => "no gRPC connection".to_owned(),
-        }
+        self.0.insert(id, round);
+        self.close_rounds(local);
     }
 
     /// Handles a member's answer to a ping over UDP or TCP.
-    pub(super) fn ping_answered(&mut self, ping: Ping, now: Now) {
+    pub(super) fn ping_answered(&mut self, ping: Ping, now: Now, local: &mut LocalNode) {
         let channel = match ping.by_tcp {
             true => Channel::Tcp,
             false => Channel::Udp,
         };
-        self.round_trip_ended(ping.to, channel, ping.number.into(), now);
+        self.round_trip_ended(ping.to, channel, ping.number.into(), now, local);
     }
 
     /// Handles a member's answer to a ping over its link.
-    pub(super) fn link_answered(&mut self, node: NodeKey, number: u64, now: Now) {
-        self.round_trip_ended(node, Channel::Grpc, number, now);
+    pub(super) fn link_answered(
+        &mut self,
+        node: NodeKey,
+        number: u64,
+        now: Now,
+        local: &mut LocalNode,
+    ) {
+        self.round_trip_ended(node, Channel::Grpc, number, now, local);
     }
 
-    fn round_trip_ended(&mut self, node: NodeKey, channel: Channel, number: u64, now: Now) {
+    fn round_trip_ended(
+        &mut self,
+        node: NodeKey,
+        channel: Channel,
+        number: u64,
+        now: Now,
+        local: &mut LocalNode,
+    ) {
         let sent = |awaited: &PendingPing| {
             let of = awaited.node == node && awaited.channel == channel;
             let mut sent = awaited.sent.iter().filter(|(sent, _)| *sent == number);
             sent.next().filter(|_| of).map(|(_, at)| *at)
         };
-        for (id, awaited) in self.round_trips.take(|awaited| sent(awaited).is_some()) {
+        for (id, awaited) in self.take(|awaited| sent(awaited).is_some()) {
             let at = sent(&awaited).unwrap_or(now.mono);
             let took = now.mono.saturating_sub(at);
-            self.report_round_trip(id, awaited, Ok(took));
+            report_round_trip(id, awaited, Ok(took), local);
         }
-        self.close_rounds();
+        self.close_rounds(local);
     }
 
     /// Handles a failed exchange. One that broke off or timed out may be older than the ping.
-    pub(super) fn exchange_failed(&mut self, to: SocketAddr, failure: ExchangeFailure) {
+    pub(super) fn exchange_failed(
+        &mut self,
+        to: SocketAddr,
+        failure: ExchangeFailure,
+        local: &mut LocalNode,
+    ) {
         let detail = match failure {
             ExchangeFailure::Refused => format!("{to} refused the connection"),
             ExchangeFailure::NoRoom => "not sent: this node has too many exchanges".to_owned(),
             ExchangeFailure::Broken | ExchangeFailure::TimedOut => return,
         };
         let failed = |awaited: &PendingPing| awaited.channel == Channel::Tcp && awaited.addr == to;
-        for (id, awaited) in self.round_trips.take(failed) {
-            self.report_round_trip(id, awaited, Err(detail.clone()));
+        for (id, awaited) in self.take(failed) {
+            report_round_trip(id, awaited, Err(detail.clone()), local);
         }
-        self.close_rounds();
+        self.close_rounds(local);
     }
 
     /// Resends datagrams, and reports pings without an answer after their deadline.
-    pub(super) fn poll_round_trips(&mut self, now: Now) {
-        let mut rounds = std::mem::take(&mut self.round_trips.0);
+    pub(super) fn poll_round_trips(&mut self, now: Now, local: &mut LocalNode) {
+        let mut rounds = std::mem::take(&mut self.0);
         for (id, round) in &mut rounds {
             if now.mono >= round.until {
                 for awaited in round.take(|_| true) {
                     let detail = awaited.unanswered();
-                    self.report_round_trip(*id, awaited, Err(detail));
+                    report_round_trip(*id, awaited, Err(detail), local);
                 }
             }
             let tries = (1..=TRIES)
@@ -169,26 +148,26 @@ impl Core {
             };
             for awaited in round.awaited.iter_mut().filter(late) {
                 let number = tries[awaited.sent.len()];
-                if let Ok(number) = self.ping_by_gossip(awaited.node, false, number, now) {
+                if let Ok(number) = ping_by_gossip(awaited.node, false, number, now, local) {
                     awaited.sent.push((number, now.mono));
                 }
             }
         }
-        self.round_trips.0 = rounds;
-        self.close_rounds();
+        self.0 = rounds;
+        self.close_rounds(local);
     }
 
     /// Reports all pending pings as failed, because this node leaves.
-    pub(super) fn end_round_trips(&mut self) {
-        for (id, awaited) in self.round_trips.take(|_| true) {
-            self.report_round_trip(id, awaited, Err("this node is leaving".to_owned()));
+    pub(super) fn end_round_trips(&mut self, local: &mut LocalNode) {
+        for (id, awaited) in self.take(|_| true) {
+            report_round_trip(id, awaited, Err("this node is leaving".to_owned()), local);
         }
-        self.close_rounds();
+        self.close_rounds(local);
     }
 
-    fn close_rounds(&mut self) {
-        let effects = &mut self.effects;
-        self.round_trips.0.retain(|id, round| {
+    fn close_rounds(&mut self, local: &mut LocalNode) {
+        let effects = &mut local.effects;
+        self.0.retain(|id, round| {
             let waits = !round.awaited.is_empty();
             if !waits {
                 effects.push(Effect::DiagnosisEnded { id: *id });
@@ -196,18 +175,64 @@ impl Core {
             waits
         });
     }
+}
 
-    fn report_round_trip(&mut self, id: u64, awaited: PendingPing, came: Result<Duration, String>) {
-        let diagnosis = Diagnosis {
-            check: awaited.channel.as_str(),
-            ok: came.is_ok(),
-            took: came.as_ref().ok().copied(),
-            detail: match came {
-                Ok(_) => awaited.answered(),
-                Err(detail) => detail,
-            },
-            node: awaited.name,
-        };
-        self.effects.push(Effect::Diagnosed { id, diagnosis });
+fn ping_by_gossip(
+    to: NodeKey,
+    by_tcp: bool,
+    number: u8,
+    now: Now,
+    local: &mut LocalNode,
+) -> Result<u64, String> {
+    let ping = Ping { to, by_tcp, number };
+    match local.membership.ping(ping, now.mono) {
+        true => Ok(number.into()),
+        false => Err("not sent: too many exchanges with this member are pending".to_owned()),
     }
+}
+
+fn ping_by_link(node: NodeKey, now: Now, local: &mut LocalNode) -> Result<u64, String> {
+    let Some(link) = local.link_mut(node) else {
+        return Err(why_no_link(node, local));
+    };
+    let (number, sent) = (link.new_ping(), now.mono);
+    local.send(node, Frame::Ping { number, sent });
+    Ok(number)
+}
+
+fn why_no_link(node: NodeKey, local: &LocalNode) -> String {
+    if node < local.config.me.node {
+        let port = local.config.grpc_port;
+        return format!("no gRPC connection from the member to port {port} of this node");
+    }
+    let failures = local
+        .peers
+        .get(&node)
+        .map_or(0, |peer| peer.dial_failures());
+    match local.membership.by_node(node) {
+        Some(member) => {
+            let addr = member.identity.link_addr();
+            format!("no gRPC connection: {failures} attempts to reach {addr} failed")
+        }
+        None => "no gRPC connection".to_owned(),
+    }
+}
+
+fn report_round_trip(
+    id: u64,
+    awaited: PendingPing,
+    came: Result<Duration, String>,
+    local: &mut LocalNode,
+) {
+    let diagnosis = Diagnosis {
+        check: awaited.channel.as_str(),
+        ok: came.is_ok(),
+        took: came.as_ref().ok().copied(),
+        detail: match came {
+            Ok(_) => awaited.answered(),
+            Err(detail) => detail,
+        },
+        node: awaited.name,
+    };
+    local.effects.push(Effect::Diagnosed { id, diagnosis });
 }

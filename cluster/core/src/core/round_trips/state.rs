@@ -44,8 +44,6 @@ pub(crate) struct PendingPing {
 #[derive(Debug, Default)]
 pub(crate) struct RoundTrips(pub(super) BTreeMap<u64, PingRound>);
 
-// === impl Channel ===
-
 impl Channel {
     pub(crate) const ALL: [Self; 3] = [Self::Udp, Self::Tcp, Self::Grpc];
 
@@ -57,8 +55,6 @@ impl Channel {
         }
     }
 }
-
-// === impl PingRound ===
 
 impl PingRound {
     /// Returns the number of the nth ping over UDP.
@@ -75,8 +71,6 @@ impl PingRound {
     }
 }
 
-// === impl RoundTrips ===
-
 impl RoundTrips {
     pub(crate) fn has_room(&self) -> bool {
         self.0.len() < ROUNDS
@@ -92,8 +86,6 @@ impl RoundTrips {
         taken.collect()
     }
 }
-
-// === impl PendingPing ===
 
 impl PendingPing {
     pub(crate) fn answered(&self) -> String {

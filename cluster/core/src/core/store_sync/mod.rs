@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::cell::CellKey;
-use crate::core::{Core, Effect, Now, StoreReply, StoreRequest};
+use crate::core::{Core, CounterSync, LocalNode, Now, StoreReply, StoreRequest, StoreSync};
 use crate::enforcement::rendezvous;
 use crate::message::{BATCH_CELLS, WireCell};
 use crate::origin::Origin;
@@ -26,8 +26,6 @@ const RELOAD_EVERY: Duration = Duration::from_secs(1);
 /// Wait after the death of a process, because its last usage reaches the store a little later.
 pub(super) const RELOAD_AFTER_DEATH: Duration = Duration::from_secs(5);
 
-// === impl Core ===
-
 impl Core {
     /// Sends the store requests that are due.
     pub(super) fn poll_store(&mut self, now: Now) {
@@ -43,166 +41,25 @@ impl Core {
             self.store_sync.asked_load = Some(mono);
             if !self.ready.has_loaded() {
                 // Earlier runs of this node must be known before their cells count.
-                self.request_store(StoreRequest::ReadHeartbeats);
+                self.local.request_store(StoreRequest::ReadHeartbeats);
             }
-            self.request_store(StoreRequest::LoadCells);
+            self.local.request_store(StoreRequest::LoadCells);
         }
-        self.refresh_heartbeats(mono);
+        self.heartbeats.refresh_heartbeats(mono, &mut self.local);
         if self
             .store_sync
             .next_outcomes
             .take_if(|at| mono >= *at)
             .is_some()
         {
-            self.request_store(StoreRequest::LoadOutcomes);
+            self.local.request_store(StoreRequest::LoadOutcomes);
         }
         if mono >= self.store_sync.next_flush && !self.store_sync.flushing {
             self.store_sync.next_flush = mono + FLUSH_EVERY;
-            self.adopt_orphaned_cells(mono);
-            self.flush_some(mono);
-        }
-    }
-
-    pub(super) fn request_store(&mut self, request: StoreRequest) {
-        self.effects.push(Effect::Store(request));
-    }
-
-    fn flush_some(&mut self, now: Duration) {
-        let store_sync = &mut self.store_sync;
-        let (mut cells, before) = (Vec::new(), store_sync.written);
-        while cells.len() < BATCH_CELLS {
-            let Some((origin, key)) = store_sync.next_dirty() else {
-                break;
-            };
-            if let Some(cell) = self.counter_sync.stored_form(origin, key) {
-                cells.push((origin, cell));
-            }
-        }
-        if cells.is_empty() {
-            store_sync.dirty_since = None;
-            return;
-        }
-        if store_sync.dirty.is_empty() {
-            (store_sync.then_since, store_sync.round) = (Some(now), now);
-        } else if store_sync.written < before {
-            // The round has started again from the first cell.
-            (store_sync.then_since, store_sync.round) = (Some(store_sync.round), now);
-        } else {
-            store_sync.then_since = store_sync.dirty_since;
-        }
-        if !store_sync.dirty.is_empty() {
-            store_sync.next_flush = now + NEXT_PART;
-        }
-        store_sync.flushing = true;
-        self.request_store(StoreRequest::FlushCells(cells));
-    }
-
-    /// Writes all queued cells at once, because this node leaves.
-    pub(super) fn flush_last(&mut self, now: Duration) {
-        while !self.store_sync.dirty.is_empty() {
-            self.flush_some(now);
-        }
-    }
-
-    /// Writes all cells of this node and those that it has adopted, because it leaves. The store may
-    /// have lost some in a failover that no node noticed, and they may exist nowhere else afterwards.
-    pub(super) fn flush_all_again(&mut self, now: Duration) {
-        if !self.store_sync.ok {
-            return;
-        }
-        for origin in self.store_sync.heir_of.clone() {
-            self.queue_cells_of(origin, now);
-        }
-        self.queue_cells_of(self.config.me, now);
-        self.flush_last(now);
-    }
-
-    fn flushed(&mut self, cells: &[(Origin, WireCell)], ok: bool, now: Now) {
-        self.store_sync.flushing = false;
-        if ok {
-            let store_sync = &mut self.store_sync;
-            let left = !store_sync.dirty.is_empty();
-            store_sync.dirty_since = store_sync.then_since.filter(|_| left);
-            return;
-        }
-        self.store_sync.round = self.store_sync.dirty_since.unwrap_or(now.mono);
-        for (origin, cell) in cells {
-            if let Some(key) = self.counter_sync.key_of(cell) {
-                self.store_sync.mark_dirty(*origin, &[key], now.mono);
-            }
-        }
-    }
-
-    /// Queues all cells that this node writes, because a store that is away may come back with
-    /// an older state.
-    fn write_cells_again(&mut self, now: Duration) {
-        self.queue_cells_of(self.config.me, now);
-        // They are adopted again before the next write.
-        self.store_sync.heir_of.clear();
-    }
-
-    /// Queues this node's part of the cells that came from the store or its local copy, as all do after
-    /// a restart of the whole cluster. They have no version, so no node adopts them.
-    fn write_loaded_cells_again(&mut self, now: Duration) {
-        let live = self.live_origins();
-        for (origin, cells) in self.counter_sync.cells().origins() {
-            if self.is_chosen_for(origin, &live) {
-                let loaded = cells.iter().filter(|(_, state)| state.ver == 0);
-                let keys: Vec<CellKey> = loaded.map(|(key, _)| key).collect();
-                self.store_sync.mark_dirty(origin, &keys, now);
-            }
-        }
-    }
-
-    /// Returns true if this node is the one that writes the cells of another process.
-    fn is_chosen_for(&self, origin: Origin, live: &BTreeSet<Origin>) -> bool {
-        let me = self.config.me.node;
-        let nodes = live.iter().map(|origin| origin.node).chain([me]);
-        rendezvous::chosen(&origin.to_string(), nodes) == Some(me)
-    }
-
-    fn queue_cells_of(&mut self, origin: Origin, now: Duration) {
-        if let Some(cells) = self.counter_sync.cells().origin(origin) {
-            let keys: Vec<CellKey> = cells.newer(0).map(|(key, _)| key).collect();
-            self.store_sync.mark_dirty(origin, &keys, now);
-        }
-    }
-
-    /// Queues the cells of dead processes for which this node is chosen.
-    fn adopt_orphaned_cells(&mut self, now: Duration) {
-        let live = self.live_origins();
-        let me = self.config.me;
-        let dead: Vec<Origin> = self
-            .counter_sync
-            .cells()
-            .origins()
-            .filter(|(origin, cells)| {
-                *origin != me && !live.contains(origin) && cells.newer(0).next().is_some()
-            })
-            .map(|(origin, _)| origin)
-            .collect();
-        let mut heir_of = BTreeSet::new();
-        for origin in dead {
-            if !self.is_chosen_for(origin, &live) {
-                continue;
-            }
-            if !self.store_sync.heir_of.contains(&origin) {
-                self.queue_cells_of(origin, now);
-            }
-            heir_of.insert(origin);
-        }
-        self.store_sync.heir_of = heir_of;
-    }
-
-    /// Queues further cells of a dead process for which this node is chosen.
-    pub(super) fn mark_adopted_cells(&mut self, origin: Origin, cells: &[WireCell], now: Now) {
-        if !self.store_sync.heir_of.contains(&origin) {
-            return;
-        }
-        for cell in cells {
-            if let Some(key) = self.counter_sync.key_of(cell) {
-                self.store_sync.mark_dirty(origin, &[key], now.mono);
-            }
+            self.store_sync
+                .adopt_orphaned_cells(mono, &self.counter_sync, &self.local);
+            self.store_sync
+                .flush_some(mono, &self.counter_sync, &mut self.local);
         }
     }
 
@@ -210,18 +67,22 @@ impl Core {
         if let StoreReply::KeptCells(mut cells) = reply {
             cells.append(&mut self.cell_log.restored_usage);
             match self.ready.knows_clock() {
-                true => self.on_stored_cells(&cells, now),
+                true => self
+                    .counter_sync
+                    .on_stored_cells(&cells, now, &mut self.local),
                 false => self.store_sync.keep(cells),
             }
             return;
         }
         let is_reconnect = matches!(reply, StoreReply::Reconnected);
         if is_reconnect || self.store_sync.ok && !reply.is_ok() {
-            self.write_cells_again(now.mono);
+            self.store_sync
+                .write_cells_again(now.mono, &self.counter_sync, &self.local);
         }
         // Not at the failure: nodes that start during an outage learn these cells later.
         if is_reconnect || !self.store_sync.ok && reply.is_ok() {
-            self.write_loaded_cells_again(now.mono);
+            self.store_sync
+                .write_loaded_cells_again(now.mono, &self.counter_sync, &self.local);
         }
         self.store_sync.ok = reply.is_ok();
         match reply {
@@ -229,36 +90,48 @@ impl Core {
             StoreReply::ReadHeartbeats(result) => {
                 self.heartbeats.finish_read();
                 let Ok(rows) = result else { return };
-                let rows = self.authentic_rows(rows);
-                self.watch_predecessors(&rows);
+                let rows = self.heartbeats.authentic_rows(rows, &self.local);
+                self.counter_sync.watch_predecessors(&rows, &self.local);
                 self.heartbeats
-                    .update_rows(self.config.me.node, &rows, now.mono);
+                    .update_rows(self.local.config.me.node, &rows, now.mono);
             }
             StoreReply::LoadCells(result) => self.cells_loaded(result.as_deref(), now),
-            StoreReply::FlushCells { cells, result } => self.flushed(&cells, result.is_ok(), now),
+            StoreReply::FlushCells { cells, result } => {
+                self.store_sync
+                    .flushed(&cells, result.is_ok(), now, &self.counter_sync)
+            }
             StoreReply::TakeTerm {
                 scope,
                 task,
                 result,
-            } => self.term_answered(&scope, &task, result, now),
+            } => self
+                .leader_tasks
+                .term_answered(&scope, &task, result, now, &mut self.local),
             StoreReply::SaveOutcome {
                 task,
                 scope,
                 term,
                 result,
-            } => self.outcome_saved(&task, &scope, term, result),
+            } => self.leader_tasks.outcome_saved(&task, &scope, term, result),
             StoreReply::ReadTerm {
                 scope,
                 task,
                 result,
-            } => self.term_read(scope, task, result, now),
-            StoreReply::LoadOutcomes(Ok(outcomes)) => self.outcomes_loaded(outcomes),
+            } => self
+                .leader_tasks
+                .term_read(scope, task, result, now, &mut self.local),
+            StoreReply::LoadOutcomes(Ok(outcomes)) => {
+                self.leader_tasks.outcomes_loaded(outcomes, &mut self.local)
+            }
             StoreReply::LoadOutcomes(Err(())) => {
                 self.store_sync.next_outcomes = Some(now.mono + RELOAD_EVERY);
             }
-            StoreReply::EntitiesSince { after, result } => self.entities_found(after, result),
+            StoreReply::EntitiesSince { after, result } => {
+                self.entity_sync
+                    .entities_found(after, result, &mut self.local)
+            }
             StoreReply::SealWindows { term, result } => {
-                self.windows_sealed(term, result.is_ok(), now);
+                self.leader_tasks.windows_sealed(term, result.is_ok(), now);
             }
             StoreReply::KeptCells(_) | StoreReply::Reconnected | StoreReply::ReleaseTerm(_) => {}
         }
@@ -274,7 +147,8 @@ impl Core {
             Ok(cells) => {
                 self.store_sync.loaded(now.mono);
                 self.cell_log.restored_usage = Vec::new();
-                self.on_stored_cells(cells, now);
+                self.counter_sync
+                    .on_stored_cells(cells, now, &mut self.local);
                 if self.ready.note_load(true) {
                     self.store_sync.next_outcomes = Some(now.mono);
                 }
@@ -290,7 +164,175 @@ impl Core {
     }
 }
 
-// === impl StoreReply ===
+impl StoreSync {
+    fn flush_some(&mut self, now: Duration, counter_sync: &CounterSync, local: &mut LocalNode) {
+        let (mut cells, before) = (Vec::new(), self.written);
+        while cells.len() < BATCH_CELLS {
+            let Some((origin, key)) = self.next_dirty() else {
+                break;
+            };
+            if let Some(cell) = counter_sync.stored_form(origin, key) {
+                cells.push((origin, cell));
+            }
+        }
+        if cells.is_empty() {
+            self.dirty_since = None;
+            return;
+        }
+        if self.dirty.is_empty() {
+            (self.then_since, self.round) = (Some(now), now);
+        } else if self.written < before {
+            // The round has started again from the first cell.
+            (self.then_since, self.round) = (Some(self.round), now);
+        } else {
+            self.then_since = self.dirty_since;
+        }
+        if !self.dirty.is_empty() {
+            self.next_flush = now + NEXT_PART;
+        }
+        self.flushing = true;
+        local.request_store(StoreRequest::FlushCells(cells));
+    }
+
+    /// Writes all queued cells at once, because this node leaves.
+    pub(super) fn flush_last(
+        &mut self,
+        now: Duration,
+        counter_sync: &CounterSync,
+        local: &mut LocalNode,
+    ) {
+        while !self.dirty.is_empty() {
+            self.flush_some(now, counter_sync, local);
+        }
+    }
+
+    /// Writes all cells of this node and those that it has adopted, because it leaves. The store may
+    /// have lost some in a failover that no node noticed, and they may exist nowhere else afterwards.
+    pub(super) fn flush_all_again(
+        &mut self,
+        now: Duration,
+        counter_sync: &CounterSync,
+        local: &mut LocalNode,
+    ) {
+        if !self.ok {
+            return;
+        }
+        for origin in self.heir_of.clone() {
+            self.queue_cells_of(origin, now, counter_sync);
+        }
+        self.queue_cells_of(local.config.me, now, counter_sync);
+        self.flush_last(now, counter_sync, local);
+    }
+
+    fn flushed(
+        &mut self,
+        cells: &[(Origin, WireCell)],
+        ok: bool,
+        now: Now,
+        counter_sync: &CounterSync,
+    ) {
+        self.flushing = false;
+        if ok {
+            let left = !self.dirty.is_empty();
+            self.dirty_since = self.then_since.filter(|_| left);
+            return;
+        }
+        self.round = self.dirty_since.unwrap_or(now.mono);
+        for (origin, cell) in cells {
+            if let Some(key) = counter_sync.key_of(cell) {
+                self.mark_dirty(*origin, &[key], now.mono);
+            }
+        }
+    }
+
+    /// Queues all cells that this node writes, because a store that is away may come back with
+    /// an older state.
+    fn write_cells_again(&mut self, now: Duration, counter_sync: &CounterSync, local: &LocalNode) {
+        self.queue_cells_of(local.config.me, now, counter_sync);
+        // They are adopted again before the next write.
+        self.heir_of.clear();
+    }
+
+    /// Queues this node's part of the cells that came from the store or its local copy, as all do after
+    /// a restart of the whole cluster. They have no version, so no node adopts them.
+    fn write_loaded_cells_again(
+        &mut self,
+        now: Duration,
+        counter_sync: &CounterSync,
+        local: &LocalNode,
+    ) {
+        let live = local.live_origins();
+        for (origin, cells) in counter_sync.cells().origins() {
+            if is_chosen_for(origin, &live, local) {
+                let loaded = cells.iter().filter(|(_, state)| state.ver == 0);
+                let keys: Vec<CellKey> = loaded.map(|(key, _)| key).collect();
+                self.mark_dirty(origin, &keys, now);
+            }
+        }
+    }
+
+    fn queue_cells_of(&mut self, origin: Origin, now: Duration, counter_sync: &CounterSync) {
+        if let Some(cells) = counter_sync.cells().origin(origin) {
+            let keys: Vec<CellKey> = cells.newer(0).map(|(key, _)| key).collect();
+            self.mark_dirty(origin, &keys, now);
+        }
+    }
+
+    /// Queues the cells of dead processes for which this node is chosen.
+    fn adopt_orphaned_cells(
+        &mut self,
+        now: Duration,
+        counter_sync: &CounterSync,
+        local: &LocalNode,
+    ) {
+        let live = local.live_origins();
+        let me = local.config.me;
+        let dead: Vec<Origin> = counter_sync
+            .cells()
+            .origins()
+            .filter(|(origin, cells)| {
+                *origin != me && !live.contains(origin) && cells.newer(0).next().is_some()
+            })
+            .map(|(origin, _)| origin)
+            .collect();
+        let mut heir_of = BTreeSet::new();
+        for origin in dead {
+            if !is_chosen_for(origin, &live, local) {
+                continue;
+            }
+            if !self.heir_of.contains(&origin) {
+                self.queue_cells_of(origin, now, counter_sync);
+            }
+            heir_of.insert(origin);
+        }
+        self.heir_of = heir_of;
+    }
+
+    /// Queues further cells of a dead process for which this node is chosen.
+    pub(super) fn mark_adopted_cells(
+        &mut self,
+        origin: Origin,
+        cells: &[WireCell],
+        now: Now,
+        counter_sync: &CounterSync,
+    ) {
+        if !self.heir_of.contains(&origin) {
+            return;
+        }
+        for cell in cells {
+            if let Some(key) = counter_sync.key_of(cell) {
+                self.mark_dirty(origin, &[key], now.mono);
+            }
+        }
+    }
+}
+
+/// Returns true if this node is the one that writes the cells of another process.
+fn is_chosen_for(origin: Origin, live: &BTreeSet<Origin>, local: &LocalNode) -> bool {
+    let me = local.config.me.node;
+    let nodes = live.iter().map(|origin| origin.node).chain([me]);
+    rendezvous::chosen(&origin.to_string(), nodes) == Some(me)
+}
 
 impl StoreReply {
     fn is_ok(&self) -> bool {

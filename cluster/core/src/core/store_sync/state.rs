@@ -47,8 +47,6 @@ pub(crate) struct StoreSync {
     pub(super) ok: bool,
 }
 
-// === impl StoreSync ===
-
 impl StoreSync {
     pub(crate) fn new(now: Duration) -> Self {
         Self {

@@ -137,7 +137,8 @@ fn who_goes_later_in_a_split_went_unnoticed_since_it_was_heard_last() {
     fleet.side[2] = 2;
     fleet.pass(1_500);
     let partition = &fleet.nodes[0].core.partition;
-    let lost = [1, 2].map(|node| partition.is_unreachable(fleet.nodes[node].core.config.me.node));
+    let lost =
+        [1, 2].map(|node| partition.is_unreachable(fleet.nodes[node].core.local.config.me.node));
     assert_eq!(lost, [true; 2]);
     assert!(
         partition.detection_delay().as_secs() < 5,
@@ -189,7 +190,7 @@ fn what_the_other_side_took_is_no_answer_larger_than_its_hold() {
 fn a_member_whose_row_is_young_is_not_given_up() {
     let mut fleet = Fleet::whole(2);
     for node in &mut fleet.nodes {
-        node.core.config.forget_after = std::time::Duration::from_secs(40);
+        node.core.local.config.forget_after = std::time::Duration::from_secs(40);
     }
     fleet.side[1] = 1;
     fleet.pass(120_000);

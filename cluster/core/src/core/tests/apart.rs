@@ -189,7 +189,7 @@ fn what_nobody_used_before_a_partition_has_a_quota_from_the_first_request_on() {
     assert_eq!(remaining(&bench, "a"), 5);
     part(&mut bench, &[]);
     assert_eq!(remaining(&bench, "a"), 10);
-    bench.core.config.partition = PartitionPolicy::Available;
+    bench.core.local.config.partition = PartitionPolicy::Available;
     part(&mut bench, &[3, 4]);
     assert_eq!(remaining(&bench, "a"), 10);
 }
@@ -332,9 +332,17 @@ fn what_a_gone_process_held_is_no_part_of_what_is_in_flight_elsewhere() {
     let core = &mut bench.core;
     let slot = core.counter_sync.find(text).expect("it was told");
     core.partition.set_unreachable(&[], &[peer.node.0]);
-    assert_eq!(core.unreachable_reservations(slot), 7);
+    assert_eq!(
+        core.partition
+            .unreachable_reservations(slot, &core.counter_sync),
+        7
+    );
     core.counter_sync.set_gone([peer].into(), now);
-    assert_eq!(core.unreachable_reservations(slot), 0);
+    assert_eq!(
+        core.partition
+            .unreachable_reservations(slot, &core.counter_sync),
+        0
+    );
 }
 
 #[test]
@@ -358,7 +366,7 @@ fn what_is_written_has_its_turn() {
 #[test]
 fn a_node_whose_seeds_are_not_looked_up_yet_is_not_alone() {
     let mut bench = Bench::new();
-    bench.core.config.seeds_expected = true;
+    bench.core.local.config.seeds_expected = true;
     bench.pass(3_100);
     bench.tell(Input::Store(StoreReply::ReadHeartbeats(Ok(Vec::new()))));
     bench.tell(Input::Store(StoreReply::LoadCells(Ok(Vec::new()))));

@@ -115,7 +115,7 @@ impl Fleet {
         let (mut bench, limited) = member(number, boot, count, &|_| {});
         bench.ms = self.ms;
         let now = bench.now();
-        let config = bench.core.config.clone();
+        let config = bench.core.local.config.clone();
         bench.core = Core::new(config, Arc::clone(&bench.table), 7, now);
         self.nodes[node] = bench;
         self.limits[node] = limited;
@@ -283,7 +283,7 @@ impl Fleet {
     fn serve(&mut self, node: usize, request: StoreRequest) -> StoreReply {
         match request {
             StoreRequest::RenewHeartbeat | StoreRequest::FinalHeartbeat => {
-                let config = &self.nodes[node].core.config;
+                let config = &self.nodes[node].core.local.config;
                 let gone = matches!(request, StoreRequest::FinalHeartbeat);
                 let row = HeartbeatRow {
                     origin: config.me,

@@ -17,6 +17,7 @@ use super::*;
 use crate::config::TaskScope;
 use crate::entity::Change;
 use crate::message::{CellBatch, Frame, MessageId, Outcome, PROTOCOL_MAX, Revocation, WireCell};
+use crate::origin::NodeKey;
 use crate::view::DegradedReason;
 
 const COUNTER: &str = "virtual_key/a/requests/1m/sliding";

@@ -78,7 +78,7 @@ fn a_change_too_large_for_a_link_is_counted() {
 fn a_drain_that_came_over_the_link_alone_makes_no_partition() {
     let mut bench = Bench::serving();
     let peer = origin(2, 20);
-    let mut config = bench.core.config.clone();
+    let mut config = bench.core.local.config.clone();
     (config.me, config.name, config.gossip) = (peer, "node-2".to_owned(), place(9));
     let gossip = MembershipConfig {
         suspicion: config.suspicion,
@@ -100,7 +100,7 @@ fn a_drain_that_came_over_the_link_alone_makes_no_partition() {
     bench.tell(Input::ExchangeRequested { exchange, bytes });
     bench.link(5, peer);
     let drains = |bench: &Bench| {
-        let member = bench.core.membership.by_node(peer.node);
+        let member = bench.core.local.membership.by_node(peer.node);
         member.expect("a member").announced_drain
     };
     assert!(!drains(&bench));
