@@ -57,8 +57,6 @@ struct CellLogLine {
     expires_at_ms: u64,
 }
 
-// === impl CellLog ===
-
 impl CellLog {
     pub(crate) fn new(folder: &Path, me: Origin) -> Self {
         Self {

@@ -98,8 +98,6 @@ struct CellEntry<'a> {
     expires_at_ms: u64,
 }
 
-// === impl CounterLog ===
-
 impl CounterLog {
     pub(crate) fn new(folder: &Path) -> Self {
         Self {
@@ -365,8 +363,6 @@ fn read(path: &Path) -> io::Result<(CounterLogContents, u64, u64)> {
     }
 }
 
-// === impl CounterLogContents ===
-
 impl CounterLogContents {
     /// Returns the offset up to which a usage file is included.
     pub(crate) fn offset(&self, boot: u64, number: u64) -> u64 {
@@ -412,9 +408,11 @@ impl CounterLogContents {
         if line.cells.is_empty() {
             return;
         }
-        let sums = self
-            .sums
-            .entry(line.of.and_then(origin_of).unwrap_or(ALL_ORIGINS));
+        let sums = self.sums.entry(
+            line.of
+                .and_then(|(node, boot)| origin_of(&node, boot))
+                .unwrap_or(ALL_ORIGINS),
+        );
         let sums = sums.or_default();
         for entry in line.cells {
             sums.add(Cell {
@@ -427,12 +425,10 @@ impl CounterLogContents {
     }
 }
 
-fn origin_of((node, boot): (Cow<'_, str>, u64)) -> Option<Origin> {
-    let node = u128::from_str_radix(&node, 16).ok().map(NodeKey)?;
+fn origin_of(node: &str, boot: u64) -> Option<Origin> {
+    let node = u128::from_str_radix(node, 16).ok().map(NodeKey)?;
     Some(Origin { node, boot })
 }
-
-// === impl CounterLogLine ===
 
 impl<'a> CounterLogLine<'a> {
     fn new(of: Option<Origin>, read: Option<SegmentOffset>, cells: Vec<CellEntry<'a>>) -> Self {

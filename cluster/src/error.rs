@@ -108,8 +108,6 @@ pub enum WriteError {
     Store(#[from] StoreError),
 }
 
-// === impl StoreError ===
-
 impl StoreError {
     pub(crate) fn failed(
         action: &'static str,

@@ -37,8 +37,6 @@ struct Line {
     cells: Vec<(Arc<str>, i64, u64, u64, u64, u64)>,
 }
 
-// === impl HandoverLog ===
-
 impl HandoverLog {
     pub(crate) fn new(folder: &Path, me: Origin) -> Self {
         Self {
@@ -101,8 +99,6 @@ impl HandoverLog {
         }
     }
 }
-
-// === impl Line ===
 
 impl Line {
     fn new(boot: u64, cells: &[WireCell], version: u64) -> Self {

@@ -44,8 +44,6 @@ pub(crate) enum RetentionPause {
     Jumped,
 }
 
-// === impl RetentionGuard ===
-
 impl RetentionGuard {
     /// Compares the node's time with the monotonic clock, and with the store's if that has one.
     pub(crate) fn check(
@@ -68,8 +66,6 @@ impl RetentionGuard {
         }
     }
 }
-
-// === impl Retention ===
 
 impl Retention {
     /// Removes older rows, and objects that have expired, for about [`FORGET_FOR`]. The next call continues.

@@ -19,8 +19,6 @@ pub struct StoredObjects {
     node: NodeKey,
 }
 
-// === impl StoredObjects ===
-
 impl StoredObjects {
     /// Nodes claim their jobs again after this time, before the lease of the jobs ends.
     pub const CLAIM_EVERY: Duration = crate::record::CLAIM_JOBS_EVERY;

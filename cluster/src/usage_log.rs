@@ -69,8 +69,6 @@ pub struct DailyUsage {
     pub complete: bool,
 }
 
-// === impl UsageLog ===
-
 impl UsageLog {
     pub(crate) fn new(store: Arc<dyn Store>, retention: Arc<OnceLock<Retention>>) -> Self {
         Self { store, retention }
@@ -141,8 +139,6 @@ impl UsageLog {
     }
 }
 
-// === impl DailyUsage ===
-
 impl DailyUsage {
     fn add(&mut self, record: &UsageRecord, day: Timestamp) {
         let (Some(provider), Some(served)) = (&record.provider, &record.model_served) else {
@@ -159,8 +155,6 @@ impl DailyUsage {
         tokens.or_default().add(record, &own, day);
     }
 }
-
-// === impl DailyTokens ===
 
 impl DailyTokens {
     fn add(&mut self, record: &UsageRecord, usage: &Usage, day: Timestamp) {
@@ -182,8 +176,6 @@ impl DailyTokens {
         }
     }
 }
-
-// === impl TokenCounts ===
 
 impl TokenCounts {
     /// Adds other tokens.

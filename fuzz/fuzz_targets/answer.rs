@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use gateway_protocol::{Endpoint};
+use gateway_protocol::Endpoint;
 use gateway_protocol::meter::{Batch, EVENT_HELD_MAX, EventSplitter, Meter};
 use libfuzzer_sys::fuzz_target;
 

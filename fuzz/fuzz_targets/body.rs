@@ -5,8 +5,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use gateway_protocol::{Endpoint, OutputBound};
 use gateway_protocol::request::{RequestBodyError, RequestFacts, read_facts, upstream_body};
+use gateway_protocol::{Endpoint, OutputBound};
 use libfuzzer_sys::fuzz_target;
 use serde_json::value::RawValue;
 use serde_json::{Map, Value};

@@ -1,4 +1,4 @@
-//! Forms and sound files of requests.
+//! Forms and audio files of requests.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

@@ -1,4 +1,4 @@
-//! Forms and the sound files in them: the provider's copy differs in the model only.
+//! Forms and the audio files in them: the provider's copy differs in the model only.
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, header};

@@ -33,14 +33,14 @@ pub fn translated_request(bytes: &[u8]) {
         };
         for (endpoint, model) in PROVIDERS {
             let mut request = request.clone();
-            translation::take_stop_sequences(endpoint, &mut request, model);
-            translation::adapt_request(endpoint, &mut request, model, &mut notes);
             let target = Target {
                 model,
                 base_model: model,
-                provider: "provider",
+                profile: crate::vendor::Profile::DEFAULT,
                 max_output_tokens: Some(8_000),
             };
+            translation::take_stop_sequences(endpoint, &mut request, target);
+            translation::adapt_request(endpoint, &mut request, target, &mut notes);
             if let Ok(body) = translation::write_request(endpoint, &request, target, &mut notes) {
                 assert_json(&body);
             }

@@ -1,7 +1,6 @@
-//! The gateway: HTTP, providers, configuration and the admin API.
+//! The program `tyr`: starts a node, runs its background tasks, and has the other commands.
 //!
-//! The binary `tyr` is a thin wrapper around this library. `startup` puts the
-//! parts together.
+//! The crates in the directories beside this one do the work. `startup` connects them.
 
 pub mod alerts;
 pub mod commands;

@@ -19,7 +19,7 @@ sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent))
 import harness
 
 # Lower them with each improvement. Raise them only for a change that is worth its cost.
-EXPECTED = {"unary": 1_700_000, "stream": 7_600_000}
+EXPECTED = {"unary": 1_320_000, "stream": 5_300_000}
 TOLERANCE = 0.05
 
 WARM_UP, REQUESTS, ROUNDS = 20, 20, 3

@@ -34,8 +34,6 @@ pub struct Capabilities {
     lacking: u16,
 }
 
-// === impl Capability ===
-
 impl Capability {
     /// All of them, by number.
     pub const ALL: [Self; 8] = [
@@ -53,8 +51,6 @@ impl Capability {
         1 << self as u8
     }
 }
-
-// === impl Capabilities ===
 
 impl Capabilities {
     /// The inverse of `to_bits`. A capability that is in both sets is unknown.

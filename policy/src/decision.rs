@@ -95,8 +95,6 @@ pub struct Rejection {
     pub resets_at: Timestamp,
 }
 
-// === impl AdmissionDecision ===
-
 impl AdmissionDecision {
     /// Returns the admitted request.
     ///
@@ -109,8 +107,6 @@ impl AdmissionDecision {
         }
     }
 }
-
-// === impl Rejection ===
 
 impl Rejection {
     /// `scope/entity/unit/every`, with the limit's name after it if it has

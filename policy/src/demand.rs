@@ -44,8 +44,6 @@ pub struct ActualUsage {
     pub cost: NanoUsd,
 }
 
-// === impl Demand ===
-
 impl Default for Demand {
     fn default() -> Self {
         Self {

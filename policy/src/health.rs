@@ -103,8 +103,6 @@ struct ErrorRate {
     failures: f64,
 }
 
-// === impl HealthState ===
-
 impl HealthState {
     /// Its name in the API.
     #[must_use]
@@ -117,8 +115,6 @@ impl HealthState {
         }
     }
 }
-
-// === impl HealthEvaluator ===
 
 impl HealthEvaluator {
     /// How healthy the target was at the last evaluation.
@@ -226,8 +222,6 @@ impl HealthEvaluator {
         }
     }
 }
-
-// === impl ErrorRate ===
 
 impl ErrorRate {
     fn add(&mut self, sample: HealthSample, passed: Duration) {

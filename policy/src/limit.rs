@@ -78,8 +78,6 @@ pub struct LimitCounter {
     made: OnceLock<Arc<Counter>>,
 }
 
-// === impl LimitCounter ===
-
 impl LimitCounter {
     /// `table`: has the counters of all limits.
     #[must_use]
@@ -90,8 +88,6 @@ impl LimitCounter {
         }
     }
 }
-
-// === impl Limit ===
 
 impl Limit {
     /// The same limit for another entity, without a reset or an override.

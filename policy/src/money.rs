@@ -37,8 +37,6 @@ pub enum MoneyError {
     TooLarge,
 }
 
-// === impl NanoUsd ===
-
 impl NanoUsd {
     /// No money.
     pub const ZERO: Self = Self(0);
@@ -99,8 +97,6 @@ impl fmt::Display for NanoUsd {
         write!(f, "${}", self.to_decimal())
     }
 }
-
-// === impl Tokens ===
 
 impl Tokens {
     /// No tokens.

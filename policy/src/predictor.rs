@@ -87,8 +87,6 @@ fn tag(key: &str, model: &str) -> u64 {
     hasher.finish().max(CLEARING + 1)
 }
 
-// === impl OutputLengthPredictor ===
-
 impl Default for OutputLengthPredictor {
     fn default() -> Self {
         Self {
@@ -129,8 +127,6 @@ impl OutputLengthPredictor {
     }
 }
 
-// === impl Set ===
-
 impl Set {
     fn find(&self, tag: u64) -> Option<&LengthHistogram> {
         self.histograms
@@ -164,8 +160,6 @@ impl Set {
         Some(histogram)
     }
 }
-
-// === impl LengthHistogram ===
 
 impl Default for LengthHistogram {
     fn default() -> Self {

@@ -100,8 +100,6 @@ pub enum RetryRuleError {
     NotAFailure(StatusRange),
 }
 
-// === impl Fault ===
-
 impl Fault {
     /// All faults.
     pub const ALL: [Fault; 9] = [
@@ -161,8 +159,6 @@ impl fmt::Display for Fault {
     }
 }
 
-// === impl RetryAction ===
-
 impl RetryAction {
     /// All actions.
     pub const ALL: [RetryAction; 4] = [
@@ -183,8 +179,6 @@ impl RetryAction {
         }
     }
 }
-
-// === impl StatusRange ===
 
 impl StatusRange {
     /// Reads `429` or `5xx`, in any letter case.
@@ -218,8 +212,6 @@ impl fmt::Display for StatusRange {
         }
     }
 }
-
-// === impl RetryRule ===
 
 impl RetryRule {
     /// Checks that the rule can match.
@@ -272,8 +264,6 @@ impl fmt::Display for RetryRule {
         Ok(())
     }
 }
-
-// === impl RetryPolicy ===
 
 impl RetryPolicy {
     /// Rules in order of precedence. `after_timeout`: a request that timed out

@@ -78,8 +78,6 @@ pub struct Customer {
     pub tools: Option<ToolList>,
 }
 
-// === impl ScopeKind ===
-
 impl ScopeKind {
     const ALL: [Self; 9] = [
         Self::Provider,
@@ -133,8 +131,6 @@ impl fmt::Display for ScopeKind {
     }
 }
 
-// === impl Scope ===
-
 impl Scope {
     /// The same limits for another entity of this kind.
     pub(crate) fn moved_to(&self, entity: Arc<str>) -> Arc<Self> {
@@ -146,8 +142,6 @@ impl Scope {
         })
     }
 }
-
-// === impl Unit ===
 
 impl Unit {
     const ALL: [Self; 4] = [Self::Requests, Self::Tokens, Self::Concurrent, Self::Usd];

@@ -49,8 +49,6 @@ pub struct Standing {
     pub overshoot_bound: Option<u64>,
 }
 
-// === impl Standing ===
-
 impl Standing {
     pub(crate) fn new(limit: &Limit, now: Timestamp) -> Self {
         let counter = limit.seen_counter();

@@ -125,8 +125,6 @@ pub(crate) fn rejected(verdict: AdmissionDecision) -> Rejection {
     }
 }
 
-// === impl World ===
-
 impl World {
     /// With these limits; places that are not named have none.
     pub(crate) fn new(limits: &[(&'static str, &[&str])]) -> Self {

@@ -24,8 +24,6 @@ pub struct ManualClock {
     millis: AtomicU64,
 }
 
-// === impl Timestamp ===
-
 impl Timestamp {
     /// Later than every instant of a clock; fits a signed number too.
     pub const NEVER: Self = Self(i64::MAX as u64);
@@ -97,8 +95,6 @@ pub(crate) fn push_digits(text: &mut String, number: u64, count: u32) {
 pub(crate) fn day_number(at: Timestamp) -> i64 {
     i64::try_from(at.0 / DAY_MS).expect("2^64 ms are fewer than 2^63 days")
 }
-
-// === impl ManualClock ===
 
 impl ManualClock {
     /// A clock that stands at `now`.

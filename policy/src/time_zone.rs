@@ -41,8 +41,6 @@ static ZONES: LazyLock<Vec<NamedZone>> = LazyLock::new(|| {
     zones
 });
 
-// === impl TimeZone ===
-
 impl TimeZone {
     /// Coordinated Universal Time.
     pub const UTC: Self = Self { index: None };
@@ -162,8 +160,6 @@ impl fmt::Debug for TimeZone {
         f.write_str(self.name())
     }
 }
-
-// === impl NamedZone ===
 
 impl NamedZone {
     fn rules(&self) -> &tz::TimeZone {

@@ -47,8 +47,6 @@ struct Sums {
     parts: u64,
 }
 
-// === impl Sums ===
-
 impl Sums {
     const START: Self = Self {
         bytes: PRIOR,
@@ -80,8 +78,6 @@ impl Sums {
         }
     }
 }
-
-// === impl TokenRatio ===
 
 impl Default for TokenRatio {
     fn default() -> Self {

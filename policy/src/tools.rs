@@ -69,8 +69,6 @@ pub struct ToolServer {
 #[error("expected `server/tool`, `server/*` or `*`")]
 pub struct ToolPatternError;
 
-// === impl ToolPattern ===
-
 impl ToolPattern {
     /// The server that it names.
     #[must_use]
@@ -108,8 +106,6 @@ impl std::str::FromStr for ToolPattern {
     }
 }
 
-// === impl ToolServer ===
-
 impl ToolServer {
     /// What a call of `tool` costs: the price of its name, else that of the longest matching pattern.
     #[must_use]
@@ -136,8 +132,6 @@ impl ToolServer {
 fn tool_matches(pattern: &str, tool: &str) -> bool {
     name_matches(&pattern.to_lowercase(), &tool.to_lowercase())
 }
-
-// === impl Snapshot ===
 
 impl Snapshot {
     /// Returns true if the key may use a tool of an MCP server.
@@ -175,7 +169,8 @@ pub fn admit_tool_call(
     snapshot: &Snapshot,
     key: &VirtualKey,
     user: Option<&Arc<Scope>>,
-    (server, price): (Option<&Arc<Scope>>, NanoUsd),
+    server: Option<&Arc<Scope>>,
+    price: NanoUsd,
     now: Timestamp,
 ) -> AdmissionDecision {
     let demand = Demand {

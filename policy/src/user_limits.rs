@@ -73,8 +73,6 @@ struct TrackedUser {
     last_seen: AtomicU64,
 }
 
-// === impl UserLimits ===
-
 impl UserLimits {
     /// Limits for at most `max_tracked` users at a time. Users with usage in
     /// `counters` are tracked beyond that number.

@@ -85,8 +85,6 @@ pub struct VirtualKey {
     pub expires_at: Option<Timestamp>,
 }
 
-// === impl KeyHash ===
-
 impl KeyHash {
     /// The hash of a key's value.
     #[must_use]
@@ -116,8 +114,6 @@ impl fmt::Debug for KeyHash {
     }
 }
 
-// === impl VirtualKey ===
-
 impl VirtualKey {
     /// Its limits, then those for each provider.
     pub fn scopes(&self) -> impl Iterator<Item = &Arc<Scope>> {
@@ -144,8 +140,6 @@ impl VirtualKey {
         }
     }
 }
-
-// === impl AllowList ===
 
 impl AllowList {
     /// Allows everything.

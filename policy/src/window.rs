@@ -78,8 +78,6 @@ const LONGEST_SECONDS: u64 = 1_000 * 366 * 86_400;
 /// stored and replicated like all others.
 const ALL_TIME: Duration = Duration::from_secs(253_402_214_400);
 
-// === impl Period ===
-
 impl Period {
     /// A day in UTC.
     pub const DAY: Self = Self::utc(CalendarUnit::Day);
@@ -247,8 +245,6 @@ impl FromStr for Period {
     }
 }
 
-// === impl CalendarUnit ===
-
 impl CalendarUnit {
     /// The index of the period that contains a day.
     fn epoch(self, day: i64) -> i64 {
@@ -284,8 +280,6 @@ impl CalendarUnit {
         }
     }
 }
-
-// === impl WindowKind ===
 
 impl WindowKind {
     /// The word used in configuration and counter names.

@@ -8,6 +8,7 @@
     missing_debug_implementations,
     unreachable_pub,
     clippy::all,
+    clippy::too_many_lines,
     reason = "generated"
 )]
 pub mod v1 {
@@ -19,6 +20,7 @@ pub mod v1 {
     missing_debug_implementations,
     unreachable_pub,
     clippy::all,
+    clippy::too_many_lines,
     reason = "generated"
 )]
 pub mod broker {

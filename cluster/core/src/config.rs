@@ -121,8 +121,6 @@ pub enum TaskScope {
     Region,
 }
 
-// === impl LeaseConfig ===
-
 impl Default for LeaseConfig {
     fn default() -> Self {
         Self {
@@ -131,8 +129,6 @@ impl Default for LeaseConfig {
         }
     }
 }
-
-// === impl ClusterConfig ===
 
 impl ClusterConfig {
     /// Returns true if nodes are found that the configuration does not name.

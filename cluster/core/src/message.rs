@@ -220,8 +220,6 @@ pub struct Outcome {
     pub body: Arc<[u8]>,
 }
 
-// === impl Outcome ===
-
 impl Outcome {
     /// Returns the SHA-256 hash of a body.
     #[must_use]

@@ -30,8 +30,6 @@ pub struct PeerEntityChanges {
     bytes: usize,
 }
 
-// === impl PeerEntityChanges ===
-
 impl PeerEntityChanges {
     /// Keeps all changes after a revision up to the last of `entities`. Returns false if they are
     /// not usable.

@@ -150,8 +150,6 @@ pub struct LeaseView {
     pub reachable: bool,
 }
 
-// === impl LeaseView ===
-
 impl LeaseView {
     /// Returns how long the lease lasts at the present rate; `None` if the node does not use the
     /// limit.
@@ -294,8 +292,6 @@ pub struct ClusterStats {
     /// Number of other nodes that encrypt with each secret, of those heard within a minute.
     pub secrets_in_use: Vec<(KeyId, usize)>,
 }
-
-// === impl DegradedReason ===
 
 impl DegradedReason {
     /// Returns the names of the affected members; empty if the reason concerns this node or all.

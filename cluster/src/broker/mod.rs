@@ -91,7 +91,11 @@ pub async fn serve_broker(
         address: config.listen,
         source,
     };
-    let tls = config.tls.as_ref().map(acceptor).transpose()?;
+    let tls = config
+        .tls
+        .as_ref()
+        .map(|(cert, key)| acceptor(cert, key))
+        .transpose()?;
     let listener = TcpListener::bind(config.listen).await.map_err(bind)?;
     ready(listener.local_addr().map_err(bind)?);
     let relay = Arc::new(Relay::new(&config.token));
@@ -127,7 +131,7 @@ async fn repeat_rosters(relay: &Relay) {
     }
 }
 
-fn acceptor((cert, key): &(PathBuf, PathBuf)) -> Result<TlsAcceptor, BrokerError> {
+fn acceptor(cert: &PathBuf, key: &PathBuf) -> Result<TlsAcceptor, BrokerError> {
     let chain = CertificateDer::pem_file_iter(cert)?.collect::<Result<Vec<_>, _>>()?;
     let key = PrivateKeyDer::from_pem_file(key)?;
     let provider = Arc::new(rustls::crypto::ring::default_provider());

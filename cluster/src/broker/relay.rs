@@ -75,8 +75,6 @@ impl Drop for Offer<'_> {
     }
 }
 
-// === impl Relay ===
-
 fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -182,8 +180,6 @@ fn address_of(bytes: &[u8]) -> Result<Address, Status> {
         .try_into()
         .map_err(|_| Status::invalid_argument(message))
 }
-
-// === impl Attachment ===
 
 impl Drop for Attachment {
     fn drop(&mut self) {

@@ -184,8 +184,6 @@ fn uri(api: &KubernetesConfig, parameters: &[(&str, &str)]) -> String {
     format!("{server}/{group}/namespaces/{namespace}/{resource}?{selected}")
 }
 
-// === impl Known ===
-
 impl Known {
     fn insert(&mut self, object: Object) {
         self.version.clone_from(&object.metadata.resource_version);
@@ -203,8 +201,6 @@ impl Known {
         addresses.map(move |ip| SocketAddr::new(*ip, port))
     }
 }
-
-// === impl Object ===
 
 impl Object {
     /// The addresses of the nodes. A pod that has ended has none.

@@ -123,8 +123,6 @@ async fn look(
     }
 }
 
-// === impl Candidates ===
-
 impl Candidates<'_> {
     /// Replaces the addresses to join through.
     fn publish(&mut self, addresses: impl IntoIterator<Item = SocketAddr>) {

@@ -23,8 +23,6 @@ pub(crate) struct ClusterClock {
     anchor: AtomicI64,
 }
 
-// === impl ClusterClock ===
-
 impl ClusterClock {
     pub(crate) fn new(wall: Arc<dyn Clock>) -> Self {
         Self {

@@ -93,8 +93,6 @@ impl ClusterEventQueue {
     }
 }
 
-// === impl QueueState ===
-
 impl QueueState {
     /// Takes logarithmic time.
     fn push(&mut self, event: ClusterEvent) -> bool {
@@ -122,8 +120,6 @@ impl QueueState {
         Some(event)
     }
 }
-
-// === impl EventKey ===
 
 impl EventKey {
     fn from_event(event: &ClusterEvent) -> Self {

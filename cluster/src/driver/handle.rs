@@ -80,8 +80,6 @@ struct PublishState {
     closed: bool,
 }
 
-// === impl ClusterHandle ===
-
 impl ClusterHandle {
     /// Returns a handle and the receiver of its requests.
     pub(crate) fn new(
@@ -335,8 +333,6 @@ fn live_members(view: &ClusterView) -> impl Iterator<Item = &MemberView> {
     let members = view.members.iter();
     members.filter(|member| !matches!(member.state, MemberState::Down | MemberState::Left))
 }
-
-// === impl ViewPublisher ===
 
 impl ViewPublisher {
     pub(crate) fn publish(&self, view: ClusterView) {

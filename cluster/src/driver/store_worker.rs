@@ -89,8 +89,6 @@ struct StoreWorkerThread {
 #[derive(Debug, Default)]
 pub(super) struct FailureLog(LogThrottle);
 
-// === impl StoreWorker ===
-
 impl StoreWorker {
     /// Starts the thread. Its first reply is the local copy of the cells, if there is one.
     pub(crate) fn start(
@@ -141,8 +139,6 @@ impl StoreWorker {
         }
     }
 }
-
-// === impl StoreWorkerThread ===
 
 impl StoreWorkerThread {
     fn run(mut self) {
@@ -222,8 +218,6 @@ fn is_urgent(request: &StoreRequest) -> bool {
         RenewHeartbeat | ReadHeartbeats | TakeTerm { .. } | ReleaseTerm { .. }
     )
 }
-
-// === impl StoreWorkerConfig ===
 
 impl StoreWorkerConfig {
     fn handle_request(&self, request: StoreRequest, log: &mut FailureLog) -> StoreReply {
@@ -342,8 +336,6 @@ impl StoreWorkerConfig {
         Ok(windows)
     }
 }
-
-// === impl FailureLog ===
 
 impl FailureLog {
     /// Logs the error and removes it from the result.

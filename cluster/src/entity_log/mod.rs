@@ -361,8 +361,6 @@ impl EntityLog {
     }
 }
 
-// === impl EntityReadProgress ===
-
 impl EntityReadProgress {
     /// Advances over revisions that this node wrote.
     fn pass_own(&mut self) {

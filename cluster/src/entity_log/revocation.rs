@@ -47,8 +47,6 @@ struct PendingRevocation {
     kept: bool,
 }
 
-// === impl Revocations ===
-
 impl Revocations {
     pub(super) fn new(pending: BTreeMap<String, Change>) -> Self {
         let waiting = |change| PendingRevocation { change, kept: true };
@@ -94,15 +92,11 @@ impl Revocations {
     }
 }
 
-// === impl RevocationListener ===
-
 impl fmt::Debug for RevocationListener {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("RevocationListener")
     }
 }
-
-// === impl EntityLog ===
 
 impl EntityLog {
     /// Persists the revocation of the key with this hash (hexadecimal digits): in the last-good

@@ -407,8 +407,6 @@ impl Backlog {
     }
 }
 
-// === impl BacklogState ===
-
 impl BacklogState {
     fn take_handed(&mut self) -> Option<DurableBatch> {
         let batch = self.handed.pop_front()?;
@@ -462,8 +460,6 @@ impl BacklogState {
         }
     }
 }
-
-// === impl Progress ===
 
 impl Progress {
     fn has_work(&self) -> bool {

@@ -28,8 +28,6 @@ pub(super) struct Committer {
     last_commit: Option<Instant>,
 }
 
-// === impl Committer ===
-
 impl Committer {
     /// `batch_limit` is the maximum number of records in one batch. It must be at least the
     /// capacity of the queue, so that a flush includes everything queued before it.

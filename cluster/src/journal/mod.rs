@@ -103,8 +103,6 @@ struct JournalParts {
     uploader: SegmentUploader,
 }
 
-// === impl JournalLimits ===
-
 impl Default for JournalLimits {
     fn default() -> Self {
         Self {
@@ -115,8 +113,6 @@ impl Default for JournalLimits {
         }
     }
 }
-
-// === impl Journal ===
 
 impl Journal {
     /// Writes the usage files of earlier runs to the store, except those of a process that is still
@@ -162,8 +158,6 @@ impl Journal {
     }
 }
 
-// === impl JournalParts ===
-
 impl JournalParts {
     /// Handles the files of earlier runs and creates the parts for this one.
     fn assemble(
@@ -184,7 +178,8 @@ impl JournalParts {
             store,
             Arc::clone(&status),
             DataDirTakeover::from_data_dir(&data_dir),
-            (data_dir.node_key(), maintenance),
+            data_dir.node_key(),
+            maintenance,
         );
         if !recovery.is_pending() {
             // A store may be reachable and still accept no records, as with a full disk.

@@ -77,8 +77,6 @@ pub(super) struct JournalRequests {
     refused: bool,
 }
 
-// === impl Recorder ===
-
 impl Recorder {
     pub(super) fn new(queue: SyncSender<Box<UsageRecord>>, shared: Arc<JournalShared>) -> Self {
         let inlet = Arc::new(RecordQueueSender {
@@ -169,8 +167,6 @@ impl Recorder {
         &self.shared.status
     }
 }
-
-// === impl JournalShared ===
 
 impl JournalShared {
     pub(super) fn new(
@@ -264,8 +260,6 @@ impl JournalShared {
         self.overflow.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
-
-// === impl WakeOnDrop ===
 
 impl Drop for WakeOnDrop {
     fn drop(&mut self) {

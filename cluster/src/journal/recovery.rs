@@ -16,8 +16,6 @@ pub(crate) struct StoreRecovery {
     cells: Mutex<Option<Vec<Cell>>>,
 }
 
-// === impl StoreRecovery ===
-
 impl StoreRecovery {
     pub(crate) fn new(pending: bool) -> Self {
         Self {

@@ -19,8 +19,6 @@ pub(super) struct DataDirTakeover {
     gone: bool,
 }
 
-// === impl DataDirTakeover ===
-
 impl DataDirTakeover {
     /// Returns `None` if no other process used the folder at the start.
     pub(super) fn from_data_dir(data_dir: &Arc<DataDir>) -> Option<Self> {

@@ -74,7 +74,8 @@ impl SegmentUploader {
         store: Arc<dyn Store>,
         status: Arc<NodeStatus>,
         takeover: Option<DataDirTakeover>,
-        (node, maintenance): (NodeKey, StoreMaintenance),
+        node: NodeKey,
+        maintenance: StoreMaintenance,
     ) -> Self {
         Self {
             node,

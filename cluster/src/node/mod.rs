@@ -184,20 +184,7 @@ fn follow_known_runs(data_dir: &mut DataDir, store: &dyn Store) -> Result<(), St
     newest.map_or(Ok(()), |boot| data_dir.start_after(boot))
 }
 
-// === impl StoreConfig ===
-
-impl StoreConfig {
-    /// Returns the same configuration with migrations on.
-    #[must_use]
-    pub fn migrating(mut self) -> Self {
-        if let Self::Postgres(config) = &mut self {
-            config.migrate = true;
-        }
-        self
-    }
-}
-
-// === impl Node ===
+impl StoreConfig {}
 
 impl Node {
     /// Returns the settled cells at the start, without expired ones: those of the store or, if it

@@ -31,8 +31,6 @@ pub struct Predecessor {
     ended: bool,
 }
 
-// === impl Predecessor ===
-
 impl Predecessor {
     pub(crate) fn new(
         origin: Origin,

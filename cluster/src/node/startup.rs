@@ -200,8 +200,6 @@ pub(super) enum LocalCells {
     Cells(Vec<(Origin, Cell)>),
 }
 
-// === impl LocalCells ===
-
 impl LocalCells {
     pub(super) fn cells(self) -> Option<Vec<(Origin, Cell)>> {
         match self {
@@ -210,8 +208,6 @@ impl LocalCells {
         }
     }
 }
-
-// === impl StoreConfig ===
 
 impl StoreConfig {
     /// Returns an error if the configuration can never work. Opens no connection.

@@ -74,8 +74,6 @@ struct Column {
 #[derive(Serialize, Deserialize)]
 struct AllBuckets(#[serde(with = "wire::usage")] Usage);
 
-// === impl UsageDetails ===
-
 impl UsageDetails {
     /// Adds the usage of one model. Models beyond the maximum are added to the last one.
     pub fn add(&mut self, model: &str, usage: &Usage, cost: NanoUsd) {

@@ -187,8 +187,6 @@ pub struct UnknownWord {
     word: String,
 }
 
-// === impl Basis ===
-
 impl Basis {
     /// The word used in files, tables and metrics.
     pub fn as_str(self) -> &'static str {
@@ -219,8 +217,6 @@ impl FromStr for Basis {
             })
     }
 }
-
-// === impl EndReason ===
 
 impl EndReason {
     /// Every variant, for tables of metrics and for parsing.

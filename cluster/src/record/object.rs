@@ -49,8 +49,6 @@ pub struct StoredObject {
     pub deleted: bool,
 }
 
-// === impl StoredObject ===
-
 impl StoredObject {
     /// The end of an object that exists until it is deleted.
     pub const NEVER: Timestamp = Timestamp(i64::MAX as u64);

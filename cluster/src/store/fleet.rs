@@ -193,8 +193,6 @@ pub(super) fn millis(length: Duration) -> i64 {
     i64::try_from(length.as_millis()).unwrap_or(i64::MAX)
 }
 
-// === impl EntityChangeNotifier ===
-
 impl EntityChangeNotifier {
     pub(crate) fn new(notify: impl Fn() + Send + Sync + 'static) -> Self {
         Self(Arc::new(notify))

@@ -335,8 +335,6 @@ pub(crate) fn sums(by_origin: &[(Origin, Cell)]) -> Vec<Cell> {
     sums.cells()
 }
 
-// === impl CellLoadOptions ===
-
 impl CellLoadOptions {
     pub(crate) fn new(now: Timestamp, per_origin: bool, tailed_origin: Option<Origin>) -> Self {
         Self {
@@ -347,16 +345,12 @@ impl CellLoadOptions {
     }
 }
 
-// === impl LoadedCells ===
-
 impl LoadedCells {
     /// Returns the sums over all origins, sorted by counter and epoch.
     pub(crate) fn cells(&self) -> Vec<Cell> {
         sums(&self.by_origin)
     }
 }
-
-// === impl UsageQuery ===
 
 impl UsageQuery<'_> {
     /// Sorts after every request id, because Unicode ends here.

@@ -145,8 +145,6 @@ pub(crate) fn first_request_id(at: Timestamp) -> String {
     format!("{:08x}-{:04x}", at.0 >> 16, at.0 & 0xffff)
 }
 
-// === impl CounterFilter ===
-
 impl CounterFilter {
     /// Returns true if the counter is selected.
     #[must_use]
@@ -190,8 +188,6 @@ impl CounterFilter {
     }
 }
 
-// === impl CounterPeriod ===
-
 impl CounterPeriod {
     /// Returns the period or window of a counter at a time. `None` for requests in flight.
     #[must_use]
@@ -227,8 +223,6 @@ impl CounterPeriod {
         Timestamp(self.from.0.saturating_sub(before))
     }
 }
-
-// === impl StoredUsage ===
 
 impl StoredUsage {
     /// Nothing but the counters that are known.
@@ -394,8 +388,6 @@ fn other_node(text: &str) -> Option<(NodeKey, &str)> {
     let node = u128::from_str_radix(node, 16).ok()?;
     Some((NodeKey(node), counter))
 }
-
-// === impl CounterUsage ===
 
 impl CounterUsage {
     /// A counter without any usage.

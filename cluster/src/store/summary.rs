@@ -142,8 +142,6 @@ const SUMS: [&str; UsageTotals::COLUMNS] = [
     "first_byte_ms",
 ];
 
-// === impl SummaryResolution ===
-
 impl SummaryResolution {
     /// The length of the periods for which usage is kept.
     pub(super) fn length_ms(self) -> u64 {
@@ -153,8 +151,6 @@ impl SummaryResolution {
         }
     }
 }
-
-// === impl SummaryQuery ===
 
 impl SummaryQuery {
     /// Returns the statement for the next period, after the `known` rows.
@@ -260,8 +256,6 @@ fn select_records(dialect: SqlDialect) -> String {
     )
 }
 
-// === impl UsageSummary ===
-
 impl UsageSummary {
     /// Adds the rows of a period, unless there are more than the limit. With `has_more`, the caller
     /// has to read the total.
@@ -289,8 +283,6 @@ impl UsageSummary {
         }
     }
 }
-
-// === impl SummaryStatement ===
 
 impl SummaryStatement {
     fn new(text: &str) -> Self {
@@ -362,8 +354,6 @@ impl SummaryStatement {
         }
     }
 }
-
-// === impl UsageTotals ===
 
 impl UsageTotals {
     pub(super) const COLUMNS: usize = 10;

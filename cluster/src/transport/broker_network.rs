@@ -123,8 +123,6 @@ pub(crate) fn broker_address(node: NodeKey) -> Ipv6Addr {
     Ipv6Addr::from(PREFIX | u128::from(node.0 as u64))
 }
 
-// === impl BrokerNetwork ===
-
 impl BrokerNetwork {
     pub(crate) fn new(
         access: BrokerAccess,

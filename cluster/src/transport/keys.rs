@@ -76,8 +76,6 @@ pub(crate) struct DerivedKeys {
     heartbeat: Zeroizing<[u8; 32]>,
 }
 
-// === impl ClusterKeys ===
-
 impl ClusterKeys {
     /// Derives the keys of `secrets`. Without a secret it uses a well-known key, which is allowed
     /// only if all of `addresses` (bound, advertised and peers) are loopback addresses.
@@ -184,8 +182,6 @@ impl fmt::Debug for ClusterKeys {
     }
 }
 
-// === impl KeyRing ===
-
 impl KeyRing {
     fn from_secrets(secrets: &[Vec<u8>]) -> Result<Self, KeyError> {
         if secrets.len() > MOST_SECRETS {
@@ -226,8 +222,6 @@ impl KeyRing {
         self.derived.iter().map(|derived| derived.id).collect()
     }
 }
-
-// === impl DerivedKeys ===
 
 impl DerivedKeys {
     fn from_secret(secret: &[u8]) -> Self {

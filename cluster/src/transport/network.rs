@@ -63,8 +63,6 @@ pub(crate) struct ServedConnection<I> {
 /// Hands out an established connection once, so that tonic cannot reconnect by itself.
 pub(crate) struct SingleUseConnector(Option<TokioIo<Box<dyn Connection>>>);
 
-// === impl Network ===
-
 impl Network {
     pub(crate) async fn connect(&self, to: SocketAddr) -> io::Result<Box<dyn Connection>> {
         Ok(match self {
@@ -73,8 +71,6 @@ impl Network {
         })
     }
 }
-
-// === impl Listener ===
 
 impl Listener {
     /// Waits for the next connection. Cancel safe.
@@ -93,8 +89,6 @@ impl Listener {
         }
     }
 }
-
-// === impl DatagramSocket ===
 
 impl DatagramSocket {
     /// Sends a datagram, or returns an error if that would have to wait.
@@ -132,8 +126,6 @@ fn as_seen_by(socket: &UdpSocket, to: SocketAddr) -> SocketAddr {
     }
 }
 
-// === impl SingleUseConnector ===
-
 impl SingleUseConnector {
     pub(crate) fn new(stream: impl Connection + 'static) -> Self {
         Self(Some(TokioIo::new(Box::new(stream))))
@@ -154,8 +146,6 @@ impl Service<Uri> for SingleUseConnector {
         ready(stream.ok_or_else(|| io::ErrorKind::NotConnected.into()))
     }
 }
-
-// === impl ServedConnection ===
 
 impl<I: Clone + Send + Sync + 'static> Connected for ServedConnection<I> {
     type ConnectInfo = I;

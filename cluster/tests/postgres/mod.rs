@@ -189,7 +189,37 @@ impl Postgres {
         running.keeper.wait().expect("the shell ends");
     }
 
+    /// `initdb` takes a second, so only the first server of a process runs it. The others get a copy.
     fn initialise(&self) {
+        static ARCHIVE: OnceLock<Vec<u8>> = OnceLock::new();
+        let tar = || {
+            let mut tar = Command::new("tar");
+            tar.current_dir(&self.folder);
+            tar
+        };
+        let archive = ARCHIVE.get_or_init(|| {
+            self.initdb();
+            tar()
+                .args(["-cf", "-", "data"])
+                .output()
+                .expect("tar runs")
+                .stdout
+        });
+        let mut unpack = tar()
+            .args(["-xpf", "-"])
+            .stdin(Stdio::piped())
+            .spawn()
+            .expect("tar runs");
+        unpack
+            .stdin
+            .take()
+            .expect("a pipe")
+            .write_all(archive)
+            .expect("tar reads");
+        assert!(unpack.wait().expect("tar ends").success());
+    }
+
+    fn initdb(&self) {
         let mut words = as_user();
         words.push(binary("initdb").display().to_string());
         let run = Command::new(&words[0])

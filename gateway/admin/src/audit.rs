@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::AdminContext;
-use crate::answer::{ApiError, PageSize};
+use crate::response::{ApiError, PageSize};
 
 /// The store is unreachable or failed. The caller may retry.
 #[derive(Debug, thiserror::Error)]

@@ -14,13 +14,13 @@ use axum::middleware::Next;
 use axum::response::Response;
 use gateway_config::entities::Actor;
 use gateway_config::live::AdminToken;
-use gateway_config::permissions::{AdminOperation, AdminResource, Rights};
+use gateway_config::permissions::{AdminOperation, AdminResource, Permissions};
 use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use policy::{KeyHash, Timestamp};
 use subtle::{Choice, ConditionallySelectable, ConstantTimeEq};
 
 use crate::AdminContext;
-use crate::answer::ApiError;
+use crate::response::ApiError;
 use crate::session::{self, Session};
 
 /// Largest body of a call.
@@ -36,8 +36,8 @@ pub(crate) type ClientIp = ConnectInfo<IpAddr>;
 pub(crate) struct AdminCaller {
     /// The token's name.
     pub(crate) name: Arc<str>,
-    /// Its rights, limited by the ceiling of the token.
-    pub(crate) rights: Rights,
+    /// Its permissions, limited by the ceiling of the token.
+    pub(crate) rights: Permissions,
     /// Where the call comes from.
     pub(crate) peer: IpAddr,
     /// The accounts of the person, or the holders of the token, its owner first.
@@ -94,13 +94,13 @@ pub(crate) async fn guard(
     Ok(response)
 }
 
-/// Admits calls with the right `need`, once their whole body has arrived.
+/// Admits calls with this permission, once their whole body has arrived.
 pub(crate) async fn authorise(
-    need: (AdminResource, AdminOperation),
+    resource: AdminResource,
+    operation: AdminOperation,
     request: Request,
     next: Next,
 ) -> Result<Response, ApiError> {
-    let (resource, operation) = need;
     let caller = request.extensions().get::<AdminCaller>();
     // Without a caller the guard is missing, so the call is refused.
     let caller = caller.ok_or_else(ApiError::internal)?;

@@ -18,7 +18,7 @@ use serde_json::Value;
 /// Maximum wait for a response, or for the next part of a streamed one.
 const PATIENCE: Duration = Duration::from_secs(30);
 /// Maximum size of a response, and of a line of a streamed one.
-const MAX_ANSWER_BYTES: usize = 16 << 20;
+const MAX_RESPONSE_BYTES: usize = 16 << 20;
 
 /// Why a call of the admin API failed.
 #[derive(Debug, thiserror::Error)]
@@ -87,8 +87,8 @@ impl<'a> AdminClient<'a> {
     ) -> Result<Value, AdminClientError> {
         let request = self.request(method, path, body)?;
         self.wait(async {
-            let answer = self.in_time(call(request)).await?;
-            self.whole(answer).await
+            let response = self.in_time(call(request)).await?;
+            self.whole(response).await
         })
     }
 
@@ -101,11 +101,11 @@ impl<'a> AdminClient<'a> {
     ) -> Result<(), AdminClientError> {
         let request = self.request(Method::POST, path, None)?;
         self.wait(async {
-            let answer = self.in_time(call(request)).await?;
-            if answer.status() != 200 {
-                return self.whole(answer).await.map(|_| ());
+            let response = self.in_time(call(request)).await?;
+            if response.status() != 200 {
+                return self.whole(response).await.map(|_| ());
             }
-            let mut body = answer.into_body();
+            let mut body = response.into_body();
             let mut buffer = Vec::new();
             loop {
                 let frame = async {
@@ -124,7 +124,7 @@ impl<'a> AdminClient<'a> {
                         return Ok(());
                     }
                 }
-                if buffer.len() > MAX_ANSWER_BYTES {
+                if buffer.len() > MAX_RESPONSE_BYTES {
                     return Err(self.unreachable("a line of the response is too long".to_owned()));
                 }
             }
@@ -182,21 +182,21 @@ impl<'a> AdminClient<'a> {
     }
 
     /// Reads a whole response. One without success is an error.
-    async fn whole(&self, answer: Response<Incoming>) -> Result<Value, AdminClientError> {
-        let status = answer.status();
+    async fn whole(&self, response: Response<Incoming>) -> Result<Value, AdminClientError> {
+        let status = response.status();
         let body = async {
-            let body = Limited::new(answer.into_body(), MAX_ANSWER_BYTES).collect();
+            let body = Limited::new(response.into_body(), MAX_RESPONSE_BYTES).collect();
             body.await.map_err(|error| error.to_string())
         };
         let body = self.in_time(body).await?.to_bytes();
-        let answer = serde_json::from_slice::<Value>(&body);
+        let response = serde_json::from_slice::<Value>(&body);
         if !status.is_success() {
             let status = status.as_u16();
-            let said = answer.as_ref().ok().and_then(error_message);
+            let said = response.as_ref().ok().and_then(error_message);
             let message = said.unwrap_or_else(|| "no error message; check --admin".to_owned());
             return Err(AdminClientError::Refused { status, message });
         }
-        answer.map_err(AdminClientError::Unreadable)
+        response.map_err(AdminClientError::Unreadable)
     }
 
     fn unreachable(&self, mut reason: String) -> AdminClientError {
@@ -212,9 +212,11 @@ impl<'a> AdminClient<'a> {
 }
 
 /// The message of an error, with all problems if the body has several.
-fn error_message(answer: &Value) -> Option<String> {
-    let mut message = answer.pointer("/error/message")?.as_str()?.to_owned();
-    let problems = answer["problems"].as_array().map_or(&[][..], Vec::as_slice);
+fn error_message(response: &Value) -> Option<String> {
+    let mut message = response.pointer("/error/message")?.as_str()?.to_owned();
+    let problems = response["problems"]
+        .as_array()
+        .map_or(&[][..], Vec::as_slice);
     if problems.len() > 1 {
         for problem in problems {
             let part = |name: &str| problem[name].as_str().unwrap_or_default();
@@ -270,6 +272,6 @@ async fn call(request: Request<Full<Bytes>>) -> Result<Response<Incoming>, Strin
         .enable_http1()
         .build();
     let client = Client::builder(TokioExecutor::new()).build(connector);
-    let answer = client.request(request).await;
-    answer.map_err(|error| gateway_net::upstream::Causes(&error).to_string())
+    let response = client.request(request).await;
+    response.map_err(|error| gateway_net::upstream::Causes(&error).to_string())
 }

@@ -12,8 +12,8 @@ use serde::Serialize;
 use serde_json::Value;
 
 use crate::AdminContext;
-use crate::answer::{ApiError, ApiErrorDetail, entity_tag, is_unchanged};
 use crate::auth::AdminCaller;
+use crate::response::{ApiError, ApiErrorDetail, entity_tag, is_unchanged};
 
 /// One reason why a configuration was refused.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]

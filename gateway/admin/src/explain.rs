@@ -9,8 +9,8 @@ use axum::extract::State;
 use gateway_proxy::explanation::{ExplainRequest, ExplainResponse};
 
 use crate::AdminContext;
-use crate::answer::ApiError;
 use crate::entities::{parse, problem};
+use crate::response::ApiError;
 
 pub(crate) async fn run(
     State(shared): State<AdminContext>,

@@ -11,7 +11,6 @@
 //! are JSON, `{"error": {"type", "message"}}`, with `problems` if the body is
 //! invalid.
 
-mod answer;
 mod audit;
 mod auth;
 pub mod client;
@@ -21,6 +20,7 @@ mod console;
 mod entities;
 pub mod explain;
 mod health;
+mod limit_status;
 mod limits;
 mod lockouts;
 mod login;
@@ -31,10 +31,10 @@ mod prices;
 mod provider_health;
 mod reconciliation;
 mod reports;
+mod response;
 mod routes;
 mod server;
 mod session;
-mod standing;
 mod throttle;
 mod usage;
 mod usage_report;
@@ -45,7 +45,6 @@ mod tests;
 use std::fmt;
 use std::sync::Arc;
 
-use answer::ApiError;
 use arc_swap::ArcSwap;
 pub use audit::{AuditReader, AuditUnavailable, AuditedChange};
 use auth::AdminCaller;
@@ -69,6 +68,7 @@ pub use gateway_telemetry::readiness::{Degraded, Readiness};
 use http::{HeaderName, HeaderValue, header};
 use policy::{Clock, OutputLengthPredictor};
 pub use reconciliation::{AuditResponse, AuditedDifference, AuditedLimit, RightsTransfer};
+use response::ApiError;
 pub use server::{AdminServer, ServeError, serve};
 pub use session::SessionSigner;
 use throttle::Throttle;
@@ -109,7 +109,7 @@ pub struct AdminState {
     pub entities: Arc<dyn EntityBackend>,
     /// The audit log.
     pub audit: Arc<dyn AuditReader>,
-    /// Predicts the length of answers, for `POST /api/explain`.
+    /// Predicts the length of responses, for `POST /api/explain`.
     pub predictor: Arc<OutputLengthPredictor>,
     /// The other nodes; `None` without a cluster.
     pub cluster: Option<Arc<dyn ClusterBackend>>,

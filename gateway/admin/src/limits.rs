@@ -16,11 +16,11 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::AdminContext;
-use crate::answer::{ApiError, PageSize};
 use crate::auth::AdminCaller;
 use crate::cluster::{AppliedCount, PropagatedChange};
 use crate::entities::{EntityListQuery, parse};
-use crate::standing::scope_standings;
+use crate::limit_status::scope_statuses;
+use crate::response::{ApiError, PageSize};
 
 /// A page of limits.
 #[derive(Debug, Serialize, JsonSchema)]
@@ -100,7 +100,7 @@ pub(crate) fn find(snapshot: &Snapshot, id: &str, now: Timestamp) -> Vec<LimitSt
     };
     let scope = snapshot.scope(counter.scope, &counter.entity, now);
     let standings = scope.into_iter().flat_map(|scope| {
-        let standings: Vec<_> = scope_standings(&scope, now).collect();
+        let standings: Vec<_> = scope_statuses(&scope, now).collect();
         standings
     });
     standings.filter(|standing| standing.id == id).collect()
@@ -116,7 +116,7 @@ fn page(snapshot: &Snapshot, after: Option<&str>, limit: usize, now: Timestamp) 
         None => snapshot
             .base_scopes()
             .cloned()
-            .flat_map(|scope| scope_standings(&scope, now).collect::<Vec<_>>())
+            .flat_map(|scope| scope_statuses(&scope, now).collect::<Vec<_>>())
             .filter(|standing| after.is_none_or(|after| *standing.id > *after))
             .map(|standing| (standing.id.clone(), standing))
             .collect(),
@@ -146,6 +146,6 @@ pub(crate) fn key_of(id: &str) -> Option<String> {
 }
 
 fn of_key(key: &VirtualKey, now: Timestamp) -> Vec<LimitStanding> {
-    let standings = key.scopes().flat_map(|scope| scope_standings(scope, now));
+    let standings = key.scopes().flat_map(|scope| scope_statuses(scope, now));
     standings.collect()
 }

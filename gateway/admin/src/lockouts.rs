@@ -10,17 +10,17 @@ use axum::{Extension, Json};
 use gateway_config::entities::{EntityWriteError, Holdings, Lockout};
 use gateway_config::file::AdminTokenEntry;
 use gateway_config::live::LiveConfig;
-use gateway_config::permissions::{AdminOperation, AdminResource, Rights};
+use gateway_config::permissions::{AdminOperation, AdminResource, Permissions};
 use gateway_config::sso::Issuer;
 use http::StatusCode;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::AdminContext;
-use crate::answer::{ApiError, PageSize};
 use crate::auth::AdminCaller;
 use crate::cluster::{AppliedCount, PropagatedChange};
 use crate::entities::{parse, problem};
+use crate::response::{ApiError, PageSize};
 
 /// Whom to lock out.
 #[derive(Debug, Deserialize, JsonSchema)]
@@ -183,9 +183,9 @@ fn check_permissions(
         .filter_map(|it| live.admin.token(it));
     let all = roles.chain(tokens.map(|token| token.rights));
     let beyond = all
-        .fold(Rights::NONE, Rights::union)
+        .fold(Permissions::NONE, Permissions::union)
         .difference(caller.rights);
-    if beyond == Rights::NONE {
+    if beyond == Permissions::NONE {
         return Ok(());
     }
     let beyond = beyond.to_short_strings().join(", ");

@@ -18,10 +18,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::AdminContext;
-use crate::answer::ApiError;
 use crate::auth::ClientIp;
 use crate::cluster::PropagatedChange;
 use crate::entities::EntityBackend;
+use crate::response::ApiError;
 use crate::session::{self, Session};
 
 const PURPOSE: &str = "login";

@@ -106,11 +106,11 @@ pub(crate) async fn show(State(shared): State<AdminContext>) -> Json<ProvidersHe
 }
 
 /// The health of each provider.
-pub(crate) fn all(live: &LiveConfig, now: Timestamp) -> Vec<ProviderHealth> {
-    let now = (clock::monotonic(), now);
+pub(crate) fn all(live: &LiveConfig, wall: Timestamp) -> Vec<ProviderHealth> {
+    let now = clock::monotonic();
     let upstreams = live.upstreams.iter();
     upstreams
-        .map(|upstream| health(live, upstream, now))
+        .map(|upstream| health(live, upstream, now, wall))
         .collect()
 }
 
@@ -140,13 +140,13 @@ pub(crate) fn loads(all: &[ProviderHealth]) -> impl Iterator<Item = ([&str; 3], 
     })
 }
 
-fn health(live: &LiveConfig, upstream: &Upstream, now: (Instant, Timestamp)) -> ProviderHealth {
+fn health(live: &LiveConfig, upstream: &Upstream, now: Instant, wall: Timestamp) -> ProviderHealth {
     let has_several = upstream.endpoints.len() > 1;
     let about = |endpoint: &Endpoint, credential: Option<u64>| {
-        let all = endpoint.state.cooldowns.current(now.0);
+        let all = endpoint.state.cooldowns.current(now);
         let found = all.iter().filter(|one| one.cause.credential == credential);
         let at = has_several.then(|| endpoint.config.base_url.to_string());
-        let found = found.map(|one| response(one, at.clone(), now));
+        let found = found.map(|one| response(one, at.clone(), now, wall));
         found.collect::<Vec<_>>()
     };
     let endpoints = upstream.endpoints.iter().map(|endpoint| {
@@ -243,7 +243,8 @@ fn target(
 fn response(
     cooldown: &Cooldown,
     endpoint: Option<String>,
-    (now, wall): (Instant, Timestamp),
+    now: Instant,
+    wall: Timestamp,
 ) -> CooldownResponse {
     let passed = u64::try_from((now - cooldown.since).as_millis()).unwrap_or(u64::MAX);
     let left = cooldown.until.saturating_duration_since(now);

@@ -6,7 +6,7 @@ use axum::extract::{Query, State};
 use axum::response::{IntoResponse, Response};
 use http::header;
 
-use crate::answer::ApiError;
+use crate::response::ApiError;
 use crate::usage_report::{Report, ReportError, ReportQuery};
 use crate::{AdminContext, usage};
 

@@ -1,6 +1,6 @@
 //! The table of all routes under `/api/`.
 //!
-//! The router, the required rights and the description of the API are made from
+//! The router, the required permissions and the description of the API are made from
 //! this table, so they always agree.
 
 use axum::extract::Request;
@@ -12,9 +12,9 @@ use gateway_config::permissions::{AdminOperation, AdminResource};
 use http::Method;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 
-use crate::answer::ApiErrorResponse;
 use crate::auth::authorise;
 use crate::entities::{self, EntityKind};
+use crate::response::ApiErrorResponse;
 use crate::{
     AdminContext, audit, cluster, configuration, explain, health, limits, lockouts, mcp_health,
     openapi, prices, provider_health, reconciliation, reports, usage,
@@ -522,8 +522,6 @@ pub(crate) fn router() -> Router<AdminContext> {
     table().into_iter().fold(Router::new(), add)
 }
 
-// === impl ApiRoute ===
-
 impl ApiRoute {
     fn new<H, T>(
         method: Method,
@@ -538,12 +536,12 @@ impl ApiRoute {
     {
         let filter = MethodFilter::try_from(method.clone())
             .expect("the table holds methods that axum knows");
-        let need = (resource, operation);
-        let judged = move |request: Request, next: Next| authorise(need, request, next);
+        let judged =
+            move |request: Request, next: Next| authorise(resource, operation, request, next);
         ApiRoute {
             method,
             path: path.to_owned(),
-            need,
+            need: (resource, operation),
             summary: "",
             parameters: Vec::new(),
             body: None,

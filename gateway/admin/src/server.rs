@@ -35,7 +35,7 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use tower_service::Service;
 
-use crate::answer::ApiError;
+use crate::response::ApiError;
 
 const BACKLOG: i32 = 256;
 const MAX_CONNECTIONS: usize = 256;
@@ -268,9 +268,9 @@ async fn connection(
         let running = ActiveCall::new(&activity);
         let answered = call(router.clone(), peer, request);
         async move {
-            let answer = answered.await;
+            let response = answered.await;
             drop(running);
-            answer
+            response
         }
     });
     let served = http1::Builder::new()

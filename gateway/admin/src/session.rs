@@ -23,9 +23,9 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::AdminContext;
-use crate::answer::ApiError;
 use crate::auth::{self, ClientIp};
 use crate::cluster::PropagatedChange;
+use crate::response::ApiError;
 
 const COOKIE: &str = "tyr_session";
 

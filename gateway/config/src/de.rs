@@ -7,8 +7,8 @@
 use std::fmt;
 use std::path::PathBuf;
 
-use serde::de::value::StrDeserializer;
-use serde::de::{DeserializeSeed, Deserializer, IntoDeserializer, MapAccess, SeqAccess, Visitor};
+use serde::de::value::{SeqDeserializer, StrDeserializer};
+use serde::de::{DeserializeSeed, Deserializer, IntoDeserializer, MapAccess, Visitor};
 use serde::forward_to_deserialize_any;
 
 use crate::file::text::MONEY;
@@ -88,7 +88,7 @@ impl<'de> Deserializer<'de> for &'de ConfigNode {
                 None => visitor.visit_str(text),
             },
             Value::Text(text) => visitor.visit_borrowed_str(text),
-            Value::List(items) => visitor.visit_seq(NodeSeqAccess(items.iter())),
+            Value::List(items) => visitor.visit_seq(SeqDeserializer::new(items.iter())),
             Value::Map(entries) => visitor.visit_map(NodeMapAccess {
                 entries: entries.iter(),
                 value: None,
@@ -153,20 +153,11 @@ impl<'de> Deserializer<'de> for &'de ConfigNode {
     }
 }
 
-struct NodeSeqAccess<'de>(std::slice::Iter<'de, ConfigNode>);
+impl<'de> IntoDeserializer<'de, TypeError> for &'de ConfigNode {
+    type Deserializer = Self;
 
-impl<'de> SeqAccess<'de> for NodeSeqAccess<'de> {
-    type Error = TypeError;
-
-    fn next_element_seed<T: DeserializeSeed<'de>>(
-        &mut self,
-        seed: T,
-    ) -> Result<Option<T::Value>, TypeError> {
-        self.0.next().map(|node| seed.deserialize(node)).transpose()
-    }
-
-    fn size_hint(&self) -> Option<usize> {
-        Some(self.0.len())
+    fn into_deserializer(self) -> Self {
+        self
     }
 }
 

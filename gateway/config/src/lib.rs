@@ -41,7 +41,7 @@ mod watch;
 pub use entities::{EntityIndex, EntityService};
 pub use load::{Document, load, load_parts, parse_all};
 pub use problem::Problem;
-pub use reference::{Environment, References, host_name, user_folder};
+pub use reference::{Environment, References, host_name, user_directory};
 pub use resolve::{
     ClusterSettings, ClusterTlsFiles, DanglingReferences, PostgresSettings, ResolveContext,
     Resolved, StartupConfig, StoreSettings, TlsFiles, broker, check, check_at, resolve,

@@ -11,15 +11,16 @@ use std::sync::Arc;
 
 use gateway_mcp::{McpConfig, ToolRedaction};
 use gateway_net::upstream::{Secret, Upstream};
+use gateway_protocol::vendor::Profile;
 use http::{HeaderValue, Uri};
-use policy::{CounterTable, KeyHash, Model, Price, ProviderId, Snapshot, Timestamp};
+use policy::{CounterTable, KeyHash, Model, ModelId, Price, ProviderId, Snapshot, Timestamp};
 use rpds::RedBlackTreeMapSync;
 use serde_json::{Map, Value};
 
 use crate::encryption::DerivedKey;
 use crate::entities::EntityKind;
 use crate::file::{AlertKind, McpApproval};
-use crate::permissions::Rights;
+use crate::permissions::Permissions;
 use crate::prices::{ListedModel, PriceQuery, Pricing, is_same_model};
 use crate::prompts::PromptLibrary;
 use crate::sso::Issuer;
@@ -34,6 +35,8 @@ pub struct LiveConfig {
     pub policy: Snapshot,
     /// How to reach each provider; the index is `ProviderId.0`.
     pub upstreams: Arc<[Arc<Upstream>]>,
+    /// What each model accepts at its provider; the index is `ModelId.0`.
+    pub profiles: Arc<[Profile]>,
     /// The counters of all limits.
     pub counters: Arc<CounterTable>,
     /// Limits on what a client may send.
@@ -72,7 +75,24 @@ pub struct LiveConfig {
     pub entity_conflict: Option<Arc<str>>,
 }
 
+/// A model, its provider, and what it accepts there.
+#[derive(Clone, Copy, Debug)]
+pub struct Destination<'a> {
+    pub model: &'a Model,
+    pub upstream: &'a Upstream,
+    pub profile: &'a Profile,
+}
+
 impl LiveConfig {
+    pub fn destination(&self, id: ModelId) -> Destination<'_> {
+        let model = self.policy.model(id);
+        Destination {
+            model,
+            upstream: &self.upstreams[usize::from(model.provider.0)],
+            profile: &self.profiles[id.0 as usize],
+        }
+    }
+
     /// Returns true if every stored entity is in effect as it was written.
     pub fn has_all_entities(&self) -> bool {
         self.entity_conflict.is_none() && self.unresolved.is_empty() && self.dangling.is_empty()
@@ -94,16 +114,16 @@ impl LiveConfig {
         })
     }
 
-    /// Returns true if the admin API has an approval for a call. `call`: the virtual key, and the
-    /// tool as `server/tool`.
+    /// Returns true if the admin API has an approval for a call. `tool` is written as `server/tool`.
     pub fn approves(
         &self,
-        call: (&str, &str),
+        key: &str,
+        tool: &str,
         arguments: Option<&Map<String, Value>>,
         now: Timestamp,
     ) -> bool {
         // The approvals of a removed key are deleted when the store gets its removal.
-        if !self.entries.unsaved_key_events(call.0).is_empty() {
+        if !self.entries.unsaved_key_events(key).is_empty() {
             return false;
         }
         let approvals = self.entries.all_stored(EntityKind::McpApproval);
@@ -111,7 +131,7 @@ impl LiveConfig {
             approvals.map(|(_, stored)| serde_json::from_str::<McpApproval>(&stored.body));
         approvals
             .flatten()
-            .any(|approval| approval.covers(call, arguments, now))
+            .any(|approval| approval.covers(key, tool, arguments, now))
     }
 
     /// The models of a provider that have an entry. All others follow these, so a
@@ -150,7 +170,7 @@ impl LiveConfig {
     }
 
     /// The name of a provider's vendor in price lists, if it is known.
-    pub fn vendor(&self, provider: ProviderId) -> Option<&'static str> {
+    fn vendor(&self, provider: ProviderId) -> Option<&'static str> {
         *self.pricing.vendors.get(usize::from(provider.0))?
     }
 
@@ -278,7 +298,7 @@ impl AdminAccess {
     }
 }
 
-/// A bearer of rights on the admin port.
+/// A bearer of permissions on the admin port.
 #[derive(Clone, Debug)]
 pub struct AdminToken {
     /// The name in the audit log.
@@ -286,7 +306,7 @@ pub struct AdminToken {
     /// The name of its role.
     pub role: Arc<str>,
     /// What the bearer may do: what the role allows, within the token's ceiling.
-    pub rights: Rights,
+    pub rights: Permissions,
     /// SHA-256 of the token; the token itself is not kept.
     pub hash: KeyHash,
     /// Its owner in the file. That of a token of the API is in a record.

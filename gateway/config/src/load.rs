@@ -1,6 +1,6 @@
 //! Loads a typed document from a path.
 //!
-//! The path is a file, or a folder whose `*.yaml` files are merged. A section
+//! The path is a file, or a directory whose `*.yaml` files are merged. A section
 //! that two files define is an error that names both places, unless it is a
 //! list that may be split. Returns either a document or every problem found.
 
@@ -92,7 +92,7 @@ impl fmt::Debug for Document {
     }
 }
 
-/// Reads and parses the file, or the folder's `*.yaml`, at `path`. References
+/// Reads and parses the file, or the directory's `*.yaml`, at `path`. References
 /// are not read.
 pub fn load(path: &Path) -> Result<Document, Vec<Problem>> {
     let files = sources(path).map_err(|error| vec![unreadable(path, &error)])?;
@@ -182,7 +182,7 @@ pub fn parse_all(texts: &[(PathBuf, String)]) -> Result<Document, Vec<Problem>> 
     }
 }
 
-/// The file itself, or the folder's `*.yaml` sorted by name. Includes symbolic
+/// The file itself, or the directory's `*.yaml` sorted by name. Includes symbolic
 /// links, because mounted config maps consist of them.
 pub(crate) fn sources(path: &Path) -> io::Result<Vec<PathBuf>> {
     if !fs::metadata(path)?.is_dir() {

@@ -1,8 +1,8 @@
-//! Rights on the admin API.
+//! Permissions on the admin API.
 //!
-//! A right is a pair of a resource and an operation; [`Rights`] is a set of them.
-//! A token never has more rights than its creator had: the ceiling that was
-//! stored with it limits the rights of its role at each use.
+//! A permission is a pair of a resource and an operation; [`Permissions`] is a set of them.
+//! A token never has more permissions than its creator had: the ceiling that was
+//! stored with it limits the permissions of its role at each use.
 
 #[cfg(test)]
 mod tests;
@@ -58,7 +58,7 @@ macro_rules! resources {
                 AdminResource::Cluster,
             ];
 
-            /// The word in paths and rights.
+            /// The word in paths and permissions.
             pub const fn as_str(self) -> &'static str {
                 match self {
                     $(AdminResource::$resource => $path,)*
@@ -103,7 +103,7 @@ pub enum AdminOperation {
 
 /// A set of pairs of a resource and an operation. Default: none.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash)]
-pub struct Rights(u128);
+pub struct Permissions(u128);
 
 /// A text that names no right.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -112,8 +112,6 @@ pub struct Rights(u128);
      with * for every resource or operation"
 )]
 pub struct RightError(String);
-
-// === impl AdminOperation ===
 
 impl AdminOperation {
     /// All of them.
@@ -125,7 +123,7 @@ impl AdminOperation {
         AdminOperation::Run,
     ];
 
-    /// The word in rights.
+    /// The word in permissions.
     pub fn as_str(self) -> &'static str {
         match self {
             AdminOperation::Read => "read",
@@ -137,16 +135,14 @@ impl AdminOperation {
     }
 }
 
-// === impl Rights ===
-
-impl Rights {
+impl Permissions {
     /// Nothing.
-    pub const NONE: Rights = Rights(0);
+    pub const NONE: Permissions = Permissions(0);
     /// Everything: the role `admin`.
-    pub const ALL: Rights =
-        Rights(u128::MAX >> (128 - AdminResource::ALL.len() * AdminOperation::ALL.len()));
+    pub const ALL: Permissions =
+        Permissions(u128::MAX >> (128 - AdminResource::ALL.len() * AdminOperation::ALL.len()));
 
-    /// The rights of a built-in role: `admin`, `operator` or `viewer`.
+    /// The permissions of a built-in role: `admin`, `operator` or `viewer`.
     pub fn built_in(role: &str) -> Option<Self> {
         match role {
             "admin" => Some(Self::ALL),
@@ -179,7 +175,7 @@ impl Rights {
 
     /// A set of one right.
     pub fn one(resource: AdminResource, operation: AdminOperation) -> Self {
-        Rights(1 << (resource as usize * AdminOperation::ALL.len() + operation as usize))
+        Permissions(1 << (resource as usize * AdminOperation::ALL.len() + operation as usize))
     }
 
     /// Parses `virtual-keys:read`, `models:*`, `*:read` or `*:*`.
@@ -217,24 +213,24 @@ impl Rights {
         Self::one(resource, operation).is_within(self)
     }
 
-    /// Returns true if `other` has all rights of this set.
+    /// Returns true if `other` has all permissions of this set.
     pub fn is_within(self, other: Self) -> bool {
         self.0 & !other.0 == 0
     }
 
     /// Those in both.
     pub fn intersection(self, other: Self) -> Self {
-        Rights(self.0 & other.0)
+        Permissions(self.0 & other.0)
     }
 
     /// Those in either.
     pub fn union(self, other: Self) -> Self {
-        Rights(self.0 | other.0)
+        Permissions(self.0 | other.0)
     }
 
-    /// Rights that `other` lacks.
+    /// Permissions that `other` lacks.
     pub fn difference(self, other: Self) -> Self {
-        Rights(self.0 & !other.0)
+        Permissions(self.0 & !other.0)
     }
 
     /// The shortest list that `parse_all` reads back, in the order of resources.
@@ -267,7 +263,7 @@ impl Rights {
     }
 }
 
-impl fmt::Debug for Rights {
+impl fmt::Debug for Permissions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_list().entries(self.to_strings()).finish()
     }

@@ -65,7 +65,7 @@ pub struct PriceSync {
     pub metrics: Arc<Metrics>,
     /// Publishes the state of the list.
     pub board: Arc<PriceStatusPublisher>,
-    /// The folder in which the last good list is saved.
+    /// The directory in which the last good list is saved.
     pub data_dir: PathBuf,
 }
 
@@ -162,7 +162,7 @@ impl PriceSync {
                 let source = self.live.load().pricing.source.clone();
                 match source {
                     Some(source) => {
-                        self.fetch_for_cluster(tries, reporter, &source, (scope, term))
+                        self.fetch_for_cluster(tries, reporter, &source, scope, term)
                             .await
                     }
                     None => reporter.failed(TASK, term),
@@ -181,7 +181,8 @@ impl PriceSync {
         tries: &mut FetchAttempts,
         reporter: &dyn TaskReporter,
         source: &PriceSource,
-        (scope, term): (String, u64),
+        scope: String,
+        term: u64,
     ) {
         let Ok(list) = self.fetch(tries, source).await else {
             return reporter.failed(TASK, term);
@@ -305,8 +306,6 @@ impl fmt::Debug for PriceSync {
             .finish_non_exhaustive()
     }
 }
-
-// === impl FetchAttempts ===
 
 impl FetchAttempts {
     /// Returns true if a single node should fetch now.

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 /// One finding. Shown as `file:line: path: message`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {
-    /// The file, as the operator named it (or below the folder they named);
+    /// The file, as the operator named it (or below the directory they named);
     /// `api: teams/search` for an entity that the API made.
     pub file: PathBuf,
     /// The line, from 1; 0 when the file could not be read at all, and for

@@ -108,9 +108,9 @@ impl Environment {
     }
 }
 
-/// The folder for settings of the user who runs this process.
-pub fn user_folder() -> Option<PathBuf> {
-    let named = std::env::var_os("XDG_CONFIG_HOME").filter(|folder| !folder.is_empty());
+/// The directory for settings of the user who runs this process.
+pub fn user_directory() -> Option<PathBuf> {
+    let named = std::env::var_os("XDG_CONFIG_HOME").filter(|directory| !directory.is_empty());
     let home = || Some(PathBuf::from(std::env::var_os("HOME")?).join(".config"));
     named.map(PathBuf::from).or_else(home)
 }

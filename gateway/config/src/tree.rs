@@ -160,7 +160,7 @@ impl ConfigNode {
     }
 
     /// `path` with its list position counted within the file that holds the
-    /// item: in a folder, top-level lists are joined from several files.
+    /// item: in a directory, top-level lists are joined from several files.
     fn within_file(&self, path: &FieldPath) -> FieldPath {
         let [
             PathSegment::Key(section),

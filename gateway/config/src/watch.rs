@@ -40,7 +40,7 @@ pub type ConfigEventHandler = Box<dyn Fn(ConfigEvent<'_>) + Send + Sync>;
 
 /// What a `Reloader` needs.
 pub struct ReloaderParts {
-    /// The file, or the folder of `*.yaml`.
+    /// The file, or the directory of `*.yaml`.
     pub path: PathBuf,
     /// Where references are read from.
     pub environment: Environment,
@@ -357,7 +357,7 @@ fn have_same_models(one: &LiveConfig, other: &LiveConfig) -> bool {
 
 /// Fingerprint of the configuration's files and those referred to.
 fn fingerprint_files(path: &Path, referenced: &BTreeSet<PathBuf>) -> [u8; 32] {
-    // A folder that cannot be read counts as its own name.
+    // A directory that cannot be read counts as its own name.
     let files = sources(path).unwrap_or_else(|_| vec![path.to_path_buf()]);
     let all = files.iter().chain(referenced);
     fingerprint(all.map(PathBuf::as_path))

@@ -69,8 +69,6 @@ const ROUTES: &[&str] = &[
     "chat_completions/",
 ];
 
-// === impl Cloud ===
-
 impl Cloud {
     pub(crate) fn named(name: &str) -> Option<Self> {
         match name.to_ascii_lowercase().as_str() {
@@ -125,8 +123,6 @@ pub(crate) enum VertexEndpoint {
     Gemini,
     OpenAi,
 }
-
-// === impl VertexEndpoint ===
 
 impl VertexEndpoint {
     /// Returns the endpoint of Vertex AI that serves a model, or why there is none.
@@ -204,8 +200,6 @@ fn mode(vendor: &str, model: &str) -> Option<ModelMode> {
     Some(found.facts.mode)
 }
 
-// === impl BedrockModel ===
-
 impl<'n> BedrockModel<'n> {
     /// Reads `converse/us-east-1/anthropic.claude-…` or `llama/arn:aws:bedrock:us-east-1:…`.
     pub(crate) fn new(mut name: &'n str) -> Self {
@@ -237,8 +231,6 @@ impl<'n> BedrockModel<'n> {
         regional.unwrap_or_else(|| format!("bedrock/{name}"))
     }
 }
-
-// === impl SignIn ===
 
 impl<'a> SignIn<'a> {
     pub(crate) fn new(kind: &'static str) -> Self {

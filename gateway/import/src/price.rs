@@ -101,8 +101,6 @@ pub(crate) fn is_price(field: &str) -> bool {
     field.contains("_cost_per_") || field.contains("_token_cost")
 }
 
-// === impl Part ===
-
 impl Part {
     const fn plain(field: &'static str) -> Self {
         Self {
@@ -129,8 +127,6 @@ impl Part {
         Some(Self { tier, above, field })
     }
 }
-
-// === impl Prices ===
 
 impl Prices {
     /// Reads a field of the source if it is a price. A price that is already set is

@@ -53,7 +53,7 @@ pub enum McpConnection {
         sign_in: McpSignIn,
         /// Which addresses the server and its authorization server may have.
         egress: EgressRule,
-        /// Additional certificate authorities, in PEM.
+        /// Additional CAs, in PEM.
         ca_pem: Option<Arc<[u8]>>,
     },
     /// Over standard input and output of a program.
@@ -107,8 +107,6 @@ pub enum OauthIssuer {
     /// At this URL.
     TokenUrl(Uri),
 }
-
-// === impl McpServerConfig ===
 
 impl McpServerConfig {
     /// Returns true if the tool of this name is offered.

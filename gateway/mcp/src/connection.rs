@@ -109,8 +109,6 @@ pub(crate) struct Connection {
 #[derive(Debug)]
 struct Listener(Arc<Notify>);
 
-// === impl Connection ===
-
 impl Connection {
     /// Connects to a server. Must be called in a runtime, on which the connection then runs.
     pub(crate) async fn open(
@@ -252,20 +250,20 @@ impl Connection {
         self.is_closed() || self.failures.load(Ordering::Relaxed) >= FAILURES_MAX
     }
 
-    /// Waits for the answer to a request.
+    /// Waits for the response to a request.
     pub(crate) async fn request<T>(
         &self,
         time: Duration,
-        answer: impl Future<Output = Result<T, ServiceError>>,
+        response: impl Future<Output = Result<T, ServiceError>>,
     ) -> Result<T, McpError> {
-        let answer = tokio::time::timeout(time, answer).await;
-        let answer = answer.map_err(|_| McpError::TimedOut(time))?;
-        if answer.as_ref().is_err_and(may_lack_session) {
+        let response = tokio::time::timeout(time, response).await;
+        let response = response.map_err(|_| McpError::TimedOut(time))?;
+        if response.as_ref().is_err_and(may_lack_session) {
             self.failures.fetch_add(1, Ordering::Relaxed);
         } else {
             self.failures.store(0, Ordering::Relaxed);
         }
-        answer.map_err(|error| self.secrets.mask_error(no_answer(error)))
+        response.map_err(|error| self.secrets.mask_error(no_response(error)))
     }
 
     /// Returns an error if the server does not respond.
@@ -288,8 +286,6 @@ impl Connection {
         }
     }
 }
-
-// === impl Listener ===
 
 impl ClientHandler for Listener {
     fn get_info(&self) -> ClientConfig {
@@ -367,7 +363,7 @@ fn may_lack_session(error: &ServiceError) -> bool {
 }
 
 /// Why a request has no result.
-fn no_answer(error: ServiceError) -> McpError {
+fn no_response(error: ServiceError) -> McpError {
     if error.is_authorization_required() || error.auth_challenge().is_some() {
         let challenge = error.auth_challenge().filter(|text| !text.is_empty());
         let challenge = challenge.map(Arc::from);

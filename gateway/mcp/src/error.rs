@@ -38,7 +38,7 @@ pub enum McpError {
     /// The server answered with an error of the protocol, which is passed on.
     #[error("the MCP server returned an error: {}", .0.message)]
     Refused(ErrorData),
-    /// The answer is not one of this protocol.
+    /// The response is not one of this protocol.
     #[error("the response of the MCP server is invalid: {0}")]
     Invalid(Arc<str>),
     /// Too many callers have connections to the server.

@@ -6,7 +6,7 @@ use std::task::{Context, Poll, ready};
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
 use futures_util::{Stream, StreamExt, TryStreamExt};
-use gateway_net::upstream::{AnswerBody, AnswerError};
+use gateway_net::upstream::{ResponseBody, ResponseError};
 use http_body_util::BodyExt;
 use sse_stream::Sse;
 use sse_stream_parser::SseByteStream;
@@ -22,7 +22,7 @@ pub(crate) type EventStream = BoxStream<'static, Result<Sse, sse_stream::Error>>
 #[derive(Debug, Error)]
 pub(crate) enum EventError {
     #[error(transparent)]
-    Body(#[from] AnswerError),
+    Body(#[from] ResponseError),
     #[error("an event is larger than {0} bytes")]
     TooLarge(usize),
     #[error(transparent)]
@@ -30,7 +30,7 @@ pub(crate) enum EventError {
 }
 
 /// Returns the events in `body`. One that is larger than `max_event` is an error.
-pub(crate) fn events(body: AnswerBody, max_event: usize) -> EventStream {
+pub(crate) fn events(body: ResponseBody, max_event: usize) -> EventStream {
     let bytes = BoundedBytes {
         inner: body.into_data_stream().boxed(),
         size: EventSize::new(max_event),
@@ -60,7 +60,7 @@ pub(crate) fn is_too_large(error: &sse_stream::Error) -> bool {
 }
 
 struct BoundedBytes {
-    inner: BoxStream<'static, Result<Bytes, AnswerError>>,
+    inner: BoxStream<'static, Result<Bytes, ResponseError>>,
     size: EventSize,
     flow: FlowLimit,
     has_failed: bool,

@@ -31,8 +31,6 @@ pub(crate) struct LimitedReader<R> {
     limit: FlowLimit,
 }
 
-// === impl FlowLimit ===
-
 impl FlowLimit {
     pub(crate) fn new(burst: usize) -> Self {
         FlowLimit {
@@ -59,8 +57,6 @@ impl FlowLimit {
         Ok(())
     }
 }
-
-// === impl LimitedReader ===
 
 impl<R> LimitedReader<R> {
     pub(crate) fn new(inner: R, burst: usize) -> Self {

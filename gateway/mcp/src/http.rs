@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use gateway_net::upstream::{
-    AnswerBody, ClientPool, Endpoint, ResponseTimeout, Secret, SendError, Timeouts, UpstreamError,
+    ClientPool, Endpoint, ResponseBody, ResponseTimeout, Secret, SendError, Timeouts, UpstreamError,
 };
 use http::{
     HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, Uri, header,
@@ -67,8 +67,6 @@ pub(crate) fn bearer(token: &Secret) -> Option<HeaderValue> {
     value.set_sensitive(true);
     Some(value)
 }
-
-// === impl HttpClient ===
 
 impl HttpClient {
     /// The client of a server; `None` if it is a program. Opens no connection.
@@ -155,7 +153,7 @@ impl HttpClient {
         url: &Uri,
         headers: &[(HeaderName, HeaderValue)],
         body: Bytes,
-    ) -> Result<Response<AnswerBody>, HttpError> {
+    ) -> Result<Response<ResponseBody>, HttpError> {
         let mut is_retry = false;
         loop {
             let mut request = Request::new(Full::new(body.clone()));

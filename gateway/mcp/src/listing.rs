@@ -161,8 +161,8 @@ async fn valid_entries<T: Listed>(
     };
     // The SDK drops the whole page for one such entry, so it is requested again as plain JSON.
     let request = CustomRequest::new(T::METHOD, Some(json!(place.unwrap_or_default())));
-    let answer = peer.send_request(ClientRequest::CustomRequest(request));
-    let ServerResult::CustomResult(page) = answer.await? else {
+    let response = peer.send_request(ClientRequest::CustomRequest(request));
+    let ServerResult::CustomResult(page) = response.await? else {
         return Err(error);
     };
     let mut valid = Vec::new();
@@ -192,14 +192,14 @@ impl ListReader<'_> {
             let params = cursor
                 .clone()
                 .map(|cursor| PaginatedRequestParams::default().with_cursor(Some(cursor)));
-            let answer = self
+            let response = self
                 .connection
                 .request(
                     self.timeout.min(left),
                     valid_entries::<T>(self.connection.peer(), params, &mut self.warnings),
                 )
                 .await;
-            let (found, next) = answer?;
+            let (found, next) = response?;
             for mut entry in found {
                 if entries.len() >= ENTRIES_MAX {
                     let message =

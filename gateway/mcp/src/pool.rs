@@ -73,8 +73,6 @@ struct RunningServer {
 /// A task that ends when its result is not wanted any more.
 struct Wanted<T>(JoinHandle<T>);
 
-// === impl McpServerPool ===
-
 impl McpServerPool {
     /// A pool without servers, until `apply` is called. `store` keeps replaced refresh tokens.
     pub fn new(store: Option<Arc<dyn GrantStore>>) -> Arc<Self> {
@@ -190,7 +188,7 @@ impl McpServerPool {
     /// which may offer each caller something else.
     ///
     /// # Errors
-    /// The server did not accept the caller's token, or is away.
+    /// The server did not accept the caller's token, or is unavailable.
     pub async fn lists_for(
         &self,
         caller: &McpCaller,
@@ -261,8 +259,8 @@ impl McpServerPool {
             let unknown = format!("unknown tool: {}", params.name);
             return Err(McpError::Refused(ErrorData::invalid_params(unknown, None)));
         }
-        let answer = |peer: Peer<RoleClient>| async move { tool_call::call(&peer, params).await };
-        let called = self.call(&server, caller, answer).await;
+        let response = |peer: Peer<RoleClient>| async move { tool_call::call(&peer, params).await };
+        let called = self.call(&server, caller, response).await;
         if let Err(McpError::Refused(error)) = &called
             && is_outdated(error)
         {
@@ -283,8 +281,9 @@ impl McpServerPool {
         params: ReadResourceRequestParams,
     ) -> Result<ReadResourceResponse, McpError> {
         let server = self.server(server)?;
-        let answer = |peer: Peer<RoleClient>| async move { peer.read_resource_once(params).await };
-        self.call(&server, caller, answer).await
+        let response =
+            |peer: Peer<RoleClient>| async move { peer.read_resource_once(params).await };
+        self.call(&server, caller, response).await
     }
 
     /// Fills in a prompt.
@@ -298,8 +297,8 @@ impl McpServerPool {
         params: GetPromptRequestParams,
     ) -> Result<GetPromptResponse, McpError> {
         let server = self.server(server)?;
-        let answer = |peer: Peer<RoleClient>| async move { peer.get_prompt_once(params).await };
-        self.call(&server, caller, answer).await
+        let response = |peer: Peer<RoleClient>| async move { peer.get_prompt_once(params).await };
+        self.call(&server, caller, response).await
     }
 
     /// Completes an argument of a prompt or of a resource template.
@@ -313,8 +312,8 @@ impl McpServerPool {
         params: CompleteRequestParams,
     ) -> Result<CompleteResult, McpError> {
         let server = self.server(server)?;
-        let answer = |peer: Peer<RoleClient>| async move { peer.complete(params).await };
-        self.call(&server, caller, answer).await
+        let response = |peer: Peer<RoleClient>| async move { peer.complete(params).await };
+        self.call(&server, caller, response).await
     }
 
     /// Sends a request on the connection of a caller.
@@ -441,8 +440,6 @@ fn is_same_address(one: &McpConnection, other: &McpConnection) -> bool {
         _ => false,
     }
 }
-
-// === impl Wanted ===
 
 impl<T> Future for Wanted<T> {
     type Output = Result<T, JoinError>;

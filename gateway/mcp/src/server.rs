@@ -31,7 +31,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(500);
 const SHORTEST: Duration = Duration::from_secs(1);
 /// Shortest and longest pause before another attempt to connect.
 const BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
-/// How long the last lists of a server are offered that is away.
+/// How long the last lists of a server are offered that is unavailable.
 const STALE_TIME: Duration = Duration::from_secs(600);
 /// Most tools that are named in a warning.
 const NAMED_MAX: usize = 5;
@@ -64,8 +64,6 @@ struct Health {
     /// The last change of tools that callers may know.
     changed: Option<Arc<str>>,
 }
-
-// === impl Server ===
 
 impl Server {
     /// `lists`: those to offer until the server is connected.

@@ -53,8 +53,6 @@ pub(crate) struct Session {
 /// A call on a session, which stays open until this is dropped.
 pub(crate) struct SessionUse(Arc<Session>);
 
-// === impl SessionTable ===
-
 impl SessionTable {
     /// Returns the session of a caller. If there are too many, the one that has been idle for the
     /// longest time is closed.
@@ -129,8 +127,6 @@ impl SessionTable {
     }
 }
 
-// === impl Session ===
-
 impl Session {
     fn idle_since(&self) -> Option<Instant> {
         if self.calls.load(Ordering::Acquire) > 0 {
@@ -157,8 +153,6 @@ impl std::fmt::Debug for Session {
             .finish_non_exhaustive()
     }
 }
-
-// === impl SessionUse ===
 
 impl SessionUse {
     /// The caller must hold the lock of the table.

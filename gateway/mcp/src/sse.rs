@@ -37,8 +37,6 @@ pub(crate) enum SseError {
     OtherOrigin,
 }
 
-// === impl SseTransport ===
-
 impl SseTransport {
     /// Opens the stream. The caller limits the time.
     pub(crate) async fn open(http: HttpClient, max_event: usize) -> Result<Self, SseError> {
@@ -132,11 +130,11 @@ fn resolve(base: &Uri, named: &str) -> Result<Uri, SseError> {
         // The Kotlin SDK sends only a query.
         _ if named.starts_with('?') => format!("{}{named}", base.path()),
         _ => {
-            let folder = base
+            let directory = base
                 .path()
                 .rsplit_once('/')
-                .map_or("", |(folder, _)| folder);
-            format!("{folder}/{named}")
+                .map_or("", |(directory, _)| directory);
+            format!("{directory}/{named}")
         }
     };
     let mut parts = base.clone().into_parts();

@@ -101,8 +101,6 @@ impl Drop for Program {
     }
 }
 
-// === impl ProcessGroup ===
-
 impl ProcessGroup {
     fn new(child: Child) -> Self {
         let group = child

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::StreamExt;
-use gateway_net::upstream::AnswerBody;
+use gateway_net::upstream::ResponseBody;
 use gateway_protocol::to_unicode;
 use http::{HeaderName, HeaderValue, Method, Response, StatusCode, header};
 use http_body_util::{BodyExt, Limited};
@@ -70,7 +70,7 @@ impl StreamableClient {
         own: impl IntoIterator<Item = (HeaderName, Option<HeaderValue>)>,
         given: HashMap<HeaderName, HeaderValue>,
         body: Bytes,
-    ) -> Result<Response<AnswerBody>, Failure> {
+    ) -> Result<Response<ResponseBody>, Failure> {
         let own = own
             .into_iter()
             .filter_map(|(name, value)| Some((name, value?)));
@@ -163,7 +163,7 @@ impl StreamableHttpClient for StreamableClient {
                 Ok(StreamableHttpPostResponse::Json(message, new_session))
             }
             Some(_) => Err(StreamableHttpError::Client(HttpError::Answer)),
-            // Nobody waits for an answer to a notification.
+            // Nobody waits for a response to a notification.
             None => Ok(StreamableHttpPostResponse::Accepted),
         }
     }
@@ -265,7 +265,7 @@ impl Request {
 }
 
 /// The error for a server that wants other credentials.
-fn refusal(response: &Response<AnswerBody>) -> Option<Failure> {
+fn refusal(response: &Response<ResponseBody>) -> Option<Failure> {
     let challenge = response.headers().get(header::WWW_AUTHENTICATE);
     let challenge = challenge.and_then(|it| it.to_str().ok()).map(str::to_owned);
     match (response.status(), challenge) {
@@ -281,7 +281,7 @@ fn refusal(response: &Response<AnswerBody>) -> Option<Failure> {
     }
 }
 
-/// Reads the answer to a request. Some servers leave the id out of their errors.
+/// Reads the response to a request. Some servers leave the id out of their errors.
 fn answer_to(id: RequestId, body: &[u8]) -> Result<ServerJsonRpcMessage, HttpError> {
     let mut message = serde_json::from_slice(body).map_err(|_| HttpError::Answer)?;
     if let ServerJsonRpcMessage::Error(error) = &mut message {
@@ -293,7 +293,7 @@ fn answer_to(id: RequestId, body: &[u8]) -> Result<ServerJsonRpcMessage, HttpErr
 /// Turns a response with an error status into what `rmcp` expects. Its text is not passed on,
 /// because it may repeat the request.
 async fn refused(
-    response: Response<AnswerBody>,
+    response: Response<ResponseBody>,
     request: Option<Request>,
     has_session: bool,
     limits: StreamableHttpResponseLimits,
@@ -349,8 +349,8 @@ fn is_of_session(message: &str) -> bool {
 fn answering(events: EventStream, id: RequestId) -> EventStream {
     let events = events.map(move |event| match event {
         Err(error) if is_too_large(&error) => {
-            let answer = ServerJsonRpcMessage::error(too_large(), Some(id.clone()));
-            let data = serde_json::to_string(&answer).unwrap_or_default();
+            let response = ServerJsonRpcMessage::error(too_large(), Some(id.clone()));
+            let data = serde_json::to_string(&response).unwrap_or_default();
             Ok(sse_stream::Sse::default().data(data))
         }
         event => event,
@@ -359,12 +359,12 @@ fn answering(events: EventStream, id: RequestId) -> EventStream {
 }
 
 /// Reads a body as Unicode; `None` if it is longer than `max` or incomplete.
-async fn body_of(response: Response<AnswerBody>, max: usize) -> Option<Vec<u8>> {
+async fn body_of(response: Response<ResponseBody>, max: usize) -> Option<Vec<u8>> {
     let body = Limited::new(response.into_body(), max).collect().await;
     Some(to_unicode(&body.ok()?.to_bytes()).into_owned())
 }
 
-fn is_content_type(response: &Response<AnswerBody>, wanted: &str) -> bool {
+fn is_content_type(response: &Response<ResponseBody>, wanted: &str) -> bool {
     let found = response.headers().get(header::CONTENT_TYPE);
     let found = found
         .and_then(|value| value.to_str().ok())

@@ -114,7 +114,7 @@ async fn wait_for_status(
 }
 
 /// What servers answer to a method that they do not know, and to notifications.
-fn no_answer(message: &Value) -> StatusCode {
+fn no_response(message: &Value) -> StatusCode {
     match message.get("id") {
         Some(_) => StatusCode::BAD_REQUEST,
         None => StatusCode::ACCEPTED,

@@ -45,8 +45,6 @@ pub(crate) struct Warnings {
     more: usize,
 }
 
-// === impl Warnings ===
-
 impl Warnings {
     pub(crate) fn add(&mut self, text: String) {
         match self.texts.len() < WARNINGS_MAX {

@@ -21,9 +21,9 @@ mod tests {
 
     #[test]
     fn a_replacement_with_the_same_time_and_size_is_a_change() {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let [old, new] = ["old", "new"].map(|name| {
-            let path = folder.path().join(name);
+            let path = directory.path().join(name);
             let file = std::fs::File::create(&path).unwrap();
             file.set_modified(SystemTime::UNIX_EPOCH).unwrap();
             path

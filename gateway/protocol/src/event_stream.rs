@@ -41,7 +41,7 @@ pub fn begins_with(bytes: &[u8]) -> Option<bool> {
 }
 
 /// Returns true if a part of a body has only blank lines, comments and ping events. Anything else may
-/// be output, also if the meter does not know its kind.
+/// be output, even if the meter does not know its kind.
 pub fn is_keep_alive(data: &[u8]) -> bool {
     const PINGS: [&[u8]; 3] = [
         b"event: ping",

@@ -1,7 +1,8 @@
 //! Text beyond ASCII in header values, for which HTTP defines no encoding.
 
 use std::borrow::Cow;
-use std::fmt::Write;
+
+use percent_encoding::{AsciiSet, utf8_percent_encode};
 
 /// Decodes a value as UTF-8, else as ISO 8859-1, which Node's `fetch` and Python's `http.client` send.
 pub fn decode(value: &[u8]) -> Cow<'_, str> {
@@ -13,17 +14,5 @@ pub fn decode(value: &[u8]) -> Cow<'_, str> {
 
 /// Percent-encodes the bytes beyond ASCII, which clients would decode in different ways.
 pub fn encode(text: String) -> String {
-    if text.is_ascii() {
-        return text;
-    }
-    let mut encoded = String::with_capacity(3 * text.len());
-    for byte in text.bytes() {
-        if byte.is_ascii() {
-            encoded.push(char::from(byte));
-        } else {
-            // Writing to a string cannot fail.
-            let _ = write!(encoded, "%{byte:02X}");
-        }
-    }
-    encoded
+    utf8_percent_encode(&text, &AsciiSet::EMPTY).collect()
 }

@@ -1,6 +1,9 @@
-//! The wire protocols of clients and providers.
+//! The wire protocols of clients and providers, without I/O.
 //!
-//! All that is particular to one protocol is in its folder; this file chooses between them.
+//! Everything that is particular to one protocol is in its directory. [`request`] reads what a body
+//! asks for, [`translation`] converts between protocols through the neutral model in
+//! [`conversation`], [`meter`] reads the usage of responses, and [`vendor`] says what each model
+//! accepts at each provider.
 
 pub mod anthropic;
 mod base_url;
@@ -33,7 +36,6 @@ mod usage_accumulator;
 pub mod vendor;
 
 use std::borrow::Cow;
-use std::fmt::Write;
 
 pub use base_url::strip_base_path;
 pub use batch_state::BatchState;
@@ -44,6 +46,7 @@ pub use json_object::{JsonObject, json_text};
 pub(crate) use json_scanner::JsonScanner;
 pub use openai::rerank_prefix;
 pub use output_bound::OutputBound;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use policy::{BillingUnit, Dialect, Timestamp, VisibleModel};
 pub use price_terms::PriceTerms;
 pub use prompt::{FieldTypeError, PromptMessage, PromptParameters, PromptRole, add_prompt};
@@ -317,16 +320,12 @@ pub enum ClientProtocol {
 
 /// A name as one segment of a path (RFC 3986, unreserved characters stay).
 pub fn percent_encoded(name: &str) -> String {
-    let mut encoded = String::with_capacity(name.len());
-    for byte in name.bytes() {
-        if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
-            encoded.push(char::from(byte));
-        } else {
-            // Writing to a String does not fail.
-            let _ = write!(encoded, "%{byte:02X}");
-        }
-    }
-    encoded
+    const RESERVED: &AsciiSet = &NON_ALPHANUMERIC
+        .remove(b'-')
+        .remove(b'.')
+        .remove(b'_')
+        .remove(b'~');
+    utf8_percent_encode(name, RESERVED).collect()
 }
 
 /// An error for a client, before a protocol gives it its form.

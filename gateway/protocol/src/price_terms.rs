@@ -1,4 +1,4 @@
-//! What a price depends on besides tokens: service tier, speed and region, and the kind of pictures.
+//! What a price depends on besides tokens: service tier, speed and region, and the kind of images.
 //!
 //! A request asks for them, and the response says what it got. Values that cost
 //! nothing extra are read as `None`.
@@ -20,11 +20,9 @@ pub struct PriceTerms {
     pub speed: Option<Box<str>>,
     /// The region of the inference.
     pub region: Option<Box<str>>,
-    /// Quality and size of the pictures asked for: `high/1024x1024`.
+    /// Quality and size of the images asked for: `high/1024x1024`.
     pub picture: Option<Box<str>>,
 }
-
-// === impl PriceTerms ===
 
 impl PriceTerms {
     /// The same terms, borrowed.
@@ -83,8 +81,8 @@ impl PriceTerms {
         self.speed = kept(word).filter(|word| **word != *"standard");
     }
 
-    /// Reads `quality` and `size` of pictures.
-    pub(crate) fn read_picture(&mut self, quality: Option<&str>, size: Option<&str>) {
+    /// Reads `quality` and `size` of images.
+    pub(crate) fn read_image_kind(&mut self, quality: Option<&str>, size: Option<&str>) {
         let [quality, size] = [quality, size].map(|word| word.unwrap_or("auto"));
         self.picture = kept(&format!("{quality}/{size}"));
     }

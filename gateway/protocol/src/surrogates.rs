@@ -60,8 +60,8 @@ mod tests {
 
     #[test]
     fn the_text_around_a_half_is_translated() {
-        let answer = json_view::owned_text(br#""cut \ud83e""#);
-        assert_eq!(answer.as_deref(), Some("cut \u{fffd}"));
+        let response = json_view::owned_text(br#""cut \ud83e""#);
+        assert_eq!(response.as_deref(), Some("cut \u{fffd}"));
         let body = br#"{"model":"m","messages":[{"role":"user","content":"cut \ud83e"}]}"#;
         let read =
             translation::read_request(Endpoint::ChatCompletions, body, &mut Notes::default());

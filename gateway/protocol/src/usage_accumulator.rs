@@ -35,7 +35,7 @@ pub(crate) struct UsageAccumulator {
     pub(crate) finish: bool,
     /// Bytes of generated text as written in the events, escapes included.
     pub(crate) output_bytes: u64,
-    /// Pictures or sound have passed.
+    /// Images or audio have passed.
     pub(crate) has_media: bool,
     pub(crate) model: Option<String>,
     /// Why the model stopped, in the provider's word.
@@ -60,7 +60,7 @@ pub(crate) struct MissingCounts {
 /// Tools that the provider ran, billed in addition to the model's tokens.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Hosted {
-    /// Web searches seen in the answer.
+    /// Web searches seen in the response.
     pub(crate) searches_seen: u64,
     /// Web searches by the provider's count, which leaves out those that are
     /// free.
@@ -160,7 +160,7 @@ impl UsageAccumulator {
             }
             Endpoint::Converse => self.converse_document(|name| json.field(name)),
             _ if endpoint.counts_tokens() => {}
-            // OpenAI does not bill the answers.
+            // OpenAI does not bill the responses.
             Endpoint::Decisions => {
                 self.usage = openai::usage(usage).map(|usage| Usage {
                     output: 0,

@@ -36,7 +36,7 @@ struct PromptStart<'a> {
 }
 
 impl<'a> PromptStart<'a> {
-    /// The JSON of all that comes before the first answer.
+    /// The JSON of all that comes before the first response.
     fn texts(&self) -> Vec<&'a str> {
         let fields = [
             self.instructions,

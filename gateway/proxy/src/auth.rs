@@ -129,7 +129,7 @@ pub(crate) fn identify(
         .and_then(|user| live.policy.users()?.scope(user, now));
     let tags = tags::of_request(headers, &key.tags).map_err(|error| {
         let message = format!("header {}: {error}", tags::HEADER);
-        ErrorReply::new(ErrorReason::InvalidRequest, message)
+        ErrorReply::invalid(message)
     })?;
     Ok(CallerIdentity {
         qualified_name: live.qualified_name(&key),
@@ -150,7 +150,7 @@ pub(crate) fn upstream_query(query: &str) -> Option<String> {
         // Some servers prefer these to the model in the body.
         "model",
         "deployment",
-        // At Google, these can remove the usage from the answer.
+        // At Google, these can remove the usage from the response.
         "fields",
         "$fields",
     ];
@@ -226,7 +226,7 @@ pub(crate) fn user_error_reply(problem: UserError) -> ErrorReply {
             refusal
         }
         UserError::BadHeader(_) | UserError::BadField(_) | UserError::Ambiguous => {
-            ErrorReply::new(ErrorReason::InvalidRequest, message)
+            ErrorReply::invalid(message)
         }
         UserError::Missing | UserError::Token(_) => ErrorReply::new(ErrorReason::NoUser, message),
     }

@@ -156,10 +156,10 @@ async fn read_raw(
         rest.freeze()
     };
     match declared {
-        Some(length) if length != whole.len() as u64 => Err(ErrorReply::new(
-            ErrorReason::InvalidRequest,
-            format!("the body ended after {} of {length} bytes", whole.len()),
-        )
+        Some(length) if length != whole.len() as u64 => Err(ErrorReply::invalid(format!(
+            "the body ended after {} of {length} bytes",
+            whole.len()
+        ))
         .closing()),
         _ => Ok(whole),
     }
@@ -204,11 +204,7 @@ pub(crate) fn too_large(limit: u64) -> ErrorReply {
 
 fn cut_short(error: &pingora_core::Error) -> ErrorReply {
     tracing::debug!(%error, "a request body ended early");
-    ErrorReply::new(
-        ErrorReason::InvalidRequest,
-        "the body ended early or its framing is broken",
-    )
-    .closing()
+    ErrorReply::invalid("the body ended early or its framing is broken").closing()
 }
 
 /// Accepts JSON types and a missing header; the parser refuses what is not

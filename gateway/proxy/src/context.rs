@@ -7,7 +7,7 @@ use gateway_config::live::LiveConfig;
 use gateway_net::clock;
 use gateway_protocol::{ClientProtocol, Endpoint};
 use gateway_telemetry::metrics::GaugeGuard;
-use policy::{Clock, Timestamp};
+use policy::Timestamp;
 
 use crate::auth;
 use crate::auth::CallerIdentity;

@@ -6,7 +6,7 @@
 use http::Method;
 use http::header::{self, HeaderMap, HeaderName, HeaderValue};
 
-/// How long a browser keeps the answer to a preflight request, in seconds.
+/// How long a browser keeps the response to a preflight request, in seconds.
 const MAX_AGE: &str = "600";
 
 /// Headers that pages can read anyway, and those that are of no use to them.

@@ -44,7 +44,7 @@ pub(crate) struct RequestProfile {
     pub terms: PriceTerms,
     /// Replaces `terms` at Vertex AI, which also takes the tier from a header.
     pub vertex_terms: Option<Box<PriceTerms>>,
-    /// The pictures, seconds, characters and searches asked for. Sound at an address has no seconds.
+    /// The images, seconds, characters and searches asked for. Audio at an address has no seconds.
     pub units: Usage,
 }
 
@@ -52,17 +52,13 @@ impl RequestProfile {
     /// The profile of a request with this body.
     pub(crate) fn from_body(endpoint: Endpoint, facts: &RequestFacts) -> Self {
         Self {
-            endpoint,
-            prompt_bytes: facts.prompt_bytes,
             max_output_tokens: facts.reserved_bound(),
-            clamp: Clamp::default(),
             answers: facts.choices_n,
-            counted: None,
             has_media: facts.has_media,
             answer: facts.answer,
             terms: facts.terms.clone(),
-            vertex_terms: None,
             units: facts.units,
+            ..Self::for_text(endpoint, facts.prompt_bytes)
         }
     }
 
@@ -141,9 +137,9 @@ impl RequestProfile {
     }
 
     fn token_demand(&self, model: &Model, dialect: Dialect, predicted: Option<u64>) -> Demand {
-        let answers = self.answers.max(1);
+        let responses = self.answers.max(1);
         let mut demand = Demand {
-            choices: answers,
+            choices: responses,
             ..Demand::default()
         };
         // Counting tokens is free and takes nothing from a limit of tokens.
@@ -153,7 +149,7 @@ impl RequestProfile {
         let prompt = model.estimate.estimate(self.prompt_bytes);
         let strict_prompt = self.strict_prompt(model, dialect);
         let usage = |prompt: Tokens, output: u64| {
-            let output = output.saturating_mul(answers);
+            let output = output.saturating_mul(responses);
             self.answer.usage(prompt.0, output)
         };
         let likely = usage(prompt, self.likely_output(model, predicted));

@@ -207,7 +207,8 @@ impl<W: Write + Send + Sync> Writer<W> {
 
 impl<W: Write + Send + Sync> Decode for Writer<W> {
     fn push(&mut self, chunk: &[u8], take: &mut dyn FnMut(&[u8])) -> io::Result<()> {
-        let (mut rest, mut decoded) = (chunk, 0);
+        let mut rest = chunk;
+        let mut decoded = 0;
         while !rest.is_empty() {
             let taken = self.inner.write(rest)?;
             if taken == 0 {
@@ -253,7 +254,7 @@ impl ResponseDecoder {
     }
 
     /// Returns true if everything so far could be decoded.
-    pub(crate) fn is_sound(&self) -> bool {
+    pub(crate) fn is_intact(&self) -> bool {
         self.decoder.is_some()
     }
 

@@ -77,6 +77,10 @@ pub(crate) struct ErrorReply {
 }
 
 impl ErrorReply {
+    pub(crate) fn invalid(message: impl Into<String>) -> Self {
+        Self::new(ErrorReason::InvalidRequest, message)
+    }
+
     /// The reply after a bug in the gateway.
     pub(crate) fn internal() -> Self {
         Self::new(ErrorReason::Internal, "internal error of the gateway").closing()
@@ -103,7 +107,7 @@ impl ErrorReply {
         self
     }
 
-    /// Ends the connection after the answer.
+    /// Ends the connection after the response.
     pub(crate) fn closing(mut self) -> Self {
         self.close = true;
         self
@@ -209,7 +213,7 @@ pub(crate) fn truncated_name(name: &str) -> String {
 }
 
 pub(crate) fn invalid_body(problem: RequestBodyError) -> ErrorReply {
-    let refusal = ErrorReply::new(ErrorReason::InvalidRequest, problem.to_string());
+    let refusal = ErrorReply::invalid(problem.to_string());
     refusal.param(problem.param())
 }
 

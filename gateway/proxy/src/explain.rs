@@ -26,6 +26,7 @@ use crate::explanation::{
     ExplainedSkip,
 };
 use crate::limit_status::{amount, dollars};
+use crate::named_models::NamedModels;
 use crate::route::{client_protocol, endpoint_at_path};
 use crate::route_lookup::route_error_reply;
 use crate::{clamp, named_models};
@@ -118,7 +119,8 @@ fn decide(
             Ok(())
         }
         Err(rejection) => {
-            let (status, protocol) = (live.budget_status, client_protocol(endpoint));
+            let status = live.budget_status;
+            let protocol = client_protocol(endpoint);
             Err(ErrorReply::from_rejection(
                 &rejection, status, protocol, now,
             ))
@@ -212,7 +214,10 @@ impl AdmissionDryRun<'_> {
             let models = choices.iter().map(|choice| choice.model);
             let mut candidates =
                 demand::candidates(policy, self.predictor, &self.key.name, &profile, models);
-            let named = (&[][..], &NamedTerms::default());
+            let named = NamedModels {
+                named: &[],
+                terms: &NamedTerms::default(),
+            };
             named_models::add_to_candidates(self.live, named, &profile, &mut candidates);
             let foreseen = policy::preview(policy, self.key, self.user, &candidates, self.now);
             let least = min_output_tokens(profile.endpoint, b"", None);
@@ -320,6 +325,9 @@ fn of_choice(
     ExplainedChoice {
         model: full_name(live, choice.model),
         credential: choice.credential.as_deref().map(str::to_owned),
+        profile: live.profiles[choice.model.0 as usize]
+            .name
+            .map(str::to_owned),
         region: provider.region.as_deref().map(str::to_owned),
         nearness: live.policy.nearness(choice.model).as_str().to_owned(),
         demand: ExplainedDemand {

@@ -63,7 +63,7 @@ const DROPPED: [&str; 27] = [
     "transfer-encoding",
     "upgrade",
     "via",
-    // It can remove the usage from the answer.
+    // It can remove the usage from the response.
     "x-goog-fieldmask",
     "x-goog-user-project",
     "x-http-method-override",

@@ -25,7 +25,7 @@ pub(crate) fn insert(
     ];
     for (unit, standing) in shown {
         let Some(standing) = standing else { continue };
-        for (name, value) in of_standing(unit, standing, protocol, now) {
+        for (name, value) in of_status(unit, standing, protocol, now) {
             let value = HeaderValue::try_from(value).ok()?;
             head.insert(name, value);
         }
@@ -43,7 +43,8 @@ pub(crate) const LIMIT: HeaderName = HeaderName::from_static("x-tyr-limit");
 /// `scope/name/unit/every`, as refusals write it.
 fn label(standing: &Standing) -> String {
     let mut label = String::with_capacity(64);
-    let (scope, unit) = (standing.scope.as_str(), standing.unit.as_str());
+    let scope = standing.scope.as_str();
+    let unit = standing.unit.as_str();
     for part in [scope, "/", &standing.name, "/", unit] {
         label.push_str(part);
     }
@@ -68,7 +69,7 @@ fn tightest_of<'a>(all: impl Iterator<Item = &'a Standing>) -> Option<&'a Standi
     })
 }
 
-fn of_standing(
+fn of_status(
     unit: LimitUnit,
     standing: &Standing,
     protocol: ClientProtocol,
@@ -101,7 +102,7 @@ pub(crate) fn beside(
             .filter(|judged| judged.standing.unit == unit && !judged.shadow)
             .map(|judged| &judged.standing);
         if let Some(standing) = tightest_of(of_unit).filter(|_| unit != rejection.unit) {
-            headers.extend(of_standing(header, standing, protocol, now));
+            headers.extend(of_status(header, standing, protocol, now));
         }
     }
     headers

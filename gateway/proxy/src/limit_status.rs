@@ -170,7 +170,8 @@ impl From<&Standing> for LimitStanding {
 /// "10", "0.15", "0.000000001": exact, without trailing zeros.
 pub(crate) fn dollars(amount: NanoUsd) -> String {
     const NANOS: u64 = 1_000_000_000;
-    let (whole, nanos) = (amount.0 / NANOS, amount.0 % NANOS);
+    let whole = amount.0 / NANOS;
+    let nanos = amount.0 % NANOS;
     if nanos == 0 {
         return whole.to_string();
     }

@@ -8,7 +8,7 @@ use policy::{Candidate, Choice, Snapshot, Timestamp, Tokens};
 
 use crate::auth::CallerIdentity;
 use crate::demand::RequestProfile;
-use crate::error_reply::{ErrorReason, ErrorReply};
+use crate::error_reply::ErrorReply;
 
 /// The longest prompt of a model without `max_input_tokens`, in tokens.
 const DEFAULT_MAX_INPUT: u64 = 1_000_000;
@@ -30,7 +30,8 @@ pub(crate) fn check_room(
         }
     };
     let candidates: Vec<Candidate> = choices.iter().map(longest).collect();
-    let (key, user) = (&caller.key, caller.user_scope.as_ref());
+    let key = &caller.key;
+    let user = caller.user_scope.as_ref();
     match policy::is_near_strict_limit(policy, key, user, &candidates, now) {
         true => Err(refusal(
             "while a strict limit has less room than twice the model's longest prompt",
@@ -42,5 +43,5 @@ pub(crate) fn check_room(
 /// The reply after which the SDKs send all messages.
 pub(crate) fn refusal(when: &str) -> ErrorReply {
     let text = format!("a thread cannot be continued {when}: send all messages");
-    ErrorReply::new(ErrorReason::InvalidRequest, text).param(Some(anthropic::THREAD))
+    ErrorReply::invalid(text).param(Some(anthropic::THREAD))
 }

@@ -13,7 +13,8 @@ const PAGE_MAX: usize = 1000;
 pub(crate) fn list(
     snapshot: &Snapshot,
     key: &VirtualKey,
-    (protocol, now): (ClientProtocol, Timestamp),
+    protocol: ClientProtocol,
+    now: Timestamp,
     query: &str,
 ) -> Bytes {
     let models = policy::visible_models(snapshot, key);
@@ -30,14 +31,16 @@ pub(crate) fn list(
 pub(crate) fn one(
     snapshot: &Snapshot,
     key: &VirtualKey,
-    (protocol, now): (ClientProtocol, Timestamp),
+    protocol: ClientProtocol,
+    now: Timestamp,
     id: &str,
 ) -> Result<Bytes, ErrorReply> {
     let models = policy::visible_models(snapshot, key);
     // Both `provider/name` and the bare name are accepted.
     let bare = id.split_once('/').map(|(_, name)| name);
     let found = models.iter().find(|model| model.name == id).or_else(|| {
-        let (provider, name) = (id.split_once('/')?.0, bare?);
+        let provider = id.split_once('/')?.0;
+        let name = bare?;
         let serves = |model: &&VisibleModel| {
             model.name == name && model.owned_by.split(',').any(|owner| owner == provider)
         };

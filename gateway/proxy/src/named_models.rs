@@ -24,10 +24,18 @@ use policy::{
 use crate::demand::RequestProfile;
 use crate::error_reply::{ErrorReason, ErrorReply, truncated_name};
 
+/// The additional models of a request, and what it states for them.
+#[derive(Clone, Copy)]
+pub(crate) struct NamedModels<'a> {
+    pub named: &'a [Box<str>],
+    pub terms: &'a NamedTerms,
+}
+
 /// The price of a router's choice if nothing better is known: that of a large model, $5 per million
 /// tokens of input and $30 of output.
 static ASSUMED_CHOICE: LazyLock<Price> = LazyLock::new(|| {
-    let (input, output) = (PerMillion(5_000_000_000), PerMillion(30_000_000_000));
+    let input = PerMillion(5_000_000_000);
+    let output = PerMillion(30_000_000_000);
     Price::from(Rates {
         input,
         cache_read: input,
@@ -71,7 +79,7 @@ fn without_provider(name: &str) -> &str {
 fn at_provider<'a>(
     live: &LiveConfig,
     provider: ProviderId,
-    (named, terms): (&'a [Box<str>], &'a NamedTerms),
+    NamedModels { named, terms }: NamedModels<'a>,
 ) -> impl Iterator<Item = &'a str> {
     let has_default = |names: &[Box<str>]| names.iter().any(|it| **it == *DEFAULT_IMAGE_MODEL);
     let adds_default = has_default(&terms.image_models)
@@ -90,14 +98,14 @@ pub(crate) fn keep_allowed(
     live: &LiveConfig,
     key: &VirtualKey,
     choices: &mut Vec<Choice>,
-    (named, terms): (&[Box<str>], &NamedTerms),
+    NamedModels { named, terms }: NamedModels<'_>,
 ) -> Result<(), ErrorReply> {
     if named.is_empty() && terms.image_models.is_empty() && terms.mentioned.is_empty() {
         return Ok(());
     }
     let refusal = |choice: &Choice| {
         let model = live.policy.model(choice.model);
-        at_provider(live, model.provider, (named, terms)).find_map(|name| {
+        at_provider(live, model.provider, NamedModels { named, terms }).find_map(|name| {
             let shown = truncated_name(name);
             let is_only_mentioned = terms.mentioned.contains(name) && !named.iter().any(|it| **it == *name);
             let may_use = match is_only_mentioned && live.price_of(model.provider, name).is_none() {
@@ -161,7 +169,7 @@ pub(crate) fn routed_price<'a>(
 pub(crate) fn add_demand(
     live: &LiveConfig,
     model: &Model,
-    (named, terms): (&[Box<str>], &NamedTerms),
+    NamedModels { named, terms }: NamedModels<'_>,
     profile: &RequestProfile,
     demand: &mut Demand,
 ) {
@@ -186,7 +194,7 @@ pub(crate) fn add_demand(
     let most = |price: &Price| profile.most_demand(price, prompt, output);
     let routed =
         is_router(model).then(|| routed_price(live, model, |price| most(price).strict_cost));
-    let named = at_provider(live, model.provider, (named, terms));
+    let named = at_provider(live, model.provider, NamedModels { named, terms });
     let prices = named.filter_map(|name| live.price_of(model.provider, name));
     for price in prices.chain(routed) {
         let beside = most(price);
@@ -202,7 +210,7 @@ pub(crate) fn add_demand(
 /// Calls [`add_demand`] for each candidate.
 pub(crate) fn add_to_candidates(
     live: &LiveConfig,
-    named: (&[Box<str>], &NamedTerms),
+    named: NamedModels<'_>,
     profile: &RequestProfile,
     candidates: &mut [Candidate],
 ) {

@@ -1,30 +1,27 @@
 //! Holds a provider to the output that a strict limit has reserved.
 
 use bytes::Bytes;
-use gateway_net::upstream::Upstream;
+use gateway_config::live::Destination;
 use gateway_protocol::conversation::TranslationError;
 use gateway_protocol::openai::chat;
 use gateway_protocol::{Endpoint, OutputBound};
-use policy::{Dialect, Model, Unit};
+use policy::{Dialect, Unit};
 
 use crate::account::RequestAccount;
 use crate::demand::RequestProfile;
 use crate::provider_error::ProviderError;
 use crate::translate::ProviderRequest;
 
-/// What OpenAI generates for a legacy completion without a bound, in tokens.
-const COMPLETION_DEFAULT: u64 = 16;
-
 /// Returns the bound for a request under a strict limit; `None` if the provider keeps to the
 /// reservation by itself.
 pub(crate) fn for_request(
     profile: &RequestProfile,
-    model: &Model,
-    upstream: &Upstream,
+    destination: Destination<'_>,
 ) -> Option<OutputBound> {
-    let (config, base) = (&upstream.config, &*model.base_model);
-    let provider = chat::rules_name(&config.name, config.vendor, base);
-    let is_self_hosted = !config.is_hosted && chat::serves_open_model(provider, base);
+    let model = destination.model;
+    let config = &destination.upstream.config;
+    let is_self_hosted =
+        !config.is_hosted && chat::serves_open_model(destination.profile, &model.base_model);
     let mut tokens = profile.most_output(model);
     if !is_self_hosted
         && profile
@@ -36,15 +33,17 @@ pub(crate) fn for_request(
         if model.max_output_tokens.is_none() || model.is_max_output_listed {
             return None;
         }
-        if profile.endpoint == Endpoint::Completions && config.vendor == Some("openai") {
-            tokens = tokens.min(COMPLETION_DEFAULT);
+        if profile.endpoint == Endpoint::Completions
+            && let Some(default) = config.vendor.and_then(|it| it.completion_tokens)
+        {
+            tokens = tokens.min(default);
         }
     }
     let has_chat = config.dialect == Dialect::OpenAi;
     Some(OutputBound {
         tokens,
         needs_max_tokens: is_self_hosted
-            || has_chat && chat::needs_max_tokens(provider, base, true),
+            || has_chat && chat::needs_max_tokens(destination.profile, &model.base_model, true),
     })
 }
 
@@ -61,16 +60,15 @@ impl ProviderRequest {
     pub(crate) fn bound_output(
         &mut self,
         account: &RequestAccount,
-        model: &Model,
-        upstream: &Upstream,
+        destination: Destination<'_>,
     ) -> Result<(), TranslationError> {
         let is_strict = account.has_strict_limit(Unit::Tokens)
             || account.has_strict_limit(Unit::Usd) && account.is_paid();
         let profile = &account.request.profile;
-        if !is_strict && profile.clamp.of(model).is_none() {
+        if !is_strict && profile.clamp.of(destination.model).is_none() {
             return Ok(());
         }
-        let Some(bound) = for_request(profile, model, upstream) else {
+        let Some(bound) = for_request(profile, destination) else {
             return Ok(());
         };
         let written = bound.write(self.endpoint, &self.body);

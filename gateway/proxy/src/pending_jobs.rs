@@ -74,8 +74,6 @@ pub(crate) struct Job {
     pub(crate) details: Arc<JobDetails>,
 }
 
-// === impl JobDetails ===
-
 impl JobDetails {
     /// The usage that is expected of it.
     pub(crate) fn estimate(&self) -> Usage {
@@ -92,8 +90,6 @@ impl JobDetails {
     }
 }
 
-// === impl Job ===
-
 impl Job {
     /// Reads a job from its object; `None` if a newer version wrote it.
     pub(crate) fn read(object: Arc<StoredObject>) -> Option<Self> {
@@ -108,8 +104,6 @@ impl Job {
         (self.object.id.clone(), self.object.owner.clone())
     }
 }
-
-// === impl PendingJobs ===
 
 impl PendingJobs {
     /// Watches a job from now on. If there are too many, its reservation ends here, and a node takes

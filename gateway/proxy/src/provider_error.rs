@@ -7,7 +7,7 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
-use gateway_net::upstream::{AnswerBody, SECRET_MIN, Secret, Upstream, mask_secrets};
+use gateway_net::upstream::{ResponseBody, SECRET_MIN, Secret, Upstream, mask_secrets};
 use gateway_protocol::PriceTerms;
 use gateway_protocol::conversation::Parameter;
 use gateway_protocol::provider_error::{ProviderErrorBody, TOO_LONG, seconds, short};
@@ -65,7 +65,7 @@ impl ProviderError {
     /// Reads an unsuccessful response. `ours`: the request carried our own
     /// credential, not the client's.
     pub(crate) async fn read(
-        response: Response<AnswerBody>,
+        response: Response<ResponseBody>,
         upstream: &Upstream,
         ours: bool,
         now: Timestamp,

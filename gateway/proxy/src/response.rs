@@ -15,7 +15,6 @@ use policy::Timestamp;
 
 use crate::account::RequestAccount;
 use crate::context::RequestContext;
-use crate::cors::CrossOrigin;
 use crate::error_reply::ErrorReply;
 use crate::headers::ATTEMPTS_HEADER;
 use crate::request_error::RequestError;
@@ -32,7 +31,7 @@ pub(crate) fn relayed_head(
     account: Option<&RequestAccount>,
     parts: &http::response::Parts,
     events: bool,
-    caller: ResponseRecipient<'_>,
+    ctx: &RequestContext,
     now: Timestamp,
 ) -> Option<ResponseHeader> {
     let mut head = HeaderMap::with_capacity(24);
@@ -68,11 +67,11 @@ pub(crate) fn relayed_head(
         .get(header::CONTENT_LENGTH)
         .filter(|_| !events);
     frame(&mut head, parts.status, session, length.cloned());
-    request_ids(&mut head, caller)?;
+    request_ids(&mut head, ctx)?;
     if let Some(account) = account {
-        account_headers(&mut head, account, caller, now)?;
+        account_headers(&mut head, account, ctx, now)?;
     }
-    caller.cross_origin.insert(&mut head)?;
+    ctx.cross_origin.insert(&mut head)?;
     Some(with_status(parts.status, head))
 }
 
@@ -88,11 +87,11 @@ pub(crate) fn with_status(status: StatusCode, headers: HeaderMap) -> ResponseHea
 fn account_headers(
     head: &mut HeaderMap,
     account: &RequestAccount,
-    caller: ResponseRecipient<'_>,
+    ctx: &RequestContext,
     now: Timestamp,
 ) -> Option<()> {
     if let Some(reservation) = account.reservation() {
-        limit_headers::insert(head, reservation, caller.protocol, now)?;
+        limit_headers::insert(head, reservation, ctx.protocol, now)?;
     }
     if let Some(attempts) = account.shown_attempts() {
         head.insert(ATTEMPTS_HEADER, attempts.try_into().ok()?);
@@ -129,41 +128,16 @@ fn frame(
     }
 }
 
-/// The client's protocol and the ids for a response head.
-#[derive(Clone, Copy)]
-pub(crate) struct ResponseRecipient<'a> {
-    pub protocol: ClientProtocol,
-    pub request: &'a str,
-    /// The id for `GET /api/usage/{id}`.
-    pub record: &'a str,
-    /// The version of the prompt that was used.
-    pub prompt: Option<&'a str>,
-    /// Whether a web page may read the response.
-    pub cross_origin: &'a CrossOrigin,
-}
-
-impl<'a> ResponseRecipient<'a> {
-    pub(crate) fn new(ctx: &'a RequestContext) -> Self {
-        ResponseRecipient {
-            protocol: ctx.protocol,
-            request: &ctx.origin.request_id,
-            record: &ctx.origin.record_id,
-            prompt: ctx.prompt.as_deref(),
-            cross_origin: &ctx.cross_origin,
-        }
-    }
-}
-
 /// The ids of the request and its prompt.
-fn request_ids(head: &mut HeaderMap, caller: ResponseRecipient<'_>) -> Option<()> {
-    let request = HeaderValue::from_str(caller.request).ok()?;
+fn request_ids(head: &mut HeaderMap, ctx: &RequestContext) -> Option<()> {
+    let request = HeaderValue::from_str(&ctx.origin.request_id).ok()?;
     head.insert(headers::REQUEST_ID, request.clone());
     head.insert(headers::ANTHROPIC_REQUEST_ID, request);
-    if caller.record != caller.request {
-        let record = HeaderValue::from_str(caller.record).ok()?;
+    if ctx.origin.record_id != ctx.origin.request_id {
+        let record = HeaderValue::from_str(&ctx.origin.record_id).ok()?;
         head.insert("x-tyr-record-id", record);
     }
-    if let Some(prompt) = caller.prompt {
+    if let Some(prompt) = &ctx.prompt {
         head.insert(crate::headers::PROMPT, HeaderValue::from_str(prompt).ok()?);
     }
     Some(())
@@ -250,7 +224,7 @@ fn own_head(
     let json = HeaderValue::from_static("application/json");
     head.insert(header::CONTENT_TYPE, json);
     head.insert(header::CONTENT_LENGTH, body.len().into());
-    request_ids(&mut head, ResponseRecipient::new(ctx))?;
+    request_ids(&mut head, ctx)?;
     for (name, value) in extra {
         head.insert(name, HeaderValue::from_str(value).ok()?);
     }

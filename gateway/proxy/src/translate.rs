@@ -1,14 +1,14 @@
 //! Writes requests for providers, in the protocol of each.
 //!
 //! A provider with the caller's protocol gets the original body, with a few bytes replaced and without
-//! the parts of earlier answers that it refuses. For any other, or if the body has signatures of another
+//! the parts of earlier responses that it refuses. For any other, or if the body has signatures of another
 //! protocol, the request is translated, and its response is translated back by `relay`.
 
 use std::borrow::Cow;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use gateway_config::live::RequestBounds;
+use gateway_config::live::{Destination, RequestBounds};
 use gateway_net::upstream::Upstream;
 use gateway_protocol::conversation::limits::{self, BodyLimits};
 use gateway_protocol::conversation::{
@@ -19,7 +19,7 @@ use gateway_protocol::openai::chat::{self, needs_max_tokens, with_known_bound};
 use gateway_protocol::openai::{needs_responses_api, realtime, responses};
 use gateway_protocol::request::RequestFacts;
 use gateway_protocol::translation::{self, ResponseTranslation};
-use gateway_protocol::vendor::ResponsesApi;
+use gateway_protocol::vendor::{Profile, ResponsesApi};
 use gateway_protocol::{Endpoint, gemini, request};
 use http::HeaderMap;
 use policy::{Capability, Choice, Dialect, Model};
@@ -34,7 +34,11 @@ use crate::output_bound::UnboundedBody;
 static TRANSLATORS: Offload = Offload::new();
 
 /// A request in the neutral model, and what it has lost on the way there.
-type NeutralRequest = Arc<(Request, Notes)>;
+#[derive(Clone, Debug)]
+struct NeutralRequest {
+    request: Request,
+    notes: Notes,
+}
 
 /// The upstream choices of an admitted request.
 #[derive(Debug)]
@@ -88,7 +92,7 @@ pub(crate) struct ProviderRequest {
 #[derive(Debug)]
 pub(crate) struct ParsedRequest {
     limits: BodyLimits,
-    read: OnceLock<Result<NeutralRequest, TranslationError>>,
+    read: OnceLock<Result<Arc<NeutralRequest>, TranslationError>>,
 }
 
 impl ParsedRequest {
@@ -130,8 +134,8 @@ fn model_name<'a>(upstream: &Upstream, model: &'a Model) -> Cow<'a, str> {
     gemini::name_at(path, &model.upstream_name)
 }
 
-fn rules_name<'a>(upstream: &'a Upstream, model: &str) -> &'a str {
-    chat::rules_name(&upstream.config.name, upstream.config.vendor, model)
+fn asks_for_usage(destination: Destination<'_>) -> bool {
+    destination.upstream.config.usage_in_stream && !destination.profile.always_streams_usage
 }
 
 impl ProviderRequest {
@@ -165,7 +169,7 @@ impl ProviderRequest {
         if stream {
             self.query = Some("alt=sse".to_owned());
         }
-        if upstream.config.vendor == Some("vertex_ai")
+        if upstream.config.vendor.is_some_and(|it| it.has_tier_header)
             && let Some((body, tier)) = gemini::take_tier(&self.body)
         {
             (self.body, self.vertex_tier) = (body.into(), tier);
@@ -177,9 +181,13 @@ impl ProviderRequest {
 pub(crate) fn provider_endpoint(
     caller: Endpoint,
     body: &[u8],
-    model: &Model,
-    upstream: &Upstream,
+    destination: Destination<'_>,
 ) -> Endpoint {
+    let Destination {
+        model,
+        upstream,
+        profile,
+    } = destination;
     let base = &*model.base_model;
     if !caller.is_translated() {
         return caller;
@@ -189,7 +197,7 @@ pub(crate) fn provider_endpoint(
         Dialect::Anthropic => Endpoint::Messages,
         Dialect::Gemini => Endpoint::GenerateContent,
         Dialect::Bedrock => Endpoint::Converse,
-        Dialect::OpenAi => match upstream.responses_api_of(base) {
+        Dialect::OpenAi => match profile.responses_api {
             ResponsesApi::Missing => Endpoint::ChatCompletions,
             _ if caller == Endpoint::Responses || model.is_responses_only => Endpoint::Responses,
             ResponsesApi::Preferred if !can_stay_chat() => Endpoint::Responses,
@@ -200,8 +208,8 @@ pub(crate) fn provider_endpoint(
 
 impl OutgoingRequest<'_> {
     /// The endpoint at which a provider serves this request.
-    pub(crate) fn provider_endpoint(&self, model: &Model, upstream: &Upstream) -> Endpoint {
-        provider_endpoint(self.endpoint, self.body, model, upstream)
+    pub(crate) fn provider_endpoint(&self, destination: Destination<'_>) -> Endpoint {
+        provider_endpoint(self.endpoint, self.body, destination)
     }
 
     /// Writes the request for a provider that has the model. A translation leaves out `omitted`.
@@ -209,11 +217,15 @@ impl OutgoingRequest<'_> {
         &self,
         ctx: &RequestContext,
         account: &RequestAccount,
-        model: &Model,
-        upstream: &Upstream,
+        destination: Destination<'_>,
         omitted: Vec<Parameter>,
     ) -> Result<ProviderRequest, TranslationError> {
-        let endpoint = self.provider_endpoint(model, upstream);
+        let Destination {
+            model,
+            upstream,
+            profile,
+        } = destination;
+        let endpoint = self.provider_endpoint(destination);
         let name = &*model.upstream_name;
         if endpoint == Endpoint::Realtime {
             return Ok(ProviderRequest::for_session(name, self.query));
@@ -225,18 +237,18 @@ impl OutgoingRequest<'_> {
             let path = endpoint.upstream_path(name, self.facts.stream);
             ProviderRequest {
                 query: self.query.map(str::to_owned),
-                hides_usage: self.facts.hides_usage(upstream.config.usage_in_stream),
-                ..ProviderRequest::new(endpoint, path, self.body_for(ctx, upstream, model)?)
+                hides_usage: self.facts.hides_usage(asks_for_usage(destination)),
+                ..ProviderRequest::new(endpoint, path, self.body_for(ctx, destination)?)
             }
         } else {
             // Boxed, so that the futures of other requests stay small.
-            Box::pin(self.translate(ctx, endpoint, model, upstream, omitted)).await?
+            Box::pin(self.translate(ctx, endpoint, destination, omitted)).await?
         };
-        request.prefix = upstream.prefix_of(&model.base_model);
+        request.prefix = profile.path_prefix;
         if endpoint == Endpoint::GenerateContent {
             request.adapt_to_google(upstream, self.facts.stream);
         }
-        request.bound_output(account, model, upstream)?;
+        request.bound_output(account, destination)?;
         Ok(request)
     }
 
@@ -244,12 +256,16 @@ impl OutgoingRequest<'_> {
         &self,
         ctx: &RequestContext,
         to: Endpoint,
-        model: &Model,
-        upstream: &Upstream,
+        destination: Destination<'_>,
         omitted: Vec<Parameter>,
     ) -> Result<ProviderRequest, TranslationError> {
+        let Destination {
+            model,
+            upstream,
+            profile,
+        } = destination;
         let parsed = self.parsed().await?;
-        let (request, _) = &*parsed;
+        let request = &parsed.request;
         check_capabilities(request, model)?;
         // The owners of files are checked only in OpenAI's protocols.
         if self.endpoint.dialect() != Dialect::OpenAi && request.has_stored_files() {
@@ -263,7 +279,7 @@ impl OutgoingRequest<'_> {
             model: model_name(upstream, model).into_owned(),
             base_model: model.base_model.to_string(),
             max_output_tokens: model.max_output_tokens,
-            provider: rules_name(upstream, &model.base_model).to_owned(),
+            profile: *profile,
             clamp: self.plan.clamp.of(model),
             omitted,
             caller: self.caller(ctx, request),
@@ -287,7 +303,7 @@ impl OutgoingRequest<'_> {
         }
     }
 
-    /// Refuses a request that the model is known not to serve, also if it needs no translation.
+    /// Refuses a request that the model is known not to serve, even if it needs no translation.
     pub(crate) async fn check_model(&self, model: &Model) -> Result<(), TranslationError> {
         // Most bodies need not be parsed: these words are in the names of such fields and types.
         let may_lack = |(capability, word): (Capability, &str)| {
@@ -306,22 +322,27 @@ impl OutgoingRequest<'_> {
         let Ok(parsed) = Box::pin(self.parsed()).await else {
             return Ok(());
         };
-        check_capabilities(&parsed.0, model)
+        check_capabilities(&parsed.request, model)
     }
 
     /// The body for a provider with the caller's protocol.
     fn body_for(
         &self,
         ctx: &RequestContext,
-        upstream: &Upstream,
-        model: &Model,
+        destination: Destination<'_>,
     ) -> Result<Bytes, TranslationError> {
-        let (name, base) = (&*model_name(upstream, model), &*model.base_model);
+        let Destination {
+            model,
+            upstream,
+            profile,
+        } = destination;
+        let name = &*model_name(upstream, model);
+        let base = &*model.base_model;
         if self.endpoint.dialect() == Dialect::Gemini && self.endpoint.is_input_only() {
             let renamed = gemini::with_model(self.body, name)?;
             return Ok(renamed.map_or_else(|| self.body.clone(), Bytes::from));
         }
-        let ask_usage = upstream.config.usage_in_stream;
+        let ask_usage = asks_for_usage(destination);
         let body = request::upstream_body(self.body, self.facts, name, ask_usage);
         let body =
             translation::without_foreign_reasoning(self.endpoint, &body).map_or(body, Bytes::from);
@@ -329,29 +350,30 @@ impl OutgoingRequest<'_> {
             let cleaned = translation::without_foreign_citations(self.endpoint, &body);
             return Ok(cleaned.map_or(body, Bytes::from));
         }
-        let provider = rules_name(upstream, base);
-        let adapted = chat::with_accepted_history(provider, base, &body, self.parsed.limits.values);
+        let adapted = chat::with_accepted_history(profile, base, &body, self.parsed.limits.values);
         let body = adapted.map_or(body, Bytes::from);
         // A prompt adds a bound before the provider is known.
-        let renames = ctx.prompt.is_some() || needs_max_tokens(provider, base, false);
+        let renames = ctx.prompt.is_some() || needs_max_tokens(profile, base, false);
         Ok(match renames {
-            true => with_known_bound(provider, body)?,
+            true => with_known_bound(profile, body)?,
             false => body,
         })
     }
 
-    async fn parsed(&self) -> Result<NeutralRequest, TranslationError> {
+    async fn parsed(&self) -> Result<Arc<NeutralRequest>, TranslationError> {
         if let Some(parsed) = self.parsed.read.get() {
             return parsed.clone();
         }
-        let (endpoint, body) = (self.endpoint, self.body.clone());
-        let (limits, stream) = (self.parsed.limits, self.facts.stream);
+        let endpoint = self.endpoint;
+        let body = self.body.clone();
+        let limits = self.parsed.limits;
+        let stream = self.facts.stream;
         let read = move || {
             limits::check_body(&body, &limits)?;
             let mut notes = Notes::default();
             let mut request = translation::read_request(endpoint, &body, &mut notes)?;
             request.stream = stream;
-            Ok(Arc::new((request, notes)))
+            Ok(Arc::new(NeutralRequest { request, notes }))
         };
         let parsed = TRANSLATORS.run_if_large(self.body.len(), read).await;
         self.parsed.read.get_or_init(|| parsed).clone()
@@ -366,24 +388,27 @@ struct RequestWriter {
     model: String,
     base_model: String,
     max_output_tokens: Option<u64>,
-    /// The provider whose rules apply.
-    provider: String,
+    profile: Profile,
     clamp: Option<u64>,
     omitted: Vec<Parameter>,
     caller: Caller,
 }
 
 impl RequestWriter {
-    fn write(self, parsed: &(Request, Notes)) -> Result<ProviderRequest, TranslationError> {
-        let (mut request, mut notes) = parsed.clone();
+    fn write(self, parsed: &NeutralRequest) -> Result<ProviderRequest, TranslationError> {
+        let NeutralRequest {
+            mut request,
+            mut notes,
+        } = parsed.clone();
         for parameter in &self.omitted {
             parameter.remove_from(&mut request);
             notes.ignore(parameter.name());
         }
-        let (endpoint, mut caller) = (self.to, self.caller);
-        let (name, base) = (&*self.model, &*self.base_model);
+        let endpoint = self.to;
+        let mut caller = self.caller;
+        let name = &*self.model;
+        let base = &*self.base_model;
         caller.tool_names = replace_tool_names(&mut request, translation::tool_name_rule(endpoint));
-        let stop = translation::take_stop_sequences(endpoint, &mut request, base);
         if let Some(clamp) = self.clamp {
             let asked = request.max_output_tokens.unwrap_or(clamp);
             request.max_output_tokens = Some(asked.min(clamp));
@@ -391,12 +416,13 @@ impl RequestWriter {
         let target = Target {
             model: name,
             base_model: base,
-            provider: &self.provider,
+            profile: self.profile,
             max_output_tokens: self.max_output_tokens,
         };
-        let stream = request.stream && translation::can_stream(endpoint, &request, base);
+        let stop = translation::take_stop_sequences(endpoint, &mut request, target);
+        let stream = request.stream && translation::can_stream(endpoint, &request, target);
         let past_calls = call_ids::all(&request);
-        translation::adapt_request(endpoint, &mut request, base, &mut notes);
+        translation::adapt_request(endpoint, &mut request, target, &mut notes);
         let body = match (self.from, endpoint) {
             (Endpoint::ChatCompletions, Endpoint::Responses) => {
                 responses::write_chat_request(request, &self.original, target, &mut notes)?

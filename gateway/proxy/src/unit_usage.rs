@@ -1,16 +1,16 @@
-//! What is billed for pictures, sound and rankings.
+//! What is billed for images, audio and rankings.
 //!
-//! If the provider reports tokens and they have a price, they count. Else the pictures, seconds,
+//! If the provider reports tokens and they have a price, they count. Else the images, seconds,
 //! characters or searches count. If the model has a price for tokens only and none are reported,
 //! they are estimated.
 
 use cluster::Basis;
-use gateway_protocol::openai::picture_tokens;
+use gateway_protocol::openai::tokens_per_image;
 use policy::{BillingUnit, Demand, Model, Usage};
 
 use crate::demand::RequestProfile;
 
-/// Tokens of a second of sound: OpenAI sells a minute as 1,000 to 1,250.
+/// Tokens of a second of audio: OpenAI sells a minute as 1,000 to 1,250.
 const TOKENS_PER_SECOND: u64 = 21;
 /// Characters that are spoken in a second.
 const CHARACTERS_PER_SECOND: u64 = 14;
@@ -18,12 +18,12 @@ const CHARACTERS_PER_SECOND: u64 = 14;
 const WORDS_PER_SECOND: u64 = 4;
 /// Bytes of compressed speech in a second.
 const SPEECH_BYTES: u64 = 4_000;
-/// The length of sound at an address, as long as there is no transcript.
+/// The length of audio at an address, as long as there is no transcript.
 const SECONDS_UNKNOWN: u64 = 60;
 
 impl RequestProfile {
     /// The same for a request whose body is not known. `bytes` is the length of its text, or of
-    /// its sound.
+    /// its audio.
     pub(crate) fn with_units(mut self, bytes: u64) -> Self {
         match self.endpoint.unit() {
             BillingUnit::Token => {}
@@ -53,7 +53,7 @@ impl RequestProfile {
         }
     }
 
-    /// The units of the request. The length of sound at an address follows from its transcript.
+    /// The units of the request. The length of audio at an address follows from its transcript.
     fn requested_units(&self, response_bytes: u64) -> Usage {
         let mut units = self.units;
         if self.endpoint.unit() == BillingUnit::AudioSecond && units.audio_seconds == 0 {
@@ -74,7 +74,8 @@ impl RequestProfile {
         response_bytes: u64,
     ) -> (Usage, Basis) {
         let unit = self.endpoint.unit();
-        let (by_unit, by_token) = (model.price.has_unit(unit), model.price.has_tokens_for(unit));
+        let by_unit = model.price.has_unit(unit);
+        let by_token = model.price.has_tokens_for(unit);
         let reported = reported.unwrap_or_default();
         let reported_units = reported.units();
         let units = match reported_units.is_zero() {
@@ -90,7 +91,7 @@ impl RequestProfile {
             return (tokens, Basis::Reported);
         }
         if by_unit {
-            // The length of sound is an estimate unless the provider reports it.
+            // The length of audio is an estimate unless the provider reports it.
             let is_exact = unit != BillingUnit::AudioSecond || !reported_units.is_zero();
             let basis = match is_exact {
                 true => Basis::Reported,
@@ -109,7 +110,7 @@ impl RequestProfile {
         };
         match self.endpoint.unit() {
             BillingUnit::Image => Usage {
-                image_output: units.images.saturating_mul(picture_tokens(
+                image_output: units.images.saturating_mul(tokens_per_image(
                     &model.base_model,
                     self.terms.picture.as_deref(),
                 )),

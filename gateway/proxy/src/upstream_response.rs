@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
-use gateway_net::upstream::{ActiveRequest, AnswerBody, Upstream};
+use gateway_net::upstream::{ActiveRequest, ResponseBody, Upstream};
 use gateway_protocol::Endpoint;
 use gateway_protocol::translation::ResponseTranslation;
 use http::response::Parts;
@@ -34,11 +34,11 @@ pub(crate) struct UpstreamResponse {
 /// The body of a response to relay.
 #[derive(Debug)]
 pub(crate) enum Body {
-    Flowing(AnswerBody),
+    Flowing(ResponseBody),
     /// A stream whose first events were read already.
     Opened {
         ahead: VecDeque<Result<Bytes, ()>>,
-        rest: AnswerBody,
+        rest: ResponseBody,
     },
     /// A short one that was read to its end first; `None` once it is returned.
     Whole(Option<Bytes>),

@@ -59,8 +59,6 @@ struct QueuePlace<'a> {
     has_turn: bool,
 }
 
-// === impl WaitQueues ===
-
 impl WaitQueues {
     /// Adds a request to the queue of a limit. `before`: the place whose turn it has used in
     /// vain; it comes first again. Returns `None` if `max` requests wait already.
@@ -140,8 +138,6 @@ impl WaitQueues {
     }
 }
 
-// === impl WaitQueue ===
-
 impl WaitQueue {
     fn len(&self) -> usize {
         self.keys.iter().map(|(_, requests)| requests.len()).sum()
@@ -196,8 +192,6 @@ impl WaitQueue {
     }
 }
 
-// === impl Waiter ===
-
 impl<'a> Waiter<'a> {
     pub(crate) fn new(queues: &'a WaitQueues, metrics: &'a Metrics) -> Self {
         Waiter {
@@ -217,7 +211,8 @@ impl<'a> Waiter<'a> {
         let OnTight::Queue(queue) = rejection.on_tight else {
             return Err(WaitError::NoQueue);
         };
-        let (limit, before) = (rejection.limit_label(), self.place.take());
+        let limit = rejection.limit_label();
+        let before = self.place.take();
         let place = self.queues.enter(limit, key, queue.max, before);
         let mut place = place.ok_or(WaitError::Full)?;
         let until = *self
@@ -231,8 +226,6 @@ impl<'a> Waiter<'a> {
     }
 }
 
-// === impl WaitError ===
-
 impl WaitError {
     /// Adds the reason to the refusal of the limit.
     pub(crate) fn add_to(self, mut reply: ErrorReply) -> ErrorReply {
@@ -244,8 +237,6 @@ impl WaitError {
         reply
     }
 }
-
-// === impl QueuePlace ===
 
 impl QueuePlace<'_> {
     /// Waits for the turn, which lasts until the place is dropped.

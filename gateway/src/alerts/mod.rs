@@ -68,7 +68,7 @@ pub struct AlertSender {
     pub cluster: Option<ClusterHandle>,
     /// The certificates that this node serves.
     pub certificates: Vec<Arc<TlsIdentity>>,
-    /// The folder in which a single node remembers what was sent.
+    /// The directory in which a single node remembers what was sent.
     pub data_dir: PathBuf,
     /// The name of this node.
     pub node: Arc<str>,

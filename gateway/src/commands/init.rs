@@ -88,7 +88,7 @@ pub fn default_configuration() -> Result<PathBuf, String> {
     prepare(&home, &providers).map_err(|error| not_written(&home, &error).to_string())
 }
 
-/// Writes the configuration to the node's folder. The environment may have changed since the last
+/// Writes the configuration to the node's directory. The environment may have changed since the last
 /// start, so the file is always replaced; the key stays.
 fn prepare(home: &Path, providers: &[StarterProvider]) -> io::Result<PathBuf> {
     fs::DirBuilder::new()
@@ -165,7 +165,7 @@ fn variable(name: &str) -> Option<String> {
         .ok()
 }
 
-/// The folder for a node that was started without a configuration.
+/// The directory for a node that was started without a configuration.
 fn home() -> Option<PathBuf> {
     let data = variable("XDG_DATA_HOME").map(PathBuf::from);
     let data = data.or_else(|| Some(PathBuf::from(variable("HOME")?).join(".local/share")));

@@ -11,7 +11,7 @@ use std::time::Duration;
 use gateway_admin::client::{AdminClient, AdminClientError};
 use gateway_config::file::TimestampText;
 use gateway_config::sso::{challenge, random};
-use gateway_config::{host_name, user_folder};
+use gateway_config::{host_name, user_directory};
 use gateway_net::clock::SystemClock;
 use http::Method;
 use policy::Clock;
@@ -148,17 +148,17 @@ fn code_of(mut stream: &TcpStream, state: &str) -> Option<String> {
         None => ("404 Not Found", "This page is not part of a sign-in."),
     };
     let length = text.len();
-    let answer = format!(
+    let response = format!(
         "HTTP/1.1 {status}\r\ncontent-type: text/plain\r\ncontent-length: {length}\r\n\
          connection: close\r\n\r\n{text}"
     );
-    // The code is here, whether or not the browser reads the answer.
-    let _ = stream.write_all(answer.as_bytes());
+    // The code is here, whether or not the browser reads the response.
+    let _ = stream.write_all(response.as_bytes());
     code.cloned()
 }
 
 fn path() -> Option<PathBuf> {
-    Some(user_folder()?.join("tyr").join("login.json"))
+    Some(user_directory()?.join("tyr").join("login.json"))
 }
 
 fn read() -> Option<Login> {
@@ -168,8 +168,8 @@ fn read() -> Option<Login> {
 
 /// Writes a new file that only its owner can read.
 fn write(file: &Path, login: &Login) -> std::io::Result<()> {
-    if let Some(folder) = file.parent() {
-        fs::create_dir_all(folder)?;
+    if let Some(directory) = file.parent() {
+        fs::create_dir_all(directory)?;
     }
     match fs::remove_file(file) {
         Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),

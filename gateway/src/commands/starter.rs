@@ -35,8 +35,6 @@ pub(super) struct Starter<'a> {
     pub(super) about: &'a str,
 }
 
-// === impl StarterProvider ===
-
 impl StarterProvider {
     /// Finds a current model of a provider. `variable` reads the environment.
     pub(super) fn new(
@@ -116,8 +114,6 @@ impl StarterProvider {
         )
     }
 }
-
-// === impl Starter ===
 
 impl Starter<'_> {
     /// Returns the configuration as YAML.

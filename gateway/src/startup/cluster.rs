@@ -200,10 +200,10 @@ mod tests {
         let secret = |text: &str| vec![SecretText(text.to_owned())];
         let secrets = SecretsInUse(Mutex::new(secret("old")));
         let mut given = Vec::new();
-        let mut change = |to: &[SecretText], answer| {
+        let mut change = |to: &[SecretText], response| {
             secrets.change(to, |bytes| {
                 given.push(bytes);
-                answer
+                response
             });
         };
         let refused = Err(KeyError::TooShort);

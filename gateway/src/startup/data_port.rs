@@ -26,7 +26,7 @@ use super::{NodeComponents, upgrade_socket};
 const PREDECESSOR_WAIT: Duration = Duration::from_secs(30);
 
 /// Bytes of a connection's write buffer.
-const SHORT_ANSWER: usize = 4096;
+const SHORT_RESPONSE: usize = 4096;
 
 /// Ports that are bound before anything else, so that a port in use ends the start at once.
 #[derive(Default)]
@@ -141,7 +141,7 @@ fn data_port(
             // TLS reads small pieces, for which the usual buffer saves system calls. Without TLS,
             // each reader brings its own.
             read: parts.tls.data.is_none().then_some(0),
-            write: Some(SHORT_ANSWER),
+            write: Some(SHORT_RESPONSE),
         };
         service.add_listener(ListenerConfig::tcp(address.to_string()).l4_buffer(buffer));
     }

@@ -183,7 +183,7 @@ fn run(conf: &Path, upgrade: bool) -> anyhow::Result<()> {
     let starting = crate::shutdown::exit_while_starting().context("signals")?;
     // Dropped last, because that writes the queued lines.
     let _lines = gateway_telemetry::init(None, LogFormat::of_stdout()).context("logging")?;
-    upstreams::trust_private_authorities();
+    upstreams::trust_private_cas();
     open_files::raise_limit();
     // All TLS of the process uses one provider; a second call changes nothing.
     let _ = rustls::crypto::ring::default_provider().install_default();

@@ -86,10 +86,10 @@ pub(super) fn await_credentials(live: &ArcSwap<LiveConfig>) {
 }
 
 /// Applies `SSL_CERT_FILE`, the variable that curl and OpenSSL have for this purpose.
-pub(super) fn trust_private_authorities() {
+pub(super) fn trust_private_cas() {
     let path = std::env::var_os("SSL_CERT_FILE").filter(|path| !path.is_empty());
     if let Some(path) = path
-        && !gateway_net::upstream::trust_authorities_in(path.as_ref())
+        && !gateway_net::upstream::trust_cas_in(path.as_ref())
     {
         // Not an error: the variable may be meant for other programs.
         tracing::warn!(path = %path.display(), "cannot read a certificate from SSL_CERT_FILE");

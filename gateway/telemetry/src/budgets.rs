@@ -1,6 +1,6 @@
 //! The metric of used budgets.
 //!
-//! One scrape shows at most [`MAX_SHOWN`] budgets, those with the highest used
+//! One scrape shows at most `MAX_SHOWN` budgets, those with the highest used
 //! fraction, so a million virtual keys do not create a million series.
 
 use std::cmp::Reverse;

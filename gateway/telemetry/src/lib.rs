@@ -95,7 +95,7 @@ pub enum InitError {
 
 /// Sets up logging to standard output for the whole process.
 ///
-/// `filter` takes precedence over `RUST_LOG`, then [`DEFAULT_FILTER`] applies.
+/// `filter` takes precedence over `RUST_LOG`, then `DEFAULT_FILTER` applies.
 /// Keep the guard until the process ends: dropping it writes the queued lines.
 pub fn init(filter: Option<&str>, format: LogFormat) -> Result<LogGuard, InitError> {
     let filter = env_filter(filter)?;

@@ -6,9 +6,9 @@
 //!
 //! | histogram | buckets in seconds |
 //! |---|---|
-//! | `tyr_request_duration_seconds` | [`DURATION_BUCKETS`], 25 ms to 10 min |
-//! | `tyr_time_to_first_byte_seconds` | [`FIRST_BYTE_BUCKETS`], 5 ms to 60 s |
-//! | `tyr_overhead_seconds` | [`OVERHEAD_BUCKETS`], 50 µs to 1 s |
+//! | `tyr_request_duration_seconds` | `DURATION_BUCKETS`, 25 ms to 10 min |
+//! | `tyr_time_to_first_byte_seconds` | `FIRST_BYTE_BUCKETS`, 5 ms to 60 s |
+//! | `tyr_overhead_seconds` | `OVERHEAD_BUCKETS`, 50 µs to 1 s |
 //!
 //! Label values come from the configuration ([`Metrics::configure`]) or from
 //! constants. Any other provider or model is counted as `other`, a missing one as

@@ -40,7 +40,7 @@ static SECRETS: LazyLock<Regex> = LazyLock::new(|| {
         .expect("the expressions are constants, and a test compiles them")
 });
 
-/// Returns the text with [`REDACTED`] in place of each secret.
+/// Returns the text with `REDACTED` in place of each secret.
 pub fn redact(text: &str) -> Cow<'_, str> {
     // Nearly no text has a secret, and this search needs no allocation.
     if !SECRETS.is_match(text) {

@@ -61,8 +61,6 @@ enum Message {
     Stop,
 }
 
-// === impl ToolCallAudit ===
-
 impl ToolCallAudit {
     /// Starts the thread that writes. `write` stores one row.
     ///
@@ -120,8 +118,6 @@ struct Writer {
     lost: Arc<AtomicU64>,
     write: RowWriter,
 }
-
-// === impl Writer ===
 
 impl Writer {
     fn run(mut self) {

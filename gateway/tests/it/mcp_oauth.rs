@@ -123,6 +123,8 @@ fn nodes_share_the_tokens_and_use_none_twice() {
         servers.renew(&nodes);
     }
     servers.renew(&nodes[..1]);
+    // It may have received the token before that one, and must learn that there is a newer one.
+    await_call(&nodes[1]);
 
     // Only the node that received the token may use it without the store.
     database.server.crash();

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use crate::harness::conf::{self, KEY};
 use crate::harness::upstream::chat_completion;
-use crate::harness::{Conf, Node, Upstream};
+use crate::harness::{Ask, Conf, Node, Upstream, client};
 
 const GEMINI: &str = "/genai/v1beta/models/m:generateContent";
 
@@ -121,4 +121,44 @@ fn tools_stay_if_the_option_for_parallel_calls_is_refused() {
     let answer = node.post("/v1/messages", &body);
     assert_eq!(answer.header("x-tyr-ignored"), Some("parallel_tool_calls"));
     assert_eq!(upstream.seen()[1].json()["tool_choice"], "required");
+}
+
+#[test]
+fn a_profile_overrides_the_name_of_a_provider() {
+    let upstream = Upstream::start(|exchange| {
+        let sent = exchange.seen.json();
+        let fields = ["max_tokens", "max_completion_tokens", "seed", "random_seed"];
+        let fields: Vec<_> = fields
+            .into_iter()
+            .filter(|it| !sent[it].is_null())
+            .collect();
+        exchange.json(200, &chat_completion(&fields.join(" "), 10, 5));
+    });
+    let conf = |line| {
+        let mut conf = Conf::empty();
+        conf.providers = conf::provider("vllm-azure", "openai", upstream.address, "secret", line);
+        conf.models = conf::model("m", "vllm-azure", "free", 100);
+        conf.keys = format!("  - {{name: app, value: {KEY}, providers: [{{name: vllm-azure}}]}}\n");
+        conf
+    };
+    let node = Node::start(&conf(""));
+    for (line, profile, fields) in [
+        ("", "azure", "max_completion_tokens seed"),
+        ("profile: vllm", "vllm", "max_tokens seed"),
+        ("profile: Mistral", "mistral", "max_tokens random_seed"),
+    ] {
+        node.write_conf(&conf(line));
+        assert_eq!(node.admin("POST", "/api/reload").status(), 200);
+        let response = node.post(GEMINI, &request()).json();
+        assert_eq!(
+            response["candidates"][0]["content"]["parts"][0]["text"],
+            fields
+        );
+        let explain = Ask::post("/api/explain", &json!({"key": "app", "model": "m"}));
+        let explained = client::ask(node.admin, &explain.bearer(conf::ADMIN)).json();
+        assert_eq!(explained["choices"][0]["profile"], profile, "{explained}");
+    }
+    node.write_conf(&conf("profile: mistrall"));
+    let refused = node.admin("POST", "/api/reload").text();
+    assert!(refused.contains("did you mean 'mistral'?"), "{refused}");
 }

@@ -143,6 +143,7 @@ fn the_matrix_knows_each_described_path() {
 }
 
 #[test]
+#[expect(clippy::too_many_lines, reason = "a table of cases")]
 fn nobody_gives_more_than_they_have() {
     let upstream = Upstream::chat();
     let node = node(&upstream);

@@ -47,8 +47,6 @@ pub struct LeaseDenial {
 #[derive(Debug, Default)]
 pub struct LeaseDenials(Vec<(CounterId, LeaseDenial)>);
 
-// === impl LeaseShortfall ===
-
 impl LeaseShortfall {
     pub(super) fn new(limit: &Limit, amount: u64, demand: Option<Demand>) -> Self {
         let counter = limit.id.clone();
@@ -90,8 +88,6 @@ impl LeaseShortfall {
     }
 }
 
-// === impl LeaseDenial ===
-
 impl LeaseDenial {
     /// Neither the store nor the other nodes have responded in time.
     pub const UNAVAILABLE: Self = Self {
@@ -99,8 +95,6 @@ impl LeaseDenial {
         cause: Some(NodeRefusal::NoLease),
     };
 }
-
-// === impl LeaseDenials ===
 
 impl LeaseDenials {
     /// Records the denial of a lease.

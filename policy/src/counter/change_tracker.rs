@@ -50,8 +50,6 @@ pub(super) struct TrackerHandle {
     dirty: DirtyFlag,
 }
 
-// === impl DirtyFlag ===
-
 impl Default for DirtyFlag {
     fn default() -> Self {
         Self {
@@ -74,8 +72,6 @@ impl DirtyFlag {
     }
 }
 
-// === impl TrackerHandle ===
-
 impl TrackerHandle {
     pub(super) fn new(tracker: Arc<ChangeTracker>, me: Weak<Counter>) -> Self {
         Self {
@@ -94,8 +90,6 @@ impl TrackerHandle {
         }
     }
 }
-
-// === impl ChangeTracker ===
 
 impl ChangeTracker {
     fn put(&self, counter: Arc<Counter>) {

@@ -21,8 +21,6 @@ const ALIVE: u8 = 0;
 const ENDING: u8 = 1;
 const ENDED: u8 = 2;
 
-// === impl EvictionGuard ===
-
 impl EvictionGuard {
     /// Must be called after taking a reference. Returns false if the counter was
     /// already dropped.

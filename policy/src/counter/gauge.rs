@@ -8,8 +8,6 @@ pub(super) struct Gauge {
     in_flight: AtomicU64,
 }
 
-// === impl Gauge ===
-
 impl Gauge {
     /// Takes `amount` unless the count would pass `ceiling`.
     pub(super) fn reserve(&self, amount: u64, ceiling: u64) -> bool {

@@ -39,8 +39,6 @@ pub struct CounterIdError(pub String);
 
 const LONG: Duration = Duration::from_secs(24 * 3_600);
 
-// === impl CounterId ===
-
 impl CounterId {
     /// The identity in generation 0, which is the limit's ID in the admin API.
     #[must_use]

@@ -125,8 +125,6 @@ pub struct Charge {
     pub expires_at: Timestamp,
 }
 
-// === impl CounterReservation ===
-
 impl CounterReservation {
     /// What was taken.
     pub(crate) fn amount(&self) -> u64 {
@@ -146,8 +144,6 @@ impl CounterReservation {
     }
 }
 
-// === impl Bound ===
-
 #[cfg(test)]
 impl From<u64> for Bound {
     fn from(amount: u64) -> Self {
@@ -157,8 +153,6 @@ impl From<u64> for Bound {
         }
     }
 }
-
-// === impl LastBound ===
 
 impl LastBound {
     const NONE: u64 = u64::MAX;
@@ -184,8 +178,6 @@ impl LastBound {
         })
     }
 }
-
-// === impl Counter ===
 
 impl Counter {
     /// A counter at zero without a tracker.

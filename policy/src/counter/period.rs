@@ -33,8 +33,6 @@ pub(crate) struct PeriodCount {
     settled: AtomicU64,
 }
 
-// === impl Periodic ===
-
 impl Periodic {
     pub(super) fn new(period: Period) -> Self {
         Self {
@@ -154,8 +152,6 @@ impl Periodic {
         }
     }
 }
-
-// === impl PeriodCount ===
 
 impl PeriodCount {
     fn new(epoch: i64) -> Self {

@@ -30,8 +30,6 @@ pub(super) struct Periods {
 /// many periods; their amounts are added to the last one.
 const MOST_EPOCHS: usize = 32;
 
-// === impl RemoteUsage ===
-
 impl RemoteUsage {
     pub(super) fn new(id: &CounterId) -> Self {
         match (id.length(), id.window) {
@@ -78,8 +76,6 @@ impl RemoteUsage {
         }
     }
 }
-
-// === impl Periods ===
 
 impl Periods {
     fn change(&self, epoch: i64, from: u64, to: u64, present: i64) {

@@ -27,8 +27,6 @@ pub struct CounterTable {
 #[derive(Debug)]
 struct ById(Arc<Counter>);
 
-// === impl ById ===
-
 impl Borrow<CounterId> for ById {
     fn borrow(&self) -> &CounterId {
         self.0.id()
@@ -48,8 +46,6 @@ impl PartialEq for ById {
 }
 
 impl Eq for ById {}
-
-// === impl CounterTable ===
 
 impl CounterTable {
     /// A table without counters.

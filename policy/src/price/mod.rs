@@ -107,8 +107,6 @@ const USUAL: [(&str, PriceMultiplier); 7] = [
     ("us", PriceMultiplier(1_100_000)),
 ];
 
-// === impl PerMillion ===
-
 impl PerMillion {
     /// Reads dollars per million units written as a decimal number.
     ///
@@ -134,14 +132,10 @@ impl PerMillion {
     }
 }
 
-// === impl PriceMultiplier ===
-
 impl PriceMultiplier {
     /// Changes nothing.
     pub const ONE: Self = Self(1_000_000);
 }
-
-// === impl Rates ===
 
 impl Rates {
     /// The cost of a request: all buckets summed exactly, then rounded up
@@ -168,8 +162,6 @@ impl Rates {
     }
 }
 
-// === impl RateTable ===
-
 impl RateTable {
     /// The rates for a prompt of this many tokens.
     fn at(&self, prompt: u64) -> &Rates {
@@ -186,8 +178,6 @@ impl From<Rates> for RateTable {
         }
     }
 }
-
-// === impl Price ===
 
 impl Price {
     /// Costs nothing.
@@ -284,8 +274,6 @@ fn find<'a, T>(named: &'a [(Box<str>, T)], name: &str) -> Option<&'a T> {
     let found = named.iter().find(|(known, _)| **known == *name);
     found.map(|(_, value)| value)
 }
-
-// === impl Quote ===
 
 impl Quote {
     /// Applies a listed multiplier, or the usual one of this name.

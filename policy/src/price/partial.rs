@@ -31,8 +31,6 @@ pub struct PartialPrice {
     pub pictures: Vec<(Box<str>, PerMillion)>,
 }
 
-// === impl PartialRates ===
-
 impl PartialRates {
     /// These rates, with omitted ones taken from `others`. Reasoning keeps its ratio to output,
     /// and the long cache its ratio to the short one.
@@ -85,8 +83,6 @@ fn scaled(
 ) -> Option<PerMillion> {
     rate?.scaled(before?, after?)
 }
-
-// === impl PartialPrice ===
 
 impl PartialPrice {
     /// The price with all omitted rates filled in.

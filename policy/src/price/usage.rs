@@ -50,8 +50,6 @@ pub(super) const BUCKETS: usize = 18;
 /// Tokens of one request, calls of hosted tools, and what is billed by other units.
 pub type Usage = Buckets<u64>;
 
-// === impl Buckets ===
-
 impl<T: Copy> Buckets<T> {
     /// The same value in each.
     pub(super) const fn all(value: T) -> Self {
@@ -178,8 +176,6 @@ impl<T: Copy> Buckets<T> {
         ]
     }
 }
-
-// === impl Usage ===
 
 impl Usage {
     /// All tokens of the prompt, including cached ones. This length decides if

@@ -62,8 +62,6 @@ pub struct TightestLimits {
     pub tokens: Option<Standing>,
 }
 
-// === impl Amounts ===
-
 impl Amounts {
     fn plus(self, tokens: Tokens, cost: NanoUsd) -> Self {
         Self {
@@ -98,8 +96,6 @@ impl Amounts {
         }
     }
 }
-
-// === impl Reservation ===
 
 impl Reservation {
     pub(crate) fn new(common: ReservationSet, choice: ReservationSet, now: Timestamp) -> Self {

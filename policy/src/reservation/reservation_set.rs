@@ -31,8 +31,6 @@ struct LimitReservation {
 /// The previous amounts of raised reservations, by position, for `restore`.
 pub(super) type Undo = Vec<(usize, u64)>;
 
-// === impl ReservationSet ===
-
 impl ReservationSet {
     pub(crate) fn empty(now: Timestamp) -> Self {
         Self {

@@ -229,8 +229,6 @@ fn explain(
     }
 }
 
-// === impl Choice ===
-
 impl Choice {
     fn new(model: ModelId) -> Self {
         Self {
@@ -239,8 +237,6 @@ impl Choice {
         }
     }
 }
-
-// === impl SkippedChoice ===
 
 impl SkippedChoice {
     fn new(snapshot: &Snapshot, model: ModelId, why: SkipReason) -> Self {
@@ -252,8 +248,6 @@ impl SkippedChoice {
         }
     }
 }
-
-// === impl RouteDecision ===
 
 impl RouteDecision {
     /// The rule that decided: the last of its chain.

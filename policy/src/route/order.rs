@@ -120,8 +120,6 @@ pub(super) fn nearest_first(snapshot: &Snapshot, ids: &mut [ModelId]) {
     }
 }
 
-// === impl ResolvedModel ===
-
 impl<'a> ResolvedModel<'a> {
     /// Every choice, without checking the allow-list.
     pub(super) fn choices(&self) -> &'a [ModelId] {

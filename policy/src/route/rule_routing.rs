@@ -94,8 +94,6 @@ fn open_choices(
     open
 }
 
-// === impl RuleDecision ===
-
 impl RuleDecision {
     /// Evaluates the rules for a request whose model exists and is allowed.
     pub(super) fn evaluate(
@@ -130,8 +128,6 @@ impl RuleDecision {
     }
 }
 
-// === impl RequestedModel ===
-
 impl<'a> RequestedModel<'a> {
     /// The requested model after `target` was chosen.
     fn after(self, snapshot: &'a Snapshot, target: &'a RouteTarget) -> Self {
@@ -154,8 +150,6 @@ impl<'a> RequestedModel<'a> {
         }
     }
 }
-
-// === impl RuleEvaluator ===
 
 impl<'a> RuleEvaluator<'a> {
     /// The deciding rule, its picked target, and the requested model at that step.

@@ -80,8 +80,6 @@ fn column(text: &str, at: usize) -> usize {
         + 1
 }
 
-// === impl Lexer ===
-
 impl<'a> Lexer<'a> {
     fn new(text: &'a str) -> Self {
         Self {

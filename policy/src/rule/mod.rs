@@ -87,8 +87,6 @@ pub struct Rule {
     condition: Lowered,
 }
 
-// === impl Rule ===
-
 impl Rule {
     /// Compiles the condition and checks the form of the targets. Does not check
     /// that providers, models and credentials exist.

@@ -17,8 +17,6 @@ pub struct RuleSet {
     needs_params: bool,
 }
 
-// === impl RuleSet ===
-
 impl RuleSet {
     /// Sorts the rules. The caller makes sure that names are unique.
     #[must_use]

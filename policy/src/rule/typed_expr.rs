@@ -418,8 +418,6 @@ fn items<'a>(over: &'a Over, context: EvalContext<'a, '_>) -> Result<Vec<Value<'
     }
 }
 
-// === impl Value ===
-
 impl<'a> Value<'a> {
     /// The same value without copying its text.
     fn borrowed(&'a self) -> Self {

@@ -18,8 +18,6 @@ pub(super) enum ValueType {
     Any,
 }
 
-// === impl ValueType ===
-
 impl ValueType {
     pub(super) fn is_number(&self) -> bool {
         matches!(self, Self::Int | Self::Double)

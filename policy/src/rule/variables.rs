@@ -28,8 +28,6 @@ pub(crate) struct Percents<'a> {
     known: [Cell<Option<f64>>; 3],
 }
 
-// === impl RequestVariables ===
-
 impl<'a> RequestVariables<'a> {
     pub(super) fn text(&self, text: Text) -> &'a str {
         match text {
@@ -71,8 +69,6 @@ impl<'a> RequestVariables<'a> {
         }
     }
 }
-
-// === impl Percents ===
 
 impl<'a> Percents<'a> {
     pub(crate) fn new(ask: &'a dyn Fn(Unit) -> f64) -> Self {

@@ -62,8 +62,6 @@ pub(super) struct IndexedBase {
     pub(super) nearness: Vec<Nearness>,
 }
 
-// === impl IndexedBase ===
-
 impl IndexedBase {
     pub(super) fn new(parts: BaseConfig) -> Self {
         let qualified = qualified_names(&parts);

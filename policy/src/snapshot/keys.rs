@@ -74,8 +74,6 @@ pub enum KeyRefusal {
     },
 }
 
-// === impl KeyIndex ===
-
 impl Default for KeyIndex {
     fn default() -> Self {
         let hasher = RandomState::new();
@@ -252,8 +250,6 @@ impl KeyIndex {
     }
 }
 
-// === impl KeyEntry ===
-
 impl KeyEntry {
     fn name(&self) -> &Arc<str> {
         match self {
@@ -302,8 +298,6 @@ impl KeyEntry {
         }
     }
 }
-
-// === impl SimilarKey ===
 
 impl SimilarKey {
     fn make(&self) -> Arc<VirtualKey> {

@@ -149,8 +149,14 @@ fn a_call_is_one_request_and_costs_its_price() {
     });
     let price = NanoUsd(400_000_000);
     let call = |price| {
-        let about = (Some(&server), price);
-        admit_tool_call(&world.snapshot, &world.key, world.user.as_ref(), about, NOW)
+        admit_tool_call(
+            &world.snapshot,
+            &world.key,
+            world.user.as_ref(),
+            Some(&server),
+            price,
+            NOW,
+        )
     };
     let first = admitted(call(price));
     assert_eq!(world.levels(NOW), [(0, 1), (0, price.0), (0, 1)]);

@@ -76,8 +76,6 @@ pub(crate) struct CellStore {
     cursor: Option<(Origin, CellKey)>,
 }
 
-// === impl CellStore ===
-
 impl CellStore {
     pub(crate) fn new(most: usize) -> Self {
         Self {

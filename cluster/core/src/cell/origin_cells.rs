@@ -36,8 +36,6 @@ pub(super) struct Swept {
     pub(super) stopped: Option<CellKey>,
 }
 
-// === impl Amounts ===
-
 impl Amounts {
     pub(crate) fn total(self) -> u64 {
         self.used.saturating_add(self.held)
@@ -49,8 +47,6 @@ impl Amounts {
         Self { held, ..self }
     }
 }
-
-// === impl CellState ===
 
 impl CellState {
     pub(crate) fn amounts(self) -> Amounts {
@@ -73,8 +69,6 @@ impl CellState {
         }
     }
 }
-
-// === impl OriginCells ===
 
 impl OriginCells {
     /// The version up to which all cells are here.

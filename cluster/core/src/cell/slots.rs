@@ -2,6 +2,7 @@
 //!
 //! [`Slots::free`] makes a slot available for another counter, so no copy of it may be in use then.
 
+use slab::Slab;
 use std::collections::BTreeSet;
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -20,16 +21,17 @@ impl Slot {
 pub(crate) struct Slots<T> {
     /// Never iterated, because its order is not deterministic.
     by_text: HashMap<Arc<str>, Slot>,
-    entries: Vec<Option<(Arc<str>, T)>>,
-    free: Vec<Slot>,
+    entries: Slab<(Arc<str>, T)>,
+    /// One more than the largest slot so far.
+    end: usize,
 }
 
 impl<T> Slots<T> {
     pub(crate) fn new() -> Self {
         Self {
             by_text: HashMap::new(),
-            entries: Vec::new(),
-            free: Vec::new(),
+            entries: Slab::new(),
+            end: 0,
         }
     }
 
@@ -42,47 +44,31 @@ impl<T> Slots<T> {
         if let Some(slot) = self.find(text) {
             return slot;
         }
-        let entry = Some((Arc::clone(text), make()));
-        let slot = match self.free.pop() {
-            Some(slot) => {
-                self.entries[slot.0 as usize] = entry;
-                slot
-            }
-            None => {
-                self.entries.push(entry);
-                // Cells are bounded far below 2^32.
-                Slot(u32::try_from(self.entries.len() - 1).expect("fewer slots than cells"))
-            }
-        };
+        let key = self.entries.insert((Arc::clone(text), make()));
+        // Cells are bounded far below 2^32.
+        let slot = Slot(u32::try_from(key).expect("fewer slots than cells"));
+        self.end = self.end.max(key + 1);
         self.by_text.insert(Arc::clone(text), slot);
         slot
     }
 
     pub(crate) fn at(&self, slot: Slot) -> Option<&T> {
-        self.entries
-            .get(slot.0 as usize)?
-            .as_ref()
-            .map(|(_, value)| value)
+        self.entries.get(slot.0 as usize).map(|(_, value)| value)
     }
 
     pub(crate) fn at_mut(&mut self, slot: Slot) -> Option<&mut T> {
         self.entries
-            .get_mut(slot.0 as usize)?
-            .as_mut()
+            .get_mut(slot.0 as usize)
             .map(|(_, value)| value)
     }
 
     pub(crate) fn text(&self, slot: Slot) -> Option<&Arc<str>> {
-        self.entries
-            .get(slot.0 as usize)?
-            .as_ref()
-            .map(|(text, _)| text)
+        self.entries.get(slot.0 as usize).map(|(text, _)| text)
     }
 
     pub(crate) fn free(&mut self, slot: Slot) -> Option<T> {
-        let (text, value) = self.entries.get_mut(slot.0 as usize)?.take()?;
+        let (text, value) = self.entries.try_remove(slot.0 as usize)?;
         self.by_text.remove(&text);
-        self.free.push(slot);
         Some(value)
     }
 
@@ -90,12 +76,12 @@ impl<T> Slots<T> {
     /// (`None` at the end).
     pub(crate) fn some_from(&self, from: Slot, most: usize) -> (Vec<Slot>, Option<Slot>) {
         let start = from.0 as usize;
-        let end = (start + most).min(self.entries.len());
+        let end = (start + most).min(self.end);
         let taken = (start..end)
-            .filter(|at| self.entries[*at].is_some())
+            .filter(|at| self.entries.contains(*at))
             .map(|at| Slot(at as u32))
             .collect();
-        let next = (end < self.entries.len()).then_some(Slot(end as u32));
+        let next = (end < self.end).then_some(Slot(end as u32));
         (taken, next)
     }
 }

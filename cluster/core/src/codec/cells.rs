@@ -52,8 +52,6 @@ pub(super) struct CounterTextDecoder {
     bytes: usize,
 }
 
-// === impl CounterTextEncoder ===
-
 impl CounterTextEncoder {
     /// Splits the batch into one or more parts of a bounded size. Cells are ordered by version, so
     /// each part claims the versions up to its last cell, but never more than the batch does.
@@ -140,8 +138,6 @@ fn is_sendable(counter: &str) -> bool {
     }
     fits
 }
-
-// === impl CounterTextDecoder ===
 
 impl CounterTextDecoder {
     pub(super) fn decode(&mut self, batch: wire::CellBatch) -> Result<CellBatch, FrameError> {

@@ -101,8 +101,6 @@ fn few<T>(list: Vec<T>, most: usize, what: &'static str) -> Result<Vec<T>, Frame
     }
 }
 
-// === impl FrameEncoder ===
-
 impl FrameEncoder {
     /// Creates an encoder for a link that uses `protocol`.
     pub fn new(protocol: u8) -> Self {
@@ -226,8 +224,6 @@ fn mark_to(mark: ConfigurationMark) -> wire::Configuration {
 fn id_to(MessageId(id): MessageId) -> Vec<u8> {
     id.to_be_bytes().to_vec()
 }
-
-// === impl FrameDecoder ===
 
 impl FrameDecoder {
     /// Decodes a frame. Returns `None` if this build does not know its type.

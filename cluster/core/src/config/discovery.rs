@@ -94,8 +94,6 @@ pub struct BrokerAccess {
     pub token: String,
 }
 
-// === impl DiscoveryMethod ===
-
 impl DiscoveryMethod {
     /// The name in the configuration.
     pub fn name(&self) -> &'static str {

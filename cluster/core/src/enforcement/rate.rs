@@ -32,8 +32,6 @@ pub(crate) struct Peak {
     at: Duration,
 }
 
-// === impl Rate ===
-
 impl Rate {
     /// Adds a growth by `amount`.
     pub(crate) fn add(&mut self, amount: u64, now: Duration) {
@@ -68,8 +66,6 @@ impl Rate {
         self.at
     }
 }
-
-// === impl Peak ===
 
 impl Peak {
     pub(crate) fn add(&mut self, per_second: f64, now: Duration) {

@@ -332,7 +332,7 @@ impl Leases {
                 self.effects.push(LeaseEffect::Save(self.saved.clone()));
             }
         }
-        self.on_call_reply((Route::Store, round), result, usage, now);
+        self.on_call_reply(Route::Store, round, result, usage, now);
     }
 
     fn on_stranded(&mut self, result: Result<Vec<StrandedClaim>, ()>, now: Now) {

@@ -44,7 +44,7 @@ impl Leases {
                 self.effects.push(LeaseEffect::Call { caller, call });
             }
             LeaseMessage::CallReply { round, result } => {
-                self.on_call_reply((Route::Relay(from), round), result, usage, now);
+                self.on_call_reply(Route::Relay(from), round, result, usage, now);
             }
         }
     }

@@ -51,8 +51,6 @@ pub(super) struct Round {
     sent_at: Duration,
 }
 
-// === impl Round ===
-
 impl Round {
     /// Returns what the replicated counters have of each process. Polled ones report their reservations
     /// themselves.
@@ -69,8 +67,6 @@ impl Round {
         counted.map(total).collect()
     }
 }
-
-// === impl Leases ===
 
 impl Leases {
     /// Begins the next round, if one is due.
@@ -222,7 +218,8 @@ impl Leases {
 
     pub(super) fn on_call_reply(
         &mut self,
-        (route, id): (Route, u64),
+        route: Route,
+        id: u64,
         result: Result<LeaseGrants, ()>,
         usage: &dyn KnownUsage,
         now: Now,
@@ -284,7 +281,7 @@ impl Leases {
             self.changed.insert(Arc::clone(counter));
             self.wake_covered(counter, now);
             let recalled = round.poll.recalled.contains(counter);
-            self.deny_hopeless(counter, (request.room, &grant), recalled, now);
+            self.deny_hopeless(counter, request.room, &grant, recalled, now);
         }
     }
 

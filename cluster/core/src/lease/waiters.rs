@@ -43,8 +43,6 @@ enum WaitState {
     Woken,
 }
 
-// === impl WaitList ===
-
 impl WaitList {
     pub(super) fn is_empty(&self) -> bool {
         self.entries.is_empty()
@@ -80,8 +78,6 @@ impl WaitList {
         })
     }
 }
-
-// === impl Leases ===
 
 impl Leases {
     pub(super) fn add_waiter(&mut self, id: u64, needs: &[LeaseNeed], timeout: Duration, now: Now) {
@@ -175,7 +171,8 @@ impl Leases {
     pub(super) fn deny_hopeless(
         &mut self,
         counter: &str,
-        (room, grant): (u64, &LeaseGrant),
+        room: u64,
+        grant: &LeaseGrant,
         recalled: bool,
         now: Now,
     ) {

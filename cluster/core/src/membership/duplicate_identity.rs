@@ -32,8 +32,6 @@ pub(super) struct DuplicateDetector {
     known: Option<DuplicateIdentity>,
 }
 
-// === impl DuplicateDetector ===
-
 impl DuplicateDetector {
     pub(super) fn known(&self) -> Option<DuplicateIdentity> {
         self.known

@@ -69,8 +69,6 @@ pub(crate) struct LinkSync {
     lag: WindowMax,
 }
 
-// === impl LinkSync ===
-
 impl LinkSync {
     pub(crate) fn new(me: Origin, peer: Origin) -> Self {
         Self {

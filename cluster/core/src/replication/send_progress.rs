@@ -47,8 +47,6 @@ pub(super) struct NextBatch {
     pub(super) cells: Vec<(CellKey, CellState)>,
 }
 
-// === impl SendProgress ===
-
 impl SendProgress {
     /// Starts at `known`, the version that the peer has reached, and ends at `goal`.
     pub(super) fn between(known: u64, goal: u64) -> Self {

@@ -17,8 +17,6 @@ pub(super) struct NodeClock {
     ahead: i64,
 }
 
-// === impl NodeClock ===
-
 impl NodeClock {
     pub(super) fn new(drift_ppm: i64, ahead_ms: i64) -> Self {
         Self {

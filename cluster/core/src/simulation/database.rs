@@ -76,8 +76,6 @@ pub(super) struct Client {
     pub(super) is_old: bool,
 }
 
-// === impl Database ===
-
 impl Database {
     pub(super) fn new(injected_bug: Option<InjectedBug>) -> Self {
         Self {

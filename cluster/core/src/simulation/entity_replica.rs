@@ -26,8 +26,6 @@ pub(super) struct EntityReplica {
     pub(super) again: bool,
 }
 
-// === impl EntityReplica ===
-
 impl EntityReplica {
     /// What a process begins with.
     pub(super) fn new(entities: EntityMap, revision: u64) -> Self {

@@ -19,8 +19,6 @@ struct ScheduledEvent<E> {
     event: E,
 }
 
-// === impl EventQueue ===
-
 impl<E> EventQueue<E> {
     pub(super) fn new() -> Self {
         Self {
@@ -63,8 +61,6 @@ impl<E> EventQueue<E> {
         Some(entry.event)
     }
 }
-
-// === impl ScheduledEvent ===
 
 impl<E> PartialEq for ScheduledEvent<E> {
     fn eq(&self, other: &Self) -> bool {

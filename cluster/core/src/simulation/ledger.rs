@@ -52,8 +52,6 @@ pub(super) struct LedgerReservation {
     pub(super) amount: u64,
 }
 
-// === impl Ledger ===
-
 impl Ledger {
     pub(super) fn new(limits: &[LimitSpec]) -> Self {
         let accounts = limits.iter().map(|spec| {
@@ -134,8 +132,6 @@ impl Ledger {
         Some(account)
     }
 }
-
-// === impl LimitAccount ===
 
 impl LimitAccount {
     fn add(&mut self, node: usize, epoch: i64, amount: u64) {

@@ -55,8 +55,6 @@ pub(super) struct FrameInFlight {
     pub(super) frame: Frame,
 }
 
-// === impl SimLinks ===
-
 impl SimLinks {
     pub(super) fn new(nodes: usize) -> Self {
         Self {
@@ -182,8 +180,6 @@ impl SimLinks {
         )
     }
 }
-
-// === impl SimLink ===
 
 impl SimLink {
     /// The end that is not this one.

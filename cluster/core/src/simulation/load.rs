@@ -74,8 +74,6 @@ const MEAN_TOKENS: f64 = 300.0;
 /// Tokens of the longest answer.
 const MOST_ANSWER: u64 = 2_000;
 
-// === impl Load ===
-
 impl Load {
     pub(super) fn random(rng: &mut SimRng, nodes: usize) -> Self {
         let rate = *rng.pick(&[20.0, 60.0, 150.0]) + nodes as f64;
@@ -207,8 +205,6 @@ impl Load {
         }
     }
 }
-
-// === impl LimitSpec ===
 
 impl LimitSpec {
     pub(super) fn requests(of: LimitOwner, every: &'static str, amount: f64) -> Self {

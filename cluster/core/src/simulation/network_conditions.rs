@@ -31,8 +31,6 @@ pub(super) struct NetworkPaths {
     cut: Vec<Option<Duration>>,
 }
 
-// === impl NetworkConditions ===
-
 impl NetworkConditions {
     /// One data centre.
     pub(super) const LOCAL: Self = Self {
@@ -47,8 +45,6 @@ impl NetworkConditions {
         self.delay + self.jitter
     }
 }
-
-// === impl NetworkPaths ===
 
 impl NetworkPaths {
     pub(super) fn new(nodes: usize, network_conditions: NetworkConditions) -> Self {

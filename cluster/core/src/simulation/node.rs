@@ -114,8 +114,6 @@ pub(super) struct OpenRequest {
     pub(super) admitted_at: Duration,
 }
 
-// === impl SimNode ===
-
 impl SimNode {
     pub(super) fn new(number: usize, clock: NodeClock, old: bool, key: NodeKey) -> Self {
         Self {
@@ -268,8 +266,6 @@ impl SimNode {
         self.time(now).wall.0.cast_signed() - truth.cast_signed()
     }
 }
-
-// === impl Process ===
 
 impl Process {
     /// Keeps what happens while it stands still, as far as a kernel would.

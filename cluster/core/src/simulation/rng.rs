@@ -7,8 +7,6 @@ use std::time::Duration;
 #[derive(Clone, Debug)]
 pub(super) struct SimRng(u64);
 
-// === impl SimRng ===
-
 impl SimRng {
     pub(super) fn new(seed: u64) -> Self {
         Self(seed)

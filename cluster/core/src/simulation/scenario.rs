@@ -162,8 +162,6 @@ pub(super) enum DatabaseHealth {
 /// When the first fault may come: by then a cluster has formed.
 const FIRST_FAULT: Duration = Duration::from_secs(6);
 
-// === impl Scenario ===
-
 impl Scenario {
     /// Of 100 seeds in a row 50 have 3 nodes, 35 have 10, 14 have 30, and 1 has 100.
     pub(super) fn from_seed(seed: u64) -> Self {

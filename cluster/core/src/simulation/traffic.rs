@@ -53,8 +53,6 @@ pub(super) struct Sent {
     pub(super) cells: u64,
 }
 
-// === impl Traffic ===
-
 impl Traffic {
     pub(super) fn new(nodes: usize) -> Self {
         Self {
@@ -117,8 +115,6 @@ impl Traffic {
         }
     }
 }
-
-// === impl Sent ===
 
 impl Sent {
     /// What was sent since `before`.

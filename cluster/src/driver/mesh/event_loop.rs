@@ -149,8 +149,6 @@ pub(super) async fn begin(
     Ok((event_loop, sources))
 }
 
-// === impl EventLoop ===
-
 impl EventLoop {
     /// Runs until a handover or `stopped`, then leaves the cluster and waits for `stopped`. Returns an
     /// error if the node no longer accepts connections.

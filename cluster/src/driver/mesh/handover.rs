@@ -78,8 +78,6 @@ pub(super) async fn finish_leases(core: &mut Core, clock: &ClusterClock, leases:
     }
 }
 
-// === impl HandoverWriter ===
-
 impl HandoverWriter {
     pub(super) fn new(
         core: Core,
@@ -154,8 +152,6 @@ impl HandoverWriter {
         }
     }
 }
-
-// === impl HandoverReader ===
 
 impl HandoverReader {
     pub(super) fn new(log: HandoverLog, status: Arc<NodeStatus>) -> Self {

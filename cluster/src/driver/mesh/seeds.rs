@@ -59,8 +59,6 @@ pub(super) struct ResolvedPeers {
     pub(super) nodes: u64,
 }
 
-// === impl OwnAddresses ===
-
 impl OwnAddresses {
     fn is(&self, address: SocketAddr) -> bool {
         let on_all = self.bound.ip().is_unspecified() && address.ip().is_loopback();
@@ -69,8 +67,6 @@ impl OwnAddresses {
             || on_all && address.port() == self.bound.port()
     }
 }
-
-// === impl Seeds ===
 
 impl Seeds {
     /// With discovery, a node that is no longer found counts for `forget_after`. Without it, nodes
@@ -141,8 +137,6 @@ impl Seeds {
         resolved
     }
 }
-
-// === impl RecentMaximum ===
 
 impl RecentMaximum {
     fn new(period: Duration) -> Self {

@@ -61,8 +61,6 @@ pub(crate) struct LastGoodContents {
     pub(crate) damaged: u64,
 }
 
-// === impl LastGoodFile ===
-
 impl LastGoodFile {
     pub(crate) fn new(folder: &Path) -> Self {
         Self {
@@ -270,8 +268,6 @@ fn whole_lines(file: &mut File) -> io::Result<u64> {
     }
     Ok(0)
 }
-
-// === impl LastGoodContents ===
 
 impl LastGoodContents {
     fn take(&mut self, line: LastGoodLine) {

@@ -61,7 +61,8 @@ impl Process {
             Arc::clone(&store),
             Arc::clone(&status),
             DataDirTakeover::from_data_dir(&data_dir),
-            (data_dir.node_key(), StoreMaintenance::default()),
+            data_dir.node_key(),
+            StoreMaintenance::default(),
         );
         replay(&data_dir, &segment_dir, &backlog, &mut uploader)?;
         status.set_taking_over(data_dir.predecessor().is_some());

@@ -100,8 +100,6 @@ pub enum PostgresUrlError {
 const DEFAULT_POOL: usize = 4;
 const DEFAULT_PORT: u16 = 5432;
 
-// === impl PostgresConfig ===
-
 impl PostgresConfig {
     /// Creates a configuration with defaults: no password, TLS by host, 4 connections, migrations
     /// on.
@@ -209,24 +207,13 @@ pub(super) fn parse_port(text: &str) -> Result<u16, PostgresUrlError> {
 }
 
 pub(super) fn unescaped(text: &str) -> Result<String, PostgresUrlError> {
-    let mut bytes = Vec::with_capacity(text.len());
-    let mut rest = text.as_bytes();
-    while let Some((first, after)) = rest.split_first() {
-        rest = after;
-        if *first != b'%' {
-            bytes.push(*first);
-            continue;
-        }
-        let (digits, after) = rest.split_at_checked(2).ok_or(PostgresUrlError::Escape)?;
-        let mut byte = [0];
-        hex::decode_to_slice(digits, &mut byte).map_err(|_| PostgresUrlError::Escape)?;
-        bytes.push(byte[0]);
-        rest = after;
-    }
-    String::from_utf8(bytes).map_err(|_| PostgresUrlError::Escape)
+    let decoded = percent_encoding::percent_decode_str(text)
+        .decode_utf8()
+        .ok();
+    // The library keeps malformed escapes as they are.
+    let valid = decoded.filter(|it| it.len() + 2 * text.matches('%').count() == text.len());
+    valid.map(String::from).ok_or(PostgresUrlError::Escape)
 }
-
-// === impl PasswordSource ===
 
 impl PasswordSource {
     /// Calls `read` for each connection, on a thread that may block. Its errors must not contain
@@ -250,8 +237,6 @@ impl fmt::Debug for PasswordSource {
         f.write_str("***")
     }
 }
-
-// === impl TlsMode ===
 
 impl TlsMode {
     /// `Disable` for a Unix socket, `localhost` and loopback addresses, else `VerifyFull`.

@@ -69,8 +69,6 @@ pub(super) struct Pooled(pub(super) Arc<Connector>);
 #[derive(Debug)]
 pub(super) struct DatabaseError(tokio_postgres::Error);
 
-// === impl Connector ===
-
 impl Connector {
     pub(super) fn new(config: &PostgresConfig) -> Result<Self, StoreError> {
         let tls = tls::client_config(config)?.map(MakeRustlsConnect::new);
@@ -232,8 +230,6 @@ impl fmt::Debug for Connector {
     }
 }
 
-// === impl Direct ===
-
 impl Direct {
     /// Waits until the connection has ended.
     pub(super) async fn ended(&mut self) {
@@ -248,8 +244,6 @@ impl Drop for Direct {
     }
 }
 
-// === impl Pooled ===
-
 type Connecting<'a> = Pin<
     Box<dyn Future<Output = Result<(Client, JoinHandle<()>), tokio_postgres::Error>> + Send + 'a>,
 >;
@@ -259,8 +253,6 @@ impl deadpool_postgres::Connect for Pooled {
         Box::pin(self.0.connect(None))
     }
 }
-
-// === impl DatabaseError ===
 
 impl DatabaseError {
     /// Returns true if the server rejects the data and would reject it again: invalid values, a

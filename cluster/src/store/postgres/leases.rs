@@ -147,11 +147,14 @@ pub(super) async fn lease(client: &Client, call: &LeaseCall) -> QueryResult<Leas
     let grants: Vec<_> = serde_json::from_str(row.try_get(1)?).map_err(QueryError::content)?;
     Ok(LeaseGrants {
         store_id: unsigned(row.try_get(0)?),
-        grants: grants.into_iter().map(grant).collect::<QueryResult<_>>()?,
+        grants: grants
+            .into_iter()
+            .map(|(amount, taken, leases)| grant(amount, taken, leases))
+            .collect::<QueryResult<_>>()?,
     })
 }
 
-fn grant((amount, taken, leases): (u64, u64, Vec<OpenLeaseRecord<'_>>)) -> QueryResult<LeaseGrant> {
+fn grant(amount: u64, taken: u64, leases: Vec<OpenLeaseRecord<'_>>) -> QueryResult<LeaseGrant> {
     let mut others = Vec::new();
     for (node, boot, amount, unused, is_stranded) in leases {
         let node = node_of(node)?;

@@ -55,8 +55,6 @@ pub(super) struct PostgresPool {
     lost: Notify,
 }
 
-// === impl PostgresPool ===
-
 impl PostgresPool {
     pub(super) fn new(config: &PostgresConfig) -> Result<Self, StoreError> {
         let connector = Arc::new(Connector::new(config)?);

@@ -22,8 +22,6 @@ pub(super) enum QueryError {
 
 pub(super) type QueryResult<T> = Result<T, QueryError>;
 
-// === impl QueryError ===
-
 impl QueryError {
     pub(super) fn content(error: impl Error + Send + Sync + 'static) -> Self {
         Self::Content(Box::new(error))

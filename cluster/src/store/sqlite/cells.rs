@@ -101,7 +101,9 @@ pub(super) fn add(
     for ((counter, epoch), (amount, expires_at)) in sums {
         add_one(
             transaction,
-            (counter, epoch, number),
+            counter,
+            epoch,
+            number,
             signed(expires_at.0),
             signed(amount),
         )?;
@@ -111,7 +113,9 @@ pub(super) fn add(
 
 fn add_one(
     transaction: &Transaction<'_>,
-    (counter, epoch, number): (&str, i64, i64),
+    counter: &str,
+    epoch: i64,
+    number: i64,
     expires_at: i64,
     amount: i64,
 ) -> rusqlite::Result<()> {
@@ -153,8 +157,14 @@ pub(super) fn merge(
         if !kept.contains(number) && live <= amount {
             let mut delete = transaction.prepare_cached(DELETE_CELL)?;
             delete.execute(params![counter, epoch, number])?;
-            let merged = (&**counter, *epoch, origin_id::MERGED);
-            add_one(&transaction, merged, *expires_at, *amount)?;
+            add_one(
+                &transaction,
+                counter,
+                *epoch,
+                origin_id::MERGED,
+                *expires_at,
+                *amount,
+            )?;
         }
     }
     transaction.commit()?;

@@ -16,8 +16,6 @@ pub(super) struct MeteredStream {
     traffic: TrafficCounters,
 }
 
-// === impl MeteredStream ===
-
 impl MeteredStream {
     pub(super) fn new(stream: Box<dyn Connection>, traffic: TrafficCounters) -> Self {
         Self { stream, traffic }

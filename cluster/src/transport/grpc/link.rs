@@ -70,8 +70,6 @@ pub(super) enum LinkError {
     Protocol { name: String, min: u8, max: u8 },
 }
 
-// === impl LinkSender ===
-
 impl LinkSender {
     /// Queues a frame. A frame that is too large for any link is dropped and logged.
     pub(crate) fn send(&mut self, frame: Frame) -> Result<(), LinkUnavailable> {
@@ -81,8 +79,6 @@ impl LinkSender {
         Ok(())
     }
 }
-
-// === impl SendQueue ===
 
 impl SendQueue {
     /// Returns the queue and the stream of its frames.

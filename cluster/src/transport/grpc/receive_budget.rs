@@ -59,8 +59,6 @@ pub(crate) struct ReceivePermit {
     _account: Arc<NodeBudget>,
 }
 
-// === impl ReceiveBudget ===
-
 impl Default for ReceiveBudget {
     fn default() -> Self {
         Self {
@@ -92,8 +90,6 @@ impl ReceiveBudget {
         })
     }
 }
-
-// === impl LinkBudget ===
 
 impl LinkBudget {
     /// Waits until the budget allows a frame of `bytes`. Cancel safe.

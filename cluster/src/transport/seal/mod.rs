@@ -91,8 +91,6 @@ pub(crate) struct OpenedMessage {
     pub(crate) content: Vec<u8>,
 }
 
-// === impl Sealer ===
-
 impl Sealer {
     pub(crate) fn new(keys: ClusterKeys, me: Origin) -> Self {
         Self {
@@ -193,8 +191,6 @@ fn sender_of(plain: &[u8]) -> Option<(Origin, u64)> {
     let boot = u64::from_be_bytes(*boot);
     Some((Origin { node, boot }, u64::from_be_bytes(*number)))
 }
-
-// === impl Opener ===
 
 impl Opener {
     pub(crate) fn new(keys: ClusterKeys, me: Origin) -> Self {

@@ -84,8 +84,6 @@ pub(super) struct TlsMaterial {
     read: Option<files::PemContents>,
 }
 
-// === impl TlsCredentials ===
-
 impl TlsCredentials {
     /// Reads `files`, or derives certificates from `keys` for the node with the name `node`.
     pub(crate) fn new(

@@ -8,8 +8,8 @@ use http::StatusCode;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::answer::ApiError;
 use crate::entities::named;
+use crate::response::ApiError;
 use crate::{AdminCaller, AdminContext};
 
 /// What became of the leases of a node.

@@ -31,7 +31,7 @@ use serde_json::json;
 use tokio::sync::mpsc;
 
 use crate::AdminContext;
-use crate::answer::ApiError;
+use crate::response::ApiError;
 
 /// Maximum length of a diagnosis; each of its checks has a deadline of its own.
 const DIAGNOSIS: Duration = Duration::from_secs(30);

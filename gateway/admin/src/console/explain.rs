@@ -31,11 +31,11 @@ pub(super) async fn run(api: Api, Form(form): Form<ExplainForm>) -> Result<Page,
     if let Ok(tokens) = form.max_tokens.parse::<u64>() {
         body["max_tokens"] = json!(tokens);
     }
-    let answer: ExplainResponse = api.call(Method::POST, "/explain", Some(&body)).await?;
-    Ok(page(&form, Some(&answer)))
+    let response: ExplainResponse = api.call(Method::POST, "/explain", Some(&body)).await?;
+    Ok(page(&form, Some(&response)))
 }
 
-fn page(form: &ExplainForm, answer: Option<&ExplainResponse>) -> Page {
+fn page(form: &ExplainForm, response: Option<&ExplainResponse>) -> Page {
     let content = html! {
         p { "Nothing is sent or counted." }
         form.filters method="post" {
@@ -45,13 +45,13 @@ fn page(form: &ExplainForm, answer: Option<&ExplainResponse>) -> Page {
             label { "Maximum tokens " input type="number" min="1" name="max_tokens" value=(form.max_tokens); }
             button { "Explain" }
         }
-        @if let Some(answer) = answer { (result(answer)) }
+        @if let Some(response) = response { (result(response)) }
     };
     Page::new("Explain", content)
 }
 
-fn result(answer: &ExplainResponse) -> Markup {
-    let rules: Vec<Vec<Markup>> = answer
+fn result(response: &ExplainResponse) -> Markup {
+    let rules: Vec<Vec<Markup>> = response
         .rules
         .iter()
         .map(|rule| {
@@ -63,7 +63,7 @@ fn result(answer: &ExplainResponse) -> Markup {
             ]
         })
         .collect();
-    let choices: Vec<Vec<Markup>> = answer
+    let choices: Vec<Vec<Markup>> = response
         .choices
         .iter()
         .map(|choice| {
@@ -75,24 +75,24 @@ fn result(answer: &ExplainResponse) -> Markup {
             ]
         })
         .collect();
-    let skipped = answer.skipped.iter();
+    let skipped = response.skipped.iter();
     let skipped: Vec<Vec<Markup>> = skipped
         .map(|skip| vec![html! { (skip.model) }, html! { (skip.why) }])
         .collect();
-    let limits = answer
+    let limits = response
         .limits
         .iter()
-        .chain(answer.choices.iter().flat_map(|choice| &choice.limits));
+        .chain(response.choices.iter().flat_map(|choice| &choice.limits));
     let limits: Vec<Vec<Markup>> = limits.map(limit).collect();
     html! {
         p.fine role="status" {
-            @match (&answer.refusal, &answer.chosen) {
+            @match (&response.refusal, &response.chosen) {
                 (Some(refusal), _) => {
                     "The request would be refused with " (refusal.status) ": "
                     (refusal.body["error"]["message"].as_str().unwrap_or_default())
                 }
                 (None, Some(chosen)) => { "The request would go to " strong { (chosen) } "." }
-                (None, None) => { (answer.verdict) }
+                (None, None) => { (response.verdict) }
             }
         }
         (table("Routing rules", &["Rule", "Outcome", "Reason"], &rules))

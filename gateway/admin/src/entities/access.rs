@@ -1,23 +1,23 @@
 //! Checks of privileges for admin tokens and roles: a caller cannot give, take or
-//! change more rights than it has.
+//! change more permissions than it has.
 //!
-//! Enforced twice: a write beyond the caller's rights is refused, and a token
-//! stores the rights of its creator as a ceiling. The ceiling limits the rights
+//! Enforced twice: a write beyond the caller's permissions is refused, and a token
+//! stores the permissions of its creator as a ceiling. The ceiling limits the permissions
 //! of its role at each use, so a role that grows later cannot raise the token
 //! above its creator.
 
 use gateway_config::file::TimestampText;
-use gateway_config::permissions::{RightError, Rights};
+use gateway_config::permissions::{Permissions, RightError};
 use policy::Timestamp;
 use serde_json::{Value, json};
 
 use super::body::problem;
 use super::{EntityBackend, EntityKind, EntityView};
 use crate::AdminContext;
-use crate::answer::ApiError;
 use crate::auth::AdminCaller;
+use crate::response::ApiError;
 
-/// The field of a token that holds the rights of its creator.
+/// The field of a token that holds the permissions of its creator.
 const CEILING: &str = "ceiling";
 
 /// Checks a write of `body` over `found`, and stores the ceiling in a token.
@@ -35,7 +35,7 @@ pub(super) fn check_privilege_escalation(
     let entities = shared.state.entities.as_ref();
     let mut rights = Vec::with_capacity(2);
     // The existing token counts with its ceiling. The new one counts with all
-    // rights of its role: the ceiling does not allow the caller to assign any
+    // permissions of its role: the ceiling does not allow the caller to assign any
     // role.
     if let Some(found) = found {
         rights.push(match kind {
@@ -55,9 +55,9 @@ pub(super) fn check_privilege_escalation(
     }
     let beyond = rights
         .into_iter()
-        .fold(Rights::NONE, Rights::union)
+        .fold(Permissions::NONE, Permissions::union)
         .difference(caller.rights);
-    if beyond == Rights::NONE {
+    if beyond == Permissions::NONE {
         return Ok(());
     }
     let beyond = beyond.to_short_strings().join(", ");
@@ -90,10 +90,10 @@ fn limit_expiry(
     }
 }
 
-/// The rights that a role's body names.
-fn of_role(body: &Value) -> Result<Rights, ApiError> {
+/// The permissions that a role's body names.
+fn of_role(body: &Value) -> Result<Permissions, ApiError> {
     let permissions = body.get("permissions").and_then(Value::as_array);
-    let mut rights = Rights::NONE;
+    let mut rights = Permissions::NONE;
     for (index, permission) in permissions.into_iter().flatten().enumerate() {
         let wrong =
             |error: RightError| problem(&format!("/permissions/{index}"), &error.to_string());
@@ -101,30 +101,30 @@ fn of_role(body: &Value) -> Result<Rights, ApiError> {
         let operations = permission["operations"].as_array();
         for operation in operations.into_iter().flatten() {
             let text = format!("{resource}:{}", operation.as_str().unwrap_or_default());
-            rights = rights.union(Rights::parse(&text).map_err(wrong)?);
+            rights = rights.union(Permissions::parse(&text).map_err(wrong)?);
         }
     }
     Ok(rights)
 }
 
-/// The rights of a token's role. A role that does not exist has none; the write
+/// The permissions of a token's role. A role that does not exist has none; the write
 /// itself is refused later.
-fn of_token(entities: &dyn EntityBackend, body: &Value) -> Result<Rights, ApiError> {
+fn of_token(entities: &dyn EntityBackend, body: &Value) -> Result<Permissions, ApiError> {
     let role = body["role"].as_str().unwrap_or_default();
-    if let Some(rights) = Rights::built_in(role) {
+    if let Some(rights) = Permissions::built_in(role) {
         return Ok(rights);
     }
     match entities.show(EntityKind::Role, role) {
         Some(shown) => of_role(&shown.body),
-        None => Ok(Rights::NONE),
+        None => Ok(Permissions::NONE),
     }
 }
 
-/// The stored ceiling of a token; all rights if it has none.
-fn ceiling(body: &Value) -> Result<Rights, ApiError> {
+/// The stored ceiling of a token; all permissions if it has none.
+fn ceiling(body: &Value) -> Result<Permissions, ApiError> {
     let Some(texts) = body.get(CEILING).and_then(Value::as_array) else {
-        return Ok(Rights::ALL);
+        return Ok(Permissions::ALL);
     };
     let texts = texts.iter().map(|text| text.as_str().unwrap_or_default());
-    Rights::parse_all(texts).map_err(|error| problem("/ceiling", &error.to_string()))
+    Permissions::parse_all(texts).map_err(|error| problem("/ceiling", &error.to_string()))
 }

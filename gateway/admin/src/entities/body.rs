@@ -4,7 +4,7 @@ use gateway_config::entity_kinds::READ_ONLY_FIELDS;
 use serde_json::Value;
 
 use super::{EntityKind, PointerProblem};
-use crate::answer::ApiError;
+use crate::response::ApiError;
 
 /// Parses the entity in a body, without the fields that only reads have.
 pub(super) fn entity(body: &[u8]) -> Result<Value, ApiError> {

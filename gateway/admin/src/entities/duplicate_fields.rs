@@ -31,8 +31,6 @@ struct Finder {
     found: Vec<PointerProblem>,
 }
 
-// === impl Finder ===
-
 impl Finder {
     /// Visits a value one level down.
     fn below<T>(&mut self, step: &str, look: impl FnOnce(&mut Self) -> T) -> T {

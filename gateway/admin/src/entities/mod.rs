@@ -36,10 +36,10 @@ use serde::Deserialize;
 use serde_json::{Map, Value, json};
 pub(crate) use virtual_keys::{REVOKING, RevokeKeyResponse, RotateKeyRequest, revoke, rotate};
 
-use crate::answer::{ApiError, PageSize};
 use crate::auth::AdminCaller;
 use crate::cluster::PropagatedChange;
-use crate::{AdminContext, standing};
+use crate::response::{ApiError, PageSize};
+use crate::{AdminContext, limit_status};
 
 /// How many names one search looks at, and how many at a time.
 const SEARCHED: usize = 20_000;
@@ -126,7 +126,7 @@ pub(crate) async fn show(
     let name = named(name)?;
     let shown = current(&shared, kind, &name).ok_or_else(unknown)?;
     let tag = precondition::tag(&shown);
-    if crate::answer::is_unchanged(&headers, &tag) {
+    if crate::response::is_unchanged(&headers, &tag) {
         return Ok((StatusCode::NOT_MODIFIED, [(header::ETAG, tag)]).into_response());
     }
     let body = with_standing(&shared, shown);
@@ -263,7 +263,7 @@ async fn answer(shared: &AdminContext, written: WriteOutcome, status: StatusCode
 fn with_standing(shared: &AdminContext, shown: EntityView) -> Value {
     let live = shared.state.live.load();
     let now = shared.state.clock.now();
-    let standing = standing::entity_standings(&live.policy, &shown, now);
+    let standing = limit_status::entity_statuses(&live.policy, &shown, now);
     let is_unpriced = is_unpriced(&live.policy, &shown);
     let mut entity = match shown.body {
         Value::Object(entity) => entity,

@@ -6,7 +6,7 @@
 use http::{HeaderMap, HeaderValue, StatusCode, header};
 
 use super::{EntitySource, EntityView, EntityWriteError};
-use crate::answer::{ApiError, entity_tag};
+use crate::response::{ApiError, entity_tag};
 
 /// The precondition of a write, from `If-Match` and `If-None-Match`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -3,7 +3,7 @@
 use http::StatusCode;
 
 use super::{EntitySource, EntityWriteError};
-use crate::answer::ApiError;
+use crate::response::ApiError;
 
 impl From<EntityWriteError> for ApiError {
     fn from(refusal: EntityWriteError) -> Self {

@@ -17,9 +17,9 @@ use serde::{Deserialize, Serialize};
 use super::precondition::Precondition;
 use super::{EntityBackend, EntityKind, answer, body, current, named, unknown};
 use crate::AdminContext;
-use crate::answer::ApiError;
 use crate::auth::AdminCaller;
 use crate::cluster::{AppliedCount, PropagatedChange};
+use crate::response::ApiError;
 
 /// The options of a rotation.
 #[derive(Debug, Default, Deserialize, JsonSchema)]

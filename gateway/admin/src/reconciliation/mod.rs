@@ -29,7 +29,7 @@ use serde::Deserialize;
 
 use self::live::LiveUsage;
 use self::rules::{CounterFacts, Difference, LiveFacts, MissingRecords, NO_NODE, Reason};
-use crate::answer::ApiError;
+use crate::response::ApiError;
 use crate::{AdminContext, usage};
 
 /// Most limits in a response.
@@ -157,8 +157,6 @@ struct Comparison<'a> {
     kept_for: Option<Duration>,
 }
 
-// === impl AuditQuery ===
-
 impl AuditQuery {
     fn filter(self) -> Result<CounterFilter, ApiError> {
         match (self.limit_id, self.key, self.team) {
@@ -179,8 +177,6 @@ impl AuditQuery {
         }
     }
 }
-
-// === impl Nodes ===
 
 impl Nodes {
     fn of(shared: &AdminContext) -> Self {
@@ -245,8 +241,6 @@ impl Nodes {
         })
     }
 }
-
-// === impl Comparison ===
 
 impl Comparison<'_> {
     /// Returns the response, and false if a later comparison may explain more.

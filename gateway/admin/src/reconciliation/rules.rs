@@ -161,16 +161,12 @@ pub(super) fn sum(amounts: &BTreeMap<String, u64>) -> u64 {
     amounts.values().copied().fold(0, u64::saturating_add)
 }
 
-// === impl CounterFacts ===
-
 impl CounterFacts {
     /// The stored total of all nodes.
     pub(super) fn total(&self) -> u64 {
         sum(&self.stored).saturating_add(self.sealed.unwrap_or_default())
     }
 }
-
-// === impl Difference ===
 
 impl Difference {
     fn new(reason: Reason, node: &str, amount: u64) -> Self {
@@ -182,8 +178,6 @@ impl Difference {
         }
     }
 }
-
-// === impl Reason ===
 
 impl Reason {
     /// Returns false if a rule explains the difference.

@@ -45,7 +45,7 @@ fn validator(document: &Value, schema: &Value) -> Validator {
     jsonschema::draft202012::new(&whole).expect("a schema")
 }
 
-/// Holds an answer against the document.
+/// Holds a response against the document.
 #[track_caller]
 fn check(document: &Value, method: &Method, path: &str, answer: &Answer) {
     let described = described_path(path);

@@ -1,6 +1,6 @@
 //! A caller cannot give more rights than it has.
 
-use gateway_config::permissions::{AdminOperation, AdminResource, Rights};
+use gateway_config::permissions::{AdminOperation, AdminResource, Permissions};
 use http::{Method, StatusCode};
 use proptest::prelude::*;
 use serde_json::{Value, json};
@@ -12,7 +12,7 @@ const MAKER: &str = "canary-token-of-the-maker-01";
 const NONE: &[(&str, &str)] = &[];
 
 /// A role that names each of these rights.
-fn role(name: &str, rights: Rights) -> Value {
+fn role(name: &str, rights: Permissions) -> Value {
     let permissions = rights.to_strings().into_iter().map(|text| {
         let (resource, operation) = text.split_once(':').expect("a right");
         json!({"resource": resource, "operations": [operation]})
@@ -21,14 +21,14 @@ fn role(name: &str, rights: Rights) -> Value {
 }
 
 /// The right to make tokens and roles.
-fn maker() -> Rights {
-    Rights::parse_all(["admin-tokens:*", "roles:*"]).expect("rights")
+fn maker() -> Permissions {
+    Permissions::parse_all(["admin-tokens:*", "roles:*"]).expect("rights")
 }
 
-fn any_rights() -> impl Strategy<Value = Rights> {
-    let texts: Vec<String> = Rights::ALL.to_strings();
+fn any_permissions() -> impl Strategy<Value = Permissions> {
+    let texts: Vec<String> = Permissions::ALL.to_strings();
     proptest::sample::subsequence(texts, 0..=85)
-        .prop_map(|texts| Rights::parse_all(texts.iter().map(String::as_str)).expect("rights"))
+        .prop_map(|texts| Permissions::parse_all(texts.iter().map(String::as_str)).expect("rights"))
 }
 
 /// What the maker gets for making, changing and deleting `body`.
@@ -44,7 +44,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn a_child_never_has_more_than_its_maker(mine in any_rights(), wanted in any_rights()) {
+    fn a_child_never_has_more_than_its_maker(mine in any_permissions(), wanted in any_permissions()) {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().expect("a runtime");
         runtime.block_on(async {
             let mine = mine.union(maker());
@@ -68,7 +68,7 @@ proptest! {
 
 #[tokio::test]
 async fn a_token_keeps_its_makers_rights_as_its_ceiling() {
-    let mine = maker().union(Rights::one(AdminResource::Usage, AdminOperation::Read));
+    let mine = maker().union(Permissions::one(AdminResource::Usage, AdminOperation::Read));
     let world = World::with_tokens(vec![token("maker", mine, MAKER)]);
     let viewer = json!({"name": "child", "role": "small", "ceiling": ["*:*"]});
     world.ledger.put(
@@ -76,7 +76,7 @@ async fn a_token_keeps_its_makers_rights_as_its_ceiling() {
         EntitySource::Api,
         role(
             "small",
-            Rights::one(AdminResource::Usage, AdminOperation::Read),
+            Permissions::one(AdminResource::Usage, AdminOperation::Read),
         ),
     );
     let path = "/api/admin-tokens";
@@ -95,7 +95,7 @@ async fn a_token_keeps_its_makers_rights_as_its_ceiling() {
 
 #[tokio::test]
 async fn a_put_that_makes_needs_the_right_to_make() {
-    let update = Rights::one(AdminResource::Teams, AdminOperation::Update);
+    let update = Permissions::one(AdminResource::Teams, AdminOperation::Update);
     let world = World::with_tokens(vec![token("maker", update, MAKER)]);
     let body = json!({"name": "new"});
     let made = world

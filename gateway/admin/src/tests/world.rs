@@ -12,7 +12,7 @@ use cluster::{
 };
 use gateway_config::entities::EntityIndex;
 use gateway_config::live::{AdminAccess, AdminToken, LiveConfig, RequestBounds};
-use gateway_config::permissions::Rights;
+use gateway_config::permissions::Permissions;
 use gateway_mcp::McpServerPool;
 use gateway_telemetry::Metrics;
 use gateway_telemetry::metrics::UsageStatus;
@@ -154,8 +154,8 @@ impl AuditReader for Trail {
 }
 
 /// The rights of a role that every node knows.
-pub(super) fn built_in(role: &str) -> Rights {
-    Rights::built_in(role).expect("a known role")
+pub(super) fn built_in(role: &str) -> Permissions {
+    Permissions::built_in(role).expect("a known role")
 }
 
 impl World {
@@ -312,7 +312,7 @@ impl World {
     }
 }
 
-pub(super) fn token(name: &str, rights: Rights, value: &str) -> AdminToken {
+pub(super) fn token(name: &str, rights: Permissions, value: &str) -> AdminToken {
     AdminToken {
         name: name.into(),
         role: "some".into(),
@@ -325,6 +325,8 @@ pub(super) fn token(name: &str, rights: Rights, value: &str) -> AdminToken {
 
 fn live(admin_tokens: Vec<AdminToken>) -> LiveConfig {
     LiveConfig {
+        profiles: vec![gateway_protocol::vendor::Profile::DEFAULT; snapshot().models().len()]
+            .into(),
         policy: snapshot(),
         upstreams: Arc::default(),
         counters: Arc::default(),

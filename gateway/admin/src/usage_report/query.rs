@@ -74,8 +74,6 @@ pub(crate) enum ReportError {
     Tag,
 }
 
-// === impl ReportQuery ===
-
 impl ReportQuery {
     /// Returns the query for the store.
     pub(crate) fn resolve(&self, now: Timestamp) -> Result<SummaryQuery, ReportError> {

@@ -120,14 +120,15 @@ impl SecretValue<'_> {
 /// Returns all values at the path `steps`.
 fn secrets<'a>(body: &'a mut Value, steps: &[SecretPathStep]) -> Vec<SecretValue<'a>> {
     let mut found = Vec::new();
-    descend(body, steps, (String::new(), String::new()), &mut found);
+    descend(body, steps, String::new(), String::new(), &mut found);
     found
 }
 
 fn descend<'a>(
     value: &'a mut Value,
     steps: &[SecretPathStep],
-    (field, pointer): (String, String),
+    field: String,
+    pointer: String,
     found: &mut Vec<SecretValue<'a>>,
 ) {
     let slash = if field.is_empty() { "" } else { "/" };
@@ -140,18 +141,25 @@ fn descend<'a>(
         }),
         (Some((Field(name), rest)), Value::Object(fields)) => {
             if let Some(value) = fields.get_mut(*name) {
-                let path = (format!("{field}{slash}{name}"), format!("{pointer}/{name}"));
-                descend(value, rest, path, found);
+                descend(
+                    value,
+                    rest,
+                    format!("{field}{slash}{name}"),
+                    format!("{pointer}/{name}"),
+                    found,
+                );
             }
         }
         (Some((Fields, rest)), Value::Object(fields)) => {
             for (name, value) in fields {
                 let escaped = name.replace('~', "~0").replace('/', "~1");
-                let path = (
+                descend(
+                    value,
+                    rest,
                     format!("{field}{slash}{name}"),
                     format!("{pointer}/{escaped}"),
+                    found,
                 );
-                descend(value, rest, path, found);
             }
         }
         (Some((Items, rest)), Value::Array(items)) => {
@@ -160,11 +168,13 @@ fn descend<'a>(
                 let name = item["name"]
                     .as_str()
                     .map_or_else(|| index.to_string(), str::to_owned);
-                let path = (
+                descend(
+                    item,
+                    rest,
                     format!("{field}{slash}{name}"),
                     format!("{pointer}/{index}"),
+                    found,
                 );
-                descend(item, rest, path, found);
             }
         }
         // The body is malformed, which its validation reports.

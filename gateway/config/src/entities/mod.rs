@@ -191,8 +191,6 @@ pub struct EntityService {
     running: Arc<ActiveConfig>,
 }
 
-// === impl EntityService: reading ===
-
 impl EntityService {
     pub(crate) fn new(running: Arc<ActiveConfig>) -> Self {
         EntityService { running }

@@ -51,6 +51,7 @@ fn added_in_0_3(kind: EntityKind) -> &'static [&'static str] {
             "budgets/every=never",
             "budgets/timezone",
             "forward_identity_headers",
+            "profile",
         ],
         EntityKind::AdminToken => &["expires_at", "owner"],
         _ => &[],

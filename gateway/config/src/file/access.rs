@@ -51,6 +51,7 @@ pub struct Team {
 }
 
 /// A key that clients authenticate with.
+#[serde_with::skip_serializing_none]
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct VirtualKey {
@@ -58,20 +59,16 @@ pub struct VirtualKey {
     #[schemars(regex(pattern = NAME))]
     pub name: String,
     /// The key: 16 or more printable characters. Set either this or `sha256`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub value: Option<SecretText>,
     /// SHA-256 of the key, hexadecimal. Set either this or `value`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = SHA256))]
     pub sha256: Option<String>,
     /// Former values that stay valid until a given time.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub retiring: Vec<Retiring>,
     /// The team it belongs to. Set either this or `customer`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub team: Option<String>,
     /// The customer it belongs to. Set either this or `team`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub customer: Option<String>,
     /// Labels of its requests in usage records and reports, by name. They replace those of the
     /// same name that a client sends.
@@ -81,16 +78,13 @@ pub struct VirtualKey {
     #[serde(default = "yes")]
     pub active: bool,
     /// Start of validity, RFC 3339; default: immediately.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub not_before: Option<TimestampText>,
     /// End of validity, RFC 3339; default: never.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires_at: Option<TimestampText>,
     /// The providers that this key may use; none if absent or `[]`.
     #[serde(default)]
     pub providers: Vec<Grant>,
     /// The tools of MCP servers that this key may use; none if absent.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mcp: Option<McpAccess>,
     /// Limits on requests, tokens or concurrency.
     #[serde(default)]
@@ -154,42 +148,35 @@ pub struct Grant {
 }
 
 /// A limit on exactly one of `requests`, `tokens` and `concurrent`.
+#[serde_with::skip_serializing_none]
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RateLimit {
     /// Requests per `every`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 1_000_000_000_000_000_u64))]
     pub requests: Option<u64>,
     /// Tokens per `every`: input, cache writes and output; not cache reads.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 1_000_000_000_000_000_u64))]
     pub tokens: Option<u64>,
     /// Concurrent requests; without `every`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 1_000_000_000_000_000_u64))]
     pub concurrent: Option<u64>,
     /// Length of the window: a number with `s`, `m`, `h`, `d` or `w`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub every: Option<LimitPeriod>,
     /// The kind of window; default: `sliding`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub window: Option<Window>,
     /// How much of the limit a request reserves while it runs.
     #[serde(default)]
     pub enforcement: Enforcement,
     /// With `tokens` and `strict`: what happens to a request that could exceed
     /// the limit; default: `refuse`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub on_tight: Option<OnTight>,
     /// With `concurrent`: how requests wait for their turn; default: they are refused.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub queue: Option<Queue>,
     /// If true, the limit reports what it would refuse, but refuses nothing.
     #[serde(default)]
     pub shadow: bool,
     /// Distinguishes limits with the same unit, `every` and `window`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = NAME))]
     pub name: Option<String>,
 }
@@ -243,6 +230,7 @@ pub enum OnTight {
 }
 
 /// A limit on spending.
+#[serde_with::skip_serializing_none]
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Budget {
@@ -254,10 +242,8 @@ pub struct Budget {
     pub every: LimitPeriod,
     /// With a calendar period: the IANA time zone in which days begin, such as
     /// `Europe/Berlin`; default: UTC.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timezone: Option<String>,
     /// With `1Q` and `1Y`: the month in which the year starts; default: 1.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 12))]
     pub fiscal_start: Option<u8>,
     /// How much of the limit a request reserves while it runs.
@@ -265,13 +251,11 @@ pub struct Budget {
     pub enforcement: Enforcement,
     /// With `strict`: what happens to a request that could exceed the budget;
     /// default: `refuse`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub on_tight: Option<OnTight>,
     /// If true, the limit reports what it would refuse, but refuses nothing.
     #[serde(default)]
     pub shadow: bool,
     /// Distinguishes budgets with the same `every`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = NAME))]
     pub name: Option<String>,
 }

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use super::text::{Money, TimestampText};
 
 /// An amount that temporarily replaces the amount of a limit.
+#[serde_with::skip_serializing_none]
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct LimitOverride {
@@ -13,18 +14,14 @@ pub struct LimitOverride {
     /// `virtual_key/demo/requests/1m/sliding`.
     pub limit: String,
     /// The new amount in requests or tokens. Set either this or `limit_usd`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 1_000_000_000_000_000_u64))]
     pub amount: Option<u64>,
     /// The new amount in US dollars, for budgets. Set either this or `amount`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub limit_usd: Option<Money>,
     /// When the override ends, RFC 3339; default: never.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub until: Option<TimestampText>,
     /// Instead of `until`: the number of the limit's periods that the override
     /// lasts, including the current one. It is stored as `until`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 1_000))]
     pub periods: Option<u32>,
 }

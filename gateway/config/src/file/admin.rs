@@ -70,6 +70,7 @@ fn groups() -> String {
 }
 
 /// One bearer token of the admin API.
+#[serde_with::skip_serializing_none]
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct AdminTokenEntry {
@@ -80,22 +81,17 @@ pub struct AdminTokenEntry {
     #[schemars(regex(pattern = NAME))]
     pub role: String,
     /// The token: 16 or more printable characters. Set either this or `sha256`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub value: Option<SecretText>,
     /// SHA-256 of the token, hexadecimal. Set either this or `value`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = SHA256))]
     pub sha256: Option<String>,
     /// The token's maximum permissions, such as `virtual-keys:read`, even if its
     /// role allows more; default: those of its role.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ceiling: Option<Vec<String>>,
     /// Whose lock-out ends the token, such as `corp/ann@example.com`; default: its creator, and in the
     /// file none.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner: Option<String>,
     /// End of validity, RFC 3339; default: that of the token that creates it, or never.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires_at: Option<TimestampText>,
 }
 

@@ -7,6 +7,7 @@ use super::text::{AddressText, SecretText};
 
 /// How Tyr signs in to a provider. Fields have the names that the SDKs of the clouds use. What
 /// is left out is looked up where these SDKs look: variables, files and metadata services.
+#[serde_with::skip_serializing_none]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct ProviderAuth {
@@ -14,58 +15,41 @@ pub struct ProviderAuth {
     #[serde(rename = "type")]
     pub kind: AuthType,
     /// AWS: the region of endpoints whose address does not name it, and of STS.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub region: Option<AddressText>,
     /// AWS: the name of the service in signatures; default: `bedrock-mantle` for such an
     /// address, else `bedrock`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub service: Option<String>,
     /// AWS: the access key.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub access_key_id: Option<SecretText>,
     /// AWS: its secret.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub secret_access_key: Option<SecretText>,
     /// AWS: its session token, if it is temporary.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub session_token: Option<SecretText>,
     /// AWS: the only profile of the shared files to use.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub profile: Option<AddressText>,
     /// AWS: a role to assume with these credentials.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub role_arn: Option<AddressText>,
     /// AWS: the external id that the role asks for.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub external_id: Option<AddressText>,
     /// AWS: the name of the role's session in CloudTrail; default: `tyr`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub role_session_name: Option<String>,
     /// Azure: a key of the resource.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub api_key: Option<SecretText>,
     /// Azure: the directory in Entra ID.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub tenant_id: Option<AddressText>,
     /// Azure: the application in Entra ID.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub client_id: Option<AddressText>,
     /// Azure: the application's password.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub client_secret: Option<SecretText>,
     /// Azure: a file with a token that the application trusts, for workload identity.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub federated_token_file: Option<AddressText>,
     /// Azure: the address of Entra ID; default: `https://login.microsoftonline.com`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub authority_host: Option<AddressText>,
     /// Azure: what the token is for; default: `https://ai.azure.com/.default` for
     /// `services.ai.azure.com`, else `https://cognitiveservices.azure.com/.default`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub scope: Option<String>,
     /// Google: a credentials file, best as `file.PATH`: the key of a service account or the
     /// configuration of a workload identity.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub credentials: Option<SecretText>,
 }
 

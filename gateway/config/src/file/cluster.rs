@@ -7,6 +7,7 @@ use super::server::Listen;
 use super::text::{ASCII_NAME, AddressText, DurationText, SecretText};
 
 /// A cluster of nodes that share their limits.
+#[serde_with::skip_serializing_none]
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct Cluster {
@@ -19,20 +20,17 @@ pub struct Cluster {
     #[schemars(regex(pattern = ASCII_NAME))]
     pub name: String,
     /// This node's name, unique in the cluster; default: the host name.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = ASCII_NAME))]
     pub node_id: Option<String>,
     /// The region that this node runs in.
     #[schemars(regex(pattern = ASCII_NAME))]
     pub region: String,
     /// The availability zone within the region.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = ASCII_NAME))]
     pub zone: Option<String>,
     /// A secret that all nodes share: 32 or more characters. It encrypts gossip,
     /// and the certificates between nodes are derived from it. Optional if every
     /// address is a loopback address.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub secret: Option<SecretText>,
     /// Secrets that are accepted but never used to encrypt, for rotation: add the
     /// new secret here on all nodes, then swap it with `secret` on all nodes, then
@@ -60,16 +58,13 @@ pub struct Cluster {
     pub forget_after: DurationText,
     /// The highest protocol version to use with other nodes; default: the highest
     /// supported one. Pins the old version during a rolling upgrade.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 255))]
     pub protocol_max: Option<u8>,
     /// Certificates for connections between nodes; default: derived from `secret`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub tls: Option<ClusterTls>,
     /// Finds further nodes in a registry or on the local network.
     pub discovery: Discovery,
     /// The brokers of `type: broker`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub broker: Option<Broker>,
 }
 
@@ -226,6 +221,7 @@ pub struct ClusterTls {
 
 /// Discovery of further nodes, in addition to `peers`. It never removes a node from
 /// the cluster.
+#[serde_with::skip_serializing_none]
 #[derive(Clone, Debug, Default, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct Discovery {
@@ -235,51 +231,39 @@ pub struct Discovery {
     #[serde(rename = "type", skip_serializing_if = "Option::is_none")]
     pub kind: Option<DiscoveryType>,
     /// The service's name in Kubernetes, Consul, etcd or multicast DNS; default: `tyr`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub service_name: Option<String>,
     /// The gossip port of nodes that are found without a port; default:
     /// `gossip.port`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 65_535))]
     pub bind_port: Option<u16>,
     /// Timeout of a request; default: 10s.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub dial_timeout: Option<DurationText>,
     /// Networks that nodes may be in, in CIDR form; `[]`: any.
     pub allowed_address_space: Vec<String>,
     /// Kubernetes: the namespace; default: `default`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub k8s_namespace: Option<String>,
     /// Kubernetes: the label selector of the pods. Without it, the EndpointSlices of
     /// `service_name` are used.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub k8s_label_selector: Option<String>,
     /// DNS: names with A or AAAA records, or with SRV records if they begin with `_`.
     pub dns_names: Vec<AddressText>,
     /// Consul: the agent's address; default: `localhost:8500`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub consul_address: Option<AddressText>,
     /// Consul: the ACL token. It needs `service:write` and `node:read`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub consul_token: Option<SecretText>,
     /// etcd: the addresses.
     pub etcd_endpoints: Vec<AddressText>,
     /// etcd: the user name.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub etcd_username: Option<String>,
     /// etcd: the password.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub etcd_password: Option<SecretText>,
     /// Consul and etcd: the CA for `https` as PEM, `file.PATH`; default: public
     /// ones.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub ca: Option<AddressText>,
     /// UDP: the broadcast port.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 65_535))]
     pub udp_broadcast_port: Option<u16>,
     /// Multicast DNS: the service type; default: `_<service_name>._tcp`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub mdns_service: Option<String>,
 }
 
@@ -304,6 +288,7 @@ pub enum DiscoveryType {
 
 /// Brokers, which connect nodes that cannot be reached from outside. `tyr broker`
 /// reads the same section.
+#[serde_with::skip_serializing_none]
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct Broker {
@@ -312,10 +297,8 @@ pub struct Broker {
     /// If true, nodes connect to the brokers with TLS.
     pub tls: bool,
     /// The CA for this TLS as PEM, `file.PATH`; default: public ones.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub ca: Option<AddressText>,
     /// The token that nodes authenticate with: 32 or more characters.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub auth_token: Option<SecretText>,
     /// For `tyr broker`: the IP address to listen on.
     pub bind: AddressText,
@@ -324,10 +307,8 @@ pub struct Broker {
     pub listen_port: u16,
     /// For `tyr broker`: its certificate as PEM; default: no TLS, because the platform
     /// ends it.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub cert: Option<AddressText>,
     /// For `tyr broker`: the private key of `cert`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub key: Option<AddressText>,
 }
 

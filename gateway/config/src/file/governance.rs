@@ -7,12 +7,12 @@ use super::access::{Budget, RateLimit};
 use super::text::{AddressText, HEADER, MODEL_NAME};
 
 /// Limits on all requests, on models and on end users.
+#[serde_with::skip_serializing_none]
 #[derive(Clone, Debug, Default, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct Governance {
     /// HTTP status when a budget is exhausted; default: 429 for the OpenAI API,
     /// 402 for the Anthropic API.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 400, max = 499))]
     pub budget_status: Option<u16>,
     /// Limits on all requests together.
@@ -20,7 +20,6 @@ pub struct Governance {
     /// Limits on a model across all its providers.
     pub models: Vec<ModelLimits>,
     /// How end users are identified, and the limits of each user.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub users: Option<Users>,
 }
 

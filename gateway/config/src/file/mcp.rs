@@ -25,6 +25,7 @@ pub struct Mcp {
 }
 
 /// An MCP server whose tools Tyr offers at `/mcp`.
+#[serde_with::skip_serializing_none]
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct McpServer {
@@ -39,7 +40,6 @@ pub struct McpServer {
     pub url: AddressText,
     /// The program that is started for `transport: stdio`. It must be in
     /// `mcp.allowed_commands`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub command: Option<String>,
     /// The arguments of the program.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -66,13 +66,10 @@ pub struct McpServer {
     pub max_result: ByteSize,
     /// If true, the server may have a loopback or private address. Default: true for a URL in
     /// the file that names a loopback address itself.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub allow_private_addresses: Option<bool>,
     /// CAs to trust in addition to the public ones.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<ProviderTls>,
     /// What a call of a tool costs, in US dollars; default: nothing.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub price_usd_per_call: Option<Money>,
     /// The tools with another price, by the server's own names.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -125,6 +122,7 @@ impl McpTransport {
 }
 
 /// How Tyr signs in to an MCP server.
+#[serde_with::skip_serializing_none]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct McpAuth {
@@ -132,21 +130,16 @@ pub struct McpAuth {
     #[serde(rename = "type")]
     pub kind: McpAuthType,
     /// `oauth`: the client that Tyr is at the authorization server.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub client_id: Option<AddressText>,
     /// `oauth`: the client's secret.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub client_secret: Option<SecretText>,
     /// `oauth`: a refresh token of a user. Default: Tyr signs in as itself, with client
     /// credentials.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub refresh_token: Option<SecretText>,
     /// `oauth`: the authorization server, by its issuer identifier. Default: the one that the
     /// MCP server names, which then receives the client's secret.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub issuer: Option<AddressText>,
     /// `oauth`: the URL that issues tokens, for servers without metadata.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub token_url: Option<AddressText>,
     /// `oauth`: the scopes to request.
     #[serde(skip_serializing_if = "Vec::is_empty")]

@@ -69,21 +69,18 @@ pub struct McpRedact {
     pub results: bool,
 }
 
-// === impl McpRedact ===
-
 impl McpRedact {
     pub(super) fn is_default(&self) -> bool {
         *self == Self::default()
     }
 }
 
-// === impl McpApproval ===
-
 impl McpApproval {
     /// Returns true if this approves the call at `now`.
     pub fn covers(
         &self,
-        (virtual_key, tool): (&str, &str),
+        virtual_key: &str,
+        tool: &str,
         arguments: Option<&Map<String, Value>>,
         now: Timestamp,
     ) -> bool {
@@ -121,13 +118,17 @@ mod tests {
             (("other", "files/delete"), Some(&right), early, false),
             (("demo", "files/write"), Some(&right), early, false),
         ] {
-            assert_eq!(approval.covers(call, arguments, now), covers, "{call:?}");
+            assert_eq!(
+                approval.covers(call.0, call.1, arguments, now),
+                covers,
+                "{call:?}"
+            );
         }
         let any = McpApproval {
             tool: "files__delete".to_owned(),
             arguments: None,
             ..approval
         };
-        assert!(any.covers(("demo", "files/delete"), Some(&wrong), early));
+        assert!(any.covers("demo", "files/delete", Some(&wrong), early));
     }
 }

@@ -10,65 +10,48 @@ use super::Money;
 /// Prices in US dollars per million tokens. Prices that a service tier or a long
 /// prompt leaves out are taken from the rest of the table. Models that are sold by the
 /// image, minute, character or search need neither `input` nor `output`.
+#[serde_with::skip_serializing_none]
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct PriceTable {
     /// Uncached input.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub input: Option<Money>,
     /// Input read from the provider's cache; default: `input`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cache_read: Option<Money>,
     /// OpenAI's name for `cache_read`. Set only one of them.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cached_input: Option<Money>,
     /// Input written to the cache; default: `input`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cache_write: Option<Money>,
     /// Input written to the cache for an hour or longer; default: `cache_write`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cache_write_1h: Option<Money>,
     /// Output; 0 for embeddings.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub output: Option<Money>,
     /// Reasoning output; default: `output`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reasoning: Option<Money>,
     /// Audio input; default: `input`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub audio_input: Option<Money>,
     /// Audio output; default: `output`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub audio_output: Option<Money>,
     /// Image input; default: `input`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub image_input: Option<Money>,
     /// Image output; default: `output`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub image_output: Option<Money>,
     /// Video input; default: `input`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub video_input: Option<Money>,
     /// Video output; default: `output`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub video_output: Option<Money>,
     /// US dollars per 1,000 searches of the provider's web search; default: 0.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub web_search: Option<Money>,
     /// US dollars per image, where the provider reports no tokens.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub image: Option<Money>,
     /// US dollars per image by quality, size or both, such as `high/1024x1024`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub images: BTreeMap<String, Money>,
     /// US dollars per minute of audio that is transcribed.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub audio_minute: Option<Money>,
     /// US dollars per million characters that are spoken.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub characters: Option<Money>,
     /// US dollars per 1,000 searches of a rerank model.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rerank: Option<Money>,
     /// Prices of requests with long prompts. They apply to the whole request.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -88,37 +71,24 @@ pub struct PriceTable {
 macro_rules! partial_price {
     ($(#[$about:meta])* pub struct $name:ident { $($own:tt)* }) => {
         $(#[$about])*
+        #[serde_with::skip_serializing_none]
         #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
         #[serde(deny_unknown_fields)]
         pub struct $name {
             $($own)*
-            #[serde(default, skip_serializing_if = "Option::is_none")]
             input: Option<Money>,
-            #[serde(default, skip_serializing_if = "Option::is_none")]
             cache_read: Option<Money>,
-            #[serde(default, skip_serializing_if = "Option::is_none")]
             cached_input: Option<Money>,
-            #[serde(default, skip_serializing_if = "Option::is_none")]
             cache_write: Option<Money>,
-            #[serde(default, skip_serializing_if = "Option::is_none")]
             cache_write_1h: Option<Money>,
-            #[serde(default, skip_serializing_if = "Option::is_none")]
             output: Option<Money>,
-            #[serde(default, skip_serializing_if = "Option::is_none")]
             reasoning: Option<Money>,
-            #[serde(default, skip_serializing_if = "Option::is_none")]
             audio_input: Option<Money>,
-            #[serde(default, skip_serializing_if = "Option::is_none")]
             audio_output: Option<Money>,
-            #[serde(default, skip_serializing_if = "Option::is_none")]
             image_input: Option<Money>,
-            #[serde(default, skip_serializing_if = "Option::is_none")]
             image_output: Option<Money>,
-            #[serde(default, skip_serializing_if = "Option::is_none")]
             video_input: Option<Money>,
-            #[serde(default, skip_serializing_if = "Option::is_none")]
             video_output: Option<Money>,
-            #[serde(default, skip_serializing_if = "Option::is_none")]
             web_search: Option<Money>,
         }
 

@@ -20,6 +20,7 @@ use super::text::{
 use super::{everything, one};
 
 /// An LLM provider, or a self-hosted server.
+#[serde_with::skip_serializing_none]
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Provider {
@@ -28,8 +29,11 @@ pub struct Provider {
     pub name: String,
     /// The protocol of its API; use `openai` for any OpenAI-compatible server. Default:
     /// `anthropic` for a provider of that name, else `openai`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kind: Option<ProviderKind>,
+    /// The known provider whose API this one has, such as `mistral` for a proxy to Mistral, or `vllm`
+    /// for any server of open models. Default: by the address, or by a word in the name.
+    #[schemars(regex(pattern = ASCII_NAME))]
+    pub profile: Option<String>,
     /// The base URL of its API, with or without `/v1`: `https://api.openai.com/v1`,
     /// `https://api.anthropic.com`. Default: that of a known provider, by its name. Leave it
     /// out if `endpoints` is set.
@@ -41,7 +45,6 @@ pub struct Provider {
     #[schemars(length(max = 1_000))]
     pub endpoints: Vec<ProviderEndpoint>,
     /// Regular checks of the endpoints, for servers of your own; default: none.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub health_check: Option<HealthCheck>,
     /// Which endpoint a request goes to.
     #[serde(default, skip_serializing_if = "Balancing::is_default")]
@@ -53,7 +56,6 @@ pub struct Provider {
     #[serde(default)]
     pub allow_private_addresses: bool,
     /// The provider's region. Nodes in the same region prefer this provider.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = ASCII_NAME))]
     pub region: Option<String>,
     /// Tyr's credentials for the provider.
@@ -61,7 +63,6 @@ pub struct Provider {
     #[schemars(length(min = 1))]
     pub keys: Vec<ProviderKey>,
     /// How Tyr signs in to a cloud, instead of `keys`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub auth: Option<ProviderAuth>,
     /// Timeouts of requests to the provider.
     #[serde(default)]
@@ -72,14 +73,12 @@ pub struct Provider {
     /// Whether a provider of kind `openai` serves the Responses API. If not, requests to it are
     /// translated to chat completions. If so, requests in other protocols are translated to it.
     /// Default: known for known providers, else requests are only passed on.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub responses_api: Option<bool>,
     /// Whether Tyr requests usage data in streams if the client does not.
     #[serde(default)]
     pub usage_in_stream: UsageInStream,
     /// What happens to a request whose client disconnects. Default: `cancel`, unless a strict
     /// limit needs the usage that the provider reports at the end.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub on_disconnect: Option<OnDisconnect>,
     /// Whether the client's own provider credential is passed on if the virtual
     /// key was sent in `x-tyr-key`.
@@ -90,7 +89,6 @@ pub struct Provider {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub forward_identity_headers: bool,
     /// CAs to trust in addition to the public ones.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<ProviderTls>,
     /// The HTTP version to use; `auto` negotiates it through TLS.
     #[serde(default)]
@@ -268,6 +266,7 @@ impl ProviderKey {
 }
 
 /// Timeouts of requests to a provider.
+#[serde_with::skip_serializing_none]
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct Timeouts {
@@ -275,21 +274,17 @@ pub struct Timeouts {
     pub connect: DurationText,
     /// From sending the request to receiving the response headers; default: `60s`
     /// for streams, `600s` for other responses.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub first_byte: Option<DurationText>,
     /// The same for responses that are not streamed: providers send their headers
     /// when the response is complete. Default: `first_byte`, else `600s`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub first_byte_unary: Option<DurationText>,
     /// Longest pause between two parts of a response.
     pub idle: DurationText,
     /// The whole request with all its attempts; default: none for streams, `600s`
     /// for other responses, or their `first_byte` timeout if that is longer.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub total: Option<DurationText>,
     /// A stream that begins with fewer tokens per second goes to the next choice, if there is
     /// one. Output is held back for up to a second to measure this. Default: none.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub min_tokens_per_second: Option<NonZeroU32>,
 }
 
@@ -364,6 +359,7 @@ pub enum Http2 {
 }
 
 /// A model (with `provider`) or an alias (with `choices`).
+#[serde_with::skip_serializing_none]
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ModelEntry {
@@ -371,34 +367,27 @@ pub struct ModelEntry {
     #[schemars(regex(pattern = MODEL_NAME))]
     pub name: String,
     /// Model: the provider that serves it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub provider: Option<String>,
     /// Model: the name sent to the provider; default: `name`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = MODEL_NAME))]
     pub upstream_name: Option<String>,
     /// Model: the model behind a deployment or an inference profile. It decides how
     /// requests are translated; default: `upstream_name`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = MODEL_NAME))]
     pub base_model: Option<String>,
     /// Model: its name in the price list; default: found by provider
     /// and `base_model`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = MODEL_NAME))]
     pub catalogue_name: Option<String>,
     /// Model: `free`, `catalogue` (the price in the price list), or a table of US
     /// dollars per million tokens.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub price: Option<Price>,
     /// Model: maximum tokens of one response; default with `price: catalogue`: the
     /// value in the price list. Strict limits reserve it, or 131072 if it is
     /// unknown, for requests that set no maximum.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 1_000_000_000))]
     pub max_output_tokens: Option<u64>,
     /// Alias: `provider/model` names, tried in order.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1))]
     pub choices: Option<Vec<String>>,
     /// Model: limits on requests, tokens or concurrency of all keys at this provider.

@@ -64,19 +64,17 @@ pub enum RuleScope {
 }
 
 /// Where a rule sends a request.
+#[serde_with::skip_serializing_none]
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RuleTarget {
     /// The provider; default: any that has the model.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = PROVIDER_NAME))]
     pub provider: Option<String>,
     /// The model; default: the requested one.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = MODEL_NAME))]
     pub model: Option<String>,
     /// The name of one of the provider's keys; default: any.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = NAME))]
     pub key: Option<String>,
     /// Relative share of requests among the targets.

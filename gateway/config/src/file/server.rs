@@ -10,6 +10,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use super::text::{AddressText, ByteSize, DurationText};
 
 /// Listen addresses, and limits on connections and request sizes.
+#[serde_with::skip_serializing_none]
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct Server {
@@ -20,7 +21,6 @@ pub struct Server {
     /// Address that serves only health and metrics, for load balancers and
     /// monitoring on other machines; default: `admin_listen` alone serves them.
     /// Read at startup only.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub health_listen: Option<AddressText>,
     /// Maximum size of a decoded request body.
     pub max_body: ByteSize,
@@ -32,11 +32,9 @@ pub struct Server {
     pub shutdown_delay: DurationText,
     /// Certificate of `listen`; without it, clients connect unencrypted. Read at
     /// startup only.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub tls: Option<ServerTls>,
     /// Certificate of `admin_listen`; without it, clients connect unencrypted. Read
     /// at startup only.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub admin_tls: Option<ServerTls>,
     /// Load balancers in front of `listen`, as addresses or networks such as
     /// `10.0.0.0/8`. Tyr trusts the client address that they send in
@@ -47,17 +45,14 @@ pub struct Server {
     pub proxy_protocol: bool,
     /// The addresses or networks that `allow_private_addresses` of a provider or MCP
     /// server allows; default: all private ones.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub private_networks: Option<Vec<String>>,
     /// Directory of the write-ahead log of usage records and of the node's lock,
     /// relative to the working directory. Read at startup only.
     pub data_dir: AddressText,
     /// Unix socket over which a new process takes over the listeners; default:
     /// `upgrade.sock` in `data_dir`. Read at startup only.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub upgrade_socket: Option<AddressText>,
     /// Threads that serve requests; default: one per core. Read at startup only.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 1024))]
     pub threads: Option<u16>,
     /// Maximum time to receive all headers of a request. Read at startup only.
@@ -71,7 +66,6 @@ pub struct Server {
     /// Maximum number of concurrent connections from one IP address; default:
     /// `max_connections`, since all may come from one load balancer. Read at startup
     /// only.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 10_000_000))]
     pub max_connections_per_address: Option<u32>,
     /// Maximum total size of the request bodies in memory.
@@ -83,7 +77,6 @@ pub struct Server {
     pub max_thread_delay: DurationText,
     /// New requests are refused while the process has more memory than this; default: no
     /// limit.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub max_memory: Option<ByteSize>,
     /// Minimum upload rate of a request body, per second.
     pub body_min_rate: ByteSize,
@@ -98,7 +91,6 @@ pub struct Server {
     /// Tyr sends a keep-alive comment on a stream that is silent for this long.
     pub keep_alive: DurationText,
     /// Web pages that may call the data port from a browser; default: none.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub cors: Option<Cors>,
 }
 

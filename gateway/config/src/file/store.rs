@@ -7,6 +7,7 @@ use super::text::{ASCII_NAME, AddressText, DurationText, SecretText};
 
 /// The database for usage records and for entities of the admin API. Read at
 /// startup only.
+#[serde_with::skip_serializing_none]
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct Store {
@@ -15,39 +16,29 @@ pub struct Store {
     pub kind: StoreType,
     /// SQLite: the database file, relative to the working directory; default:
     /// `data/tyr.db`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub path: Option<AddressText>,
     /// Postgres: `postgres://user:password@host:5432/database`. Set either this or
     /// `host`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub url: Option<SecretText>,
     /// Postgres: the server's name or address. Set either this or `url`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub host: Option<AddressText>,
     /// Postgres: the server's port; default: 5432.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 65_535))]
     pub port: Option<u16>,
     /// Postgres: the user; default: `tyr`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub user: Option<AddressText>,
     /// Postgres: the password. It is read again at each connection and replaces the
     /// one in `url`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub password: Option<SecretText>,
     /// Postgres: the database; default: `tyr`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub database: Option<AddressText>,
     /// Postgres: the schema of Tyr's tables, which is created if it is missing; default:
     /// the one in `url`, else the server's `search_path`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub schema: Option<AddressText>,
     /// Postgres: encryption of the connection; default: the mode in `url`, else
     /// `disable` for a server on the same machine and `verify-full` for others.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub tls: Option<StoreTls>,
     /// Postgres: maximum number of connections; default: 4.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 1_000))]
     pub pool: Option<u16>,
     /// If true, the node migrates an older database schema at startup. If false, it
@@ -117,17 +108,15 @@ pub enum StoreTlsMode {
 }
 
 /// How long usage records and the audit log are kept. Read at startup only.
+#[serde_with::skip_serializing_none]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct Retention {
     /// Usage records; default: forever. Counters of limits are not affected.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub usage: Option<DurationText>,
     /// Rows of the audit log; default: forever. The remaining rows stay verifiable.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub audit: Option<DurationText>,
     /// A directory for what is removed, as JSON Lines; default: nothing is kept.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub archive: Option<AddressText>,
 }
 

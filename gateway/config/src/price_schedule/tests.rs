@@ -9,7 +9,7 @@ use crate::prices::PriceList;
 use crate::{Environment, ReloaderParts};
 
 struct Node {
-    _folder: TempDir,
+    _directory: TempDir,
     clock: Arc<ManualClock>,
     schedule: PriceSchedule,
 }
@@ -41,7 +41,7 @@ impl Node {
             metrics: Arc::new(Metrics::new()),
         };
         Self {
-            _folder: folder,
+            _directory: folder,
             clock,
             schedule,
         }

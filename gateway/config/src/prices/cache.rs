@@ -6,7 +6,7 @@ use std::path::Path;
 
 use super::list::{PriceList, REDUCED_MAX};
 
-/// The file in the node's data folder.
+/// The file in the node's data directory.
 const FILE: &str = "prices.json";
 
 /// Loads the last good list, if there is one. An unreadable file is logged; the next

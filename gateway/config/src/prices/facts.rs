@@ -16,9 +16,9 @@ pub enum ModelMode {
     Completion,
     /// Embeddings.
     Embedding,
-    /// New pictures.
+    /// New images.
     ImageGeneration,
-    /// Changed pictures.
+    /// Changed images.
     ImageEdit,
     /// Videos.
     VideoGeneration,

@@ -1,49 +1,48 @@
 //! Adds the prices that many entries of a price list omit, although their vendors charge them.
 
+use gateway_protocol::vendor::price_gaps;
 use policy::{PartialPrice, PartialRateTable, PartialRates, PerMillion, Price, PriceMultiplier};
 
-/// What vendors charge for a web search with any of their models, in dollars per 1,000.
-const SEARCH_FEES: [(&str, u64); 9] = [
-    ("anthropic", 10),
-    ("azure", 14),
-    ("azure_ai", 10),
-    ("bedrock_mantle", 12),
-    ("gemini", 14),
-    ("openai", 10),
-    ("vertex_ai", 14),
-    ("vertex_ai-language-models", 14),
-    ("xai", 5),
-];
+/// A standard rate, and the same rate in a service tier.
+struct RateChange {
+    before: PerMillion,
+    after: PerMillion,
+}
 
 /// A dollar per 1,000, in nano-dollars per million.
 const DOLLAR_PER_THOUSAND: u64 = 1_000_000_000_000;
 
 /// Completes the price of an entry. `mode` is the list's word for the kind of model.
 pub(super) fn fill(vendor: &str, mode: &str, price: &mut PartialPrice) {
-    let fee = SEARCH_FEES.iter().find(|(known, _)| *known == vendor);
+    let gaps = price_gaps(vendor);
     let can_search = matches!(mode, "chat" | "responses" | "image_generation" | "");
-    if let Some((_, dollars)) = fee.filter(|_| can_search) {
+    if let Some(dollars) = gaps.search_usd_per_1000.filter(|_| can_search) {
         let fee = &mut price.standard.rates.web_search;
         fee.get_or_insert(PerMillion(dollars * DOLLAR_PER_THOUSAND));
     }
-    if matches!(vendor, "mistral" | "xai") && price.regions.is_empty() {
-        let surcharges = ["eu", "us"].map(|region| (region.into(), PriceMultiplier(1_100_000)));
+    if let Some(percent) = gaps.regional_percent
+        && price.regions.is_empty()
+    {
+        let surcharges =
+            ["eu", "us"].map(|region| (region.into(), PriceMultiplier(percent * 10_000)));
         price.regions.extend(surcharges);
     }
-    if vendor == "mistral" && mode == "chat" {
-        add_priority_tier(price);
+    if let Some(percent) = gaps.priority_percent
+        && mode == "chat"
+    {
+        add_priority_tier(price, percent);
     }
     for (_, tier) in &mut price.tiers {
         fill_tier(tier, &price.standard);
     }
 }
 
-/// Mistral's priority tier costs 1.75 times as much. [`fill_tier`] derives the other rates.
-fn add_priority_tier(price: &mut PartialPrice) {
+/// Sets the input rate. [`fill_tier`] derives the other rates.
+fn add_priority_tier(price: &mut PartialPrice, percent: u64) {
     if price.tiers.iter().all(|(name, _)| **name != *"priority") {
         let mut tier = PartialRateTable::default();
         let input = price.standard.rates.input;
-        tier.rates.input = input.and_then(|it| it.scaled(PerMillion(100), PerMillion(175)));
+        tier.rates.input = input.and_then(|it| it.scaled(PerMillion(100), PerMillion(percent)));
         price.tiers.push(("priority".into(), tier));
     }
 }
@@ -89,16 +88,17 @@ fn fill_tier(tier: &mut PartialRateTable, standard: &PartialRateTable) {
 }
 
 /// Returns the standard rate and that of the tier, for a kind of token that has both.
-fn change(standard: &PartialRates, tier: &PartialRates) -> Option<(PerMillion, PerMillion)> {
+fn change(standard: &PartialRates, tier: &PartialRates) -> Option<RateChange> {
     let both = standard.with(tier, Option::zip);
-    both.input.or(both.output).or(both.image_output)
+    let (before, after) = both.input.or(both.output).or(both.image_output)?;
+    Some(RateChange { before, after })
 }
 
 /// Not every vendor extends a discount to its cache.
 fn fill_rates(
     tier: &mut PartialRates,
     standard: &PartialRates,
-    (before, after): (PerMillion, PerMillion),
+    RateChange { before, after }: RateChange,
 ) {
     let all = standard.with(tier, |standard, stated| {
         stated.or_else(|| standard?.scaled(before, after))

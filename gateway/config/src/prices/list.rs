@@ -58,7 +58,7 @@ pub enum ListError {
 pub struct ListedModel {
     /// The vendor, as named in the list.
     pub vendor: Box<str>,
-    /// Its price before any scheduled change. Charge by [`ListedModel::price_at`].
+    /// Its price before any scheduled change. Charge by `ListedModel::price_at`.
     pub price: Price,
     /// Later prices with the times from which they apply, earliest first.
     pub scheduled: Vec<(Timestamp, Price)>,
@@ -117,6 +117,7 @@ struct StoredPriceList {
     models: BTreeMap<Box<str>, KeptModel>,
 }
 
+#[serde_with::skip_serializing_none]
 #[derive(Deserialize, Serialize)]
 struct KeptModel {
     vendor: Box<str>,
@@ -124,16 +125,12 @@ struct KeptModel {
     /// write for an hour, output, reasoning.
     price: [u64; 6],
     /// All other parts of the price.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     more: Option<More>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     scheduled: Vec<ScheduledPrice>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     max_output_tokens: Option<u64>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     retires: Option<Box<str>>,
     /// Missing in lists that version 0.1 stored or sent.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     facts: Option<StoredFacts>,
 }
 
@@ -145,8 +142,6 @@ struct ScheduledPrice {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     more: Option<More>,
 }
-
-// === impl PriceList ===
 
 impl PriceList {
     /// Parses a published list that was fetched from `source` at `fetched_at`.
@@ -402,8 +397,6 @@ pub(super) fn name_of(source: &str) -> [u8; 32] {
     Sha256::digest(source.as_bytes()).into()
 }
 
-// === impl ListEntry ===
-
 impl ListEntry {
     fn parsed(model: ListedModel) -> Self {
         Self {
@@ -445,8 +438,6 @@ impl Eq for ListEntry {}
 fn is_part_of(listed: &str, vendor: &str) -> bool {
     *listed == *vendor || VENDOR_PARTS.contains(&(vendor, listed))
 }
-
-// === impl ListedModel ===
 
 impl ListedModel {
     /// Returns the price that applies at `now`.

@@ -4,7 +4,7 @@
 //! it applies, and the service tier: `input_cost_per_token`,
 //! `cache_read_input_token_cost_above_272k_tokens_priority`.
 //!
-//! Models for pictures, sound and rankings may have a price per unit instead.
+//! Models for images, audio and rankings may have a price per unit instead.
 //!
 //! `scheduled_pricing` has prices that replace those of the entry at a later time.
 //!
@@ -164,8 +164,7 @@ fn objects<'a>(entry: &Entry<'a>, name: &str) -> Option<Vec<Entry<'a>>> {
 fn complete_price(entry: &Entry<'_>, vendor: &str, mode: &str) -> Option<Price> {
     let mut price = price(entry)?;
     super::gaps::fill(vendor, mode, &mut price);
-    if vendor == "xai" {
-        // xAI's prices for long prompts apply from this length on, others above it.
+    if gateway_protocol::vendor::price_gaps(vendor).has_inclusive_thresholds {
         let tables = price.tiers.iter_mut().map(|(_, table)| table);
         let above = tables
             .chain([&mut price.standard])
@@ -255,7 +254,7 @@ fn read_rates(entry: &Entry<'_>, from: Option<u64>, price: &mut PartialPrice) ->
     Some(())
 }
 
-/// Reads the price per picture, second, character or search of a model that is sold by them.
+/// Reads the price per image, second, character or search of a model that is sold by them.
 fn read_unit(entry: &Entry<'_>, mode: &str, rates: &mut PartialRates) -> bool {
     let (names, rate) = match mode {
         "image_generation" | "image_edit" => (

@@ -86,8 +86,6 @@ enum PriceListLocation {
     File(PathBuf),
 }
 
-// === impl PriceSource ===
-
 impl PriceSource {
     /// Creates a source that reads a file.
     pub fn of_file(path: &Path, every: Duration) -> Self {

@@ -24,8 +24,6 @@ pub struct PriceStatusPublisher {
     state: ArcSwap<PriceStatus>,
 }
 
-// === impl PriceStatusPublisher ===
-
 impl PriceStatusPublisher {
     /// Returns the current state.
     pub fn state(&self) -> PriceStatus {

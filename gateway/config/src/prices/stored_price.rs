@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 /// The rates of tokens other than video, and of web searches, in the order of `policy::Buckets`.
 type RateRow = [u64; 12];
 
-/// The rates of pictures, seconds, characters and rerank searches.
+/// The rates of images, seconds, characters and rerank searches.
 type UnitRow = [u64; 4];
 
 /// The rates of video input and output.

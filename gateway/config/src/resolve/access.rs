@@ -36,10 +36,16 @@ pub(super) fn customers(
     for (index, customer) in file.customers.iter().enumerate() {
         let at = all.index(index);
         checks.once(&mut seen, "customer", &customer.name, &at.key("name"));
-        let limits = (customer.rate_limits.as_slice(), customer.budgets.as_slice());
         let kind = ScopeKind::Customer;
         plans.push(CustomerPlan {
-            scope: scope(checks, &at, kind, &customer.name, limits),
+            scope: scope(
+                checks,
+                &at,
+                kind,
+                &customer.name,
+                &customer.rate_limits,
+                &customer.budgets,
+            ),
             tools: tool_restriction(checks, names, &at, customer.mcp.as_ref()),
         });
     }
@@ -61,10 +67,16 @@ pub(super) fn teams(
             // Its customer is missing.
             continue;
         }
-        let limits = (team.rate_limits.as_slice(), team.budgets.as_slice());
         plans.push(TeamPlan {
             customer: team.customer.as_deref().map(Arc::from),
-            scope: scope(checks, &at, ScopeKind::Team, &team.name, limits),
+            scope: scope(
+                checks,
+                &at,
+                ScopeKind::Team,
+                &team.name,
+                &team.rate_limits,
+                &team.budgets,
+            ),
             tools: tool_restriction(checks, names, &at, team.mcp.as_ref()),
         });
     }

@@ -12,7 +12,7 @@ use super::url::parse_url;
 use super::{Checks, unknown};
 use crate::file::{AdminTokenEntry, ConfigFile, OidcIssuer, RoleEntry};
 use crate::live::{AdminAccess, AdminToken};
-use crate::permissions::Rights;
+use crate::permissions::Permissions;
 use crate::problem::FieldPath;
 use crate::sso::Issuer;
 
@@ -72,7 +72,7 @@ fn issuer(
     at: &FieldPath,
     entry: &OidcIssuer,
     names: &EntityNames,
-    roles: &BTreeMap<&str, Rights>,
+    roles: &BTreeMap<&str, Permissions>,
 ) -> Issuer {
     let url = checks.read(&at.key("issuer"), &entry.issuer.0);
     let url = url.unwrap_or_default();
@@ -88,7 +88,7 @@ fn issuer(
     let mut rights = BTreeMap::new();
     for (group, role) in &entry.roles {
         let at = at.key("roles").key(group);
-        rights.insert(group.clone(), rights_of(checks, &at, role, roles));
+        rights.insert(group.clone(), permissions_of(checks, &at, role, roles));
     }
     for (index, provider) in entry.providers.iter().flatten().enumerate() {
         if !names.has_provider(provider) {
@@ -118,17 +118,17 @@ fn issuer(
     }
 }
 
-fn rights_of(
+fn permissions_of(
     checks: &mut Checks<'_>,
     at: &FieldPath,
     role: &str,
-    roles: &BTreeMap<&str, Rights>,
-) -> Rights {
-    let rights = Rights::built_in(role).or_else(|| roles.get(role).copied());
+    roles: &BTreeMap<&str, Permissions>,
+) -> Permissions {
+    let rights = Permissions::built_in(role).or_else(|| roles.get(role).copied());
     rights.unwrap_or_else(|| {
         let known = BUILT_IN.iter().chain(roles.keys());
         checks.missing(at, role, unknown("role", role, known));
-        Rights::NONE
+        Permissions::NONE
     })
 }
 
@@ -136,7 +136,7 @@ fn roles<'f>(
     checks: &mut Checks<'_>,
     all: &FieldPath,
     entries: &'f [RoleEntry],
-) -> BTreeMap<&'f str, Rights> {
+) -> BTreeMap<&'f str, Permissions> {
     let mut seen = BTreeMap::new();
     let mut roles = BTreeMap::new();
     for (index, role) in entries.iter().enumerate() {
@@ -149,11 +149,11 @@ fn roles<'f>(
             );
             checks.problem(&at.key("name"), message);
         }
-        let mut rights = Rights::NONE;
+        let mut rights = Permissions::NONE;
         for (index, permission) in role.permissions.iter().enumerate() {
             for operation in &permission.operations {
                 let text = format!("{}:{}", permission.resource.as_str(), operation.as_str());
-                match Rights::parse(&text) {
+                match Permissions::parse(&text) {
                     Ok(more) => rights = rights.union(more),
                     Err(error) => {
                         checks.problem(&at.key("permissions").index(index), error.to_string());
@@ -170,16 +170,16 @@ fn rights(
     checks: &mut Checks<'_>,
     at: &FieldPath,
     entry: &AdminTokenEntry,
-    roles: &BTreeMap<&str, Rights>,
-) -> Rights {
-    let of_role = rights_of(checks, &at.key("role"), &entry.role, roles);
+    roles: &BTreeMap<&str, Permissions>,
+) -> Permissions {
+    let of_role = permissions_of(checks, &at.key("role"), &entry.role, roles);
     let Some(ceiling) = &entry.ceiling else {
         return of_role;
     };
-    let ceiling = Rights::parse_all(ceiling.iter().map(String::as_str));
+    let ceiling = Permissions::parse_all(ceiling.iter().map(String::as_str));
     of_role.intersection(ceiling.unwrap_or_else(|error| {
         checks.problem(&at.key("ceiling"), error.to_string());
-        Rights::NONE
+        Permissions::NONE
     }))
 }
 

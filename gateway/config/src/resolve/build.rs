@@ -192,8 +192,6 @@ pub(super) fn key(plan: KeyPlan, into: &ResolveContext<'_>, entries: &EntityInde
     }
 }
 
-// === impl PolicyBuilder ===
-
 impl PolicyBuilder<'_> {
     fn team(self, plan: TeamPlan) -> Team {
         Team {
@@ -231,12 +229,12 @@ impl PolicyBuilder<'_> {
                 ..plan.policy
             };
             let index = usize::from(model.provider.0);
-            let by = (&prices.vendors[index], &*prices.list);
             prices::from_list(
                 &mut model,
                 &plan.price,
                 &providers[index],
-                by,
+                &prices.vendors[index],
+                &prices.list,
                 self.into.now,
             );
             model

@@ -70,14 +70,14 @@ pub(super) fn governance(
     let at = FieldPath::root().key("governance");
     let governance = &file.governance;
     let global = &governance.global;
-    let limits = (global.rate_limits.as_slice(), global.budgets.as_slice());
     GovernancePlan {
         global: scope(
             checks,
             &at.key("global"),
             ScopeKind::Global,
             EVERYTHING,
-            limits,
+            &global.rate_limits,
+            &global.budgets,
         ),
         models: models(checks, names, &at.key("models"), file),
         users: governance
@@ -110,8 +110,14 @@ fn models(
             };
             checks.problem(&at.key("name"), message);
         }
-        let limits = (model.rate_limits.as_slice(), model.budgets.as_slice());
-        plans.push(scope(checks, &at, ScopeKind::Model, &model.name, limits));
+        plans.push(scope(
+            checks,
+            &at,
+            ScopeKind::Model,
+            &model.name,
+            &model.rate_limits,
+            &model.budgets,
+        ));
     }
     plans
 }
@@ -127,7 +133,6 @@ fn users(checks: &mut Checks<'_>, at: &FieldPath, users: &Users) -> UsersPlan {
         checks.warning(&at.key("from_body"), "has no effect without `trusted_from`");
     }
     let additional = at.key("additional_headers");
-    let limits = (users.rate_limits.as_slice(), users.budgets.as_slice());
     UsersPlan {
         header: header(checks, &at.key("header"), &users.header),
         additional_headers: users
@@ -144,7 +149,14 @@ fn users(checks: &mut Checks<'_>, at: &FieldPath, users: &Users) -> UsersPlan {
             .jwt
             .as_ref()
             .map(|jwt| token(checks, &at.key("jwt"), jwt)),
-        scope: scope(checks, at, ScopeKind::User, EACH, limits),
+        scope: scope(
+            checks,
+            at,
+            ScopeKind::User,
+            EACH,
+            &users.rate_limits,
+            &users.budgets,
+        ),
     }
 }
 

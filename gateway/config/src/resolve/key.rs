@@ -95,8 +95,14 @@ pub(crate) fn plan(
     key: &VirtualKey,
 ) -> KeyPlan {
     let hash = hash(checks, at, key);
-    let limits = (key.rate_limits.as_slice(), key.budgets.as_slice());
-    let scope = scope(checks, at, ScopeKind::VirtualKey, &key.name, limits);
+    let scope = scope(
+        checks,
+        at,
+        ScopeKind::VirtualKey,
+        &key.name,
+        &key.rate_limits,
+        &key.budgets,
+    );
     check_owner(checks, names, at, key);
     let not_before = moment(checks, &at.key("not_before"), key.not_before.as_ref());
     let expires_at = moment(checks, &at.key("expires_at"), key.expires_at.as_ref());
@@ -244,12 +250,18 @@ fn grants(
             checks.missing(&at.key("name"), &grant.name, message);
         }
         let entity = format!("{}/{}", key.name, grant.name);
-        let limits = (grant.rate_limits.as_slice(), grant.budgets.as_slice());
         grants.push(GrantPlan {
             provider: grant.name.as_str().into(),
             models,
             weight: grant.weight,
-            scope: scope(checks, &at, ScopeKind::VirtualKeyProvider, &entity, limits),
+            scope: scope(
+                checks,
+                &at,
+                ScopeKind::VirtualKeyProvider,
+                &entity,
+                &grant.rate_limits,
+                &grant.budgets,
+            ),
         });
     }
     grants

@@ -34,7 +34,8 @@ pub(super) fn scope(
     at: &FieldPath,
     kind: ScopeKind,
     entity: &str,
-    (rate_limits, budgets): (&[RateLimit], &[Budget]),
+    rate_limits: &[RateLimit],
+    budgets: &[Budget],
 ) -> ScopePlan {
     let entity: Arc<str> = entity.into();
     let mut scope = ScopePlan {

@@ -1,4 +1,4 @@
-//! Rights to the tools of MCP servers, and the prices and limits of these tools.
+//! Permissions to the tools of MCP servers, and the prices and limits of these tools.
 
 use std::sync::Arc;
 
@@ -132,14 +132,20 @@ fn server(checks: &mut Checks<'_>, at: &FieldPath, server: &file::McpServer) -> 
             .map(Into::into)
             .collect(),
     };
-    let limits = (server.rate_limits.as_slice(), server.budgets.as_slice());
     ToolServerPlan {
-        scope: scope(checks, at, ScopeKind::McpServer, &server.name, limits),
+        scope: scope(
+            checks,
+            at,
+            ScopeKind::McpServer,
+            &server.name,
+            &server.rate_limits,
+            &server.budgets,
+        ),
         policy,
     }
 }
 
-/// Returns the names at a server that `written` can mean. Rights and clients put the server's name
+/// Returns the names at a server that `written` can mean. Permissions and clients put the server's name
 /// before a tool's, and an approval that is written that way must not silently match nothing.
 fn own_names<'a>(server: &str, written: &'a str) -> impl Iterator<Item = &'a str> {
     let rest = written.strip_prefix(server);

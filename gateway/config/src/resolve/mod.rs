@@ -117,7 +117,7 @@ pub struct StartupConfig {
     pub drain_grace: Duration,
     /// The node's name: `cluster.node_id`, else the host's.
     pub node_id: String,
-    /// Folder of the write-ahead log of usage records and of the node's lock.
+    /// Directory of the write-ahead log of usage records and of the node's lock.
     pub data_dir: PathBuf,
     /// Unix socket over which a new process takes over the listeners.
     pub upgrade_socket: Option<PathBuf>,
@@ -235,12 +235,8 @@ pub fn check(
     document: &Document,
     references: References<'_>,
 ) -> Result<Vec<Problem>, Vec<Problem>> {
-    plan(
-        document,
-        references,
-        &ListInUse::for_check(&document.file, None),
-    )
-    .map(|(_, warnings)| warnings)
+    let list = ListInUse::for_check(&document.file, None);
+    plan(document, references, &list).map(|(_, warnings)| warnings)
 }
 
 /// The same, and warns of models that their vendors retire soon.
@@ -249,12 +245,8 @@ pub fn check_at(
     references: References<'_>,
     now: Timestamp,
 ) -> Result<Vec<Problem>, Vec<Problem>> {
-    plan(
-        document,
-        references,
-        &ListInUse::for_check(&document.file, Some(now)),
-    )
-    .map(|(_, warnings)| warnings)
+    let list = ListInUse::for_check(&document.file, Some(now));
+    plan(document, references, &list).map(|(_, warnings)| warnings)
 }
 
 /// Resolves only the store and the encryption keys of a file, so that commands work

@@ -48,12 +48,18 @@ pub(super) fn models(
             let message = format!("'{}' is also the full name of another model", entry.name);
             checks.problem(&at.key("name"), message);
         }
-        let limits = (entry.rate_limits.as_slice(), entry.budgets.as_slice());
-        let scope = scope(checks, &at, ScopeKind::Model, &entry.full_name(), limits);
+        let scope = scope(
+            checks,
+            &at,
+            ScopeKind::Model,
+            &entry.full_name(),
+            &entry.rate_limits,
+            &entry.budgets,
+        );
         let price = price_of(checks, &at, entry);
         if let Some(vendor) = vendors.get(usize::from(id.0)) {
             let provider = &file.providers[usize::from(id.0)];
-            look_up(checks, &at, entry, (provider, vendor), in_use);
+            look_up(checks, &at, entry, provider, vendor, in_use);
         }
         let upstream_name = entry.upstream_name.as_ref().unwrap_or(&entry.name);
         let policy = policy::Model {
@@ -96,7 +102,8 @@ fn look_up(
     checks: &mut Checks<'_>,
     at: &FieldPath,
     entry: &ModelEntry,
-    (provider, vendor): (&Provider, &Vendor),
+    provider: &Provider,
+    vendor: &Vendor,
     in_use: &ListInUse,
 ) {
     let is_priced_by_list = entry.price == Some(Price::Catalogue);
@@ -169,8 +176,8 @@ pub(super) fn aliases(
             match choose(names, choice) {
                 Ok(id) if ids.contains(&id) => checks.problem(&at, "is listed twice"),
                 Ok(id) => {
-                    let full = choice.split_once('/').unwrap_or_default();
-                    check_listed(checks, names, &at, full);
+                    let (provider, model) = choice.split_once('/').unwrap_or_default();
+                    check_listed(checks, names, &at, provider, model);
                     ids.push(id);
                 }
                 Err(message) => {

@@ -130,7 +130,8 @@ pub(super) fn from_list(
     model: &mut policy::Model,
     origin: &PriceOrigin,
     provider: &policy::Provider,
-    (vendor, list): (&Vendor, &PriceList),
+    vendor: &Vendor,
+    list: &PriceList,
     now: Timestamp,
 ) {
     let mut wanted = vendor.query(&provider.name, provider.dialect, &model.base_model);
@@ -175,7 +176,7 @@ fn entry_in_aws_region<'a>(
     list: &'a PriceList,
 ) -> Option<&'a ListedModel> {
     let region = vendor.aws_region.as_ref()?;
-    let entry = |folder: &str| list.entry(&format!("{folder}/{}", wanted.upstream_name));
+    let entry = |directory: &str| list.entry(&format!("{directory}/{}", wanted.upstream_name));
     let of_mantle =
         || entry(&format!("bedrock_mantle/{region}")).or_else(|| entry("bedrock_mantle"));
     let listed = vendor.is_mantle.then(of_mantle).flatten();

@@ -6,9 +6,8 @@ use std::time::Duration;
 
 use gateway_net::upstream::cloud::region_in;
 use gateway_net::upstream::{
-    EndpointConfig, HealthCheckConfig, Http2, ResponseTimeout, Timeouts, UpstreamConfig, is_mantle,
+    EndpointConfig, HealthCheckConfig, Http2, ResponseTimeout, Timeouts, UpstreamConfig,
 };
-use gateway_protocol::openai::chat;
 use gateway_protocol::vendor::{self, MANTLE, ResponsesApi};
 use http::uri::PathAndQuery;
 use http::{HeaderName, Uri};
@@ -77,7 +76,7 @@ impl Vendor {
             true => {
                 provider.name.eq_ignore_ascii_case(MANTLE) && dialect(provider) != Dialect::Bedrock
             }
-            false => host.is_some_and(is_mantle),
+            false => host.is_some_and(vendor::is_mantle),
         };
         let stated_region = || {
             let region = provider.auth.as_ref()?.region.as_ref()?;
@@ -94,7 +93,7 @@ impl Vendor {
             surcharge: text.as_deref().and_then(|url| surcharge(url, host)),
             name: at_address
                 .or(known)
-                .map(|known| known.vendor())
+                .map(|known| known.listed_name())
                 .or(is_mantle.then_some(MANTLE)),
             is_direct: at_address.is_some(),
             has_listed_apis: provider.responses_api.unwrap_or(at_address.is_some()),
@@ -137,9 +136,9 @@ impl Vendor {
 
 /// Returns the name of the multiplier for a regional address.
 fn surcharge(url: &str, host: Option<&str>) -> Option<&'static str> {
-    match host.and_then(vendor::region_of) {
-        Some(("us", _)) => Some("us"),
-        Some(("gov", _)) => Some("gov"),
+    match host.and_then(|host| vendor::at(host)?.region(host)) {
+        Some("us") => Some("us"),
+        Some("gov") => Some("gov"),
         // Lists have no other regions. All have the same surcharge.
         Some(_) => Some("eu"),
         None => {
@@ -214,10 +213,6 @@ fn plan(
         });
         secrets.push(auth.placeholder());
     }
-    let refuses_usage_option = endpoints.iter().all(|endpoint| {
-        let host = endpoint.base_url.host();
-        host.is_some_and(chat::refuses_stream_options)
-    });
     let vendor = Vendor::of(checks, provider);
     let upstream = UpstreamConfig {
         name: Arc::clone(&name),
@@ -228,12 +223,13 @@ fn plan(
         egress: node.private.egress_rule(provider.allow_private_addresses),
         credentials: secrets,
         auth,
-        vendor: vendor.name,
+        vendor: vendor.name.and_then(vendor::find),
+        profile: profile(checks, at, provider),
         is_hosted: vendor.is_hosted(dialect),
         timeouts: timeouts(checks, &at.key("timeouts"), &provider.timeouts),
         retries,
         responses_api: responses_api(checks, provider),
-        usage_in_stream: provider.usage_in_stream == UsageInStream::Always && !refuses_usage_option,
+        usage_in_stream: provider.usage_in_stream == UsageInStream::Always,
         complete_on_disconnect: (provider.on_disconnect).map(|it| it == OnDisconnect::Complete),
         pass_client_credential: provider.client_credential == ClientCredential::Pass,
         forward_identity_headers: provider.forward_identity_headers,
@@ -244,7 +240,6 @@ fn plan(
             file::Http2::Never => Http2::Never,
         },
     };
-    let limits = (provider.rate_limits.as_slice(), provider.budgets.as_slice());
     ProviderPlan {
         policy: policy::Provider {
             name,
@@ -255,7 +250,14 @@ fn plan(
             scope: None,
         },
         upstream,
-        scope: scope(checks, at, ScopeKind::Provider, &provider.name, limits),
+        scope: scope(
+            checks,
+            at,
+            ScopeKind::Provider,
+            &provider.name,
+            &provider.rate_limits,
+            &provider.budgets,
+        ),
     }
 }
 
@@ -309,7 +311,7 @@ pub(super) fn allow_list(
             let message = unknown(&what, model, names.models_of(provider));
             checks.missing(&at.index(index), model, message);
         }
-        check_listed(checks, names, &at.index(index), (provider, model));
+        check_listed(checks, names, &at.index(index), provider, model);
     }
     AllowList::from_names(models.to_vec()).unwrap_or_else(|error| {
         checks.problem(at, error.to_string());
@@ -320,7 +322,7 @@ pub(super) fn allow_list(
 /// Default timeout for the response headers of a stream.
 const STREAM_HEAD: Duration = Duration::from_secs(60);
 /// Default timeout of a response that is not streamed, and so of its headers.
-const WHOLE_ANSWER: Duration = Duration::from_secs(600);
+const WHOLE_RESPONSE: Duration = Duration::from_secs(600);
 
 fn timeouts(checks: &mut Checks<'_>, at: &FieldPath, timeouts: &file::Timeouts) -> Timeouts {
     let mut given = |name: &str, length: &Option<file::DurationText>| {
@@ -333,7 +335,7 @@ fn timeouts(checks: &mut Checks<'_>, at: &FieldPath, timeouts: &file::Timeouts) 
     let total = given("total", &timeouts.total);
     let first_byte = ResponseTimeout {
         stream: first_byte.unwrap_or(STREAM_HEAD),
-        unary: unary.or(first_byte).unwrap_or(WHOLE_ANSWER),
+        unary: unary.or(first_byte).unwrap_or(WHOLE_RESPONSE),
     };
     Timeouts {
         connect: checks.positive(&at.key("connect"), &timeouts.connect),
@@ -344,7 +346,7 @@ fn timeouts(checks: &mut Checks<'_>, at: &FieldPath, timeouts: &file::Timeouts) 
             Some(total) => ResponseTimeout::both(total),
             None => ResponseTimeout {
                 stream: ResponseTimeout::NEVER,
-                unary: WHOLE_ANSWER.max(first_byte.unary),
+                unary: WHOLE_RESPONSE.max(first_byte.unary),
             },
         },
     }
@@ -500,6 +502,27 @@ fn azure_api(uri: &Uri, dialect: Dialect) -> Option<Uri> {
     format!("{uri}{path}").parse().ok()
 }
 
+fn profile(
+    checks: &mut Checks<'_>,
+    at: &FieldPath,
+    provider: &file::Provider,
+) -> Option<&'static vendor::Vendor> {
+    let name = provider.profile.as_deref()?;
+    let found = vendor::find(name);
+    if found.is_none() {
+        let known: Vec<String> = vendor::all().map(|it| it.name.to_owned()).collect();
+        let advice = match crate::validate::nearest(name, &known) {
+            Some(nearest) => format!("did you mean '{nearest}'?"),
+            None => "name a known provider, such as 'openai', 'mistral' or 'vllm'".to_owned(),
+        };
+        checks.problem(
+            &at.key("profile"),
+            format!("unknown profile '{name}'; {advice}"),
+        );
+    }
+    found
+}
+
 fn responses_api(checks: &Checks<'_>, provider: &file::Provider) -> ResponsesApi {
     match provider.responses_api {
         Some(true) => return ResponsesApi::Preferred,
@@ -509,8 +532,8 @@ fn responses_api(checks: &Checks<'_>, provider: &file::Provider) -> ResponsesApi
     // A server at another address may have the API that the vendor of this name lacks.
     let vendor = Vendor::of(checks, provider);
     let name = vendor.name.filter(|_| vendor.is_direct);
-    let known = name.and_then(vendor::find);
-    known.map_or(ResponsesApi::Passed, |known| known.responses_api())
+    let known = provider.profile.as_deref().or(name).and_then(vendor::find);
+    known.map_or(ResponsesApi::Passed, |known| known.responses_api)
 }
 
 /// The protocol of a provider kind.

@@ -42,8 +42,8 @@ pub(super) fn rules(
             let at = at.key("fallbacks").index(index);
             match choose(names, fallback) {
                 Ok(_) => {
-                    let full = fallback.split_once('/').unwrap_or_default();
-                    check_listed(checks, names, &at, full);
+                    let (provider, model) = fallback.split_once('/').unwrap_or_default();
+                    check_listed(checks, names, &at, provider, model);
                 }
                 Err(message) => {
                     checks.missing(&at, fallback, message);
@@ -142,7 +142,7 @@ fn target(checks: &mut Checks<'_>, names: &EntityNames, at: &FieldPath, target: 
         return;
     }
     if let Some(model) = model {
-        check_listed(checks, names, &at.key("model"), (provider, model));
+        check_listed(checks, names, &at.key("model"), provider, model);
     }
     if let Some(model) = model
         && !names.has(provider, model)

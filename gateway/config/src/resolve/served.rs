@@ -56,8 +56,6 @@ pub(super) struct ModelPatterns {
 /// The models that the list has for one provider, by the names that its API knows.
 type Listed<'l> = BTreeMap<&'l str, (&'l str, &'l ListedModel)>;
 
-// === impl ListInUse ===
-
 impl ListInUse {
     pub(super) fn new(list: Arc<PriceList>, file: &ConfigFile, now: Timestamp) -> Self {
         Self {
@@ -131,8 +129,6 @@ impl ListInUse {
 fn day(now: Timestamp) -> Box<str> {
     now.to_date().into()
 }
-
-// === impl ModelPatterns ===
 
 impl ModelPatterns {
     /// Returns true if the provider may serve a model of this name.
@@ -279,7 +275,8 @@ pub(super) fn check_listed(
     checks: &mut Checks<'_>,
     names: &EntityNames,
     at: &FieldPath,
-    (provider, model): (&str, &str),
+    provider: &str,
+    model: &str,
 ) {
     if names.is_unlisted(provider, model) {
         let message = unlisted(provider, model, names.models_of(provider));

@@ -96,7 +96,7 @@ pub(super) fn retention(checks: &mut Checks<'_>, file: &ConfigFile, node: &str) 
     Retention {
         usage: kept("usage", &file.retention.usage),
         audit: kept("audit", &file.retention.audit),
-        archive: archive.map(|folder| Archive::new(Path::new(&folder), node)),
+        archive: archive.map(|directory| Archive::new(Path::new(&directory), node)),
     }
 }
 

@@ -3,6 +3,8 @@
 use std::sync::Arc;
 
 use gateway_mcp::{McpConfig, ToolRedaction};
+use gateway_net::upstream::Upstream;
+use gateway_protocol::vendor::Profile;
 use policy::{BaseConfig, Snapshot, VirtualKey};
 
 use super::build::{self, BuiltBase};
@@ -22,6 +24,13 @@ use crate::load::Document;
 use crate::problem::{FieldPath, Problem, api_place};
 use crate::prompts::PromptLibrary;
 use crate::reference::References;
+
+/// Where a configuration gets its referenced values, its encryption keys and its prices.
+struct Sources<'a> {
+    references: References<'a>,
+    ring: &'a KeyRing,
+    in_use: &'a ListInUse,
+}
 
 /// A resolved document.
 #[derive(Debug)]
@@ -66,7 +75,11 @@ pub fn resolve(document: &Document, into: &ResolveContext<'_>) -> Result<Resolve
         document,
         plan.base,
         &entries,
-        (references, &plan.ring, &in_use),
+        Sources {
+            references,
+            ring: &plan.ring,
+            in_use: &in_use,
+        },
         Tolerate::Known(dangling.in_base()),
     );
     let mut problems = clashes(document, &plan.keys, into.previous, &entries);
@@ -92,6 +105,7 @@ pub fn resolve(document: &Document, into: &ResolveContext<'_>) -> Result<Resolve
     let policy = with_file_keys(built.parts, plan.keys, into, &entries);
     let unresolved = into.previous.map(|live| live.unresolved.clone());
     let mut live = LiveConfig {
+        profiles: profiles(&policy, &built.upstreams),
         policy,
         upstreams: built.upstreams,
         counters: Arc::clone(into.counters),
@@ -119,6 +133,14 @@ pub fn resolve(document: &Document, into: &ResolveContext<'_>) -> Result<Resolve
         warnings,
         ring: plan.ring,
     })
+}
+
+fn profiles(policy: &Snapshot, upstreams: &[Arc<Upstream>]) -> Arc<[Profile]> {
+    let profiles = policy.models().iter().map(|model| {
+        let provider = &upstreams[usize::from(model.provider.0)].config;
+        provider.resolve_profile(&model.base_model, &model.upstream_name)
+    });
+    profiles.collect()
 }
 
 /// Builds a snapshot in which `keys` replace the keys of the previous file.
@@ -167,7 +189,16 @@ pub(crate) fn base_tolerating(
     let references = References::Resolve(into.environment);
     let merged = merge(document, entries)?;
     let in_use = list_in_use(&merged.file, into);
-    let base = check_merged(&merged, entries, (references, ring, &in_use), tolerate)?;
+    let base = check_merged(
+        &merged,
+        entries,
+        Sources {
+            references,
+            ring,
+            in_use: &in_use,
+        },
+        tolerate,
+    )?;
     if let Tolerate::Known(_) = tolerate {
         let lost = removed_names::problems(Some(previous), &base.names, entries);
         if !lost.is_empty() {
@@ -177,8 +208,10 @@ pub(crate) fn base_tolerating(
     let (built, rest) = build_base(&merged, base, into, entries)?;
     let mut entries = entries.clone();
     entries.set_names(Arc::new(rest.names));
+    let policy = previous.policy.with_base(into.revision, built.parts);
     let mut live = LiveConfig {
-        policy: previous.policy.with_base(into.revision, built.parts),
+        profiles: profiles(&policy, &built.upstreams),
+        policy,
         upstreams: built.upstreams,
         bounds: rest.bounds,
         users: built.users,
@@ -269,7 +302,7 @@ fn check_base(
     document: &Document,
     alone: BasePlan,
     entries: &EntityIndex,
-    by: (References<'_>, &KeyRing, &ListInUse),
+    sources: Sources<'_>,
     tolerate: Tolerate<'_>,
 ) -> Result<(Option<Document>, BasePlan), Vec<Problem>> {
     if !EntityKind::ALL
@@ -279,14 +312,18 @@ fn check_base(
         return Ok((None, alone));
     }
     let merged = merge(document, entries)?;
-    let base = check_merged(&merged, entries, by, tolerate)?;
+    let base = check_merged(&merged, entries, sources, tolerate)?;
     Ok((Some(merged), base))
 }
 
 fn check_merged(
     merged: &Document,
     entries: &EntityIndex,
-    (references, ring, in_use): (References<'_>, &KeyRing, &ListInUse),
+    Sources {
+        references,
+        ring,
+        in_use,
+    }: Sources<'_>,
     tolerate: Tolerate<'_>,
 ) -> Result<BasePlan, Vec<Problem>> {
     let mut checks = Checks::new(CheckSubject::Document(merged), references, ring);

@@ -26,7 +26,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use sha2::{Digest, Sha256};
 
-use crate::permissions::Rights;
+use crate::permissions::Permissions;
 use crate::users::{JwksCache, KeySetError, TokenError, TokenVerifier};
 
 /// Maximum time for one call of the issuer.
@@ -53,8 +53,8 @@ pub struct Issuer {
     pub groups_claim: String,
     /// True if it may have a private address.
     pub allow_private: bool,
-    /// The rights on the admin API, by group.
-    pub roles: BTreeMap<String, Rights>,
+    /// The permissions on the admin API, by group.
+    pub roles: BTreeMap<String, Permissions>,
     /// The team of personal keys, by group.
     pub teams: BTreeMap<String, String>,
     /// The customer of personal keys without a team, by group.
@@ -271,10 +271,10 @@ impl Issuer {
             .is_none_or(|url| self.has_url(url))
     }
 
-    /// The rights of a person with these groups on the admin API.
-    pub fn rights(&self, groups: &[String]) -> Rights {
+    /// The permissions of a person with these groups on the admin API.
+    pub fn rights(&self, groups: &[String]) -> Permissions {
         let rights = groups.iter().filter_map(|group| self.roles.get(group));
-        rights.fold(Rights::NONE, |all, more| all.union(*more))
+        rights.fold(Permissions::NONE, |all, more| all.union(*more))
     }
 
     /// The field and the name of the team or customer of a person's keys.

@@ -5,11 +5,14 @@ use crate::permissions::{AdminOperation, AdminResource};
 
 fn issuer() -> Issuer {
     let one = |group: &str, name: &str| BTreeMap::from([(group.to_owned(), name.to_owned())]);
-    let read = Rights::one(AdminResource::Usage, AdminOperation::Read);
+    let read = Permissions::one(AdminResource::Usage, AdminOperation::Read);
     Issuer {
         name: "corp".into(),
         groups_claim: "groups".to_owned(),
-        roles: BTreeMap::from([("sre".to_owned(), Rights::ALL), ("fin".to_owned(), read)]),
+        roles: BTreeMap::from([
+            ("sre".to_owned(), Permissions::ALL),
+            ("fin".to_owned(), read),
+        ]),
         teams: one("search-devs", "search"),
         customers: one("guests", "acme"),
         ..Issuer::default()
@@ -29,12 +32,12 @@ fn groups_decide_rights_team_and_customer() {
     };
     let person = of(json!(["search-devs", "fin", "others"])).expect("known groups");
     assert_eq!((person.name.as_str(), person.groups.len()), ("a@b", 2));
-    assert!(!issuer.rights(&person.groups).is_within(Rights::NONE));
-    assert!(issuer.rights(&person.groups) != Rights::ALL);
+    assert!(!issuer.rights(&person.groups).is_within(Permissions::NONE));
+    assert!(issuer.rights(&person.groups) != Permissions::ALL);
     assert_eq!(issuer.owner(&person.groups), Some(("team", "search")));
     let guest = of(json!("guests")).expect("one group");
     assert_eq!(issuer.owner(&guest.groups), Some(("customer", "acme")));
-    assert_eq!(issuer.rights(&guest.groups), Rights::NONE);
+    assert_eq!(issuer.rights(&guest.groups), Permissions::NONE);
     for unknown in [json!(["others"]), json!([]), json!(7), Value::Null] {
         assert_eq!(of(unknown.clone()), None, "{unknown}");
     }

@@ -254,8 +254,8 @@ fn a_known_provider_needs_only_its_region() {
             ("openai.gpt-oss-120b", Some("/v1"), ResponsesApi::Passed),
             ("qwen.qwen3-32b", Some("/v1"), ResponsesApi::Missing),
         ] {
-            let upstream = &live.upstreams[0];
-            let found = (upstream.prefix_of(model), upstream.responses_api_of(model));
+            let profile = live.upstreams[0].config.resolve_profile(model, model);
+            let found = (profile.path_prefix, profile.responses_api);
             match kind {
                 "openai" => assert_eq!(found, (prefix, api), "{model}"),
                 _ => assert_eq!(found.0, None),

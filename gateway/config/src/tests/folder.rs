@@ -1,4 +1,4 @@
-//! A folder of `*.yaml` is one document.
+//! A directory of `*.yaml` is one document.
 
 use std::fs;
 use std::path::Path;
@@ -7,8 +7,8 @@ use tempfile::TempDir;
 
 use crate::{References, check, load};
 
-/// Writes the files, loads the folder, and shows what is wrong, file names
-/// without the folder.
+/// Writes the files, loads the directory, and shows what is wrong, file names
+/// without the directory.
 fn judge(files: &[(&str, &str)]) -> String {
     let folder = TempDir::new().expect("a folder");
     for (name, text) in files {

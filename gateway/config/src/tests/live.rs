@@ -50,7 +50,9 @@ fn mistral_is_not_asked_for_the_usage_of_streams() {
         let text =
             format!("version: 1\nproviders: [{{name: mistral, keys: [{{value: k}}]{more}}}]");
         let live = resolved(&text, &Arc::new(CounterTable::new())).live;
-        let asked = live.upstreams.iter().map(|it| it.config.usage_in_stream);
+        let asked = live.upstreams.iter().map(|it| {
+            it.config.usage_in_stream && !it.config.resolve_profile("m", "m").always_streams_usage
+        });
         assert_eq!(asked.collect::<Vec<_>>(), [is_asked]);
     }
 }

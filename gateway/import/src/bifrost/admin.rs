@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use gateway_config::permissions::Rights;
+use gateway_config::permissions::Permissions;
 
 use super::BifrostImport;
 use crate::names::{Alphabet, NameAllocator};
@@ -67,7 +67,9 @@ impl BifrostImport<'_> {
                 continue;
             }
             source.mark_read(&["name", "dac", "description"]);
-            let name = allocator.fit(wanted, Alphabet::Any, |it| Rights::built_in(it).is_none());
+            let name = allocator.fit(wanted, Alphabet::Any, |it| {
+                Permissions::built_in(it).is_none()
+            });
             let permissions = source.items("permissions").iter().filter_map(permission);
             let mut role = Block::default();
             role.put("name", text(&name))

@@ -99,7 +99,7 @@ impl<'a> BifrostImport<'a> {
         ];
         for (unit, amount, period) in pairs {
             match (node.field(amount), node.field(period)) {
-                (Some(amount), Some(period)) => limits.rate(self.notes, unit, (amount, period)),
+                (Some(amount), Some(period)) => limits.rate(self.notes, unit, amount, period),
                 (Some(amount), None) => {
                     let why = "the limit is not imported: its period is missing";
                     self.notes.add(amount, why);

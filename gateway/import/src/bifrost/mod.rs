@@ -1,7 +1,7 @@
 //! Converts Bifrost's `config.json`.
 //!
 //! Ids become names. The import lists every model that the file names anywhere. A provider
-//! whose keys serve all models also gets those of the price list. Model lists (`rights`),
+//! whose keys serve all models also gets those of the price list. Model lists (`permissions`),
 //! and providers for virtual keys that are restricted to some credentials (`split`), are
 //! therefore written last.
 
@@ -12,19 +12,19 @@ mod governance;
 mod limits;
 mod mcp;
 mod operations;
+mod permissions;
 mod price;
 mod provider;
 mod provider_options;
 mod reason;
-mod rights;
 mod rule;
 mod split;
 mod virtual_key;
 
 use std::collections::BTreeMap;
 
+use permissions::{ModelListOwner, Permissions};
 pub(crate) use reason::reason;
-use rights::{ModelListOwner, Rights};
 use split::Split;
 
 use crate::amount::is_amount;
@@ -54,7 +54,7 @@ struct BifrostImport<'a> {
     /// Provider index and key index of credentials, by id and by name.
     credentials: BTreeMap<&'a str, Vec<(usize, usize)>>,
     /// Model lists, written at the end.
-    rights: Vec<(ModelListOwner, Rights)>,
+    rights: Vec<(ModelListOwner, Permissions)>,
     splits: Vec<Split>,
     /// Names of customers, teams and virtual keys by (kind, id).
     owners: BTreeMap<(&'static str, &'a str), String>,
@@ -105,7 +105,7 @@ pub(crate) fn plan(root: &SourceNode, notes: &mut Notes) -> ImportPlan {
     if let Some(cluster) = root.field("cluster_config") {
         import.cluster(cluster);
     }
-    import.finish_rights();
+    import.finish_permissions();
     import.without_models(root);
     import.mcp(root);
     if import.plan.keys.is_empty() {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use gateway_config::prices::ModelMode;
 
 use super::BifrostImport;
-use super::rights::ModelListOwner;
+use super::permissions::ModelListOwner;
 use crate::plan::{Model, Provider, listed_mode, listed_models};
 use crate::price::{PART, PriceFieldOutcome, Prices, is_price};
 use crate::source::{SourceNode, json};
@@ -188,7 +188,7 @@ fn is_match(name: &str, pattern: &str, is_exact: bool) -> bool {
     }
 }
 
-/// Prices of text must not replace those of sound and pictures, only because the name begins alike.
+/// Prices of text must not replace those of audio and images, only because the name begins alike.
 fn is_for_media(model: &str) -> bool {
     let words = ["audio", "image", "transcribe", "tts", "whisper"];
     words.iter().any(|word| model.contains(word))

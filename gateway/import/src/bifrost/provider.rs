@@ -6,8 +6,8 @@ use gateway_config::prices::builtin;
 
 use super::BifrostImport;
 use super::cloud::entra;
+use super::permissions::ModelListOwner;
 use super::provider_options::overridden_url;
-use super::rights::ModelListOwner;
 use crate::address::{self, Layout, base_url, is_loopback, is_private};
 use crate::amount::shares;
 use crate::cloud::Cloud;

@@ -2,7 +2,7 @@
 
 use super::BifrostImport;
 use super::limits::Owner;
-use super::rights::{ModelListOwner, Rights};
+use super::permissions::{ModelListOwner, Permissions};
 use crate::amount::shares;
 use crate::names::{Alphabet, NameAllocator};
 use crate::plan::{self, Grant, VirtualKey};
@@ -11,7 +11,7 @@ use crate::source::SourceNode;
 /// A provider of a virtual key whose weight is not final.
 struct GrantDraft {
     grant: Grant,
-    rights: Option<Rights>,
+    rights: Option<Permissions>,
     /// Weight of the provider in the source.
     weight: u64,
     /// Fraction of the weight that belongs to this address.

@@ -64,8 +64,6 @@ const SHARED_BASE: &[&str] = &[
     "openrouter",
 ];
 
-// === impl ModelListEntry ===
-
 impl<'a> ModelListEntry<'a> {
     /// Returns a setting. An empty text counts as absent, as in LiteLLM.
     pub(super) fn field(&self, name: &str) -> Option<&'a SourceNode> {
@@ -125,8 +123,6 @@ fn name<'a>(owner: &'a SourceNode, field: &str) -> Result<&'a str, LeftOut<'a>> 
     let text = node.as_text().map(str::trim);
     text.ok_or_else(|| (node, "expected a name".to_owned()))
 }
-
-// === impl LiteLlmImport ===
 
 impl<'a> LiteLlmImport<'a> {
     pub(super) fn entry(&mut self, node: &'a SourceNode) {

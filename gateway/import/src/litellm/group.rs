@@ -105,11 +105,6 @@ fn reduced(level: &[Share]) -> Vec<u64> {
     }
 }
 
-/// Returns true if two shares have the same proportion as two weights.
-fn is_proportional(shares: (u64, u64), weights: (u64, u64)) -> bool {
-    u128::from(shares.0) * u128::from(weights.1) == u128::from(shares.1) * u128::from(weights.0)
-}
-
 impl<'a> LiteLlmImport<'a> {
     /// Sets the weight of each credential from the first model that uses it. Removes
     /// the model list of credentials that serve every model of their provider.
@@ -170,7 +165,10 @@ impl<'a> LiteLlmImport<'a> {
         let weight = |share: &Share| self.plan.providers[share.provider].keys[share.key].weight;
         level.iter().all(|one| {
             let mut beside = level.iter().filter(|two| two.provider == one.provider);
-            beside.all(|two| is_proportional((one.weight, two.weight), (weight(one), weight(two))))
+            beside.all(|two| {
+                u128::from(one.weight) * u128::from(weight(two))
+                    == u128::from(two.weight) * u128::from(weight(one))
+            })
         })
     }
 

@@ -79,7 +79,8 @@ impl Limits {
         &mut self,
         notes: &mut Notes,
         unit: &'static str,
-        (amount, period): (&SourceNode, &SourceNode),
+        amount: &SourceNode,
+        period: &SourceNode,
     ) {
         let most = amount.as_number().and_then(whole);
         let (Some(most), Some(written)) = (most, period.as_text()) else {

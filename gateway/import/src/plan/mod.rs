@@ -108,8 +108,6 @@ pub(crate) struct Credential {
     pub(crate) comment: String,
 }
 
-// === impl Credential ===
-
 impl Credential {
     /// What Tyr calls the credential of a provider with `auth`.
     pub(crate) fn of_cloud(auth: &CloudAuth) -> Self {

@@ -90,12 +90,12 @@ fn base_model(provider: &Provider, model: &Model, listed: &str) -> Option<String
 /// Returns the name in the price list of the vendor behind a provider: by its address, else
 /// by its name in the source.
 pub(crate) fn vendor_of(name: &str, url: &str) -> Option<&'static str> {
-    if host(url).is_some_and(|host| gateway_net::upstream::is_mantle(&host)) {
+    if host(url).is_some_and(|host| vendor::is_mantle(&host)) {
         return Some(vendor::MANTLE);
     }
     let at_address = host(url).and_then(|host| vendor::at(&host));
     let known = at_address.or_else(|| vendor::find(name));
-    known.map(|known| known.vendor())
+    known.map(|known| known.listed_name())
 }
 
 /// Returns the models that the price list has for a provider, by the names that its API

@@ -222,10 +222,8 @@ const FIRST_BYTE_UNARY: &str = "600s";
 
 impl Network {
     fn write(&self, block: &mut Block) {
-        let (stream, any) = (
-            self.stream_first_byte.as_deref(),
-            self.first_byte.as_deref(),
-        );
+        let stream = self.stream_first_byte.as_deref();
+        let any = self.first_byte.as_deref();
         let lengths = [
             ("first_byte", stream.or(any)),
             (

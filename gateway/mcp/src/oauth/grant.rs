@@ -126,8 +126,6 @@ impl Debug for GrantRecord {
     }
 }
 
-// === impl Grants ===
-
 impl Grants {
     pub(crate) fn new(store: Option<Arc<dyn GrantStore>>) -> Self {
         Grants {
@@ -161,8 +159,6 @@ impl Grants {
         Some(grant)
     }
 }
-
-// === impl Grant ===
 
 impl Grant {
     /// Waits for an access token that `is_usable`, or for the lease.

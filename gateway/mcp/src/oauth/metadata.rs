@@ -38,8 +38,6 @@ struct ServerMetadata {
     token_endpoint_auth_methods_supported: Option<Vec<String>>,
 }
 
-// === impl TokenEndpoint ===
-
 impl TokenEndpoint {
     /// A URL of which nothing else is known. Every server has to accept a header.
     pub(super) fn at(url: Uri) -> Self {

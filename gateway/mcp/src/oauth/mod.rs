@@ -90,7 +90,7 @@ struct IssuedToken {
     valid_until: Option<Instant>,
 }
 
-/// The answer to a token request.
+/// The response to a token request.
 #[derive(Deserialize)]
 struct TokenAnswer {
     access_token: String,
@@ -105,8 +105,6 @@ struct DocumentClient {
     clients: Arc<ClientPool>,
     egress: EgressRule,
 }
-
-// === impl OauthError ===
 
 impl OauthError {
     /// Returns true if the server may not have found the client's id or secret.
@@ -123,8 +121,6 @@ impl OauthError {
         }
     }
 }
-
-// === impl OauthCredential ===
 
 impl OauthCredential {
     pub(crate) fn new(
@@ -311,29 +307,29 @@ impl OauthCredential {
     ) -> Result<(AccessToken, Option<String>), OauthError> {
         let began = SystemClock.now();
         let request = self.token_request(endpoint, refresh_token);
-        let mut answer = self.calls.document(request).await;
+        let mut response = self.calls.document(request).await;
         // Metadata lists the methods of the server. Only a refusal shows that of this client.
         let has_header = endpoint.takes_basic && self.client.client_secret.is_some();
-        if has_header && answer.as_ref().is_err_and(OauthError::is_about_client) {
+        if has_header && response.as_ref().is_err_and(OauthError::is_about_client) {
             endpoint.takes_basic = false;
             let request = self.token_request(endpoint, refresh_token);
-            answer = self.calls.document(request).await;
+            response = self.calls.document(request).await;
         }
-        let answer: TokenAnswer = answer?;
+        let response: TokenAnswer = response?;
         let is_bearer = |kind: &String| kind.eq_ignore_ascii_case("bearer");
-        if !answer.token_type.as_ref().is_none_or(is_bearer) {
+        if !response.token_type.as_ref().is_none_or(is_bearer) {
             let (host, reason) = (host(&endpoint.url), "the token is not a bearer token");
             return Err(OauthError::Answer { host, reason });
         }
-        let lifetime = token_seconds(&answer.expires_in).map(|seconds| {
+        let lifetime = token_seconds(&response.expires_in).map(|seconds| {
             Duration::try_from_secs_f64(seconds).map_or(LONGEST, |it| it.min(LONGEST))
         });
         let access = AccessToken {
-            token: answer.access_token,
+            token: response.access_token,
             audience: self.audience(),
             expires_at: lifetime.map(|it| began.plus(it).0),
         };
-        Ok((access, answer.refresh_token))
+        Ok((access, response.refresh_token))
     }
 
     fn token_request(
@@ -376,8 +372,6 @@ impl fmt::Debug for OauthCredential {
     }
 }
 
-// === impl DocumentClient ===
-
 impl DocumentClient {
     /// Parses a URL that a server names.
     fn url(&self, text: &str) -> Result<Uri, OauthError> {
@@ -388,7 +382,7 @@ impl DocumentClient {
         is_usable.then_some(uri).ok_or_else(refuse)
     }
 
-    /// Sends a request whose answer is a JSON document.
+    /// Sends a request whose response is a JSON document.
     async fn document<T: DeserializeOwned>(
         &self,
         request: Request<Full<Bytes>>,

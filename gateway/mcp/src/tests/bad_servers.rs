@@ -22,15 +22,15 @@ async fn faulty(fault: Fault) -> SocketAddr {
         if let Some(fault) = fault(&method, &message) {
             return fault;
         }
-        let Some(result) = right_answer(&method) else {
-            return no_answer(&message).into_response();
+        let Some(result) = right_response(&method) else {
+            return no_response(&message).into_response();
         };
         Json(json!({"jsonrpc": "2.0", "id": message["id"], "result": result})).into_response()
     };
     serve(Router::new().route("/mcp", post(answer))).await
 }
 
-fn right_answer(method: &str) -> Option<Value> {
+fn right_response(method: &str) -> Option<Value> {
     Some(match method {
         "initialize" => json!({
             "protocolVersion": "2025-11-25",
@@ -157,7 +157,7 @@ async fn half_an_emoji_does_not_cost_the_result() {
 async fn unknown_and_repeated_fields_of_events_are_ignored() {
     let fault: Fault = |method, message| {
         let response =
-            json!({"jsonrpc": "2.0", "id": message["id"], "result": right_answer(method)?});
+            json!({"jsonrpc": "2.0", "id": message["id"], "result": right_response(method)?});
         let fields = "x-trace: 1\n\nping\nretry: soon\nid: 1\nid: 2\nevent: x\nevent: message";
         Some(events(format!("{fields}\ndata: {response}\ndata\n\n")))
     };
@@ -173,7 +173,7 @@ async fn each_connection_returns_its_own_cookie() {
     let answer = move |headers: http::HeaderMap, Json(message): Json<Value>| async move {
         let method = message["method"].as_str().unwrap_or_default();
         let cookie = headers.get(header::COOKIE).map(|it| it.to_str().unwrap());
-        match (method, cookie, right_answer(method)) {
+        match (method, cookie, right_response(method)) {
             ("initialize", None, Some(right)) => {
                 let number = sessions.fetch_add(1, std::sync::atomic::Ordering::SeqCst);
                 let set = [(header::SET_COOKIE, format!("lb={number}; Path=/"))];
@@ -184,7 +184,7 @@ async fn each_connection_returns_its_own_cookie() {
                 &json!({"content": [{"type": "text", "text": text}]}),
             ),
             ("tools/list" | "ping", Some(_), Some(right)) => result(&message, &right),
-            _ => no_answer(&message).into_response(),
+            _ => no_response(&message).into_response(),
         }
     };
     let pool = pool(at(serve(Router::new().route("/mcp", post(answer))).await));
@@ -284,7 +284,7 @@ async fn lists_outlive_the_server() {
         static LISTED: std::sync::atomic::AtomicBool = std::sync::atomic::AtomicBool::new(false);
         if method == "tools/list" {
             LISTED.store(true, std::sync::atomic::Ordering::Relaxed);
-            return right_answer(method).map(|answer| result(message, &answer));
+            return right_response(method).map(|answer| result(message, &answer));
         }
         let is_gone = LISTED.load(std::sync::atomic::Ordering::Relaxed);
         is_gone.then(|| StatusCode::BAD_GATEWAY.into_response())
@@ -327,7 +327,7 @@ async fn the_old_transport_works() {
     let answer = move |Json(message): Json<Value>| {
         let send = send.clone();
         async move {
-            let result = right_answer(message["method"].as_str().unwrap_or_default());
+            let result = right_response(message["method"].as_str().unwrap_or_default());
             if let Some(result) = result {
                 let answer = json!({"jsonrpc": "2.0", "id": message["id"], "result": result});
                 let _ = send.send(answer.to_string()).await;
@@ -365,11 +365,11 @@ async fn calls_work_again_after_a_server_has_lost_its_sessions() {
             {
                 return refusal.into_response();
             }
-            match right_answer(message["method"].as_str().unwrap_or_default()) {
+            match right_response(message["method"].as_str().unwrap_or_default()) {
                 Some(right) => {
                     ([("mcp-session-id", session)], result(&message, &right)).into_response()
                 }
-                None => no_answer(&message).into_response(),
+                None => no_response(&message).into_response(),
             }
         };
         let pool = pool(at(serve(Router::new().route("/mcp", post(answer))).await));
@@ -390,7 +390,7 @@ async fn a_malformed_entry_hides_no_other() {
         let bad = json!({"name": "bad", "inputSchema": null});
         let answer = match method {
             "initialize" => {
-                let mut right = right_answer(method)?;
+                let mut right = right_response(method)?;
                 right["capabilities"] = json!({"tools": {}, "resources": {}, "prompts": {}});
                 right
             }

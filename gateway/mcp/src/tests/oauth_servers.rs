@@ -62,7 +62,7 @@ async fn guarded() -> (SocketAddr, Arc<AtomicUsize>) {
                 "serverInfo": {"name": "guarded", "version": "1"}}),
             "tools/list" => json!({"tools": [{"name": "x", "inputSchema": {}}]}),
             "tools/call" => json!({"content": []}),
-            _ => return no_answer(&message).into_response(),
+            _ => return no_response(&message).into_response(),
         };
         Json(json!({"jsonrpc": "2.0", "id": message["id"], "result": result})).into_response()
     };

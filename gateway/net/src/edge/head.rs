@@ -301,9 +301,9 @@ impl HeadValidator {
             return Err(HeadError::UriTooLong);
         }
         // Only a path: a URL would add a second authority to that of `Host`.
-        let sound = target.first() == Some(&b'/')
+        let audio = target.first() == Some(&b'/')
             && target.iter().all(|&b| b.is_ascii_graphic() && b != b'#');
-        if sound {
+        if audio {
             Ok(())
         } else {
             Err(HeadError::Target)
@@ -352,11 +352,11 @@ impl HeadValidator {
 
     fn host(&mut self, value: &[u8]) -> Result<(), HeadError> {
         let value = value.trim_ascii();
-        let sound = !value.is_empty()
+        let audio = !value.is_empty()
             && value
                 .iter()
                 .all(|&b| b.is_ascii_alphanumeric() || b"-._:[]%".contains(&b));
-        if std::mem::replace(&mut self.host, true) || !sound {
+        if std::mem::replace(&mut self.host, true) || !audio {
             return Err(HeadError::Host);
         }
         Ok(())
@@ -365,16 +365,16 @@ impl HeadValidator {
     fn content_length(&mut self, value: &[u8]) -> Result<(), HeadError> {
         let value = value.trim_ascii();
         // 18 digits always fit into 64 bits.
-        let sound = (1..=18).contains(&value.len()) && value.iter().all(u8::is_ascii_digit);
-        if std::mem::replace(&mut self.content_length, true) || !sound {
+        let audio = (1..=18).contains(&value.len()) && value.iter().all(u8::is_ascii_digit);
+        if std::mem::replace(&mut self.content_length, true) || !audio {
             return Err(HeadError::ContentLength);
         }
         Ok(())
     }
 
     fn transfer_encoding(&mut self, value: &[u8]) -> Result<(), HeadError> {
-        let sound = value.trim_ascii().eq_ignore_ascii_case(b"chunked");
-        if std::mem::replace(&mut self.transfer_encoding, true) || !sound {
+        let audio = value.trim_ascii().eq_ignore_ascii_case(b"chunked");
+        if std::mem::replace(&mut self.transfer_encoding, true) || !audio {
             return Err(HeadError::TransferEncoding);
         }
         Ok(())

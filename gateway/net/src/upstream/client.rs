@@ -17,11 +17,11 @@ use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
 
 use super::Http2;
-use super::answer_body::WireBody;
 use super::connector::{IDLE, MAX_IDLE, TcpConnector, TimeoutConnector};
 use super::egress::EgressRule;
 use super::error::{SendError, UpstreamError, is_unprocessed};
 use super::http1::Http1Client;
+use super::response_body::WireBody;
 use super::send_progress::{SendProgress, TrackedBody};
 use super::stream_balancer::StreamBalancer;
 use super::stream_limit::{StreamLimit, StreamLimitConnector};
@@ -38,7 +38,7 @@ const HTTP2_SEND_BUFFER: usize = 256 * 1024;
 const HTTP2_MAX_HEAD: u32 = 64 * 1024;
 /// Interval and timeout of pings on a silent HTTP/2 connection.
 const HTTP2_PING_EVERY: Duration = Duration::from_secs(20);
-const HTTP2_PING_ANSWER: Duration = Duration::from_secs(10);
+const HTTP2_PING_RESPONSE: Duration = Duration::from_secs(10);
 /// Least time between two drains, so that a provider that fails often does not cause a handshake for
 /// each request.
 const DRAIN_INTERVAL: Duration = Duration::from_secs(5);
@@ -71,8 +71,6 @@ pub(super) struct Client {
     drained_at: Mutex<Option<Instant>>,
 }
 
-// === impl ClientKey ===
-
 impl ClientKey {
     fn may_use_http2(&self) -> bool {
         match self.http2 {
@@ -82,8 +80,6 @@ impl ClientKey {
         }
     }
 }
-
-// === impl Client ===
 
 impl Client {
     /// Opens no connection.
@@ -174,7 +170,7 @@ fn hyper_client(key: &ClientKey, connector: &Connector, limit: StreamLimit) -> H
         .http2_max_send_buf_size(HTTP2_SEND_BUFFER)
         .http2_max_header_list_size(HTTP2_MAX_HEAD)
         .http2_keep_alive_interval(HTTP2_PING_EVERY)
-        .http2_keep_alive_timeout(HTTP2_PING_ANSWER)
+        .http2_keep_alive_timeout(HTTP2_PING_RESPONSE)
         .http2_keep_alive_while_idle(true)
         .build(StreamLimitConnector { inner, limit })
 }
@@ -258,7 +254,7 @@ static PRIVATE_ROOTS: OnceLock<RootCertStore> = OnceLock::new();
 
 /// Makes all later clients trust the authorities in a PEM file. Only the first call has an effect.
 /// Returns false if no certificate could be read.
-pub fn trust_authorities_in(file: &Path) -> bool {
+pub fn trust_cas_in(file: &Path) -> bool {
     let roots = PRIVATE_ROOTS.get_or_init(|| {
         let pem = std::fs::read(file).unwrap_or_default();
         let mut roots = RootCertStore::empty();

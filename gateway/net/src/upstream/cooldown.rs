@@ -103,8 +103,6 @@ pub struct Cooldowns {
     responses: AtomicU32,
 }
 
-// === impl CooldownReason ===
-
 impl CooldownReason {
     /// Its name in the API and in logs.
     pub fn as_str(self) -> &'static str {
@@ -118,15 +116,11 @@ impl CooldownReason {
     }
 }
 
-// === impl CooldownCause ===
-
 impl CooldownCause {
     fn is_about(&self, credential: u64, model: &str) -> bool {
         self.credential == Some(credential) && self.model.as_deref().is_none_or(|it| it == model)
     }
 }
-
-// === impl Cooldowns ===
 
 impl Cooldowns {
     /// Whether a credential can be used for a model.

@@ -10,13 +10,13 @@ use http_body_util::Full;
 use policy::Nearness;
 use sha2::{Digest, Sha256};
 
-use super::answer_body::{AnswerBody, WireBody};
 use super::base_path::BasePath;
 use super::client::{Client, ClientKey};
 use super::cloud::CloudCredential;
 use super::cooldown::Cooldowns;
 use super::error::SendError;
 use super::health::TargetHealth;
+use super::response_body::{ResponseBody, WireBody};
 use super::send_progress::SendProgress;
 use crate::clock;
 
@@ -60,8 +60,6 @@ pub struct Endpoint {
     cloud: Option<Arc<CloudCredential>>,
 }
 
-// === impl EndpointConfig ===
-
 impl EndpointConfig {
     /// The only address of a provider.
     pub fn only(base_url: Uri) -> Self {
@@ -74,8 +72,6 @@ impl EndpointConfig {
         }
     }
 }
-
-// === impl Endpoint ===
 
 impl Endpoint {
     pub(super) fn new(
@@ -124,7 +120,7 @@ impl Endpoint {
         path: &str,
         query: Option<&str>,
         progress: &SendProgress,
-    ) -> Result<Response<AnswerBody>, SendError> {
+    ) -> Result<Response<ResponseBody>, SendError> {
         let alternative = self.base_path.alternative().filter(|_| prefix.is_none());
         *request.uri_mut() = self.below(prefix.unwrap_or(self.base_path.path()), path, query);
         match alternative {
@@ -143,7 +139,7 @@ impl Endpoint {
         request: Request<Full<Bytes>>,
         other: Uri,
         progress: &SendProgress,
-    ) -> Result<Response<AnswerBody>, SendError> {
+    ) -> Result<Response<ResponseBody>, SendError> {
         let mut again = request.clone();
         let response = self.dispatch(request, progress).await?;
         if response.status().is_success() {
@@ -174,7 +170,7 @@ impl Endpoint {
     pub async fn send(
         &self,
         mut request: Request<Full<Bytes>>,
-    ) -> Result<Response<AnswerBody>, SendError> {
+    ) -> Result<Response<ResponseBody>, SendError> {
         // Web application firewalls refuse requests without one.
         let agent = request.headers_mut().entry(http::header::USER_AGENT);
         agent.or_insert(http::HeaderValue::from_static("tyr"));
@@ -186,7 +182,7 @@ impl Endpoint {
         &self,
         mut request: Request<Full<Bytes>>,
         progress: &SendProgress,
-    ) -> Result<Response<AnswerBody>, SendError> {
+    ) -> Result<Response<ResponseBody>, SendError> {
         if let Some(cloud) = &self.cloud {
             cloud.authorize(&mut request)?;
         }
@@ -202,7 +198,7 @@ impl Endpoint {
         if let Err(SendError::Closed(_)) = response {
             self.drain_connections();
         }
-        Ok(AnswerBody::from_response(operation, response?))
+        Ok(ResponseBody::from_response(operation, response?))
     }
 
     /// Makes later requests open new connections, because a request has got no response.

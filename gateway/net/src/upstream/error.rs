@@ -24,7 +24,7 @@ pub enum UpstreamError {
         /// What is wrong with it.
         reason: &'static str,
     },
-    /// The additional certificate authorities cannot be read.
+    /// The additional CAs cannot be read.
     #[error("tls.ca: {0}")]
     Ca(String),
     /// The TLS library refused the settings.

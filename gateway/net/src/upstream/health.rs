@@ -87,8 +87,6 @@ pub struct ActiveRequest {
     pub latency: Duration,
 }
 
-// === impl TargetHealth ===
-
 impl Default for TargetHealth {
     fn default() -> Self {
         TargetHealth {
@@ -222,8 +220,6 @@ impl TargetHealth {
     }
 }
 
-// === impl ExpectedLatency ===
-
 impl ExpectedLatency {
     /// Records a latency. Returns its logarithm in relation to the expected one, in
     /// thousandths.
@@ -243,8 +239,6 @@ impl ExpectedLatency {
         (ratio.ln() * 1_000.0) as i64
     }
 }
-
-// === impl ActiveRequest ===
 
 impl ActiveRequest {
     pub(super) fn begin(self) -> Self {

@@ -31,7 +31,7 @@ pub struct HealthCheckConfig {
     pub path: String,
     /// The time between two checks.
     pub every: Duration,
-    /// How long an answer may take.
+    /// How long a response may take.
     pub timeout: Duration,
 }
 
@@ -52,8 +52,6 @@ struct EndpointCheck {
     endpoints: Vec<Endpoint>,
     config: HealthCheckConfig,
 }
-
-// === impl HealthChecks ===
 
 impl HealthChecks {
     pub(super) fn new(endpoints: Vec<Endpoint>, config: HealthCheckConfig) -> Self {
@@ -117,8 +115,6 @@ impl std::fmt::Debug for HealthChecks {
         f.debug_struct("HealthChecks").finish_non_exhaustive()
     }
 }
-
-// === impl EndpointCheck ===
 
 #[async_trait]
 impl HealthCheck for EndpointCheck {

@@ -6,7 +6,6 @@
 //! the request is still being sent is delivered. Failures before the head of a
 //! response are `SendError`s.
 
-mod answer_body;
 mod base_path;
 mod client;
 pub mod cloud;
@@ -19,11 +18,11 @@ mod grpc;
 mod health;
 mod health_check;
 mod http1;
-mod mantle;
 mod notice;
 mod oauth;
 mod pool;
 mod renewal;
+mod response_body;
 mod secret;
 mod send_progress;
 mod stream_balancer;
@@ -35,25 +34,24 @@ use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub use answer_body::{AnswerBody, AnswerError};
-pub use client::trust_authorities_in;
+pub use client::trust_cas_in;
 use cloud::{CloudAuth, CloudCredential};
 pub use cooldown::{Availability, Cooldown, CooldownCause, CooldownReason, Cooldowns};
 pub use egress::{EgressRule, is_loopback_host};
 pub use endpoint::{Endpoint, EndpointConfig, EndpointState};
 pub use error::{Causes, SendError, UpstreamError};
-use gateway_protocol::vendor::ResponsesApi;
+use gateway_protocol::vendor::{Profile, ProviderFacts, ResponsesApi, Vendor};
 pub use grpc::grpc_channel;
 use health::ExpectedLatency;
 pub use health::{ActiveRequest, HealthReport, TargetHealth};
 pub use health_check::{HealthCheckConfig, HealthChecks};
 use http::HeaderName;
-pub use mantle::is_mantle;
 pub use notice::{CooldownSharing, apply_notice};
 pub use oauth::{oauth_error_code, oauth_token_request};
 use policy::RetryPolicy;
 pub use pool::{ClientPool, OwnConnections};
 pub use renewal::{Renewal, token_seconds};
+pub use response_body::{ResponseBody, ResponseError};
 pub use secret::{SECRET_MIN, Secret, mask_secrets};
 pub use send_progress::SendProgress;
 
@@ -80,8 +78,10 @@ pub struct UpstreamConfig {
     pub credentials: Vec<Secret>,
     /// How it signs in to its cloud; `None`: it has keys.
     pub auth: Option<CloudAuth>,
-    /// Its vendor's name in price lists, if its address or its name shows it.
-    pub vendor: Option<&'static str>,
+    /// Its vendor, if its address or its name shows it.
+    pub vendor: Option<&'static Vendor>,
+    /// The vendor that `providers[].profile` names.
+    pub profile: Option<&'static Vendor>,
     /// True if it is known to be a vendor's service, and not a server of the operator.
     pub is_hosted: bool,
     /// Timeouts of an attempt.
@@ -98,7 +98,7 @@ pub struct UpstreamConfig {
     pub pass_client_credential: bool,
     /// Forwards the headers that identify the end user.
     pub forward_identity_headers: bool,
-    /// Additional certificate authorities, in PEM.
+    /// Additional CAs, in PEM.
     pub ca_pem: Option<Arc<[u8]>>,
     /// HTTP version to use.
     pub http2: Http2,
@@ -214,6 +214,25 @@ pub struct Upstream {
     pub cloud: Option<Arc<CloudCredential>>,
 }
 
+impl UpstreamConfig {
+    /// Resolves what a model accepts at this provider.
+    pub fn resolve_profile(&self, base_model: &str, upstream_name: &str) -> Profile {
+        let hosts = self.endpoints.iter().map(|it| it.base_url.host());
+        let provider = ProviderFacts {
+            name: &self.name,
+            dialect: self.dialect,
+            hosts: hosts.map(Option::unwrap_or_default).collect(),
+            vendor: self.vendor,
+            profile: self.profile,
+        };
+        let mut profile = provider.profile(base_model, upstream_name);
+        if self.responses_api != ResponsesApi::Passed {
+            profile.responses_api = self.responses_api;
+        }
+        profile
+    }
+}
+
 impl Upstream {
     fn new(
         config: UpstreamConfig,
@@ -236,7 +255,7 @@ impl Upstream {
     /// Returns true for Vertex AI. Behind a proxy, its name or its path shows that.
     pub fn is_vertex(&self) -> bool {
         let mut paths = self.endpoints.iter().map(|it| it.config.base_url.path());
-        self.config.vendor == Some("vertex_ai")
+        self.config.vendor.is_some_and(|it| it.has_tier_header)
             || self.config.name.contains("vertex")
             || paths.any(|path| path.contains("/locations/") || path.contains("/publishers/"))
     }

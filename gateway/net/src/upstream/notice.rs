@@ -45,8 +45,6 @@ struct CooldownNotice {
     left_ms: u64,
 }
 
-// === impl CooldownSharing ===
-
 impl CooldownSharing {
     /// Creates the state for a node of a cluster.
     pub fn new(cluster: ClusterHandle) -> Self {

@@ -203,6 +203,7 @@ impl ClientPool {
             usage_in_stream: false,
             complete_on_disconnect: None,
             vendor: None,
+            profile: None,
             is_hosted: false,
             pass_client_credential: false,
             forward_identity_headers: false,

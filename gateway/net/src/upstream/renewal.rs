@@ -16,7 +16,7 @@ const SHORTEST: Duration = Duration::from_secs(5);
 /// A failure that goes on is reported again after this time.
 const WARN_EVERY: Duration = Duration::from_secs(300);
 
-/// Reads a time in the answer with a token. Entra ID writes some as text.
+/// Reads a time in the response with a token. Entra ID writes some as text.
 pub fn token_seconds(value: &Value) -> Option<f64> {
     let seconds = value.as_f64().or_else(|| value.as_str()?.parse().ok());
     seconds.filter(|seconds| *seconds >= 0.0)

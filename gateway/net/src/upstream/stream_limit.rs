@@ -60,8 +60,6 @@ enum Position {
     NoFrames,
 }
 
-// === impl StreamLimit ===
-
 impl StreamLimit {
     /// `None` before the first connection.
     pub(super) fn get(&self) -> Option<usize> {
@@ -72,8 +70,6 @@ impl StreamLimit {
         self.0.store(streams.saturating_add(1), Ordering::Relaxed);
     }
 }
-
-// === impl SettingsParser ===
 
 impl SettingsParser {
     /// Reads the next bytes of a connection. Returns the last limit in them.
@@ -111,8 +107,6 @@ impl SettingsParser {
     }
 }
 
-// === impl StreamLimitConnector ===
-
 impl<C> Service<Uri> for StreamLimitConnector<C>
 where
     C: Service<Uri>,
@@ -137,8 +131,6 @@ where
         })
     }
 }
-
-// === impl SettingsReader ===
 
 impl<T: Connection> Connection for SettingsReader<T> {
     fn connected(&self) -> Connected {

@@ -41,6 +41,7 @@ fn config(base_url: &str) -> UpstreamConfig {
         usage_in_stream: true,
         complete_on_disconnect: None,
         vendor: None,
+        profile: None,
         is_hosted: false,
         pass_client_credential: false,
         forward_identity_headers: false,

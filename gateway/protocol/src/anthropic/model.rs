@@ -1,5 +1,6 @@
 //! What the Claude models accept. The API refuses parameters that a model does not know.
 
+use crate::conversation::Target;
 /// A model, as far as its name tells what it accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Model {
@@ -44,10 +45,15 @@ impl Model {
             is_fable: name.contains("fable") || name.contains("mythos"),
             lacks_schemas_at_bedrock: version >= (4, 7) && !name.contains("mythos"),
             is_at_bedrock: name.contains("anthropic.claude"),
-            needs_thinking_back: ["deepseek", "kimi", "mimo"]
-                .iter()
-                .any(|it| name.contains(it)),
+            needs_thinking_back: false,
             version,
+        }
+    }
+
+    pub(super) fn for_target(target: Target<'_>) -> Self {
+        Model {
+            needs_thinking_back: target.profile.needs_thinking_blocks,
+            ..Self::new(target.base_model)
         }
     }
 

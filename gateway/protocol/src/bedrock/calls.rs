@@ -7,12 +7,13 @@ use serde_json::value::RawValue;
 use super::model::Model;
 use super::wire::ToolInput;
 use crate::conversation::{ToolCall, identifier};
+use crate::vendor::CallIds;
 
 /// The longest name of a tool, and the longest id of a call.
 const NAME_MAX: usize = 64;
 
 /// The length of an id in calls of Mistral's models.
-const MISTRAL_ID: usize = 9;
+const SHORT_ID: usize = 9;
 
 /// Returns true for a name that Converse allows.
 pub(super) fn is_name(name: &str) -> bool {
@@ -32,16 +33,16 @@ pub(super) fn past_name(name: &str) -> Cow<'_, str> {
 pub(super) fn call_id<'a>(id: &'a str, model: &Model<'_>) -> Cow<'a, str> {
     let is_plain = id.bytes().all(|byte| byte.is_ascii_alphanumeric());
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_.:-".contains(&byte);
-    let is_taken = match model.is_mistral() {
-        true => id.len() == MISTRAL_ID && is_plain,
+    let is_taken = match model.profile.call_ids == CallIds::NineAlphanumeric {
+        true => id.len() == SHORT_ID && is_plain,
         false => (1..=NAME_MAX).contains(&id.len()) && id.bytes().all(is_allowed),
     };
     if is_taken {
         return id.into();
     }
     let mut id = format!("{:016x}", identifier::fingerprint(id));
-    if model.is_mistral() {
-        id.truncate(MISTRAL_ID);
+    if model.profile.call_ids == CallIds::NineAlphanumeric {
+        id.truncate(SHORT_ID);
     }
     id.into()
 }
@@ -76,11 +77,14 @@ mod tests {
             assert_eq!(past_name(name), expected);
         }
         assert_eq!(past_name(&"x".repeat(100)).len(), NAME_MAX);
-        let claude = Model::new("anthropic.claude-sonnet-5");
-        let mistral = Model::new("mistral.ministral-3-8b-instruct");
+        let claude = Model::new(crate::vendor::target("aws", "anthropic.claude-sonnet-5"));
+        let mistral = Model::new(crate::vendor::target(
+            "aws",
+            "mistral.ministral-3-8b-instruct",
+        ));
         assert_eq!(call_id("tooluse_a.b:c-1", &claude), "tooluse_a.b:c-1");
         assert_eq!(call_id("D681PevKs", &mistral), "D681PevKs");
-        for (id, model, len) in [("a|b", &claude, 16), ("tooluse_a", &mistral, MISTRAL_ID)] {
+        for (id, model, len) in [("a|b", &claude, 16), ("tooluse_a", &mistral, SHORT_ID)] {
             let written = call_id(id, model);
             assert_eq!(written.len(), len);
             assert!(written.bytes().all(|byte| byte.is_ascii_alphanumeric()));

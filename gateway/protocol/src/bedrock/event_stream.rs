@@ -5,6 +5,7 @@
 
 use std::borrow::Cow;
 
+use aws_smithy_eventstream::frame::read_message_from;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::json;
@@ -136,76 +137,32 @@ fn number(bytes: &[u8]) -> u32 {
         .map_or(0, |first| u32::from_be_bytes(*first))
 }
 
-/// The headers that say what a frame is.
-#[derive(Debug, Default)]
-struct Headers<'a> {
-    message_type: &'a str,
-    event_type: &'a str,
-    exception_type: &'a str,
-    error_code: &'a str,
-    error_message: &'a str,
-}
-
-impl<'a> Headers<'a> {
-    fn read(mut bytes: &'a [u8]) -> Result<Self, InvalidFrame> {
-        let mut headers = Headers::default();
-        while !bytes.is_empty() {
-            let len = take(&mut bytes, 1)?[0];
-            let name = take(&mut bytes, len.into())?;
-            let kind = take(&mut bytes, 1)?[0];
-            let len = match kind {
-                // The two booleans have no value.
-                0 | 1 => 0,
-                2 => 1,
-                3 => 2,
-                4 => 4,
-                5 | 8 => 8,
-                6 | 7 => {
-                    let len = take(&mut bytes, 2)?;
-                    usize::from(len[0]) << 8 | usize::from(len[1])
-                }
-                9 => 16,
-                _ => return Err(InvalidFrame::Headers),
-            };
-            let value = take(&mut bytes, len)?;
-            let field = match name {
-                b":message-type" => &mut headers.message_type,
-                b":event-type" => &mut headers.event_type,
-                b":exception-type" => &mut headers.exception_type,
-                b":error-code" => &mut headers.error_code,
-                b":error-message" => &mut headers.error_message,
-                _ => continue,
-            };
-            *field = std::str::from_utf8(value).map_err(|_| InvalidFrame::Headers)?;
-        }
-        Ok(headers)
-    }
-}
-
-fn take<'a>(bytes: &mut &'a [u8], len: usize) -> Result<&'a [u8], InvalidFrame> {
-    let (taken, rest) = bytes.split_at_checked(len).ok_or(InvalidFrame::Headers)?;
-    *bytes = rest;
-    Ok(taken)
-}
-
 fn write_frame(
     operation: StreamOperation,
     frame: &[u8],
     out: &mut Vec<u8>,
 ) -> Result<(), InvalidFrame> {
-    let headers_end = PRELUDE + number(&frame[4..]) as usize;
-    let headers = Headers::read(&frame[PRELUDE..headers_end])?;
-    let payload = &frame[headers_end..frame.len() - CRC];
-    let (exception, payload) = match headers.message_type {
-        "exception" => (headers.exception_type, Cow::from(payload)),
+    let message = read_message_from(frame).map_err(|_| InvalidFrame::Headers)?;
+    let header = |name| {
+        let found = message
+            .headers()
+            .iter()
+            .rfind(|it| it.name().as_str() == name);
+        found
+            .and_then(|it| it.value().as_string().ok())
+            .map_or("", |it| it.as_str())
+    };
+    let payload = &message.payload()[..];
+    let (exception, payload) = match header(":message-type") {
+        "exception" => (header(":exception-type"), Cow::from(payload)),
         // An error that the API does not define has no payload.
         "error" => {
-            let message = format!("{}: {}", headers.error_code, headers.error_message);
+            let message = format!("{}: {}", header(":error-code"), header(":error-message"));
             let payload = json!({"message": message}).to_string().into_bytes();
             ("internalServerException", Cow::from(payload))
         }
-        _ if headers.event_type == "chunk" => return write_chunk(payload, out),
-        _ => return write_event(headers.event_type, payload, out),
+        _ if header(":event-type") == "chunk" => return write_chunk(payload, out),
+        _ => return write_event(header(":event-type"), payload, out),
     };
     let message = view::field(&payload, b"message").and_then(view::owned_text);
     // Before any output, the type decides the status of the response.

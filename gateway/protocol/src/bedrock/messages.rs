@@ -136,7 +136,7 @@ impl<'a> Turn<'a> {
             others.push(Block::Text("See the document.".into()));
         }
         // Some models refuse other content beside results, and Claude refuses documents.
-        let is_refused = model.takes_results_alone() || model.is_claude() && has_documents;
+        let is_refused = model.profile.needs_results_alone || model.is_claude() && has_documents;
         if is_refused && !content.is_empty() && !others.is_empty() {
             messages.push(Message { role, content });
             messages.push(Message::new(Role::Assistant, PLACEHOLDER));
@@ -187,7 +187,7 @@ impl<'a> Writer<'a, '_> {
         if !is_blank(&block) {
             self.system.push(block);
         }
-        let is_taken = self.model.takes_cache_points() || self.model.is_nova();
+        let is_taken = self.model.takes_cache_points() || self.model.profile.takes_nova_extensions;
         let point = self.cache_point(part.cache, is_taken);
         if let Some(Block::Text(_)) = self.system.last() {
             self.system.extend(point);
@@ -258,7 +258,9 @@ impl<'a> Writer<'a, '_> {
             };
             match block {
                 Block::Text(_) => inside.push(block),
-                _ if self.model.takes_media_in_results() && !result.is_error => inside.push(block),
+                _ if self.model.profile.takes_media_in_results && !result.is_error => {
+                    inside.push(block)
+                }
                 _ => beside.push(block),
             }
         }

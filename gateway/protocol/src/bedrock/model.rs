@@ -5,58 +5,8 @@
 //! accept everything that Converse defines.
 
 use crate::anthropic::model::Model as Claude;
-use crate::conversation::{Effort, MediaKind};
-
-/// Models without structured outputs.
-const WITHOUT_SCHEMA: [&str; 8] = [
-    "ai21.",
-    "amazon.nova",
-    "cohere.",
-    "deepseek.r1",
-    "meta.",
-    "mistral.mistral-large-24",
-    "mistral.pixtral",
-    "writer.palmyra-x",
-];
-
-/// Models that refuse stop sequences.
-const WITHOUT_STOP: [&str; 15] = [
-    "amazon.ergo",
-    "deepseek.v",
-    "google.",
-    "minimax.",
-    "mistral.devstral",
-    "mistral.magistral",
-    "mistral.ministral",
-    "mistral.mistral-large-3",
-    "mistral.voxtral",
-    "moonshot",
-    "nvidia.",
-    "openai.",
-    "qwen.",
-    "xai.",
-    "zai.",
-];
-
-/// Models that refuse sampling parameters, apart from Claude and GPT.
-const WITHOUT_SAMPLING: [&str; 3] = ["amazon.ergo", "moonshotai.kimi-k3", "xai.grok"];
-
-/// The field that says how much a model reasons.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum ReasoningField {
-    /// `thinking` with a number of tokens: Claude up to 4.5.
-    Budget,
-    /// Adaptive `thinking` and `output_config.effort`: later Claude models.
-    Adaptive,
-    /// `reasoningConfig.maxReasoningEffort`.
-    Nova,
-    /// `reasoning_effort`.
-    Effort,
-    /// `reasoning.effort`, as in OpenAI's Responses API.
-    Responses,
-    /// `reasoning_config`, a word.
-    Word,
-}
+use crate::conversation::{Effort, MediaKind, Target};
+use crate::vendor::{EffortRange, Profile, ReasoningField, after};
 
 const TO_HIGH: &[Effort] = &[Effort::Low, Effort::Medium, Effort::High];
 const TO_MAX: &[Effort] = &[
@@ -66,33 +16,11 @@ const TO_MAX: &[Effort] = &[
     Effort::XHigh,
     Effort::Max,
 ];
-/// Reasoning is either on or off.
-const SWITCH: &[Effort] = &[Effort::None, Effort::High];
-
-/// The field of each family of models and the efforts that it takes. The first match counts. Models
-/// that are not listed have no such field, apart from Claude.
-const REASONING: [(&str, ReasoningField, &[Effort]); 10] = [
-    ("amazon.nova-2", ReasoningField::Nova, TO_HIGH),
-    ("deepseek.v", ReasoningField::Effort, SWITCH),
-    ("moonshot.kimi-k2", ReasoningField::Effort, TO_HIGH),
-    ("moonshotai.kimi-k2", ReasoningField::Effort, TO_HIGH),
-    ("openai.gpt-oss", ReasoningField::Effort, TO_HIGH),
-    ("openai.gpt-", ReasoningField::Responses, TO_MAX),
-    ("qwen.qwen3", ReasoningField::Word, SWITCH),
-    ("xai.grok", ReasoningField::Responses, TO_HIGH),
-    ("zai.glm-5.", ReasoningField::Effort, TO_MAX),
-    ("zai.glm-", ReasoningField::Effort, SWITCH),
-];
 
 /// Returns true for an ARN that does not name its model, such as that of an application inference
 /// profile or of provisioned throughput.
 pub fn hides_model(id: &str) -> bool {
-    id.starts_with("arn:") && !Model::new(id).is_named()
-}
-
-/// Returns false if `converse-stream` refuses requests with tools for a model.
-pub(crate) fn streams_tools(id: &str) -> bool {
-    !Model::new(id).is_any(&["meta.", "mistral.mistral-large-24", "mistral.mistral-small"])
+    id.starts_with("arn:") && after(id, "claude-").is_none() && !id.contains('.')
 }
 
 /// A model by its id at Bedrock.
@@ -100,24 +28,24 @@ pub(crate) fn streams_tools(id: &str) -> bool {
 pub(super) struct Model<'a> {
     id: &'a str,
     claude: Option<Claude>,
+    pub(super) profile: Profile,
 }
 
 impl<'a> Model<'a> {
     /// Reads an id, such as `us.anthropic.claude-opus-4-5-20251101-v1:0`, or an ARN that ends in
     /// one.
-    pub(super) fn new(id: &'a str) -> Self {
+    pub(super) fn new(target: Target<'a>) -> Self {
+        let id = target.base_model;
         let claude = after(id, "claude-").map(|_| Claude::new(id));
-        Model { id, claude }
+        Model {
+            id,
+            claude,
+            profile: target.profile,
+        }
     }
 
     fn claude_version(&self) -> Option<(u8, u8)> {
         self.claude.map(Claude::version)
-    }
-
-    fn is_any(&self, prefixes: &[&str]) -> bool {
-        prefixes
-            .iter()
-            .any(|prefix| after(self.id, prefix).is_some())
     }
 
     pub(super) fn is_claude(&self) -> bool {
@@ -139,14 +67,6 @@ impl<'a> Model<'a> {
         self.is_claude_from(4, 5) || !self.is_named()
     }
 
-    pub(super) fn is_nova(&self) -> bool {
-        self.is_any(&["amazon.nova"])
-    }
-
-    pub(super) fn is_mistral(&self) -> bool {
-        self.is_any(&["mistral."])
-    }
-
     /// Returns true for a Claude model of this version or a later one.
     pub(super) fn is_claude_from(&self, major: u8, minor: u8) -> bool {
         self.claude_version() >= Some((major, minor))
@@ -163,11 +83,14 @@ impl<'a> Model<'a> {
             }
             Some(version) if version >= (3, 7) => Some((ReasoningField::Budget, &[])),
             Some(_) => None,
-            None => {
-                let mut known = REASONING.iter();
-                let found = known.find(|(prefix, ..)| after(self.id, prefix).is_some());
-                found.map(|(_, field, efforts)| (*field, *efforts))
-            }
+            None => self
+                .profile
+                .reasoning_field
+                .map(|(field, range)| match range {
+                    EffortRange::Switch => (field, &[Effort::None, Effort::High][..]),
+                    EffortRange::ToHigh => (field, TO_HIGH),
+                    EffortRange::ToMax => (field, TO_MAX),
+                }),
         }
     }
 
@@ -175,82 +98,60 @@ impl<'a> Model<'a> {
     pub(super) fn can_stop_reasoning(&self) -> bool {
         let is_haiku = after(self.id, "claude-haiku").is_some();
         let is_first = self.claude_version() == Some((5, 0));
-        is_haiku || is_first && self.is_any(&["claude-opus", "claude-sonnet"])
+        is_haiku
+            || is_first
+                && after(self.id, "claude-opus")
+                    .or(after(self.id, "claude-sonnet"))
+                    .is_some()
     }
 
     pub(super) fn takes_sampling(&self) -> bool {
-        let is_gpt = self.is_any(&["openai.gpt-"]) && !self.is_any(&["openai.gpt-oss"]);
-        !is_gpt && self.claude.is_none_or(Claude::takes_sampling) && !self.is_any(&WITHOUT_SAMPLING)
-    }
-
-    pub(super) fn takes_stop(&self) -> bool {
-        !self.is_any(&WITHOUT_STOP)
+        self.claude.is_none_or(Claude::takes_sampling) && self.profile.takes_sampling
     }
 
     /// Returns true if the model can be made to write JSON that matches a schema.
     pub(super) fn takes_schema(&self) -> bool {
         match self.claude {
             Some(claude) => claude.takes_schemas_at_bedrock(),
-            None => !self.is_any(&WITHOUT_SCHEMA),
+            None => self.profile.takes_schemas,
         }
-    }
-
-    /// Returns true if the patterns in the schemas of tools may look ahead and behind.
-    pub(super) fn takes_lookaround(&self) -> bool {
-        !self.is_any(&["moonshotai.kimi-k3", "xai.grok"])
     }
 
     /// Returns true if the model can be made to call a tool.
     pub(super) fn takes_forced_tools(&self) -> bool {
         match self.claude {
             Some(claude) => claude.takes_forced_tools(),
-            None => !self.is_any(&["meta."]),
+            None => self.profile.takes_forced_tools,
         }
     }
 
     /// Returns true if the model continues from the signed reasoning of models on Bedrock. Claude
     /// signs its text, GPT only has encrypted reasoning.
     pub(super) fn takes_reasoning(&self, is_encrypted: bool) -> bool {
-        let is_gpt = is_encrypted && self.is_any(&["openai."]);
+        let is_gpt = is_encrypted && self.profile.takes_encrypted_reasoning;
         self.is_claude() || !self.is_named() || is_gpt
     }
 
-    /// Returns true if the conversation may end with the beginning of the model's answer.
+    /// Returns true if the conversation may end with the beginning of the model's response.
     pub(super) fn continues_messages(&self) -> bool {
         self.claude.is_some_and(Claude::takes_prefill)
     }
 
-    /// Returns true if a message with results of tools may contain nothing else.
-    pub(super) fn takes_results_alone(&self) -> bool {
-        self.is_any(&["meta.", "mistral.pixtral", "writer."])
-    }
-
     /// Returns true if the result of a tool may have a `status`.
     pub(super) fn takes_result_status(&self) -> bool {
-        self.is_claude() || self.is_nova() || !self.is_named()
-    }
-
-    /// Returns true if results of tools may contain images. The models that refuse stop sequences
-    /// refuse these, too.
-    pub(super) fn takes_media_in_results(&self) -> bool {
-        !self.is_any(&WITHOUT_STOP) && !self.is_any(&["mistral."])
+        self.is_claude() || self.profile.takes_nova_extensions || !self.is_named()
     }
 
     /// Returns true unless it is known that the model cannot read such media.
     pub(super) fn reads(&self, kind: MediaKind) -> bool {
         match kind {
             MediaKind::Image => true,
-            MediaKind::Document => !self.is_any(&["openai."]),
-            MediaKind::Audio | MediaKind::Video => !self.is_claude() && !self.is_any(&["openai."]),
+            MediaKind::Document => !self.profile.reads_only_images,
+            MediaKind::Audio | MediaKind::Video => {
+                !self.is_claude() && !self.profile.reads_only_images
+            }
         }
     }
-}
-
-/// What follows `prefix` in an id. A region, `arn:…/` or a vendor may stand before it.
-fn after<'a>(id: &'a str, prefix: &str) -> Option<&'a str> {
-    let mut found = id.match_indices(prefix);
-    let (at, _) = found.find(|(at, _)| *at == 0 || id[..*at].ends_with(['.', '/']))?;
-    Some(&id[at + prefix.len()..])
 }
 
 #[cfg(test)]
@@ -279,7 +180,11 @@ mod tests {
             ),
             ("us.amazon.nova-pro-v1:0", None),
         ] {
-            assert_eq!(Model::new(id).claude_version(), version, "{id}");
+            assert_eq!(
+                Model::new(crate::vendor::target("aws", id)).claude_version(),
+                version,
+                "{id}"
+            );
         }
     }
 
@@ -302,7 +207,7 @@ mod tests {
             ("us.deepseek.r1-v1:0", None),
             ("deepseek.v3.2", Some(ReasoningField::Effort)),
         ] {
-            let known = Model::new(id).reasoning();
+            let known = Model::new(crate::vendor::target("aws", id)).reasoning();
             assert_eq!(known.map(|(field, _)| field), field, "{id}");
         }
     }

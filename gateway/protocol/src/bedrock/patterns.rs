@@ -1,12 +1,11 @@
 //! Regular expressions in the schemas of tools that some models refuse.
 
-use super::model::Model;
 use crate::JsonObject;
-use crate::conversation::{Notes, Request, schema};
+use crate::conversation::{Notes, Request, Target, schema};
 
 /// Removes the patterns that look ahead or behind if the model cannot compile them.
-pub(crate) fn remove_lookaround(request: &mut Request, model: &str, notes: &mut Notes) {
-    if !Model::new(model).takes_lookaround() && schema::edit_tools(request, "(?", remove) {
+pub(crate) fn remove_lookaround(request: &mut Request, target: Target<'_>, notes: &mut Notes) {
+    if !target.profile.takes_lookaround && schema::edit_tools(request, "(?", remove) {
         notes.ignore("tools[].parameters.pattern");
     }
 }

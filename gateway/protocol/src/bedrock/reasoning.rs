@@ -1,14 +1,15 @@
 //! Writes how much the model reasons, in the field of its family.
 
 use super::messages::own_reasoning;
-use super::model::{Model, ReasoningField};
+use super::model::Model;
 use super::settings::Settings;
 use super::wire::{Effort as EffortField, NovaReasoning, Thinking};
 use crate::anthropic::messages::thinking_budget;
 use crate::conversation::{Content, Effort, Message, Notes, Request, Role, Target};
+use crate::vendor::ReasoningField;
 
-/// Room for the answer if neither the request nor the model has a maximum length.
-const ANSWER_TOKENS: u64 = 4_096;
+/// Room for the response if neither the request nor the model has a maximum length.
+const RESPONSE_TOKENS: u64 = 4_096;
 
 /// Writes the reasoning. `forces_tool`: the model must call a tool.
 pub(super) fn write_reasoning(
@@ -84,7 +85,7 @@ fn write_budget(
         Some(most) => (own, most),
         None => {
             let tokens = own.unwrap_or(effort.budget_tokens());
-            (Some(tokens), tokens.saturating_add(ANSWER_TOKENS))
+            (Some(tokens), tokens.saturating_add(RESPONSE_TOKENS))
         }
     };
     let Some(budget_tokens) = thinking_budget(own, effort, most) else {
@@ -137,7 +138,7 @@ fn write_nova(effort: Effort, settings: &mut Settings<'_>) {
     });
 }
 
-/// Returns true if the model continues the beginning of its answer, or a turn with calls that does
+/// Returns true if the model continues the beginning of its response, or a turn with calls that does
 /// not begin with reasoning.
 fn continues_without_reasoning(request: &Request, model: &Model<'_>) -> bool {
     let messages = request.messages.iter();

@@ -22,11 +22,7 @@ pub(super) fn write_settings<'a>(
     notes: &mut Notes,
 ) -> Result<Settings<'a>, TranslationError> {
     let mut settings = Settings::default();
-    if !request
-        .stop
-        .iter()
-        .all(|it| stops_at(target.base_model, it))
-    {
+    if !request.stop.iter().all(|it| stops_at(*target, it)) {
         return Err(StopFilter::refusal());
     }
     settings.inference.stop_sequences = &request.stop;
@@ -50,9 +46,9 @@ pub(super) fn write_settings<'a>(
 }
 
 /// Returns true if a model takes a stop sequence.
-pub(crate) fn stops_at(model: &str, sequence: &str) -> bool {
-    let model = Model::new(model);
-    model.takes_stop() && (!model.is_claude() || messages::stops_at(sequence))
+pub(crate) fn stops_at(target: Target<'_>, sequence: &str) -> bool {
+    let model = Model::new(target);
+    model.profile.takes_stop && (!model.is_claude() || messages::stops_at(sequence))
 }
 
 /// Without a maximum, Claude stops after 4096 tokens, reasoning included. Versions before 4.5
@@ -89,7 +85,9 @@ fn write_sampling(
         .filter(|_| is_taken && !(takes_one && temperature.is_some()));
     match request.top_k.filter(|_| is_taken) {
         Some(top_k) if model.is_claude() => fields.top_k = Some(top_k),
-        Some(top_k) if model.is_nova() => fields.inference_config = Some(NovaInference { top_k }),
+        Some(top_k) if model.profile.takes_nova_extensions => {
+            fields.inference_config = Some(NovaInference { top_k })
+        }
         _ if request.top_k.is_some() => notes.ignore("top_k"),
         _ => {}
     }

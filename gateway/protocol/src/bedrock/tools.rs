@@ -150,7 +150,7 @@ fn write_tool<'a>(
             let given = parameters.as_deref();
             match given.map(|given| conversation::schema::flat_object(Some(given))) {
                 None => Schema::EMPTY,
-                Some(given) if model.is_nova() => {
+                Some(given) if model.profile.takes_nova_extensions => {
                     Schema::Given(schema::for_nova(given, inlined_left))
                 }
                 Some(given) => Schema::Given(given),

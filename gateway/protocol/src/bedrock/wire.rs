@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use serde::Serialize;
 use serde_json::value::RawValue;
 
+#[serde_with::skip_serializing_none]
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Body<'a> {
@@ -13,11 +14,8 @@ pub(super) struct Body<'a> {
     pub(super) messages: Vec<Message<'a>>,
     #[serde(skip_serializing_if = "is_default")]
     pub(super) inference_config: InferenceConfig<'a>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) tool_config: Option<ToolConfig<'a>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) output_config: Option<OutputConfig<'a>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) service_tier: Option<ServiceTier>,
     #[serde(skip_serializing_if = "is_default")]
     pub(super) additional_model_request_fields: ModelFields<'a>,
@@ -117,14 +115,12 @@ pub(super) struct CachePoint {
     pub(super) ttl: Option<&'static str>,
 }
 
+#[serde_with::skip_serializing_none]
 #[derive(Debug, Default, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct InferenceConfig<'a> {
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) max_tokens: Option<u64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) temperature: Option<f64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) top_p: Option<f64>,
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
     pub(super) stop_sequences: &'a [String],
@@ -231,13 +227,12 @@ pub(super) struct FormatStructure<'a> {
     pub(super) json_schema: JsonSchema<'a>,
 }
 
+#[serde_with::skip_serializing_none]
 #[derive(Debug, Serialize)]
 pub(super) struct JsonSchema<'a> {
     /// The text of the schema.
     pub(super) schema: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) name: Option<&'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) description: Option<&'a str>,
 }
 
@@ -247,19 +242,16 @@ pub(super) struct ServiceTier {
 }
 
 /// Fields of the models' own protocols.
+#[serde_with::skip_serializing_none]
 #[derive(Debug, Default, PartialEq, Serialize)]
 pub(super) struct ModelFields<'a> {
     /// Claude.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) thinking: Option<Thinking>,
     /// Claude.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) output_config: Option<Effort>,
     /// Claude. It replaces Converse's `toolChoice`, which has fewer options.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) tool_choice: Option<ClaudeToolChoice<'a>>,
     /// Claude.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) top_k: Option<u64>,
     /// Nova.
     #[serde(rename = "inferenceConfig", skip_serializing_if = "Option::is_none")]
@@ -268,13 +260,10 @@ pub(super) struct ModelFields<'a> {
     #[serde(rename = "reasoningConfig", skip_serializing_if = "Option::is_none")]
     pub(super) nova_reasoning: Option<NovaReasoning>,
     /// GPT and Grok.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) reasoning: Option<Effort>,
     /// GPT-OSS, DeepSeek, GLM and Kimi.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) reasoning_effort: Option<&'static str>,
     /// Qwen.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) reasoning_config: Option<&'static str>,
 }
 

@@ -17,7 +17,7 @@ pub fn write_request(
     target: Target<'_>,
     notes: &mut Notes,
 ) -> Result<String, TranslationError> {
-    let model = Model::new(target.base_model);
+    let model = Model::new(target);
     let tools = write_tools(request, &model, notes)?;
     let has_tools = tools.config.is_some();
     let prompt = write_messages(request, &model, has_tools, notes)?;

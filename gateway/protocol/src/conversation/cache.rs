@@ -10,13 +10,14 @@ const LOOKBACK: usize = 20;
 
 /// Keeps the caller's last cache breakpoints. `marks` are the places for one, in the order of the
 /// prompt. The first `prefix_len` are those of tools and of the system prompt. The last
-/// `new_len` are those from the last answer on, which the previous request did not have.
+/// `new_len` are those from the last response on, which the previous request did not have.
 ///
 /// Most protocols cache by themselves and have no breakpoints. The prefix and the conversation so far
 /// are then cached if the prompt `comes_again`: writing to the cache costs more than not using it.
 pub(crate) fn place_breakpoints<T: From<CacheLifetime>>(
     mut marks: Vec<&mut Option<T>>,
-    (prefix_len, new_len): (usize, usize),
+    prefix_len: usize,
+    new_len: usize,
     comes_again: bool,
     notes: &mut Notes,
 ) {

@@ -3,7 +3,7 @@
 use super::{Content, Message, Part, Request, Role};
 
 /// Makes each turn of the model one message that has its text before its calls, and that does not
-/// end with reasoning, as an answer does that was cut off.
+/// end with reasoning, as a response does that was cut off.
 pub(crate) fn normalize_turns(request: &mut Request) {
     request.messages.dedup_by(|next, last| {
         let is_same_turn = last.role == Role::Assistant && next.role == Role::Assistant;
@@ -17,7 +17,7 @@ pub(crate) fn normalize_turns(request: &mut Request) {
             return true;
         }
         move_text_before_calls(message);
-        while message.parts.pop_if(|last| !is_answer(last)).is_some() {}
+        while message.parts.pop_if(|last| !is_response(last)).is_some() {}
         !message.parts.is_empty()
     });
 }
@@ -29,7 +29,7 @@ fn move_text_before_calls(message: &mut Message) {
     }
 }
 
-fn is_answer(part: &Part) -> bool {
+fn is_response(part: &Part) -> bool {
     match &part.content {
         Content::Reasoning(_) => false,
         Content::Text(text) => !text.trim().is_empty(),

@@ -91,7 +91,7 @@ impl From<Content> for Part {
     }
 }
 
-/// Pictures by the beginning of their base64.
+/// Images by the beginning of their base64.
 const IMAGE_TYPES: [(&str, &str); 4] = [
     ("iVBORw0K", "image/png"),
     ("/9j/", "image/jpeg"),
@@ -100,7 +100,7 @@ const IMAGE_TYPES: [(&str, &str); 4] = [
 ];
 
 impl Part {
-    /// Gives a picture the media type of its bytes. OpenAI ignores a wrong one, others refuse it.
+    /// Gives an image the media type of its bytes. OpenAI ignores a wrong one, others refuse it.
     pub fn correct_image_type(&mut self) {
         match &mut self.content {
             Content::ToolResult(result) => {
@@ -153,7 +153,7 @@ pub enum Content {
     ToolResult(ToolResult),
 }
 
-/// What a model thought before its answer.
+/// What a model thought before its response.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct ReasoningText {
     /// The reasoning or its summary; empty if the provider hides it.
@@ -281,11 +281,11 @@ impl Media {
 /// The kinds of media.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MediaKind {
-    /// A picture.
+    /// An image.
     Image,
     /// A PDF or a text file.
     Document,
-    /// Sound.
+    /// Audio.
     Audio,
     /// A film.
     Video,

@@ -1,4 +1,4 @@
-//! Parameters that only tune an answer, so that a request can do without them.
+//! Parameters that only tune a response, so that a request can do without them.
 //!
 //! Which of them a model accepts changes with each release of a provider. Bounds, tools, formats and
 //! service tiers are not among them: clients and budgets rely on those.

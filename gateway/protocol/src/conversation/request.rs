@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::value::RawValue;
 
 use super::{Content, Media, MediaSource, Message};
+use crate::vendor::Profile;
 
 /// A request for the next message. Absent values are left to the provider.
 #[derive(Clone, Debug, Default)]
@@ -230,8 +231,8 @@ pub struct Target<'a> {
     pub model: &'a str,
     /// The model behind that name, which says what it accepts.
     pub base_model: &'a str,
-    /// The name of the provider or its vendor, which says what it does differently.
-    pub provider: &'a str,
+    /// What the model accepts at this provider.
+    pub profile: Profile,
     /// Maximum output of the model, if it is known.
     pub max_output_tokens: Option<u64>,
 }

@@ -25,7 +25,7 @@ pub struct Response {
 /// Why a model stopped.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum StopReason {
-    /// The answer is complete.
+    /// The response is complete.
     #[default]
     End,
     /// One of the request's `stop` texts appeared; the text, if the provider reports it.

@@ -49,7 +49,7 @@ pub(crate) fn checks_signatures(model: &str) -> bool {
     Capabilities::of(model).is_third_generation()
 }
 
-/// Returns true if a model refuses a conversation that ends with its own answer.
+/// Returns true if a model refuses a conversation that ends with its own response.
 pub(crate) fn needs_user_last(model: &str) -> bool {
     !Capabilities::of(model).can_continue()
 }

@@ -13,12 +13,11 @@ pub(super) struct Capabilities<'a> {
 }
 
 /// `thinkingConfig`.
+#[serde_with::skip_serializing_none]
 #[derive(Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Thinking {
-    #[serde(skip_serializing_if = "Option::is_none")]
     thinking_level: Option<&'static str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     thinking_budget: Option<u64>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     include_thoughts: bool,

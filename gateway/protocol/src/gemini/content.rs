@@ -14,23 +14,18 @@ pub(super) struct Content {
 }
 
 /// A part of a message. One of the fields is set, and perhaps a signature.
+#[serde_with::skip_serializing_none]
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Part {
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) text: Option<String>,
     /// The text is reasoning.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) thought: bool,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) inline_data: Option<InlineData>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) file_data: Option<FileData>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) function_call: Option<FunctionCall>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) function_response: Option<FunctionResponse>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) thought_signature: Option<String>,
 }
 

@@ -26,7 +26,7 @@ pub fn read_response(body: &[u8]) -> Option<Response> {
 /// Reads the events of a stream.
 #[derive(Debug, Default)]
 pub(crate) struct Reader {
-    /// The part of the answer that an event may continue.
+    /// The part of the response that an event may continue.
     part: CurrentPart,
     /// There is more than reasoning.
     has_answer: bool,
@@ -182,11 +182,9 @@ impl Reader {
             "inlineData",
         ]);
         let is_thought = thought.0 == b"true";
-        let (mut text, name, data) = (
-            text.text(),
-            call.at("name").text(),
-            inline.at("data").text(),
-        );
+        let mut text = text.text();
+        let name = call.at("name").text();
+        let data = inline.at("data").text();
         if is_thought && let Some(thought) = text.take() {
             self.begin_reasoning(events);
             events.push(StreamEvent::Append(thought));
@@ -247,7 +245,7 @@ impl Reader {
             | "ESCALATION"
             | "PUP_LIMITED_DISABLED"
             | "MODEL_ARMOR" => StopReason::Refusal,
-            // The rest are failures, such as a call that the provider could not parse. An answer
+            // The rest are failures, such as a call that the provider could not parse. A response
             // before them is kept.
             _ if !self.has_answer => {
                 let message = message.unwrap_or_else(|| format!("the model stopped: {reason}"));

@@ -45,11 +45,9 @@ pub(super) fn without_tool_results(metadata: &[u8]) -> Option<Usage> {
 fn from_fields<'a>(fields: impl Iterator<Item = (&'a [u8], &'a [u8])>) -> Option<Usage> {
     let (mut prompt, mut output) = (None, None);
     let (mut cached, mut tools, mut reasoning) = (0, 0, 0);
-    let (mut read, mut from_cache, mut written) = (
-        Modalities::default(),
-        Modalities::default(),
-        Modalities::default(),
-    );
+    let mut read = Modalities::default();
+    let mut from_cache = Modalities::default();
+    let mut written = Modalities::default();
     for (name, value) in fields {
         match name {
             b"promptTokenCount" => prompt = view::count(value),

@@ -23,13 +23,12 @@ struct Chunk<'a> {
     response_id: &'a str,
 }
 
+#[serde_with::skip_serializing_none]
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Candidate {
     content: Content,
-    #[serde(skip_serializing_if = "Option::is_none")]
     finish_reason: Option<&'static str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     grounding_metadata: Option<serde_json::Value>,
     index: u32,
 }

@@ -27,7 +27,7 @@ const BYTES_PER_TOKEN: u64 = 4;
 
 /// Most bytes of an unfinished event that a splitter should hold. Providers are
 /// read in pieces of this size, and larger events carry images or repeat a
-/// whole answer.
+/// whole response.
 pub const EVENT_HELD_MAX: usize = 64 * 1024;
 
 /// Which model served a call within a response.
@@ -72,7 +72,7 @@ enum MeterInput {
     Json(Box<JsonScanner>),
     /// A decoded copy of a stream of events.
     Events(EventSplitter),
-    /// Sound or plain text, which says nothing about usage.
+    /// Audio or plain text, which says nothing about usage.
     Unread,
 }
 
@@ -306,7 +306,7 @@ impl Meter {
     /// [`Meter::svg_calls`].
     pub fn reported(&self) -> Option<Usage> {
         let usage = self.tally.total().filter(|_| self.tally.usage_is_final);
-        usage.filter(|usage| !self.lacks_prompt(usage) && !self.lacks_answer(usage))
+        usage.filter(|usage| !self.lacks_prompt(usage) && !self.lacks_response(usage))
     }
 
     /// Returns true if the provider has not counted the prompt.
@@ -314,8 +314,8 @@ impl Meter {
         usage.prompt() == 0 && (self.tally.missing.prompt || self.is_zero_missing())
     }
 
-    /// Returns true if the provider has not counted an answer that it has sent.
-    fn lacks_answer(&self, usage: &Usage) -> bool {
+    /// Returns true if the provider has not counted a response that it has sent.
+    fn lacks_response(&self, usage: &Usage) -> bool {
         let is_missing = || self.tally.missing.answer || self.is_zero_missing();
         usage.answer() == 0 && self.tally.output_bytes > 0 && is_missing()
     }
@@ -419,7 +419,7 @@ impl Meter {
         told.max(self.tally.output_bytes / BYTES_PER_TOKEN)
     }
 
-    /// Returns true if generated text, pictures or sound have passed. Roles and
+    /// Returns true if generated text, images or audio have passed. Roles and
     /// empty deltas do not count.
     pub fn output_seen(&self) -> bool {
         self.tally.output_bytes > 0 || self.tally.has_media

@@ -182,7 +182,7 @@ impl UsageAccumulator {
                 self.response(response);
                 self.error = self.finish_reason.as_deref() == Some("failed");
             }
-            // Sound, whose transcript is in other events.
+            // Audio, whose transcript is in other events.
             b"response.output_audio.delta" | b"response.audio.delta" => {}
             _ if kind.ends_with(b".delta") => self.output_bytes += view::text_len(delta),
             _ => {}

@@ -1,4 +1,4 @@
-//! Usage of pictures, sound and rankings, and the events of their streams.
+//! Usage of images, audio and rankings, and the events of their streams.
 //!
 //! Newer models report tokens, others seconds or searches, and some nothing.
 
@@ -60,7 +60,7 @@ fn usage(endpoint: Endpoint, value: &[u8]) -> Option<Usage> {
                 return Some(usage);
             }
             let mut usage = read_tokens(value)?;
-            // Without a breakdown, all of the prompt is sound.
+            // Without a breakdown, all of the prompt is audio.
             if usage.audio_input == 0 && view::field(value, b"input_token_details").is_none() {
                 usage.audio_input = std::mem::take(&mut usage.input);
             }
@@ -99,7 +99,7 @@ fn billed_units(meta: &[u8]) -> Option<Usage> {
 }
 
 impl UsageAccumulator {
-    /// One event of a stream with pictures, sound or a transcript.
+    /// One event of a stream with images, audio or a transcript.
     pub(crate) fn media(&mut self, endpoint: Endpoint, name: &[u8], data: &[u8]) {
         let mut kind = name;
         let (mut delta, mut reported, mut failed) = (0, None, name == b"error");
@@ -123,7 +123,7 @@ impl UsageAccumulator {
         }
         self.has_media = true;
         self.output_bytes += delta;
-        // Another picture may follow a complete one.
+        // Another image may follow a complete one.
         self.terminal = is_last;
         self.finish = is_last;
         if let Some(usage) = reported {

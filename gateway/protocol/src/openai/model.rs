@@ -68,11 +68,7 @@ impl ReasoningModel {
 
 /// Returns false for reasoning models, which refuse chat completions with stop sequences.
 pub(crate) fn takes_stop_sequences(model: &str) -> bool {
-    let name = base_name(model);
-    match name.strip_prefix("grok-") {
-        Some(version) => version.starts_with('2') || version.ends_with("non-reasoning"),
-        None => !matches!(ReasoningModel::of(model), ReasoningModel::Between(..)),
-    }
+    !matches!(ReasoningModel::of(model), ReasoningModel::Between(..))
 }
 
 /// Returns true if OpenAI refuses this chat completion, because its model cannot both reason and call

@@ -3,12 +3,14 @@
 
 use crate::JsonObject;
 use crate::conversation::{Notes, OutputFormat, Request, schema};
+use crate::vendor::Profile;
 
-/// Changes the schemas of the tools and of the response to what the provider of `model` accepts.
-pub(crate) fn adapt_schemas(request: &mut Request, model: &str, notes: &mut Notes) {
+/// Changes the schemas of the tools and of the response to what the provider accepts.
+pub(crate) fn adapt_schemas(request: &mut Request, profile: Profile, notes: &mut Notes) {
     remove_foreign_patterns(request, notes);
-    let is_kimi = model.to_ascii_lowercase().contains("kimi");
-    if is_kimi && schema::edit_tools(request, "\"$ref\"", remove_siblings_of_reference) {
+    if !profile.takes_ref_siblings
+        && schema::edit_tools(request, "\"$ref\"", remove_siblings_of_reference)
+    {
         notes.ignore("tools[].parameters.$ref.siblings");
     }
     schema::edit_tools(request, "\"array\"", schema::add_items);

@@ -1,6 +1,6 @@
-//! Usage of the text models that write pictures with `output_format: svg`.
+//! Usage of the text models that write images with `output_format: svg`.
 //!
-//! Each picture reports it in `svg_usage`, apart from all other usage of the response.
+//! Each image reports it in `svg_usage`, apart from all other usage of the response.
 
 use policy::Usage;
 
@@ -9,13 +9,13 @@ use crate::json_view as view;
 /// The name of the field.
 pub(crate) const SVG_USAGE: &[u8] = b"svg_usage";
 
-/// Most pictures of one response whose usage is read.
+/// Most images of one response whose usage is read.
 pub(crate) const SVG_CALLS_MAX: usize = 256;
 
 /// Longest value of the field that is read, in bytes.
 pub(crate) const SVG_USAGE_MAX: usize = 1024;
 
-/// The model and its usage, for each picture of a response.
+/// The model and its usage, for each image of a response.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct SvgCalls(Vec<(String, Usage)>);
 

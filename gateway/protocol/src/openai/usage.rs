@@ -117,12 +117,12 @@ impl OpenAiUsage {
         }
     }
 
-    /// Tokens of the prompt, also if they follow only from the total.
+    /// Tokens of the prompt, even if they follow only from the total.
     fn prompt(&self) -> Option<u64> {
         self.input.or_else(|| self.total?.checked_sub(self.output?))
     }
 
-    /// The same for the answer.
+    /// The same for the response.
     fn answer(&self) -> Option<u64> {
         self.output.or_else(|| self.total?.checked_sub(self.input?))
     }
@@ -254,7 +254,7 @@ pub(crate) fn embeddings(usage: &[u8]) -> Option<Usage> {
 }
 
 /// Usage of OpenAI's hosted image tool (`tool_usage.image_gen`), which another
-/// model serves. Tokens that are in no part of the breakdown are pictures.
+/// model serves. Tokens that are in no part of the breakdown are images.
 pub(crate) fn image_tool(usage: &[u8]) -> Usage {
     let mut all = [0; 2];
     let mut text = [0; 2];

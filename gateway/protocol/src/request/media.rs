@@ -54,7 +54,7 @@ pub(super) fn counts_as(content: &[u8], len: u64) -> Option<u64> {
         }
     };
     let kind = kind(&decoded_head(encoded)?)?;
-    // Text may follow the head of a picture, so every byte is checked.
+    // Text may follow the head of an image, so every byte is checked.
     if !encoded.chunks(4096).all(is_base64) {
         return None;
     }

@@ -63,7 +63,7 @@ pub struct RequestFacts {
     /// of all strings with runs of spaces merged, and four bytes for each
     /// number or word, but neither white space nor punctuation of the JSON.
     /// Inlined media in a message (base64 of a known kind of file) counts as
-    /// [`INLINE_MEDIA_BYTES`], or a part of its length for sound and documents.
+    /// `INLINE_MEDIA_BYTES`, or a part of its length for audio and documents.
     pub prompt_bytes: u64,
     /// The prompt contains inlined media, whose bytes say little about its
     /// tokens.
@@ -76,7 +76,7 @@ pub struct RequestFacts {
     pub named_models: Vec<Box<str>>,
     /// What it states for them.
     pub named_terms: NamedTerms,
-    /// The pictures, seconds, characters and searches that it asks for.
+    /// The images, seconds, characters and searches that it asks for.
     pub units: Usage,
     /// What it says about objects that the provider keeps.
     pub stored: StoredState,
@@ -86,7 +86,7 @@ pub struct RequestFacts {
 }
 
 /// What one inlined image counts as in `prompt_bytes`: about what the largest
-/// picture costs in tokens, at four bytes a token.
+/// image costs in tokens, at four bytes a token.
 pub(crate) const INLINE_MEDIA_BYTES: u64 = 6_400;
 
 /// The kind of output, as far as its price depends on it.
@@ -97,7 +97,7 @@ pub enum OutputModality {
     Text,
     /// Speech.
     Audio,
-    /// Pictures.
+    /// Images.
     Image,
 }
 
@@ -265,7 +265,7 @@ pub fn read_facts(
     if !stream {
         usage_splice = UsageSplice::Nothing;
     }
-    let named = named::models((text, endpoint), size.names, known.model.is_some())?;
+    let named = named::models(text, endpoint, size.names, known.model.is_some())?;
     let mut facts = RequestFacts {
         model: model.into_owned(),
         stream,

@@ -120,7 +120,8 @@ struct ToolFields {
 ///
 /// `body` must be a JSON object.
 pub(super) fn models(
-    (body, endpoint): (&str, Endpoint),
+    body: &str,
+    endpoint: Endpoint,
     names: FieldNames,
     has_model: bool,
 ) -> Result<NamedModels, RequestBodyError> {

@@ -114,9 +114,9 @@ impl GenerationConfig<'_> {
 }
 
 /// Checks the body of a request in Google's protocol and reads what the gateway needs from it.
-pub(crate) fn generate_content_facts<'a>(
+pub(crate) fn generate_content_facts(
     body: &[u8],
-    path: &'a PathModel,
+    path: &PathModel,
     max_depth: usize,
 ) -> Result<RequestFacts, RequestBodyError> {
     let text = std::str::from_utf8(body).map_err(|_| RequestBodyError::NotUtf8)?;

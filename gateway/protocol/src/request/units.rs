@@ -1,4 +1,4 @@
-//! Reads what requests for pictures, sound and rankings ask for, from JSON and from forms.
+//! Reads what requests for images, audio and rankings ask for, from JSON and from forms.
 
 use std::ops::Range;
 
@@ -37,7 +37,7 @@ struct Fields<'a> {
     stream_format: Option<&'a RawValue>,
 }
 
-/// Adds to `facts` what a JSON request asks for. `n`: the number of pictures.
+/// Adds to `facts` what a JSON request asks for. `n`: the number of images.
 pub(super) fn read(
     text: &str,
     endpoint: Endpoint,
@@ -52,7 +52,7 @@ pub(super) fn read(
             let (quality, size) = (word(asked.quality), word(asked.size.or(asked.resolution)));
             facts
                 .terms
-                .read_picture(quality.as_deref(), size.as_deref());
+                .read_image_kind(quality.as_deref(), size.as_deref());
             facts.prompt_bytes = word(asked.prompt).map_or(0, |prompt| prompt.len() as u64);
         }
         Endpoint::Speech => {
@@ -151,8 +151,8 @@ impl<'a> KnownFormFields<'a> {
 }
 
 /// Checks a form and reads what the gateway needs from it. Files stay as they are.
-pub(super) fn form_facts<'a>(
-    body: &'a [u8],
+pub(super) fn form_facts(
+    body: &[u8],
     form: &Separator,
     endpoint: Endpoint,
 ) -> Result<RequestFacts, RequestBodyError> {
@@ -180,7 +180,7 @@ pub(super) fn form_facts<'a>(
         let n = n.transpose();
         let n = n.map_err(|_| of_field("n", "it must be an integer"))?;
         units.images = n.unwrap_or(1).max(1);
-        terms.read_picture(known.quality, known.size);
+        terms.read_image_kind(known.quality, known.size);
     }
     Ok(RequestFacts {
         model: model.to_owned(),

@@ -4,13 +4,18 @@ use std::collections::BTreeSet;
 
 use crate::anthropic::messages;
 use crate::conversation::{
-    Content, NameRule, Notes, Request, SignatureOrigin, StopFilter, call_ids, normalize_turns,
-    schema,
+    Content, NameRule, Notes, Request, SignatureOrigin, StopFilter, Target, call_ids,
+    normalize_turns, schema,
 };
 use crate::{Endpoint, bedrock, gemini, openai};
 
 /// Changes what clients of other protocols send, but the provider's `endpoint` refuses or bills more for.
-pub fn adapt_request(endpoint: Endpoint, request: &mut Request, model: &str, notes: &mut Notes) {
+pub fn adapt_request(
+    endpoint: Endpoint,
+    request: &mut Request,
+    target: Target<'_>,
+    notes: &mut Notes,
+) {
     for part in request.messages.iter_mut().flat_map(|it| &mut it.parts) {
         part.correct_image_type();
         if let Content::Reasoning(it) = &mut part.content {
@@ -23,49 +28,57 @@ pub fn adapt_request(endpoint: Endpoint, request: &mut Request, model: &str, not
     request.tools.retain(|tool| names.insert(tool.name.clone()));
     schema::repair_tools(request);
     let takes_any_id = matches!(endpoint, Endpoint::ChatCompletions | Endpoint::Converse);
-    match takes_any_id && model.to_ascii_lowercase().contains("kimi") {
+    match takes_any_id && target.profile.needs_numbered_calls {
         true => call_ids::number(request),
         false => call_ids::make_unique(request),
     }
     match endpoint {
         Endpoint::ChatCompletions => {
-            openai::adapt_schemas(request, model, notes);
+            openai::adapt_schemas(request, target.profile, notes);
             openai::relax_schemas(request, notes);
-            gemini::sign_foreign_calls(request, model);
+            gemini::sign_foreign_calls(request, target.base_model);
         }
         Endpoint::Responses => {
             openai::prompt_for_other_schemas(request, notes);
-            openai::adapt_schemas(request, model, notes);
+            openai::adapt_schemas(request, target.profile, notes);
             openai::relax_schemas(request, notes);
         }
         Endpoint::Messages => normalize_turns(request),
         Endpoint::Converse => {
             normalize_turns(request);
-            bedrock::remove_lookaround(request, model, notes);
-            bedrock::place_cache_points(request, model, notes);
+            bedrock::remove_lookaround(request, target, notes);
+            bedrock::place_cache_points(request, target, notes);
         }
-        Endpoint::GenerateContent => gemini::fold_instructions(request, model),
+        Endpoint::GenerateContent => gemini::fold_instructions(request, target.base_model),
         _ => {}
     }
 }
 
 /// Returns false if the provider's `endpoint` can answer a request only in one piece.
-pub fn can_stream(endpoint: Endpoint, request: &Request, model: &str) -> bool {
-    endpoint != Endpoint::Converse || request.tools.is_empty() || bedrock::streams_tools(model)
+pub fn can_stream(endpoint: Endpoint, request: &Request, target: Target<'_>) -> bool {
+    endpoint != Endpoint::Converse || request.tools.is_empty() || target.profile.streams_tools
 }
 
 /// Takes the stop sequences out of a request that the provider's `endpoint` would refuse.
-pub fn take_stop_sequences(endpoint: Endpoint, request: &mut Request, model: &str) -> StopFilter {
+pub fn take_stop_sequences(
+    endpoint: Endpoint,
+    request: &mut Request,
+    target: Target<'_>,
+) -> StopFilter {
     let most = match endpoint {
         Endpoint::Responses => 0,
-        Endpoint::ChatCompletions if !openai::takes_stop_sequences(model) => 0,
+        Endpoint::ChatCompletions
+            if !target.profile.takes_stop || !openai::takes_stop_sequences(target.base_model) =>
+        {
+            0
+        }
         Endpoint::ChatCompletions => 4,
         Endpoint::GenerateContent => 5,
         _ => usize::MAX,
     };
     StopFilter::take_from(&mut request.stop, most, |sequence| match endpoint {
         Endpoint::Messages => messages::stops_at(sequence),
-        Endpoint::Converse => bedrock::stops_at(model, sequence),
+        Endpoint::Converse => bedrock::stops_at(target, sequence),
         _ => true,
     })
 }

@@ -1,4 +1,4 @@
-//! Removes the Markdown code fence around an answer that has to be JSON.
+//! Removes the Markdown code fence around a response that has to be JSON.
 //!
 //! A model that is only asked for JSON often adds one. JSON has no line that begins with a backtick.
 

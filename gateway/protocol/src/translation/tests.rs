@@ -48,7 +48,7 @@ fn target(provider: Endpoint) -> Target<'static> {
     Target {
         model,
         base_model: model,
-        provider,
+        profile: crate::vendor::test_profile(provider, model),
         max_output_tokens: Some(8_000),
     }
 }

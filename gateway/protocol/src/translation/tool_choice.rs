@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use crate::{Endpoint, JsonObject};
 
-/// Asks for an answer without calls.
+/// Asks for a response without calls.
 pub fn forbid_calls(endpoint: Endpoint, request: &mut JsonObject<'_>) {
     let none = match endpoint {
         Endpoint::Messages => r#"{"type":"none"}"#,

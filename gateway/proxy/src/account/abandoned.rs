@@ -109,15 +109,15 @@ impl RequestAccount {
     /// The record's usage, cost and basis: the response, and the last attempt if it was abandoned.
     pub(super) fn with_abandoned(
         &self,
-        answer: Usage,
+        response: Usage,
         cost: NanoUsd,
         basis: Basis,
     ) -> (Usage, NanoUsd, Basis) {
         let last = self.abandoned.last().filter(|last| !last.usage.is_zero());
         let Some(last) = last else {
-            return (answer, cost, basis);
+            return (response, cost, basis);
         };
         let cost = cost.saturating_add(last.cost);
-        (answer.plus(&last.usage), cost, Basis::PartialEstimate)
+        (response.plus(&last.usage), cost, Basis::PartialEstimate)
     }
 }

@@ -1,4 +1,4 @@
-//! Usage of requests for pictures, sound and rankings.
+//! Usage of requests for images, audio and rankings.
 
 use cluster::{Basis, EndReason};
 use gateway_protocol::meter::Meter;

@@ -118,7 +118,6 @@ pub(crate) struct RequestAccount {
     top_up_at: u64,
     pub first_byte: Option<Duration>,
     pub overhead: Duration,
-    pub upstream_request_id: Option<String>,
     /// The fields of the request that the provider's protocol does not have.
     pub ignored: Option<String>,
     /// The response is translated: the client does not see the provider's.
@@ -166,7 +165,6 @@ impl RequestAccount {
             top_up_at: TOP_UP_EVERY,
             first_byte: None,
             overhead: Duration::ZERO,
-            upstream_request_id: None,
             ignored: None,
             is_translated: false,
             early_bill: None,
@@ -320,7 +318,6 @@ impl RequestAccount {
         outcome.attempts = self.attempts;
         outcome.first_byte = self.first_byte;
         outcome.overhead = Some(self.overhead);
-        outcome.upstream_request_id = self.upstream_request_id.take();
         outcome.details = std::mem::take(&mut self.trail).add_to(details);
     }
 
@@ -398,9 +395,9 @@ impl RequestAccount {
             .estimate
             .learn(self.request.profile.prompt_bytes, usage.prompt());
         // A response that a limit shortened does not predict the next one.
-        let answers = self.request.profile.answers.max(1);
+        let responses = self.request.profile.answers.max(1);
         if self.request.profile.most_output(model) > 0 && self.clamp().is_none() {
-            let output = usage.answer().div_ceil(answers);
+            let output = usage.answer().div_ceil(responses);
             let key = &self.request.caller.key.name;
             self.guard
                 .services

@@ -3,7 +3,6 @@
 use cluster::{Basis, UsageDetails};
 use gateway_config::prices::is_same_model;
 use gateway_protocol::meter::{Meter, ServedBy};
-use gateway_protocol::openai::chat;
 use gateway_protocol::request::DEFAULT_IMAGE_MODEL;
 use gateway_protocol::request::batch::TIER as BATCH_TIER;
 use gateway_protocol::{Endpoint, PriceTerms, gemini};
@@ -114,7 +113,8 @@ impl RequestAccount {
     /// Returns the additional model that has answered in place of the requested one: by `models` at
     /// OpenRouter, or by `routingConfig` at Vertex AI.
     fn model_chosen_by_provider<'a>(&self, meter: &'a Meter) -> Option<&'a str> {
-        let (named, name) = (&self.request.named_models, meter.served_model()?);
+        let named = &self.request.named_models;
+        let name = meter.served_model()?;
         match self.request.profile.endpoint {
             Endpoint::ChatCompletions => named
                 .iter()
@@ -202,12 +202,8 @@ fn billed_terms<'a>(
     request: &'a RequestProfile,
 ) -> &'a PriceTerms {
     let is_implied = |tier| {
-        let vendor = served
-            .live
-            .vendor(served.model().provider)
-            .unwrap_or(&served.provider);
         request.endpoint == Endpoint::Compact
-            || chat::implies_tier(vendor, &served.model().upstream_name, tier)
+            || served.live.destination(served.model).profile.implied_tier == Some(tier)
     };
     match request.terms.tier.as_deref().is_some_and(is_implied) && meter.terms().is_standard() {
         true => &request.terms,
@@ -259,7 +255,8 @@ fn image_model<'a>(
     terms: &PriceTerms,
     usage: &Usage,
 ) -> &'a str {
-    let (live, provider) = (&served.live, served.model().provider);
+    let live = &served.live;
+    let provider = served.model().provider;
     let cost = |name: &&str| {
         let price = live.price_of(provider, name);
         price.map(|price| price.cost(usage, terms.as_terms()))

@@ -13,10 +13,8 @@ impl RequestAccount {
         let Some(candidate) = self.request.candidates.get(self.choice) else {
             return;
         };
-        let (model, profile) = (
-            self.guard.live.policy.model(candidate.model),
-            &self.request.profile,
-        );
+        let model = self.guard.live.policy.model(candidate.model);
+        let profile = &self.request.profile;
         self.prompt_estimate = model.estimate.estimate(profile.prompt_bytes);
         // A strict limit has reserved only the counted tokens.
         if profile.counted.is_some() {
@@ -48,10 +46,8 @@ impl RequestAccount {
         };
         let key = &self.request.caller.key;
         let moved = with_leases(&self.guard.services, || {
-            let (reached, now) = (
-                std::mem::take(&mut self.reach.here),
-                self.guard.services.clock.now(),
-            );
+            let reached = std::mem::take(&mut self.reach.here);
+            let now = self.guard.services.clock.now();
             Ok(reservation.move_to(&self.guard.live.policy, key, candidate, reached, now)?)
         });
         let moved = Box::pin(moved).await;

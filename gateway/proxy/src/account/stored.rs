@@ -99,7 +99,8 @@ impl RequestAccount {
         let Some(served) = &self.served else {
             return 0;
         };
-        let (model, profile) = (served.model(), &self.request.profile);
+        let model = served.model();
+        let profile = &self.request.profile;
         let key = &self.request.caller.key.name;
         let predicted = self.guard.services.predictor.predict(key, &model.name);
         let seen = self.meter.as_ref().map_or(0, Meter::output_tokens);

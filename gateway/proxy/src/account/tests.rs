@@ -25,7 +25,7 @@ use super::super::tokenizer::TokenCounter;
 use super::*;
 use crate::object_directory::ObjectDirectory;
 use crate::origin::Origin;
-use crate::{Overload, PendingJobs, Proxy, Services, WaitQueues};
+use crate::{Overload, PendingJobs, Services, WaitQueues};
 
 const CONF: &str = r#"
 version: 1
@@ -49,7 +49,7 @@ fn profile() -> RequestProfile {
 struct World {
     services: Arc<Services>,
     node: Node,
-    _folder: tempfile::TempDir,
+    _directory: tempfile::TempDir,
 }
 
 fn world() -> World {
@@ -107,7 +107,7 @@ fn world_with(conf: &str, clock: Arc<dyn Clock>) -> World {
     World {
         services,
         node,
-        _folder: folder,
+        _directory: folder,
     }
 }
 
@@ -165,15 +165,15 @@ impl World {
 
     /// Used and reserved requests of the key.
     fn standing(&self) -> (u64, u64) {
-        self.standing_of(0)
+        self.status_of(0)
     }
 
     /// Used and reserved tokens of the key.
     fn tokens(&self) -> (u64, u64) {
-        self.standing_of(1)
+        self.status_of(1)
     }
 
-    fn standing_of(&self, limit: usize) -> (u64, u64) {
+    fn status_of(&self, limit: usize) -> (u64, u64) {
         let live = self.services.live.load_full();
         let key = live.policy.key_named("demo").expect("the key is there");
         let limits = &key.scope.as_ref().expect("it has limits").limits;
@@ -281,7 +281,7 @@ fn a_request_that_reached_no_provider_gives_its_place_back() {
 fn streaming(world: &World) -> RequestAccount {
     let mut account = world.open("r1");
     account.begin_attempt(AttemptTarget {
-        live: account.live.clone(),
+        live: account.guard.live.clone(),
         model: ModelId(0),
         provider: "p".into(),
         credential: "main".into(),

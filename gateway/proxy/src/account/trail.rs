@@ -102,7 +102,8 @@ impl AttemptTrail {
         for note in self.earlier.iter().chain(&self.last).take(SHOWN) {
             let (outcome, duration) = note.outcome();
             let separator = if text.is_empty() { "" } else { ", " };
-            let (provider, model) = (&note.target.provider, &note.target.model().name);
+            let provider = &note.target.provider;
+            let model = &note.target.model().name;
             let millis = duration.as_millis();
             // Writing to a string cannot fail.
             let _ = write!(text, "{separator}{provider}/{model} {outcome} {millis}ms");

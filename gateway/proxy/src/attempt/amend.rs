@@ -1,9 +1,8 @@
 //! Takes out of a request what its provider has refused, if the request can do without it.
 
-use gateway_net::upstream::Upstream;
+use gateway_config::live::Destination;
 use gateway_protocol::conversation::Parameter;
 use gateway_protocol::{json_size, translation};
-use policy::Model;
 
 use crate::account::RequestAccount;
 use crate::context::RequestContext;
@@ -19,8 +18,7 @@ impl OutgoingRequest<'_> {
         &self,
         ctx: &RequestContext,
         account: &RequestAccount,
-        model: &Model,
-        upstream: &Upstream,
+        destination: Destination<'_>,
         written: &mut ProviderRequest,
         error: &ProviderError,
     ) -> bool {
@@ -39,7 +37,7 @@ impl OutgoingRequest<'_> {
                 continue;
             }
             let omitted = [&written.omitted[..], &[parameter]].concat();
-            if let Ok(amended) = self.write_for(ctx, account, model, upstream, omitted).await
+            if let Ok(amended) = self.write_for(ctx, account, destination, omitted).await
                 && amended.body != written.body
             {
                 *written = amended;

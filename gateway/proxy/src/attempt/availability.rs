@@ -15,6 +15,16 @@ use crate::account::AttemptTarget;
 use crate::attempt::error::AttemptError;
 use crate::provider_error::{ErrorCategory, ProviderError};
 
+/// Where an attempt went, and on which terms.
+pub(crate) struct SentAttempt<'a> {
+    pub upstream: &'a Upstream,
+    pub endpoint: &'a Endpoint,
+    pub active: &'a ActiveRequest,
+    pub credential: usize,
+    pub served: &'a AttemptTarget,
+    pub terms: &'a PriceTerms,
+}
+
 /// A client that disconnects earlier says nothing about the provider.
 const LONG_WAIT: Duration = Duration::from_secs(5);
 
@@ -74,17 +84,22 @@ impl UsableCredentials {
 }
 
 /// Records what an attempt that began at `began` shows about the endpoint and the
-/// credential at `place`, which must be one of the gateway.
+/// credential, which must be one of the gateway.
 pub(crate) fn record_attempt(
-    upstream: &Upstream,
-    (endpoint, active): (&Endpoint, &ActiveRequest),
-    place: usize,
-    (served, terms): (&AttemptTarget, &PriceTerms),
+    attempt: SentAttempt<'_>,
     failure: Option<&AttemptError>,
     began: Instant,
 ) {
+    let SentAttempt {
+        upstream,
+        endpoint,
+        active,
+        credential,
+        served,
+        terms,
+    } = attempt;
     let cooldowns = &endpoint.state.cooldowns;
-    let Some(id) = upstream.credential_ids.get(place).copied() else {
+    let Some(id) = upstream.credential_ids.get(credential).copied() else {
         return;
     };
     let model = served.live.policy.model(served.model);

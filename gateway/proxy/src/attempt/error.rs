@@ -223,7 +223,7 @@ impl AttemptError {
     /// to pass on. It names the provider; addresses and causes are only logged.
     pub(crate) fn reply(&self, provider: &str) -> ErrorReply {
         if let AttemptError::Untranslatable(error) = self {
-            let reply = ErrorReply::new(ErrorReason::InvalidRequest, error.to_string());
+            let reply = ErrorReply::invalid(error.to_string());
             return reply.param(Some(error.field()));
         }
         let message = match self {

@@ -22,8 +22,8 @@ pub(super) struct FailedChoice {
     pub deadline: Instant,
 }
 
-/// What the client receives after the last attempt at a provider with another protocol.
-fn translated_error(
+/// The gateway's own reply, for a failure without a response in the client's protocol.
+fn error_reply(
     account: &RequestAccount,
     failure: AttemptError,
     upstream: &Upstream,
@@ -55,8 +55,8 @@ pub(crate) fn final_response(
         deadline,
     } = last;
     let endpoint = outgoing.endpoint;
-    if outgoing.provider_endpoint(ctx.live.policy.model(model), &upstream) != endpoint {
-        return Err(translated_error(account, failure, &upstream));
+    if outgoing.provider_endpoint(ctx.live.destination(model)) != endpoint {
+        return Err(error_reply(account, failure, &upstream));
     }
     // A provider may still run a timed-out attempt, and would bill a retry too.
     let running = account.has_timed_out();
@@ -79,13 +79,7 @@ pub(crate) fn final_response(
             None => error,
         },
         AttemptError::StreamLost(stream) => return Ok(as_it_is(*stream)),
-        other => {
-            let mut reply = other.reply(&upstream.config.name);
-            if running {
-                reply.should_retry = Some(false);
-            }
-            return Err(RequestError::Reply(Box::new(reply)));
-        }
+        other => return Err(error_reply(account, other, &upstream)),
     };
     let (parts, body) = error
         .into_response(&upstream.config.name, !running)

@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use gateway_config::live::LiveConfig;
 use gateway_net::clock;
-use gateway_net::upstream::{AnswerBody, SendError, SendProgress, Upstream};
+use gateway_net::upstream::{ResponseBody, SendError, SendProgress, Upstream};
 use gateway_protocol::{Endpoint, PriceTerms};
 use gateway_telemetry::otlp::TRACEPARENT;
 use http::header::CONTENT_LENGTH;
@@ -32,7 +32,7 @@ use pingora_core::protocols::http::ServerSession;
 use policy::{BillingUnit, Choice, ModelId, RetryAction};
 
 use self::amend::AMENDMENTS_MAX;
-use self::availability::{record_attempt, record_disconnect};
+use self::availability::{SentAttempt, record_attempt, record_disconnect};
 use self::choice_queue::{ChoiceQueue, Priority};
 use self::error::AttemptError;
 use self::final_error::{FailedChoice, final_response};
@@ -56,14 +56,6 @@ struct ChoiceTarget<'a> {
     has_alternative: bool,
 }
 
-/// One attempt, ready to be sent.
-struct PreparedAttempt<'a> {
-    target: Target,
-    request: Request<Full<Bytes>>,
-    written: &'a ProviderRequest,
-    served: AttemptTarget,
-}
-
 /// What an attempt leads to.
 type AttemptResult = Result<UpstreamResponse, AttemptError>;
 
@@ -84,7 +76,8 @@ pub(crate) async fn send_with_failover(
     let provider_of = |index: usize| live.policy.model(choices[index].model).provider;
     let mut queue = ChoiceQueue::new(outgoing.plan.first..choices.len());
     while let Some((index, priority)) = queue.pop() {
-        let (choice, provider) = (&choices[index], provider_of(index));
+        let choice = &choices[index];
+        let provider = provider_of(index);
         let upstream = live.upstreams[usize::from(provider.0)].clone();
         let is_last_resort = priority != Priority::Planned;
         if !is_last_resort {
@@ -111,7 +104,7 @@ pub(crate) async fn send_with_failover(
             has_alternative: !queue.is_empty(),
         };
         let failure = match try_choice(session, ctx, account, outgoing, target).await? {
-            Ok(answer) => return Ok(answer),
+            Ok(response) => return Ok(response),
             Err(AttemptError::Avoided) if !is_last_resort => {
                 queue.defer(index, Priority::LastResort);
                 continue;
@@ -122,7 +115,7 @@ pub(crate) async fn send_with_failover(
             queue.remove(|other| provider_of(other) == provider);
         }
         let ends = failure.action(&upstream.config.retries.policy) == RetryAction::Stop;
-        // The answer of a provider says more than a choice that was not tried.
+        // The response of a provider says more than a choice that was not tried.
         if last.is_none() || !matches!(failure, AttemptError::Paused(_)) {
             last = Some(FailedChoice {
                 model: choice.model,
@@ -159,13 +152,13 @@ async fn try_choice(
         ..
     } = target;
     let live = ctx.live.clone();
-    let model = live.policy.model(choice.model);
+    let destination = live.destination(choice.model);
     // The price list may be wrong, so the provider of the last choice decides itself.
-    if has_alternative && let Err(error) = outgoing.check_model(model).await {
+    if has_alternative && let Err(error) = outgoing.check_model(destination.model).await {
         return Ok(Err(AttemptError::Untranslatable(error)));
     }
     let mut written = match outgoing
-        .write_for(ctx, account, model, upstream, Vec::new())
+        .write_for(ctx, account, destination, Vec::new())
         .await
     {
         Ok(written) => written,
@@ -240,29 +233,16 @@ async fn try_target(
 ) -> Result<AttemptResult, RequestError> {
     let mut amendments = 0;
     loop {
-        let served = served(&ctx.live, choice.choice.model, choice.upstream, target);
-        let Some(next) = prepare(
-            ctx,
-            account,
-            outgoing,
-            choice.upstream,
-            target,
-            served,
-            written,
-        ) else {
-            return Ok(Err(AttemptError::BadHeader));
-        };
-        let result = send_once(session, ctx, account, next, choice).await?;
+        let result = send_once(session, ctx, account, outgoing, choice, target, written).await?;
         let Err(AttemptError::ErrorResponse(error)) = result else {
             return Ok(result);
         };
 
-        let model = ctx.live.policy.model(choice.choice.model);
+        let destination = ctx.live.destination(choice.choice.model);
         // Boxed, so that the futures of other requests stay small.
         if account.is_client_gone
             || amendments == AMENDMENTS_MAX
-            || !Box::pin(outgoing.amend(ctx, account, model, choice.upstream, written, &error))
-                .await
+            || !Box::pin(outgoing.amend(ctx, account, destination, written, &error)).await
         {
             return Ok(Err(AttemptError::ErrorResponse(error)));
         }
@@ -298,23 +278,23 @@ fn served(
 /// Makes one attempt.
 async fn send_once(
     session: &mut ServerSession,
-    ctx: &mut RequestContext,
+    ctx: &RequestContext,
     account: &mut RequestAccount,
-    prepared: PreparedAttempt<'_>,
+    outgoing: &OutgoingRequest<'_>,
     choice: &ChoiceTarget<'_>,
+    target: Target,
+    written: &ProviderRequest,
 ) -> Result<AttemptResult, RequestError> {
-    let (upstream, deadline) = (choice.upstream, choice.deadline);
-    let PreparedAttempt {
-        target,
-        request,
-        written,
-        served,
-    } = prepared;
+    let upstream = choice.upstream;
+    let deadline = choice.deadline;
+    let Some(request) = prepare(ctx, account, outgoing, upstream, target, written) else {
+        return Ok(Err(AttemptError::BadHeader));
+    };
     let now = clock::monotonic();
     if now >= deadline {
         return Ok(Err(AttemptError::TotalTimeout));
     }
-    account.begin_attempt(served);
+    account.begin_attempt(served(&ctx.live, choice.choice.model, upstream, target));
     let stream = account.request.stream;
     let first_byte = now + upstream.config.timeouts.first_byte.select(stream);
     let send = SendProgress::default();
@@ -335,7 +315,7 @@ async fn send_once(
     };
     let sent = until_cancel(session, &mut is_gone, on_disconnect, pin!(sending)).await?;
     let tried = match sent {
-        Ok(Ok(response)) if is_answer(response.status(), written.endpoint) => {
+        Ok(Ok(response)) if is_response(response.status(), written.endpoint) => {
             if let Some(left) = gateway_protocol::rate_limit_left(response.headers()) {
                 active.note_rate_limit(left);
             }
@@ -365,10 +345,20 @@ async fn send_once(
         Err(_) => Err(on_timeout(endpoint, &send, deadline <= first_byte)),
     };
     let failure = tried.as_ref().err();
-    end_attempt(ctx, account, upstream, failure, is_gone);
-    if has_own_credential && let Some(sent) = target_and_terms(account) {
-        let at = (endpoint, &active);
-        record_attempt(upstream, at, target.credential, sent, failure, now);
+    let outcome = failure.map_or("answered", AttemptError::label);
+    ctx.services.metrics.attempt(&upstream.config.name, outcome);
+    account.end_attempt(outcome);
+    account.is_client_gone = is_gone;
+    if has_own_credential && let Some((served, terms)) = target_and_terms(account) {
+        let attempt = SentAttempt {
+            upstream,
+            endpoint,
+            active: &active,
+            credential: target.credential,
+            served,
+            terms,
+        };
+        record_attempt(attempt, failure, now);
     }
     if let Some(failure) = failure {
         on_failure(ctx, account, upstream, failure);
@@ -401,26 +391,13 @@ fn on_timeout(
     }
 }
 
-fn end_attempt(
-    ctx: &mut RequestContext,
-    account: &mut RequestAccount,
-    upstream: &Upstream,
-    failure: Option<&AttemptError>,
-    is_client_gone: bool,
-) {
-    let outcome = failure.map_or("answered", AttemptError::label);
-    ctx.services.metrics.attempt(&upstream.config.name, outcome);
-    account.end_attempt(outcome);
-    account.is_client_gone = is_client_gone;
-}
-
 fn target_and_terms(account: &RequestAccount) -> Option<(&AttemptTarget, &PriceTerms)> {
     let served = account.served.as_ref()?;
     Some((served, served.terms(&account.request.profile)))
 }
 
 /// Returns true for a response without an error, or the upgrade that a session asked for.
-fn is_answer(status: StatusCode, endpoint: Endpoint) -> bool {
+fn is_response(status: StatusCode, endpoint: Endpoint) -> bool {
     let upgrades = endpoint == Endpoint::Realtime && status == StatusCode::SWITCHING_PROTOCOLS;
     upgrades || status.is_success()
 }
@@ -430,14 +407,14 @@ async fn open(
     ctx: &RequestContext,
     account: &RequestAccount,
     choice: &ChoiceTarget<'_>,
-    response: Response<AnswerBody>,
+    response: Response<ResponseBody>,
     endpoint: Endpoint,
     has_own_credential: bool,
 ) -> Result<(Parts, Body), AttemptError> {
     let upstream = choice.upstream;
     let (parts, body) = response.into_parts();
     let is_stream = account.request.stream;
-    // Sound is played while it arrives.
+    // Audio is played while it arrives.
     let is_stream = is_stream || endpoint == Endpoint::Speech;
     let is_text = endpoint.unit() == BillingUnit::Token;
     let has_events = opening::is_readable(&parts);
@@ -481,7 +458,7 @@ fn whole_response(mut parts: Parts, body: Bytes) -> (Parts, Body) {
 
 /// Updates the request's account after a failed attempt, and reports the failure.
 fn on_failure(
-    ctx: &mut RequestContext,
+    ctx: &RequestContext,
     account: &mut RequestAccount,
     upstream: &Upstream,
     failure: &AttemptError,
@@ -509,15 +486,14 @@ fn on_failure(
         credential, outcome, detail = %failure.text(), "an upstream attempt failed");
 }
 
-fn prepare<'a>(
+fn prepare(
     ctx: &RequestContext,
     account: &RequestAccount,
     outgoing: &OutgoingRequest<'_>,
     upstream: &Upstream,
     target: Target,
-    served: AttemptTarget,
-    written: &'a ProviderRequest,
-) -> Option<PreparedAttempt<'a>> {
+    written: &ProviderRequest,
+) -> Option<Request<Full<Bytes>>> {
     let secret = upstream.config.credentials.get(target.credential)?;
     let sender = UpstreamHeaderOptions {
         dialect: upstream.config.dialect,
@@ -544,10 +520,5 @@ fn prepare<'a>(
     if written.endpoint == Endpoint::Realtime {
         headers::make_handshake(&mut request);
     }
-    Some(PreparedAttempt {
-        target,
-        request,
-        written,
-        served,
-    })
+    Some(request)
 }

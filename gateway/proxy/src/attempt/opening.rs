@@ -8,7 +8,7 @@ use std::num::NonZeroU32;
 use std::time::Duration;
 
 use bytes::Bytes;
-use gateway_net::upstream::AnswerBody;
+use gateway_net::upstream::ResponseBody;
 use gateway_protocol::meter::{EVENT_HELD_MAX, EventSplitter, Meter};
 use gateway_protocol::openai::responses;
 use gateway_protocol::{Endpoint, event_stream};
@@ -57,11 +57,12 @@ pub(crate) fn is_readable(parts: &Parts) -> bool {
 /// head.
 pub(crate) async fn read_whole(
     parts: &Parts,
-    mut body: AnswerBody,
+    mut body: ResponseBody,
     endpoint: Endpoint,
 ) -> (Opening, Body) {
     let until = Instant::now() + TIME_MAX;
-    let (mut ahead, mut held) = (VecDeque::new(), 0);
+    let mut ahead = VecDeque::new();
+    let mut held = 0;
     let is_json = is_always_json(endpoint) && Coding::of(&parts.headers) == Some(Coding::Identity);
     let opening = loop {
         if is_json && is_markup(&ahead) {
@@ -171,7 +172,7 @@ fn joined(read: &VecDeque<Result<Bytes, ()>>) -> Bytes {
 /// it. `min_rate`: the output is held back until it is known if it has so many tokens per
 /// second.
 pub(crate) async fn read(
-    mut body: AnswerBody,
+    mut body: ResponseBody,
     endpoint: Endpoint,
     min_rate: Option<NonZeroU32>,
 ) -> (Opening, Body) {
@@ -186,7 +187,8 @@ pub(crate) async fn read(
     };
     let mut splitter = EventSplitter::new(EVENT_HELD_MAX);
     let mut meter = Meter::for_stream(endpoint, false);
-    let (mut ahead, mut held) = (VecDeque::new(), 0);
+    let mut ahead = VecDeque::new();
+    let mut held = 0;
     let opening = loop {
         let data = match tokio::time::timeout_at(until, body.frame()).await {
             Err(_) if is_measuring => break Opening::Slow,

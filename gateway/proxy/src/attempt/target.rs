@@ -176,7 +176,8 @@ impl<'a> TargetSelector<'a> {
     fn pick_credential(&self, place: usize, tried: &[usize]) -> Option<usize> {
         let health = self.credentials(place).health;
         let pick = |tried: &[usize]| {
-            let (name, random) = (&self.model.name, rand::rng().random());
+            let name = &self.model.name;
+            let random = rand::rng().random();
             policy::credential(self.provider, name, self.pinned, tried, &health, random)
         };
         let used = [tried, &self.failed_credentials].concat();

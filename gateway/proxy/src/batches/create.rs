@@ -9,7 +9,7 @@ use pingora_core::protocols::http::ServerSession;
 use policy::{Candidate, Demand, ModelId, NanoUsd, RejectionKind, Reservation, Snapshot, Unit};
 use serde::Deserialize;
 
-use super::exchange::{ClientHead, exchange, reply};
+use super::exchange::{exchange, reply};
 use super::files::StoredFile;
 use super::plan::{PlannedBatch, Planner, READERS};
 use super::read::{id_of, listed, result_files, shown_batch};
@@ -20,7 +20,7 @@ use crate::context::{CallContext, RequestContext};
 use crate::error_reply::{ErrorReason, ErrorReply, invalid_body};
 use crate::guard::RequestGuard;
 use crate::named_models::has_own_limit;
-use crate::objects::{self, ObjectAccount};
+use crate::objects::{self, ClientHead, ObjectAccount};
 use crate::pending_jobs::{BatchEstimate, Job, JobDetails};
 use crate::request_error::{RequestError, until_disconnect};
 use crate::route::{ObjectKind, ObjectRequest};
@@ -55,17 +55,17 @@ pub(super) async fn serve(
     let cost = admit(ctx.call()?, guard, &account, &estimate);
     let cost = until_disconnect(session, cost).await??;
     // Even if the client leaves, because the provider may have started the batch.
-    let answer = exchange(ctx, &account, &client, request, body).await?;
-    objects::on_response(guard, &account, answer.status());
+    let response = exchange(ctx, &account, &client, request, body).await?;
+    objects::on_response(guard, &account, response.status());
     guard.outcome.charge.requests = 1;
-    let Some(id) = id_of(&answer) else {
+    let Some(id) = id_of(&response) else {
         guard.settle();
-        return reply(session, ctx, &account, answer).await;
+        return reply(session, ctx, &account, response).await;
     };
     let owner = caller.owner();
     let mut batch = account.object(request.kind, owner, &id, ctx.services.clock.now());
-    let mut files = result_files(ctx, &account, owner, request.kind, answer.body()).await;
-    let answer = answer.map(|shown| shown_batch(request.kind, &shown));
+    let mut files = result_files(ctx, &account, owner, request.kind, response.body()).await;
+    let response = response.map(|shown| shown_batch(request.kind, &shown));
     let details = JobDetails {
         record: guard.record().bounded(),
         image_models: Vec::new(),
@@ -75,7 +75,7 @@ pub(super) async fn serve(
         cost: 0,
         batch: Some(estimate),
     };
-    batch.body = listed(answer.body());
+    batch.body = listed(response.body());
     batch.job = details.to_text();
     files.push(batch.clone());
     objects::store(guard, files);
@@ -84,7 +84,7 @@ pub(super) async fn serve(
         details: Arc::new(details),
     };
     ctx.services.jobs.add(job, cost);
-    reply(session, ctx, &account, answer).await
+    reply(session, ctx, &account, response).await
 }
 
 /// Anthropic's requests are in the body.
@@ -120,7 +120,7 @@ async fn from_file(
     }
     let read: BatchBody = serde_json::from_slice(&body).map_err(|error| {
         let message = format!("the request body is not valid: {error}");
-        ErrorReply::new(ErrorReason::InvalidRequest, message)
+        ErrorReply::invalid(message)
     })?;
     if let Some(field) = miscased_in(&String::from_utf8_lossy(&body), &["input_file_id"]) {
         return Err(invalid_body(RequestBodyError::LetterCase { field }));
@@ -130,7 +130,7 @@ async fn from_file(
     let estimate = StoredFile::read(&file).and_then(|file| file.batch);
     let estimate = estimate.ok_or_else(|| {
         let message = "the file was not uploaded with the purpose 'batch'";
-        ErrorReply::new(ErrorReason::InvalidRequest, message).param(field)
+        ErrorReply::invalid(message).param(field)
     })?;
     // The virtual key may have changed since the upload.
     authorize(&ctx.call()?, &file.provider, &estimate).map_err(|reply| reply.param(field))?;
@@ -225,7 +225,7 @@ fn charged_model(
     if let Some(name) = names.find(has_budget).filter(|_| estimate.models.len() > 1) {
         let message =
             format!("the model '{name}' has a budget of its own; send a separate batch for it");
-        return Err(ErrorReply::new(ErrorReason::InvalidRequest, message).param(Some("model")));
+        return Err(ErrorReply::invalid(message).param(Some("model")));
     }
     Ok(model)
 }

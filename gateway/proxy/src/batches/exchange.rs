@@ -1,13 +1,13 @@
-//! Requests whose answer is a short document, which is read before the client gets it.
+//! Requests whose response is a short document, which is read before the client gets it.
 
 use bytes::{Bytes, BytesMut};
-use http::{HeaderMap, HeaderValue, Method, Response, header};
+use http::{HeaderValue, Response, header};
 use pingora_core::protocols::http::ServerSession;
 
 use crate::context::RequestContext;
 use crate::encoding::Coding;
 use crate::error_reply::{ErrorReason, ErrorReply};
-use crate::objects::{self, ObjectAccount};
+use crate::objects::{self, ClientHead, ObjectAccount};
 use crate::request_error::RequestError;
 use crate::route::ObjectRequest;
 use crate::upstream_response::Body;
@@ -15,25 +15,7 @@ use crate::upstream_response::Body;
 /// Longest document, in bytes. A batch may list an error for each of its requests.
 const DOCUMENT_MAX: usize = 16 * 1024 * 1024;
 
-/// The head of a client's request.
-pub(super) struct ClientHead {
-    pub(super) method: Method,
-    pub(super) headers: HeaderMap,
-    pub(super) query: Option<String>,
-}
-
-impl ClientHead {
-    pub(super) fn of(session: &ServerSession) -> Self {
-        let head = session.req_header();
-        ClientHead {
-            method: head.method.clone(),
-            headers: head.headers.clone(),
-            query: head.uri.query().map(str::to_owned),
-        }
-    }
-}
-
-/// Sends a request to an account and reads the answer, which may be an error for the client.
+/// Sends a request to an account and reads the response, which may be an error for the client.
 pub(super) async fn exchange(
     ctx: &RequestContext,
     account: &ObjectAccount,
@@ -41,9 +23,7 @@ pub(super) async fn exchange(
     request: &ObjectRequest,
     body: Bytes,
 ) -> Result<Response<Bytes>, ErrorReply> {
-    let head = (client.method.clone(), &client.headers);
-    let target = (request, client.query.clone());
-    let response = objects::send(ctx, account, head, target, body).await?;
+    let response = objects::send(ctx, account, client, request, body).await?;
     let lost = |why: &str| {
         let provider = &account.upstream.config.name;
         let message = format!("provider '{provider}': {why}");
@@ -72,7 +52,7 @@ pub(super) async fn exchange(
     }
 }
 
-/// Sends the answer to the client.
+/// Sends the response to the client.
 pub(super) async fn reply(
     session: &mut ServerSession,
     ctx: &RequestContext,
@@ -83,5 +63,5 @@ pub(super) async fn reply(
     let length = HeaderValue::from(document.len());
     parts.headers.insert(header::CONTENT_LENGTH, length);
     let response = Response::from_parts(parts, Body::Whole(Some(document)));
-    objects::relay(session, ctx, response, account, (None, |_: &_| {})).await
+    objects::relay(session, ctx, response, account, None, |_: &_| {}).await
 }

@@ -48,7 +48,8 @@ impl StoredFile {
 /// gives it. `endpoint`: that of the account, with connections for the present runtime.
 pub(crate) async fn described_file(
     services: &Services,
-    (account, endpoint): (&ObjectAccount, &Endpoint),
+    account: &ObjectAccount,
+    endpoint: &Endpoint,
     owner: &str,
     id: &str,
     now: Timestamp,
@@ -69,7 +70,7 @@ async fn description(
     id: &str,
 ) -> Option<Bytes> {
     let path = format!("/files/{id}");
-    let response = account.get(services, id, (endpoint, &path)).await;
+    let response = account.get(services, id, endpoint, &path).await;
     let response = response.filter(|it| it.status().is_success())?;
     let body = Limited::new(response.into_body(), OBJECT_TEXT_BYTES);
     Some(body.collect().await.ok()?.to_bytes())

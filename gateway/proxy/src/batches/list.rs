@@ -11,13 +11,13 @@ use pingora_core::protocols::http::ServerSession;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
-use super::exchange::{ClientHead, exchange};
+use super::exchange::exchange;
 use super::files::StoredFile;
 use super::read::shown_batch;
 use crate::auth::CallerIdentity;
 use crate::context::RequestContext;
 use crate::error_reply::ErrorReply;
-use crate::objects::{self, ObjectAccount};
+use crate::objects::{self, ClientHead, ObjectAccount};
 use crate::request_error::{RequestError, until_disconnect};
 use crate::response;
 use crate::route::{ObjectEffect, ObjectKind, ObjectRequest};
@@ -115,7 +115,9 @@ async fn read(
     let mut after = page.after.clone();
     let mut has_more = true;
     for _ in 0..READS_MAX {
-        let (owner, after_id, oldest_first) = (owner.to_owned(), after.clone(), page.oldest_first);
+        let owner = owner.to_owned();
+        let after_id = after.clone();
+        let oldest_first = page.oldest_first;
         // One more shows if there is another page.
         let limit = page.limit + 1;
         let reading = ctx.services.objects.read(move |stored| {
@@ -190,9 +192,11 @@ async fn latest(
         headers: client.headers.clone(),
         query: None,
     };
-    let answer = exchange(ctx, &account, &client, &request, Bytes::new()).await;
-    let answer = answer.ok().filter(|answer| answer.status().is_success());
-    answer.map(http::Response::into_body)
+    let response = exchange(ctx, &account, &client, &request, Bytes::new()).await;
+    let response = response
+        .ok()
+        .filter(|response| response.status().is_success());
+    response.map(http::Response::into_body)
 }
 
 #[cfg(test)]

@@ -12,6 +12,7 @@ use rand::RngExt;
 use crate::context::CallContext;
 use crate::demand::RequestProfile;
 use crate::error_reply::{ErrorReason, ErrorReply, invalid_body};
+use crate::named_models::NamedModels;
 use crate::objects::{ObjectAccount, ObjectHolder};
 use crate::offload::Offload;
 use crate::pending_jobs::BatchEstimate;
@@ -78,15 +79,13 @@ impl Planner {
         let estimate = self.estimate(requests, &models);
         if estimate.models.len() > MODELS_MAX {
             let message = format!("the batch has more than {MODELS_MAX} models");
-            return Err(ErrorReply::new(ErrorReason::InvalidRequest, message));
+            return Err(ErrorReply::invalid(message));
         }
-        let upstream = &self.call.live.upstreams[usize::from(provider.0)];
         let is_strict =
             estimate.strict_cost > 0 && models.iter().any(|id| self.has_strict_budget(*id));
         let bound_of = |item: &BatchItem| {
-            let model = policy.model(models[item.group]);
-            is_strict
-                .then(|| output_bound::for_request(&profile(requests, item), model, upstream))?
+            let destination = self.call.live.destination(models[item.group]);
+            is_strict.then(|| output_bound::for_request(&profile(requests, item), destination))?
         };
         Ok(PlannedBatch {
             account: ObjectAccount::new(&self.call.live, provider, 0, credential),
@@ -144,7 +143,8 @@ impl Planner {
 
     /// The upstream choices for one kind of requests.
     fn route(&self, group: &BatchGroup) -> Result<Vec<Choice>, ErrorReply> {
-        let (live, caller) = (&self.call.live, &self.call.caller);
+        let live = &self.call.live;
+        let caller = &self.call.caller;
         let input = RuleInput {
             headers: &self.headers,
             query: self.query.as_deref(),
@@ -158,7 +158,10 @@ impl Planner {
         )?;
         let mut terms = group.facts.named_terms.clone();
         named_models::drop_unknown(live, &mut terms).map_err(invalid_body)?;
-        let named = (&group.facts.named_models[..], &terms);
+        let named = NamedModels {
+            named: &group.facts.named_models,
+            terms: &terms,
+        };
         named_models::keep_allowed(live, &caller.key, &mut routed.choices, named)?;
         if let Some(holder) = &self.holder {
             holder.keep_account(live, &mut routed.choices)?;
@@ -189,7 +192,8 @@ impl Planner {
                 }))
             });
             let usable: Vec<u16> = usable.collect();
-            let (name, random) = (&policy.model(first.model).name, rand::rng().random());
+            let name = &policy.model(first.model).name;
+            let random = rand::rng().random();
             let credential = policy::credential(provider_config, name, None, &[], &usable, random)?;
             let models = choices.iter().map(|choice| choice.model).collect();
             Some((provider, credential, models))
@@ -223,7 +227,10 @@ impl Planner {
             let dialect = policy.provider(model.provider).dialect;
             let mut demand = profile.demand(model, dialect, predicted[group]);
             let facts = &requests.groups[group].facts;
-            let named = (&facts.named_models[..], &facts.named_terms);
+            let named = NamedModels {
+                named: &facts.named_models,
+                terms: &facts.named_terms,
+            };
             named_models::add_demand(&self.call.live, model, named, &profile, &mut demand);
             costs[group] = costs[group].saturating_add(demand.cost);
             estimate.cost = estimate.cost.saturating_add(demand.cost.0);

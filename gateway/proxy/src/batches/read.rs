@@ -9,17 +9,17 @@ use http::Response;
 use pingora_core::protocols::http::ServerSession;
 use serde_json::Value;
 
-use super::exchange::{ClientHead, exchange, reply};
+use super::exchange::{exchange, reply};
 use super::files::described_file;
 use crate::auth::CallerIdentity;
 use crate::context::RequestContext;
 use crate::guard::RequestGuard;
-use crate::objects::{self, ObjectAccount};
+use crate::objects::{self, ClientHead, ObjectAccount};
 use crate::request_error::{RequestError, until_disconnect};
 use crate::route::{ObjectKind, ObjectRequest};
 use crate::{body, jobs};
 
-/// How long the answer about a batch that has ended waits for its settlement.
+/// How long the response about a batch that has ended waits for its settlement.
 const SETTLE_WAIT: Duration = Duration::from_secs(5);
 
 pub(super) async fn serve(
@@ -31,28 +31,29 @@ pub(super) async fn serve(
 ) -> Result<(), RequestError> {
     let client = ClientHead::of(session);
     let body = body::read(session, ctx).await?;
-    let (owner, kind) = (caller.owner(), request.kind);
+    let owner = caller.owner();
+    let kind = request.kind;
     let id = request.id.as_deref().unwrap_or_default();
     let batch = objects::find(ctx, owner, kind, id).await?;
     let account = ObjectAccount::of(&ctx.live, &caller.key, &batch)?;
     let asking = async {
-        let answer = exchange(ctx, &account, &client, request, body).await?;
-        let files = match answer.status().is_success() {
-            true => result_files(ctx, &account, owner, kind, answer.body()).await,
+        let response = exchange(ctx, &account, &client, request, body).await?;
+        let files = match response.status().is_success() {
+            true => result_files(ctx, &account, owner, kind, response.body()).await,
             false => Vec::new(),
         };
-        Ok::<_, RequestError>((answer, files))
+        Ok::<_, RequestError>((response, files))
     };
-    let (answer, files) = until_disconnect(session, asking).await??;
-    objects::on_response(guard, &account, answer.status());
-    let has_ended = answer.status().is_success() && state_of(kind, answer.body()).has_ended;
+    let (response, files) = until_disconnect(session, asking).await??;
+    objects::on_response(guard, &account, response.status());
+    let has_ended = response.status().is_success() && state_of(kind, response.body()).has_ended;
     if has_ended && ctx.services.jobs.hasten(&batch) {
         // The client may delete the results next, which say what the batch has cost.
         let _ = tokio::time::timeout(SETTLE_WAIT, jobs::poll_now(&ctx.services, &batch)).await;
     }
     objects::store(guard, files);
-    let answer = answer.map(|shown| shown_batch(kind, &shown));
-    reply(session, ctx, &account, answer).await
+    let response = response.map(|shown| shown_batch(kind, &shown));
+    reply(session, ctx, &account, response).await
 }
 
 /// Reads a batch object.
@@ -64,9 +65,9 @@ pub(crate) fn state_of(kind: ObjectKind, batch: &[u8]) -> BatchState {
 }
 
 /// Returns the id of an object that a provider has created.
-pub(super) fn id_of(answer: &Response<Bytes>) -> Option<String> {
-    let id = json_view::field(answer.body(), b"id")?;
-    json_view::owned_text(id).filter(|_| answer.status().is_success())
+pub(super) fn id_of(response: &Response<Bytes>) -> Option<String> {
+    let id = json_view::field(response.body(), b"id")?;
+    json_view::owned_text(id).filter(|_| response.status().is_success())
 }
 
 /// Returns the files of a batch that this node does not know yet. The client may ask for them as
@@ -81,8 +82,17 @@ pub(super) async fn result_files(
     let mut files = Vec::new();
     for id in state_of(kind, batch).files() {
         if !ctx.services.objects.is_recent(owner, id) {
-            let at = (account, account.endpoint());
-            files.push(described_file(&ctx.services, at, owner, id, ctx.started_at).await);
+            files.push(
+                described_file(
+                    &ctx.services,
+                    account,
+                    account.endpoint(),
+                    owner,
+                    id,
+                    ctx.started_at,
+                )
+                .await,
+            );
         }
     }
     files
@@ -96,7 +106,8 @@ pub(crate) fn shown_batch(kind: ObjectKind, batch: &Bytes) -> Bytes {
         return batch.clone();
     };
     let start = url.as_ptr() as usize - batch.as_ptr() as usize;
-    let (before, after) = (&batch[..start], &batch[start + url.len()..]);
+    let before = &batch[..start];
+    let after = &batch[start + url.len()..];
     let path = format!("\"/v1/messages/batches/{id}/results\"");
     [before, path.as_bytes(), after].concat().into()
 }

@@ -6,7 +6,7 @@ use gateway_protocol::request::batch::{BatchRequests, Upload};
 use gateway_protocol::request::{Separator, StoredState};
 use pingora_core::protocols::http::ServerSession;
 
-use super::exchange::{ClientHead, exchange, reply};
+use super::exchange::{exchange, reply};
 use super::files::StoredFile;
 use super::plan::{Planner, READERS};
 use super::read::id_of;
@@ -15,7 +15,7 @@ use crate::body;
 use crate::context::RequestContext;
 use crate::error_reply::{ErrorReason, ErrorReply, invalid_body};
 use crate::guard::RequestGuard;
-use crate::objects::{self, ObjectAccount};
+use crate::objects::{self, ClientHead, ObjectAccount};
 use crate::pending_jobs::BatchEstimate;
 use crate::request_error::{RequestError, until_disconnect};
 use crate::route::{ObjectKind, ObjectRequest};
@@ -73,17 +73,17 @@ pub(super) async fn serve(
         ctx.hold_bytes(body.len())?;
     }
     let sending = exchange(ctx, &account, &client, request, body);
-    let answer = until_disconnect(session, sending).await??;
-    objects::on_response(guard, &account, answer.status());
-    if let Some(id) = id_of(&answer) {
+    let response = until_disconnect(session, sending).await??;
+    objects::on_response(guard, &account, response.status());
+    if let Some(id) = id_of(&response) {
         let owner = caller.owner();
         let file = StoredObject {
-            body: StoredFile::write(answer.body(), batch),
+            body: StoredFile::write(response.body(), batch),
             ..account.object(ObjectKind::File, owner, &id, ctx.started_at)
         };
         objects::store(guard, vec![file]);
     }
-    reply(session, ctx, &account, answer).await
+    reply(session, ctx, &account, response).await
 }
 
 /// Chooses the account for a file with the requests of a batch.

@@ -76,12 +76,12 @@ fn a_small_chunk_may_decode_to_many_pieces() {
         let mut tap = ResponseDecoder::new(*coding).unwrap();
         let mut got = 0;
         tap.push(&encode(*coding, &plain), |piece| got += piece.len());
-        assert_eq!((got, tap.is_sound()), (plain.len(), true), "{coding:?}");
+        assert_eq!((got, tap.is_intact()), (plain.len(), true), "{coding:?}");
     }
     // A bomb ends the copy.
     let mut tap = ResponseDecoder::new(Coding::Zstd).unwrap();
     tap.push(&encode(Coding::Zstd, &vec![0; 80 << 20]), |_| {});
-    assert!(!tap.is_sound());
+    assert!(!tap.is_intact());
 }
 
 #[test]
@@ -126,7 +126,7 @@ fn brotli_with_a_large_window_is_refused() {
 
     let mut tap = ResponseDecoder::new(Coding::Brotli).unwrap();
     tap.push(&body, |_| {});
-    assert!(!tap.is_sound());
+    assert!(!tap.is_intact());
     let decoded = Coding::Brotli.decode(&body.into(), 1000);
     assert!(matches!(decoded, Err(DecodeError::Damaged { .. })));
 }

@@ -83,6 +83,9 @@ pub struct ExplainedChoice {
     pub model: String,
     /// The provider's credential that a rule names; null if any may be used.
     pub credential: Option<String>,
+    /// The vendor profile that requests are written for; null for a server of open models.
+    #[serde(default)]
+    pub profile: Option<String>,
     /// The region of the provider; null if it has none.
     #[serde(default)]
     pub region: Option<String>,

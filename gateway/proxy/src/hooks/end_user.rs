@@ -50,7 +50,8 @@ pub(super) async fn identify(
     };
     let user = live.users.identify_by_body(named.as_deref());
     caller.user = user.map_err(user_error_reply)?;
-    let (user, now) = (caller.user.as_deref(), ctx.services.clock.now());
+    let user = caller.user.as_deref();
+    let now = ctx.services.clock.now();
     caller.user_scope = user.and_then(|user| live.policy.users()?.scope(user, now));
     Ok(Flow::Continue)
 }

@@ -37,12 +37,12 @@ pub(super) async fn serve(session: &mut ServerSession, request: &mut ProxyReques
             websocket::serve(socket, &ctx.services).await;
         }
         RequestTarget::Model(id) => {
-            let model = models::one(policy, &caller.key, (ctx.protocol, now), id)?;
+            let model = models::one(policy, &caller.key, ctx.protocol, now, id)?;
             response::send_json(session, ctx, model).await?;
         }
         RequestTarget::Models => {
             let query = session.req_header().uri.query().unwrap_or_default();
-            let list = models::list(policy, &caller.key, (ctx.protocol, now), query);
+            let list = models::list(policy, &caller.key, ctx.protocol, now, query);
             response::send_json(session, ctx, list).await?;
         }
         RequestTarget::Usage => {

@@ -23,6 +23,7 @@ use crate::context::CallContext;
 use crate::demand::RequestProfile;
 use crate::error_reply::ErrorReply;
 use crate::hooks::{Flow, HookResult};
+use crate::named_models::NamedModels;
 use crate::request::{ModelRequest, ProxyRequest};
 use crate::request_error::until_disconnect;
 use crate::translate::{UpstreamPlan, provider_endpoint};
@@ -167,7 +168,10 @@ impl<'a> Estimate<'a> {
             profile,
             choices.iter().map(|choice| choice.model),
         );
-        let named = (&self.facts.named_models[..], &self.facts.named_terms);
+        let named = NamedModels {
+            named: &self.facts.named_models,
+            terms: &self.facts.named_terms,
+        };
         named_models::add_to_candidates(&self.call.live, named, profile, &mut candidates);
         candidates
     }
@@ -175,9 +179,8 @@ impl<'a> Estimate<'a> {
     /// The smallest output bound that every choice accepts. A translation raises a smaller one.
     fn least_of_choices(&self) -> u64 {
         let uses_responses = self.route.choices.iter().any(|choice| {
-            let model = self.call.live.policy.model(choice.model);
-            let upstream = &self.call.live.upstreams[usize::from(model.provider.0)];
-            provider_endpoint(self.call.endpoint, self.body, model, upstream) == Endpoint::Responses
+            let destination = self.call.live.destination(choice.model);
+            provider_endpoint(self.call.endpoint, self.body, destination) == Endpoint::Responses
         });
         if uses_responses { RESPONSES_LEAST } else { 1 }
     }
@@ -202,7 +205,8 @@ impl<'a> Estimate<'a> {
         if self.facts.has_media || !self.route.choices.iter().any(counts) {
             return;
         }
-        let (key, user) = (&self.call.caller.key, self.call.caller.user_scope.as_ref());
+        let key = &self.call.caller.key;
+        let user = self.call.caller.user_scope.as_ref();
         let now = self.call.services.clock.now();
         if !policy::is_near_strict_limit(policy, key, user, &self.candidates, now) {
             return;
@@ -228,7 +232,8 @@ impl<'a> Estimate<'a> {
         });
         loop {
             let now = self.call.services.clock.now();
-            let (key, user) = (&self.call.caller.key, self.call.caller.user_scope.as_ref());
+            let key = &self.call.caller.key;
+            let user = self.call.caller.user_scope.as_ref();
             let policy = &self.call.live.policy;
             let rejection =
                 match policy::admit_after(denials, policy, key, user, &self.candidates, now) {

@@ -44,7 +44,7 @@ pub(super) async fn expand(session: &mut ServerSession, request: &mut ProxyReque
     }
     if !endpoint.takes_prompts() {
         let message = format!("header {PROMPT}: this endpoint has no prompts");
-        return Err(ErrorReply::new(ErrorReason::InvalidRequest, message).into());
+        return Err(ErrorReply::invalid(message).into());
     }
     let named = header.map(|name| String::from_utf8_lossy(name.as_bytes()));
     let caller = ctx.caller.as_mut().ok_or_else(ErrorReply::internal)?;
@@ -174,7 +174,7 @@ fn name(header: Option<&str>, field: &JsonObject<'_>) -> Result<String, ErrorRep
 }
 
 fn invalid(message: impl Into<String>) -> ErrorReply {
-    ErrorReply::new(ErrorReason::InvalidRequest, message).param(Some(FIELD))
+    ErrorReply::invalid(message).param(Some(FIELD))
 }
 
 fn wrong_type(field: &'static str, expected: &'static str) -> ErrorReply {

@@ -8,6 +8,7 @@ use policy::RouteDecision;
 use crate::context::CallContext;
 use crate::error_reply::ErrorReply;
 use crate::hooks::{Flow, HookResult};
+use crate::named_models::NamedModels;
 use crate::request::{ModelRequest, ProxyRequest};
 use crate::route_lookup::find_route;
 use crate::rule_input::RuleInput;
@@ -56,7 +57,10 @@ pub(super) fn route(
     if let Some(holder) = &request.holder {
         holder.keep_account(&call.live, &mut route.choices)?;
     }
-    let named = (&facts.named_models[..], &facts.named_terms);
+    let named = NamedModels {
+        named: &facts.named_models,
+        terms: &facts.named_terms,
+    };
     named_models::keep_allowed(&call.live, &call.caller.key, &mut route.choices, named)?;
     Ok(route)
 }

@@ -33,11 +33,12 @@ pub(super) async fn ask(
     services: &Services,
     job: &Job,
     estimate: &BatchEstimate,
-    (account, endpoint): (&ObjectAccount, &Endpoint),
+    account: &ObjectAccount,
+    endpoint: &Endpoint,
 ) -> Option<JobResult> {
     let kind = ObjectKind::named(&job.object.kind)?;
     let path = format!("{}/{}", kind.collection(), job.object.id);
-    let (status, body) = get(services, job, account, (endpoint, &*path)).await?;
+    let (status, body) = get(services, job, account, endpoint, &path).await?;
     match status {
         StatusCode::OK => {}
         // Its owner has deleted it.
@@ -64,8 +65,9 @@ pub(super) async fn ask(
         (_, Some(by_sums)) if !may_cost_more_than_sums(&state) => by_sums,
         (Some(results), by_sums) => {
             let mut bill = BatchBill::new(services, job, estimate);
-            let from = (account, endpoint, &*results);
-            let is_read = read_results(services, job, from, (kind, &state), &mut bill).await?;
+            let id = &job.details.record.request_id;
+            let response = account.get(services, id, endpoint, &results).await?;
+            let is_read = read_results(response, kind, &state, &mut bill).await?;
             match by_sums {
                 Some(by_sums) if !is_read || !bill.is_exact && bill.cost < by_sums.cost => {
                     BatchBill {
@@ -81,8 +83,7 @@ pub(super) async fn ask(
     let mut objects = Vec::new();
     for id in state.files() {
         let now = services.clock.now();
-        let at = (account, endpoint);
-        objects.push(described_file(services, at, &job.object.owner, id, now).await);
+        objects.push(described_file(services, account, endpoint, &job.object.owner, id, now).await);
     }
     Some(JobResult {
         objects,
@@ -104,13 +105,13 @@ pub(super) fn lost(estimate: &BatchEstimate) -> JobResult {
     }
 }
 
-/// The sums of a batch lack the fees of tools, and do not say which tokens are pictures or sound.
+/// The sums of a batch lack the fees of tools, and do not say which tokens are images or audio.
 fn may_cost_more_than_sums(state: &BatchState) -> bool {
     use gateway_protocol::Endpoint::{Completions, Embeddings};
     !matches!(state.endpoint, Some(Completions | Embeddings))
 }
 
-fn has_pictures(state: &BatchState) -> bool {
+fn has_images(state: &BatchState) -> bool {
     state
         .endpoint
         .is_some_and(|endpoint| endpoint.unit() == BillingUnit::Image)
@@ -126,14 +127,11 @@ fn batch_terms() -> PriceTerms {
 /// Reads the results line by line. Returns false if their owner has deleted them, or if the credential may
 /// not read them and there are sums. `None`: they are not complete, or the provider does not send them.
 async fn read_results(
-    services: &Services,
-    job: &Job,
-    (account, endpoint, path): (&ObjectAccount, &Endpoint, &str),
-    (kind, state): (ObjectKind, &BatchState),
+    response: http::Response<gateway_net::upstream::ResponseBody>,
+    kind: ObjectKind,
+    state: &BatchState,
     bill: &mut BatchBill<'_>,
 ) -> Option<bool> {
-    let id = &job.details.record.request_id;
-    let response = account.get(services, id, (endpoint, path)).await?;
     if !response.status().is_success() {
         let is_refused = response.status() == StatusCode::FORBIDDEN && state.usage.is_some();
         return (response.status() == StatusCode::NOT_FOUND || is_refused).then_some(false);
@@ -223,7 +221,7 @@ impl<'a> BatchBill<'a> {
 
     /// Adds the provider's sums. `None` if there are none, or if they have no single price.
     fn with_sums(mut self, state: &BatchState) -> Option<Self> {
-        let has_price = self.is_one_price() && !has_pictures(state);
+        let has_price = self.is_one_price() && !has_images(state);
         let calls = [(ServedBy::Requested, state.usage.filter(|_| has_price)?)];
         self.add(None, calls.into_iter(), &batch_terms());
         Some(self)
@@ -261,10 +259,10 @@ impl<'a> BatchBill<'a> {
                 ..meter.terms().clone()
             };
             self.add(meter.served_model(), meter.calls(), &terms);
-        } else if (has_pictures(state) || meter.output_seen() || meter.usage_seen())
+        } else if (has_images(state) || meter.output_seen() || meter.usage_seen())
             && !meter.saw_error()
         {
-            // Models with a price per picture report no usage, and some servers only a part of it.
+            // Models with a price per image report no usage, and some servers only a part of it.
             self.add_average();
         }
     }
@@ -365,7 +363,8 @@ mod tests {
         let long = "x".repeat(LINE_MAX + 1);
         let text = format!("a\nbc\n\n{long}\nd");
         for size in [1_000_000, text.len()] {
-            let (mut lines, mut seen) = (Lines::default(), Vec::new());
+            let mut lines = Lines::default();
+            let mut seen = Vec::new();
             let mut on_line = |line: Option<&[u8]>| seen.push(line.map(<[u8]>::to_vec));
             for chunk in text.as_bytes().chunks(size) {
                 lines.push(chunk, &mut on_line);

@@ -15,5 +15,5 @@ mod settle;
 mod watch;
 
 pub(crate) use self::poll::poll_now;
-pub(crate) use self::response::on_answer;
+pub(crate) use self::response::on_response;
 pub use self::watch::watch_jobs;

@@ -15,7 +15,7 @@ use crate::objects::ObjectAccount;
 use crate::pending_jobs::Job;
 use crate::services::Services;
 
-/// Most bytes of an answer that are read. A response repeats its instructions and has the output.
+/// Most bytes of a response that are read. A response repeats its instructions and has the output.
 const BODY_MAX: usize = 32 * 1024 * 1024;
 
 /// How long one poll may take. The results of a batch may have hundreds of megabytes.
@@ -75,10 +75,10 @@ async fn ask(
     endpoint: &Endpoint,
 ) -> Option<JobResult> {
     if let Some(estimate) = &job.details.batch {
-        return batch::ask(services, job, estimate, (account, endpoint)).await;
+        return batch::ask(services, job, estimate, account, endpoint).await;
     }
     let path = format!("/responses/{}", job.object.id);
-    let (status, body) = get(services, job, account, (endpoint, &path)).await?;
+    let (status, body) = get(services, job, account, endpoint, &path).await?;
     match status {
         StatusCode::OK => response::read(services, job, &body),
         // Its owner has deleted it.
@@ -92,10 +92,11 @@ pub(super) async fn get(
     services: &Services,
     job: &Job,
     account: &ObjectAccount,
-    (endpoint, path): (&Endpoint, &str),
+    endpoint: &Endpoint,
+    path: &str,
 ) -> Option<(StatusCode, Bytes)> {
     let id = &job.details.record.request_id;
-    let response = account.get(services, id, (endpoint, path)).await?;
+    let response = account.get(services, id, endpoint, path).await?;
     let (parts, body) = response.into_parts();
     let body = Limited::new(body, BODY_MAX).collect().await.ok()?;
     Some((parts.status, body.to_bytes()))

@@ -14,7 +14,7 @@ use crate::pending_jobs::{Job, JobDetails};
 use crate::services::Services;
 
 /// Settles the job of a response whose owner has just read that it has ended.
-pub(crate) fn on_answer(services: &Services, object: &Arc<StoredObject>, meter: &Meter) {
+pub(crate) fn on_response(services: &Services, object: &Arc<StoredObject>, meter: &Meter) {
     if let Some(job) = Job::read(Arc::clone(object))
         && let Some(result) = result(services, &job, meter)
     {
@@ -22,7 +22,7 @@ pub(crate) fn on_answer(services: &Services, object: &Arc<StoredObject>, meter: 
     }
 }
 
-/// Reads the provider's answer to a poll. `None`: the response is not complete.
+/// Reads the provider's response to a poll. `None`: the response is not complete.
 pub(super) fn read(services: &Services, job: &Job, body: &Bytes) -> Option<JobResult> {
     let mut meter = Meter::for_json(Endpoint::Responses);
     meter.on_chunk(body);
@@ -122,8 +122,8 @@ fn billed(
 
 /// Returns true if the provider gives the discount of a completion window. Others ignore the window.
 fn has_window(served: &AttemptTarget, tier: &str) -> bool {
-    let model = served.model();
-    served.live.vendor(model.provider) == Some("openai") || model.price.has_tier(tier)
+    let vendor = served.live.destination(served.model).upstream.config.vendor;
+    vendor.is_some_and(|it| it.has_completion_windows) || served.model().price.has_tier(tier)
 }
 
 fn served(services: &Services, details: &JobDetails) -> Option<AttemptTarget> {

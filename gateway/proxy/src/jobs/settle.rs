@@ -1,7 +1,7 @@
 //! Settles a job: books its usage in the place of its reservation and writes the record.
 
 use cluster::{Basis, EndReason, StoredObject, UsageDetails, UsageRecord};
-use policy::{ActualUsage, NanoUsd, Reservation, Usage};
+use policy::{ActualUsage, NanoUsd, Usage};
 
 use crate::pending_jobs::Job;
 use crate::services::Services;
@@ -22,12 +22,9 @@ pub(crate) struct JobResult {
 
 /// Settles a job that this node watches. Does nothing if it is settled already.
 pub(crate) fn settle(services: &Services, job: &Job, result: JobResult) {
-    if let Some(reservation) = services.jobs.take(job) {
-        book(services, job, reservation, result);
-    }
-}
-
-fn book(services: &Services, job: &Job, reservation: Reservation, result: JobResult) {
+    let Some(reservation) = services.jobs.take(job) else {
+        return;
+    };
     let now = services.clock.now();
     let started = &job.details.record;
     let actual = ActualUsage {

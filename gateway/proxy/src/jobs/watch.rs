@@ -82,7 +82,8 @@ async fn claim(services: Arc<Services>) {
 /// Reserves the estimated cost again; nothing if the virtual key does not exist any more.
 fn reserve(services: &Services, job: &Job) -> Reservation {
     let live = services.live.load_full();
-    let (policy, now) = (&live.policy, services.clock.now());
+    let policy = &live.policy;
+    let now = services.clock.now();
     let record = &job.details.record;
     // A later key of the same name does not pay for the job.
     let key = policy

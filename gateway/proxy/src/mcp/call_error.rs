@@ -33,7 +33,8 @@ pub(super) fn of_reply(reply: &ErrorReply) -> ErrorData {
 /// Adds to the refusal of a call what an operator has to approve.
 pub(super) fn with_wanted_approval(
     mut refused: ErrorData,
-    (virtual_key, tool): (&str, &str),
+    virtual_key: &str,
+    tool: &str,
     params: &CallToolRequestParams,
 ) -> ErrorData {
     if let Some(Value::Object(data)) = &mut refused.data {

@@ -16,9 +16,9 @@ use tokio::time::{Interval, MissedTickBehavior};
 
 use crate::auth::{self, CallerIdentity};
 use crate::context::RequestContext;
-use crate::error_reply::{ErrorReason, ErrorReply};
+use crate::error_reply::ErrorReply;
 use crate::request_error::{RequestError, client_disconnected};
-use crate::response::{self, ResponseRecipient};
+use crate::response;
 use crate::services::Services;
 
 /// What earlier versions get for a change. It is not known which list has changed.
@@ -119,14 +119,13 @@ pub(super) async fn stream(
     let accept = accept.and_then(|accept| accept.to_str().ok());
     if !accept.is_some_and(|accept| accept.contains("text/event-stream")) {
         let message = "GET opens a stream of notifications and needs `accept: text/event-stream`";
-        return Err(ErrorReply::new(ErrorReason::InvalidRequest, message).into());
+        return Err(ErrorReply::invalid(message).into());
     }
     let mut response = Response::new(());
     let events = HeaderValue::from_static("text/event-stream");
     response.headers_mut().insert(header::CONTENT_TYPE, events);
     let (parts, ()) = response.into_parts();
-    let recipient = ResponseRecipient::new(ctx);
-    let head = response::relayed_head(session, None, &parts, true, recipient, ctx.started_at);
+    let head = response::relayed_head(session, None, &parts, true, ctx, ctx.started_at);
     response::write_head(session, head).await?;
     // Clients wait for the first bytes behind some proxies.
     response::write_body(session, KEEP_ALIVE, false).await?;

@@ -39,8 +39,6 @@ pub(super) struct GatewayServer {
 /// A server with what it offers.
 type Offer = (Arc<str>, Arc<ServerLists>);
 
-// === impl GatewayServer ===
-
 impl GatewayServer {
     pub(super) fn new(call: CallContext, headers: HeaderMap) -> Self {
         GatewayServer {
@@ -104,16 +102,18 @@ impl GatewayServer {
     }
 
     fn may_use(&self, server: &str, tool: &str) -> bool {
-        let (policy, key) = (&self.call.live.policy, &self.call.caller.key);
+        let policy = &self.call.live.policy;
+        let key = &self.call.caller.key;
         self.shows(server) && policy.may_use_tool(key, server, tool)
     }
 
     fn may_use_all(&self, server: &str) -> bool {
-        let (policy, key) = (&self.call.live.policy, &self.call.caller.key);
+        let policy = &self.call.live.policy;
+        let key = &self.call.caller.key;
         self.shows(server) && policy.may_use_tool_server(key, server)
     }
 
-    /// What the servers offer, by their names. Those that are away are left out.
+    /// What the servers offer, by their names. Those that are unavailable are left out.
     async fn offers(&self, wanted: impl Fn(&str) -> bool) -> Vec<Offer> {
         let pool = &self.call.services.mcp;
         let servers = self.call.live.policy.tool_servers();
@@ -213,8 +213,8 @@ impl GatewayServer {
         let Some((server, tool)) = self.find(&params.name, tools).await else {
             return Err(self.unknown("tool", &params.name));
         };
-        let authorize = |call: &CallContext| authorize_tool(call, (&server, &tool), &params);
-        let mut call = ServerCall::admit(&self.call, (&server, &tool), authorize).await?;
+        let authorize = |call: &CallContext| authorize_tool(call, &server, &tool, &params);
+        let mut call = ServerCall::admit(&self.call, &server, &tool, authorize).await?;
         call.keep_arguments(&params.arguments);
         params.name = tool.into();
         let pool = &self.call.services.mcp;
@@ -280,13 +280,14 @@ impl GatewayServer {
 
     async fn admit(&self, server: &str, method: &str) -> Result<ServerCall, ErrorData> {
         let authorize = |call: &CallContext| {
-            let (policy, key) = (&call.live.policy, &call.caller.key);
+            let policy = &call.live.policy;
+            let key = &call.caller.key;
             match policy.may_use_tool_server(key, server) {
                 true => Ok(NanoUsd::ZERO),
                 false => Err(refuse(call, server, &forbidden(server))),
             }
         };
-        let mut call = ServerCall::admit(&self.call, (server, method), authorize).await?;
+        let mut call = ServerCall::admit(&self.call, server, method, authorize).await?;
         call.guard.outcome.mcp_method = Some(method.to_owned());
         Ok(call)
     }
@@ -295,10 +296,12 @@ impl GatewayServer {
 /// Returns the price of a call that the key may make, and that needs no approval or has it.
 fn authorize_tool(
     context: &CallContext,
-    (server, tool): (&str, &str),
+    server: &str,
+    tool: &str,
     params: &CallToolRequestParams,
 ) -> Result<NanoUsd, ErrorData> {
-    let (live, key) = (&context.live, &context.caller.key);
+    let live = &context.live;
+    let key = &context.caller.key;
     if !live.policy.may_use_tool(key, server, tool) {
         return Err(refuse(context, &params.name, &forbidden(&params.name)));
     }
@@ -306,11 +309,14 @@ fn authorize_tool(
         return Ok(NanoUsd::ZERO);
     };
     let name = format!("{server}/{tool}");
-    let call = (&*key.name, &*name);
     let now = context.services.clock.now();
-    if policy.needs_approval(tool) && !live.approves(call, params.arguments.as_ref(), now) {
+    if policy.needs_approval(tool)
+        && !live.approves(&key.name, &name, params.arguments.as_ref(), now)
+    {
         let refused = refuse(context, &name, &not_approved(&params.name));
-        return Err(call_error::with_wanted_approval(refused, call, params));
+        return Err(call_error::with_wanted_approval(
+            refused, &key.name, &name, params,
+        ));
     }
     Ok(policy.price_of(tool))
 }

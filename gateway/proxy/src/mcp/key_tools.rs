@@ -19,8 +19,8 @@ use serde_json::value::to_raw_value;
 use super::gateway_server::GatewayServer;
 use crate::context::{CallContext, RequestContext};
 
-/// The types of pictures that providers commonly accept.
-const PICTURES: [&str; 5] = [
+/// The types of images that providers commonly accept.
+const IMAGES: [&str; 5] = [
     "image/png",
     "image/jpeg",
     "image/jpg",
@@ -167,10 +167,10 @@ fn part(block: ContentBlock) -> Content {
     }
 }
 
-/// Returns a picture, or else a note. A provider would refuse other media with the whole request,
+/// Returns an image, or else a note. A provider would refuse other media with the whole request,
 /// after the tool has run, and would bill base64 as text.
 fn binary(media_type: String, data: String) -> Content {
-    if !PICTURES.contains(&&*media_type) {
+    if !IMAGES.contains(&&*media_type) {
         return Content::Text(format!("[{media_type}: cannot be shown]"));
     }
     Content::Media(Media {
@@ -220,8 +220,8 @@ mod tests {
             let content = serde_json::from_value(content).unwrap();
             assert_eq!(parts(content, structured.clone()), expected);
         }
-        let picture = serde_json::from_value(media("image", "image/png")).unwrap();
-        assert!(matches!(part(picture), Content::Media(_)));
+        let image = serde_json::from_value(media("image", "image/png")).unwrap();
+        assert!(matches!(part(image), Content::Media(_)));
     }
 
     #[test]

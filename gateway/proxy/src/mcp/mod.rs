@@ -33,13 +33,12 @@ use serde_json::Value;
 
 use self::gateway_server::GatewayServer;
 pub(crate) use self::key_tools::{KeyTools, ToolRunner};
-use crate::body;
 use crate::context::RequestContext;
 use crate::error_reply::{ErrorReason, ErrorReply};
 use crate::guard::RequestGuard;
 use crate::relay::cut_off;
 use crate::request_error::{RequestError, client_disconnected};
-use crate::response::{self, ResponseRecipient};
+use crate::{body, response};
 
 /// The request that stays open for notifications.
 const LISTEN: &str = "subscriptions/listen";
@@ -100,7 +99,7 @@ pub(crate) async fn serve(
         config(ctx),
     );
     let mut cut = ctx.services.cut.clone();
-    // Dropping the answer cancels the call.
+    // Dropping the response cancels the call.
     let response = tokio::select! {
         biased;
         response = service.handle(request) => response,
@@ -171,8 +170,7 @@ async fn relay(
         parts.headers.insert(header::CONTENT_LENGTH, length);
     }
     let events = gateway_protocol::event_stream::is_labelled(&parts.headers);
-    let recipient = ResponseRecipient::new(ctx);
-    let head = response::relayed_head(session, None, &parts, events, recipient, ctx.started_at);
+    let head = response::relayed_head(session, None, &parts, events, ctx, ctx.started_at);
     response::write_head(session, head).await?;
     let mut cut = ctx.services.cut.clone();
     loop {

@@ -73,10 +73,8 @@ fn reserve(call: &CallContext, server: &str, price: NanoUsd) -> Reserved {
     let scope = policy.tool_server(server).and_then(|it| it.scope.as_ref());
     let user = call.caller.user_scope.as_ref();
     let now = call.services.clock.now();
-    policy::admit_tool_call(policy, &call.caller.key, user, (scope, price), now).into_result()
+    policy::admit_tool_call(policy, &call.caller.key, user, scope, price, now).into_result()
 }
-
-// === impl ServerCall ===
 
 impl ServerCall {
     /// Reserves what the call needs on all limits. Waits for its turn if a full limit has a queue.
@@ -87,7 +85,8 @@ impl ServerCall {
     /// `authorize` or a limit refuses, or the virtual key is not valid any more.
     pub(super) async fn admit(
         arrived: &CallContext,
-        (server, name): (&str, &str),
+        server: &str,
+        name: &str,
         authorize: impl Fn(&CallContext) -> Result<NanoUsd, ErrorData>,
     ) -> Result<Self, ErrorData> {
         let full_name = format!("{server}/{name}");
@@ -239,8 +238,6 @@ impl Drop for ServerCall {
         self.settle(ended, None);
     }
 }
-
-// === impl CallEnd ===
 
 impl CallEnd {
     fn of(error: Option<&McpError>) -> Self {

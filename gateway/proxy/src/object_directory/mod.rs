@@ -69,7 +69,8 @@ impl ObjectDirectory {
         let (reads, queue) = sync_channel(QUEUE);
         let queue = Arc::new(Mutex::new(queue));
         for number in 0..THREADS {
-            let (queue, stored) = (Arc::clone(&queue), stored.clone());
+            let queue = Arc::clone(&queue);
+            let stored = stored.clone();
             thread::Builder::new()
                 .name(format!("tyr-objects-{number}"))
                 .spawn(move || work(&queue, &stored))?;
@@ -182,7 +183,7 @@ fn work(queue: &Mutex<Receiver<Job>>, stored: &StoredObjects) {
         let Ok(job) = next else {
             return;
         };
-        // Its request sees that the answer is gone.
+        // Its request sees that the response is gone.
         let _ = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| job(stored)));
     }
 }

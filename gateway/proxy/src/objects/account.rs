@@ -6,7 +6,7 @@ use bytes::Bytes;
 use cluster::StoredObject;
 use gateway_config::live::LiveConfig;
 use gateway_config::users::UserResolver;
-use gateway_net::upstream::{AnswerBody, Endpoint, Secret, SendProgress, Upstream};
+use gateway_net::upstream::{Endpoint, ResponseBody, Secret, SendProgress, Upstream};
 use gateway_protocol::vendor::ResponsesApi;
 use http::{HeaderMap, Method, Request, Response};
 use http_body_util::Full;
@@ -44,7 +44,8 @@ impl ObjectAccount {
             return Err(ErrorReply::new(ErrorReason::Forbidden, message));
         }
         Self::configured(live, object).ok_or_else(|| {
-            let (kind, provider) = (&object.kind, &object.provider);
+            let kind = &object.kind;
+            let provider = &object.provider;
             let message = format!(
                 "the {kind} is in an account of the provider '{provider}' that this gateway does \
                  not use any more"
@@ -91,7 +92,8 @@ impl ObjectAccount {
             let message = "this key may use no provider that keeps such objects";
             return Err(ErrorReply::new(ErrorReason::UnsupportedEndpoint, message));
         };
-        let (provider, random) = (live.policy.provider(id), rand::rng().random());
+        let provider = live.policy.provider(id);
+        let random = rand::rng().random();
         // Credentials for some models only are used if there is no other.
         let drawn = policy::credential(provider, "", None, &[], &[], random);
         match drawn.or((!provider.credentials.is_empty()).then_some(0)) {
@@ -151,7 +153,8 @@ impl ObjectAccount {
         &self,
         method: Method,
         client: &HeaderMap,
-        (request_id, users): (&str, &UserResolver),
+        request_id: &str,
+        users: &UserResolver,
         body: Bytes,
     ) -> Result<Request<Full<Bytes>>, ErrorReply> {
         let config = &self.upstream.config;
@@ -179,12 +182,18 @@ impl ObjectAccount {
         &self,
         services: &crate::Services,
         request_id: &str,
-        (endpoint, path): (&Endpoint, &str),
-    ) -> Option<Response<AnswerBody>> {
+        endpoint: &Endpoint,
+        path: &str,
+    ) -> Option<Response<ResponseBody>> {
         let live = services.live.load_full();
-        let ids = (request_id, &*live.users);
-        let request = self.request(Method::GET, &HeaderMap::new(), ids, Bytes::new());
-        self.send(request.ok()?, endpoint, (path, None)).await.ok()
+        let request = self.request(
+            Method::GET,
+            &HeaderMap::new(),
+            request_id,
+            &live.users,
+            Bytes::new(),
+        );
+        self.send(request.ok()?, endpoint, path, None).await.ok()
     }
 
     /// Sends a request to a path and query below the provider's address. `endpoint` is that of the
@@ -193,8 +202,9 @@ impl ObjectAccount {
         &self,
         request: Request<Full<Bytes>>,
         endpoint: &Endpoint,
-        (path, query): (&str, Option<&str>),
-    ) -> Result<Response<AnswerBody>, ErrorReply> {
+        path: &str,
+        query: Option<&str>,
+    ) -> Result<Response<ResponseBody>, ErrorReply> {
         let config = &self.upstream.config;
         let is_upload = request.method() == Method::POST;
         let progress = SendProgress::default();

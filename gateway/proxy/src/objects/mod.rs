@@ -6,7 +6,7 @@
 //!
 //! To add a kind of object:
 //! - Add it to `ObjectKind`, and its paths to `route::object`.
-//! - *Create:* `exchange` remembers what `ObjectEffect::Create` returns, by the `id` of the answer.
+//! - *Create:* `serve` remembers what `ObjectEffect::Create` returns, by the `id` of the response.
 //!   Other requests put a `StoredObject` into their `Outcome::objects`, and pass it to
 //!   `ObjectDirectory::note` before the client learns the id.
 //! - *Find:* `find` returns the caller's object or a 404, `ObjectAccount::of` its account.
@@ -46,6 +46,24 @@ use crate::{body, jobs};
 /// Retry delay while the store does not answer.
 const STORE_RETRY: Duration = Duration::from_secs(1);
 
+/// The head of a client's request.
+pub(crate) struct ClientHead {
+    pub(crate) method: Method,
+    pub(crate) headers: HeaderMap,
+    pub(crate) query: Option<String>,
+}
+
+impl ClientHead {
+    pub(crate) fn of(session: &ServerSession) -> Self {
+        let head = session.req_header();
+        ClientHead {
+            method: head.method.clone(),
+            headers: head.headers.clone(),
+            query: head.uri.query().map(str::to_owned),
+        }
+    }
+}
+
 /// Serves a request about an object.
 pub(crate) async fn serve(
     session: &mut ServerSession,
@@ -65,7 +83,37 @@ pub(crate) async fn serve(
         Some(object) => ObjectAccount::of(&ctx.live, &caller.key, object)?,
         None => ObjectAccount::for_new(&ctx.live, &caller.key, request.kind)?,
     };
-    exchange(session, ctx, guard, request, object, &account, body).await
+    let client = ClientHead::of(session);
+    let pending = object.as_ref().filter(|object| object.job.is_some());
+    if let (ObjectEffect::Delete, Some(object)) = (request.effect, pending) {
+        // Afterwards nobody can learn what it has cost.
+        until_disconnect(session, jobs::poll_now(&ctx.services, object)).await?;
+    }
+    let response = send(ctx, &account, &client, request, body);
+    let response = until_disconnect(session, response).await??;
+    on_response(guard, &account, response.status());
+    if request.effect == ObjectEffect::Delete
+        && let Some(object) = &object
+    {
+        let gone = StoredObject {
+            deleted: true,
+            job: None,
+            ..StoredObject::clone(object)
+        };
+        store(guard, vec![gone]);
+    }
+    let is_new = request.effect == ObjectEffect::Create;
+    let is_response = request.kind == ObjectKind::Response && pending.is_some();
+    let meter = (is_new || is_response).then(|| relay::meter(&response));
+    let on_whole = |meter: &Meter| match (&object, meter.response_id()) {
+        (Some(object), _) => jobs::on_response(&ctx.services, object, meter),
+        (None, Some(id)) => {
+            let new = account.object(request.kind, caller.owner(), id, ctx.started_at);
+            store(guard, vec![new]);
+        }
+        (None, None) => {}
+    };
+    relay::relay(session, ctx, response, &account, meter, on_whole).await
 }
 
 /// Returns the caller's object.
@@ -98,65 +146,30 @@ pub(crate) fn store_error(error: LookupError) -> ErrorReply {
     }
 }
 
-/// Sends the request to the account and relays the response.
-async fn exchange(
-    session: &mut ServerSession,
-    ctx: &RequestContext,
-    guard: &mut RequestGuard,
-    request: &ObjectRequest,
-    object: Option<Arc<StoredObject>>,
-    account: &ObjectAccount,
-    body: Bytes,
-) -> Result<(), RequestError> {
-    let caller = ctx.caller()?;
-    let head = session.req_header();
-    let (method, headers) = (head.method.clone(), head.headers.clone());
-    let query = head.uri.query().map(str::to_owned);
-    let pending = object.as_ref().filter(|object| object.job.is_some());
-    if let (ObjectEffect::Delete, Some(object)) = (request.effect, pending) {
-        // Afterwards nobody can learn what it has cost.
-        until_disconnect(session, jobs::poll_now(&ctx.services, object)).await?;
-    }
-    let response = send(ctx, account, (method, &headers), (request, query), body);
-    let response = until_disconnect(session, response).await??;
-    on_response(guard, account, response.status());
-    if request.effect == ObjectEffect::Delete
-        && let Some(object) = &object
-    {
-        let gone = StoredObject {
-            deleted: true,
-            job: None,
-            ..StoredObject::clone(object)
-        };
-        store(guard, vec![gone]);
-    }
-    let is_new = request.effect == ObjectEffect::Create;
-    let is_response = request.kind == ObjectKind::Response && pending.is_some();
-    let meter = (is_new || is_response).then(|| relay::meter(&response));
-    let on_whole = |meter: &Meter| match (&object, meter.response_id()) {
-        (Some(object), _) => jobs::on_answer(&ctx.services, object, meter),
-        (None, Some(id)) => {
-            let new = account.object(request.kind, caller.owner(), id, ctx.started_at);
-            store(guard, vec![new]);
-        }
-        (None, None) => {}
-    };
-    relay::relay(session, ctx, response, account, (meter, on_whole)).await
-}
-
 /// Sends a request. Returns the response, which may be an error that the client may see.
 pub(crate) async fn send(
     ctx: &RequestContext,
     account: &ObjectAccount,
-    (method, headers): (Method, &HeaderMap),
-    (request, query): (&ObjectRequest, Option<String>),
+    client: &ClientHead,
+    request: &ObjectRequest,
     body: Bytes,
 ) -> Result<Response<Body>, ErrorReply> {
-    let ids = (&*ctx.origin.request_id, &*ctx.live.users);
-    let outgoing = account.request(method, headers, ids, body)?;
-    let query = query.as_deref().and_then(upstream_query);
-    let target = (&*request.path, query.as_deref());
-    let response = account.send(outgoing, account.endpoint(), target).await?;
+    let outgoing = account.request(
+        client.method.clone(),
+        &client.headers,
+        &ctx.origin.request_id,
+        &ctx.live.users,
+        body,
+    )?;
+    let query = client.query.as_deref().and_then(upstream_query);
+    let response = account
+        .send(
+            outgoing,
+            account.endpoint(),
+            &request.path,
+            query.as_deref(),
+        )
+        .await?;
     if response.status().is_success() {
         return Ok(response.map(Body::Flowing));
     }

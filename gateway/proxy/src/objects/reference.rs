@@ -61,7 +61,7 @@ pub(crate) async fn holder(
         let account = |object: &StoredObject| (object.provider.clone(), object.credential.clone());
         if holder.is_some_and(|other| account(&other.object) != account(&object)) {
             let message = "the stored objects that the request refers to are in different accounts";
-            return Err(ErrorReply::new(ErrorReason::InvalidRequest, message).param(Some(field)));
+            return Err(ErrorReply::invalid(message).param(Some(field)));
         }
         holder = Some(ObjectHolder { object, field });
     }
@@ -87,12 +87,13 @@ impl ObjectHolder {
             choice.credential = Some(self.object.credential.as_str().into());
         }
         if choices.is_empty() {
-            let (kind, field) = (&self.object.kind, self.field);
+            let kind = &self.object.kind;
+            let field = self.field;
             let message = format!(
                 "the {kind} in {field} is at the provider '{provider}', which does not serve this \
                  model to this key; use a model of that provider"
             );
-            return Err(ErrorReply::new(ErrorReason::InvalidRequest, message).param(Some(field)));
+            return Err(ErrorReply::invalid(message).param(Some(field)));
         }
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! Relays an answer about a stored object. It costs nothing, so nothing is reserved for it.
+//! Relays a response about a stored object. It costs nothing, so nothing is reserved for it.
 
 use bytes::Bytes;
 use gateway_protocol::meter::Meter;
@@ -11,7 +11,7 @@ use crate::context::RequestContext;
 use crate::encoding::Coding;
 use crate::relay::cut_off;
 use crate::request_error::{RequestError, client_disconnected};
-use crate::response::{self, ResponseRecipient};
+use crate::response;
 use crate::upstream_response::Body;
 
 /// A meter for a response object, which comes whole or as a stream of events.
@@ -22,14 +22,15 @@ pub(super) fn meter(response: &Response<Body>) -> Meter {
     }
 }
 
-/// Relays the answer to its end. `on_whole` is called before its last part is sent, if the meter has
+/// Relays the response to its end. `on_whole` is called before its last part is sent, if the meter has
 /// read it completely.
 pub(crate) async fn relay(
     session: &mut ServerSession,
     ctx: &RequestContext,
     response: Response<Body>,
     account: &ObjectAccount,
-    (mut meter, on_whole): (Option<Meter>, impl FnOnce(&Meter)),
+    mut meter: Option<Meter>,
+    on_whole: impl FnOnce(&Meter),
 ) -> Result<(), RequestError> {
     let (parts, mut body) = response.into_parts();
     let events = event_stream::is_labelled(&parts.headers);
@@ -37,8 +38,7 @@ pub(crate) async fn relay(
     if coding != Some(Coding::Identity) || !parts.status.is_success() {
         meter = None;
     }
-    let recipient = ResponseRecipient::new(ctx);
-    let head = response::relayed_head(session, None, &parts, events, recipient, ctx.started_at);
+    let head = response::relayed_head(session, None, &parts, events, ctx, ctx.started_at);
     response::write_head(session, head).await?;
     let idle = account.upstream.config.timeouts.idle;
     let mut cut = ctx.services.cut.clone();

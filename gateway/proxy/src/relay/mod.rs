@@ -86,7 +86,7 @@ struct ResponseRelay<'a> {
 #[derive(Clone, Copy)]
 struct MeteredBody {
     /// It could be decoded.
-    is_sound: bool,
+    is_intact: bool,
 }
 
 /// Relays a response from its head to its end.
@@ -97,10 +97,11 @@ pub(crate) async fn relay(
     from: UpstreamResponse,
 ) -> Result<(), RequestError> {
     let keep_alive = ctx.live.bounds.keep_alive;
-    let caller = response::ResponseRecipient::new(ctx);
     let _stream = ctx.services.metrics.stream();
-    let (cut, now) = (ctx.services.cut.clone(), ctx.services.clock.now());
-    let (mut parts, body) = (from.parts, from.body);
+    let cut = ctx.services.cut.clone();
+    let now = ctx.services.clock.now();
+    let mut parts = from.parts;
+    let body = from.body;
     account.active = from.active;
     let coding = Coding::of(&parts.headers);
     let mut relay = ResponseRelay {
@@ -136,7 +137,7 @@ pub(crate) async fn relay(
     }
     let metered = relay.meter_ahead(coding, events);
     let account = Some(&*relay.account);
-    let head = response::relayed_head(relay.session, account, &parts, events, caller, now);
+    let head = response::relayed_head(relay.session, account, &parts, events, ctx, now);
     let has_end = events || is_json(&parts.headers);
     drop(parts);
     if ctx.services.readiness.is_draining() {
@@ -154,8 +155,8 @@ pub(crate) async fn relay(
 }
 
 /// Returns true if the decoded copy is complete so far.
-fn sound(tap: &Option<ResponseDecoder>) -> bool {
-    tap.as_ref().is_none_or(ResponseDecoder::is_sound)
+fn is_intact(tap: &Option<ResponseDecoder>) -> bool {
+    tap.as_ref().is_none_or(ResponseDecoder::is_intact)
 }
 
 fn is_json(headers: &http::HeaderMap) -> bool {
@@ -165,7 +166,7 @@ fn is_json(headers: &http::HeaderMap) -> bool {
 }
 
 impl ResponseRelay<'_> {
-    /// Returns true if the response is a stream of events, also if its head does not say so.
+    /// Returns true if the response is a stream of events, even if its head does not say so.
     async fn has_events(
         &mut self,
         parts: &http::response::Parts,
@@ -196,7 +197,8 @@ impl ResponseRelay<'_> {
             return Ok(false);
         };
         self.arm();
-        let (mut tap, mut seen) = (ResponseDecoder::new(coding), Vec::new());
+        let mut tap = ResponseDecoder::new(coding);
+        let mut seen = Vec::new();
         let mut ahead = VecDeque::new();
         loop {
             let step = self.next().await?;
@@ -240,9 +242,10 @@ impl ResponseRelay<'_> {
     ) {
         let account = &mut self.account;
         account.guard.status = parts.status.as_u16();
-        account.upstream_request_id = crate::headers::upstream_request_id(&parts.headers)
-            .and_then(|id| id.to_str().ok())
-            .map(str::to_owned);
+        account.guard.outcome.upstream_request_id =
+            crate::headers::upstream_request_id(&parts.headers)
+                .and_then(|id| id.to_str().ok())
+                .map(str::to_owned);
         if parts.status.is_success() {
             let meter = account.meter.insert(match events {
                 true => Meter::for_stream(endpoint, hide_usage),
@@ -417,11 +420,12 @@ impl ResponseRelay<'_> {
         let (Body::Whole(Some(document)), false) = (&self.body, events) else {
             return None;
         };
-        let (document, mut tap) = (document.clone(), coding.and_then(ResponseDecoder::new));
+        let document = document.clone();
+        let mut tap = coding.and_then(ResponseDecoder::new);
         self.meter_chunk(&mut tap, &document);
         self.account.note_cost();
         Some(MeteredBody {
-            is_sound: sound(&tap),
+            is_intact: is_intact(&tap),
         })
     }
 
@@ -443,7 +447,7 @@ impl ResponseRelay<'_> {
     ) -> Result<(), RequestError> {
         // Only a body that can be decoded can be checked for completeness.
         let judged = self.account.meter.is_some() && coding.is_some() && has_end;
-        let judged = judged && metered.is_none_or(|body| body.is_sound);
+        let judged = judged && metered.is_none_or(|body| body.is_intact);
         let mut tap = coding
             .filter(|_| metered.is_none())
             .and_then(ResponseDecoder::new);
@@ -465,7 +469,7 @@ impl ResponseRelay<'_> {
                     self.end_meter();
                     // Without a length, a truncated response ends like a
                     // complete one; only its content shows the difference.
-                    if judged && sound(&tap) && !self.is_whole() {
+                    if judged && is_intact(&tap) && !self.is_whole() {
                         return Err(self.cut(EARLY_END));
                     }
                     return self.finish_whole().await;

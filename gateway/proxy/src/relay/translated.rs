@@ -161,7 +161,8 @@ impl ResponseRelay<'_> {
         let Some(coding) = coding else {
             return Err(self.refuse(INVALID));
         };
-        let (mut tap, mut document) = (ResponseDecoder::new(coding), Vec::new());
+        let mut tap = ResponseDecoder::new(coding);
+        let mut document = Vec::new();
         self.arm();
         loop {
             let chunk = match self.next().await? {

@@ -240,17 +240,12 @@ fn target(method: &Method, path: &str) -> RequestTarget {
 /// Percent-decodes a model id (RFC 3986, section 2.1); `None` if it is empty,
 /// broken or not UTF-8.
 pub(crate) fn percent_decoded(id: &str) -> Option<String> {
-    let mut bytes = Vec::with_capacity(id.len());
-    let mut rest = id.bytes();
-    while let Some(byte) = rest.next() {
-        if byte != b'%' {
-            bytes.push(byte);
-            continue;
-        }
-        let digits = [rest.next()?, rest.next()?];
-        bytes.push(hex::decode(digits).ok()?[0]);
-    }
-    String::from_utf8(bytes).ok().filter(|id| !id.is_empty())
+    let decoded = percent_encoding::percent_decode_str(id)
+        .decode_utf8()
+        .ok()?;
+    // The library keeps malformed escapes as they are.
+    let is_valid = decoded.len() + 2 * id.matches('%').count() == id.len();
+    (is_valid && !id.is_empty()).then(|| decoded.into_owned())
 }
 
 #[cfg(test)]

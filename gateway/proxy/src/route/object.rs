@@ -48,8 +48,6 @@ pub(crate) struct ObjectRequest {
     pub(crate) path: Box<str>,
 }
 
-// === impl ObjectKind ===
-
 impl ObjectKind {
     /// The word in the store.
     pub(crate) fn as_str(self) -> &'static str {
@@ -109,7 +107,8 @@ pub(super) fn target(method: &Method, path: &str) -> Option<RequestTarget> {
     let below_version = path.strip_prefix("/v1/")?;
     let messages = below_version.strip_prefix("messages/");
     let mut segments = messages.unwrap_or(below_version).split('/');
-    let (collection, id) = (segments.next()?, segments.next());
+    let collection = segments.next()?;
+    let id = segments.next();
     let rest = [segments.next(), segments.next()];
     if segments.next().is_some() || id.into_iter().chain(rest[1]).any(|id| !is_id(id)) {
         return None;

@@ -18,7 +18,7 @@ use serde_json::Value;
 const NO_TARGET: Target<'static> = Target {
     model: "",
     base_model: "",
-    provider: "",
+    profile: gateway_protocol::vendor::Profile::DEFAULT,
     max_output_tokens: None,
 };
 
@@ -91,7 +91,7 @@ impl Conversation {
     /// model has lost of the message.
     pub(super) fn push(
         &mut self,
-        answer: Vec<Part>,
+        response: Vec<Part>,
         results: Vec<ToolResult>,
         restore: impl FnOnce(&mut JsonObject<'_>, &mut Vec<Value>),
     ) -> Result<(), TranslationError> {
@@ -107,7 +107,7 @@ impl Conversation {
                 },
                 Message {
                     role: Role::Assistant,
-                    parts: answer,
+                    parts: response,
                 },
                 Message {
                     role: Role::User,
@@ -131,7 +131,7 @@ impl Conversation {
         })
     }
 
-    /// Asks for an answer without further calls. The tools stay, because the messages refer to them.
+    /// Asks for a response without further calls. The tools stay, because the messages refer to them.
     pub(super) fn forbid_calls(&mut self) -> Result<(), TranslationError> {
         self.change(tool_choice::forbid_calls)
     }

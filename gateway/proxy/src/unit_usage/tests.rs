@@ -90,8 +90,8 @@ fn limits_reserve_what_is_asked_for() {
     let dollar = PerMillion(1_000_000_000 * 1_000_000);
     let demand = |endpoint, units, model: &Model| profile(endpoint, units).unit_demand(model);
     let pictures = usage(|it| it.images = 3);
-    let by_picture = model(|rates| rates.images = dollar);
-    let found = demand(Endpoint::ImageEdits, pictures, &by_picture);
+    let by_image = model(|rates| rates.images = dollar);
+    let found = demand(Endpoint::ImageEdits, pictures, &by_image);
     assert_eq!(
         (found.cost, found.strict_cost),
         (NanoUsd(3_000_000_000), NanoUsd(3_000_000_000))
@@ -115,7 +115,7 @@ fn pictures_need_tokens_by_quality_and_size() {
         (Some("high/99999999999x2"), 6_240),
         (None, 6_240),
     ] {
-        assert_eq!(picture_tokens("gpt-image-1", kind), tokens, "{kind:?}");
+        assert_eq!(tokens_per_image("gpt-image-1", kind), tokens, "{kind:?}");
     }
 }
 

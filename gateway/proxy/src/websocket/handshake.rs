@@ -9,7 +9,7 @@ use pingora_core::protocols::http::ServerSession;
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use tokio::io::AsyncWriteExt;
 
-use crate::error_reply::{ErrorReason, ErrorReply};
+use crate::error_reply::ErrorReply;
 use crate::request_error::RequestError;
 use crate::subrequest;
 
@@ -30,11 +30,11 @@ pub(super) fn key(headers: &HeaderMap) -> Result<&[u8], ErrorReply> {
         .map(|value| value.as_bytes())
         != Some(b"13")
     {
-        return Err(invalid("sec-websocket-version must be 13"));
+        return Err(ErrorReply::invalid("sec-websocket-version must be 13"));
     }
     let key = headers.get(SEC_WEBSOCKET_KEY).map(|value| value.as_bytes());
     let key = key.filter(|key| BASE64_STANDARD.decode(key).is_ok_and(|key| key.len() == 16));
-    key.ok_or_else(|| invalid("sec-websocket-key must be 16 bytes in base64"))
+    key.ok_or_else(|| ErrorReply::invalid("sec-websocket-key must be 16 bytes in base64"))
 }
 
 /// What a server answers to a key.
@@ -70,8 +70,4 @@ pub(crate) async fn accept(
     };
     written.await.map_err(|_| RequestError::ClientGone)?;
     Ok(Socket { stream, opening })
-}
-
-fn invalid(message: &str) -> ErrorReply {
-    ErrorReply::new(ErrorReason::InvalidRequest, message)
 }

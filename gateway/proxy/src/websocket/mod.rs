@@ -254,17 +254,17 @@ impl Connection {
     async fn receive(&mut self, text: Bytes) {
         let message = match read_message(text) {
             Ok(ClientMessage::Create(message)) => message,
-            Ok(ClientMessage::Steer(answer)) => return self.send(answer).await,
+            Ok(ClientMessage::Steer(response)) => return self.send(response).await,
             Err(InvalidMessage {
                 stream_id,
                 message,
                 param,
             }) => {
-                let reply = ErrorReply::new(ErrorReason::InvalidRequest, message).param(param);
+                let reply = ErrorReply::invalid(message).param(param);
                 return self.refuse(&reply, stream_id.as_deref()).await;
             }
         };
-        let held = HeldBytes::acquire(&self.services, message.len());
+        let held = HeldBytes::acquire(&self.services, message.size());
         let held = held.filter(|_| self.waiting.len() < WAITING_MAX);
         match held {
             Some(_held) => self.waiting.push_back(Waiting { message, _held }),
@@ -346,7 +346,8 @@ impl Connection {
         };
         self.busy.push(stream_id.clone());
         self.running.push(Box::pin(async move {
-            response::respond(services, session, request, &recipient).await;
+            let (session, handle) = session;
+            response::respond(services, session, handle, request, &recipient).await;
             recipient.stream_id
         }));
     }
@@ -386,7 +387,7 @@ impl Connection {
 
     async fn refuse_previous(&mut self, why: &str, message: &CreateMessage) {
         let text = format!("the previous response {why}: send the whole input");
-        let reply = ErrorReply::new(ErrorReason::InvalidRequest, text);
+        let reply = ErrorReply::invalid(text);
         let reply = reply.param(Some("previous_response_id"));
         self.refuse(&reply, message.stream_id.as_deref()).await;
     }

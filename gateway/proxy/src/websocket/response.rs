@@ -75,7 +75,8 @@ pub(super) struct Recipient {
 /// Runs a request, and keeps its response if the client may continue it.
 pub(super) async fn respond(
     services: Arc<Services>,
-    (session, handle): (ServerSession, SubrequestHandle),
+    session: ServerSession,
+    handle: SubrequestHandle,
     request: MessageRequest,
     recipient: &Recipient,
 ) {

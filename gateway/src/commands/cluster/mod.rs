@@ -75,12 +75,12 @@ pub fn run(command: &ClusterCommand, token: Option<String>) -> ExitCode {
 
 fn status(arguments: &ClusterArgs, token: Option<String>) -> Result<String, CommandError> {
     let client = AdminClient::new(&arguments.admin, token)?;
-    let answer = client.send(Method::GET, "/api/cluster", None)?;
+    let response = client.send(Method::GET, "/api/cluster", None)?;
     if arguments.json {
-        return Ok(format!("{answer:#}\n"));
+        return Ok(format!("{response:#}\n"));
     }
     let shown: ClusterResponse =
-        serde_json::from_value(answer).map_err(AdminClientError::Unreadable)?;
+        serde_json::from_value(response).map_err(AdminClientError::Unreadable)?;
     Ok(text::format_cluster(&shown))
 }
 

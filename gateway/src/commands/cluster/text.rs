@@ -44,10 +44,8 @@ fn write(text: &mut String, shown: &ClusterResponse) -> std::fmt::Result {
         writeln!(text, "leads    {task} of {scope}, term {term}")?;
     }
     if shown.enabled {
-        let (sync, flush) = (
-            millis(Some(shown.sync_lag_ms)),
-            millis(Some(shown.flush_lag_ms)),
-        );
+        let sync = millis(Some(shown.sync_lag_ms));
+        let flush = millis(Some(shown.flush_lag_ms));
         writeln!(text, "lag      {sync} between nodes, {flush} to the store")?;
     }
     for waiting in &shown.waiting {
@@ -86,7 +84,7 @@ fn write_limits(text: &mut String, shown: &ClusterResponse) -> std::fmt::Result 
         let mut rights: Vec<_> = limit.rights.iter().collect();
         rights.sort_by_key(|rights| &rights.node);
         for rights in rights {
-            writeln!(text, "  rights {}", rights_of(rights))?;
+            writeln!(text, "  rights {}", permissions_of(rights))?;
         }
     }
     Ok(())
@@ -110,7 +108,7 @@ pub(super) fn align<const N: usize>(rows: &[[String; N]]) -> Vec<String> {
 }
 
 /// Formats what a node may still use of a strict limit, and how long that lasts.
-fn rights_of(rights: &LimitRightsResponse) -> String {
+fn permissions_of(rights: &LimitRightsResponse) -> String {
     let (node, free) = (&rights.node, &rights.free);
     let lasts = match rights.runway_s {
         None => "not in use".to_owned(),

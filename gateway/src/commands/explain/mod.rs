@@ -89,12 +89,12 @@ fn run(arguments: &Arguments, token: Option<String>) -> Result<(), ExplainError>
         stream: arguments.stream,
     };
     let question = serde_json::to_value(&question).map_err(AdminClientError::Unreadable)?;
-    let answer = client.send(Method::POST, "/api/explain", Some(&question))?;
+    let response = client.send(Method::POST, "/api/explain", Some(&question))?;
     let printed = match arguments.json {
-        true => format!("{answer:#}\n"),
+        true => format!("{response:#}\n"),
         false => {
             let explanation: ExplainResponse =
-                serde_json::from_value(answer).map_err(AdminClientError::Unreadable)?;
+                serde_json::from_value(response).map_err(AdminClientError::Unreadable)?;
             text::render(&explanation)
         }
     };

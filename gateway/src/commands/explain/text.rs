@@ -110,6 +110,9 @@ fn write_choice(text: &mut String, choice: &ExplainedChoice) -> std::fmt::Result
         demand.strict_cost_usd,
         if choice.fits { "" } else { ", over a limit" },
     )?;
+    if let Some(profile) = &choice.profile {
+        writeln!(text, "  profile {profile}")?;
+    }
     write_limits(text, &choice.limits)
 }
 

@@ -95,7 +95,7 @@ fn audit_keys(ring: &KeyRing) -> Vec<AuditKey> {
 fn every_secret_moves_to_the_first_key() {
     let World {
         store,
-        folder: _folder,
+        folder: _directory,
     } = world();
     for name in ["openai", "anthropic"] {
         assert!(put(&store, &old(), name, Expect::Absent, body(0)));
@@ -162,7 +162,7 @@ fn a_missing_key_is_named_and_the_rest_is_done() {
 fn what_holds_no_secret_is_left_alone() {
     let World {
         store,
-        folder: _folder,
+        folder: _directory,
     } = world();
     let bare = json!({"kind": "openai", "keys": []});
     assert!(put(&store, &old(), "openai", Expect::Absent, bare));
@@ -176,7 +176,7 @@ fn what_holds_no_secret_is_left_alone() {
 fn without_a_key_nothing_is_done() {
     let World {
         store,
-        folder: _folder,
+        folder: _directory,
     } = world();
     assert!(put(&store, &old(), "openai", Expect::Absent, body(0)));
     let ring = KeyRing::default();
@@ -191,7 +191,7 @@ fn changes_made_meanwhile_are_kept() {
     const ROUNDS: u64 = 200;
     let World {
         store,
-        folder: _folder,
+        folder: _directory,
     } = world();
     assert!(put(&store, &old(), "openai", Expect::Absent, body(0)));
     let node = store.clone();

@@ -4,6 +4,7 @@
 //! conventions lack begin with `tyr.`.
 
 use std::borrow::Cow;
+use std::ops::Range;
 use std::time::{Duration, SystemTime};
 
 use gateway_protocol::Endpoint;
@@ -149,7 +150,7 @@ fn server_span(request: &FinishedRequest) -> SpanData {
         ..span(
             request.trace.own().clone(),
             format!("{} {route}", request.method),
-            (request.time(Duration::ZERO), request.time(request.duration)),
+            request.time(Duration::ZERO)..request.time(request.duration),
             own,
         )
     }
@@ -189,7 +190,7 @@ fn attempt_span(request: &FinishedRequest, attempt: &Attempt, number: usize) -> 
         ..span(
             request.trace.of_attempt(number),
             format!("{operation} {}", attempt.model),
-            (request.time(attempt.began), request.time(ended)),
+            request.time(attempt.began)..request.time(ended),
             own,
         )
     }
@@ -235,7 +236,7 @@ fn describe_response(request: &FinishedRequest, attempt: &Attempt, own: &mut Vec
 fn span(
     context: SpanContext,
     name: String,
-    (start_time, end_time): (SystemTime, SystemTime),
+    time: Range<SystemTime>,
     mut attributes: Vec<KeyValue>,
 ) -> SpanData {
     // Clients choose the model, the user and the tags, and may put a key there by mistake.
@@ -252,8 +253,8 @@ fn span(
         parent_span_is_remote: false,
         span_kind: SpanKind::Internal,
         name: secret_detector::redact(&name).into_owned().into(),
-        start_time,
-        end_time,
+        start_time: time.start,
+        end_time: time.end,
         attributes,
         dropped_attributes_count: 0,
         events: SpanEvents::default(),

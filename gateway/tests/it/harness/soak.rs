@@ -6,7 +6,6 @@
 #![allow(clippy::print_stdout)]
 
 use std::fmt::Display;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 /// All times and rates of the tests that `make soak` runs.
@@ -117,29 +116,17 @@ pub fn scale() -> &'static Scale {
     }
 }
 
-/// One of the checks that are promised; its fleet runs alone while the value lives.
+/// One of the checks that are promised.
 pub struct Check {
     name: &'static str,
     begun: Instant,
-    _alone: Option<MutexGuard<'static, ()>>,
 }
 
 impl Check {
     pub fn begin(name: &'static str) -> Self {
-        static ONE: Mutex<()> = Mutex::new(());
-        let alone = ONE.lock().unwrap_or_else(PoisonError::into_inner);
-        Self {
-            _alone: Some(alone),
-            ..Self::of_one_node(name)
-        }
-    }
-
-    /// A check without a fleet, which waits for no other.
-    pub fn of_one_node(name: &'static str) -> Self {
         Self {
             name,
             begun: Instant::now(),
-            _alone: None,
         }
     }
 

@@ -113,8 +113,6 @@ const MODES: [LimitMode; 5] = [
     LimitMode::Divided,
 ];
 
-// === impl LimitMode ===
-
 impl LimitMode {
     /// The word used in the API.
     #[must_use]
@@ -129,8 +127,6 @@ impl LimitMode {
     }
 }
 
-// === impl NodeAllowance ===
-
 impl Default for NodeAllowance {
     fn default() -> Self {
         Self {
@@ -142,8 +138,6 @@ impl Default for NodeAllowance {
         }
     }
 }
-
-// === impl QuotaPart ===
 
 impl QuotaPart {
     pub(super) fn set(&self, parts: u64, of: u64) {
@@ -165,8 +159,6 @@ impl QuotaPart {
         (of > 0).then(|| u64::try_from(part.div_ceil(u128::from(of))).unwrap_or(limit))
     }
 }
-
-// === impl ClusterState ===
 
 impl Default for ClusterState {
     fn default() -> Self {
@@ -230,8 +222,6 @@ impl ClusterState {
         (bound != u64::MAX).then_some(bound)
     }
 }
-
-// === impl Counter ===
 
 impl Counter {
     /// Visits this node's own amounts that are in the window at `now`, by epoch,

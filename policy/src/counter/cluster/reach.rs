@@ -10,8 +10,6 @@ use crate::limit::Enforcement;
 use crate::node_refusal::NodeRefusal;
 use crate::time::Timestamp;
 
-// === impl Counter ===
-
 impl Counter {
     /// Returns true if no other node uses the counter or receives its changes. A
     /// single node then skips all other code in this module.

@@ -57,8 +57,6 @@ fn steps() -> impl Strategy<Value = Vec<(usize, Step)>> {
     prop::collection::vec((0_usize..2, step), 1..80)
 }
 
-// === impl Node ===
-
 impl Node {
     fn new(id: &CounterId) -> Self {
         let table = CounterTable::tracking();

@@ -47,8 +47,6 @@ pub(crate) struct Booked {
     pub(super) amount: u64,
 }
 
-// === impl Sliding ===
-
 impl Sliding {
     pub(super) fn new(length: Duration, smooth: bool) -> Self {
         Self {

@@ -52,8 +52,6 @@ pub(in crate::counter) struct Ring<const SLOTS: usize> {
     slots: [AtomicU64; SLOTS],
 }
 
-// === impl Ring ===
-
 impl<const SLOTS: usize> Ring<SLOTS> {
     /// How many sub-windows after the newest one can have amounts.
     pub(super) const AHEAD: i64 = SLOTS as i64 - 32;

@@ -13,8 +13,6 @@ use crate::rule::value_type::ValueType;
 /// The most memory a compiled pattern may take, in bytes.
 const MAX_PATTERN: usize = 256 * 1024;
 
-// === impl Lowering ===
-
 impl<'s> Lowering<'s> {
     pub(super) fn call(&mut self, call: &'s CallExpr) -> Typed {
         let arguments: Vec<&Expression> = call

@@ -22,8 +22,6 @@ enum Loop<'s> {
     },
 }
 
-// === impl Lowering ===
-
 impl<'s> Lowering<'s> {
     pub(super) fn comprehension(&mut self, parsed: &'s ComprehensionExpr) -> Typed {
         if self.item.is_some() {

@@ -98,8 +98,6 @@ fn syntax(errors: &cel::ParseErrors) -> RuleError {
     }
 }
 
-// === impl Lowering ===
-
 impl<'s> Lowering<'s> {
     fn part(&mut self, expression: &'s Expression) -> Typed {
         if self.depth == MAX_DEPTH {

@@ -70,16 +70,26 @@ pub(super) struct Swim {
     failure_threshold: u32,
     /// Offset of the ping numbers that were reserved last.
     pings: u8,
-    /// The input of foca's configuration: the cluster size, rounded up to a power of two, and
-    /// `true` while probes are lost.
-    made_for: (u32, bool),
+    made_for: Conditions,
     stats: GossipStats,
+}
+
+/// What foca's configuration depends on.
+#[derive(Clone, Copy, Debug, PartialEq)]
+struct Conditions {
+    /// The cluster size, rounded up to a power of two.
+    members: u32,
+    /// True while probes are lost.
+    lossy: bool,
 }
 
 impl Swim {
     pub(super) fn new(me: Identity, config: &MembershipConfig, seed: u64) -> Self {
         let (board, inbox) = NoticeHandler::new();
-        let made_for = (2, true);
+        let made_for = Conditions {
+            members: 2,
+            lossy: true,
+        };
         let foca = Foca::with_custom_broadcast(
             me,
             foca_config(made_for, config.suspicion),
@@ -481,7 +491,10 @@ impl Swim {
     /// Adapts foca's configuration to the size of the cluster and to the probe loss.
     fn refit(&mut self, now: Duration) {
         let members = u32::try_from(self.foca.num_members() + 1).unwrap_or(u32::MAX / 2);
-        let fit = (members.next_power_of_two().max(2), self.paths.lossy());
+        let fit = Conditions {
+            members: members.next_power_of_two().max(2),
+            lossy: self.paths.lossy(),
+        };
         let has_old_paths = self.paths.len() > 2 * self.foca.num_members() + SPARE_PATHS;
         if fit == self.made_for && !has_old_paths {
             return;
@@ -511,7 +524,7 @@ fn push(wraps: &mut BTreeMap<SocketAddr, Vec<Vec<u8>>>, to: SocketAddr, packet: 
     }
 }
 
-fn foca_config((members, lossy): (u32, bool), suspicion: Duration) -> Config {
+fn foca_config(Conditions { members, lossy }: Conditions, suspicion: Duration) -> Config {
     let mut config = Config::new_lan(NonZeroU32::new(members).unwrap_or(NonZeroU32::MIN));
     config.max_packet_size = NonZeroUsize::new(DATAGRAM_BYTES).unwrap_or(NonZeroUsize::MIN);
     let told = config.max_transmissions.get().max(TRANSMISSIONS);

@@ -298,8 +298,6 @@ fn unguard(world: &mut World, node: usize, press: Press) {
     });
 }
 
-// === impl Pressed ===
-
 impl Pressed {
     /// What the node that admitted says of the limit.
     fn look(&mut self, world: &World, node: usize) {

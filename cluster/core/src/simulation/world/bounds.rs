@@ -37,8 +37,6 @@ struct Excess {
     due: Duration,
 }
 
-// === impl ReportedBounds ===
-
 impl ReportedBounds {
     fn take_due(&mut self, now: Duration) -> Option<Excess> {
         let first = self.open.front().map_or(now, |excess| excess.at);

@@ -211,8 +211,6 @@ pub(super) struct World {
     pub(super) events: u64,
 }
 
-// === impl World ===
-
 impl World {
     pub(super) fn new(scenario: Scenario) -> Self {
         let mut rng = SimRng::new(scenario.seed ^ 0x5eed);
@@ -453,8 +451,6 @@ impl World {
 pub(super) fn random_key(rng: &mut SimRng) -> NodeKey {
     NodeKey(u128::from(rng.next()) << 64 | u128::from(rng.next()))
 }
-
-// === impl SimEvent ===
 
 impl SimEvent {
     /// The node it happens to, and which of its processes: none = whichever there is.

@@ -50,8 +50,6 @@ impl FileKey {
     }
 }
 
-// === impl FileKeys ===
-
 impl FileKeys {
     fn of(live: &LiveConfig) -> Self {
         let names = live.entries.file_entities(EntityKind::VirtualKey);

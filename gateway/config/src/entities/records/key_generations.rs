@@ -52,8 +52,6 @@ impl Fingerprint {
     }
 }
 
-// === impl Generations ===
-
 impl Generations {
     fn stored(entries: &EntityIndex, name: &str) -> Self {
         entries

@@ -39,8 +39,6 @@ pub(super) struct RecordWrite {
     pub(super) body: Option<String>,
 }
 
-// === impl RecordWrite ===
-
 impl RecordWrite {
     fn put(class: RecordKind, name: &str, body: &impl Serialize) -> Self {
         RecordWrite {
@@ -78,15 +76,11 @@ impl RecordWrite {
     }
 }
 
-// === impl EntityIndex ===
-
 impl EntityIndex {
     fn record<T: DeserializeOwned>(&self, class: RecordKind, name: &str) -> Option<T> {
         serde_json::from_str(&self.stored(class, name)?.body).ok()
     }
 }
-
-// === impl EntityService ===
 
 impl EntityService {
     /// Returns the records that change in one transaction with an entity.

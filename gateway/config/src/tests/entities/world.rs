@@ -275,7 +275,7 @@ impl World {
         })
     }
 
-    /// Reads another file; the problems without the folder.
+    /// Reads another file; the problems without the directory.
     pub(super) fn reload(&self, file: &str) -> Result<(), String> {
         let path = self.folder.path().join("t.yaml");
         std::fs::write(path, file).expect("a file");

@@ -45,6 +45,7 @@ fn good() -> Vec<Vec<u8>> {
 }
 
 /// Heads that are refused, and why.
+#[expect(clippy::too_many_lines, reason = "a table of cases")]
 fn bad() -> Vec<(HeadError, Vec<u8>)> {
     use HeadError::*;
     let table: &[(HeadError, &str)] = &[

@@ -17,7 +17,7 @@ const DATA: u8 = 0;
 /// `GOAWAY` with `ENHANCE_YOUR_CALM`. It has the highest stream id, because any request may have been sent on.
 const GOAWAY: &[u8] = b"\0\0\x08\x07\0\0\0\0\0\x7f\xff\xff\xff\0\0\0\x0b";
 
-/// The bytes that pay for one frame. More than the 17 of the answer to a `PING`, and so few that an
+/// The bytes that pay for one frame. More than the 17 of the response to a `PING`, and so few that an
 /// event of a stream pays for two window updates and a `PING`.
 const FRAME_COST: u64 = 24;
 /// What a connection may spend before it has carried anything.

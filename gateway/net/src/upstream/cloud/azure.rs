@@ -70,21 +70,21 @@ pub enum EntraProof {
     TokenFile(PathBuf),
 }
 
-/// The answer to a request for a token.
+/// The response to a request for a token.
 #[derive(Deserialize)]
 struct TokenResponse {
     access_token: String,
     expires_in: Value,
 }
 
-/// The answer of the machine. The time is in seconds since 1970, as a number or a text.
+/// The response of the machine. The time is in seconds since 1970, as a number or a text.
 #[derive(Deserialize)]
 struct ManagedTokenResponse {
     access_token: String,
     expires_on: Value,
 }
 
-/// The answer if it is refused.
+/// The response if it is refused.
 #[derive(Deserialize)]
 struct ErrorResponse {
     error: String,
@@ -100,7 +100,7 @@ impl AzureAuth {
         };
         let mut value = HeaderValue::from_str(key.expose()).ok()?;
         value.set_sensitive(true);
-        Some(Issued::header((header.clone(), value), key.clone(), None))
+        Some(Issued::header(header.clone(), value, key.clone(), None))
     }
 
     pub(super) async fn fetch(&self, context: &Context) -> Result<Issued, CloudError> {

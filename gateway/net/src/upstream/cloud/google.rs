@@ -52,14 +52,14 @@ impl GoogleAuth {
         if let Some(path) = named.filter(|path| !path.is_empty()) {
             return Ok(Some(context.file_read_as_string(&path).await?));
         }
-        let folder = match context.env_var("CLOUDSDK_CONFIG") {
-            Some(folder) => folder.into(),
+        let directory = match context.env_var("CLOUDSDK_CONFIG") {
+            Some(directory) => directory.into(),
             None => match context.home_dir() {
                 Some(home) => home.join(".config/gcloud"),
                 None => return Ok(None),
             },
         };
-        let path = folder.join("application_default_credentials.json");
+        let path = directory.join("application_default_credentials.json");
         Ok(context
             .file_read_as_string(&path.to_string_lossy())
             .await

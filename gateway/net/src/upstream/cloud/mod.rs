@@ -129,8 +129,6 @@ enum CloudError {
     TimedOut,
 }
 
-// === impl CloudAuth ===
-
 impl CloudAuth {
     /// The name of the provider's credential.
     pub fn name(&self) -> &'static str {
@@ -204,8 +202,6 @@ impl fmt::Debug for CloudAuth {
             .finish()
     }
 }
-
-// === impl CloudCredential ===
 
 impl CloudCredential {
     /// `earlier`: the provider's credential before a change of its `auth`. It is used until
@@ -357,11 +353,10 @@ impl fmt::Debug for CloudCredential {
     }
 }
 
-// === impl Issued ===
-
 impl Issued {
     fn header(
-        (name, value): (HeaderName, HeaderValue),
+        name: HeaderName,
+        value: HeaderValue,
         secret: Secret,
         expires_at: Option<i64>,
     ) -> Self {
@@ -378,6 +373,10 @@ fn bearer(token: String, expires_at: Option<i64>) -> Result<Issued, CloudError> 
     let value = HeaderValue::from_str(&format!("Bearer {token}"));
     let mut value = value.map_err(|_| CloudError::Response("the token is not valid"))?;
     value.set_sensitive(true);
-    let header = (header::AUTHORIZATION, value);
-    Ok(Issued::header(header, Secret::new(token), expires_at))
+    Ok(Issued::header(
+        header::AUTHORIZATION,
+        value,
+        Secret::new(token),
+        expires_at,
+    ))
 }

@@ -105,7 +105,7 @@ impl<'a> ContentReader<'a> {
             "container_upload" => return Err(unsupported(&block, "there is no container")),
             // Marks the place where another Claude model took over.
             "fallback" => return Ok(()),
-            // What earlier answers say of these results remains.
+            // What earlier responses say of these results remains.
             "server_tool_use" | "mcp_tool_use" | "mcp_tool_listing" | "browser_state" => {
                 self.notes.ignore(&format!("messages[].content[].{kind}"));
                 return Ok(());

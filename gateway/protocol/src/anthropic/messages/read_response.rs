@@ -24,7 +24,7 @@ fn stop_reason(reason: &str, sequence: Json<'_>) -> Option<StopReason> {
         "model_context_window_exceeded" => StopReason::ContextWindow,
         "tool_use" => StopReason::ToolCalls,
         "stop_sequence" => StopReason::StopSequence(sequence.text()),
-        // An answer that does not match its schema must not be used either.
+        // A response that does not match its schema must not be used either.
         "refusal" | "schema_enforcement_failed" => StopReason::Refusal,
         _ => StopReason::End,
     })

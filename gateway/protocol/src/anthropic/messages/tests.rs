@@ -27,7 +27,7 @@ fn write_text(request: &Request, model: &str) -> Result<(String, String), Transl
     let target = Target {
         model,
         base_model: model,
-        provider: "p",
+        profile: crate::vendor::test_profile("p", model),
         max_output_tokens: None,
     };
     let body = super::write_request(request, target, &mut notes)?;

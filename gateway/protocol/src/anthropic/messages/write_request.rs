@@ -24,6 +24,7 @@ const NAME_MAX: usize = 128;
 /// The smallest budget for thinking.
 const BUDGET_MIN: u64 = 1_024;
 
+#[serde_with::skip_serializing_none]
 #[derive(Serialize)]
 struct Body<'a> {
     model: &'a str,
@@ -33,33 +34,26 @@ struct Body<'a> {
     messages: Vec<Turn<'a>>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     tools: Vec<ToolBody<'a>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     tool_choice: Option<ToolChoiceBody<'a>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     thinking: Option<Thinking>,
     #[serde(skip_serializing_if = "OutputConfig::is_empty")]
     output_config: OutputConfig,
-    #[serde(skip_serializing_if = "Option::is_none")]
     temperature: Option<f64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     top_p: Option<f64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     top_k: Option<u64>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     stop_sequences: Vec<&'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     metadata: Option<Metadata<'a>>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     stream: bool,
 }
 
+#[serde_with::skip_serializing_none]
 #[derive(Serialize)]
 struct ToolBody<'a> {
     name: Cow<'a, str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     description: Option<&'a str>,
     input_schema: Cow<'a, RawValue>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     cache_control: Option<CacheControl>,
 }
 
@@ -86,11 +80,10 @@ enum Thinking {
     Disabled,
 }
 
+#[serde_with::skip_serializing_none]
 #[derive(Default, Serialize)]
 struct OutputConfig {
-    #[serde(skip_serializing_if = "Option::is_none")]
     effort: Option<&'static str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     format: Option<Format>,
 }
 
@@ -117,7 +110,7 @@ pub(crate) fn write_request(
     target: Target<'_>,
     notes: &mut Notes,
 ) -> Result<String, TranslationError> {
-    let model = Model::new(target.base_model);
+    let model = Model::for_target(target);
     let leading = request.messages.iter();
     let leading = leading.take_while(|message| message.role == Role::System);
     let (leading, messages) = request.messages.split_at(leading.count());
@@ -473,5 +466,5 @@ fn place_breakpoints(body: &mut Body<'_>, notes: &mut Notes) {
     let prefix_len = marks.len();
     marks.extend(turns.map(|block| &mut block.cache_control));
     // Anthropic's own API counts a run of parallel calls as one block.
-    conversation::place_breakpoints(marks, (prefix_len, 0), comes_again, notes);
+    conversation::place_breakpoints(marks, prefix_len, 0, comes_again, notes);
 }

@@ -28,7 +28,7 @@ fn write(request: &Request, model: &str) -> (Value, Option<String>) {
     let target = Target {
         model,
         base_model: model,
-        provider: "aws",
+        profile: crate::vendor::test_profile("aws", model),
         max_output_tokens: None,
     };
     let mut notes = Notes::default();
@@ -40,7 +40,7 @@ fn refusal(request: &Request, model: &str) -> String {
     let target = Target {
         model,
         base_model: model,
-        provider: "aws",
+        profile: crate::vendor::test_profile("aws", model),
         max_output_tokens: None,
     };
     let written = write_request(request, target, &mut Notes::default());
@@ -141,7 +141,7 @@ fn a_whole_request() {
     let target = Target {
         model: HAIKU,
         base_model: HAIKU,
-        provider: "aws",
+        profile: crate::vendor::test_profile("aws", HAIKU),
         max_output_tokens: Some(64_000),
     };
     let mut notes = Notes::default();

@@ -17,7 +17,7 @@ fn try_write(request: &Request, model: &str) -> Result<(String, Option<String>),
     let target = Target {
         model,
         base_model: model,
-        provider: "google",
+        profile: crate::vendor::test_profile("google", model),
         max_output_tokens: Some(65_536),
     };
     let mut notes = Notes::default();

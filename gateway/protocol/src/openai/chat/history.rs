@@ -1,12 +1,12 @@
-//! Adapts the earlier answers in a request that is not translated. After a failover they are those
+//! Adapts the earlier responses in a request that is not translated. After a failover they are those
 //! of another provider, and have fields that this one refuses or lack one that it requires.
 
 use memchr::memmem;
 use serde_json::json;
 
-use super::provider::Provider;
 use super::reasoning::{ExtraContent, NO_REASONING};
 use crate::json_size::has_more_values;
+use crate::vendor::{CallIds, EarlierReasoning, Profile, Signatures};
 use crate::{JsonObject, gemini, json_text, json_view as view};
 
 const REASONING: &str = "reasoning_content";
@@ -16,17 +16,32 @@ const CALLS: &str = "tool_calls";
 /// Returns the body with messages that the provider accepts; `None` if it accepts them as they are, or if the body
 /// has more than `max_values`.
 pub fn with_accepted_history(
-    provider: &str,
+    profile: &Profile,
     model: &str,
     body: &[u8],
     max_values: usize,
 ) -> Option<String> {
-    let adapt: fn(&mut [JsonObject<'_>]) = match Provider::named(provider) {
-        Provider::DeepSeek => add_reasoning,
-        Provider::Gemini if gemini::checks_signatures(model) => add_signatures,
-        Provider::Mistral => adapt_for_mistral,
-        Provider::Groq => adapt_for_groq,
-        _ => return None,
+    let needs_reasoning = profile.earlier_reasoning == EarlierReasoning::Required;
+    let needs_signatures =
+        profile.signatures == Signatures::Required && gemini::checks_signatures(model);
+    let needs_ids = profile.call_ids == CallIds::NineAlphanumeric;
+    if !(needs_reasoning || needs_signatures || needs_ids || profile.message_fields.is_some()) {
+        return None;
+    }
+    let adapt = |messages: &mut [JsonObject<'_>]| {
+        if let Some(fields) = profile.message_fields {
+            let fields: Vec<_> = fields.split(' ').collect();
+            answers(messages).for_each(|response| keep_fields(response, &fields));
+        }
+        if needs_reasoning {
+            add_reasoning(messages);
+        }
+        if needs_signatures {
+            add_signatures(messages);
+        }
+        if needs_ids {
+            shorten_ids(messages);
+        }
     };
     // A first request need not be parsed.
     memmem::find(body, b"\"assistant\"")?;
@@ -40,26 +55,27 @@ pub fn with_accepted_history(
 fn answers<'m, 'a>(
     messages: &'m mut [JsonObject<'a>],
 ) -> impl Iterator<Item = &'m mut JsonObject<'a>> {
-    let is_answer = |message: &&mut JsonObject<'_>| message.value("role") == Some("\"assistant\"");
-    messages.iter_mut().filter(is_answer)
+    let is_response =
+        |message: &&mut JsonObject<'_>| message.value("role") == Some("\"assistant\"");
+    messages.iter_mut().filter(is_response)
 }
 
-/// Once a conversation has a call, DeepSeek requires the reasoning of every answer.
+/// Once a conversation has a call, DeepSeek requires the reasoning of every response.
 fn add_reasoning(messages: &mut [JsonObject<'_>]) {
-    let has_calls = answers(messages).any(|answer| {
-        let calls = answer.value(CALLS).unwrap_or_default();
+    let has_calls = answers(messages).any(|response| {
+        let calls = response.value(CALLS).unwrap_or_default();
         view::items(calls.as_bytes()).next().is_some()
     });
-    for answer in answers(messages).filter(|_| has_calls) {
-        answer.set_default(REASONING, Some(json_text(NO_REASONING)));
+    for response in answers(messages).filter(|_| has_calls) {
+        response.set_default(REASONING, Some(json_text(NO_REASONING)));
     }
 }
 
 /// Only the first of parallel calls has a signature.
 fn add_signatures(messages: &mut [JsonObject<'_>]) {
     let placeholder = json!(ExtraContent::new(&gemini::placeholder_signature()));
-    for answer in answers(messages) {
-        answer.edit_items(CALLS, |calls| {
+    for response in answers(messages) {
+        response.edit_items(CALLS, |calls| {
             if let Some(first) = calls.first_mut() {
                 first.set_default(SIGNATURE, Some(&placeholder));
             }
@@ -67,16 +83,16 @@ fn add_signatures(messages: &mut [JsonObject<'_>]) {
     }
 }
 
-/// Keeps only these fields of an answer, and the standard ones of its calls. Other providers and SDKs
+/// Keeps only these fields of a response, and the standard ones of its calls. Other providers and SDKs
 /// add many more.
-fn keep_fields(answer: &mut JsonObject<'_>, known: &[&'static str]) {
-    answer.retain(|name| matches!(name, "role" | "content") || known.contains(&name));
+fn keep_fields(response: &mut JsonObject<'_>, known: &[&'static str]) {
+    response.retain(|name| matches!(name, "role" | "content") || known.contains(&name));
     for name in known {
-        if answer.value(name).is_none() {
-            answer.take(name);
+        if response.value(name).is_none() {
+            response.take(name);
         }
     }
-    answer.edit_items(CALLS, |calls| {
+    response.edit_items(CALLS, |calls| {
         for call in calls {
             call.retain(|name| matches!(name, "id" | "type" | "function"));
             call.edit_object("function", |function| {
@@ -86,14 +102,7 @@ fn keep_fields(answer: &mut JsonObject<'_>, known: &[&'static str]) {
     });
 }
 
-fn adapt_for_groq(messages: &mut [JsonObject<'_>]) {
-    for answer in answers(messages) {
-        keep_fields(answer, &[CALLS, "function_call", "name", "reasoning"]);
-    }
-}
-
-fn adapt_for_mistral(messages: &mut [JsonObject<'_>]) {
-    answers(messages).for_each(|answer| keep_fields(answer, &[CALLS, "prefix"]));
+fn shorten_ids(messages: &mut [JsonObject<'_>]) {
     for message in messages {
         shorten_id(message, "tool_call_id");
         message.edit_items(CALLS, |calls| {
@@ -108,7 +117,7 @@ fn shorten_id(object: &mut JsonObject<'_>, field: &'static str) {
     let Some(id) = object.text(field) else {
         return;
     };
-    let short = Provider::Mistral.call_id(&id);
+    let short = CallIds::NineAlphanumeric.fit(&id);
     if short != id {
         object.set(field, json_text(&short));
     }
@@ -150,7 +159,12 @@ mod tests {
             let user = json!({"role": "user", "content": REASONING});
             let body = |message| json!({"messages": [user, message], "own": 1});
             let sent = body(sent).to_string();
-            let adapted = with_accepted_history(provider, "gemini-3.8-flash", sent.as_bytes(), 100);
+            let adapted = with_accepted_history(
+                &crate::vendor::test_profile(provider, "m"),
+                "gemini-3.8-flash",
+                sent.as_bytes(),
+                100,
+            );
             let adapted = adapted.map(|text| serde_json::from_str::<Value>(&text).unwrap());
             assert_eq!(adapted, expected.map(body), "{provider}: {sent}");
         }
@@ -168,7 +182,12 @@ mod tests {
         sent["messages"][1][CALLS] = Value::Null;
         sent["messages"][1]["parsed"] = Value::Null;
         for provider in ["mistral", "cerebras"] {
-            let adapted = with_accepted_history(provider, "m", sent.to_string().as_bytes(), 100);
+            let adapted = with_accepted_history(
+                &crate::vendor::test_profile(provider, "m"),
+                "m",
+                sent.to_string().as_bytes(),
+                100,
+            );
             assert_eq!(adapted.unwrap().parse::<Value>().unwrap(), clean);
         }
     }
@@ -180,8 +199,13 @@ mod tests {
             {"role": "tool", "tool_call_id": "toolu_246"},
             {"role": "assistant", "content": "done", "reasoning": "thought"}]});
         let messages = |provider| {
-            let text =
-                with_accepted_history(provider, "m", body.to_string().as_bytes(), 100).unwrap();
+            let text = with_accepted_history(
+                &crate::vendor::test_profile(provider, "m"),
+                "m",
+                body.to_string().as_bytes(),
+                100,
+            )
+            .unwrap();
             serde_json::from_str::<Value>(&text).unwrap()["messages"].take()
         };
         assert_eq!(messages("deepseek")[2][REASONING], NO_REASONING);

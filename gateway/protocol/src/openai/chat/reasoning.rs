@@ -135,20 +135,17 @@ pub(super) fn call_signature(call: &mut Fields<'_>) -> Result<Option<Signature>,
 }
 
 /// An item of `reasoning_details`, or a piece of one.
+#[serde_with::skip_serializing_none]
 #[derive(Debug, Serialize)]
 pub(super) struct Detail {
     #[serde(rename = "type")]
     kind: &'static str,
     /// Official SDKs put pieces together by it.
     index: usize,
-    #[serde(skip_serializing_if = "Option::is_none")]
     text: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     signature: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     data: Option<String>,
     /// The id of the call that follows directly.
-    #[serde(skip_serializing_if = "Option::is_none")]
     id: Option<String>,
 }
 

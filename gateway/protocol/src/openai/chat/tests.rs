@@ -211,7 +211,7 @@ fn requests_are_read_back() {
     let target = Target {
         model: "deployment",
         base_model: "deployment",
-        provider: "azure",
+        profile: crate::vendor::test_profile("azure", "deployment"),
         max_output_tokens: None,
     };
     let mut notes = Notes::default();

@@ -113,7 +113,7 @@ pub(super) fn tool_call(caller: &Caller, index: usize, call: &ToolCall, status: 
     item.into()
 }
 
-/// A picture that the model made. `None`: this API has no such item.
+/// An image that the model made. `None`: this API has no such item.
 pub(super) fn media(caller: &Caller, index: usize, media: Media) -> Option<Value> {
     let MediaSource::Inline { media_type, data } = media.source else {
         return None;

@@ -92,8 +92,8 @@ impl Body<'_> {
     }
 }
 
-/// Returns true for a message before the final answer. Other protocols cannot mark it, so it would
-/// spoil an answer in JSON.
+/// Returns true for a message before the final response. Other protocols cannot mark it, so it would
+/// spoil a response in JSON.
 pub(super) fn is_commentary(item: Json<'_>) -> bool {
     item.at("type").word() == "message" && item.at("phase").word() == "commentary"
 }

@@ -17,14 +17,14 @@ use crate::json_view as view;
 /// Longest `stream_id` in bytes, as JSON.
 const STREAM_ID_MAX: usize = 256;
 
-/// Longest value of a client that an answer repeats. Answers wait for a client that does not read.
+/// Longest value of a client that a response repeats. Answers wait for a client that does not read.
 const ECHO_MAX: usize = 64 * 1024;
 
 /// A message of a client.
 #[derive(Debug, PartialEq, Eq)]
 pub enum ClientMessage {
     Create(CreateMessage),
-    /// Asks to change a running response, which is not possible. The value is the answer.
+    /// Asks to change a running response, which is not possible. The value is the response.
     Steer(String),
 }
 
@@ -102,7 +102,7 @@ pub fn read_message(text: Bytes) -> Result<ClientMessage, InvalidMessage> {
 
 impl CreateMessage {
     /// The length of the message in bytes.
-    pub fn len(&self) -> usize {
+    pub fn size(&self) -> usize {
         self.text.len()
     }
 

@@ -19,33 +19,24 @@ const OUTPUT_TOKENS_MIN: u64 = 16;
 /// The longest name of a tool, in bytes.
 const NAME_MAX: usize = 128;
 
+#[serde_with::skip_serializing_none]
 #[derive(Debug, Serialize)]
 struct Body<'a> {
     model: &'a str,
-    #[serde(skip_serializing_if = "Option::is_none")]
     instructions: Option<String>,
     input: Vec<Item<'a>>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     tools: Vec<ToolBody<'a>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     tool_choice: Option<ChoiceBody<'a>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     parallel_tool_calls: Option<bool>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     max_output_tokens: Option<u64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     temperature: Option<f64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     top_p: Option<f64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     reasoning: Option<ReasoningBody>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     include: Vec<&'static str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     text: Option<TextBody<'a>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     user: Option<Cow<'a, str>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     service_tier: Option<&'a str>,
     store: bool,
     stream: bool,
@@ -86,11 +77,10 @@ struct ToolRef<'a> {
     name: &'a str,
 }
 
+#[serde_with::skip_serializing_none]
 #[derive(Debug, Serialize)]
 struct ReasoningBody {
-    #[serde(skip_serializing_if = "Option::is_none")]
     effort: Option<&'static str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     summary: Option<&'static str>,
 }
 

@@ -64,18 +64,16 @@ enum CallForm {
 }
 
 /// More text of an item: most events are of this kind.
+#[serde_with::skip_serializing_none]
 #[derive(Serialize)]
 struct Delta<'a> {
     r#type: &'static str,
     sequence_number: u64,
     item_id: &'a str,
     output_index: usize,
-    #[serde(skip_serializing_if = "Option::is_none")]
     content_index: Option<usize>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     summary_index: Option<usize>,
     delta: &'a str,
-    #[serde(skip_serializing_if = "Option::is_none")]
     logprobs: Option<[u8; 0]>,
 }
 

@@ -15,7 +15,7 @@ pub(super) fn seconds(file: &[u8]) -> Option<u64> {
     let (rate, stated) = (packed >> 44, packed & ((1 << 36) - 1));
     let starts = SYNC_CODES.map(|code| memchr::memmem::find_iter(file, code));
     let frames = starts.into_iter().flatten().take(ELEMENTS_MAX);
-    // Sound looks like the head of a frame about once in 20 MB, which adds at most one block.
+    // Audio looks like the head of a frame about once in 20 MB, which adds at most one block.
     let sizes = frames.filter_map(|at| block_size(&file[at..]).filter(|size| *size <= largest));
     whole_seconds(sizes.sum(), rate).or_else(|| whole_seconds(stated, rate))
 }

@@ -1,4 +1,4 @@
-//! Estimates the length of a sound file from its container, without decoding it.
+//! Estimates the length of an audio file from its container, without decoding it.
 //!
 //! Providers that bill by the second report it with most responses. This estimate is what limits
 //! reserve, and what is charged for a response without a report.
@@ -9,7 +9,7 @@ mod mpeg;
 mod ogg;
 mod webm;
 
-/// Most elements of a container that are read: hours of sound in the smallest frames.
+/// Most elements of a container that are read: hours of audio in the smallest frames.
 const ELEMENTS_MAX: usize = 1 << 20;
 
 /// The rate of a file that does not state its length: speech in Opus or AAC.
@@ -57,8 +57,8 @@ fn wav(file: &[u8]) -> Option<u64> {
     }
     let head = &file[..file.len().min(4096)];
     let format = memchr::memmem::find(head, b"fmt ")?;
-    let sound = memchr::memmem::find(head, b"data").map_or(0, |at| at + 8);
-    let bytes = file.len().saturating_sub(sound) as u64;
+    let audio = memchr::memmem::find(head, b"data").map_or(0, |at| at + 8);
+    let bytes = file.len().saturating_sub(audio) as u64;
     whole_seconds(bytes, little_endian(file, format + 16, 4)?)
 }
 

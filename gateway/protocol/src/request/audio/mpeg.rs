@@ -27,7 +27,7 @@ const AAC_SAMPLE_RATES: [u64; 13] = [
 /// A file that was cut within a frame has a whole one before this offset.
 const FRAME_MAX: usize = 8 * 1024;
 
-/// Consecutive frames that distinguish sound from other bytes.
+/// Consecutive frames that distinguish audio from other bytes.
 const CONFIRMATIONS: usize = 4;
 
 struct Frame {
@@ -56,7 +56,7 @@ pub(super) fn seconds(file: &[u8]) -> Option<u64> {
     whole_seconds(u64::try_from(ticks).ok()?, TICKS_PER_SECOND)
 }
 
-/// Skips ID3 tags, which may have large pictures.
+/// Skips ID3 tags, which may have large images.
 fn after_tags(file: &[u8], mut at: usize) -> usize {
     while let Some([b'I', b'D', b'3', _, _, _, len @ ..]) = file.get(at..at + 10) {
         // The length has seven bits a byte.

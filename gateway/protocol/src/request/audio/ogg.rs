@@ -18,7 +18,7 @@ struct Page<'a> {
     content: &'a [u8],
 }
 
-/// A logical stream with sound.
+/// A logical stream with audio.
 struct Stream {
     serial: u64,
     samples_per_second: u64,
@@ -81,7 +81,7 @@ impl Stream {
         })
     }
 
-    /// Returns the microseconds of sound on a page.
+    /// Returns the microseconds of audio on a page.
     fn advance(&mut self, page: &Page<'_>) -> u64 {
         if page.serial != self.serial || page.packets == 0 {
             return 0;

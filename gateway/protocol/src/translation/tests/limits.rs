@@ -93,6 +93,7 @@ fn references_add_one_mebibyte_to_all_tools_of_nova_together() {
     let nova = Target {
         model: "amazon.nova-pro-v1:0",
         base_model: "amazon.nova-pro-v1:0",
+        profile: crate::vendor::test_profile("aws", "amazon.nova-pro-v1:0"),
         ..target(Endpoint::Converse)
     };
     let written = write_request(Endpoint::Converse, &request, nova, &mut Notes::default());

@@ -15,19 +15,23 @@ pub(super) fn sent(from: Endpoint, mut body: Value, to: Endpoint, model: &str) -
     }
     let mut notes = Notes::default();
     let mut request = read_request(from, body.to_string().as_bytes(), &mut notes).unwrap();
-    adapt_request(to, &mut request, model, &mut notes);
     let target = Target {
         model,
         base_model: model,
-        provider: match model {
-            "kimi-k3" => "moonshot",
-            "mistral-large-4" => "mistral",
-            _ if model.starts_with("glm-") => "zai",
-            _ if model.starts_with("gemini") => "google",
-            _ => "gpu",
-        },
+        profile: crate::vendor::test_profile(
+            match model {
+                _ if to == Endpoint::Converse => "aws",
+                "kimi-k3" => "moonshot",
+                "mistral-large-4" => "mistral",
+                _ if model.starts_with("glm-") => "zai",
+                _ if model.starts_with("gemini") => "google",
+                _ => "gpu",
+            },
+            model,
+        ),
         max_output_tokens: Some(64_000),
     };
+    adapt_request(to, &mut request, target, &mut notes);
     serde_json::from_str(&write_request(to, &request, target, &mut notes).unwrap()).unwrap()
 }
 
@@ -272,7 +276,7 @@ fn both_apis_of_openai_get_an_effort_that_the_model_knows() {
         let target = Target {
             model,
             base_model: model,
-            provider: "openai",
+            profile: crate::vendor::test_profile("openai", model),
             max_output_tokens: None,
         };
         for to in [ChatCompletions, Responses] {

@@ -93,7 +93,11 @@ fn a_stop_sequence_that_the_provider_would_refuse_ends_the_answer_too() {
             stop: stop.map(str::to_owned).into(),
             ..Request::default()
         };
-        let mut filter = take_stop_sequences(to, &mut request, model);
+        let mut filter = take_stop_sequences(
+            to,
+            &mut request,
+            crate::vendor::target(if to == Endpoint::Converse { "aws" } else { "p" }, model),
+        );
         assert_eq!(request.stop, stop[..sent], "{model}");
         let answer = Response {
             parts: vec![Content::Text("1\n2".to_owned()).into()],

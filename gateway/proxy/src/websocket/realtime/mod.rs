@@ -43,17 +43,18 @@ pub(crate) async fn serve_session(
     session: &mut ServerSession,
     ctx: &RequestContext,
     account: &mut RequestAccount,
-    answer: UpstreamResponse,
+    response: UpstreamResponse,
 ) -> Result<(), RequestError> {
     let headers = session.req_header().headers.clone();
-    match answer.parts.status {
+    match response.parts.status {
         StatusCode::SWITCHING_PROTOCOLS => {}
-        status if status.is_success() => return Err(not_a_socket(&answer).into()),
+        status if status.is_success() => return Err(not_a_socket(&response).into()),
         // The provider's error.
-        _ => return http_relay::relay(session, ctx, account, answer).await,
+        _ => return http_relay::relay(session, ctx, account, response).await,
     }
-    let (refused, active) = (not_a_socket(&answer), answer.active);
-    let head = Response::from_parts(answer.parts, ());
+    let refused = not_a_socket(&response);
+    let active = response.active;
+    let head = Response::from_parts(response.parts, ());
     let provider = upgraded(head, &headers).await.ok_or(refused)?;
     account.begin_session(active);
     let protocol = protocols(&headers).find(|name| *name == PROTOCOL);
@@ -78,8 +79,8 @@ async fn upgraded(head: Response<()>, client: &HeaderMap) -> Option<TokioIo<Upgr
     hyper::upgrade::on(head).await.ok().map(TokioIo::new)
 }
 
-fn not_a_socket(answer: &UpstreamResponse) -> ErrorReply {
-    let provider = &answer.upstream.config.name;
+fn not_a_socket(response: &UpstreamResponse) -> ErrorReply {
+    let provider = &response.upstream.config.name;
     let message = format!("provider '{provider}': it has not opened a WebSocket");
     ErrorReply::new(ErrorReason::UpstreamFailed, message)
 }
@@ -105,9 +106,8 @@ fn protocols(headers: &HeaderMap) -> impl Iterator<Item = &str> {
 /// Returns a request that stands for the first response of the session.
 pub(crate) fn read_handshake(head: &RequestHeader) -> Result<ModelRequest, ErrorReply> {
     if !is_handshake(&head.method, &head.headers) {
-        return Err(invalid(
+        return Err(ErrorReply::invalid(
             "this path is a WebSocket: send 'upgrade: websocket'",
-            None,
         ));
     }
     handshake::key(&head.headers)?;
@@ -149,13 +149,15 @@ fn read_query(query: &str) -> Result<(String, Option<String>), ErrorReply> {
             "model" => models.push(value.into_owned()),
             // Transcripts have no responses, and calls may belong to others.
             "intent" if value == "transcription" => {
-                return Err(invalid(
-                    "transcription sessions are not supported",
-                    Some("intent"),
-                ));
+                return Err(
+                    ErrorReply::invalid("transcription sessions are not supported")
+                        .param(Some("intent")),
+                );
             }
             name if KEY_PARAMETERS.contains(&name) => {}
-            "call_id" => return Err(invalid("calls are not supported", Some("call_id"))),
+            "call_id" => {
+                return Err(ErrorReply::invalid("calls are not supported").param(Some("call_id")));
+            }
             _ => {
                 others.append_pair(&name, &value);
             }
@@ -165,23 +167,16 @@ fn read_query(query: &str) -> Result<(String, Option<String>), ErrorReply> {
     let mut all = form_urlencoded::parse(query.as_bytes());
     let is_other = |value: &str| !models.iter().any(|model| model == value);
     if all.any(|(name, value)| name.eq_ignore_ascii_case("deployment") && is_other(&value)) {
-        return Err(invalid(
-            "`deployment` must be the same as `model`",
-            Some("deployment"),
-        ));
+        return Err(
+            ErrorReply::invalid("`deployment` must be the same as `model`")
+                .param(Some("deployment")),
+        );
     }
     let others = Some(others.finish()).filter(|others| !others.is_empty());
     match <[String; 1]>::try_from(models) {
         Ok([model]) if !model.is_empty() => Ok((model, others)),
-        _ => Err(invalid(
-            "name one model: /v1/realtime?model=…",
-            Some("model"),
-        )),
+        _ => Err(ErrorReply::invalid("name one model: /v1/realtime?model=…").param(Some("model"))),
     }
-}
-
-fn invalid(message: &str, param: Option<&str>) -> ErrorReply {
-    ErrorReply::new(ErrorReason::InvalidRequest, message).param(param)
 }
 
 #[cfg(test)]

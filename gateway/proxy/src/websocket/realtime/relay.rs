@@ -107,19 +107,26 @@ impl Relay {
             services,
             stall,
         } = self;
-        let (idle, stall) = (responses.idle(), *stall);
-        let (sent, taken) = (&client.traffic, &provider.traffic);
-        let (upstream, requested) = (responses.upstream(), responses.requested());
+        let idle = responses.idle();
+        let stall = *stall;
+        let sent = &client.traffic;
+        let taken = &provider.traffic;
+        let upstream = responses.upstream();
+        let requested = responses.requested();
         let mut ending = {
             let up = pass_on(
-                (&mut client.reader, sent),
-                (&mut provider.writer, taken),
+                &mut client.reader,
+                sent,
+                &mut provider.writer,
+                taken,
                 stall,
                 Sender::Client(&requested),
             );
             let down = pass_on(
-                (&mut provider.reader, taken),
-                (&mut client.writer, sent),
+                &mut provider.reader,
+                taken,
+                &mut client.writer,
+                sent,
                 stall,
                 Sender::Provider(responses, &upstream),
             );
@@ -208,7 +215,8 @@ impl Sender<'_> {
 
 /// Returns when the session is too old or the gateway shuts down, and no response runs.
 async fn expiry(services: &Services, mut idle: watch::Receiver<bool>) -> Ending {
-    let (mut leaving, mut cut) = (services.leaving.clone(), services.cut.clone());
+    let mut leaving = services.leaving.clone();
+    let mut cut = services.cut.clone();
     let (code, reason) = tokio::select! {
         () = is_true(&mut leaving) => (CloseCode::Away, "the gateway is shutting down"),
         () = sleep(LIFE_MAX) => (CloseCode::Normal, "the session is 60 minutes old"),
@@ -224,8 +232,10 @@ async fn expiry(services: &Services, mut idle: watch::Receiver<bool>) -> Ending 
 /// Passes the messages of one side on to the other, until one of them ends the session. `inspect`
 /// gets them first, and returns what is sent.
 async fn pass_on<F, T>(
-    (reader, read): (&mut Reader<F>, &Traffic),
-    (writer, written): (&mut Writer<T>, &Traffic),
+    reader: &mut Reader<F>,
+    read: &Traffic,
+    writer: &mut Writer<T>,
+    written: &Traffic,
     stall: Duration,
     mut sender: Sender<'_>,
 ) -> Stop

@@ -191,7 +191,8 @@ impl Responses {
             }
         };
         let account = &mut self.running[place].account;
-        let (elapsed, mut has_failed) = (account.elapsed(), false);
+        let elapsed = account.elapsed();
+        let mut has_failed = false;
         if let Some(meter) = &mut account.meter {
             meter.on_message(event);
             has_failed = meter.saw_error();
@@ -256,7 +257,7 @@ impl Responses {
         }
     }
 
-    /// Opens the account of a response, also if it is refused: the provider has begun, and bills it.
+    /// Opens the account of a response, even if it is refused: the provider has begun, and bills it.
     fn open_account(&mut self, profile: RequestProfile) -> (RequestAccount, Verdict) {
         let mut refusal = self.refresh().err();
         if self.running.len() >= RUNNING_MAX {
@@ -295,8 +296,10 @@ impl Responses {
     /// Reserves what the next response probably needs, or nothing if a limit has no room or no lease.
     fn reserve(&self, profile: &RequestProfile) -> (Reservation, Vec<Candidate>, Verdict) {
         let now = self.call.services.clock.now();
-        let (live, model) = (&self.served.live, self.served.model);
-        let (key, user) = (&self.call.caller.key, self.call.caller.user_scope.as_ref());
+        let live = &self.served.live;
+        let model = self.served.model;
+        let key = &self.call.caller.key;
+        let user = self.call.caller.user_scope.as_ref();
         let predictor = &self.call.services.predictor;
         let mut candidates =
             demand::candidates(&live.policy, predictor, &key.name, profile, [model]);

@@ -153,8 +153,6 @@ fn without_date(model: &str) -> &str {
     model
 }
 
-// === impl DayComparison ===
-
 impl DayComparison {
     /// Returns true if every difference of the day is explained.
     pub(super) fn is_explained(&self) -> bool {

@@ -59,8 +59,8 @@ pub(super) fn audit(arguments: &AuditArgs, token: Option<String>) -> Result<Audi
     // A report that cannot be read is noticed before the long calls.
     let report = read_reports(&arguments.provider_report)?;
     let client = AdminClient::new(&arguments.cluster.admin, token)?;
-    let mut answer = client.send(Method::GET, &arguments.path(), None)?;
-    let limits: AuditResponse = parse(answer.clone())?;
+    let mut response = client.send(Method::GET, &arguments.path(), None)?;
+    let limits: AuditResponse = parse(response.clone())?;
     let mut is_explained = limits.explained && limits.complete;
     let mut text = text::of_limits(&limits);
     if let Some(report) = report {
@@ -68,16 +68,16 @@ pub(super) fn audit(arguments: &AuditArgs, token: Option<String>) -> Result<Audi
         is_explained &= days.iter().all(DayComparison::is_explained);
         text.push('\n');
         text.push_str(&text::of_report(&report, &days));
-        answer["provider_report"] = json!(days);
+        response["provider_report"] = json!(days);
     }
     if arguments.cluster.json {
-        text = format!("{answer:#}\n");
+        text = format!("{response:#}\n");
     }
     Ok(Audited { text, is_explained })
 }
 
-fn parse<T: serde::de::DeserializeOwned>(answer: Value) -> Result<T, AdminClientError> {
-    serde_json::from_value(answer).map_err(AdminClientError::Unreadable)
+fn parse<T: serde::de::DeserializeOwned>(response: Value) -> Result<T, AdminClientError> {
+    serde_json::from_value(response).map_err(AdminClientError::Unreadable)
 }
 
 fn read_reports(files: &[PathBuf]) -> Result<Option<ProviderReport>, CommandError> {
@@ -125,8 +125,6 @@ fn compare_days(
     }
     Ok(compared)
 }
-
-// === impl AuditArgs ===
 
 impl AuditArgs {
     fn path(&self) -> String {

@@ -62,8 +62,6 @@ struct ReportRow {
     usage: Option<(String, TokenTotals)>,
 }
 
-// === impl ReportSource ===
-
 impl ReportSource {
     /// The usual name of the provider in a configuration.
     pub(super) fn provider(self) -> &'static str {
@@ -73,8 +71,6 @@ impl ReportSource {
         }
     }
 }
-
-// === impl ProviderReport ===
 
 impl ProviderReport {
     /// Parses a report.

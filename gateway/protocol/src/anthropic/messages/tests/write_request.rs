@@ -36,7 +36,7 @@ fn a_tool_loop_of_another_protocol_is_written() {
     let target = Target {
         model: "claude-opus-5-5",
         base_model: "claude-opus-5-5",
-        provider: "p",
+        profile: crate::vendor::test_profile("p", "claude-opus-5-5"),
         max_output_tokens: Some(128_000),
     };
     let body = super::super::write_request(&request, target, &mut notes).unwrap();

@@ -120,7 +120,7 @@ fn budgets_fit_into_the_maximum() {
         let target = Target {
             model: HAIKU,
             base_model: HAIKU,
-            provider: "aws",
+            profile: crate::vendor::test_profile("aws", HAIKU),
             max_output_tokens: most,
         };
         let mut notes = Notes::default();

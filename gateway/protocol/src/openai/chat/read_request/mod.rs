@@ -73,7 +73,7 @@ fn refuse_other_output(fields: &mut Fields<'_>) -> Result<(), TranslationError> 
     if modalities.is_some_and(|all| all.iter().any(|it| it != "text")) {
         return refuse("modalities", "it writes text only");
     }
-    // It describes the sound, which is not requested.
+    // It describes the audio, which is not requested.
     fields.raw("audio");
     match fields.raw("moderation") {
         Some(_) => refuse("moderation", "it has no moderation results"),

@@ -38,7 +38,7 @@ fn content(part: &mut Fields<'_>) -> Result<Content, TranslationError> {
         "image_url" => addressed(part, &kind, MediaKind::Image)?,
         "video_url" => addressed(part, &kind, MediaKind::Video)?,
         "audio_url" => addressed(part, &kind, MediaKind::Audio)?,
-        "input_audio" => sound(part)?,
+        "input_audio" => audio(part)?,
         "file" => file(part)?,
         _ => {
             let reason = format!("unknown type '{kind}'");
@@ -74,7 +74,7 @@ fn addressed(
     })
 }
 
-fn sound(part: &mut Fields<'_>) -> Result<Media, TranslationError> {
+fn audio(part: &mut Fields<'_>) -> Result<Media, TranslationError> {
     let path = part.path("input_audio");
     let fields = part.object("input_audio")?;
     let mut fields = fields.ok_or_else(|| TranslationError::invalid(path, "it is required"))?;

@@ -76,10 +76,8 @@ impl CallDelta {
     /// Reads a name and arguments. `None` if there are neither.
     fn of_tool(tool: Json<'_>, is_custom: bool) -> Option<Self> {
         let [name, arguments, input] = tool.pick(["name", "arguments", "input"]);
-        let (name, arguments) = (
-            name.text(),
-            arguments.arguments().or_else(|| input.arguments()),
-        );
+        let name = name.text();
+        let arguments = arguments.arguments().or_else(|| input.arguments());
         (name.is_some() || arguments.is_some()).then(|| CallDelta {
             name,
             arguments,

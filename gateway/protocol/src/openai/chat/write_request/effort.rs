@@ -4,8 +4,8 @@ use serde::Serialize;
 
 use crate::conversation::{AllowedTools, Effort, Notes, Request, Target, ToolChoice};
 use crate::gemini;
-use crate::openai::chat::provider::{Provider, glm_version, is_fireworks, is_zai};
 use crate::openai::model::{ReasoningModel, gpt_version};
+use crate::vendor::{EffortRule, LeastReasoning};
 
 /// The first of OpenAI's models that takes tools in this protocol only if it does not reason.
 const REASONS_OR_CALLS: (u32, u32) = (5, 2);
@@ -33,78 +33,45 @@ pub(super) struct Thinking {
 }
 
 /// Chooses what is sent.
-pub(super) fn reasoning(
-    request: &Request,
-    target: Target<'_>,
-    provider: Provider,
-    notes: &mut Notes,
-) -> Reasoning {
+pub(super) fn reasoning(request: &Request, target: Target<'_>, notes: &mut Notes) -> Reasoning {
     let budget = request.reasoning.budget_tokens.map(Effort::from_budget);
     let wanted = request.reasoning.effort.or(budget);
-    // Moonshot has fixed values, which depend on whether the model reasons.
-    let is_fixed = provider == Provider::DeepSeek && target.base_model.starts_with("kimi-");
-    let always_reasons = is_fixed && target.base_model.starts_with("kimi-k2.7-code");
-    let unset = Reasoning {
-        refuses_choice: always_reasons && is_forced(&request.tool_choice),
-        refuses_sampling: is_fixed,
-        refuses_penalties: is_fixed,
+    let profile = target.profile;
+    let is_off = wanted == Some(Effort::None);
+    let is_forced = is_forced(&request.tool_choice);
+    let thinking_off = Reasoning {
+        thinking: Some(Thinking { kind: "disabled" }),
         ..Reasoning::default()
     };
-    if let Some(least) = least_of_glm(target).filter(|_| wanted == Some(Effort::None)) {
-        return least;
-    }
-    let sent = match provider {
-        Provider::OpenAi => return of_openai(request, target, wanted, notes),
-        Provider::OpenRouter => wanted,
-        Provider::DeepSeek if always_reasons => None,
-        // They refuse forced calls while they reason.
-        Provider::DeepSeek if wanted == Some(Effort::None) || is_forced(&request.tool_choice) => {
-            if wanted.is_some_and(|it| it != Effort::None) {
+    let sent = match (profile.least_reasoning, profile.effort) {
+        (LeastReasoning::EffortLow, _) if is_off => Some(Effort::Low),
+        (LeastReasoning::EffortNone, _) if is_off => wanted,
+        (LeastReasoning::ThinkingOff, _) | (_, EffortRule::ThinkingSwitch) if is_off => {
+            return thinking_off;
+        }
+        (_, EffortRule::ThinkingSwitch) if is_forced => {
+            if wanted.is_some() {
                 notes.ignore("reasoning_effort");
             }
-            return Reasoning {
-                thinking: Some(Thinking { kind: "disabled" }),
-                ..unset
-            };
+            return thinking_off;
         }
-        Provider::DeepSeek => wanted,
+        (_, EffortRule::Any | EffortRule::ThinkingSwitch) => wanted,
+        (_, EffortRule::Openai) => return of_openai(request, target, wanted, notes),
         // Its models cannot all be kept from reasoning.
-        Provider::Gemini => {
+        (_, EffortRule::Gemini) => {
             wanted.map(|it| it.clamp(gemini::lowest_effort(target.base_model), Effort::High))
         }
-        Provider::Mistral | Provider::Groq | Provider::Other
-            if target.base_model.contains("gpt-oss") =>
-        {
-            wanted.map(|it| it.clamp(Effort::Low, Effort::High))
-        }
-        // Most servers refuse the field for models that do not know it. Others reason by default.
-        Provider::Mistral | Provider::Groq | Provider::Other => None,
+        (_, EffortRule::LowToHigh) => wanted.map(|it| it.clamp(Effort::Low, Effort::High)),
+        (_, EffortRule::Refused | EffortRule::AlwaysOn) => None,
     };
     if wanted.is_some() && sent.is_none() {
         notes.ignore("reasoning_effort");
     }
     Reasoning {
         effort: sent.map(Effort::as_str),
-        ..unset
+        refuses_choice: is_forced && profile.effort == EffortRule::AlwaysOn,
+        ..Reasoning::default()
     }
-}
-
-/// Returns what makes GLM reason least at Z.ai and Fireworks. By default it reasons so long that a
-/// short answer never begins. `None` for other models and providers.
-fn least_of_glm(target: Target<'_>) -> Option<Reasoning> {
-    let version = glm_version(target.base_model)?;
-    let is_fireworks = is_fireworks(target.provider, target.base_model);
-    if !is_fireworks && !is_zai(target) {
-        return None;
-    }
-    let mut least = Reasoning::default();
-    match version {
-        _ if version < (4, 5) => return None,
-        _ if version >= (5, 3) => least.effort = Some(Effort::Low.as_str()),
-        _ if is_fireworks => least.effort = Some(Effort::None.as_str()),
-        _ => least.thinking = Some(Thinking { kind: "disabled" }),
-    }
-    Some(least)
 }
 
 fn of_openai(

@@ -9,21 +9,20 @@ use serde_json::value::RawValue;
 use super::parts::{self, Content, Part};
 use crate::conversation::{self as model, Request, Role, ToolResult, TranslationError};
 use crate::gemini;
-use crate::openai::chat::provider::{Provider, is_at_databricks, is_zai};
 use crate::openai::chat::reasoning::{ExtraContent, NO_REASONING};
+use crate::vendor::{EarlierReasoning, Profile, Signatures};
 
-/// Stands in for the model's answer where two roles must not follow one another.
-const ANSWER: &str = "OK.";
+/// Stands in for the model's response where two roles must not follow one another.
+const RESPONSE: &str = "OK.";
 
+#[serde_with::skip_serializing_none]
 #[derive(Debug, Serialize)]
 pub(super) struct Message<'a> {
     role: &'static str,
     content: Text<'a>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     reasoning_content: Option<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     tool_calls: Vec<Call<'a>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     tool_call_id: Option<Cow<'a, str>>,
 }
 
@@ -79,15 +78,15 @@ struct Draft<'a> {
 /// Returns the field `messages`, which begins with `instruction`.
 pub(super) fn write<'a>(
     request: &'a Request,
-    (provider, target): (Provider, model::Target<'_>),
+    target: model::Target<'_>,
     instruction: Option<String>,
 ) -> Result<Vec<Message<'a>>, TranslationError> {
     let model = target.base_model;
-    let is_relay = provider == Provider::Other && gemini::checks_signatures(model);
+    let profile = target.profile;
+    let is_relay = profile.signatures == Signatures::Relayed && gemini::checks_signatures(model);
     let mut conversation = Conversation {
-        provider,
-        takes_signatures: provider == Provider::Gemini || is_relay,
-        is_gemini_at_databricks: is_at_databricks(target.model, "gemini"),
+        profile,
+        takes_signatures: profile.signatures == Signatures::Required || is_relay,
         drafts: Vec::with_capacity(request.messages.len() + 1),
         answered: BTreeSet::new(),
     };
@@ -101,46 +100,48 @@ pub(super) fn write<'a>(
             Role::Assistant => conversation.answer(message)?,
         }
     }
-    // The others cache without marks, and may refuse them.
-    if provider != Provider::OpenRouter && !is_at_databricks(target.model, "claude") {
+    // Most providers cache without marks, and may refuse them.
+    if !profile.takes_cache_marks {
         let parts = conversation.drafts.iter_mut().flat_map(|it| &mut it.parts);
         parts.for_each(Part::unmark);
     }
-    let mut drafts = arranged(conversation.drafts, provider);
-    let needs_user_last = provider == Provider::Mistral || gemini::needs_user_last(model);
-    let is_answer = |last: &Draft<'_>| last.role == "assistant" && last.calls.is_empty();
-    if needs_user_last && drafts.last().is_some_and(is_answer) {
+    let mut drafts = arranged(conversation.drafts, profile);
+    let needs_user_last = profile.needs_alternating_roles || gemini::needs_user_last(model);
+    let is_response = |last: &Draft<'_>| last.role == "assistant" && last.calls.is_empty();
+    if needs_user_last && drafts.last().is_some_and(is_response) {
         drafts.push(Draft::new("user", vec![Part::text("Continue.")]));
     }
     // DeepSeek ignores the reasoning of conversations without calls.
-    let with_reasoning =
-        provider == Provider::DeepSeek && drafts.iter().any(|draft| !draft.calls.is_empty());
+    let with_reasoning = profile.earlier_reasoning == EarlierReasoning::Required
+        && drafts.iter().any(|draft| !draft.calls.is_empty());
     let drafts = drafts.into_iter().filter_map(|draft| {
         let is_empty = draft.parts.is_empty() && draft.calls.is_empty();
-        let with_reasoning = with_reasoning || is_zai(target) && !draft.reasoning.is_empty();
-        (!is_empty || draft.role == "tool").then(|| draft.finish(provider, with_reasoning))
+        let with_reasoning = with_reasoning
+            || profile.earlier_reasoning == EarlierReasoning::Accepted
+                && !draft.reasoning.is_empty();
+        (!is_empty || draft.role == "tool").then(|| draft.finish(profile, with_reasoning))
     });
     Ok(drafts.collect())
 }
 
 /// Puts messages in an order that the provider accepts.
-fn arranged(mut drafts: Vec<Draft<'_>>, provider: Provider) -> Vec<Draft<'_>> {
+fn arranged(mut drafts: Vec<Draft<'_>>, profile: Profile) -> Vec<Draft<'_>> {
     // Results follow their calls directly.
     for replies in drafts.split_mut(|it| it.role == "assistant").skip(1) {
         replies.sort_by_key(|reply| reply.role != "tool");
     }
     let mut arranged: Vec<Draft<'_>> = Vec::with_capacity(drafts.len());
     for mut draft in drafts {
-        let is_merged = provider.fills_template() && draft.role != "tool";
-        let needs_answer = provider == Provider::Mistral && draft.role == "user";
+        let is_merged = profile.fills_template && draft.role != "tool";
+        let needs_response = profile.needs_alternating_roles && draft.role == "user";
         match arranged.last_mut() {
             Some(last) if is_merged && last.role == draft.role => {
                 last.parts.append(&mut draft.parts);
                 last.calls.append(&mut draft.calls);
                 last.reasoning.push_str(&draft.reasoning);
             }
-            Some(last) if needs_answer && last.role == "tool" => {
-                arranged.extend([Draft::new("assistant", vec![Part::text(ANSWER)]), draft]);
+            Some(last) if needs_response && last.role == "tool" => {
+                arranged.extend([Draft::new("assistant", vec![Part::text(RESPONSE)]), draft]);
             }
             _ => arranged.push(draft),
         }
@@ -149,10 +150,9 @@ fn arranged(mut drafts: Vec<Draft<'_>>, provider: Provider) -> Vec<Draft<'_>> {
 }
 
 struct Conversation<'a> {
-    provider: Provider,
+    profile: Profile,
     /// The model is one of Google, which wants the signatures of its calls back.
     takes_signatures: bool,
-    is_gemini_at_databricks: bool,
     drafts: Vec<Draft<'a>>,
     /// The ids of the calls that have a result.
     answered: BTreeSet<&'a str>,
@@ -160,7 +160,7 @@ struct Conversation<'a> {
 
 impl<'a> Conversation<'a> {
     fn content(&self, parts: &'a [model::Part]) -> Result<Vec<Part<'a>>, TranslationError> {
-        let written = parts.iter().map(|part| parts::write(part, self.provider));
+        let written = parts.iter().map(|part| parts::write(part, self.profile));
         written.filter_map(Result::transpose).collect()
     }
 
@@ -174,7 +174,7 @@ impl<'a> Conversation<'a> {
     fn system(&mut self, message: &'a model::Message) -> Result<(), TranslationError> {
         let mut parts = self.content(&message.parts)?;
         let is_later = self.drafts.last().is_some_and(|last| last.role != "system");
-        let is_refused = is_later && self.provider.fills_template();
+        let is_refused = is_later && self.profile.fills_template;
         for part in parts.iter_mut().filter(|_| is_refused) {
             if let Content::Text { text } = &mut part.content {
                 *text = model::reminder(text).into();
@@ -197,7 +197,7 @@ impl<'a> Conversation<'a> {
                     true => self.drafts.push(Draft {
                         role: "tool",
                         parts: text.collect(),
-                        call_id: Some(self.provider.call_id(&result.call_id)),
+                        call_id: Some(self.profile.call_ids.fit(&result.call_id)),
                         ..Draft::default()
                     }),
                     false => rest.extend(text),
@@ -245,19 +245,19 @@ impl<'a> Conversation<'a> {
                     self.answered.remove(&*call.id);
                     let thought_signature = before
                         .filter(|it| {
-                            self.is_gemini_at_databricks
+                            self.profile.needs_thought_signature
                                 && it.origin == model::SignatureOrigin::Gemini
                         })
                         .map(|it| &*it.data);
                     let before = before.filter(|_| self.takes_signatures);
                     draft.calls.push(Call {
-                        id: self.provider.call_id(&call.id),
-                        tool: tool(call, self.provider),
+                        id: self.profile.call_ids.fit(&call.id),
+                        tool: tool(call, self.profile),
                         extra_content: before.and_then(ExtraContent::new),
                         thought_signature,
                     });
                 }
-                model::Content::Refusal(refusal) if self.provider == Provider::OpenAi => {
+                model::Content::Refusal(refusal) if self.profile.takes_openai_extensions => {
                     let content = Content::Refusal { refusal };
                     draft.parts.push(content.into());
                 }
@@ -265,7 +265,7 @@ impl<'a> Conversation<'a> {
                     let reason = "it takes no media that a model made";
                     return Err(TranslationError::unsupported("messages", reason));
                 }
-                _ => draft.parts.extend(parts::write(part, self.provider)?),
+                _ => draft.parts.extend(parts::write(part, self.profile)?),
             }
         }
         self.drafts.push(draft);
@@ -282,11 +282,11 @@ impl<'a> Draft<'a> {
         }
     }
 
-    fn finish(self, provider: Provider, with_reasoning: bool) -> Message<'a> {
+    fn finish(self, profile: Profile, with_reasoning: bool) -> Message<'a> {
         let with_reasoning = with_reasoning && self.role == "assistant";
         Message {
             role: self.role,
-            content: match text(self.parts, provider) {
+            content: match text(self.parts, profile) {
                 // Only calls can stand without any content.
                 Text::Absent if self.calls.is_empty() => Text::Whole(Cow::Borrowed("")),
                 text => text,
@@ -302,7 +302,7 @@ impl<'a> Draft<'a> {
 }
 
 /// Returns the parts as one text if possible.
-fn text(mut parts: Vec<Part<'_>>, provider: Provider) -> Text<'_> {
+fn text(mut parts: Vec<Part<'_>>, profile: Profile) -> Text<'_> {
     let is_text = parts.iter().all(Part::is_plain_text);
     match parts.len() {
         0 => Text::Absent,
@@ -310,7 +310,7 @@ fn text(mut parts: Vec<Part<'_>>, provider: Provider) -> Text<'_> {
             Some(Content::Text { text }) => Text::Whole(text),
             _ => Text::Absent,
         },
-        _ if provider.fills_template() && is_text => {
+        _ if profile.fills_template && is_text => {
             let texts = parts.iter().filter_map(|part| match &part.content {
                 Content::Text { text } => Some(&**text),
                 _ => None,
@@ -322,9 +322,9 @@ fn text(mut parts: Vec<Part<'_>>, provider: Provider) -> Text<'_> {
     }
 }
 
-fn tool(call: &model::ToolCall, provider: Provider) -> Tool<'_> {
+fn tool(call: &model::ToolCall, profile: Profile) -> Tool<'_> {
     let (name, arguments) = (&*call.name, &*call.arguments);
-    if call.is_custom && provider == Provider::OpenAi {
+    if call.is_custom && profile.takes_openai_extensions {
         let input = arguments;
         return Tool::Custom {
             custom: Custom { name, input },

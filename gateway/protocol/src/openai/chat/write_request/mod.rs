@@ -11,10 +11,10 @@ use effort::Thinking;
 use serde::Serialize;
 use serde_json::value::RawValue;
 
-use super::provider::Provider;
 use crate::conversation::identifier::{fingerprint, sanitized};
 use crate::conversation::{Notes, OutputFormat, Request, Target, TranslationError, mentions_json};
 use crate::openai::strict::is_of_object;
+use crate::vendor::{MaxTokensField, Profile, SeedField};
 
 /// The longest id of a user that OpenAI accepts, in bytes.
 const USER_MAX: usize = 64;
@@ -22,50 +22,33 @@ const USER_MAX: usize = 64;
 /// The longest name of a tool or schema.
 const NAME_MAX: usize = 64;
 
+#[serde_with::skip_serializing_none]
 #[derive(Serialize)]
 struct Body<'a> {
     model: &'a str,
     messages: Vec<messages::Message<'a>>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     tools: Vec<tools::Tool<'a>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     tool_choice: Option<tools::Choice<'a>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     parallel_tool_calls: Option<bool>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     max_completion_tokens: Option<u64>,
     /// For all but OpenAI, which deprecates it.
-    #[serde(skip_serializing_if = "Option::is_none")]
     max_tokens: Option<u64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     temperature: Option<f64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     top_p: Option<f64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     presence_penalty: Option<f64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     frequency_penalty: Option<f64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     seed: Option<i64>,
     /// Mistral's name for `seed`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     random_seed: Option<i64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     stop: Option<&'a [String]>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     reasoning_effort: Option<&'static str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     thinking: Option<Thinking>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     response_format: Option<Format<'a>>,
     /// Azure does not know its successor, `safety_identifier`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     user: Option<Cow<'a, str>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     service_tier: Option<&'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     stream: Option<bool>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     stream_options: Option<StreamOptions>,
 }
 
@@ -81,13 +64,12 @@ enum Format<'a> {
     JsonSchema { json_schema: Schema<'a> },
 }
 
+#[serde_with::skip_serializing_none]
 #[derive(Serialize)]
 struct Schema<'a> {
     name: Cow<'a, str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     description: Option<&'a str>,
     schema: &'a RawValue,
-    #[serde(skip_serializing_if = "Option::is_none")]
     strict: Option<bool>,
 }
 
@@ -97,17 +79,17 @@ pub fn write_request(
     target: Target<'_>,
     notes: &mut Notes,
 ) -> Result<String, TranslationError> {
-    let provider = Provider::named(target.provider);
-    let reasoning = effort::reasoning(request, target, provider, notes);
-    let (tools, tool_choice) = tools::write(request, provider)?;
-    let (response_format, instruction) = format(request, provider.takes_schemas(target), notes);
+    let profile = target.profile;
+    let reasoning = effort::reasoning(request, target, notes);
+    let (tools, tool_choice) = tools::write(request, profile)?;
+    let (response_format, instruction) = format(request, profile.takes_schemas, notes);
     let length = match (request.max_output_tokens, target.max_output_tokens) {
         (Some(wanted), Some(most)) => Some(wanted.min(most)),
         (wanted, _) => wanted,
     };
     let mut body = Body {
         model: target.model,
-        messages: messages::write(request, (provider, target), instruction)?,
+        messages: messages::write(request, target, instruction)?,
         parallel_tool_calls: request.parallel_tool_calls.filter(|_| !tools.is_empty()),
         tools,
         tool_choice,
@@ -133,51 +115,45 @@ pub fn write_request(
     if request.top_k.is_some() {
         notes.ignore("top_k");
     }
-    if reasoning.refuses_sampling {
+    if reasoning.refuses_sampling || !profile.takes_sampling {
         leave_out(&mut body.temperature, "temperature", notes);
         leave_out(&mut body.top_p, "top_p", notes);
     }
-    if reasoning.refuses_penalties {
-        body.leave_out_penalties(notes);
+    if reasoning.refuses_penalties || !profile.takes_penalties {
+        leave_out(&mut body.presence_penalty, "presence_penalty", notes);
+        leave_out(&mut body.frequency_penalty, "frequency_penalty", notes);
     }
     if reasoning.refuses_choice {
         leave_out(&mut body.tool_choice, "tool_choice", notes);
     }
-    body.adapt(provider, notes);
+    body.adapt(profile, notes);
     serde_json::to_string(&body)
         .map_err(|error| TranslationError::invalid("body", error.to_string()))
 }
 
 impl Body<'_> {
     /// Renames or leaves out the options that the provider does not know.
-    fn adapt(&mut self, provider: Provider, notes: &mut Notes) {
-        match provider {
-            Provider::OpenAi => self.max_completion_tokens = self.max_tokens.take(),
-            Provider::Mistral => {
-                self.random_seed = self.seed.take();
-                // It refuses any other value with greedy sampling, where none has an effect.
-                if self.temperature == Some(0.0) {
-                    self.top_p = Some(1.0);
-                }
-                // Its streams always end with the usage.
-                self.stream_options = None;
-                leave_out(&mut self.user, "user", notes);
-            }
-            Provider::Gemini => {
-                self.leave_out_penalties(notes);
-                leave_out(&mut self.seed, "seed", notes);
-                leave_out(&mut self.user, "user", notes);
-            }
-            Provider::DeepSeek | Provider::Groq | Provider::OpenRouter | Provider::Other => {}
+    fn adapt(&mut self, profile: Profile, notes: &mut Notes) {
+        if profile.max_tokens_field == MaxTokensField::MaxCompletionTokens {
+            self.max_completion_tokens = self.max_tokens.take();
         }
-        if !matches!(provider, Provider::OpenAi | Provider::OpenRouter) {
+        match profile.seed_field {
+            SeedField::Seed => {}
+            SeedField::RandomSeed => self.random_seed = self.seed.take(),
+            SeedField::Missing => leave_out(&mut self.seed, "seed", notes),
+        }
+        if profile.needs_top_p_if_greedy && self.temperature == Some(0.0) {
+            self.top_p = Some(1.0);
+        }
+        if !profile.takes_stream_options {
+            self.stream_options = None;
+        }
+        if !profile.takes_user {
+            leave_out(&mut self.user, "user", notes);
+        }
+        if !profile.takes_service_tier {
             leave_out(&mut self.service_tier, "service_tier", notes);
         }
-    }
-
-    fn leave_out_penalties(&mut self, notes: &mut Notes) {
-        leave_out(&mut self.presence_penalty, "presence_penalty", notes);
-        leave_out(&mut self.frequency_penalty, "frequency_penalty", notes);
     }
 }
 

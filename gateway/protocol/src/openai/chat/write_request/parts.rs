@@ -9,7 +9,7 @@ use serde::Serialize;
 use crate::conversation::{
     self as model, CacheLifetime, Media, MediaKind, MediaSource, TranslationError,
 };
-use crate::openai::chat::provider::Provider;
+use crate::vendor::Profile;
 
 #[derive(Debug, Serialize)]
 pub(super) struct Part<'a> {
@@ -26,7 +26,7 @@ pub(super) enum Content<'a> {
     Refusal { refusal: &'a str },
     ImageUrl { image_url: Address<'a> },
     VideoUrl { video_url: Address<'a> },
-    InputAudio { input_audio: Sound<'a> },
+    InputAudio { input_audio: Audio<'a> },
     File { file: File<'a> },
 }
 
@@ -38,7 +38,7 @@ pub(super) struct Address<'a> {
 }
 
 #[derive(Debug, Serialize)]
-pub(super) struct Sound<'a> {
+pub(super) struct Audio<'a> {
     data: &'a str,
     format: &'static str,
 }
@@ -101,14 +101,14 @@ impl<'a> Part<'a> {
 /// Writes the content of a message that the model did not write. `None` if it is empty.
 pub(super) fn write(
     part: &model::Part,
-    provider: Provider,
+    profile: Profile,
 ) -> Result<Option<Part<'_>>, TranslationError> {
     let written = match &part.content {
         model::Content::Text(text) | model::Content::Refusal(text) if text.is_empty() => {
             return Ok(None);
         }
         model::Content::Text(text) | model::Content::Refusal(text) => Part::text(text),
-        model::Content::Media(media) => media_content(media, provider)?.into(),
+        model::Content::Media(media) => media_content(media, profile)?.into(),
         // They stand elsewhere in a message.
         model::Content::Reasoning(_)
         | model::Content::ToolCall(_)
@@ -117,13 +117,15 @@ pub(super) fn write(
     Ok(Some(written.cached(part.cache)))
 }
 
-fn media_content(media: &Media, provider: Provider) -> Result<Content<'_>, TranslationError> {
+fn media_content(media: &Media, profile: Profile) -> Result<Content<'_>, TranslationError> {
     let refuse = |reason| Err(TranslationError::unsupported("messages", reason));
-    let is_openai = provider == Provider::OpenAi;
+    let has_extensions = profile.takes_openai_extensions;
     match (media.kind, &media.source) {
         (_, MediaSource::Text(text)) => Ok(document(media, Cow::Borrowed(text))),
         // The ids that OpenAI gives, also in its other protocol.
-        (MediaKind::Document, MediaSource::File(id)) if is_openai && id.starts_with("file-") => {
+        (MediaKind::Document, MediaSource::File(id))
+            if has_extensions && id.starts_with("file-") =>
+        {
             let file = File::Stored { file_id: id };
             Ok(Content::File { file })
         }
@@ -133,12 +135,12 @@ fn media_content(media: &Media, provider: Provider) -> Result<Content<'_>, Trans
                 source,
                 match media.detail.as_deref() {
                     // Other servers refuse this newer value.
-                    Some("original") if !is_openai => Some("high"),
+                    Some("original") if !has_extensions => Some("high"),
                     detail => detail,
                 },
             ),
         }),
-        (MediaKind::Video, source) if !is_openai => Ok(Content::VideoUrl {
+        (MediaKind::Video, source) if !has_extensions => Ok(Content::VideoUrl {
             video_url: address(source, None),
         }),
         (MediaKind::Video, _) => refuse("it takes no videos"),
@@ -148,7 +150,7 @@ fn media_content(media: &Media, provider: Provider) -> Result<Content<'_>, Trans
                 "wav" | "wave" | "x-wav" => "wav",
                 _ => return refuse("it takes audio as MP3 and WAV only"),
             };
-            let input_audio = Sound { data, format };
+            let input_audio = Audio { data, format };
             Ok(Content::InputAudio { input_audio })
         }
         (MediaKind::Document, MediaSource::Inline { media_type, data }) => {

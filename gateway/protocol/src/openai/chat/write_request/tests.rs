@@ -13,7 +13,7 @@ fn write(request: &Request, model: &str) -> Result<(Value, String), TranslationE
     let target = Target {
         model,
         base_model: model,
-        provider,
+        profile: crate::vendor::test_profile(provider, model),
         max_output_tokens: Some(1_000),
     };
     let mut notes = Notes::default();

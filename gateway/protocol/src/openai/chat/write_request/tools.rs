@@ -7,7 +7,7 @@ use serde_json::value::RawValue;
 
 use super::NAME_MAX;
 use crate::conversation::{self as model, Request, ToolKind, TranslationError, schema};
-use crate::openai::chat::provider::Provider;
+use crate::vendor::Profile;
 
 #[derive(Serialize)]
 #[serde(tag = "type", rename_all = "snake_case")]
@@ -16,13 +16,12 @@ pub(super) enum Tool<'a> {
     Custom { custom: Custom<'a> },
 }
 
+#[serde_with::skip_serializing_none]
 #[derive(Serialize)]
 pub(super) struct Function<'a> {
     name: &'a str,
-    #[serde(skip_serializing_if = "Option::is_none")]
     description: Option<&'a str>,
     parameters: Cow<'a, RawValue>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     strict: Option<bool>,
 }
 
@@ -66,33 +65,33 @@ pub(super) struct Allowed<'a> {
 /// Returns the fields `tools` and `tool_choice`.
 pub(super) fn write(
     request: &Request,
-    provider: Provider,
+    profile: Profile,
 ) -> Result<(Vec<Tool<'_>>, Option<Choice<'_>>), TranslationError> {
-    let is_openai = provider == Provider::OpenAi;
+    let has_extensions = profile.takes_openai_extensions;
     let allowed = match &request.tool_choice {
         model::ToolChoice::Allowed(allowed) => Some(allowed),
         _ => None,
     };
     let mut tools = Vec::with_capacity(request.tools.len());
     for (index, tool) in request.tools.iter().enumerate() {
-        if is_openai && !model::identifier::is_plain(&tool.name, NAME_MAX) {
+        if has_extensions && !model::identifier::is_plain(&tool.name, NAME_MAX) {
             let reason = "it must have at most 64 letters, digits, '_' and '-'";
             let field = format!("tools[{index}].name");
             return Err(TranslationError::unsupported(field, reason));
         }
         // Only OpenAI can restrict the choice. Elsewhere the others are left out.
-        if is_openai || allowed.is_none_or(|it| it.names.contains(&tool.name)) {
-            tools.push(write_tool(tool, is_openai));
+        if has_extensions || allowed.is_none_or(|it| it.names.contains(&tool.name)) {
+            tools.push(write_tool(tool, has_extensions));
         }
     }
-    let named = |name| named(request, name, is_openai);
+    let named = |name| named(request, name, has_extensions);
     let choice = match &request.tool_choice {
         _ if tools.is_empty() => None,
         model::ToolChoice::Auto => None,
         model::ToolChoice::None => Some(Choice::Word("none")),
         model::ToolChoice::Required => Some(Choice::Word("required")),
         model::ToolChoice::Named(name) => Some(Choice::Named(named(name))),
-        model::ToolChoice::Allowed(allowed) if is_openai => Some(Choice::Allowed {
+        model::ToolChoice::Allowed(allowed) if has_extensions => Some(Choice::Allowed {
             kind: "allowed_tools",
             allowed_tools: Allowed {
                 mode: if allowed.required { "required" } else { "auto" },
@@ -104,10 +103,10 @@ pub(super) fn write(
     Ok((tools, choice))
 }
 
-fn write_tool(tool: &model::Tool, is_openai: bool) -> Tool<'_> {
+fn write_tool(tool: &model::Tool, has_extensions: bool) -> Tool<'_> {
     let (name, description) = (&*tool.name, tool.description.as_deref());
     let (parameters, strict) = match &tool.kind {
-        ToolKind::Custom if is_openai => {
+        ToolKind::Custom if has_extensions => {
             let custom = Custom { name, description };
             return Tool::Custom { custom };
         }
@@ -127,12 +126,12 @@ fn write_tool(tool: &model::Tool, is_openai: bool) -> Tool<'_> {
     }
 }
 
-fn named<'a>(request: &Request, name: &'a String, is_openai: bool) -> Named<'a> {
+fn named<'a>(request: &Request, name: &'a String, has_extensions: bool) -> Named<'a> {
     let mut tools = request.tools.iter();
     let tool = tools.find(|tool| tool.name == *name);
     let is_custom = tool.is_some_and(|tool| matches!(tool.kind, ToolKind::Custom));
     let name = Name { name };
-    match is_custom && is_openai {
+    match is_custom && has_extensions {
         true => Named::Custom { custom: name },
         false => Named::Function { function: name },
     }

@@ -31,40 +31,29 @@ struct Choice<'a> {
     finish_reason: Option<&'static str>,
 }
 
+#[serde_with::skip_serializing_none]
 #[derive(Default, Serialize)]
 struct Delta<'a> {
-    #[serde(skip_serializing_if = "Option::is_none")]
     role: Option<&'static str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     content: Option<&'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     refusal: Option<&'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     reasoning_content: Option<&'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     reasoning_details: Option<[Detail; 1]>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     tool_calls: Option<[CallDelta<'a>; 1]>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     function_call: Option<Function<'a>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     images: Option<[Value; 1]>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     annotations: Option<&'a [Value]>,
 }
 
+#[serde_with::skip_serializing_none]
 #[derive(Default, Serialize)]
 struct CallDelta<'a> {
     index: usize,
-    #[serde(skip_serializing_if = "Option::is_none")]
     id: Option<&'a str>,
     #[serde(rename = "type", skip_serializing_if = "Option::is_none")]
     kind: Option<&'static str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     function: Option<Function<'a>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     custom: Option<Custom<'a>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     extra_content: Option<ExtraContent>,
 }
 

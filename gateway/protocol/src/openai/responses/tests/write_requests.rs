@@ -14,7 +14,7 @@ fn write_for(model: &str, request: &Request) -> Result<(Value, String), Translat
     let target = Target {
         model,
         base_model: model,
-        provider: "openai",
+        profile: crate::vendor::test_profile("openai", model),
         max_output_tokens: Some(1_000),
     };
     let body = write_request(request, target, &mut notes)?;
@@ -202,7 +202,7 @@ fn tools_and_options_are_written() {
     let target = Target {
         model: "m",
         base_model: "m",
-        provider: "p",
+        profile: crate::vendor::test_profile("p", "m"),
         max_output_tokens: None,
     };
     let written = write_request(&request, target, &mut notes).unwrap();

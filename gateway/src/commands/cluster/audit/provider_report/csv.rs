@@ -118,8 +118,6 @@ fn records(text: &str, separator: char) -> Vec<Vec<String>> {
     records
 }
 
-// === impl Line ===
-
 impl Line<'_> {
     fn row(&self, columns: &Columns) -> Result<ReportRow, ReportError> {
         let from = self.time(columns.from)?;

@@ -11,7 +11,7 @@ use crate::source::SourceNode;
 
 /// The models that a list allows.
 #[derive(Debug, Default)]
-pub(super) struct Rights {
+pub(super) struct Permissions {
     /// True if all models are allowed except those in `denied`.
     all: bool,
     allowed: Vec<ModelMatcher>,
@@ -51,7 +51,7 @@ impl ModelMatcher {
     }
 }
 
-impl Rights {
+impl Permissions {
     /// Returns the names of the allowed models; `None` if all are allowed.
     pub(super) fn names<'m>(&self, models: impl Iterator<Item = &'m Model>) -> Option<Vec<String>> {
         if self.all && self.denied.is_empty() {
@@ -87,8 +87,8 @@ impl<'a> BifrostImport<'a> {
         field: &str,
         providers: &[usize],
         aliases: Vec<String>,
-    ) -> Rights {
-        let mut rights = Rights::default();
+    ) -> Permissions {
+        let mut rights = Permissions::default();
         let list = owner.field(field);
         let items = list.map_or(&[][..], SourceNode::as_items);
         for item in items {
@@ -156,7 +156,7 @@ impl<'a> BifrostImport<'a> {
     }
 
     /// Writes the lists. All models must be known.
-    pub(super) fn finish_rights(&mut self) {
+    pub(super) fn finish_permissions(&mut self) {
         let rights = std::mem::take(&mut self.rights);
         let is_key = |holder: &ModelListOwner| matches!(holder, ModelListOwner::Key(..));
         let (keys, grants): (Vec<_>, Vec<_>) =
@@ -184,7 +184,7 @@ impl<'a> BifrostImport<'a> {
         }
     }
 
-    fn finish_list(&mut self, holder: ModelListOwner, rights: &Rights) {
+    fn finish_list(&mut self, holder: ModelListOwner, rights: &Permissions) {
         let plan = &mut self.plan;
         let name = match holder {
             ModelListOwner::Key(provider, _) => plan.providers[provider].name.clone(),

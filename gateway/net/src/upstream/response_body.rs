@@ -19,7 +19,7 @@ const EVENT_STREAM_TYPE: &[u8] = b"application/vnd.amazon.eventstream";
 
 /// The body of a provider's response cannot be read to its end.
 #[derive(Debug, thiserror::Error)]
-pub enum AnswerError {
+pub enum ResponseError {
     /// The connection failed.
     #[error(transparent)]
     Connection(#[from] BoxError),
@@ -28,16 +28,16 @@ pub enum AnswerError {
     Frame(String),
 }
 
-impl From<InvalidFrame> for AnswerError {
+impl From<InvalidFrame> for ResponseError {
     fn from(error: InvalidFrame) -> Self {
-        AnswerError::Frame(error.to_string())
+        ResponseError::Frame(error.to_string())
     }
 }
 
 /// The streamed body of a provider's response. Dropping it before its end
 /// cancels the request at the provider.
 #[derive(Debug)]
-pub struct AnswerBody {
+pub struct ResponseBody {
     body: Box<WireBody>,
     /// Turns the binary events of Bedrock into server-sent events.
     decoder: Option<EventStreamDecoder>,
@@ -68,7 +68,7 @@ impl WireBody {
     }
 }
 
-impl AnswerBody {
+impl ResponseBody {
     /// Takes the body of a response to `operation`. The headers of one with binary events are
     /// changed to those of server-sent events.
     pub(super) fn from_response(
@@ -83,7 +83,7 @@ impl AnswerBody {
             parts.headers.insert(header::CONTENT_TYPE, events);
             parts.headers.remove(header::CONTENT_LENGTH);
         }
-        let body = AnswerBody {
+        let body = ResponseBody {
             body: Box::new(body),
             decoder: is_binary.then(|| EventStreamDecoder::new(operation)),
         };
@@ -91,14 +91,14 @@ impl AnswerBody {
     }
 }
 
-impl Body for AnswerBody {
+impl Body for ResponseBody {
     type Data = Bytes;
-    type Error = AnswerError;
+    type Error = ResponseError;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, AnswerError>>> {
+    ) -> Poll<Option<Result<Frame<Bytes>, ResponseError>>> {
         let this = &mut *self;
         let frame = match ready!(this.body.poll_frame(context)) {
             None => {

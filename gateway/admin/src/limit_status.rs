@@ -6,10 +6,7 @@ use policy::{Scope, ScopeKind, Snapshot, Timestamp};
 use crate::entities::{EntityKind, EntityView};
 
 /// The state of each limit of a scope.
-pub(crate) fn scope_standings(
-    scope: &Scope,
-    now: Timestamp,
-) -> impl Iterator<Item = LimitStanding> {
+pub(crate) fn scope_statuses(scope: &Scope, now: Timestamp) -> impl Iterator<Item = LimitStanding> {
     scope
         .limits
         .iter()
@@ -18,7 +15,7 @@ pub(crate) fn scope_standings(
 
 /// The state of the limits of an entity. For a virtual key, these are all limits
 /// that apply to its requests whatever their model.
-pub(crate) fn entity_standings(
+pub(crate) fn entity_statuses(
     snapshot: &Snapshot,
     shown: &EntityView,
     now: Timestamp,
@@ -29,7 +26,7 @@ pub(crate) fn entity_standings(
             let scopes = key
                 .iter()
                 .flat_map(|key| policy::scopes_of_key(snapshot, key, None));
-            return scopes.flat_map(|it| scope_standings(it, now)).collect();
+            return scopes.flat_map(|it| scope_statuses(it, now)).collect();
         }
         EntityKind::LimitOverride => return crate::limits::find(snapshot, &shown.name, now),
         EntityKind::Team => ScopeKind::Team,
@@ -40,5 +37,5 @@ pub(crate) fn entity_standings(
         _ => return Vec::new(),
     };
     let scope = snapshot.scope(kind, &shown.name, now);
-    scope.map_or_else(Vec::new, |scope| scope_standings(&scope, now).collect())
+    scope.map_or_else(Vec::new, |scope| scope_statuses(&scope, now).collect())
 }

@@ -1,17 +1,29 @@
-//! The output tokens of a picture, by the tables and the calculator in OpenAI's guide to image
+//! The output tokens of an image, by the tables and the calculator in OpenAI's guide to image
 //! generation.
+
+/// In pixels.
+struct ImageSize {
+    width: u64,
+    height: u64,
+}
 
 /// The size that counts if the request leaves it to the provider, for each kind of model: the one of
 /// the usual sizes that has most tokens.
-const DEFAULT_SIZE: (u64, u64) = (1536, 1024);
-const DEFAULT_GRID_SIZE: (u64, u64) = (1024, 1024);
+const DEFAULT_SIZE: ImageSize = ImageSize {
+    width: 1536,
+    height: 1024,
+};
+const DEFAULT_GRID_SIZE: ImageSize = ImageSize {
+    width: 1024,
+    height: 1024,
+};
 
 /// Longest side that is read, in pixels.
 const SIDE_MAX: u64 = 16_384;
 
-/// The tokens of one picture. `kind` is its quality and size. An unknown quality counts as `high`, and
+/// The tokens of one image. `kind` is its quality and size. An unknown quality counts as `high`, and
 /// an unknown model as GPT Image 1.
-pub fn picture_tokens(model: &str, kind: Option<&str>) -> u64 {
+pub fn tokens_per_image(model: &str, kind: Option<&str>) -> u64 {
     let (quality, size) = kind
         .and_then(|kind| kind.split_once('/'))
         .unwrap_or_default();
@@ -19,6 +31,7 @@ pub fn picture_tokens(model: &str, kind: Option<&str>) -> u64 {
         let side = |text: &str| text.parse().ok().filter(|it| (1..=SIDE_MAX).contains(it));
         side(width).zip(side(height))
     });
+    let size = size.map(|(width, height)| ImageSize { width, height });
     let Some((_, version)) = model.split_once("gpt-image-2") else {
         return by_pixels(quality, size.unwrap_or(DEFAULT_SIZE));
     };
@@ -39,7 +52,7 @@ pub fn picture_tokens(model: &str, kind: Option<&str>) -> u64 {
 }
 
 /// GPT Image 1 needs as many tokens per pixel at each size.
-fn by_pixels(quality: &str, (width, height): (u64, u64)) -> u64 {
+fn by_pixels(quality: &str, ImageSize { width, height }: ImageSize) -> u64 {
     let square = match quality {
         "low" => 272,
         "medium" => 1_056,
@@ -48,8 +61,8 @@ fn by_pixels(quality: &str, (width, height): (u64, u64)) -> u64 {
     (square * width * height).div_ceil(1024 * 1024)
 }
 
-/// Later models divide the longer side into `cells`. A cell needs more tokens in a larger picture.
-fn by_grid(cells: u64, (width, height): (u64, u64)) -> u64 {
+/// Later models divide the longer side into `cells`. A cell needs more tokens in a larger image.
+fn by_grid(cells: u64, ImageSize { width, height }: ImageSize) -> u64 {
     let across = (cells * width.min(height)).div_ceil(width.max(height));
     (cells * across * (2_000_000 + width * height)).div_ceil(4_000_000)
 }
@@ -74,7 +87,7 @@ mod tests {
             ("gpt-image-2.6-sunburst", "low/1024x1024", 824),
             ("gpt-image-2.6-sunburst", "max/3840x2160", 13_342),
         ] {
-            let tokens = picture_tokens(model, Some(kind));
+            let tokens = tokens_per_image(model, Some(kind));
             assert_eq!(tokens, expected, "{model} {kind}");
         }
     }
