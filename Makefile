@@ -22,7 +22,7 @@ cluster: ## starts Postgres, three nodes on 127.0.0.1 to 127.0.0.3 and mock-llm;
 test: ## installs what is missing and runs the tests
 	@exec scripts/test
 
-test-system: ## tests packages, images, the Helm chart, upgrades and load balancers (needs root)
+test-system: ## tests packages, images, the Helm chart, upgrades, load balancers, browsers and coding agents (needs root)
 	@exec scripts/test-system
 
 check: fmt-check lint doc ## formatting, clippy and documentation, all without a warning

@@ -7,10 +7,14 @@ export PATH="$PWD/.cache/venv/bin:$PATH:/usr/sbin:/sbin"
 results=$(mktemp -d)
 trap 'rm -r "$results"' EXIT
 
+# Tests that need large outside programs: Chromium, HAProxy, Claude Code and Codex.
+export SYSTEM_RUST=(a_person_signs_in_with_a_browser fleet::console:: fleet::haproxy::)
+export SYSTEM_PYTHON=(gateway/tests/sdk/agents gateway/tests/sdk/translation/test_coding_agents.py)
+
 # Builds the programs and tests. TYR_BIN and MOCK_BIN, when set, replace the programs.
 build() {
     local TIMEFORMAT="==> building: %0R s, CPU %0U + %0S s" built
-    time cargo test --workspace --locked --no-run
+    time cargo test --workspace --all-targets --locked --no-run
     built=$(realpath "${CARGO_TARGET_DIR:-target}/debug")
     export TYR_BIN="${TYR_BIN:-$built/tyr}" MOCK_BIN="${MOCK_BIN:-$built/mock-llm}"
 }
