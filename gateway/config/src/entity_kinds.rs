@@ -1,6 +1,6 @@
 //! The table of entity kinds: everything that the configuration file and the admin API list by name.
 //!
-//! Besides its row here, a new kind needs a type and a list in `config/file/`, and, if it has secrets, their
+//! Besides its row here, a new kind needs a type and a list in `file/`, and, if it has secrets, their
 //! place in `encryption/body.rs`. The admin API, permissions, the console, storage and replication
 //! read the table. Modules that need a part of it pass a macro to `entity_kinds!`.
 

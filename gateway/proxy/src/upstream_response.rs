@@ -12,8 +12,7 @@ use http::response::Parts;
 use http_body::{Body as _, Frame};
 use http_body_util::BodyExt;
 
-/// A provider's response of which the head was received and nothing was sent to
-/// the client yet.
+/// A provider's response whose head has arrived. The client has received nothing yet.
 pub(crate) struct UpstreamResponse {
     pub parts: Parts,
     pub body: Body,

@@ -112,11 +112,11 @@ impl LeaderTasks {
         local: &mut LocalNode,
     ) {
         let key = (task, scope);
-        let told = self.outcomes.take_waiting(&key);
+        let pending = self.outcomes.take_waiting(&key);
         if let Ok(row) = result {
             self.set_granted_term(&key, row.unwrap_or(0), local);
         }
-        for (from, outcome, before) in told {
+        for (from, outcome, before) in pending {
             if result.is_err() {
                 if self.accept_outcome(&outcome, local) {
                     self.outcomes.unverified.insert(key.clone());

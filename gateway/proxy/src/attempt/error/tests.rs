@@ -1,4 +1,4 @@
-//! Tests of `attempt_error`.
+//! Tests of `AttemptError`.
 
 use bytes::Bytes;
 use http::Response;
