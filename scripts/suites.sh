@@ -25,7 +25,7 @@ suite() {
     shift
     log=$(mktemp -p "$results")
     echo "==> $name"
-    { time "$@"; } >"$log" 2>&1 || echo "FAILED: $name" >>"$results/failed"
+    (time "$@") >"$log" 2>&1 || echo "FAILED: $name" >>"$results/failed"
     flock "$results" cat "$log"
 }
 
