@@ -45,6 +45,7 @@ mod handover_log;
 mod journal;
 mod log_throttle;
 mod node;
+mod outbound_proxy;
 mod record;
 mod retention;
 mod root_certificates;
@@ -85,6 +86,7 @@ pub use journal::{COMMIT_INTERVAL, Recorder};
 pub use node::{
     Node, NodeConfig, Predecessor, StandaloneStore, StoreConfig, copy_store, open_store, start,
 };
+pub use outbound_proxy::{InvalidProxy, OutboundProxy, ProxyRules};
 pub use record::{
     AttemptDetails, Basis, EndReason, ModelUsage, OBJECT_TEXT_BYTES, StoredObject, UnknownWord,
     UsageDetails, UsageRecord,

@@ -32,6 +32,7 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status, Streaming};
 
 use super::network::{Connection, Found, SingleUseConnector};
+use crate::OutboundProxy;
 use crate::root_certificates::{RootCertificatesError, root_certificates};
 
 /// Largest message in bytes.
@@ -245,10 +246,19 @@ impl BrokerNetwork {
 
     async fn dial(&self, address: &str) -> Result<Channel, AttachError> {
         let access = &self.shared.access;
-        let stream = connect(address).await?;
+        let scheme = if access.tls { "https" } else { "http" };
+        let endpoint = Endpoint::from_shared(format!("{scheme}://{address}"))?;
+        let stream = match OutboundProxy::default_for(endpoint.uri()) {
+            None => connect(address).await?,
+            Some(proxy) => {
+                let mut stream = connect(&proxy.address()).await?;
+                proxy.tunnel(&mut stream, address).await?;
+                stream
+            }
+        };
         stream.set_nodelay(true)?;
-        let (scheme, connector) = match access.tls {
-            false => ("http", SingleUseConnector::new(stream)),
+        let connector = match access.tls {
+            false => SingleUseConnector::new(stream),
             true => {
                 let provider = Arc::new(rustls::crypto::ring::default_provider());
                 let mut config = rustls::ClientConfig::builder_with_provider(provider)
@@ -264,10 +274,10 @@ impl BrokerNetwork {
                 let name = ServerName::try_from(host).map_err(io::Error::other)?;
                 let connector = TlsConnector::from(Arc::new(config));
                 let stream = connector.connect(name, stream).await?;
-                ("https", SingleUseConnector::new(stream))
+                SingleUseConnector::new(stream)
             }
         };
-        let endpoint = Endpoint::from_shared(format!("{scheme}://{address}"))?
+        let endpoint = endpoint
             .http2_keep_alive_interval(PING)
             .keep_alive_timeout(PING)
             .keep_alive_while_idle(true);

@@ -70,6 +70,13 @@ impl Environment {
             .collect()
     }
 
+    /// Returns the name and value of a proxy variable, such as `HTTPS_PROXY`. As in curl, its name in
+    /// lower case comes first.
+    pub fn proxy_variable(&self, name: &str) -> Option<(String, String)> {
+        let mut names = [name.to_lowercase(), name.to_owned()].into_iter();
+        names.find_map(|name| self.variable(&name).ok().map(|value| (name, value)))
+    }
+
     fn variable(&self, name: &str) -> Result<String, String> {
         let value = match &self.variables {
             Some(variables) => variables.get(name).cloned(),

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use gateway_net::upstream::{EgressRule, Secret};
+use gateway_net::upstream::{ClientTls, EgressRule, Secret};
 use http::{HeaderName, Uri};
 use policy::ToolPattern;
 
@@ -53,8 +53,8 @@ pub enum McpConnection {
         sign_in: McpSignIn,
         /// Which addresses the server and its authorization server may have.
         egress: EgressRule,
-        /// Additional CAs, in PEM.
-        ca_pem: Option<Arc<[u8]>>,
+        /// Additional CAs, and a client certificate.
+        tls: ClientTls,
     },
     /// Over standard input and output of a program.
     Stdio(StdioCommand),

@@ -5,9 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use gateway_net::upstream::{
-    ClientPool, Endpoint, ResponseBody, ResponseTimeout, Secret, SendError, Timeouts, UpstreamError,
-};
+use gateway_net::upstream::{ClientPool, Endpoint, ResponseBody, Secret, SendError, UpstreamError};
 use http::{
     HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, Uri, header,
 };
@@ -19,7 +17,7 @@ use crate::cookies::CookieJar;
 use crate::oauth::{Grants, OauthCredential, OauthError};
 
 /// DNS, TCP and TLS together.
-const CONNECT_TIME: Duration = Duration::from_secs(10);
+pub(crate) const CONNECT_TIME: Duration = Duration::from_secs(10);
 
 /// Sends requests to one MCP server. Clones share its connections.
 #[derive(Clone)]
@@ -56,11 +54,6 @@ pub(crate) enum HttpError {
     Answer,
 }
 
-/// Timeouts for clients whose callers limit the whole exchange.
-pub(crate) fn timeouts() -> Timeouts {
-    Timeouts::simple(CONNECT_TIME, ResponseTimeout::NEVER)
-}
-
 /// Returns the header that presents a token.
 pub(crate) fn bearer(token: &Secret) -> Option<HeaderValue> {
     let mut value = HeaderValue::from_str(&format!("Bearer {}", token.expose())).ok()?;
@@ -82,13 +75,13 @@ impl HttpClient {
             headers,
             sign_in,
             egress,
-            ca_pem,
+            tls,
             ..
         } = connection
         else {
             return Ok(None);
         };
-        let endpoint = clients.server(name, url, egress.clone(), timeouts(), ca_pem.clone())?;
+        let endpoint = clients.server(url, egress.clone(), CONNECT_TIME, tls.clone())?;
         let authorization = match sign_in {
             McpSignIn::None | McpSignIn::Caller => Authorization::None,
             McpSignIn::Oauth(client) => {

@@ -131,7 +131,7 @@ mod tests {
             headers: values.map(header).into(),
             sign_in: McpSignIn::None,
             egress: gateway_net::upstream::EgressRule::PublicOnly,
-            ca_pem: None,
+            tls: Default::default(),
         };
         let text = "acme01-the-key a-token sid=1234 in+query in%2Bquery a=b";
         let message = json!([{"type": "resource", "text": text}]);

@@ -45,7 +45,7 @@ fn at(address: SocketAddr) -> McpServerConfig {
             headers: Vec::new(),
             sign_in: McpSignIn::None,
             egress: gateway_net::upstream::EgressRule::AllowPrivate,
-            ca_pem: None,
+            tls: Default::default(),
         },
         tools: vec!["*".into()],
         is_listed_only: false,

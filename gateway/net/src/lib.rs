@@ -7,5 +7,4 @@
 pub mod clock;
 pub mod edge;
 pub mod file_version;
-mod http2_frames;
 pub mod upstream;

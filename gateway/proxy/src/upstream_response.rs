@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
-use gateway_net::upstream::{ActiveRequest, ResponseBody, Upstream};
+use gateway_net::upstream::{ActiveRequest, ResponseBody, ResponseError, Upstream};
 use gateway_protocol::Endpoint;
 use gateway_protocol::translation::ResponseTranslation;
 use http::response::Parts;
@@ -36,7 +36,7 @@ pub(crate) enum Body {
     Flowing(ResponseBody),
     /// A stream whose first events were read already.
     Opened {
-        ahead: VecDeque<Result<Bytes, ()>>,
+        ahead: VecDeque<Result<Bytes, ResponseError>>,
         rest: ResponseBody,
     },
     /// A short one that was read to its end first; `None` once it is returned.
@@ -55,12 +55,12 @@ impl Body {
     }
 
     /// The next part, like `BodyExt::frame`. Cancel-safe.
-    pub(crate) async fn frame(&mut self) -> Option<Result<Frame<Bytes>, ()>> {
+    pub(crate) async fn frame(&mut self) -> Option<Result<Frame<Bytes>, ResponseError>> {
         match self {
-            Body::Flowing(body) => Some(body.frame().await?.map_err(|_| ())),
+            Body::Flowing(body) => body.frame().await,
             Body::Opened { ahead, rest } => match ahead.pop_front() {
                 Some(read) => Some(read.map(Frame::data)),
-                None => Some(rest.frame().await?.map_err(|_| ())),
+                None => rest.frame().await,
             },
             Body::Whole(bytes) => bytes.take().map(|bytes| Ok(Frame::data(bytes))),
         }

@@ -9,7 +9,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use gateway_config::live::AlertChannel;
-use gateway_net::upstream::{ClientPool, Secret, SendError, Timeouts, UpstreamError};
+use gateway_net::upstream::{ClientPool, Secret, SendError, UpstreamError};
 use http::{HeaderValue, Method, Request, header};
 use http_body_util::Full;
 use policy::Timestamp;
@@ -45,9 +45,8 @@ pub(super) async fn send(
     node: &str,
     now: Timestamp,
 ) -> Result<(), WebhookError> {
-    let timeouts = Timeouts::simple(TIMEOUT, TIMEOUT);
     let clients = ClientPool::new();
-    let endpoint = clients.documents("alerts", &channel.url, channel.allow_private, timeouts)?;
+    let endpoint = clients.documents(&channel.url, channel.allow_private, TIMEOUT)?;
     let mut request = request(channel, alert, node, now);
     *request.uri_mut() = channel.url.clone();
     let sent = tokio::time::timeout(TIMEOUT, endpoint.send(request)).await;

@@ -299,6 +299,7 @@ fn load_config(conf: &Path) -> anyhow::Result<LoadedConfig> {
         on_reload: on_reload(metrics.clone(), readiness.clone(), clock.clone()),
     });
     let started = started.map_err(|problems| anyhow::anyhow!(lines(&problems)))?;
+    upstreams::install_proxy(started.startup.outbound_proxy.clone());
     for warning in &started.warnings {
         tracing::warn!(problem = %warning, "configuration warning");
     }

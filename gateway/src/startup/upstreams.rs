@@ -7,7 +7,8 @@ use std::thread;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use cluster::ClusterHandle;
+use cluster::{ClusterHandle, ProxyRules};
+use gateway_config::Environment;
 use gateway_config::live::LiveConfig;
 use gateway_net::clock;
 use gateway_net::upstream::{CooldownSharing, Upstream};
@@ -93,5 +94,19 @@ pub(super) fn trust_private_cas() {
     {
         // Not an error: the variable may be meant for other programs.
         tracing::warn!(path = %path.display(), "cannot read a certificate from SSL_CERT_FILE");
+    }
+}
+
+/// Applies `server.outbound_proxy`. Without it, a proxy in the environment is probably expected to apply.
+pub(super) fn install_proxy(rules: Option<ProxyRules>) {
+    if let Some(rules) = rules {
+        return rules.install();
+    }
+    let mut names = ["HTTPS_PROXY", "HTTP_PROXY", "ALL_PROXY"].into_iter();
+    if let Some((variable, _)) = names.find_map(|it| Environment::of_process().proxy_variable(it)) {
+        tracing::warn!(
+            variable,
+            "the proxy in the environment is ignored: to use it, set `server.outbound_proxy.from_environment: true`"
+        );
     }
 }

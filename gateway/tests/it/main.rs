@@ -77,6 +77,7 @@ mod objects;
 mod opening;
 mod otlp;
 mod outage;
+mod outbound;
 mod output_bound;
 mod own_usage;
 mod parsed_size;

@@ -322,7 +322,8 @@ fn references(kind: EntityKind, body: &Value, problems: &mut Vec<PointerProblem>
 }
 
 fn provider_texts(body: &Value) -> Vec<String> {
-    let mut pointers = vec!["/base_url".to_owned(), "/tls/ca".to_owned()];
+    let mut pointers = vec!["/base_url".to_owned(), "/proxy".to_owned()];
+    pointers.extend(fields_below(body, "tls"));
     let endpoints = body["endpoints"].as_array().map_or(0, Vec::len);
     pointers.extend((0..endpoints).map(|index| format!("/endpoints/{index}/base_url")));
     let keys = body["keys"].as_array().map_or(0, Vec::len);
@@ -332,8 +333,8 @@ fn provider_texts(body: &Value) -> Vec<String> {
 }
 
 fn mcp_server_texts(body: &Value) -> Vec<String> {
-    let mut pointers = vec!["/url".to_owned(), "/tls/ca".to_owned()];
-    for object in ["auth", "env", "headers"] {
+    let mut pointers = vec!["/url".to_owned()];
+    for object in ["auth", "env", "headers", "tls"] {
         pointers.extend(fields_below(body, object));
     }
     pointers

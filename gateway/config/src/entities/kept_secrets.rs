@@ -4,7 +4,7 @@ use serde_json::Value;
 
 use super::PointerProblem;
 use super::kind::EntityKind;
-use crate::encryption::{key_ids, restore_masked};
+use crate::encryption::{MASK, key_ids, restore_masked};
 
 /// Refuses a write that would send stored credentials to another address, or to one that another
 /// authority vouches for: the caller could read credentials there without knowing them.
@@ -36,14 +36,15 @@ pub(super) fn credential_redirect(
 /// The first changed field that decides who receives the credentials.
 fn changed_destination(kind: EntityKind, found: &Value, body: &Value) -> Option<&'static str> {
     let fields: &[&str] = match kind {
-        EntityKind::Provider if keeps_addresses(found, body) => &["tls", "auth.region"],
-        EntityKind::Provider => &["tls", "base_url", "endpoints"],
-        EntityKind::McpServer => &["tls", "url", "auth.issuer", "auth.token_url"],
+        EntityKind::Provider if keeps_addresses(found, body) => &["tls.ca", "proxy", "auth.region"],
+        EntityKind::Provider => &["tls.ca", "base_url", "endpoints"],
+        EntityKind::McpServer => &["tls.ca", "url", "auth.issuer", "auth.token_url"],
         _ => &[],
     };
     let is_changed = |field: &&str| {
         let [before, after] = [found, body].map(|it| field.split('.').fold(it, |it, at| &it[at]));
-        before != after
+        // The URL of a proxy is a secret itself, and can be kept.
+        before != after && !(*field == "proxy" && after == MASK)
     };
     fields.iter().copied().find(is_changed)
 }
@@ -69,7 +70,6 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::encryption::MASK;
 
     #[test]
     fn a_kept_secret_stays_with_its_address() {
@@ -82,6 +82,7 @@ mod tests {
         for (kind, found, field, pointer) in [
             (Provider, &keys, "base_url", "/keys/1/value"),
             (Provider, &keys, "tls.ca", "/keys/1/value"),
+            (Provider, &keys, "proxy", "/keys/1/value"),
             (Provider, &azure, "base_url", "/auth/api_key"),
             (Provider, &aws, "auth.region", "/auth/session_token"),
             (Provider, &aws, "base_url", "/auth/session_token"),

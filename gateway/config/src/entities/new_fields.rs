@@ -38,9 +38,15 @@ pub(super) const RELEASES: [Release; 2] = [
 
 fn added_in_0_3(kind: EntityKind) -> &'static [&'static str] {
     match kind {
-        EntityKind::Customer | EntityKind::Team | EntityKind::Model | EntityKind::McpServer => {
+        EntityKind::Customer | EntityKind::Team | EntityKind::Model => {
             &["budgets/every=never", "budgets/timezone"]
         }
+        EntityKind::McpServer => &[
+            "budgets/every=never",
+            "budgets/timezone",
+            "tls/cert",
+            "tls/key",
+        ],
         EntityKind::VirtualKey => &[
             "budgets/every=never",
             "budgets/timezone",
@@ -52,6 +58,9 @@ fn added_in_0_3(kind: EntityKind) -> &'static [&'static str] {
             "budgets/timezone",
             "forward_identity_headers",
             "profile",
+            "proxy",
+            "tls/cert",
+            "tls/key",
         ],
         EntityKind::AdminToken => &["expires_at", "owner"],
         _ => &[],

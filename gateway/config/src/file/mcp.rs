@@ -67,7 +67,7 @@ pub struct McpServer {
     /// If true, the server may have a loopback or private address. Default: true for a URL in
     /// the file that names a loopback address itself.
     pub allow_private_addresses: Option<bool>,
-    /// CAs to trust in addition to the public ones.
+    /// Additional CAs, and a client certificate.
     pub tls: Option<ProviderTls>,
     /// What a call of a tool costs, in US dollars; default: nothing.
     pub price_usd_per_call: Option<Money>,

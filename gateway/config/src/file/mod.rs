@@ -56,7 +56,7 @@ pub use retry::{Retries, RetryAction, RetryRule, Texts};
 pub use rule::{RoutingRule, RuleScope, RuleTarget};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-pub use server::{Listen, Server, ServerTls};
+pub use server::{Listen, OutboundProxy, Server, ServerTls};
 pub use store::{Encryption, EncryptionKey, Retention, Store, StoreTls, StoreTlsMode, StoreType};
 pub use telemetry::{AccessLog, Otlp, OtlpProtocol, Telemetry};
 pub use text::{

@@ -88,8 +88,11 @@ pub struct Provider {
     /// identify the end user.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub forward_identity_headers: bool,
-    /// CAs to trust in addition to the public ones.
+    /// Additional CAs, and a client certificate.
     pub tls: Option<ProviderTls>,
+    /// The HTTP proxy for this provider, `http://[USER:PASSWORD@]HOST:PORT`; default:
+    /// `server.outbound_proxy`.
+    pub proxy: Option<SecretText>,
     /// The HTTP version to use; `auto` negotiates it through TLS.
     #[serde(default)]
     pub http2: Http2,
@@ -336,12 +339,17 @@ pub enum ClientCredential {
     Pass,
 }
 
-/// CAs to trust in addition to the public ones.
+/// Additional CAs, and a client certificate. Each is PEM: `file.PATH`, `env.NAME` or the text itself.
+#[serde_with::skip_serializing_none]
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ProviderTls {
-    /// Certificates in PEM: `file.PATH`, `env.NAME` or the text itself.
-    pub ca: AddressText,
+    /// CAs to trust in addition to the public ones.
+    pub ca: Option<AddressText>,
+    /// The certificate chain that Tyr presents to the server.
+    pub cert: Option<AddressText>,
+    /// Its private key.
+    pub key: Option<SecretText>,
 }
 
 /// The HTTP version to use.

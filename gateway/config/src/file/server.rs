@@ -7,7 +7,7 @@ use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::de::{SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::text::{AddressText, ByteSize, DurationText};
+use super::text::{AddressText, ByteSize, DurationText, SecretText};
 
 /// Listen addresses, and limits on connections and request sizes.
 #[serde_with::skip_serializing_none]
@@ -46,6 +46,8 @@ pub struct Server {
     /// The addresses or networks that `allow_private_addresses` of a provider or MCP
     /// server allows; default: all private ones.
     pub private_networks: Option<Vec<String>>,
+    /// The HTTP proxy for outbound calls. Read at startup only.
+    pub outbound_proxy: Option<OutboundProxy>,
     /// Directory of the write-ahead log of usage records and of the node's lock,
     /// relative to the working directory. Read at startup only.
     pub data_dir: AddressText,
@@ -108,6 +110,7 @@ impl Default for Server {
             trusted_proxies: Vec::new(),
             proxy_protocol: false,
             private_networks: None,
+            outbound_proxy: None,
             data_dir: AddressText("data".to_owned()),
             upgrade_socket: None,
             threads: None,
@@ -211,4 +214,18 @@ pub struct ServerTls {
     /// needs a certificate that one of them has issued. Read at startup only.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub client_ca: Option<AddressText>,
+}
+
+/// The HTTP proxy for outbound calls.
+#[serde_with::skip_serializing_none]
+#[derive(Clone, Debug, Default, Deserialize, Serialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct OutboundProxy {
+    /// `http://[USER:PASSWORD@]HOST:PORT`.
+    pub url: Option<SecretText>,
+    /// Domains, addresses and networks that Tyr connects to directly.
+    pub no_proxy: Vec<String>,
+    /// If true, `HTTPS_PROXY`, `HTTP_PROXY` and `ALL_PROXY` apply unless `url` is set, and
+    /// `NO_PROXY` extends `no_proxy`.
+    pub from_environment: bool,
 }

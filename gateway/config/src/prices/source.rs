@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use gateway_net::file_version::FileVersion;
-use gateway_net::upstream::{ClientPool, Endpoint, SendError, Timeouts, UpstreamError};
+use gateway_net::upstream::{ClientPool, Endpoint, SendError, UpstreamError};
 use http::{HeaderMap, HeaderValue, Request, StatusCode, Uri, header};
 use http_body_util::{BodyExt, Full, Limited};
 
@@ -106,8 +106,7 @@ impl PriceSource {
         every: Duration,
         clients: &ClientPool,
     ) -> Result<Self, UpstreamError> {
-        let timeouts = Timeouts::simple(CONNECT_TIME, FETCH_TIME);
-        let endpoint = clients.documents("catalogue", uri, allow_private, timeouts)?;
+        let endpoint = clients.documents(uri, allow_private, CONNECT_TIME)?;
         Ok(Self {
             every,
             name: name_of(&uri.to_string()),

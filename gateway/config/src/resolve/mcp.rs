@@ -15,7 +15,7 @@ use policy::ToolPattern;
 use super::Checks;
 use super::mcp_access::patterns;
 use super::names::EntityNames;
-use super::provider::certificates;
+use super::outbound::client_tls;
 use super::url::{PrivateNetworks, parse_url, parse_url_with_query};
 use crate::encryption::SecretContext;
 use crate::file::{self, AddressText, ConfigFile, McpAuthType, McpTransport};
@@ -135,7 +135,7 @@ fn over_http(
         headers,
         sign_in,
         egress: private.egress_rule(allow_private_addresses),
-        ca_pem: certificates(checks, &at.key("tls").key("ca"), server.tls.as_ref()),
+        tls: client_tls(checks, at, "mcp_server", &server.name, server.tls.as_ref()),
     })
 }
 

@@ -28,6 +28,7 @@ mod mcp_access;
 mod merge;
 mod model;
 mod names;
+mod outbound;
 mod price;
 mod prices;
 mod prompt;
@@ -113,6 +114,8 @@ pub struct StartupConfig {
     pub trusted_proxies: Vec<IpNet>,
     /// True if their connections begin with a PROXY header.
     pub proxy_protocol: bool,
+    /// The proxies for outbound calls, if the file mentions any.
+    pub outbound_proxy: Option<::cluster::ProxyRules>,
     /// How long requests in flight may continue during a shutdown.
     pub drain_grace: Duration,
     /// The node's name: `cluster.node_id`, else the host's.
@@ -173,6 +176,10 @@ impl StartupConfig {
             (
                 "server.proxy_protocol",
                 self.proxy_protocol != other.proxy_protocol,
+            ),
+            (
+                "server.outbound_proxy",
+                self.outbound_proxy != other.outbound_proxy,
             ),
             ("server.drain_grace", self.drain_grace != other.drain_grace),
             ("cluster.node_id", self.node_id != other.node_id),

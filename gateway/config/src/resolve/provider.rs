@@ -12,13 +12,12 @@ use gateway_protocol::vendor::{self, MANTLE, ResponsesApi};
 use http::uri::PathAndQuery;
 use http::{HeaderName, Uri};
 use policy::{AllowList, CredentialRef, Dialect, Nearness, ScopeKind};
-use rustls_pki_types::CertificateDer;
-use rustls_pki_types::pem::PemObject;
 
 use super::auth::auth;
 use super::build::region;
 use super::limit::{ScopePlan, scope};
 use super::names::EntityNames;
+use super::outbound::{client_tls, provider_proxy};
 use super::served::check_listed;
 use super::url::{PrivateNetworks, parse_url};
 use super::{Checks, retry, unknown};
@@ -233,7 +232,14 @@ fn plan(
         complete_on_disconnect: (provider.on_disconnect).map(|it| it == OnDisconnect::Complete),
         pass_client_credential: provider.client_credential == ClientCredential::Pass,
         forward_identity_headers: provider.forward_identity_headers,
-        ca_pem: certificates(checks, &at.key("tls").key("ca"), provider.tls.as_ref()),
+        tls: client_tls(
+            checks,
+            at,
+            "provider",
+            &provider.name,
+            provider.tls.as_ref(),
+        ),
+        proxy: provider_proxy(checks, at, provider, node.private).unwrap_or_default(),
         http2: match provider.http2 {
             file::Http2::Auto => Http2::Auto,
             file::Http2::PriorKnowledge => Http2::PriorKnowledge,
@@ -474,20 +480,6 @@ fn base_url(
             stand_in
         }
     }
-}
-
-pub(super) fn certificates(
-    checks: &mut Checks<'_>,
-    at: &FieldPath,
-    tls: Option<&file::ProviderTls>,
-) -> Option<Arc<[u8]>> {
-    let pem = checks.read(at, &tls?.ca.0)?;
-    let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem.as_bytes()).collect();
-    match certificates {
-        Ok(certificates) if !certificates.is_empty() => {}
-        _ => checks.problem(at, "contains no PEM certificate"),
-    }
-    Some(pem.into_bytes().into())
 }
 
 /// Returns the API of a resource at Azure whose address has no path, as the portal shows it.

@@ -59,6 +59,7 @@ pub(super) fn startup(checks: &mut Checks<'_>, file: &ConfigFile) -> StartupConf
             .map(|tls| tls_files(checks, &at.key("admin_tls"), tls)),
         trusted_proxies: trusted_proxies(checks, &at, server),
         proxy_protocol: server.proxy_protocol,
+        outbound_proxy: super::outbound::proxy_rules(checks, server),
         drain_grace: server.drain_grace.get(),
         node_id: node_id(file),
         data_dir: path(checks, &at.key("data_dir"), &server.data_dir),

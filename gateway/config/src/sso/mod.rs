@@ -16,7 +16,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use form_urlencoded::Serializer;
 use gateway_net::upstream::{
-    ClientPool, Secret, SendError, Timeouts, UpstreamError, oauth_error_code, oauth_token_request,
+    ClientPool, Secret, SendError, UpstreamError, oauth_error_code, oauth_token_request,
 };
 use http::{HeaderValue, Request, Uri, header};
 use http_body_util::{BodyExt, Full, Limited};
@@ -365,8 +365,7 @@ impl Issuer {
         url: &str,
     ) -> Result<Bytes, SsoError> {
         let uri: Uri = url.parse().map_err(|_| SsoError::Url(shortened(url)))?;
-        let timeouts = Timeouts::simple(CALL_TIME, CALL_TIME);
-        let endpoint = clients.documents("oidc", &uri, self.allow_private, timeouts)?;
+        let endpoint = clients.documents(&uri, self.allow_private, CALL_TIME)?;
         *request.uri_mut() = uri;
         let json = HeaderValue::from_static("application/json");
         request.headers_mut().insert(header::ACCEPT, json);

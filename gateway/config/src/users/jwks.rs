@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
-use gateway_net::upstream::{ClientPool, Endpoint, SendError, Timeouts, UpstreamError};
+use gateway_net::upstream::{ClientPool, Endpoint, SendError, UpstreamError};
 use http::{Request, Uri, header};
 use http_body_util::{BodyExt, Full, Limited};
 use policy::Timestamp;
@@ -96,8 +96,7 @@ impl JwksCache {
         allow_private: bool,
         clients: &ClientPool,
     ) -> Result<Self, UpstreamError> {
-        let timeouts = Timeouts::simple(CONNECT_TIME, FETCH_TIME);
-        let endpoint = clients.documents("jwks", uri, allow_private, timeouts)?;
+        let endpoint = clients.documents(uri, allow_private, CONNECT_TIME)?;
         Ok(JwksCache {
             source: JwksSource::Web {
                 endpoint: Box::new(endpoint),

@@ -16,6 +16,7 @@ mod permissions;
 mod price;
 mod provider;
 mod provider_options;
+mod proxy;
 mod reason;
 mod rule;
 mod split;
@@ -92,6 +93,7 @@ pub(crate) fn plan(root: &SourceNode, notes: &mut Notes) -> ImportPlan {
     root.mark_read(&["$schema"]);
     import.head();
     import.server(root);
+    import.global_proxy(root);
     import.operations(root);
     import.admin(root);
     let providers = root.entries("providers");

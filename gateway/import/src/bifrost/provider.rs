@@ -56,6 +56,14 @@ impl<'a> BifrostImport<'a> {
                 }
             },
         };
+        let mut network = network_node.map_or_else(Network::default, |node| self.network(node));
+        if let Some(proxy) = node.field("proxy_config") {
+            network.proxy = self.proxy_url(proxy, name);
+            // The CA of a proxy that inspects TLS.
+            network.ca = network
+                .ca
+                .or_else(|| self.address(proxy.field("ca_cert_pem")?, &["ca"]));
+        }
         let template = Template {
             source: name,
             vendor,
@@ -63,7 +71,7 @@ impl<'a> BifrostImport<'a> {
             given: overridden_url(node, vendor.kind()).or(given),
             known: vendor.base_url.filter(|_| base.is_none()),
             allowed: network_node.and_then(|network| network.flag("allow_private_network")),
-            network: network_node.map_or_else(Network::default, |node| self.network(node)),
+            network,
         };
         let mut addresses = Addresses::new();
         self.keys(&template, &mut addresses, node, custom);

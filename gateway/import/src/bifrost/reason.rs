@@ -127,10 +127,6 @@ const FIELDS: Reasons = &[
         "not imported: add a limit on `concurrent` requests to the provider",
     ),
     (
-        "proxy_config",
-        "not imported: Tyr does not support HTTP proxies and connects to providers directly",
-    ),
-    (
         "extra_headers",
         "not imported: Tyr does not add headers to requests",
     ),

@@ -62,7 +62,10 @@ impl<'a> LiteLlmImport<'a> {
             backoff_min: pause
                 .filter(|it| *it > 0)
                 .map(|it| it.saturating_mul(1_000)),
-            ca: root.find("litellm_settings.ssl_verify").and_then(ca_file),
+            ca: root.find("litellm_settings.ssl_verify").and_then(pem_file),
+            identity: root
+                .find("litellm_settings.ssl_certificate")
+                .and_then(pem_file),
             ..Network::default()
         };
         for (flag, field, word) in FLAGS {
@@ -118,7 +121,7 @@ impl<'a> LiteLlmImport<'a> {
                 .or(shared.first_byte),
             stream_first_byte: duration("stream_timeout").or(shared.stream_first_byte),
             retries: retries.or(shared.retries).map(|most| most.min(RETRIES_MAX)),
-            ca: entry.field("ssl_verify").and_then(ca_file).or(shared.ca),
+            ca: entry.field("ssl_verify").and_then(pem_file).or(shared.ca),
             ..shared
         }
     }
@@ -128,8 +131,8 @@ fn retry_rule(condition: &'static str, value: &str, action: &str) -> YamlValue {
     YamlValue::Pairs(vec![(condition, plain(value)), ("action", plain(action))])
 }
 
-/// Returns a reference to the CA file in `ssl_verify`, which may also be a flag.
-fn ca_file(node: &SourceNode) -> Option<String> {
+/// Returns a reference to a PEM file. `ssl_verify` may also be a flag.
+fn pem_file(node: &SourceNode) -> Option<String> {
     let is_path = node.peek_text()?.contains(['/', '.']) && variable(node).is_none();
     is_path.then(|| format!("file.{}", node.as_text().unwrap_or_default()))
 }

@@ -14,6 +14,7 @@ const ALERT_TYPES: [(&str, &str); 2] = [("budget_alerts", "budget"), ("outage_al
 impl<'a> LiteLlmImport<'a> {
     pub(super) fn operations(&mut self, root: &'a SourceNode) {
         self.traces(root);
+        self.outbound_proxy(root);
         let Some(general) = root.field("general_settings") else {
             return;
         };
@@ -42,6 +43,20 @@ impl<'a> LiteLlmImport<'a> {
                 .put_some("usage", days.map(|days| plain(format!("{days}d"))));
         }
         self.alerts(general);
+    }
+
+    /// LiteLLM takes its proxy from the environment, which the file can add to.
+    fn outbound_proxy(&mut self, root: &SourceNode) {
+        let variables = root.entries("environment_variables");
+        let sets_proxy = variables.iter().any(|(name, _)| {
+            ["HTTPS_PROXY", "HTTP_PROXY", "ALL_PROXY"].contains(&&*name.to_uppercase())
+        });
+        let flag = |name| self.settings.and_then(|it| it.flag(name)) == Some(true);
+        if (flag("aiohttp_trust_env") || sets_proxy) && !flag("disable_aiohttp_trust_env") {
+            self.plan
+                .outbound_proxy
+                .put("from_environment", plain(true));
+        }
     }
 
     fn alerts(&mut self, general: &SourceNode) {

@@ -21,6 +21,8 @@ pub(crate) struct ImportPlan {
     /// Comment lines at the top of the file.
     pub(crate) head: Vec<String>,
     pub(crate) server: Block,
+    /// `server.outbound_proxy`.
+    pub(crate) outbound_proxy: Block,
     pub(crate) store: Block,
     pub(crate) retention: Block,
     pub(crate) catalogue: Block,
@@ -93,6 +95,9 @@ pub(crate) struct Network {
     pub(crate) backoff_max: Option<u64>,
     /// CA certificates in PEM, or a reference to them.
     pub(crate) ca: Option<String>,
+    /// A reference to a client certificate with its key.
+    pub(crate) identity: Option<String>,
+    pub(crate) proxy: Option<String>,
     pub(crate) retry_rules: Vec<YamlValue>,
     /// Further fields of the provider whose values are words, such as `http2`.
     pub(crate) options: Vec<(&'static str, &'static str)>,

@@ -52,10 +52,15 @@ impl ImportPlan {
         self.head.iter().for_each(|line| {
             root.above(line);
         });
-        root.put_block("server", &self.server)
-            .put_block("store", &self.store)
-            .put_block("retention", &self.retention)
-            .put_block("catalogue", &self.catalogue);
+        root.put_block(
+            "server",
+            self.server
+                .clone()
+                .put_block("outbound_proxy", &self.outbound_proxy),
+        )
+        .put_block("store", &self.store)
+        .put_block("retention", &self.retention)
+        .put_block("catalogue", &self.catalogue);
         self.write_admin(&mut root);
         let providers = self.providers.iter().map(Provider::write).collect();
         root.put_items("providers", providers);
@@ -259,9 +264,17 @@ impl Network {
         } else if !retries.is_empty() {
             block.put("retries", YamlValue::Pairs(retries));
         }
-        if let Some(ca) = &self.ca {
-            block.put("tls", YamlValue::Pairs(vec![("ca", text(ca))]));
-        }
+        let tls = [
+            ("ca", &self.ca),
+            ("cert", &self.identity),
+            ("key", &self.identity),
+        ];
+        let tls = tls
+            .into_iter()
+            .filter_map(|(name, pem)| Some((name, text(pem.as_ref()?))));
+        let tls: Vec<_> = tls.collect();
+        block.put_some("tls", (!tls.is_empty()).then_some(YamlValue::Pairs(tls)));
+        block.put_some("proxy", self.proxy.as_ref().map(text));
         for (name, word) in &self.options {
             block.put(name, plain(word));
         }

@@ -123,3 +123,55 @@ fn a_custom_price_list_becomes_the_catalogue() {
         check(Format::Bifrost, &source.to_string(), &[expected]);
     }
 }
+
+#[test]
+fn proxies_and_client_certificates_are_imported_without_passwords() {
+    let url = "http://proxy:3128";
+    for (proxy, expected) in [
+        (
+            json!({"type": "http", "url": url}),
+            "proxy: http://proxy:3128",
+        ),
+        (
+            json!({"type": "http", "url": "http://u:hunter2@proxy"}),
+            "proxy: env.TYR_OPENAI_PROXY",
+        ),
+        (
+            json!({"url": url, "username": "u", "password": "hunter2"}),
+            "proxy: env.TYR_OPENAI_PROXY",
+        ),
+        (json!({"type": "environment"}), "from_environment: true"),
+        (
+            json!({"type": "socks5", "url": url}),
+            "!proxy: http://proxy:3128",
+        ),
+        (
+            json!({"type": "none", "url": url}),
+            "!proxy: http://proxy:3128",
+        ),
+    ] {
+        let keys = json!([{"value": "env.KEY", "models": ["m"]}]);
+        let source = json!({"providers": {"openai": {"keys": keys, "proxy_config": proxy}}});
+        check(Format::Bifrost, &source.to_string(), &[expected]);
+        assert!(
+            !format!("{:?}", imported(Format::Bifrost, &source.to_string())).contains("hunter2")
+        );
+    }
+    let global =
+        json!({"providers": {}, "proxy_config": {"enabled": true, "url": url, "no_proxy": "a, b"}});
+    check(
+        Format::Bifrost,
+        &global.to_string(),
+        &["url: http://proxy:3128", "no_proxy: [a, b]"],
+    );
+    let litellm = json!({
+        "model_list": [{"model_name": "m", "litellm_params": {"model": "openai/gpt-4o"}}],
+        "environment_variables": {"https_proxy": url},
+        "litellm_settings": {"ssl_certificate": "/c.pem"},
+    });
+    let expected = [
+        "from_environment: true",
+        "tls: {cert: file./c.pem, key: file./c.pem}",
+    ];
+    check(Format::LiteLlm, &litellm.to_string(), &expected);
+}

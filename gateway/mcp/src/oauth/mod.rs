@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use gateway_net::clock::{self, SystemClock};
 use gateway_net::upstream::{
-    ClientPool, EgressRule, Renewal, Secret, SendError, UpstreamError, oauth_error_code,
+    ClientPool, ClientTls, EgressRule, Renewal, Secret, SendError, UpstreamError, oauth_error_code,
     oauth_token_request, token_seconds,
 };
 pub(crate) use grant::Grants;
@@ -28,7 +28,7 @@ use serde::de::DeserializeOwned;
 use thiserror::Error;
 
 use crate::config::{OauthClient, OauthIssuer};
-use crate::http::{bearer, timeouts};
+use crate::http::{CONNECT_TIME, bearer};
 
 /// Timeout of one request to an authorization server.
 const CALL_TIME: Duration = Duration::from_secs(10);
@@ -408,9 +408,12 @@ impl DocumentClient {
         let uri = request.uri().clone();
         let json = HeaderValue::from_static("application/json");
         request.headers_mut().insert(header::ACCEPT, json);
-        let endpoint = self
-            .clients
-            .server("oauth", &uri, self.egress.clone(), timeouts(), None)?;
+        let endpoint = self.clients.server(
+            &uri,
+            self.egress.clone(),
+            CONNECT_TIME,
+            ClientTls::default(),
+        )?;
         let host = host(&uri);
         let response = endpoint.send(request).await;
         let response = response.map_err(|source| {

@@ -5,6 +5,7 @@
 //! served, errors that force resets, and small DATA frames. [`FloodDetector`] ends the others.
 
 mod flood;
+mod frames;
 
 use std::time::Duration;
 
@@ -20,17 +21,18 @@ const STREAM_WINDOW: u32 = 256 * 1024;
 const CONNECTION_WINDOW: u32 = 1024 * 1024;
 /// Unsent response bytes of one stream.
 const SEND_BUFFER: usize = 64 * 1024;
-/// Streams that were reset before they were served.
-const PENDING_RESETS: usize = 20;
+/// Reset streams that are tolerated for each concurrent one: before they are served, and afterwards
+/// to ignore their late frames. A load balancer sends the cancellations of all its users on one
+/// connection, and they pile up while this node is paused.
+const RESETS_PER_STREAM: usize = 5;
 /// Streams that this side had to reset because of the client's errors.
 const ERROR_RESETS: usize = 100;
-/// Reset streams that are remembered, to ignore their late frames.
-const REMEMBERED_RESETS: usize = 32;
-const REMEMBERED_FOR: Duration = Duration::from_secs(1);
+const REMEMBERED_FOR: Duration = Duration::from_secs(10);
 
 impl EdgeBounds {
     /// How an application behind the edge must serve HTTP/2.
     pub fn h2_options(&self) -> H2Options {
+        let resets = RESETS_PER_STREAM * self.max_streams as usize;
         let mut options = H2Options::new();
         options
             .max_header_list_size(u32::try_from(self.head.max_head).unwrap_or(u32::MAX))
@@ -38,9 +40,9 @@ impl EdgeBounds {
             .initial_window_size(STREAM_WINDOW)
             .initial_connection_window_size(CONNECTION_WINDOW)
             .max_send_buffer_size(SEND_BUFFER)
-            .max_pending_accept_reset_streams(PENDING_RESETS)
+            .max_pending_accept_reset_streams(resets)
             .max_local_error_reset_streams(Some(ERROR_RESETS))
-            .max_concurrent_reset_streams(REMEMBERED_RESETS)
+            .max_concurrent_reset_streams(resets)
             .reset_stream_duration(REMEMBERED_FOR);
         options
     }

@@ -11,14 +11,13 @@ use policy::Nearness;
 use sha2::{Digest, Sha256};
 
 use super::base_path::BasePath;
-use super::client::{Client, ClientKey};
+use super::client::Client;
 use super::cloud::CloudCredential;
 use super::cooldown::Cooldowns;
 use super::error::SendError;
 use super::health::TargetHealth;
-use super::response_body::{ResponseBody, WireBody};
+use super::response_body::ResponseBody;
 use super::send_progress::SendProgress;
-use crate::clock;
 
 /// An address of a provider, resolved from the configuration.
 #[derive(Clone, Debug)]
@@ -53,8 +52,7 @@ pub struct Endpoint {
     pub id: u64,
     /// Its health.
     pub state: Arc<EndpointState>,
-    pub(super) key: ClientKey,
-    client: Arc<Client>,
+    pub(super) client: Arc<Client>,
     base_path: BasePath,
     /// Authorizes each request, if the provider signs in to a cloud.
     cloud: Option<Arc<CloudCredential>>,
@@ -77,7 +75,6 @@ impl Endpoint {
     pub(super) fn new(
         config: EndpointConfig,
         dialect: policy::Dialect,
-        key: ClientKey,
         client: Arc<Client>,
         state: Arc<EndpointState>,
     ) -> Self {
@@ -88,7 +85,6 @@ impl Endpoint {
             id: id.fold(0, |id, byte| id << 8 | u64::from(*byte)),
             config,
             state,
-            key,
             client,
             cloud: None,
         }
@@ -97,15 +93,6 @@ impl Endpoint {
     /// The same address with the credential of a cloud.
     pub(super) fn with_cloud(self, cloud: Option<Arc<CloudCredential>>) -> Self {
         Endpoint { cloud, ..self }
-    }
-
-    /// The same address with connections of its own, so that requests do not use those of
-    /// another runtime.
-    pub(super) fn with_client(&self, client: Arc<Client>) -> Self {
-        Endpoint {
-            client,
-            ..self.clone()
-        }
     }
 
     /// Sends one request to `path`, as `send` does. `progress` shows if the request has
@@ -121,6 +108,7 @@ impl Endpoint {
         query: Option<&str>,
         progress: &SendProgress,
     ) -> Result<Response<ResponseBody>, SendError> {
+        progress.begin_attempt();
         let alternative = self.base_path.alternative().filter(|_| prefix.is_none());
         *request.uri_mut() = self.below(prefix.unwrap_or(self.base_path.path()), path, query);
         match alternative {
@@ -169,13 +157,21 @@ impl Endpoint {
     /// its end.
     pub async fn send(
         &self,
+        request: Request<Full<Bytes>>,
+    ) -> Result<Response<ResponseBody>, SendError> {
+        self.send_with(request, SendProgress::default()).await
+    }
+
+    pub(super) async fn send_with(
+        &self,
         mut request: Request<Full<Bytes>>,
+        progress: SendProgress,
     ) -> Result<Response<ResponseBody>, SendError> {
         // Web application firewalls refuse requests without one.
-        let agent = request.headers_mut().entry(http::header::USER_AGENT);
+        let agent = request.headers_mut().entry(header::USER_AGENT);
         agent.or_insert(http::HeaderValue::from_static("tyr"));
         // Boxed: the futures of its callers are large already.
-        Box::pin(self.dispatch(request, &SendProgress::default())).await
+        Box::pin(self.dispatch(request, &progress)).await
     }
 
     async fn dispatch(
@@ -187,14 +183,7 @@ impl Endpoint {
             cloud.authorize(&mut request)?;
         }
         let operation = StreamOperation::of_path(request.uri().path());
-        let response = match &self.client.plain {
-            Some(plain) if plain.serves(&request) => {
-                let response = plain.send(request, progress).await;
-                response.map(|response| response.map(WireBody::Plain))
-            }
-            // Boxed: it keeps the request.
-            _ => Box::pin(self.send_by_hyper(request, progress)).await,
-        };
+        let response = self.client.send(&mut request, progress).await;
         if let Err(SendError::Closed(_)) = response {
             self.drain_connections();
         }
@@ -203,25 +192,7 @@ impl Endpoint {
 
     /// Makes later requests open new connections, because a request has got no response.
     pub fn drain_connections(&self) {
-        self.client.drain(clock::monotonic());
-    }
-
-    async fn send_by_hyper(
-        &self,
-        request: Request<Full<Bytes>>,
-        progress: &SendProgress,
-    ) -> Result<Response<WireBody>, SendError> {
-        let own = self.upgrade_client(&request);
-        let client = own.as_ref().unwrap_or(&self.client);
-        client.send(request, progress).await
-    }
-
-    /// The client of a request for another protocol, which needs a connection with HTTP/1.1 of its
-    /// own; `None` for other requests.
-    fn upgrade_client<B>(&self, request: &Request<B>) -> Option<Arc<Client>> {
-        let asks = request.headers().contains_key(header::UPGRADE);
-        // These settings have worked for the endpoint's client.
-        asks.then(|| self.client.for_upgrade().ok()).flatten()
+        self.client.drain();
     }
 
     /// Returns the URI of `path` (with its leading slash) below the base URL. An

@@ -4,10 +4,9 @@
 
 use std::error::Error;
 use std::net::{IpAddr, SocketAddr};
-use std::time::Duration;
+use std::sync::Arc;
 use std::{fmt, io};
 
-use hyper_util::client::legacy;
 use thiserror::Error;
 
 /// The error of any HTTP client.
@@ -24,9 +23,12 @@ pub enum UpstreamError {
         /// What is wrong with it.
         reason: &'static str,
     },
-    /// The additional CAs cannot be read.
-    #[error("tls.ca: {0}")]
-    Ca(String),
+    /// This field of `tls` cannot be read.
+    #[error("`tls.{0}` contains no PEM certificate")]
+    Certificate(&'static str),
+    /// The key of the client certificate cannot be used.
+    #[error("`tls.key` must be the private key of `tls.cert`, in PEM and not encrypted")]
+    Key,
     /// The TLS library refused the settings.
     #[error("invalid TLS settings: {0}")]
     Tls(#[from] rustls::Error),
@@ -72,6 +74,19 @@ impl SendError {
         )
     }
 
+    /// Returns true if an HTTP/2 server guarantees that it has not processed the request: it refused the
+    /// stream, or began to close the connection before it (RFC 9113, section 8.7).
+    pub(super) fn is_unprocessed(&self) -> bool {
+        let Some(error) = find::<h2::Error>(self).filter(|error| error.is_remote()) else {
+            return false;
+        };
+        match error.reason() {
+            Some(h2::Reason::REFUSED_STREAM) => error.is_reset(),
+            Some(h2::Reason::NO_ERROR) => error.is_go_away(),
+            _ => false,
+        }
+    }
+
     /// A short constant for metrics.
     pub fn label(&self) -> &'static str {
         match self {
@@ -85,70 +100,69 @@ impl SendError {
     }
 }
 
-impl From<legacy::Error> for SendError {
-    fn from(error: legacy::Error) -> Self {
-        match find::<ConnectError>(&error) {
-            Some(ConnectError::TimedOut { .. }) => return SendError::ConnectTimeout,
-            Some(&ConnectError::Denied { address, why }) => {
-                return SendError::EgressDenied { address, why };
-            }
-            _ => {}
+impl From<hyper::Error> for SendError {
+    fn from(error: hyper::Error) -> Self {
+        match error.is_parse() {
+            true => SendError::Protocol(error.into()),
+            false => SendError::Closed(error.into()),
         }
-        if error.is_connect() {
-            return SendError::Connect(error.into());
-        }
-        match find::<hyper::Error>(&error) {
-            Some(cause) if cause.is_parse() => SendError::Protocol(error.into()),
-            _ => SendError::Closed(error.into()),
-        }
+    }
+}
+
+impl From<h2::Error> for SendError {
+    fn from(error: h2::Error) -> Self {
+        SendError::Closed(error.into())
     }
 }
 
 impl From<ConnectError> for SendError {
     fn from(error: ConnectError) -> Self {
         match error {
-            ConnectError::TimedOut { .. } => SendError::ConnectTimeout,
             ConnectError::Denied { address, why } => SendError::EgressDenied { address, why },
             other => SendError::Connect(other.into()),
         }
     }
 }
 
-/// Why no connection was established.
-#[derive(Debug, Error)]
+/// Why no connection was established. All requests that waited for it get a copy.
+#[derive(Clone, Debug, Error)]
 pub(super) enum ConnectError {
-    #[error("the URL has no host")]
-    NoHost,
     #[error("cannot resolve '{host}': {source}")]
-    Unresolved { host: String, source: io::Error },
-    #[error("'{host}' has no address")]
-    NoAddress { host: String },
+    Unresolved {
+        host: String,
+        source: Arc<io::Error>,
+    },
+    #[error("the host has no address")]
+    NoAddress,
     #[error("{address} is not allowed")]
     Denied { address: IpAddr, why: &'static str },
     #[error("{address}: {source}")]
     Dial {
         address: SocketAddr,
-        source: io::Error,
+        source: Arc<io::Error>,
     },
-    #[error("no connection within {} ms", after.as_millis())]
-    TimedOut { after: Duration },
 }
 
-/// Returns true if an HTTP/2 server guarantees that it has not processed the request: it refused the
-/// stream, or began to close the connection before it (RFC 9113, section 8.7).
-pub(super) fn is_unprocessed(error: &legacy::Error) -> bool {
-    let Some(error) = find::<h2::Error>(error).filter(|error| error.is_remote()) else {
-        return false;
-    };
-    match error.reason() {
-        Some(h2::Reason::REFUSED_STREAM) => error.is_reset(),
-        Some(h2::Reason::NO_ERROR) => error.is_go_away(),
-        _ => false,
+impl ConnectError {
+    pub(super) fn dial(address: SocketAddr, source: io::Error) -> Self {
+        ConnectError::Dial {
+            address,
+            source: Arc::new(source),
+        }
+    }
+
+    /// Chooses between the failures of two addresses. That of TLS or a proxy explains more than that of
+    /// the operating system, which may only lack a route for IPv6.
+    pub(super) fn or_later(self, later: Self) -> Self {
+        match &self {
+            ConnectError::Dial { source, .. } if source.raw_os_error().is_none() => self,
+            _ => later,
+        }
     }
 }
 
 /// The first cause of type `T` in the chain.
-fn find<'a, T: Error + 'static>(error: &'a (dyn Error + 'static)) -> Option<&'a T> {
+pub(super) fn find<'a, T: Error + 'static>(error: &'a (dyn Error + 'static)) -> Option<&'a T> {
     causes(error).find_map(|cause| cause.downcast_ref())
 }
 
@@ -162,6 +176,7 @@ fn cause_of<'a>(error: &&'a (dyn Error + 'static)) -> Option<&'a (dyn Error + 's
     // that one, so the wrapped error is read first.
     match error
         .downcast_ref::<io::Error>()
+        .or_else(|| error.downcast_ref::<Arc<io::Error>>().map(Arc::as_ref))
         .and_then(io::Error::get_ref)
     {
         Some(inner) => Some(inner),
@@ -200,7 +215,7 @@ mod tests {
     fn a_refused_connection_names_the_port_and_its_cause_once() {
         let address = ([127, 0, 0, 1], 9001).into();
         let source = io::Error::from(io::ErrorKind::ConnectionRefused);
-        let error = SendError::from(ConnectError::Dial { address, source });
+        let error = SendError::from(ConnectError::dial(address, source));
         assert_eq!(
             error.to_string(),
             "cannot connect: 127.0.0.1:9001: connection refused"

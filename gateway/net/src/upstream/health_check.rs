@@ -1,22 +1,25 @@
 //! Asks the endpoints of a provider regularly if they work.
 //!
-//! `pingora-load-balancing` runs the checks and counts them: an endpoint fails after two
-//! failures in a row, and works again after one success. A check uses the connections and
-//! the rules of requests, so it reaches no other address than they do.
+//! Each address of an endpoint is checked. `pingora-load-balancing` runs the checks and counts them: an
+//! address fails after two failures in a row, and works again after one success. An endpoint works
+//! while one of its addresses does.
 
-use std::net::{Ipv4Addr, SocketAddr};
-use std::sync::{Mutex, PoisonError};
+use std::collections::{BTreeSet, HashMap};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use futures_util::future::join_all;
 use http::{Method, Request};
 use http_body_util::{BodyExt, Full, Limited};
-use pingora::lb::discovery::Static;
+use pingora::lb::discovery::ServiceDiscovery;
 use pingora::lb::health_check::HealthCheck;
-use pingora::lb::{Backend, Backends, Extensions};
-use pingora_core::{Error, ErrorType, OrErr};
+use pingora::lb::{Backend, Backends};
+use pingora_core::{Error, ErrorType, OkOrErr, OrErr};
 
+use super::client::Address;
 use super::endpoint::Endpoint;
+use super::{SendProgress, locked};
 
 /// Failures in a row after which an endpoint gets no requests.
 const FAILURES: usize = 2;
@@ -37,76 +40,75 @@ pub struct HealthCheckConfig {
 
 /// The checks of one provider's endpoints.
 pub struct HealthChecks {
-    endpoints: Vec<(Backend, Endpoint)>,
-    backends: Backends,
-    every: Duration,
+    endpoints: Vec<(Endpoint, Backends)>,
+    config: HealthCheckConfig,
     /// When the next ones begin; `None` while some run.
     next: Mutex<Option<Duration>>,
 }
 
-/// The place of an endpoint.
-#[derive(Clone, Copy)]
-struct Place(usize);
-
+#[derive(Clone)]
 struct EndpointCheck {
-    endpoints: Vec<Endpoint>,
+    endpoint: Endpoint,
     config: HealthCheckConfig,
 }
 
 impl HealthChecks {
-    pub(super) fn new(endpoints: Vec<Endpoint>, config: HealthCheckConfig) -> Self {
-        let backend = |place: usize| {
-            let mut ext = Extensions::new();
-            ext.insert(Place(place));
-            // Only identifies it: a check resolves the name as a request does.
-            let number = u16::try_from(place).unwrap_or(u16::MAX);
-            let address = SocketAddr::from((Ipv4Addr::UNSPECIFIED, number));
-            Backend {
-                addr: pingora_core::protocols::l4::socket::SocketAddr::Inet(address),
-                weight: 1,
-                ext,
-            }
-        };
-        let endpoints = endpoints.into_iter().enumerate();
-        let endpoints: Vec<_> = endpoints.map(|(place, it)| (backend(place), it)).collect();
-        let all = endpoints.iter().map(|(backend, _)| backend.clone());
-        let every = config.every;
-        let mut backends = Backends::new(Static::new(all.collect()));
-        backends.set_health_check(Box::new(EndpointCheck {
-            endpoints: endpoints
-                .iter()
-                .map(|(_, endpoint)| endpoint.clone())
-                .collect(),
-            config,
-        }));
+    pub(super) fn new(endpoints: &[Endpoint], config: &HealthCheckConfig) -> Self {
+        let endpoints = endpoints.iter().map(|endpoint| {
+            let check = Box::new(EndpointCheck {
+                endpoint: endpoint.clone(),
+                config: config.clone(),
+            });
+            let mut backends = Backends::new(check.clone());
+            backends.set_health_check(check);
+            (endpoint.clone(), backends)
+        });
         HealthChecks {
-            endpoints,
-            backends,
-            every,
+            endpoints: endpoints.collect(),
+            config: config.clone(),
             next: Mutex::new(Some(Duration::ZERO)),
         }
     }
 
     /// Returns true if it is time for checks. The caller then calls `run`.
     pub(super) fn take_due(&self, now: Duration) -> bool {
-        let mut next = self.next.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut next = locked(&self.next);
         next.take_if(|next| *next <= now).is_some()
     }
 
     /// Checks all endpoints once, and records the result. `began`: the time of the call.
     pub async fn run(&self, began: Duration) {
-        if self.backends.get_backend().is_empty() {
-            // The endpoints are known, so this cannot fail.
-            let _ = self.backends.update(|_| {}).await;
+        let all = self.endpoints.iter();
+        join_all(all.map(|(endpoint, backends)| self.check(endpoint, backends))).await;
+        *locked(&self.next) = Some(began + self.config.every);
+    }
+
+    async fn check(&self, endpoint: &Endpoint, backends: &Backends) {
+        // Without a lookup there are no addresses, and the endpoint fails.
+        let _ = tokio::time::timeout(self.config.timeout, backends.update(|_| {})).await;
+        backends.run_health_check(true).await;
+        let all = backends.get_backend();
+        let (working, failing): (Vec<_>, Vec<_>) = all.iter().partition(|it| backends.ready(it));
+        for address in failing.into_iter().filter_map(Address::of) {
+            // Until after the next check.
+            address.eject_for(2 * self.config.every + self.config.timeout);
         }
-        self.backends.run_health_check(true).await;
-        let mut next = self.next.lock().unwrap_or_else(PoisonError::into_inner);
-        *next = Some(began + self.every);
-        drop(next);
-        for (backend, endpoint) in &self.endpoints {
-            let health = &endpoint.state.health;
-            health.set_passes_checks(self.backends.ready(backend));
-        }
+        endpoint.state.health.set_passes_checks(!working.is_empty());
+    }
+}
+
+#[async_trait]
+impl ServiceDiscovery for EndpointCheck {
+    async fn discover(&self) -> pingora_core::Result<(BTreeSet<Backend>, HashMap<u64, bool>)> {
+        let connector = &self.endpoint.client.connector;
+        connector
+            .resolve()
+            .await
+            .or_err(ErrorType::ConnectNoRoute, "health check")?;
+        Ok((
+            Arc::unwrap_or_clone(connector.addresses.backends()),
+            HashMap::new(),
+        ))
     }
 }
 
@@ -119,15 +121,17 @@ impl std::fmt::Debug for HealthChecks {
 #[async_trait]
 impl HealthCheck for EndpointCheck {
     async fn check(&self, target: &Backend) -> pingora_core::Result<()> {
-        let place = target.ext.get::<Place>().map_or(0, |place| place.0);
-        let Some(endpoint) = self.endpoints.get(place) else {
-            return Error::e_explain(ErrorType::InternalError, "unknown endpoint");
-        };
+        let endpoint = &self.endpoint;
+        let address = target
+            .as_inet()
+            .or_err(ErrorType::InternalError, "no IP address")?;
         let mut request = Request::new(Full::default());
         *request.method_mut() = Method::GET;
         *request.uri_mut() = endpoint.server_uri(&self.config.path);
         let checking = async {
-            let response = endpoint.send(request).await;
+            let response = endpoint
+                .send_with(request, SendProgress::only(*address))
+                .await;
             let response = response.or_err(ErrorType::ConnectError, "health check")?;
             let status = response.status();
             // Read to its end, so that the connection can be reused.
@@ -143,9 +147,10 @@ impl HealthCheck for EndpointCheck {
 
     /// The subject of Pingora's log line about a failed check.
     fn backend_summary(&self, target: &Backend) -> String {
-        let place = target.ext.get::<Place>().map_or(0, |place| place.0);
-        let endpoint = self.endpoints.get(place);
-        endpoint.map_or_else(String::new, |it| format!("endpoint {}", it.config.base_url))
+        format!(
+            "endpoint {} at {}",
+            self.endpoint.config.base_url, target.addr
+        )
     }
 
     fn health_threshold(&self, success: bool) -> usize {

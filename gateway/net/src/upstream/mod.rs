@@ -1,15 +1,12 @@
 //! The HTTP client for all requests to providers.
 //!
-//! A request goes only to the provider's own `base_url`: the resolved address is
-//! checked, redirects are not followed, proxy variables of the environment are
-//! ignored, and certificates are always verified. A response that arrives while
-//! the request is still being sent is delivered. Failures before the head of a
-//! response are `SendError`s.
+//! A request goes only to the provider's own `base_url`, directly or through a configured proxy. The
+//! resolved address is checked, redirects are not followed, and certificates are always verified. A
+//! response that arrives while the request is still being sent is delivered.
 
 mod base_path;
 mod client;
 pub mod cloud;
-mod connector;
 mod cooldown;
 mod egress;
 mod endpoint;
@@ -17,7 +14,6 @@ mod error;
 mod grpc;
 mod health;
 mod health_check;
-mod http1;
 mod notice;
 mod oauth;
 mod pool;
@@ -25,16 +21,14 @@ mod renewal;
 mod response_body;
 mod secret;
 mod send_progress;
-mod stream_balancer;
-mod stream_limit;
 #[cfg(test)]
 mod tests;
 
 use std::num::NonZeroU32;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-pub use client::trust_cas_in;
+pub use client::{ClientIdentity, ClientTls, ProxyChoice, trust_cas_in};
 use cloud::{CloudAuth, CloudCredential};
 pub use cooldown::{Availability, Cooldown, CooldownCause, CooldownReason, Cooldowns};
 pub use egress::{EgressRule, is_loopback_host};
@@ -49,7 +43,7 @@ use http::HeaderName;
 pub use notice::{CooldownSharing, apply_notice};
 pub use oauth::{oauth_error_code, oauth_token_request};
 use policy::RetryPolicy;
-pub use pool::{ClientPool, OwnConnections};
+pub use pool::ClientPool;
 pub use renewal::{Renewal, token_seconds};
 pub use response_body::{ResponseBody, ResponseError};
 pub use secret::{SECRET_MIN, Secret, mask_secrets};
@@ -98,8 +92,10 @@ pub struct UpstreamConfig {
     pub pass_client_credential: bool,
     /// Forwards the headers that identify the end user.
     pub forward_identity_headers: bool,
-    /// Additional CAs, in PEM.
-    pub ca_pem: Option<Arc<[u8]>>,
+    /// Additional CAs, and a client certificate.
+    pub tls: ClientTls,
+    /// The outbound proxy.
+    pub proxy: ProxyChoice,
     /// HTTP version to use.
     pub http2: Http2,
 }
@@ -117,19 +113,6 @@ pub struct Timeouts {
     pub total: ResponseTimeout,
     /// A stream whose output begins more slowly is given up for another choice.
     pub min_tokens_per_second: Option<NonZeroU32>,
-}
-
-impl Timeouts {
-    /// Timeouts of a service that is no provider: one for the connection and one for everything else.
-    pub fn simple(connect: Duration, exchange: Duration) -> Self {
-        Timeouts {
-            connect,
-            first_byte: ResponseTimeout::both(exchange),
-            idle: exchange,
-            total: ResponseTimeout::both(exchange),
-            min_tokens_per_second: None,
-        }
-    }
 }
 
 /// A timeout for each kind of response.
@@ -336,4 +319,9 @@ impl Upstream {
         }
         failed
     }
+}
+
+/// Ignores poisoning: no change under these locks can be left half done.
+fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -4,29 +4,24 @@
 //! and so do two revisions of one provider: a reload keeps connections warm.
 //! The process has one `ClientPool`. Its mutex is locked when a configuration is
 //! resolved, never by a request.
-//!
-//! Hyper runs a connection on the runtime whose request opened it. Runtimes may
-//! share the pool, but a connection ends with its runtime; requests on it then
-//! fail with `SendError::Closed`. The proxy's runtimes live as long as the
-//! process serves.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::collections::hash_map::Entry;
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use gateway_protocol::vendor::ResponsesApi;
 use http::Uri;
 use http::uri::PathAndQuery;
-use policy::{Dialect, RetryPolicy};
+use policy::Dialect;
 
-use super::client::{Client, ClientKey, origin};
+use super::client::{Client, ClientKey, ClientTls};
 use super::cloud::CloudCredential;
 use super::egress::EgressRule;
 use super::endpoint::{Endpoint, EndpointConfig, EndpointState};
 use super::error::UpstreamError;
 use super::health::TargetHealth;
 use super::health_check::HealthChecks;
-use super::{Http2, Retries, Timeouts, Upstream, UpstreamConfig};
+use super::{Upstream, UpstreamConfig, locked};
 use crate::clock;
 
 /// The states of endpoints, by the provider's name and the base URL.
@@ -47,31 +42,6 @@ pub struct ClientPool {
     cloud_credentials: Mutex<CloudCredentials>,
 }
 
-/// Connections that requests do not use, for background work on another runtime.
-#[derive(Debug, Default)]
-pub struct OwnConnections(HashMap<ClientKey, Arc<Client>>);
-
-/// Most origins with connections of their own.
-const OWN_MAX: usize = 256;
-
-impl OwnConnections {
-    /// Returns the same address with these connections.
-    ///
-    /// # Errors
-    /// The connection settings are invalid.
-    pub fn endpoint(&mut self, endpoint: &Endpoint) -> Result<Endpoint, UpstreamError> {
-        if let Some(client) = self.0.get(&endpoint.key) {
-            return Ok(endpoint.with_client(client.clone()));
-        }
-        if self.0.len() >= OWN_MAX {
-            self.0.clear();
-        }
-        let client = Client::new(&endpoint.key)?;
-        self.0.insert(endpoint.key.clone(), client.clone());
-        Ok(endpoint.with_client(client))
-    }
-}
-
 impl ClientPool {
     /// An empty pool.
     pub fn new() -> Self {
@@ -83,7 +53,7 @@ impl ClientPool {
     pub fn upstream(&self, config: UpstreamConfig) -> Result<Upstream, UpstreamError> {
         let cloud = self.cloud_credential(&config);
         let endpoints = config.endpoints.iter();
-        let endpoints = endpoints.map(|endpoint| self.endpoint(&config, endpoint.clone()));
+        let endpoints = endpoints.map(|endpoint| self.provider_endpoint(&config, endpoint.clone()));
         let endpoints = endpoints.map(|endpoint| Ok(endpoint?.with_cloud(cloud.clone())));
         let endpoints: Vec<Endpoint> = endpoints.collect::<Result<_, UpstreamError>>()?;
         let mut known = locked(&self.credentials);
@@ -93,15 +63,10 @@ impl ClientPool {
         });
         let credentials = credentials.collect();
         drop(known);
-        let checks = match &config.health_check {
-            None => None,
-            Some(settings) => {
-                let own = endpoints.iter();
-                let own = own.map(|it| Ok(it.with_client(Client::new(&it.key)?)));
-                let own: Vec<Endpoint> = own.collect::<Result<_, UpstreamError>>()?;
-                Some(HealthChecks::new(own, settings.clone()))
-            }
-        };
+        let checks = config
+            .health_check
+            .as_ref()
+            .map(|it| HealthChecks::new(&endpoints, it));
         Ok(Upstream::new(config, endpoints, credentials, checks, cloud))
     }
 
@@ -126,25 +91,33 @@ impl ClientPool {
         Some(new)
     }
 
-    fn endpoint(
+    fn provider_endpoint(
         &self,
         config: &UpstreamConfig,
         endpoint: EndpointConfig,
     ) -> Result<Endpoint, UpstreamError> {
-        let key = key(config, &endpoint.base_url)?;
-        let mut clients = self.lock();
-        let client = match clients.get(&key) {
-            Some(client) => client.clone(),
-            None => {
-                let client = Client::new(&key)?;
-                clients.insert(key.clone(), client.clone());
-                client
-            }
+        let url = &endpoint.base_url;
+        let key = ClientKey {
+            tls: config.tls.clone(),
+            proxy: config.proxy.clone(),
+            http2: config.http2,
+            ..ClientKey::new(url, config.egress.clone(), config.timeouts.connect)?
         };
-        drop(clients);
-        let of = (config.name.clone(), endpoint.base_url.clone());
+        if url.query().is_some() {
+            let (url, reason) = (key.authority.to_string(), "must not contain a query");
+            return Err(UpstreamError::BaseUrl { url, reason });
+        }
+        let client = self.client(key)?;
+        let of = (config.name.clone(), url.clone());
         let state = locked(&self.endpoints).entry(of).or_default().clone();
-        Ok(Endpoint::new(endpoint, config.dialect, key, client, state))
+        Ok(Endpoint::new(endpoint, config.dialect, client, state))
+    }
+
+    fn client(&self, key: ClientKey) -> Result<Arc<Client>, UpstreamError> {
+        Ok(match self.lock().entry(key.clone()) {
+            Entry::Occupied(known) => Arc::clone(known.get()),
+            Entry::Vacant(free) => Arc::clone(free.insert(Client::new(key)?)),
+        })
     }
 
     /// Returns a client that fetches documents from an `http` or `https` URL,
@@ -154,26 +127,24 @@ impl ClientPool {
     /// The URL cannot be used.
     pub fn documents(
         &self,
-        name: &str,
         uri: &Uri,
         allow_private_addresses: bool,
-        timeouts: Timeouts,
+        connect_timeout: Duration,
     ) -> Result<Endpoint, UpstreamError> {
         let egress = EgressRule::new(allow_private_addresses);
-        self.server(name, uri, egress, timeouts, None)
+        self.server(uri, egress, connect_timeout, ClientTls::default())
     }
 
-    /// The same for a server whose certificate an authority in `ca_pem` may have issued.
+    /// The same for a server with TLS settings of its own.
     ///
     /// # Errors
     /// The URL or the certificates cannot be used.
     pub fn server(
         &self,
-        name: &str,
         uri: &Uri,
         egress: EgressRule,
-        timeouts: Timeouts,
-        ca_pem: Option<Arc<[u8]>>,
+        connect_timeout: Duration,
+        tls: ClientTls,
     ) -> Result<Endpoint, UpstreamError> {
         let mut origin = uri.clone().into_parts();
         origin.path_and_query = Some(PathAndQuery::from_static("/"));
@@ -182,35 +153,16 @@ impl ClientPool {
             reason: "must begin with http:// or https:// and name a host",
         })?;
         let endpoint = EndpointConfig::only(base_url);
-        let config = UpstreamConfig {
-            name: name.into(),
-            dialect: Dialect::OpenAi,
-            endpoints: Vec::new(),
-            health_check: None,
-            session_header: None,
-            egress,
-            credentials: Vec::new(),
-            auth: None,
-            timeouts,
-            // The caller fetches again when the next refresh is due.
-            retries: Retries {
-                max: 0,
-                backoff_min: Duration::ZERO,
-                backoff_max: Duration::ZERO,
-                policy: RetryPolicy::default(),
-            },
-            responses_api: ResponsesApi::Passed,
-            usage_in_stream: false,
-            complete_on_disconnect: None,
-            vendor: None,
-            profile: None,
-            is_hosted: false,
-            pass_client_credential: false,
-            forward_identity_headers: false,
-            ca_pem,
-            http2: Http2::Auto,
+        let key = ClientKey {
+            tls,
+            ..ClientKey::new(uri, egress, connect_timeout)?
         };
-        self.endpoint(&config, endpoint)
+        Ok(Endpoint::new(
+            endpoint,
+            Dialect::OpenAi,
+            self.client(key)?,
+            Arc::default(),
+        ))
     }
 
     /// Drops the clients that no upstream in `live` uses, and what is known of endpoints
@@ -218,7 +170,7 @@ impl ClientPool {
     pub fn retain(&self, live: &[Arc<Upstream>]) {
         self.lock().retain(|key, _| {
             let mut endpoints = live.iter().flat_map(|upstream| upstream.endpoints.iter());
-            endpoints.any(|endpoint| endpoint.key == *key)
+            endpoints.any(|endpoint| endpoint.client.key() == key)
         });
         locked(&self.endpoints).retain(|_, state| Arc::strong_count(state) > 1);
         locked(&self.credentials).retain(|_, state| Arc::strong_count(state) > 1);
@@ -238,22 +190,4 @@ impl ClientPool {
     fn lock(&self) -> MutexGuard<'_, HashMap<ClientKey, Arc<Client>>> {
         locked(&self.clients)
     }
-}
-
-/// Every change of the maps is one statement, so a panic while the lock is held
-/// cannot leave half of one.
-fn locked<T>(map: &Mutex<T>) -> MutexGuard<'_, T> {
-    map.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-fn key(config: &UpstreamConfig, base_url: &Uri) -> Result<ClientKey, UpstreamError> {
-    let (scheme, authority) = origin(base_url)?;
-    Ok(ClientKey {
-        scheme,
-        authority,
-        ca_pem: config.ca_pem.clone(),
-        rule: config.egress.clone(),
-        connect_timeout: config.timeouts.connect,
-        http2: config.http2,
-    })
 }

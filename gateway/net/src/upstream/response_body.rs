@@ -7,12 +7,10 @@ use bytes::Bytes;
 use gateway_protocol::bedrock::{EventStreamDecoder, InvalidFrame, StreamOperation};
 use http::Response;
 use http::header::{self, HeaderValue};
-use http_body::{Body, Frame, SizeHint};
-use hyper::body::Incoming;
+use http_body::{Body, Frame};
 
+use super::client::WireBody;
 use super::error::BoxError;
-use super::http1::Http1Body;
-use super::stream_balancer::StreamPermit;
 
 /// The content type of Bedrock's streams.
 const EVENT_STREAM_TYPE: &[u8] = b"application/vnd.amazon.eventstream";
@@ -43,32 +41,14 @@ pub struct ResponseBody {
     decoder: Option<EventStreamDecoder>,
 }
 
-/// A body as one of the HTTP clients returns it.
-#[derive(Debug)]
-pub(super) enum WireBody {
-    Plain(Http1Body),
-    Hyper {
-        body: Incoming,
-        _permit: StreamPermit,
-    },
-}
-
-impl WireBody {
-    fn poll_frame(
-        &mut self,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
-        match self {
-            WireBody::Plain(body) => body
-                .poll_data(context)
-                .map_ok(Frame::data)
-                .map_err(Into::into),
-            WireBody::Hyper { body, .. } => Pin::new(body).poll_frame(context).map_err(Into::into),
+impl ResponseBody {
+    pub(super) fn new(body: WireBody) -> Self {
+        ResponseBody {
+            body: Box::new(body),
+            decoder: None,
         }
     }
-}
 
-impl ResponseBody {
     /// Takes the body of a response to `operation`. The headers of one with binary events are
     /// changed to those of server-sent events.
     pub(super) fn from_response(
@@ -100,34 +80,22 @@ impl Body for ResponseBody {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, ResponseError>>> {
         let this = &mut *self;
-        let frame = match ready!(this.body.poll_frame(context)) {
+        let data = match ready!(this.body.poll_data(context)) {
             None => {
                 let rest = this.decoder.take().map_or(Ok(()), |decoder| decoder.end());
                 return Poll::Ready(rest.err().map(|error| Err(error.into())));
             }
-            Some(frame) => frame?,
+            Some(data) => data?,
         };
-        let (Some(decoder), Some(data)) = (&mut this.decoder, frame.data_ref()) else {
-            return Poll::Ready(Some(Ok(frame)));
+        let Some(decoder) = &mut this.decoder else {
+            return Poll::Ready(Some(Ok(Frame::data(data))));
         };
         let mut events = Vec::with_capacity(data.len());
-        decoder.push(data, &mut events)?;
+        decoder.push(&data, &mut events)?;
         Poll::Ready(Some(Ok(Frame::data(events.into()))))
     }
 
     fn is_end_stream(&self) -> bool {
-        self.decoder.is_none()
-            && match &*self.body {
-                WireBody::Plain(body) => body.is_end_stream(),
-                WireBody::Hyper { body, .. } => body.is_end_stream(),
-            }
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        match &*self.body {
-            _ if self.decoder.is_some() => SizeHint::default(),
-            WireBody::Plain(body) => body.size_hint(),
-            WireBody::Hyper { body, .. } => body.size_hint(),
-        }
+        self.decoder.is_none() && self.body.is_end_stream()
     }
 }

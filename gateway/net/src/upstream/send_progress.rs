@@ -1,56 +1,60 @@
-//! Records if a request has begun to leave, which decides how a timeout is
-//! handled.
+//! How far the attempts of a request have got, and where they failed.
 
-use std::pin::Pin;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::task::{Context, Poll};
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex};
 
-use bytes::Bytes;
-use http_body::{Body, Frame, SizeHint};
-use http_body_util::Full;
+use super::client::Address;
+use super::locked;
 
-/// Shows if a provider may have received a request. This is set once a connection
-/// has accepted the head; it may stay unset for a request without a body.
-#[derive(Clone, Debug, Default)]
-pub struct SendProgress(Arc<AtomicBool>);
+/// Outlives the future of an attempt, so it can be read after a timeout. Attempts that share one
+/// take different addresses.
+#[derive(Debug, Default)]
+pub struct SendProgress {
+    /// The address whose connection has accepted the current attempt.
+    current: Mutex<Option<Arc<Address>>>,
+    failed: Mutex<Vec<SocketAddr>>,
+    /// The one address that the request is for.
+    pub(super) only: Option<SocketAddr>,
+}
 
 impl SendProgress {
-    /// Returns true if the request has begun to leave.
+    pub(super) fn only(address: SocketAddr) -> Self {
+        SendProgress {
+            only: Some(address),
+            ..Self::default()
+        }
+    }
+
+    /// Returns true if the provider may have received the current attempt.
     pub fn started(&self) -> bool {
-        self.0.load(Ordering::Relaxed)
+        locked(&self.current).is_some()
     }
 
-    pub(super) fn note_started(&self) {
-        self.0.store(true, Ordering::Relaxed);
-    }
-}
-
-/// A request body that records its first read, which happens only after a
-/// connection has accepted the head.
-#[derive(Debug)]
-pub(super) struct TrackedBody {
-    pub(super) body: Full<Bytes>,
-    pub(super) progress: SendProgress,
-}
-
-impl Body for TrackedBody {
-    type Data = Bytes;
-    type Error = std::convert::Infallible;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
-        self.progress.note_started();
-        Pin::new(&mut self.body).poll_frame(context)
+    /// Counts the current attempt as a failure of its address. The client does so itself for a lost
+    /// connection or a status from 500.
+    pub fn note_failure(&self) {
+        if let Some(address) = &*locked(&self.current) {
+            address.record(true);
+            locked(&self.failed).push(address.socket);
+        }
     }
 
-    fn is_end_stream(&self) -> bool {
-        self.body.is_end_stream()
+    pub(super) fn begin_attempt(&self) {
+        *locked(&self.current) = None;
     }
 
-    fn size_hint(&self) -> SizeHint {
-        self.body.size_hint()
+    pub(super) fn note_started(&self, address: &Arc<Address>) {
+        *locked(&self.current) = Some(Arc::clone(address));
+    }
+
+    pub(super) fn failures_at(&self, address: SocketAddr) -> usize {
+        locked(&self.failed)
+            .iter()
+            .filter(|it| **it == address)
+            .count()
+    }
+
+    pub(super) fn excludes(&self, address: SocketAddr) -> bool {
+        self.only.is_some_and(|only| only != address)
     }
 }

@@ -1,3 +1,5 @@
+mod addresses;
+mod http1;
 mod http2;
 
 use std::net::SocketAddr;
@@ -13,6 +15,25 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
 use super::*;
+
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// Lets the timers of the client run as if this time had passed.
+async fn skip_seconds(seconds: u64) {
+    tokio::time::pause();
+    for _ in 0..2 * seconds {
+        tokio::time::advance(Duration::from_millis(500)).await;
+        tokio::task::yield_now().await;
+    }
+    tokio::time::resume();
+}
+
+fn trusting(ca: Arc<[u8]>) -> ClientTls {
+    ClientTls {
+        ca_pem: Some(ca),
+        identity: None,
+    }
+}
 
 fn config(base_url: &str) -> UpstreamConfig {
     UpstreamConfig {
@@ -45,7 +66,8 @@ fn config(base_url: &str) -> UpstreamConfig {
         is_hosted: false,
         pass_client_credential: false,
         forward_identity_headers: false,
-        ca_pem: None,
+        tls: ClientTls::default(),
+        proxy: ProxyChoice::Direct,
         http2: Http2::Auto,
     }
 }
@@ -165,10 +187,10 @@ fn base_urls_that_cannot_be_sent_to_are_refused() {
         assert!(!error.to_string().contains("secret"), "{error}");
     }
     let mut without_ca = config("https://a.example");
-    without_ca.ca_pem = Some(Arc::from(&b"no certificate"[..]));
+    without_ca.tls = trusting(Arc::from(&b"no certificate"[..]));
     assert!(matches!(
         pool.upstream(without_ca),
-        Err(UpstreamError::Ca(_))
+        Err(UpstreamError::Certificate("ca"))
     ));
     assert!(pool.is_empty());
 }
@@ -419,7 +441,7 @@ async fn certificates_are_verified_against_the_authorities_and_the_name() {
     let (ca, server) = certificates();
     let port = tls_server(server).await.port();
     let mut trusted = config(&format!("https://localhost:{port}"));
-    trusted.ca_pem = Some(Arc::clone(&ca));
+    trusted.tls = trusting(Arc::clone(&ca));
     let trusted = upstream(trusted);
     let response = trusted.send(post(&trusted, "{}")).await.unwrap();
     assert_eq!(
@@ -428,7 +450,7 @@ async fn certificates_are_verified_against_the_authorities_and_the_name() {
     );
 
     let mut wrong_name = config(&format!("https://127.0.0.1:{port}"));
-    wrong_name.ca_pem = Some(ca);
+    wrong_name.tls = trusting(ca);
     let unknown_authority = config(&format!("https://localhost:{port}"));
     for refused in [wrong_name, unknown_authority] {
         let refused = upstream(refused);

@@ -54,6 +54,8 @@ struct ChoiceTarget<'a> {
     is_last_resort: bool,
     /// Another choice is left, so a slow one can be given up.
     has_alternative: bool,
+    /// Shared by its attempts, so that a retry takes another address.
+    progress: SendProgress,
 }
 
 /// What an attempt leads to.
@@ -102,6 +104,7 @@ pub(crate) async fn send_with_failover(
             deadline,
             is_last_resort,
             has_alternative: !queue.is_empty(),
+            progress: SendProgress::default(),
         };
         let failure = match try_choice(session, ctx, account, outgoing, target).await? {
             Ok(response) => return Ok(response),
@@ -297,12 +300,12 @@ async fn send_once(
     account.begin_attempt(served(&ctx.live, choice.choice.model, upstream, target));
     let stream = account.request.stream;
     let first_byte = now + upstream.config.timeouts.first_byte.select(stream);
-    let send = SendProgress::default();
+    let send = &choice.progress;
     let has_own_credential = request.headers().values().any(HeaderValue::is_sensitive);
     let endpoint = &upstream.endpoints[target.endpoint];
     let mut active = upstream.begin(endpoint, has_own_credential.then_some(target.credential));
     let query = written.query.as_deref();
-    let calling = endpoint.send_to(request, written.prefix, &written.path, query, &send);
+    let calling = endpoint.send_to(request, written.prefix, &written.path, query, send);
     let sending = tokio::time::timeout_at(first_byte.min(deadline).into(), calling);
     let mut is_gone = false;
     let must_complete = || send.started() && account.must_complete();
@@ -342,7 +345,7 @@ async fn send_once(
             Err(AttemptError::ErrorResponse(Box::new(error)))
         }
         Ok(Err(error)) => Err(AttemptError::Send(error)),
-        Err(_) => Err(on_timeout(endpoint, &send, deadline <= first_byte)),
+        Err(_) => Err(on_timeout(endpoint, send, deadline <= first_byte)),
     };
     let failure = tried.as_ref().err();
     let outcome = failure.map_or("answered", AttemptError::label);
@@ -383,6 +386,7 @@ fn on_timeout(
     send: &SendProgress,
     is_total: bool,
 ) -> AttemptError {
+    send.note_failure();
     endpoint.drain_connections();
     match (send.started(), is_total) {
         (false, _) => AttemptError::Send(SendError::ConnectTimeout),
@@ -430,6 +434,9 @@ async fn open(
         }
         false => opening::read_whole(&parts, body, endpoint).await,
     };
+    if !matches!(begins, Opening::Output) {
+        choice.progress.note_failure();
+    }
     let now = ctx.services.clock.now();
     Err(match begins {
         Opening::Output => return Ok((parts, body)),

@@ -8,7 +8,7 @@ use std::num::NonZeroU32;
 use std::time::Duration;
 
 use bytes::Bytes;
-use gateway_net::upstream::ResponseBody;
+use gateway_net::upstream::{ResponseBody, ResponseError};
 use gateway_protocol::meter::{EVENT_HELD_MAX, EventSplitter, Meter};
 use gateway_protocol::openai::responses;
 use gateway_protocol::{Endpoint, event_stream};
@@ -90,8 +90,8 @@ pub(crate) async fn read_whole(
                 held += data.len();
                 ahead.push_back(Ok(data));
             }
-            Ok(Some(Err(_))) => {
-                ahead.push_back(Err(()));
+            Ok(Some(Err(error))) => {
+                ahead.push_back(Err(error));
                 break Opening::Lost;
             }
         }
@@ -121,12 +121,12 @@ fn is_always_json(endpoint: Endpoint) -> bool {
     )
 }
 
-fn is_markup(read: &VecDeque<Result<Bytes, ()>>) -> bool {
+fn is_markup(read: &VecDeque<Result<Bytes, ResponseError>>) -> bool {
     let mut bytes = read.iter().flatten().flatten();
     bytes.find(|byte| !byte.is_ascii_whitespace()) == Some(&b'<')
 }
 
-fn is_cut_short(parts: &Parts, read: &VecDeque<Result<Bytes, ()>>) -> bool {
+fn is_cut_short(parts: &Parts, read: &VecDeque<Result<Bytes, ResponseError>>) -> bool {
     let coding = parts.headers.get(header::CONTENT_ENCODING);
     let kind = parts.headers.get(header::CONTENT_TYPE);
     let is_json = kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/json"));
@@ -146,7 +146,7 @@ fn is_cut_short(parts: &Parts, read: &VecDeque<Result<Bytes, ()>>) -> bool {
 }
 
 /// Returns true if a body is an error. Some servers send the status 200 before they know.
-fn is_error(read: &VecDeque<Result<Bytes, ()>>, endpoint: Endpoint) -> bool {
+fn is_error(read: &VecDeque<Result<Bytes, ResponseError>>, endpoint: Endpoint) -> bool {
     if endpoint == Endpoint::Responses && responses::has_failed_unbilled(&joined(read)) {
         return true;
     }
@@ -160,7 +160,7 @@ fn is_error(read: &VecDeque<Result<Bytes, ()>>, endpoint: Endpoint) -> bool {
 }
 
 /// Most short bodies arrive in one part, which is not copied.
-fn joined(read: &VecDeque<Result<Bytes, ()>>) -> Bytes {
+fn joined(read: &VecDeque<Result<Bytes, ResponseError>>) -> Bytes {
     if let (1, Some(Ok(only))) = (read.len(), read.front()) {
         return only.clone();
     }
@@ -194,8 +194,8 @@ pub(crate) async fn read(
             Err(_) if is_measuring => break Opening::Slow,
             Err(_) => break Opening::Output,
             Ok(Some(Ok(frame))) => frame.into_data().unwrap_or_default(),
-            Ok(Some(Err(_))) => {
-                ahead.push_back(Err(()));
+            Ok(Some(Err(error))) => {
+                ahead.push_back(Err(error));
                 break Opening::Lost;
             }
             Ok(None) => {

@@ -37,7 +37,7 @@ pub(super) async fn exchange(
         let Some(frame) = frame.map_err(|_| lost("the response stalled"))? else {
             break;
         };
-        let frame = frame.map_err(|()| lost("the response broke off"))?;
+        let frame = frame.map_err(|_| lost("the response broke off"))?;
         document.extend_from_slice(&frame.into_data().unwrap_or_default());
         if document.len() > DOCUMENT_MAX {
             return Err(lost("the response is too long"));

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cluster::{OBJECT_TEXT_BYTES, StoredObject};
-use gateway_net::upstream::Endpoint;
 use http_body_util::{BodyExt, Limited};
 use policy::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -49,12 +48,11 @@ impl StoredFile {
 pub(crate) async fn described_file(
     services: &Services,
     account: &ObjectAccount,
-    endpoint: &Endpoint,
     owner: &str,
     id: &str,
     now: Timestamp,
 ) -> StoredObject {
-    let described = description(services, account, endpoint, id);
+    let described = description(services, account, id);
     let described = tokio::time::timeout(DESCRIPTION_WAIT, described).await;
     let description = described.ok().flatten();
     StoredObject {
@@ -63,14 +61,9 @@ pub(crate) async fn described_file(
     }
 }
 
-async fn description(
-    services: &Services,
-    account: &ObjectAccount,
-    endpoint: &Endpoint,
-    id: &str,
-) -> Option<Bytes> {
+async fn description(services: &Services, account: &ObjectAccount, id: &str) -> Option<Bytes> {
     let path = format!("/files/{id}");
-    let response = account.get(services, id, endpoint, &path).await;
+    let response = account.get(services, id, &path).await;
     let response = response.filter(|it| it.status().is_success())?;
     let body = Limited::new(response.into_body(), OBJECT_TEXT_BYTES);
     Some(body.collect().await.ok()?.to_bytes())

@@ -82,17 +82,7 @@ pub(super) async fn result_files(
     let mut files = Vec::new();
     for id in state_of(kind, batch).files() {
         if !ctx.services.objects.is_recent(owner, id) {
-            files.push(
-                described_file(
-                    &ctx.services,
-                    account,
-                    account.endpoint(),
-                    owner,
-                    id,
-                    ctx.started_at,
-                )
-                .await,
-            );
+            files.push(described_file(&ctx.services, account, owner, id, ctx.started_at).await);
         }
     }
     files

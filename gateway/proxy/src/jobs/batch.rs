@@ -8,7 +8,6 @@ use std::sync::Arc;
 use cluster::{Basis, EndReason, UsageDetails};
 use gateway_config::live::LiveConfig;
 use gateway_config::prices::is_same_model;
-use gateway_net::upstream::Endpoint;
 use gateway_protocol::meter::{Meter, ServedBy};
 use gateway_protocol::request::batch::TIER;
 use gateway_protocol::{BatchState, PriceTerms, anthropic, openai};
@@ -34,11 +33,10 @@ pub(super) async fn ask(
     job: &Job,
     estimate: &BatchEstimate,
     account: &ObjectAccount,
-    endpoint: &Endpoint,
 ) -> Option<JobResult> {
     let kind = ObjectKind::named(&job.object.kind)?;
     let path = format!("{}/{}", kind.collection(), job.object.id);
-    let (status, body) = get(services, job, account, endpoint, &path).await?;
+    let (status, body) = get(services, job, account, &path).await?;
     match status {
         StatusCode::OK => {}
         // Its owner has deleted it.
@@ -66,7 +64,7 @@ pub(super) async fn ask(
         (Some(results), by_sums) => {
             let mut bill = BatchBill::new(services, job, estimate);
             let id = &job.details.record.request_id;
-            let response = account.get(services, id, endpoint, &results).await?;
+            let response = account.get(services, id, &results).await?;
             let is_read = read_results(response, kind, &state, &mut bill).await?;
             match by_sums {
                 Some(by_sums) if !is_read || !bill.is_exact && bill.cost < by_sums.cost => {
@@ -83,7 +81,7 @@ pub(super) async fn ask(
     let mut objects = Vec::new();
     for id in state.files() {
         let now = services.clock.now();
-        objects.push(described_file(services, account, endpoint, &job.object.owner, id, now).await);
+        objects.push(described_file(services, account, &job.object.owner, id, now).await);
     }
     Some(JobResult {
         objects,

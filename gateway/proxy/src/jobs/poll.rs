@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cluster::StoredObject;
-use gateway_net::upstream::Endpoint;
 use http::StatusCode;
 use http_body_util::{BodyExt, Limited};
 
@@ -29,18 +28,13 @@ const GIVE_UP: Duration = Duration::from_secs(3 * 86_400);
 pub(crate) async fn poll_now(services: &Services, object: &Arc<StoredObject>) {
     let account = ObjectAccount::configured(&services.live.load(), object);
     if let (Some(job), Some(account)) = (Job::read(Arc::clone(object)), account) {
-        poll(services, &job, &account, account.endpoint()).await;
+        poll(services, &job, &account).await;
     }
 }
 
 /// Polls a job, and settles it if it has ended. Returns false if it still runs.
-pub(super) async fn poll(
-    services: &Services,
-    job: &Job,
-    account: &ObjectAccount,
-    endpoint: &Endpoint,
-) -> bool {
-    let asking = ask(services, job, account, endpoint);
+pub(super) async fn poll(services: &Services, job: &Job, account: &ObjectAccount) -> bool {
+    let asking = ask(services, job, account);
     let limit = match job.details.batch {
         Some(_) => BATCH_POLL_TIME,
         None => POLL_TIME,
@@ -68,17 +62,12 @@ pub(super) fn give_up(services: &Services, job: &Job) -> bool {
 }
 
 /// Returns how the job ended; `None` if it still runs, or the provider does not say.
-async fn ask(
-    services: &Services,
-    job: &Job,
-    account: &ObjectAccount,
-    endpoint: &Endpoint,
-) -> Option<JobResult> {
+async fn ask(services: &Services, job: &Job, account: &ObjectAccount) -> Option<JobResult> {
     if let Some(estimate) = &job.details.batch {
-        return batch::ask(services, job, estimate, account, endpoint).await;
+        return batch::ask(services, job, estimate, account).await;
     }
     let path = format!("/responses/{}", job.object.id);
-    let (status, body) = get(services, job, account, endpoint, &path).await?;
+    let (status, body) = get(services, job, account, &path).await?;
     match status {
         StatusCode::OK => response::read(services, job, &body),
         // Its owner has deleted it.
@@ -92,11 +81,10 @@ pub(super) async fn get(
     services: &Services,
     job: &Job,
     account: &ObjectAccount,
-    endpoint: &Endpoint,
     path: &str,
 ) -> Option<(StatusCode, Bytes)> {
     let id = &job.details.record.request_id;
-    let response = account.get(services, id, endpoint, path).await?;
+    let response = account.get(services, id, path).await?;
     let (parts, body) = response.into_parts();
     let body = Limited::new(body, BODY_MAX).collect().await.ok()?;
     Some((parts.status, body.to_bytes()))

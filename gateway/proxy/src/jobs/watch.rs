@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::StoredObjects;
-use gateway_net::upstream::OwnConnections;
 use gateway_protocol::PriceTerms;
 use policy::{Demand, NanoUsd, Reservation};
 use tokio::sync::Semaphore;
@@ -23,7 +22,6 @@ const POLLS_MAX: usize = 32;
 
 /// Runs until it is dropped. Must not run on a thread that serves requests.
 pub async fn watch_jobs(services: Arc<Services>) {
-    let mut connections = OwnConnections::default();
     let room = Arc::new(Semaphore::new(POLLS_MAX));
     let mut claims_at = Instant::now();
     let mut tick = tokio::time::interval(LOOK_EVERY);
@@ -45,13 +43,11 @@ pub async fn watch_jobs(services: Arc<Services>) {
                 continue;
             };
             let account = ObjectAccount::configured(&services.live.load(), &job.object);
-            let endpoint = account.as_ref();
-            let endpoint = endpoint.and_then(|it| connections.endpoint(it.endpoint()).ok());
             let services = Arc::clone(&services);
             tokio::spawn(async move {
                 let _permit = permit;
-                let has_ended = match account.zip(endpoint) {
-                    Some((account, endpoint)) => poll(&services, &job, &account, &endpoint).await,
+                let has_ended = match account {
+                    Some(account) => poll(&services, &job, &account).await,
                     None => give_up(&services, &job),
                 };
                 if !has_ended {

@@ -182,7 +182,6 @@ impl ObjectAccount {
         &self,
         services: &crate::Services,
         request_id: &str,
-        endpoint: &Endpoint,
         path: &str,
     ) -> Option<Response<ResponseBody>> {
         let live = services.live.load_full();
@@ -193,22 +192,22 @@ impl ObjectAccount {
             &live.users,
             Bytes::new(),
         );
-        self.send(request.ok()?, endpoint, path, None).await.ok()
+        self.send(request.ok()?, path, None).await.ok()
     }
 
-    /// Sends a request to a path and query below the provider's address. `endpoint` is that of the
-    /// account, with connections for the present runtime.
+    /// Sends a request to a path and query below the provider's address.
     pub(crate) async fn send(
         &self,
         request: Request<Full<Bytes>>,
-        endpoint: &Endpoint,
         path: &str,
         query: Option<&str>,
     ) -> Result<Response<ResponseBody>, ErrorReply> {
         let config = &self.upstream.config;
         let is_upload = request.method() == Method::POST;
         let progress = SendProgress::default();
-        let sending = endpoint.send_to(request, None, path, query, &progress);
+        let sending = self
+            .endpoint()
+            .send_to(request, None, path, query, &progress);
         // An upload takes as long as a response that is not streamed.
         let limit = config.timeouts.first_byte.select(!is_upload);
         match tokio::time::timeout(limit, sending).await {

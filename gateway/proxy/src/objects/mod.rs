@@ -163,12 +163,7 @@ pub(crate) async fn send(
     )?;
     let query = client.query.as_deref().and_then(upstream_query);
     let response = account
-        .send(
-            outgoing,
-            account.endpoint(),
-            &request.path,
-            query.as_deref(),
-        )
+        .send(outgoing, &request.path, query.as_deref())
         .await?;
     if response.status().is_success() {
         return Ok(response.map(Body::Flowing));

@@ -54,7 +54,7 @@ pub(crate) async fn relay(
             Ok(None) => break,
             Ok(Some(Ok(frame))) => frame.into_data().unwrap_or_default(),
             // The client's SDK sees a closed connection, and can ask again.
-            Ok(Some(Err(()))) | Err(_) => return Err(RequestError::Abort),
+            Ok(Some(Err(_))) | Err(_) => return Err(RequestError::Abort),
         };
         if let Some(meter) = &mut meter {
             meter.on_chunk(&data);

@@ -68,6 +68,8 @@ struct ResponseRelay<'a> {
     translator: Option<EventTranslator>,
     request_id: &'a str,
     progress: Progress,
+    /// Why the connection to the provider failed. Only the log shows it.
+    cause: Option<String>,
     idle: Duration,
     deadline: Instant,
     timer: Pin<Box<Sleep>>,
@@ -112,6 +114,7 @@ pub(crate) async fn relay(
         translator: None,
         request_id: &ctx.origin.request_id,
         progress: Progress::new(from.head_at),
+        cause: None,
         idle: from.upstream.config.timeouts.idle,
         upstream: from.upstream,
         deadline: from.deadline,
@@ -337,6 +340,7 @@ impl ResponseRelay<'_> {
         tracing::warn!(
             request_id = self.request_id,
             why = lost.why,
+            detail = self.cause,
             "an upstream stream was lost"
         );
         self.account.guard.end = lost.end;
@@ -483,6 +487,7 @@ impl ResponseRelay<'_> {
         tracing::warn!(
             request_id = self.request_id,
             why,
+            detail = self.cause,
             "an upstream response was lost"
         );
         self.account.guard.end = lost.end;

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use cluster::EndReason;
 use gateway_net::clock;
+use gateway_net::upstream::Causes;
 use gateway_protocol::event_stream;
 use tokio::sync::watch;
 
@@ -107,7 +108,10 @@ impl ResponseRelay<'_> {
                 biased;
                 frame = self.body.frame() => match frame {
                     None => return Ok(RelayEvent::End),
-                    Some(Err(())) => return Ok(RelayEvent::UpstreamLost(CONNECTION)),
+                    Some(Err(error)) => {
+                        self.cause = Some(Causes(&error).to_string());
+                        return Ok(RelayEvent::UpstreamLost(CONNECTION));
+                    }
                     Some(Ok(frame)) => {
                         // Trailers belong to the provider's connection and are
                         // dropped.

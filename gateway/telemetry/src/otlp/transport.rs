@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use gateway_net::upstream::{ClientPool, Endpoint, Timeouts, grpc_channel};
+use gateway_net::upstream::{ClientPool, Endpoint, grpc_channel};
 use http::{HeaderMap, Request, Response, Uri};
 use http_body_util::{BodyExt, Full, Limited};
 use opentelemetry_http::{HttpClient, HttpError};
@@ -93,8 +93,7 @@ struct Collector(Endpoint);
 
 impl Collector {
     fn new(uri: &Uri, clients: &ClientPool) -> Result<Self, OtlpError> {
-        let timeouts = Timeouts::simple(CONNECT_TIME, EXPORT_TIME);
-        Ok(Collector(clients.documents("otlp", uri, true, timeouts)?))
+        Ok(Collector(clients.documents(uri, true, CONNECT_TIME)?))
     }
 }
 

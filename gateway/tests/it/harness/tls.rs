@@ -15,6 +15,8 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair, SanType};
+use rustls::server::WebPkiClientVerifier;
+use rustls::server::danger::ClientCertVerifier;
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use tokio::runtime::Runtime;
@@ -105,11 +107,15 @@ impl Identity {
         PrivateKeyDer::from_pem_slice(self.key.as_bytes()).expect("a key")
     }
 
-    fn server_config(&self, protocols: &[&str]) -> rustls::ServerConfig {
+    fn server_config(
+        &self,
+        protocols: &[&str],
+        clients: Arc<dyn ClientCertVerifier>,
+    ) -> rustls::ServerConfig {
         let mut config = rustls::ServerConfig::builder_with_provider(crypto())
             .with_safe_default_protocol_versions()
             .expect("versions")
-            .with_no_client_auth()
+            .with_client_cert_verifier(clients)
             .with_single_cert(vec![CertificateDer::from(self.der())], self.private_key())
             .expect("certificate and key belong together");
         config.alpn_protocols = wire_names(protocols);
@@ -269,10 +275,20 @@ pub struct TlsProvider {
 impl TlsProvider {
     /// Listens with this certificate and offers `protocols` by ALPN.
     pub fn start(identity: &Identity, protocols: &[&str]) -> Self {
+        Self::serve(identity.server_config(protocols, WebPkiClientVerifier::no_client_auth()))
+    }
+
+    /// The same for clients with a certificate of `ca`.
+    pub fn for_clients_of(ca: &Authority, identity: &Identity) -> Self {
+        let clients = WebPkiClientVerifier::builder_with_provider(ca.roots().into(), crypto());
+        Self::serve(identity.server_config(&["h2"], clients.build().expect("a verifier")))
+    }
+
+    fn serve(config: rustls::ServerConfig) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let address = listener.local_addr().expect("its address");
         listener.set_nonblocking(true).expect("a socket for tokio");
-        let acceptor = TlsAcceptor::from(Arc::new(identity.server_config(protocols)));
+        let acceptor = TlsAcceptor::from(Arc::new(config));
         let book = Arc::new(Mutex::new(Book::default()));
         let shared = Arc::clone(&book);
         std::thread::spawn(move || runtime().block_on(accept(listener, acceptor, shared)));

@@ -6,8 +6,8 @@
 use std::sync::Arc;
 use std::{fmt, io};
 
+use super::frames::FrameCursor;
 use crate::edge::{EdgeObserver, PREFACE};
-use crate::http2_frames::FrameCursor;
 
 /// Refusal reason: a client sends HTTP/2 frames without exchanging data.
 const FLOOD: &str = "http2_flood";

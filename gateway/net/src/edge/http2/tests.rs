@@ -85,9 +85,9 @@ async fn streams_that_are_reset_at_once_end_the_connection() {
     let edge = Edge::new(EdgeBounds::default());
     let (sent, code) = flood(&edge, |round| {
         // Many resets in one read, as an attacker packs them.
-        (0..100)
+        (0..1_000)
             .flat_map(|n| {
-                let stream = (round * 100 + n) * 2 + 1;
+                let stream = (round * 1_000 + n) * 2 + 1;
                 let mut bytes = frame(HEADERS, END_HEADERS | END_STREAM, stream, REQUEST);
                 bytes.extend(frame(RST_STREAM, 0, stream, &8u32.to_be_bytes()));
                 bytes
@@ -238,4 +238,27 @@ async fn leaving_says_goaway_and_finishes_what_was_begun() {
     drop(write);
     task.await.unwrap();
     assert_eq!((edge.served(), edge.open()), (2, 0));
+}
+
+#[tokio::test]
+async fn the_cancellations_behind_a_load_balancer_spare_its_other_streams() {
+    let edge = Edge::new(EdgeBounds::default());
+    let (mut client, _task) = edge.connect();
+    let post = [&[0x83], &REQUEST[1..]].concat();
+    let mut bytes = [
+        &PREFACE[..],
+        &frame(SETTINGS, 0, 0, &[]),
+        &frame(HEADERS, END_HEADERS, 1, &post),
+    ]
+    .concat();
+    for stream in (3..).step_by(2).take(300) {
+        bytes.extend(frame(HEADERS, END_HEADERS | END_STREAM, stream, REQUEST));
+        bytes.extend(frame(RST_STREAM, 0, stream, &8u32.to_be_bytes()));
+    }
+    bytes.extend(frame(DATA, END_STREAM, 1, b"body"));
+    client.write_all(&bytes).await.unwrap();
+    assert_eq!(
+        next_of(&mut client, DATA).await,
+        Some((1, b"POST http://a/ body".to_vec()))
+    );
 }

@@ -11,10 +11,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::{Request, Response};
+use http::{Request, Response, Uri};
 use http_body_util::{BodyExt, Full, Limited};
-use hyper_util::client::legacy;
-use hyper_util::rt::TokioExecutor;
 use reqsign_core::crypto::CryptoProvider;
 use reqsign_core::{Context, Error, FileRead, HttpSend, Result, StaticEnv};
 use ring::rand::SystemRandom;
@@ -25,8 +23,10 @@ use rustls_pki_types::pem::PemObject;
 
 use super::aws::CredentialProcess;
 use crate::file_version::FileVersion;
-use crate::upstream::client::direct_connector;
-use crate::upstream::error::SendError;
+use crate::upstream::client::{Client, ClientKey};
+use crate::upstream::{
+    EgressRule, Http2, ProxyChoice, ResponseBody, SendProgress, UpstreamError, is_loopback_host,
+};
 
 /// Timeouts of a connection and of a whole call. Metadata services are near.
 const CONNECT_TIME: Duration = Duration::from_secs(2);
@@ -40,7 +40,7 @@ pub(super) fn context(variables: &StaticEnv, files: &FilesRead) -> Context {
     Context::new()
         .with_env(variables.clone())
         .with_file_read(files.clone())
-        .with_http_send(DirectClient)
+        .with_http_send(LookupClient)
         .with_command_execute(CredentialProcess)
         .with_crypto(RingCrypto)
 }
@@ -81,25 +81,36 @@ impl FileRead for FilesRead {
 
 /// Sends one request on a connection of its own. Redirects are not followed.
 #[derive(Clone, Copy, Debug)]
-struct DirectClient;
+struct LookupClient;
 
-impl HttpSend for DirectClient {
+impl HttpSend for LookupClient {
     async fn http_send(&self, request: Request<Bytes>) -> Result<Response<Bytes>> {
-        let connector = direct_connector(CONNECT_TIME);
-        let connector = connector.map_err(|error| Error::unexpected(error.to_string()))?;
-        let client = legacy::Client::builder(TokioExecutor::new()).build(connector);
+        let client = client(request.uri()).map_err(|error| Error::unexpected(error.to_string()))?;
         let calling = async {
-            let response = client.request(request.map(Full::new)).await;
-            let response =
-                response.map_err(|error| Error::unexpected(SendError::from(error).to_string()))?;
+            let response = client
+                .send(&mut request.map(Full::new), &SendProgress::default())
+                .await;
+            let response = response.map_err(|error| Error::unexpected(error.to_string()))?;
             let (parts, body) = response.into_parts();
-            let body = Limited::new(body, BODY_MAX).collect().await;
+            let body = Limited::new(ResponseBody::new(body), BODY_MAX)
+                .collect()
+                .await;
             let body = body.map_err(|_| Error::unexpected("the response is cut off or too large"));
             Ok(Response::from_parts(parts, body?.to_bytes()))
         };
         let called = tokio::time::timeout(CALL_TIME, calling).await;
         called.unwrap_or_else(|_| Err(Error::unexpected(format!("no response in {CALL_TIME:?}"))))
     }
+}
+
+fn client(url: &Uri) -> std::result::Result<Arc<Client>, UpstreamError> {
+    let mut key = ClientKey::new(url, EgressRule::Unrestricted, CONNECT_TIME)?;
+    key.http2 = Http2::Never;
+    // These are services of this machine. Through a proxy, they would issue the proxy's credentials.
+    if url.scheme_str() == Some("http") || is_loopback_host(key.authority.host()) {
+        key.proxy = ProxyChoice::Direct;
+    }
+    Client::new(key)
 }
 
 /// The process's one crypto library.

@@ -2,6 +2,15 @@
 
 use super::*;
 
+const SETTINGS: &[u8] = b"\0\0\0\x04\0\0\0\0\0";
+
+fn http2_client(address: SocketAddr) -> Endpoint {
+    upstream(UpstreamConfig {
+        http2: Http2::PriorKnowledge,
+        ..config(&format!("http://{address}"))
+    })
+}
+
 /// An HTTP/2 server without TLS that echoes bodies and allows `streams` at once
 /// on a connection; returns how many connections it had.
 async fn http2_server(
@@ -40,11 +49,9 @@ async fn http2_server(
 async fn http2_is_spoken_with_prior_knowledge() {
     let open = Arc::new(tokio::sync::Semaphore::new(100));
     let (address, connections) = http2_server(100, open).await;
-    let mut config = config(&format!("http://{address}"));
-    config.http2 = Http2::PriorKnowledge;
-    let upstream = upstream(config);
+    let upstream = http2_client(address);
     // More than the windows, so that flow control works both ways.
-    let body = Bytes::from(vec![b'x'; 3 << 20]);
+    let body = Bytes::from(vec![b'x'; 1 << 20]);
     for _ in 0..3 {
         let response = upstream.send(post(&upstream, body.clone())).await.unwrap();
         assert_eq!(response.version(), Version::HTTP_2);
@@ -60,9 +67,7 @@ async fn http2_is_spoken_with_prior_knowledge() {
 async fn a_drain_replaces_the_connection_once_and_spares_requests_in_flight() {
     let gate = Arc::new(tokio::sync::Semaphore::new(100));
     let (address, connections) = http2_server(100, gate).await;
-    let mut config = config(&format!("http://{address}"));
-    config.http2 = Http2::PriorKnowledge;
-    let upstream = upstream(config);
+    let upstream = http2_client(address);
     // More than the window, so that it is still arriving.
     let body = Bytes::from(vec![b'x'; 1 << 20]);
     let in_flight = upstream.send(post(&upstream, body.clone())).await.unwrap();
@@ -78,12 +83,10 @@ async fn a_drain_replaces_the_connection_once_and_spares_requests_in_flight() {
 #[tokio::test]
 async fn a_providers_limit_of_streams_holds_nothing_up() {
     const REQUESTS: usize = 100;
-    for (streams, is_known, expected) in [(100, true, 2), (10, true, 10), (10, false, REQUESTS)] {
+    for (streams, is_known, expected) in [(100, true, 2), (10, true, 10), (10, false, 10)] {
         let gate = Arc::new(tokio::sync::Semaphore::new(usize::from(is_known)));
         let (address, connections) = http2_server(streams, Arc::clone(&gate)).await;
-        let mut config = config(&format!("http://{address}"));
-        config.http2 = Http2::PriorKnowledge;
-        let upstream = upstream(config);
+        let upstream = http2_client(address);
         let send = || async {
             let response = upstream.send(post(&upstream, "{}")).await.unwrap();
             assert_eq!(
@@ -134,9 +137,7 @@ async fn only_a_request_that_was_not_processed_is_sent_again() {
                 tokio::spawn(answer_with(stream, frames));
             }
         });
-        let mut config = config(&format!("http://{address}"));
-        config.http2 = Http2::PriorKnowledge;
-        let upstream = upstream(config);
+        let upstream = http2_client(address);
         let response = upstream.send(post(&upstream, "{}")).await;
         assert_eq!(response.is_ok(), is_answered, "{:?}", response.err());
         assert_eq!(accepted.load(Ordering::SeqCst), connections);
@@ -144,12 +145,76 @@ async fn only_a_request_that_was_not_processed_is_sent_again() {
 }
 
 async fn answer_with(mut stream: TcpStream, frames: Vec<u8>) -> std::io::Result<()> {
+    stream.write_all(SETTINGS).await?;
     let mut received = Vec::new();
     while !received.windows(2).any(|bytes| bytes == b"{}") {
         assert_ne!(stream.read_buf(&mut received).await?, 0);
     }
-    let settings = b"\0\0\0\x04\0\0\0\0\0";
-    stream.write_all(&[&settings[..], &frames].concat()).await?;
+    stream.write_all(&frames).await?;
     stream.shutdown().await?;
     stream.read_to_end(&mut received).await.map(drop)
+}
+
+#[tokio::test]
+async fn only_end_stream_completes_a_response() {
+    let head = b"\0\0\x01\x01\x04\0\0\0\x01\x88";
+    let reset = b"\0\0\x04\x03\0\0\0\0\x01\0\0\0\0";
+    let go_away = b"\0\0\x08\x07\0\0\0\0\0\0\0\0\x01\0\0\0\0";
+    for end in [&reset[..], go_away, b""] {
+        for is_complete in [false, true] {
+            let data = [0, 0, 1, 0, u8::from(is_complete), 0, 0, 0, 1, b'x'];
+            let frames = [&head[..], &data, end].concat();
+            let (listener, address) = listen().await;
+            tokio::spawn(async move { answer_with(listener.accept().await?.0, frames).await });
+            let client = http2_client(address);
+            let body = client.send(post(&client, "{}")).await.unwrap().into_body();
+            assert_eq!(body.collect().await.is_ok(), is_complete, "{end:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn cancellations_and_large_requests_move_to_other_connections() {
+    let (address, connections) =
+        http2_server(100, Arc::new(tokio::sync::Semaphore::new(1_000))).await;
+    let client = http2_client(address);
+    // More than the window, so that it is still arriving.
+    let body = Bytes::from(vec![b'x'; 1 << 20]);
+    let bystander = client.send(post(&client, body.clone())).await.unwrap();
+    for _ in 0..250 {
+        drop(client.send(post(&client, "{}")).await.unwrap());
+    }
+    assert_eq!(connections.load(Ordering::SeqCst), 3);
+    let large = client
+        .send(post(&client, vec![b'x'; 3 << 20]))
+        .await
+        .unwrap();
+    assert_eq!(connections.load(Ordering::SeqCst), 4);
+    assert_eq!(
+        large.into_body().collect().await.unwrap().to_bytes().len(),
+        3 << 20
+    );
+    assert_eq!(
+        bystander.into_body().collect().await.unwrap().to_bytes(),
+        body
+    );
+}
+
+#[tokio::test]
+async fn a_server_that_ignores_pings_fails_its_requests() {
+    let (listener, address) = listen().await;
+    let client = http2_client(address);
+    let frozen = async {
+        let (mut socket, _) = listener.accept().await.unwrap();
+        socket.write_all(SETTINGS).await.unwrap();
+        while socket.read_u8().await.unwrap() != b'{' {}
+        skip_seconds(33).await;
+        socket
+    };
+    let sending = tokio::time::timeout(PATIENCE, client.send(post(&client, "{}")));
+    let (_socket, response) = tokio::join!(frozen, sending);
+    assert!(
+        matches!(response, Ok(Err(SendError::Closed(_)))),
+        "{response:?}"
+    );
 }

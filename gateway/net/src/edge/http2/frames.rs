@@ -3,14 +3,14 @@
 const HEADER_BYTES: usize = 9;
 
 /// The part of a frame's header that says what follows.
-pub(crate) struct FrameHeader {
-    pub(crate) kind: u8,
-    pub(crate) length: usize,
+pub(super) struct FrameHeader {
+    pub(super) kind: u8,
+    pub(super) length: usize,
 }
 
 /// A position in a sequence of frames.
 #[derive(Debug, Default)]
-pub(crate) struct FrameCursor {
+pub(super) struct FrameCursor {
     /// The beginning of a frame header.
     partial: Vec<u8>,
     /// What is left of the preface or of a frame.
@@ -19,24 +19,18 @@ pub(crate) struct FrameCursor {
 
 impl FrameCursor {
     /// For a direction that begins with a preface of this length.
-    pub(crate) fn after_preface(bytes: usize) -> Self {
+    pub(super) fn after_preface(bytes: usize) -> Self {
         Self {
             partial: Vec::new(),
             remaining: bytes,
         }
     }
 
-    /// Consumes and returns what `bytes` have of the current frame.
-    pub(crate) fn payload<'a>(&mut self, bytes: &mut &'a [u8]) -> &'a [u8] {
-        let (payload, rest) = bytes.split_at(self.remaining.min(bytes.len()));
-        self.remaining -= payload.len();
-        *bytes = rest;
-        payload
-    }
-
     /// Consumes `bytes` up to the end of the next header; all of them if it returns `None`.
-    pub(crate) fn next_header(&mut self, bytes: &mut &[u8]) -> Option<FrameHeader> {
-        self.payload(bytes);
+    pub(super) fn next_header(&mut self, bytes: &mut &[u8]) -> Option<FrameHeader> {
+        let skipped = self.remaining.min(bytes.len());
+        self.remaining -= skipped;
+        *bytes = &bytes[skipped..];
         let missing = HEADER_BYTES - self.partial.len();
         let (part, rest) = bytes.split_at(missing.min(bytes.len()));
         self.partial.extend_from_slice(part);
@@ -50,7 +44,7 @@ impl FrameCursor {
         Some(FrameHeader { kind, length })
     }
 
-    pub(crate) fn is_between_frames(&self) -> bool {
+    pub(super) fn is_between_frames(&self) -> bool {
         self.partial.is_empty() && self.remaining == 0
     }
 }

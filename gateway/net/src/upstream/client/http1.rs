@@ -1,0 +1,129 @@
+//! An HTTP/1.1 connection, on Hyper.
+//!
+//! The task of the request drives the connection. A task of its own would hand over one chunk at a
+//! time, and each event of a stream would cost a write to the client.
+
+use std::future::poll_fn;
+use std::io;
+use std::pin::{Pin, pin};
+use std::task::{Context, Poll, Waker};
+
+use bytes::Bytes;
+use cluster::OutboundProxy;
+use http::header::{CONTENT_LENGTH, HOST, PROXY_AUTHORIZATION, TRANSFER_ENCODING};
+use http::{HeaderValue, Request, Response, StatusCode, Uri, Version};
+use http_body_util::Full;
+use hyper::body::Incoming;
+use hyper::client::conn::http1::{Builder, SendRequest};
+use hyper_util::rt::TokioIo;
+
+use super::connector::Io;
+use super::socket::Cork;
+use crate::upstream::SendError;
+
+/// Maximum buffer of a connection; also limits the head of a response.
+const BUFFER_MAX: usize = 64 * 1024;
+
+type Driver = Pin<Box<dyn Future<Output = hyper::Result<()>> + Send + Sync>>;
+
+pub(super) struct Http1Connection {
+    sender: SendRequest<Full<Bytes>>,
+    /// `None` once the connection has ended.
+    driver: Option<Driver>,
+    forwarder: Option<OutboundProxy>,
+    /// An intermediary may disagree about where the last response ended.
+    is_ambiguous: bool,
+}
+
+impl Http1Connection {
+    /// `forwarder` is the proxy at the other end, if that is not the server itself.
+    pub(super) async fn new(
+        io: Box<dyn Io>,
+        cork: Cork,
+        forwarder: Option<OutboundProxy>,
+    ) -> io::Result<Self> {
+        let handshake = Builder::new()
+            .max_buf_size(BUFFER_MAX)
+            .handshake(TokioIo::new(io));
+        let (sender, driver) = handshake.await.map_err(io::Error::other)?;
+        let mut driver = driver.with_upgrades();
+        let driver: Driver = Box::pin(poll_fn(move |cx| {
+            cork.batch(cx, |cx| Pin::new(&mut driver).poll(cx))
+        }));
+        Ok(Http1Connection {
+            sender,
+            driver: Some(driver),
+            forwarder,
+            is_ambiguous: false,
+        })
+    }
+
+    /// Returns true if it is idle, and the server has neither closed it nor sent anything.
+    pub(super) fn is_reusable(&mut self) -> bool {
+        self.drive(&mut Context::from_waker(Waker::noop()));
+        !self.is_ambiguous && self.sender.is_ready()
+    }
+
+    /// Sends a request, and returns the head of the response, even before the upload is complete.
+    pub(super) async fn send(
+        &mut self,
+        mut request: Request<Full<Bytes>>,
+        host: &HeaderValue,
+    ) -> Result<Response<Incoming>, SendError> {
+        *request.version_mut() = Version::HTTP_11;
+        request
+            .headers_mut()
+            .entry(HOST)
+            .or_insert_with(|| host.clone());
+        if let Some(proxy) = &self.forwarder {
+            let credentials = proxy.authorization.clone();
+            request
+                .headers_mut()
+                .extend(credentials.map(|it| (PROXY_AUTHORIZATION, it)));
+        } else {
+            let path = request.uri().path_and_query().cloned();
+            *request.uri_mut() = path.map(Uri::from).unwrap_or_default();
+        }
+        let mut head = pin!(self.sender.send_request(request));
+        let mut response = poll_fn(|cx| self.poll_with(cx, |cx| head.as_mut().poll(cx))).await?;
+        let status = response.status();
+        if status == StatusCode::SWITCHING_PROTOCOLS {
+            // It hands the socket over, and ends.
+            self.driver.take().map(tokio::spawn);
+        } else if status == StatusCode::PROXY_AUTHENTICATION_REQUIRED && self.forwarder.is_some() {
+            return Err(SendError::Connect(
+                format!("the proxy returned {status}").into(),
+            ));
+        }
+        // A length beside chunks is wrong, and must not be passed on (RFC 9112, section 6.3).
+        let headers = response.headers_mut();
+        self.is_ambiguous =
+            headers.contains_key(TRANSFER_ENCODING) && headers.remove(CONTENT_LENGTH).is_some();
+        Ok(response)
+    }
+
+    /// Polls something that only this connection can complete, so only the connection needs a waker.
+    pub(super) fn poll_with<T>(
+        &mut self,
+        cx: &mut Context<'_>,
+        mut poll: impl FnMut(&mut Context<'_>) -> Poll<T>,
+    ) -> Poll<T> {
+        let mut quiet = Context::from_waker(Waker::noop());
+        if let Poll::Ready(output) = poll(&mut quiet) {
+            return Poll::Ready(output);
+        }
+        self.drive(cx);
+        let output = poll(&mut quiet);
+        // Without budget, Tokio's channels are pending even if they have a value.
+        if output.is_pending() && !tokio::task::coop::has_budget_remaining() {
+            cx.waker().wake_by_ref();
+        }
+        output
+    }
+
+    fn drive(&mut self, cx: &mut Context<'_>) {
+        // Hyper passes an error on to the response or its body.
+        self.driver
+            .take_if(|driver| driver.as_mut().poll(cx).is_ready());
+    }
+}

@@ -1,0 +1,192 @@
+//! An HTTP/2 connection, which the requests of many users share.
+//!
+//! It uses `h2` directly. Hyper hides the server's stream limit, and takes `RST_STREAM(NO_ERROR)` for
+//! the end of a body, so that a truncated response would pass for a complete one.
+
+use std::future::poll_fn;
+use std::io;
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+
+use bytes::Bytes;
+use h2::client::{Builder, ResponseFuture, SendRequest};
+use h2::{Ping, PingPong, Reason, SendStream};
+use http::header::{CONNECTION, TE};
+use http::{Request, Version};
+use http_body_util::Full;
+use tokio::time::{sleep, timeout};
+use tokio_util::io::InspectReader;
+
+use super::connector::Io;
+use super::socket::Cork;
+
+/// Most concurrent requests on a connection, unless the server allows fewer.
+pub(super) const STREAMS_MAX: usize = 64;
+/// Cancellations after which a connection takes no further requests. Servers defend against rapid
+/// resets by closing the connection, with the streams of all other users; Netty does so at 200.
+const CANCELLATIONS_MAX: usize = 100;
+/// Most unread bytes of one response. No more arrive in one round trip.
+const STREAM_WINDOW: u32 = 512 * 1024;
+/// It covers all streams, so that clients that do not read cannot block the responses of others.
+/// `h2` closes a connection whose unread small frames take more than half of it in memory.
+const CONNECTION_WINDOW: u32 = 512 * STREAM_WINDOW;
+const HEAD_MAX: u32 = 64 * 1024;
+/// The silence before a ping, and the time for its response.
+const PING_AFTER: Duration = Duration::from_secs(10);
+
+/// It closes when it has been dropped and its streams have ended.
+pub(super) struct Http2Connection {
+    sender: SendRequest<Bytes>,
+    counts: Arc<Counts>,
+}
+
+#[derive(Default)]
+struct Counts {
+    streams: AtomicUsize,
+    cancellations: AtomicUsize,
+}
+
+/// One of the concurrent streams of a connection. Dropping it cancels an unfinished request.
+pub(super) struct Http2Stream {
+    sender: SendRequest<Bytes>,
+    upload: Option<SendStream<Bytes>>,
+    counts: Arc<Counts>,
+    pub(super) is_complete: bool,
+}
+
+impl Http2Connection {
+    /// `expected_limit` is the stream limit of earlier connections. With zero, this waits for the
+    /// server's settings, because a server refuses or queues the streams above its limit.
+    pub(super) async fn new(
+        io: Box<dyn Io>,
+        cork: Cork,
+        expected_limit: usize,
+    ) -> io::Result<Self> {
+        let has_read = Arc::new(AtomicBool::new(false));
+        let on_read = Arc::clone(&has_read);
+        let io = InspectReader::new(io, move |_| on_read.store(true, Relaxed));
+        let handshake = Builder::new()
+            .enable_push(false)
+            .initial_max_send_streams(expected_limit)
+            .initial_window_size(STREAM_WINDOW)
+            .initial_connection_window_size(CONNECTION_WINDOW)
+            .max_header_list_size(HEAD_MAX)
+            // Events that were on their way at a cancellation are no errors.
+            .max_concurrent_reset_streams(CANCELLATIONS_MAX + STREAMS_MAX)
+            .max_local_error_reset_streams(None)
+            .handshake(io);
+        let (sender, mut connection) = handshake.await.map_err(io::Error::other)?;
+        let pings = connection.ping_pong();
+        let mut drive =
+            move |cx: &mut Context<'_>| cork.batch(cx, |cx| Pin::new(&mut connection).poll(cx));
+        let settings = poll_fn(|cx| match drive(cx) {
+            Poll::Ready(Ok(())) => Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into())),
+            Poll::Ready(Err(error)) => Poll::Ready(Err(io::Error::other(error))),
+            Poll::Pending if sender.current_max_send_streams() == 0 => Poll::Pending,
+            Poll::Pending => Poll::Ready(Ok(())),
+        });
+        settings.await?;
+        tokio::spawn(async move {
+            tokio::select! {
+                biased;
+                // The streams report its error.
+                _ = poll_fn(drive) => {}
+                () = until_silent(pings, &has_read) => {
+                    tracing::warn!("an upstream HTTP/2 connection does not respond to pings");
+                }
+            }
+        });
+        Ok(Http2Connection {
+            sender,
+            counts: Arc::default(),
+        })
+    }
+
+    pub(super) fn has_room(&self) -> bool {
+        self.counts.streams.load(Relaxed) < stream_limit(&self.sender)
+    }
+
+    /// Returns false after an error, a `GOAWAY` or too many cancellations.
+    pub(super) fn is_reusable(&mut self) -> bool {
+        let state = self
+            .sender
+            .poll_ready(&mut Context::from_waker(Waker::noop()));
+        matches!(state, Poll::Ready(Ok(())))
+            && self.counts.cancellations.load(Relaxed) < CANCELLATIONS_MAX
+    }
+
+    pub(super) fn open_stream(&self) -> Http2Stream {
+        self.counts.streams.fetch_add(1, Relaxed);
+        Http2Stream {
+            sender: self.sender.clone(),
+            upload: None,
+            counts: Arc::clone(&self.counts),
+            is_complete: false,
+        }
+    }
+}
+
+impl Http2Stream {
+    /// The stream limit of its connection.
+    pub(super) fn limit(&self) -> usize {
+        stream_limit(&self.sender)
+    }
+
+    pub(super) fn send(
+        &mut self,
+        request: Request<Full<Bytes>>,
+    ) -> Result<ResponseFuture, h2::Error> {
+        let (mut head, body) = request.into_parts();
+        head.version = Version::HTTP_2;
+        head.headers.remove(CONNECTION);
+        head.headers.remove(TE);
+        let body = body.into_inner();
+        let head = Request::from_parts(head, ());
+        let (response, upload) = self.sender.send_request(head, body.is_none())?;
+        let upload = self.upload.insert(upload);
+        if let Some(body) = body {
+            // The body is in memory anyway, so it need not wait for the window. If the stream has
+            // ended already, the response says why.
+            let _ = upload.send_data(body, true);
+        }
+        Ok(response)
+    }
+}
+
+impl Drop for Http2Stream {
+    fn drop(&mut self) {
+        self.counts.streams.fetch_sub(1, Relaxed);
+        if let Some(upload) = &mut self.upload {
+            // It also ends the upload after an early response. A closed stream sends nothing.
+            upload.send_reset(Reason::CANCEL);
+            self.counts
+                .cancellations
+                .fetch_add(usize::from(!self.is_complete), Relaxed);
+        }
+    }
+}
+
+fn stream_limit(sender: &SendRequest<Bytes>) -> usize {
+    sender.current_max_send_streams().min(STREAMS_MAX)
+}
+
+/// Returns when the server sends nothing, not even the response to a ping. Any byte counts, because
+/// a ping may wait behind an upload.
+async fn until_silent(mut pings: Option<PingPong>, has_read: &AtomicBool) {
+    loop {
+        sleep(PING_AFTER).await;
+        let Some(pings) = pings.as_mut().filter(|_| !has_read.swap(false, Relaxed)) else {
+            continue;
+        };
+        let mut pong = pin!(pings.ping(Ping::opaque()));
+        while timeout(PING_AFTER, &mut pong).await.is_err() {
+            if !has_read.swap(false, Relaxed) {
+                return;
+            }
+        }
+    }
+}

@@ -1,0 +1,275 @@
+//! The HTTP client of one origin, for HTTP/1.1 and HTTP/2, with or without TLS.
+//!
+//! As in Envoy, each worker thread has connections of its own, so a request never waits for another
+//! thread. All threads share the addresses and their health.
+
+mod addresses;
+mod body;
+mod connection_pool;
+mod connector;
+mod http1;
+mod http2;
+mod key;
+mod resolver;
+mod socket;
+mod tls;
+
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
+
+pub(super) use addresses::{Address, Resolve};
+use body::Source;
+pub(super) use body::WireBody;
+use bytes::Bytes;
+use connection_pool::{ConnectionPool, Handshake, Pooled, SharedPool, Slot};
+use connector::{Connector, Protocol};
+pub(super) use connector::{Io, Purpose};
+use http::header::{CONTENT_LENGTH, TRANSFER_ENCODING, UPGRADE};
+use http::{HeaderValue, Method, Request, Response};
+use http_body::Body;
+use http_body_util::Full;
+use http1::Http1Connection;
+use http2::{Http2Connection, STREAMS_MAX};
+pub(super) use key::ClientKey;
+pub use key::ProxyChoice;
+use resolver::SystemResolver;
+pub use tls::{ClientIdentity, ClientTls, trust_cas_in};
+use tokio::runtime;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::error::ConnectError;
+use super::{SendError, SendProgress, UpstreamError, locked};
+
+/// Least time between two drains, so that a provider that fails often does not cause a handshake for
+/// each request.
+const DRAIN_INTERVAL: Duration = Duration::from_secs(5);
+const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(5);
+/// How often a request is sent again that a server has refused unprocessed.
+const RESENDS_MAX: u32 = 6;
+/// Larger requests have connections of their own. Others would wait behind them in the socket.
+const BULK_BYTES: u64 = 1024 * 1024;
+
+/// The connections to one origin.
+pub(super) struct Client {
+    pub(super) connector: Connector,
+    host: HeaderValue,
+    pools: papaya::HashMap<PoolKey, SharedPool>,
+    /// How many concurrent requests the last connection took; 0 before the first one.
+    capacity: AtomicUsize,
+    drained_at: Mutex<Option<Instant>>,
+}
+
+#[derive(PartialEq, Eq, Hash)]
+struct PoolKey {
+    runtime: runtime::Id,
+    is_bulk: bool,
+}
+
+impl Client {
+    /// Opens no connection.
+    pub(super) fn new(key: ClientKey) -> Result<Arc<Self>, UpstreamError> {
+        Self::with_resolver(key.clone(), Arc::new(SystemResolver(key)))
+    }
+
+    pub(super) fn with_resolver(
+        key: ClientKey,
+        resolver: Arc<dyn Resolve>,
+    ) -> Result<Arc<Self>, UpstreamError> {
+        Ok(Arc::new(Client {
+            host: key.host_header(),
+            pools: papaya::HashMap::new(),
+            capacity: AtomicUsize::new(usize::from(!key.may_use_http2())),
+            drained_at: Mutex::default(),
+            connector: Connector::new(key, resolver)?,
+        }))
+    }
+
+    pub(super) fn key(&self) -> &ClientKey {
+        &self.connector.key
+    }
+
+    /// Sends a request, and again while the server states that it has not processed it.
+    pub(super) async fn send(
+        self: &Arc<Self>,
+        request: &mut Request<Full<Bytes>>,
+        progress: &SendProgress,
+    ) -> Result<Response<WireBody>, SendError> {
+        let pool = self.pool(set_length(request) > BULK_BYTES);
+        let purpose = match request.headers().contains_key(UPGRADE) {
+            true => Purpose::Upgrade,
+            false => Purpose::Requests,
+        };
+        let mut resends = 0;
+        loop {
+            let slot = match self.reuse(&pool, purpose, progress) {
+                Some(slot) => slot,
+                None => {
+                    // Boxed: most requests find a connection.
+                    let slot = self.connect_or_share(&pool, purpose, progress);
+                    let slot = Box::pin(timeout(self.key().connect_timeout, slot)).await;
+                    slot.map_err(|_| SendError::ConnectTimeout)??
+                }
+            };
+            let (Slot::Http1(Pooled { address, .. }) | Slot::Http2(_, address)) = &slot;
+            let address = Arc::clone(address);
+            progress.note_started(&address);
+            let response = self.exchange(slot, &pool, request).await;
+            match &response {
+                Err(error) if resends < RESENDS_MAX && error.is_unprocessed() => {
+                    resends += 1;
+                    continue;
+                }
+                Ok(head) if !head.status().is_server_error() => address.record(false),
+                _ => progress.note_failure(),
+            }
+            return response;
+        }
+    }
+
+    async fn exchange(
+        &self,
+        slot: Slot,
+        pool: &SharedPool,
+        request: &Request<Full<Bytes>>,
+    ) -> Result<Response<WireBody>, SendError> {
+        let response = match slot {
+            Slot::Http1(mut pooled) => {
+                let response = pooled.connection.send(request.clone(), &self.host).await?;
+                response.map(|body| Source::Http1(body, pooled, Arc::clone(pool)))
+            }
+            Slot::Http2(mut stream, _) => {
+                let response = stream.send(request.clone())?.await;
+                // The connection has the server's settings by now.
+                self.capacity.store(stream.limit(), Relaxed);
+                response?.map(|body| Source::Http2(body, stream))
+            }
+        };
+        Ok(response.map(WireBody::new))
+    }
+
+    fn reuse(&self, pool: &SharedPool, purpose: Purpose, request: &SendProgress) -> Option<Slot> {
+        let addresses = &self.connector.addresses;
+        locked(pool).take(|it| purpose == Purpose::Requests && addresses.is_preferred(it, request))
+    }
+
+    /// A burst of requests opens only as many connections as it needs.
+    async fn connect_or_share(
+        &self,
+        pool: &SharedPool,
+        purpose: Purpose,
+        request: &SendProgress,
+    ) -> Result<Slot, ConnectError> {
+        if purpose == Purpose::Upgrade || request.only.is_some() {
+            return self.connect(pool, purpose, request).await;
+        }
+        loop {
+            let handshake = locked(pool).join_handshake(match self.capacity.load(Relaxed) {
+                0 => STREAMS_MAX,
+                known => known,
+            });
+            match handshake {
+                Handshake::Lead(followers) => {
+                    let slot = self.connect(pool, purpose, request).await;
+                    followers.send_replace(slot.as_ref().err().cloned());
+                    return slot;
+                }
+                Handshake::Follow(mut leader) => {
+                    let failure = leader.wait_for(Option::is_some).await;
+                    if let Some(error) = failure.ok().and_then(|it| it.clone()) {
+                        return Err(error);
+                    }
+                }
+            }
+            if let Some(slot) = self.reuse(pool, purpose, request) {
+                return Ok(slot);
+            }
+        }
+    }
+
+    async fn connect(
+        &self,
+        pool: &SharedPool,
+        purpose: Purpose,
+        request: &SendProgress,
+    ) -> Result<Slot, ConnectError> {
+        let transport = self.connector.connect(purpose, request).await?;
+        let address = transport.address;
+        let failed = |source| ConnectError::dial(address.socket, source);
+        let forwarder = match transport.protocol {
+            Protocol::Http1 => None,
+            Protocol::Forwarded(proxy) => Some(proxy),
+            Protocol::Http2 => {
+                let connection =
+                    Http2Connection::new(transport.io, transport.cork, self.capacity.load(Relaxed));
+                let connection = connection.await.map_err(failed)?;
+                let stream = connection.open_stream();
+                self.capacity.store(stream.limit(), Relaxed);
+                locked(pool).add_http2(Pooled::new(connection, Arc::clone(&address)));
+                return Ok(Slot::Http2(stream, address));
+            }
+        };
+        if purpose == Purpose::Requests {
+            self.capacity.store(1, Relaxed);
+        }
+        let connection = Http1Connection::new(transport.io, transport.cork, forwarder).await;
+        Ok(Slot::Http1(Pooled::new(
+            connection.map_err(failed)?,
+            address,
+        )))
+    }
+
+    fn pool(self: &Arc<Self>, is_bulk: bool) -> SharedPool {
+        let runtime = runtime::Handle::current().id();
+        let pools = self.pools.pin();
+        Arc::clone(pools.get_or_insert_with(PoolKey { runtime, is_bulk }, || {
+            let pool = SharedPool::default();
+            tokio::spawn(maintain(Arc::downgrade(self), Arc::downgrade(&pool)));
+            pool
+        }))
+    }
+
+    /// Closes the idle connections; requests in flight continue. A NAT gateway or firewall that loses
+    /// its state breaks all connections unnoticed, and each of them would fail one attempt.
+    pub(super) fn drain(&self) {
+        let mut last = locked(&self.drained_at);
+        if last.is_none_or(|last| last.elapsed() >= DRAIN_INTERVAL) {
+            *last = Some(Instant::now());
+            for pool in self.pools.pin().values() {
+                *locked(pool) = ConnectionPool::default();
+            }
+        }
+    }
+}
+
+/// Runs for as long as the client exists.
+async fn maintain(client: Weak<Client>, pool: Weak<Mutex<ConnectionPool>>) {
+    loop {
+        sleep(MAINTENANCE_INTERVAL).await;
+        let Some((client, pool)) = client.upgrade().zip(pool.upgrade()) else {
+            return;
+        };
+        let is_in_use = locked(&pool).expire();
+        if is_in_use {
+            client.connector.check_addresses().await;
+        }
+    }
+}
+
+/// Replaces whatever the caller says about the length of the body, and returns that length.
+fn set_length(request: &mut Request<Full<Bytes>>) -> u64 {
+    let length = request.body().size_hint().lower();
+    request.headers_mut().remove(TRANSFER_ENCODING);
+    match length > 0 || request.method() == Method::POST {
+        true => request.headers_mut().insert(CONTENT_LENGTH, length.into()),
+        false => request.headers_mut().remove(CONTENT_LENGTH),
+    };
+    length
+}
+
+impl std::fmt::Debug for Client {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("Client").field(self.key()).finish()
+    }
+}

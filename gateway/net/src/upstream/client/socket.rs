@@ -1,0 +1,186 @@
+//! A TCP socket that makes fewer system calls than its users ask for.
+//!
+//! rustls reads 4 KiB at a time, and `h2` flushes after each frame of 16 KiB. For a large prompt, these
+//! calls cost more than the encryption. The buffers here exist only while they hold data.
+
+use std::io::{self, IoSlice};
+use std::pin::{Pin, pin};
+use std::sync::{Arc, Mutex};
+use std::task::{Context, Poll, ready};
+
+use bytes::{Buf, BytesMut};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::TcpStream;
+use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use tokio_util::io::{poll_read_buf, poll_write_buf};
+
+use crate::upstream::locked;
+
+/// Most bytes that are read ahead, and about the most that are held back.
+const BUFFER: usize = 64 * 1024;
+
+/// After so many bytes, an upload lets the other requests of its thread run.
+const BATCH_MAX: usize = 2 * BUFFER;
+
+pub(super) struct BufferedSocket {
+    reader: OwnedReadHalf,
+    unread: BytesMut,
+    /// The last read filled its buffer, so more is likely to be waiting.
+    reads_ahead: bool,
+    writer: Arc<Mutex<Writer>>,
+}
+
+/// Batches the writes to a socket, like `TCP_CORK`.
+pub(super) struct Cork(Arc<Mutex<Writer>>);
+
+struct Writer {
+    half: OwnedWriteHalf,
+    unsent: BytesMut,
+    /// The bytes of the current batch; `None` outside of one.
+    batch: Option<usize>,
+}
+
+impl BufferedSocket {
+    pub(super) fn new(tcp: TcpStream) -> (Self, Cork) {
+        let (reader, half) = tcp.into_split();
+        let writer = Arc::new(Mutex::new(Writer {
+            half,
+            unsent: BytesMut::new(),
+            batch: None,
+        }));
+        let cork = Cork(Arc::clone(&writer));
+        (
+            BufferedSocket {
+                reader,
+                unread: BytesMut::new(),
+                reads_ahead: false,
+                writer,
+            },
+            cork,
+        )
+    }
+}
+
+impl Cork {
+    /// Holds back what `work` writes, and then sends it. The task is woken if some is left.
+    pub(super) fn batch<T>(
+        &self,
+        cx: &mut Context<'_>,
+        work: impl FnOnce(&mut Context<'_>) -> T,
+    ) -> T {
+        locked(&self.0).batch = Some(0);
+        let result = work(cx);
+        let mut writer = locked(&self.0);
+        if writer.batch.take() >= Some(BATCH_MAX) {
+            // Wakes the task after the runtime has polled its sockets.
+            let _ = pin!(tokio::task::yield_now()).poll(cx);
+        }
+        // A broken connection also fails the next read, after the responses that have arrived.
+        let _ = writer.poll_send(cx);
+        result
+    }
+}
+
+impl Writer {
+    fn poll_send(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        while !self.unsent.is_empty() {
+            if ready!(poll_write_buf(
+                Pin::new(&mut self.half),
+                cx,
+                &mut self.unsent
+            ))? == 0
+            {
+                return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
+            }
+        }
+        self.unsent = BytesMut::new();
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl AsyncRead for BufferedSocket {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        out: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let this = self.get_mut();
+        if this.unread.is_empty() {
+            let reader = Pin::new(&mut this.reader);
+            if !std::mem::take(&mut this.reads_ahead) {
+                ready!(reader.poll_read(cx, out))?;
+                this.reads_ahead = out.remaining() == 0;
+                return Poll::Ready(Ok(()));
+            }
+            let mut ahead = BytesMut::with_capacity(BUFFER);
+            this.reads_ahead = ready!(poll_read_buf(reader, cx, &mut ahead))? == BUFFER;
+            this.unread = ahead;
+        }
+        let length = this.unread.len().min(out.remaining());
+        out.put_slice(&this.unread[..length]);
+        this.unread.advance(length);
+        if this.unread.is_empty() {
+            this.unread = BytesMut::new();
+        }
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl AsyncWrite for BufferedSocket {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        data: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        self.poll_write_vectored(cx, &[IoSlice::new(data)])
+    }
+
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        parts: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let mut writer = locked(&self.writer);
+        if writer.batch.is_none() || writer.unsent.len() >= BUFFER {
+            ready!(writer.poll_send(cx))?;
+        }
+        let Writer {
+            half,
+            unsent,
+            batch,
+        } = &mut *writer;
+        match batch {
+            None => Pin::new(half).poll_write_vectored(cx, parts),
+            Some(BATCH_MAX..) => Poll::Pending,
+            Some(written) => {
+                let before = unsent.len();
+                for part in parts {
+                    let room = BATCH_MAX - unsent.len();
+                    // Small requests need no large buffer, and large ones should not grow it in steps.
+                    unsent.reserve(if part.len() > BUFFER / 8 { room } else { 0 });
+                    unsent.extend_from_slice(&part[..part.len().min(room)]);
+                }
+                *written += unsent.len() - before;
+                Poll::Ready(Ok(unsent.len() - before))
+            }
+        }
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        true
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let mut writer = locked(&self.writer);
+        match writer.batch.is_some() {
+            true => Poll::Ready(Ok(())),
+            false => writer.poll_send(cx),
+        }
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let mut writer = locked(&self.writer);
+        ready!(writer.poll_send(cx))?;
+        Pin::new(&mut writer.half).poll_shutdown(cx)
+    }
+}
