@@ -7,6 +7,7 @@
 use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
 
+use crate::json_index::scan_string;
 use crate::surrogates::replace_unpaired;
 
 /// The fields of an object, name and raw value, in order; none when the value
@@ -233,6 +234,9 @@ pub(crate) fn string_end(bytes: &[u8]) -> Option<usize> {
             _ => at += 1,
         }
     }
+    if let Some(valid) = bytes.get(at..).and_then(scan_string) {
+        return Some(at + valid.length + 1);
+    }
     while at < bytes.len() {
         at += memchr::memchr2(b'"', b'\\', &bytes[at..])?;
         if bytes[at] == b'"' {
@@ -245,7 +249,7 @@ pub(crate) fn string_end(bytes: &[u8]) -> Option<usize> {
 
 /// The length of the value at the start of `bytes`; `None` when it does not
 /// end or there is none.
-fn value_len(bytes: &[u8]) -> Option<usize> {
+pub(crate) fn value_len(bytes: &[u8]) -> Option<usize> {
     match bytes.first()? {
         b'"' => string_end(bytes),
         b'{' | b'[' => container_len(bytes),

@@ -10,6 +10,7 @@ mod base_url;
 mod batch_state;
 pub mod bedrock;
 pub mod conversation;
+mod delta_pattern;
 mod error_reason;
 pub mod event_stream;
 #[cfg(fuzzing)]
@@ -18,6 +19,7 @@ pub mod event_stream;
 pub mod fuzzing;
 pub mod gemini;
 pub mod header_text;
+pub mod json_index;
 mod json_object;
 mod json_scanner;
 pub mod json_size;

@@ -22,6 +22,7 @@ use crate::conversation::{
     Caller, Notes, Request, Response, Signature, StreamReader, StreamWriter, Target,
     TranslationError, limits,
 };
+use crate::json_index::JsonIndex;
 use crate::openai::{chat, responses};
 use crate::{Endpoint, bedrock, gemini};
 
@@ -31,7 +32,24 @@ pub fn read_request(
     body: &[u8],
     notes: &mut Notes,
 ) -> Result<Request, TranslationError> {
-    let body = &*crate::surrogates::replace_unpaired(body);
+    let index = JsonIndex::new(body);
+    let index = index.map_err(|error| TranslationError::invalid("body", error.to_string()))?;
+    read_indexed_request(endpoint, body, &index, notes)
+}
+
+/// The same for a body that has been indexed.
+pub fn read_indexed_request(
+    endpoint: Endpoint,
+    body: &[u8],
+    index: &JsonIndex,
+    notes: &mut Notes,
+) -> Result<Request, TranslationError> {
+    // A replacement has the same length, so the index stays valid.
+    let repaired = index
+        .has_unpaired
+        .then(|| crate::surrogates::replace_unpaired(body));
+    let body = index.root(repaired.as_deref().unwrap_or(body));
+    let body = body.ok_or_else(|| TranslationError::invalid("body", "it is not JSON"))?;
     let request = match endpoint {
         Endpoint::Responses => responses::read_request(body, notes),
         Endpoint::Messages => messages::read_request(body, notes),
@@ -42,10 +60,19 @@ pub fn read_request(
     Ok(request)
 }
 
+/// How the JSON strings begin that mark signatures and citations: as text, and in base64.
+const MARK: &[u8] = b"\"tyr.";
+const BASE64_MARK: &[u8] = b"\"dHlyL";
+
+#[inline]
+pub(crate) fn may_be_marked(literal: &[u8]) -> bool {
+    literal.starts_with(MARK) || literal.starts_with(BASE64_MARK)
+}
+
 /// Returns true if the body of a request has signatures of a provider with another protocol.
 pub fn has_foreign_signature(endpoint: Endpoint, body: &[u8]) -> bool {
-    static PLAIN: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(b"\"tyr."));
-    static BASE64: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(b"\"dHlyL"));
+    static PLAIN: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(MARK));
+    static BASE64: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(BASE64_MARK));
     let (start, is_marked): (&Finder<'_>, fn(_) -> _) = match endpoint {
         Endpoint::Messages | Endpoint::ChatCompletions | Endpoint::Responses => {
             (&*PLAIN, Signature::is_marked)
@@ -106,13 +133,16 @@ pub(crate) fn write_response(endpoint: Endpoint, response: Response, caller: &Ca
 
 /// Reads the stream of `endpoint`.
 pub fn stream_reader(endpoint: Endpoint) -> Box<dyn StreamReader> {
-    Box::new(checked_reader::CheckedReader(match endpoint {
-        Endpoint::Responses => Box::<responses::Reader>::default(),
-        Endpoint::Messages => Box::<messages::Reader>::default(),
-        Endpoint::GenerateContent => Box::<gemini::Reader>::default(),
-        Endpoint::Converse => Box::<bedrock::Reader>::default(),
-        _ => Box::<chat::Reader>::default(),
-    }))
+    Box::new(checked_reader::CheckedReader::new(
+        endpoint,
+        match endpoint {
+            Endpoint::Responses => Box::<responses::Reader>::default(),
+            Endpoint::Messages => Box::<messages::Reader>::default(),
+            Endpoint::GenerateContent => Box::<gemini::Reader>::default(),
+            Endpoint::Converse => Box::<bedrock::Reader>::default(),
+            _ => Box::<chat::Reader>::default(),
+        },
+    ))
 }
 
 /// Writes a stream of `endpoint`.

@@ -42,6 +42,9 @@ const UPLOAD_MAX: u64 = 200 * 1024 * 1024;
 /// Largest allocation that relies on `content-length` alone.
 const TRUSTED_CAPACITY: u64 = 1024 * 1024;
 
+/// Reading or scanning a larger body at once would delay the other requests of the thread.
+pub(crate) const LARGE_BODY: usize = 512 * 1024;
+
 /// Reads and decodes the body, or returns the refusal to send.
 pub(crate) async fn read(
     session: &mut ServerSession,
@@ -149,6 +152,10 @@ async fn read_raw(
             rest.extend_from_slice(&std::mem::take(&mut first));
         }
         rest.extend_from_slice(&chunk);
+        // A fast client always has more, and would keep the thread to itself.
+        if rest.len() > LARGE_BODY {
+            tokio::task::yield_now().await;
+        }
     }
     let whole = if rest.is_empty() {
         first

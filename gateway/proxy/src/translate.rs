@@ -10,10 +10,9 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use gateway_config::live::{Destination, RequestBounds};
 use gateway_net::upstream::Upstream;
-use gateway_protocol::conversation::limits::{self, BodyLimits};
 use gateway_protocol::conversation::{
     Caller, MediaKind, Notes, OutputFormat, Parameter, Request, Target, TranslationError, call_ids,
-    replace_tool_names,
+    limits, replace_tool_names,
 };
 use gateway_protocol::openai::chat::{self, needs_max_tokens, with_known_bound};
 use gateway_protocol::openai::{needs_responses_api, realtime, responses};
@@ -91,7 +90,7 @@ pub(crate) struct ProviderRequest {
 /// The caller's request, read once for all providers that it is translated for.
 #[derive(Debug)]
 pub(crate) struct ParsedRequest {
-    limits: BodyLimits,
+    max_values: usize,
     read: OnceLock<Result<Arc<NeutralRequest>, TranslationError>>,
 }
 
@@ -99,10 +98,7 @@ impl ParsedRequest {
     /// Reads nothing yet.
     pub(crate) fn new(bounds: &RequestBounds) -> Self {
         ParsedRequest {
-            limits: BodyLimits {
-                values: bounds.max_json_values,
-                depth: bounds.max_json_depth,
-            },
+            max_values: bounds.max_json_values,
             read: OnceLock::new(),
         }
     }
@@ -231,8 +227,9 @@ impl OutgoingRequest<'_> {
             return Ok(ProviderRequest::for_session(name, self.query));
         }
         // A provider refuses the signatures of others from earlier in the conversation.
-        let is_native =
-            endpoint == self.endpoint && !translation::has_foreign_signature(endpoint, self.body);
+        let is_native = endpoint == self.endpoint
+            && !(self.facts.may_have_marks
+                && translation::has_foreign_signature(endpoint, self.body));
         let mut request = if is_native {
             let path = endpoint.upstream_path(name, self.facts.stream);
             ProviderRequest {
@@ -344,13 +341,16 @@ impl OutgoingRequest<'_> {
         }
         let ask_usage = asks_for_usage(destination);
         let body = request::upstream_body(self.body, self.facts, name, ask_usage);
-        let body =
-            translation::without_foreign_reasoning(self.endpoint, &body).map_or(body, Bytes::from);
         if self.endpoint != Endpoint::ChatCompletions {
+            if !self.facts.may_have_marks {
+                return Ok(body);
+            }
+            let body = translation::without_foreign_reasoning(self.endpoint, &body)
+                .map_or(body, Bytes::from);
             let cleaned = translation::without_foreign_citations(self.endpoint, &body);
             return Ok(cleaned.map_or(body, Bytes::from));
         }
-        let adapted = chat::with_accepted_history(profile, base, &body, self.parsed.limits.values);
+        let adapted = chat::with_accepted_history(profile, base, &body, self.parsed.max_values);
         let body = adapted.map_or(body, Bytes::from);
         // A prompt adds a bound before the provider is known.
         let renames = ctx.prompt.is_some() || needs_max_tokens(profile, base, false);
@@ -366,12 +366,13 @@ impl OutgoingRequest<'_> {
         }
         let endpoint = self.endpoint;
         let body = self.body.clone();
-        let limits = self.parsed.limits;
+        let (index, max_values) = (self.facts.index.clone(), self.parsed.max_values);
         let stream = self.facts.stream;
         let read = move || {
-            limits::check_body(&body, &limits)?;
+            limits::check_body(&index, max_values)?;
             let mut notes = Notes::default();
-            let mut request = translation::read_request(endpoint, &body, &mut notes)?;
+            let mut request =
+                translation::read_indexed_request(endpoint, &body, &index, &mut notes)?;
             request.stream = stream;
             Ok(Arc::new(NeutralRequest { request, notes }))
         };

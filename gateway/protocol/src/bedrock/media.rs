@@ -90,7 +90,7 @@ pub(super) fn write_media<'a>(
         MediaSource::Text(text) => {
             return Ok(Block::Text(match &media.name {
                 Some(title) => format!("{title}\n\n{text}").into(),
-                None => text.into(),
+                None => text.as_str().into(),
             }));
         }
         _ if !model.reads(media.kind) => return refuse("it does not read such media"),

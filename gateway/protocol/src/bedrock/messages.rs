@@ -175,7 +175,7 @@ impl<'a> Writer<'a, '_> {
             let reason = "instructions can only be text";
             return Err(TranslationError::unsupported(CONTENT, reason));
         };
-        if !self.turns.is_empty() && !text.trim().is_empty() {
+        if !self.turns.is_empty() && !text.is_blank() {
             self.notes.ignore("messages[].role");
             self.push(Role::User, Block::Text(conversation::reminder(text).into()));
             if let Some(point) = self.cache_point(part.cache, self.model.takes_cache_points()) {
@@ -370,5 +370,5 @@ impl<'a> Writer<'a, '_> {
 
 /// Returns true for text of white space, which models refuse.
 fn is_blank(block: &Block<'_>) -> bool {
-    matches!(block, Block::Text(text) if text.trim().is_empty())
+    matches!(block, Block::Text(text) if text.is_blank())
 }

@@ -80,7 +80,7 @@ fn contents(block: Json<'_>, cited: &mut BlockCitations) -> Vec<Content> {
     cited.add(quoted.at("citations"));
     let contents = [
         whole_reasoning(thought).map(Content::Reasoning),
-        (!text.is_empty()).then_some(Content::Text(text)),
+        (!text.is_empty()).then_some(Content::Text(text.into())),
         read_image(image).map(Content::Media),
         client_call(tool).map(Content::ToolCall),
     ];
@@ -260,7 +260,7 @@ impl Reader {
         self.open = Some((index, kind));
         events.push(StreamEvent::Begin(match kind {
             Open::Reasoning => Content::Reasoning(ReasoningText::default()),
-            _ => Content::Text(String::new()),
+            _ => Content::Text("".into()),
         }));
     }
 

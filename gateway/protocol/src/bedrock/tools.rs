@@ -157,10 +157,10 @@ fn write_tool<'a>(
             }
         }
     };
-    let description = tool.description.as_deref();
+    let description = tool.description.as_ref();
     tools.push(Tool::ToolSpec(ToolSpec {
         name: Cow::Borrowed(&tool.name),
-        description: description.filter(|text| !text.trim().is_empty()),
+        description: description.filter(|text| !text.is_blank()),
         input_schema: InputSchema { json: schema },
     }));
     match tool.cache {

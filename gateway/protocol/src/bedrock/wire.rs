@@ -5,6 +5,8 @@ use std::borrow::Cow;
 use serde::Serialize;
 use serde_json::value::RawValue;
 
+use crate::conversation::Text;
+
 #[serde_with::skip_serializing_none]
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -44,7 +46,7 @@ pub(super) struct Message<'a> {
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) enum Block<'a> {
-    Text(Cow<'a, str>),
+    Text(Text),
     Image(File<'a>),
     Document(File<'a>),
     Video(File<'a>),
@@ -146,7 +148,7 @@ pub(super) enum Tool<'a> {
 pub(super) struct ToolSpec<'a> {
     pub(super) name: Cow<'a, str>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) description: Option<&'a str>,
+    pub(super) description: Option<&'a Text>,
     pub(super) input_schema: InputSchema<'a>,
 }
 

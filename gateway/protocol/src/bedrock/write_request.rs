@@ -9,7 +9,7 @@ use super::wire::{
     Block, Body, FormatStructure, JsonSchema, OutputConfig, ServiceTier, TextFormat, Thinking,
 };
 use crate::anthropic::messages::output_schema;
-use crate::conversation::{Notes, OutputFormat, Request, Target, TranslationError};
+use crate::conversation::{Notes, OutputFormat, Request, Target, TranslationError, write_body};
 
 /// Writes the body of a request. The model and the choice to stream are in the path.
 pub fn write_request(
@@ -36,8 +36,7 @@ pub fn write_request(
         .extend(tools.instruction.map(|text| Block::Text(text.into())));
     write_format(&request.format, &model, &mut body, notes)?;
     write_response_fields(&model, &mut body);
-    serde_json::to_string(&body)
-        .map_err(|error| TranslationError::invalid("body", error.to_string()))
+    write_body(&body)
 }
 
 /// Asks for parts of Claude's own response that Converse leaves out of its own.

@@ -1,12 +1,11 @@
 //! Reads JSON objects field by field, so that no field is overlooked.
 
 use std::borrow::Cow;
-use std::fmt;
 
-use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
-use serde_json::value::RawValue;
+use serde::de::{Deserialize, IgnoredAny};
 
-use super::{Notes, TranslationError};
+use super::{Notes, Text, TranslationError};
+use crate::json_index::RawJson;
 
 /// The longest string that an error quotes, and what stands for a longer one.
 const QUOTED_MAX: usize = 4_096;
@@ -17,63 +16,54 @@ const ELIDED: &str = "\"…\"";
 pub(crate) struct Fields<'a> {
     /// Where the object is; empty for the body itself.
     path: String,
-    left: Vec<(Cow<'a, str>, &'a RawValue)>,
+    left: Vec<(Cow<'a, str>, RawJson<'a>)>,
 }
 
 /// A value that is one thing or a list of things.
 #[derive(Debug)]
 pub(crate) enum Items<'a> {
     /// Plain text.
-    Text(String),
+    Text(Text),
     /// A list of objects.
     Objects(Vec<Fields<'a>>),
 }
 
-struct Entries<'a>(Vec<(Cow<'a, str>, &'a RawValue)>);
+/// A type that a field can be read as.
+pub(crate) trait FromJson<'a>: Sized {
+    fn from_json(value: RawJson<'a>) -> serde_json::Result<Self>;
+}
 
-impl<'de> Deserialize<'de> for Entries<'de> {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct Object;
-
-        impl<'de> Visitor<'de> for Object {
-            type Value = Entries<'de>;
-
-            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("an object")
-            }
-
-            fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
-                let mut entries = Vec::new();
-                while let Some(name) = map.next_key::<Name<'de>>()? {
-                    entries.push((name.0, map.next_value()?));
-                }
-                Ok(Entries(entries))
-            }
+impl<'a, T: Deserialize<'a>> FromJson<'a> for T {
+    fn from_json(value: RawJson<'a>) -> serde_json::Result<Self> {
+        let text = value.get();
+        // The error would quote all of a string that stands for another type.
+        if text.len() > QUOTED_MAX && text.starts_with('"') {
+            serde_json::from_str::<T>(ELIDED)?;
         }
-
-        deserializer.deserialize_map(Object)
+        serde_json::from_str(text)
     }
 }
 
-/// A name, borrowed where it has no escapes.
-#[derive(serde::Deserialize)]
-#[serde(transparent)]
-struct Name<'a>(#[serde(borrow)] Cow<'a, str>);
+impl FromJson<'_> for Text {
+    fn from_json(value: RawJson<'_>) -> serde_json::Result<Self> {
+        Text::undecoded(value).map_or_else(|| String::from_json(value).map(Text::from), Ok)
+    }
+}
 
 impl<'a> Fields<'a> {
     /// Reads a whole body.
-    pub(crate) fn body(body: &'a [u8]) -> Result<Self, TranslationError> {
-        let read: Result<&RawValue, _> = serde_json::from_slice(body);
-        let raw = read.map_err(|error| TranslationError::invalid("body", error.to_string()))?;
-        Self::new(String::new(), raw)
+    pub(crate) fn body(body: RawJson<'a>) -> Result<Self, TranslationError> {
+        Self::new(String::new(), body)
     }
 
     /// Reads the object at `path`.
-    pub(crate) fn new(path: String, value: &'a RawValue) -> Result<Self, TranslationError> {
-        let object = Some(value.get()).filter(|text| text.starts_with('{'));
-        match object.and_then(|text| serde_json::from_str::<Entries<'a>>(text).ok()) {
-            Some(Entries(left)) => Ok(Fields { path, left }),
-            None => Err(TranslationError::invalid(path, "expected an object")),
+    pub(crate) fn new(path: String, value: RawJson<'a>) -> Result<Self, TranslationError> {
+        let fields = value
+            .fields()
+            .map(|(name, value)| Some((name.string().ok()?, value)));
+        match fields.collect() {
+            Some(left) if value.get().starts_with('{') => Ok(Fields { path, left }),
+            _ => Err(TranslationError::invalid(path, "expected an object")),
         }
     }
 
@@ -81,34 +71,26 @@ impl<'a> Fields<'a> {
     pub(crate) fn path(&self, name: &str) -> String {
         match self.path.is_empty() {
             true => name.to_owned(),
-            false => format!("{}.{name}", self.path),
+            false => [&self.path, ".", name].concat(),
         }
     }
 
     /// Takes a field as it was written. `None` if it is absent or null.
-    pub(crate) fn raw(&mut self, name: &str) -> Option<&'a RawValue> {
+    pub(crate) fn raw(&mut self, name: &str) -> Option<RawJson<'a>> {
         let at = self.left.iter().position(|(known, _)| known == name)?;
         let (_, value) = self.left.remove(at);
         (value.get() != "null").then_some(value)
     }
 
     /// Takes a field. `None` if it is absent or null.
-    pub(crate) fn take<T: Deserialize<'a>>(
+    pub(crate) fn take<T: FromJson<'a>>(
         &mut self,
         name: &str,
     ) -> Result<Option<T>, TranslationError> {
         let Some(value) = self.raw(name) else {
             return Ok(None);
         };
-        let mut text = value.get();
-        // The error would quote all of a string that stands for another type.
-        if text.len() > QUOTED_MAX
-            && text.starts_with('"')
-            && serde_json::from_str::<T>(ELIDED).is_err()
-        {
-            text = ELIDED;
-        }
-        match serde_json::from_str(text) {
+        match T::from_json(value) {
             Ok(value) => Ok(Some(value)),
             Err(error) => {
                 // The position within the value would mislead.
@@ -120,26 +102,35 @@ impl<'a> Fields<'a> {
     }
 
     /// Takes a field that must be there.
-    pub(crate) fn require<T: Deserialize<'a>>(
-        &mut self,
-        name: &str,
-    ) -> Result<T, TranslationError> {
+    pub(crate) fn require<T: FromJson<'a>>(&mut self, name: &str) -> Result<T, TranslationError> {
         self.take(name)?
             .ok_or_else(|| TranslationError::invalid(self.path(name), "it is required"))
     }
 
     /// Takes a field that is an object.
     pub(crate) fn object(&mut self, name: &str) -> Result<Option<Fields<'a>>, TranslationError> {
-        let path = self.path(name);
         let value = self.raw(name);
-        value.map(|value| Fields::new(path, value)).transpose()
+        value
+            .map(|value| Fields::new(self.path(name), value))
+            .transpose()
     }
 
     /// Takes a field that is a list of objects. An absent one is empty.
     pub(crate) fn objects(&mut self, name: &str) -> Result<Vec<Fields<'a>>, TranslationError> {
-        let values: Vec<&'a RawValue> = self.take(name)?.unwrap_or_default();
+        let mut found = self.left.iter().filter(|(known, _)| known == name);
+        if found
+            .next()
+            .is_some_and(|(_, value)| !value.get().starts_with('['))
+        {
+            // The error names the type.
+            return self.take::<Vec<IgnoredAny>>(name).map(|_| Vec::new());
+        }
         let path = self.path(name);
-        let values = values.into_iter().enumerate();
+        let values = self
+            .raw(name)
+            .into_iter()
+            .flat_map(RawJson::items)
+            .enumerate();
         values
             .map(|(index, value)| Fields::new(format!("{path}[{index}]"), value))
             .collect()
@@ -192,18 +183,19 @@ fn without_indexes(path: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::json_index::unindexed;
 
     #[test]
     fn fields_are_read_once_and_the_rest_is_listed() {
         let body = br#"{"model": "m", "n": null, "messages": [{"role": "user", "name": "x", "content": "hi"}],
             "se\u0065d": 3, "user": {"id": 1}, "stop": null}"#;
-        let mut fields = Fields::body(body).unwrap();
+        let mut fields = Fields::body(unindexed(body)).unwrap();
         assert_eq!(fields.require::<String>("model").unwrap(), "m");
         assert_eq!(fields.take::<u64>("n").unwrap(), None);
         let mut messages = fields.objects("messages").unwrap();
         let mut message = messages.remove(0);
         assert!(
-            matches!(message.items("content").unwrap(), Some(Items::Text(text)) if text == "hi")
+            matches!(message.items("content").unwrap(), Some(Items::Text(text)) if &*text == "hi")
         );
         let wrong = message.take::<u64>("role").unwrap_err();
         assert_eq!(wrong.field(), "messages[0].role");
@@ -218,7 +210,7 @@ mod tests {
 
     #[test]
     fn errors_name_the_field() {
-        let mut fields = Fields::body(br#"{"a": {"b": "x"}, "c": 1}"#).unwrap();
+        let mut fields = Fields::body(unindexed(br#"{"a": {"b": "x"}, "c": 1}"#)).unwrap();
         let mut inner = fields.object("a").unwrap().unwrap();
         let error = inner.take::<bool>("b").unwrap_err().to_string();
         assert_eq!(
@@ -229,6 +221,6 @@ mod tests {
         assert_eq!(error, "invalid 'c': expected a string or a list");
         let error = fields.require::<u64>("d").unwrap_err().to_string();
         assert_eq!(error, "invalid 'd': it is required");
-        assert!(Fields::body(b"[]").is_err());
+        assert!(Fields::body(unindexed(b"[]")).is_err());
     }
 }

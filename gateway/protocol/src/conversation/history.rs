@@ -32,7 +32,7 @@ fn move_text_before_calls(message: &mut Message) {
 fn is_response(part: &Part) -> bool {
     match &part.content {
         Content::Reasoning(_) => false,
-        Content::Text(text) => !text.trim().is_empty(),
+        Content::Text(text) => !text.is_blank(),
         _ => true,
     }
 }

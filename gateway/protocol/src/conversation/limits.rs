@@ -6,7 +6,8 @@
 use serde_json::value::RawValue;
 
 use super::{Content, OutputFormat, Request, Tool, ToolChoice, ToolKind, TranslationError};
-use crate::json_size::{JsonSize, has_more_values};
+use crate::json_index::JsonIndex;
+use crate::json_size::JsonSize;
 
 /// The deepest nesting, whatever the configuration allows: readers of nested content are recursive.
 const DEPTH_MAX: usize = 512;
@@ -26,32 +27,15 @@ const CALLS_MAX: usize = 1_024;
 /// Most bytes of all schemas together, as [`schema_bytes`] counts them.
 const SCHEMA_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// What the configuration allows in a body.
-#[derive(Clone, Copy, Debug)]
-pub struct BodyLimits {
-    pub values: usize,
-    /// It has been checked already.
-    pub depth: usize,
-}
-
 /// Refuses a body that is too costly to read.
-pub fn check_body(body: &[u8], limits: &BodyLimits) -> Result<(), TranslationError> {
-    if has_more_values(body, limits.values) {
-        return Err(refusal(
-            "body",
-            limits.values,
-            "JSON values (server.max_json_values)",
-        ));
-    }
-    match limits.depth > DEPTH_MAX {
-        true => at_most(
-            "body",
-            JsonSize::of(body).depth,
-            DEPTH_MAX,
-            "levels of nesting",
-        ),
-        false => Ok(()),
-    }
+pub fn check_body(index: &JsonIndex, max_values: usize) -> Result<(), TranslationError> {
+    at_most(
+        "body",
+        index.values,
+        max_values,
+        "JSON values (server.max_json_values)",
+    )?;
+    at_most("body", index.depth, DEPTH_MAX, "levels of nesting")
 }
 
 /// Refuses a request that is too costly to write.

@@ -22,6 +22,7 @@ mod response;
 pub mod schema;
 mod sse;
 mod stop_filter;
+mod text;
 mod tool_names;
 
 use std::hash::{BuildHasher, RandomState};
@@ -29,7 +30,7 @@ use std::hash::{BuildHasher, RandomState};
 pub(crate) use cache::place_breakpoints;
 pub(crate) use citation::{BlockCitations, CITATIONS_MAX, Citation, CitationsByPart, Source};
 pub use error::{Notes, TranslationError};
-pub(crate) use fields::{Fields, Items};
+pub(crate) use fields::{Fields, FromJson, Items};
 pub(crate) use history::normalize_turns;
 pub use parameter::Parameter;
 pub(crate) use request::{AllowedTools, Effort, Reasoning, ToolChoice};
@@ -37,8 +38,10 @@ pub use request::{OutputFormat, Request, Target, Tool, ToolKind};
 pub use response::{Caller, Response, StreamEvent, StreamReader};
 pub(crate) use response::{StopReason, StreamError, StreamWriter};
 pub use sse::Event;
-pub(crate) use sse::write_event;
+pub(crate) use sse::{write_event, write_json};
 pub(crate) use stop_filter::StopFilter;
+pub use text::Text;
+pub(crate) use text::write_body;
 pub use tool_names::{NameRule, ToolNames, replace as replace_tool_names};
 
 /// Who wrote a message.
@@ -140,9 +143,9 @@ pub enum CacheLifetime {
 #[derive(Clone, Debug, PartialEq)]
 pub enum Content {
     /// Text.
-    Text(String),
+    Text(Text),
     /// The model refused to answer; its explanation.
-    Refusal(String),
+    Refusal(Text),
     /// The model's reasoning.
     Reasoning(ReasoningText),
     /// An image, a document or a recording.

@@ -54,7 +54,7 @@ pub struct Tool {
     /// Its name.
     pub name: String,
     /// What it does.
-    pub description: Option<String>,
+    pub description: Option<super::Text>,
     /// What it takes.
     pub kind: ToolKind,
     /// The prompt up to here is to be cached.

@@ -105,6 +105,12 @@ pub trait StreamReader: Send {
     /// Reads one event and appends what it means to `events`.
     fn read(&mut self, event: &Event<'_>, events: &mut Vec<StreamEvent>);
 
+    /// Reads an event that repeats the last one with another text, where the last one led to a single
+    /// `Append`. Returns false if the event has to be read in full.
+    fn read_repeated(&mut self, _text: String, _events: &mut Vec<StreamEvent>) -> bool {
+        false
+    }
+
     /// The stream has ended. Appends what is missing, if the response is complete.
     fn end(&mut self, events: &mut Vec<StreamEvent>);
 }
@@ -212,8 +218,8 @@ impl Content {
 /// Separates what a stream sends later from the beginning of a part.
 fn split(content: Content) -> (Content, Option<String>, Option<Signature>) {
     match content {
-        Content::Text(text) => (Content::Text(String::new()), Some(text), None),
-        Content::Refusal(text) => (Content::Refusal(String::new()), Some(text), None),
+        Content::Text(text) => (Content::Text("".into()), Some(text.into()), None),
+        Content::Refusal(text) => (Content::Refusal("".into()), Some(text.into()), None),
         Content::Reasoning(it) => (
             Content::Reasoning(Default::default()),
             Some(it.text),

@@ -18,14 +18,29 @@ pub(crate) fn write_event(out: &mut String, name: Option<&str>, data: &impl Seri
         out.push_str(name);
         out.push('\n');
     }
-    // Maps have text keys only, so that this cannot fail.
-    write_data(out, &serde_json::to_string(data).unwrap_or_default());
+    out.push_str("data: ");
+    write_json(out, data);
+    out.push_str("\n\n");
 }
 
-/// Appends JSON as one line of data, and ends the event. Google's SDK parses each line by itself, and
-/// also ends a line at the separators of Unicode.
+/// Appends a value to a line of data.
+pub(crate) fn write_json(out: &mut String, value: &impl Serialize) {
+    // Maps have text keys only, so that this cannot fail.
+    write_on_one_line(out, &serde_json::to_string(value).unwrap_or_default());
+}
+
+/// Appends JSON as one line of data, and ends the event.
 pub(super) fn write_data(out: &mut String, json: &str) {
     out.push_str("data: ");
+    write_on_one_line(out, json);
+    out.push_str("\n\n");
+}
+
+/// Google's SDK parses each line by itself, and also ends a line at the separators of Unicode.
+fn write_on_one_line(out: &mut String, json: &str) {
+    if json.is_ascii() && memchr::memchr2(b'\n', b'\r', json.as_bytes()).is_none() {
+        return out.push_str(json);
+    }
     let mut written = 0;
     for (at, found) in json.match_indices(['\n', '\r', '\u{85}', '\u{2028}', '\u{2029}']) {
         out.push_str(&json[written..at]);
@@ -39,5 +54,4 @@ pub(super) fn write_data(out: &mut String, json: &str) {
         written = at + found.len();
     }
     out.push_str(&json[written..]);
-    out.push_str("\n\n");
 }

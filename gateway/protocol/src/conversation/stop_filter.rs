@@ -110,7 +110,7 @@ mod tests {
 
     fn filtered(pieces: &[String], sequences: &[String]) -> Response {
         let mut filter = StopFilter::take_from(&mut sequences.to_vec(), 0, |_| true);
-        let mut events = vec![StreamEvent::Begin(Content::Text(String::new()))];
+        let mut events = vec![StreamEvent::Begin(Content::Text("".into()))];
         events.extend(pieces.iter().cloned().map(StreamEvent::Append));
         events.extend(Response::default().into_events().pop());
         let mut out = Vec::new();
@@ -136,7 +136,7 @@ mod tests {
                 }
             }
             let response = filtered(&pieces, &sequences);
-            prop_assert_eq!(&response.parts[0].content, &Content::Text(text));
+            prop_assert_eq!(&response.parts[0].content, &Content::Text(text.into()));
             prop_assert_eq!(response.stop, stop);
         }
     }

@@ -3,7 +3,7 @@
 use serde::Serialize;
 use serde_json::value::{RawValue, to_raw_value};
 
-use crate::conversation::ToolCall;
+use crate::conversation::{Text, ToolCall};
 
 /// A message.
 #[derive(Debug, Serialize)]
@@ -18,7 +18,7 @@ pub(super) struct Content {
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Part {
-    pub(super) text: Option<String>,
+    pub(super) text: Option<Text>,
     /// The text is reasoning.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) thought: bool,
@@ -68,12 +68,12 @@ pub(super) struct FunctionResponse {
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum Output {
-    Output(String),
-    Error(String),
+    Output(Text),
+    Error(Text),
 }
 
 impl Part {
-    pub(super) fn text(text: impl Into<String>) -> Self {
+    pub(super) fn text(text: impl Into<Text>) -> Self {
         Part {
             text: Some(text.into()),
             ..Part::default()

@@ -1,10 +1,8 @@
 //! Reads JSON objects as Google's API does: names in camelCase or in snake_case, numbers that may
 //! be text, and single items where a list is expected.
 
-use serde::Deserialize;
-use serde_json::value::RawValue;
-
-use crate::conversation::{Fields, Notes, TranslationError};
+use crate::conversation::{Fields, FromJson, Notes, TranslationError};
+use crate::json_index::RawJson;
 
 /// The fields of an object that were not read yet. Names are given in camelCase.
 #[derive(Debug)]
@@ -12,7 +10,7 @@ pub(super) struct Object<'a>(Fields<'a>);
 
 impl<'a> Object<'a> {
     /// Reads a whole body.
-    pub(super) fn body(body: &'a [u8]) -> Result<Self, TranslationError> {
+    pub(super) fn body(body: RawJson<'a>) -> Result<Self, TranslationError> {
         Fields::body(body).map(Object)
     }
 
@@ -22,13 +20,13 @@ impl<'a> Object<'a> {
     }
 
     /// Takes a field as it was written. `None` if it is absent or null.
-    pub(super) fn raw(&mut self, name: &str) -> Option<&'a RawValue> {
+    pub(super) fn raw(&mut self, name: &str) -> Option<RawJson<'a>> {
         let value = self.0.raw(name);
         value.or_else(|| self.0.raw(&snake_case(name)))
     }
 
     /// Takes a field. `None` if it is absent or null.
-    pub(super) fn take<T: Deserialize<'a>>(
+    pub(super) fn take<T: FromJson<'a>>(
         &mut self,
         name: &str,
     ) -> Result<Option<T>, TranslationError> {
@@ -98,9 +96,7 @@ impl<'a> Object<'a> {
         if !value.get().starts_with('[') {
             return Ok(vec![Object(Fields::new(path, value)?)]);
         }
-        let values: Vec<&'a RawValue> = serde_json::from_str(value.get())
-            .map_err(|_| TranslationError::invalid(&*path, "expected a list of objects"))?;
-        let values = values.into_iter().enumerate();
+        let values = value.items().enumerate();
         values
             .map(|(index, value)| Fields::new(format!("{path}[{index}]"), value).map(Object))
             .collect()
@@ -132,13 +128,14 @@ fn snake_case(name: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::json_index::unindexed;
 
     #[test]
     fn names_numbers_and_lists_are_read_leniently() {
         let body = br#"{"top_k": 40.0, "maxOutputTokens": "100", "contents": {"role": "user"},
             "tools": [{}, {"google_search": {}}], "mode": "any", "level": "LEVEL_UNSPECIFIED",
             "seed": "x", "thinkingBudget": -1}"#;
-        let mut object = Object::body(body).unwrap();
+        let mut object = Object::body(unindexed(body)).unwrap();
         assert_eq!(object.count("topK").unwrap(), Some(40));
         assert_eq!(object.count("maxOutputTokens").unwrap(), Some(100));
         assert_eq!(object.number("temperature").unwrap(), None);

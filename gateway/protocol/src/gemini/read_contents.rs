@@ -4,15 +4,13 @@
 
 use std::collections::{HashMap, HashSet, VecDeque};
 
-use serde_json::value::RawValue;
-
 use super::object::Object;
 use super::{binary, content, media};
 use crate::conversation::{
-    Content, Media, Message, Notes, Part, ReasoningText, Role, Signature, ToolCall, ToolResult,
-    TranslationError,
+    Content, Media, Message, Notes, Part, ReasoningText, Role, Signature, Text, ToolCall,
+    ToolResult, TranslationError,
 };
-use crate::json_view;
+use crate::json_index::RawJson;
 
 /// The keys under which clients put the whole result of a function.
 const OUTPUT_KEYS: [&[u8]; 3] = [b"output", b"result", b"error"];
@@ -92,9 +90,9 @@ impl Conversation {
         notes: &mut Notes,
     ) -> Result<(), TranslationError> {
         let is_thought = part.take("thought")?.unwrap_or(false);
-        let mut text = part.text("text")?;
+        let mut text = part.take::<Text>("text")?.filter(|it| !it.is_empty());
         if is_thought && let Some(thought) = text.take() {
-            add_reasoning(&mut message.parts, thought);
+            add_reasoning(&mut message.parts, thought.into());
         }
         if let Some(signature) = part.text("thoughtSignature")? {
             sign(&mut message.parts, binary::from_field(signature));
@@ -212,7 +210,7 @@ fn add_reasoning(parts: &mut Vec<Part>, text: String) {
     }
 }
 
-fn add_text(message: &mut Message, text: String) {
+fn add_text(message: &mut Message, text: Text) {
     let last = message.parts.last_mut().map(|part| &mut part.content);
     match last {
         Some(Content::Text(last)) if message.role == Role::Assistant => last.push_str(&text),
@@ -221,23 +219,23 @@ fn add_text(message: &mut Message, text: String) {
 }
 
 /// What a function returned, and whether that is an error.
-fn output(response: &mut Object<'_>) -> (Option<String>, bool) {
+fn output(response: &mut Object<'_>) -> (Option<Text>, bool) {
     let Some(value) = response.raw("response") else {
         return (None, false);
     };
-    let mut fields = json_view::fields(value.get().as_bytes());
+    let mut fields = value.fields();
     if let (Some((name, output)), None) = (fields.next(), fields.next())
-        && OUTPUT_KEYS.contains(&name)
-        && let Ok(output) = serde_json::from_slice(output)
+        && let Ok(name) = name.string()
+        && OUTPUT_KEYS.contains(&name.as_bytes())
     {
-        return (Some(plain(output)), name == b"error");
+        return (Some(plain(output)), name == "error");
     }
     (Some(plain(value)), false)
 }
 
 /// A text itself, and the JSON of other values.
-fn plain(value: &RawValue) -> String {
-    serde_json::from_str(value.get()).unwrap_or_else(|_| content::compact(value.get()))
+fn plain(value: RawJson<'_>) -> Text {
+    Text::undecoded(value).unwrap_or_else(|| content::compact(value.get()).into())
 }
 
 /// Code that the provider ran and its output: other providers know it as text.
@@ -251,7 +249,9 @@ fn fenced(
     }
     let text = object.text(field)?.unwrap_or_default();
     object.ignore_rest(notes);
-    Ok(Content::Text(format!("\n```\n{}\n```\n", text.trim_end())))
+    Ok(Content::Text(
+        format!("\n```\n{}\n```\n", text.trim_end()).into(),
+    ))
 }
 
 /// Reads `inlineData` or `fileData` of a part.

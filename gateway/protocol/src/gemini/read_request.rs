@@ -6,12 +6,13 @@ use super::object::Object;
 use super::read_contents::Conversation;
 use super::schema::json_schema;
 use crate::conversation::{
-    AllowedTools, Effort, Notes, OutputFormat, Reasoning, Request, Tool, ToolChoice, ToolKind,
-    TranslationError, limits,
+    AllowedTools, Effort, Notes, OutputFormat, Reasoning, Request, Text, Tool, ToolChoice,
+    ToolKind, TranslationError, limits,
 };
+use crate::json_index::RawJson;
 
 /// Reads a request. The model's name and whether the response is streamed are in its path.
-pub fn read_request(body: &[u8], notes: &mut Notes) -> Result<Request, TranslationError> {
+pub fn read_request(body: RawJson<'_>, notes: &mut Notes) -> Result<Request, TranslationError> {
     let mut body = Object::body(body)?;
     body.raw("model");
     for (field, reason) in [
@@ -82,15 +83,20 @@ fn read_function(
     schema_bytes: &mut usize,
     notes: &mut Notes,
 ) -> Result<Tool, TranslationError> {
-    let schema = function.raw("parametersJsonSchema").map(ToOwned::to_owned);
-    let parameters = function.raw("parameters").filter(|_| schema.is_none());
-    *schema_bytes += parameters.map_or(0, limits::schema_bytes);
+    let schema = function.raw("parametersJsonSchema").map(RawJson::boxed);
+    let parameters = function
+        .raw("parameters")
+        .filter(|_| schema.is_none())
+        .map(RawJson::boxed);
+    *schema_bytes += parameters.as_deref().map_or(0, limits::schema_bytes);
     limits::check_schemas("tools", *schema_bytes)?;
     let tool = Tool {
         name: function.require("name")?,
-        description: function.text("description")?,
+        description: function
+            .take::<Text>("description")?
+            .filter(|it| !it.is_empty()),
         kind: ToolKind::Function {
-            parameters: schema.or_else(|| parameters.map(json_schema)),
+            parameters: schema.or_else(|| parameters.as_deref().map(json_schema)),
             strict: None,
         },
         cache: None,
@@ -189,16 +195,19 @@ fn read_format(
     let mut media_type = config.text("responseMimeType")?;
     let mut schema: Option<Box<RawValue>> = None;
     for field in ["responseJsonSchema", "_responseJsonSchema"] {
-        schema = schema.or(config.raw(field).map(ToOwned::to_owned));
+        schema = schema.or(config.raw(field).map(RawJson::boxed));
     }
-    let converted = config.raw("responseSchema");
-    limits::check_schemas("responseSchema", converted.map_or(0, limits::schema_bytes))?;
-    schema = schema.or(converted.map(json_schema));
+    let converted = config.raw("responseSchema").map(RawJson::boxed);
+    limits::check_schemas(
+        "responseSchema",
+        converted.as_deref().map_or(0, limits::schema_bytes),
+    )?;
+    schema = schema.or(converted.as_deref().map(json_schema));
     // The newer form of the same.
     if let Some(mut format) = config.object("responseFormat")? {
         if let Some(mut text) = format.object("text")? {
             media_type = text.text("mimeType")?.or(media_type);
-            schema = text.raw("schema").map(ToOwned::to_owned).or(schema);
+            schema = text.raw("schema").map(RawJson::boxed).or(schema);
             text.ignore_rest(notes);
         }
         format.ignore_rest(notes);

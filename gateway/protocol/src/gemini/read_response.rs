@@ -86,7 +86,7 @@ impl StreamReader for Reader {
             "" | "BLOCK_REASON_UNSPECIFIED"
         ) {
             if let Some(message) = feedback.at("blockReasonMessage").text() {
-                events.push(StreamEvent::Begin(Content::Refusal(String::new())));
+                events.push(StreamEvent::Begin(Content::Refusal("".into())));
                 events.push(StreamEvent::Append(message));
             }
             self.stop = Some(StopReason::Refusal);
@@ -199,7 +199,7 @@ impl Reader {
             self.sign(signature, events);
         }
         if let Some(text) = text {
-            self.begin(Content::Text(String::new()), CurrentPart::Text, events);
+            self.begin(Content::Text("".into()), CurrentPart::Text, events);
             self.grounding.add_text(&text);
             events.push(StreamEvent::Append(text));
         }

@@ -9,7 +9,7 @@ use super::capabilities::Capabilities;
 use super::content::{Content, FunctionResponse, Output, Part};
 use super::media;
 use crate::conversation::{
-    Content as Neutral, Media, MediaSource, Message, ReasoningText, Role, SignatureOrigin,
+    Content as Neutral, Media, MediaSource, Message, ReasoningText, Role, SignatureOrigin, Text,
     ToolCall, ToolResult, TranslationError,
 };
 
@@ -181,7 +181,7 @@ impl<'a> Turns<'a> {
             target.push(media::write(medium)?);
         }
         let response = match result {
-            None => Output::Error("The result is missing.".to_owned()),
+            None => Output::Error("The result is missing.".into()),
             Some(result) if result.is_error => Output::Error(text_of(result)),
             Some(result) => Output::Output(text_of(result)),
         };
@@ -236,15 +236,15 @@ fn signature_alone(signature: String) -> Part {
     Part::text("").signed(Some(signature))
 }
 
-fn text_of(result: &ToolResult) -> String {
+fn text_of(result: &ToolResult) -> Text {
     let texts = result
         .content
         .iter()
         .filter_map(|part| match &part.content {
-            Neutral::Text(text) => Some(&**text),
+            Neutral::Text(text) => Some(text),
             _ => None,
         });
-    texts.collect::<Vec<&str>>().join("\n")
+    Text::join(texts, "\n")
 }
 
 fn media_of(result: &ToolResult) -> impl Iterator<Item = &Media> {

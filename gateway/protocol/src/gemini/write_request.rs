@@ -7,8 +7,8 @@ use super::capabilities::{Capabilities, Thinking};
 use super::content::{Content, Part};
 use super::write_contents::write_contents;
 use crate::conversation::{
-    AllowedTools, Notes, OutputFormat, Request, Target, Tool, ToolChoice, ToolKind,
-    TranslationError,
+    AllowedTools, Notes, OutputFormat, Request, Target, Text, Tool, ToolChoice, ToolKind,
+    TranslationError, write_body,
 };
 
 /// Most texts that end a response.
@@ -45,7 +45,7 @@ struct Tools<'a> {
 #[serde(rename_all = "camelCase")]
 struct Function<'a> {
     name: &'a str,
-    description: Option<&'a str>,
+    description: Option<&'a Text>,
     parameters_json_schema: Option<Box<RawValue>>,
 }
 
@@ -110,8 +110,7 @@ pub fn write_request(
     if request.parallel_tool_calls == Some(false) && has_tools {
         notes.ignore("parallel_tool_calls");
     }
-    serde_json::to_string(&body)
-        .map_err(|error| TranslationError::invalid("body", error.to_string()))
+    write_body(&body)
 }
 
 fn function<'a>(tool: &'a Tool, notes: &mut Notes) -> Result<Function<'a>, TranslationError> {
@@ -134,7 +133,7 @@ fn function<'a>(tool: &'a Tool, notes: &mut Notes) -> Result<Function<'a>, Trans
     };
     Ok(Function {
         name,
-        description: tool.description.as_deref().filter(|it| !it.is_empty()),
+        description: tool.description.as_ref().filter(|it| !it.is_empty()),
         parameters_json_schema: schema,
     })
 }

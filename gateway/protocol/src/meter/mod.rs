@@ -5,10 +5,13 @@
 //! buckets. Memory is bounded, and no response causes a panic. If the usage
 //! cannot be read, `reported` returns `None` and `partial` returns an estimate.
 
+use std::borrow::Cow;
+
 use bytes::Bytes;
 use policy::{BillingUnit, Tokens, Usage};
 
-use crate::{Endpoint, JsonScanner, PriceTerms, UsageAccumulator};
+use crate::delta_pattern::DeltaPattern;
+use crate::{Endpoint, JsonScanner, PriceTerms, UsageAccumulator, json_view};
 
 mod digest;
 mod large_event;
@@ -48,6 +51,7 @@ pub struct Meter {
     hide_usage_chunk: bool,
     tally: UsageAccumulator,
     source: MeterInput,
+    pattern: DeltaPattern,
     /// The event that is currently passing in parts.
     large: Option<Box<LargeEvent>>,
     /// The hidden chunk ended in CR: an LF that follows belongs to it.
@@ -85,6 +89,7 @@ impl Meter {
             hide_usage_chunk,
             tally: UsageAccumulator::default(),
             source: MeterInput::Events(EventSplitter::new(EVENT_HELD_MAX)),
+            pattern: DeltaPattern::default(),
             large: None,
             hidden_cr: false,
             began: false,
@@ -153,6 +158,7 @@ impl Meter {
             Batch::Events(events) => self.on_events(events),
             Batch::Part { bytes, last } => {
                 self.copy_part(&bytes);
+                self.pattern.forget();
                 self.large.get_or_insert_default().push(&bytes);
                 if last {
                     self.end_large_event();
@@ -198,8 +204,9 @@ impl Meter {
         let mut kept = Vec::new();
         let mut kept_to = None;
         let at_start = !batch.is_empty() && !std::mem::replace(&mut self.began, true);
-        for event in Events::new(&batch, at_start) {
-            if read(self.endpoint, &mut self.tally, &event) && self.hide_usage_chunk {
+        let mut events = Events::new(&batch, at_start);
+        while let Some(event) = self.next_to_parse(&mut events) {
+            if self.parse(&batch, &event) && self.hide_usage_chunk {
                 kept.extend_from_slice(&batch[kept_to.unwrap_or(0)..event.span.start]);
                 kept_to = Some(event.span.end);
             }
@@ -213,6 +220,36 @@ impl Meter {
         }
         kept.extend_from_slice(&batch[from..]);
         Bytes::from(kept)
+    }
+
+    /// Counts the deltas that fit the pattern, and returns the first other event.
+    fn next_to_parse<'a>(&mut self, events: &mut Events<'a>) -> Option<Event<'a>> {
+        while let Some(delta) = self.pattern.read(events.rest()) {
+            self.tally.output_bytes += json_view::text_len(delta.text);
+            if self.endpoint == Endpoint::Responses {
+                self.tally.advance(json_view::number(delta.sequence_number));
+            }
+            events.skip_bytes(delta.length);
+        }
+        events.next()
+    }
+
+    /// Reads an event of `batch` in full. Returns true if it contains nothing but usage.
+    fn parse(&mut self, batch: &[u8], event: &Event<'_>) -> bool {
+        let before = self.tally.output_bytes;
+        let is_usage = read(self.endpoint, &mut self.tally, event);
+        let (added, bytes) = (self.tally.output_bytes - before, &batch[event.span.clone()]);
+        // After any other end, the next bytes could still belong to the event.
+        let has_ended = bytes.ends_with(b"\n\n") || bytes.ends_with(b"\n\r\n");
+        match event.data {
+            Cow::Borrowed(data) if has_ended && added > 0 => {
+                self.pattern.learn(self.endpoint, bytes, data, |text| {
+                    json_view::text_len(text) == added
+                });
+            }
+            _ => self.pattern.forget(),
+        }
+        is_usage
     }
 
     /// Reads a batch only until `is_enough`. Returns the data of an error that comes before any

@@ -55,6 +55,9 @@ struct LineState {
     at_boundary: bool,
 }
 
+/// More lines than an unfinished event commonly has.
+const LINES_SEARCHED: usize = 8;
+
 const FRESH: LineState = LineState {
     empty: true,
     after_cr: false,
@@ -92,6 +95,12 @@ impl EventSplitter {
         }
         let (mut at, mut whole) = (0, 0);
         let mut before = self.held.len();
+        // Two line feeds always end an event, so the lines before the last pair need no reading.
+        let room = self.max_held.saturating_sub(before).min(self.input.len());
+        let mut feeds = memchr::memrchr_iter(b'\n', &self.input[..room]).take(LINES_SEARCHED);
+        if let Some(end) = feeds.find(|end| self.input[..*end].ends_with(b"\n")) {
+            (at, whole, before, self.line) = (end + 1, end + 1, 0, FRESH);
+        }
         // The state behind the last whole event, to go on from there.
         let mut line = self.line;
         while at < self.input.len() {
@@ -227,6 +236,15 @@ impl<'a> Events<'a> {
             false => 0,
         };
         Self { batch, at }
+    }
+
+    /// The bytes that have not been read.
+    pub(super) fn rest(&self) -> &'a [u8] {
+        &self.batch[self.at..]
+    }
+
+    pub(super) fn skip_bytes(&mut self, length: usize) {
+        self.at += length;
     }
 
     /// The next line without its end, and the offset behind that end.

@@ -190,7 +190,7 @@ impl UsageAccumulator {
     }
 
     /// One more event of a Responses stream has passed.
-    fn advance(&mut self, number: u64) {
+    pub(crate) fn advance(&mut self, number: u64) {
         let position = self.position.get_or_insert_default();
         // If a server does not number its events, they are counted here.
         position.next = position.next.max(number).saturating_add(1);

@@ -55,7 +55,7 @@ pub(crate) fn prompt_for_other_schemas(request: &mut Request, notes: &mut Notes)
     let text = request.format.instruction().unwrap_or_default();
     let instruction = Message {
         role: Role::System,
-        parts: vec![Content::Text(text).into()],
+        parts: vec![Content::Text(text.into()).into()],
     };
     let leading = request
         .messages

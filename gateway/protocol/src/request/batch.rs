@@ -320,7 +320,7 @@ impl BatchItem {
 
     fn model_edit(&self, body: &[u8], name: &str) -> Option<Edit> {
         if self.model_text != ModelText::Missing {
-            return Some((self.model_span.clone(), fields::json_string(name)));
+            return Some((self.model_span.clone(), crate::json_text(name).into()));
         }
         let text = std::str::from_utf8(&body[self.body.clone()]).ok()?;
         let (at, field) = units::missing_model(text, name);

@@ -4,6 +4,7 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use super::{KnownFields, RequestBodyError, RequestFacts, fields};
+use crate::json_index::RawJson;
 use crate::{Endpoint, json_view};
 
 /// The smallest `max_output_tokens` that OpenAI's Responses API accepts.
@@ -14,7 +15,7 @@ pub(super) fn read(
     endpoint: Endpoint,
     known: &KnownFields<'_>,
 ) -> Result<Option<u64>, RequestBodyError> {
-    let named: &[(&'static str, Option<&RawValue>)] = match endpoint {
+    let named: &[(&'static str, Option<RawJson<'_>>)] = match endpoint {
         Endpoint::ChatCompletions => &[
             ("max_completion_tokens", known.max_completion_tokens),
             ("max_tokens", known.max_tokens),

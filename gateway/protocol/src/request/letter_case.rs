@@ -25,7 +25,7 @@ pub(super) fn miscased_field(quoted: &[u8]) -> Option<&'static str> {
         return None;
     }
     let name: String = serde_json::from_slice(quoted).ok()?;
-    let mut fields = KNOWN.into_iter().chain(OTHERS);
+    let mut fields = KNOWN.iter().copied().chain(OTHERS);
     fields.find(|field| is_miscased(&name, field))
 }
 

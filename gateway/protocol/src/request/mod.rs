@@ -11,9 +11,8 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use policy::{BillingUnit, Dialect, Usage};
-use serde::Deserialize;
-use serde_json::value::RawValue;
 
+use crate::json_index::{JsonIndex, RawJson};
 use crate::{Endpoint, PriceTerms, json_view};
 
 mod audio;
@@ -31,7 +30,6 @@ mod reader;
 mod stored;
 #[cfg(test)]
 mod tests;
-mod text;
 mod units;
 
 pub use bound::{RESPONSES_LEAST, min_output_tokens};
@@ -80,6 +78,10 @@ pub struct RequestFacts {
     pub units: Usage,
     /// What it says about objects that the provider keeps.
     pub stored: StoredState,
+    /// False if it has no signature or citation of another provider.
+    pub may_have_marks: bool,
+    /// Lets later steps read the body without scanning it again. Empty for a form.
+    pub index: JsonIndex,
     model_span: Range<usize>,
     model_text: ModelText,
     usage_splice: UsageSplice,
@@ -144,80 +146,32 @@ enum UsageSplice {
     Flag(Range<usize>),
 }
 
-/// The top-level fields that the gateway reads. Each value stays raw, so that
-/// its place in the body is known and a wrong type can be named.
-#[derive(Deserialize)]
-struct KnownFields<'a> {
-    #[serde(borrow, default, deserialize_with = "fields::raw")]
-    model: Option<&'a RawValue>,
-    #[serde(borrow, default, deserialize_with = "fields::raw")]
-    stream: Option<&'a RawValue>,
-    #[serde(borrow, default, deserialize_with = "fields::raw")]
-    max_tokens: Option<&'a RawValue>,
-    #[serde(borrow, default, deserialize_with = "fields::raw")]
-    max_completion_tokens: Option<&'a RawValue>,
-    #[serde(borrow, default, deserialize_with = "fields::raw")]
-    max_output_tokens: Option<&'a RawValue>,
-    #[serde(borrow, default, deserialize_with = "fields::raw")]
-    n: Option<&'a RawValue>,
-    #[serde(borrow, default, deserialize_with = "fields::raw")]
-    best_of: Option<&'a RawValue>,
-    #[serde(borrow, default, deserialize_with = "fields::raw")]
-    stream_options: Option<&'a RawValue>,
-    #[serde(borrow, default, deserialize_with = "fields::raw")]
-    modalities: Option<&'a RawValue>,
-    #[serde(borrow, default, deserialize_with = "fields::raw")]
-    service_tier: Option<&'a RawValue>,
-    #[serde(borrow, default, deserialize_with = "fields::raw")]
-    speed: Option<&'a RawValue>,
-    #[serde(borrow, default, deserialize_with = "fields::raw")]
-    inference_geo: Option<&'a RawValue>,
-    #[serde(borrow, default, deserialize_with = "fields::raw")]
-    background: Option<&'a RawValue>,
-    #[serde(borrow, default, deserialize_with = "fields::raw")]
-    background_options: Option<&'a RawValue>,
-    #[serde(borrow, default, deserialize_with = "fields::raw")]
-    conversation: Option<&'a RawValue>,
-    #[serde(borrow, default, deserialize_with = "fields::raw")]
-    prompt: Option<&'a RawValue>,
-    #[serde(borrow, default, deserialize_with = "fields::raw")]
-    previous_response_id: Option<&'a RawValue>,
-    #[serde(borrow, default, deserialize_with = "fields::raw")]
-    prompt_cache_options: Option<&'a RawValue>,
-    #[serde(borrow, default, deserialize_with = "fields::raw")]
-    store: Option<&'a RawValue>,
-    #[serde(borrow, default, deserialize_with = "fields::raw")]
-    thread: Option<&'a RawValue>,
+macro_rules! known_fields {
+    ($($name:ident)*) => {
+        /// The top-level fields that the gateway reads. Each value stays raw, so that its place in
+        /// the body is known and a wrong type can be named. A `null` is present.
+        #[derive(Default)]
+        struct KnownFields<'a> {
+            $($name: Option<RawJson<'a>>,)*
+        }
+
+        const KNOWN: &[&str] = &[$(stringify!($name)),*];
+
+        impl<'a> KnownFields<'a> {
+            fn set(&mut self, name: &str, value: RawJson<'a>) -> Result<(), RequestBodyError> {
+                match name {
+                    $(stringify!($name) => fields::set_once(stringify!($name), &mut self.$name, value),)*
+                    _ => Ok(()),
+                }
+            }
+        }
+    };
 }
 
-const KNOWN: [&str; 20] = [
-    "model",
-    "stream",
-    "max_tokens",
-    "max_completion_tokens",
-    "max_output_tokens",
-    "n",
-    "best_of",
-    "stream_options",
-    "modalities",
-    "service_tier",
-    "speed",
-    "inference_geo",
-    "background",
-    "background_options",
-    "conversation",
-    "prompt",
-    "previous_response_id",
-    "prompt_cache_options",
-    "store",
-    "thread",
-];
-
-/// The part of `stream_options` that the gateway reads.
-#[derive(Deserialize)]
-struct StreamOptions<'a> {
-    #[serde(borrow, default, deserialize_with = "fields::raw")]
-    include_usage: Option<&'a RawValue>,
+known_fields! {
+    model stream max_tokens max_completion_tokens max_output_tokens n best_of stream_options
+    modalities service_tier speed inference_geo background background_options conversation prompt
+    previous_response_id prompt_cache_options store thread
 }
 
 /// Checks a decoded request body and reads what the gateway needs from it.
@@ -230,15 +184,16 @@ pub fn read_facts(
     endpoint: Endpoint,
     max_depth: usize,
 ) -> Result<RequestFacts, RequestBodyError> {
-    let text = std::str::from_utf8(body).map_err(|_| RequestBodyError::NotUtf8)?;
-    let size = prompt_size::measure(body, max_depth)?;
-    let known = parse_known(text)?;
-    let stored = stored::read(text, &known, endpoint, size.names)?;
+    let text = simdutf8::basic::from_utf8(body).map_err(|_| RequestBodyError::NotUtf8)?;
+    let size = prompt_size::measure(text, max_depth)?;
+    let root = size.index.root_of_text(text);
+    let known = parse_known(root)?;
+    let stored = stored::read(root, &known, endpoint, size.names)?;
     let default = units::default_model(endpoint).filter(|_| known.model.is_none());
     let (model, model_span, model_text) = match default {
         Some(model) => (Cow::Borrowed(model), 0..0, ModelText::Missing),
         None => {
-            let (model, span) = fields::model(body, known.model)?;
+            let (model, span) = fields::model(known.model)?;
             (model, span, ModelText::Json)
         }
     };
@@ -265,7 +220,7 @@ pub fn read_facts(
     if !stream {
         usage_splice = UsageSplice::Nothing;
     }
-    let named = named::models(text, endpoint, size.names, known.model.is_some())?;
+    let named = named::models(root, endpoint, size.names, known.model.is_some())?;
     let mut facts = RequestFacts {
         model: model.into_owned(),
         stream,
@@ -280,6 +235,8 @@ pub fn read_facts(
         named_terms: named.terms,
         units: Usage::default(),
         stored,
+        may_have_marks: size.may_have_marks,
+        index: size.index.clone(),
         model_span,
         model_text,
         usage_splice,
@@ -292,10 +249,10 @@ pub fn read_facts(
 }
 
 /// The most expensive of the requested kinds of output.
-fn answer_kind(modalities: Option<&RawValue>) -> OutputModality {
+fn answer_kind(modalities: Option<RawJson<'_>>) -> OutputModality {
     /// A longer list is not searched for escapes, which would take long.
     const LIST_MAX: usize = 1_024;
-    let list = modalities.map_or("", RawValue::get);
+    let list = modalities.map_or("", RawJson::get);
     let escaped = || {
         let items = json_view::items(list.as_bytes()).filter(|item| item.contains(&b'\\'));
         items.filter_map(json_view::owned_text)
@@ -313,7 +270,7 @@ fn answer_kind(modalities: Option<&RawValue>) -> OutputModality {
 
 /// The requested terms; a value that is not a string is left to the provider.
 fn terms(known: &KnownFields<'_>, dialect: Dialect) -> PriceTerms {
-    let word = |value: Option<&RawValue>| {
+    let word = |value: Option<RawJson<'_>>| {
         value.and_then(|value| serde_json::from_str::<String>(value.get()).ok())
     };
     let mut terms = PriceTerms::default();
@@ -334,22 +291,15 @@ fn has_choices(endpoint: Endpoint) -> bool {
     matches!(endpoint, Endpoint::ChatCompletions | Endpoint::Completions)
 }
 
-fn parse_known(text: &str) -> Result<KnownFields<'_>, RequestBodyError> {
-    // serde would also read a struct from an array.
-    if !fields::is_object(text) {
-        return Err(match serde_json::from_str::<serde::de::IgnoredAny>(text) {
-            Ok(_) => RequestBodyError::NotAnObject,
-            Err(error) => not_json(&error),
-        });
+fn parse_known(body: RawJson<'_>) -> Result<KnownFields<'_>, RequestBodyError> {
+    if !fields::is_object(body.get()) {
+        return Err(RequestBodyError::NotAnObject);
     }
-    serde_json::from_str(text).map_err(|error| {
-        let message = error.to_string();
-        let duplicate = fields::duplicate(&error, &message);
-        match duplicate.and_then(|name| KNOWN.into_iter().find(|known| *known == name)) {
-            Some(field) => RequestBodyError::DuplicateField { field },
-            None => not_json(&error),
-        }
-    })
+    let mut known = KnownFields::default();
+    for (name, value) in body.fields() {
+        known.set(&fields::text(name)?, value)?;
+    }
+    Ok(known)
 }
 
 fn not_json(error: &serde_json::Error) -> RequestBodyError {
@@ -362,7 +312,7 @@ fn not_json(error: &serde_json::Error) -> RequestBodyError {
 /// if not.
 fn usage_request(
     body: &[u8],
-    options: Option<&RawValue>,
+    options: Option<RawJson<'_>>,
 ) -> Result<(bool, UsageSplice), RequestBodyError> {
     const FLAG: &str = "stream_options.include_usage";
     let Some(options) = options else {
@@ -372,7 +322,7 @@ fn usage_request(
             .map_or(UsageSplice::Nothing, UsageSplice::Field);
         return Ok((false, end));
     };
-    let span = fields::span(body, options);
+    let span = options.range();
     if options.get() == "null" {
         return Ok((false, UsageSplice::Options(span)));
     }
@@ -382,13 +332,11 @@ fn usage_request(
             expected: "an object",
         });
     }
-    // The object was checked with the body, so only a second flag can fail.
-    let parsed: StreamOptions<'_> = serde_json::from_str(options.get())
-        .map_err(|_| RequestBodyError::DuplicateField { field: FLAG })?;
+    let flag = fields::unique(options, FLAG, &["include_usage"])?;
     if letter_case::miscased_in(options.get(), &["include_usage"]).is_some() {
         return Err(RequestBodyError::LetterCase { field: FLAG });
     }
-    let Some(flag) = parsed.include_usage else {
+    let Some(flag) = flag else {
         let inside = &options.get()[1..options.get().len() - 1];
         return Ok((
             false,
@@ -401,7 +349,7 @@ fn usage_request(
     if fields::flag(FLAG, Some(flag))? == Some(true) {
         return Ok((true, UsageSplice::Nothing));
     }
-    Ok((false, UsageSplice::Flag(fields::span(body, flag))))
+    Ok((false, UsageSplice::Flag(flag.range())))
 }
 
 impl RequestFacts {
@@ -416,7 +364,7 @@ impl RequestFacts {
             }
             // The path names the model if the body does not.
             _ if span.is_empty() => None,
-            ModelText::Json => Some((span, fields::json_string(model))),
+            ModelText::Json => Some((span, crate::json_text(model).into())),
             ModelText::Form => Some((span, model.to_owned().into())),
         }
     }

@@ -8,14 +8,12 @@
 //! tools that messages add are searched.
 
 use std::collections::BTreeSet;
-use std::fmt;
 
 use memchr::memmem;
-use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
-use serde_json::value::RawValue;
 
 use super::prompt_size::FieldNames;
-use super::{RequestBodyError, RequestFacts};
+use super::{RequestBodyError, RequestFacts, fields};
+use crate::json_index::RawJson;
 use crate::{Endpoint, PriceTerms, json_view};
 
 /// Most additional models that a request may name.
@@ -120,14 +118,15 @@ struct ToolFields {
 ///
 /// `body` must be a JSON object.
 pub(super) fn models(
-    body: &str,
+    body: RawJson<'_>,
     endpoint: Endpoint,
     names: FieldNames,
     has_model: bool,
 ) -> Result<NamedModels, RequestBodyError> {
-    let may_have_tool = || endpoint == Endpoint::Responses && may_have_image_tool(body.as_bytes());
+    let may_have_tool =
+        || endpoint == Endpoint::Responses && may_have_image_tool(body.get().as_bytes());
     match names.may_name_models(has_model) || may_have_tool() {
-        true => search(body),
+        true => search_from(body, FieldRole::Top),
         false => Ok(NamedModels::default()),
     }
 }
@@ -140,28 +139,16 @@ fn may_have_image_tool(body: &[u8]) -> bool {
 }
 
 /// Returns true if the `items` for a conversation add a tool that runs a model.
-pub(super) fn is_in_items(body: &str) -> Result<bool, RequestBodyError> {
+pub(super) fn is_in_items(body: RawJson<'_>) -> Result<bool, RequestBodyError> {
     let found = search_from(body, FieldRole::Conversation)?;
     Ok(!found.names.is_empty()
         || !found.terms.image_models.is_empty()
         || !found.terms.mentioned.is_empty())
 }
 
-fn search(body: &str) -> Result<NamedModels, RequestBodyError> {
-    search_from(body, FieldRole::Top)
-}
-
-fn search_from(body: &str, place: FieldRole) -> Result<NamedModels, RequestBodyError> {
+fn search_from(body: RawJson<'_>, place: FieldRole) -> Result<NamedModels, RequestBodyError> {
     let mut found = NamedModels::default();
-    let search = Search {
-        found: &mut found,
-        place,
-    };
-    // Values that nobody has decoded yet can still be invalid, such as half a surrogate pair. A
-    // model after such a value would escape the allow-list, so the body is refused.
-    search
-        .deserialize(&mut serde_json::Deserializer::from_str(body))
-        .map_err(|error| super::not_json(&error))?;
+    found.search(body, place, 0)?;
     if !found.has_search_tool {
         found.terms.searches = 0;
     }
@@ -244,162 +231,121 @@ enum FieldRole {
     Inside,
 }
 
-struct Search<'a> {
-    found: &'a mut NamedModels,
-    place: FieldRole,
-}
-
-impl<'a> Search<'a> {
-    fn at(&mut self, place: FieldRole) -> Search<'_> {
-        Search {
-            found: self.found,
-            place,
+impl FieldRole {
+    /// The role of a field of this value; `None` if it is not searched.
+    fn of_field(self, name: &str) -> Option<Self> {
+        let top = self == FieldRole::Top;
+        let is_tool = self == FieldRole::Tool;
+        let is_content = matches!(self, FieldRole::Message | FieldRole::Block);
+        let runs_models = top || is_tool || matches!(self, FieldRole::Name | FieldRole::ToolPart);
+        match name {
+            _ if self == FieldRole::Conversation => (name == "items").then_some(FieldRole::Message),
+            "input" | "messages" if top => Some(FieldRole::Message),
+            "content" if self == FieldRole::Message => Some(FieldRole::Block),
+            "tools" if top || is_content => Some(FieldRole::Tool),
+            "tool" | "tool_changes" if is_content => Some(FieldRole::ToolPart),
+            _ if is_content => None,
+            "model" | "max_tokens" | "speed" if top => None,
+            "type" if is_tool => Some(FieldRole::ToolType),
+            "model" if is_tool => Some(FieldRole::ToolModel),
+            "max_tokens" => Some(FieldRole::MaxTokens),
+            "speed" => Some(FieldRole::Speed),
+            "type" => Some(FieldRole::Type),
+            "max_uses" | "max_tool_calls" => Some(FieldRole::MaxCalls),
+            "model" | "models" | "fallbacks" if runs_models => Some(FieldRole::Name),
+            "model" | "models" | "fallbacks" => Some(FieldRole::Mention),
+            "svg" if runs_models => Some(FieldRole::ToolPart),
+            "tool" | "tools" | "definition" if runs_models && !top => Some(FieldRole::ToolPart),
+            name if CONTENT.contains(&name) => None,
+            _ => Some(FieldRole::Inside),
         }
-    }
-
-    /// Searches the objects of a list. Its texts are not decoded: they may be long, or have half a
-    /// surrogate pair.
-    fn objects(&mut self, list: &RawValue, place: FieldRole) -> Result<(), serde_json::Error> {
-        let items = json_view::items(list.get().as_bytes());
-        for object in items.filter(|item| item.starts_with(b"{")) {
-            let mut parser = serde_json::Deserializer::from_slice(object);
-            self.at(place).deserialize(&mut parser)?;
-        }
-        Ok(())
-    }
-}
-
-impl<'de> DeserializeSeed<'de> for Search<'_> {
-    type Value = ();
-
-    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<(), D::Error> {
-        deserializer.deserialize_any(self)
-    }
-}
-
-impl<'de> Visitor<'de> for Search<'_> {
-    type Value = ();
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("any value")
-    }
-
-    fn visit_str<E>(self, text: &str) -> Result<(), E> {
-        match self.place {
-            FieldRole::Type | FieldRole::ToolType => {
-                self.found.has_search_tool |= text.starts_with("web_search");
-                self.found.tool.makes_images |=
-                    self.place == FieldRole::ToolType && text == IMAGE_TOOL;
-                if self.place == FieldRole::ToolType {
-                    self.found.tool.is_of_client = matches!(text, "function" | "custom");
-                }
-            }
-            FieldRole::Name | FieldRole::ToolModel | FieldRole::Mention => {
-                self.found.last_name = Some(cut(text).into());
-                match self.place {
-                    FieldRole::Name => add_name(&mut self.found.names, text),
-                    FieldRole::ToolModel => add_name(&mut self.found.tool.models, text),
-                    _ => self.found.terms.mention(text),
-                }
-            }
-            _ => {}
-        }
-        Ok(())
-    }
-
-    fn visit_bool<E>(self, _: bool) -> Result<(), E> {
-        Ok(())
-    }
-
-    fn visit_i64<E>(self, _: i64) -> Result<(), E> {
-        Ok(())
-    }
-
-    fn visit_u64<E>(self, number: u64) -> Result<(), E> {
-        let terms = &mut self.found.terms;
-        match self.place {
-            FieldRole::MaxTokens => terms.max_tokens = terms.max_tokens.max(number),
-            FieldRole::MaxCalls => terms.searches = terms.searches.saturating_add(number),
-            _ => {}
-        }
-        Ok(())
-    }
-
-    fn visit_f64<E>(self, _: f64) -> Result<(), E> {
-        Ok(())
-    }
-
-    fn visit_unit<E>(self) -> Result<(), E> {
-        Ok(())
-    }
-
-    fn visit_seq<A: SeqAccess<'de>>(mut self, mut items: A) -> Result<(), A::Error> {
-        let place = self.place;
-        while items.next_element_seed(self.at(place))?.is_some() {}
-        Ok(())
-    }
-
-    fn visit_map<A: MapAccess<'de>>(mut self, mut fields: A) -> Result<(), A::Error> {
-        let top = self.place == FieldRole::Top;
-        let is_tool = self.place == FieldRole::Tool;
-        let is_content = matches!(self.place, FieldRole::Message | FieldRole::Block);
-        let runs_models =
-            top || is_tool || matches!(self.place, FieldRole::Name | FieldRole::ToolPart);
-        let (mut model, mut speed) = (None, None);
-        while let Some(name) = fields.next_key::<std::borrow::Cow<'de, str>>()? {
-            let place = match &*name {
-                _ if self.place == FieldRole::Conversation => {
-                    (name == "items").then_some(FieldRole::Message)
-                }
-                "input" | "messages" if top => Some(FieldRole::Message),
-                "content" if self.place == FieldRole::Message => Some(FieldRole::Block),
-                "tools" if top || is_content => Some(FieldRole::Tool),
-                "tool" | "tool_changes" if is_content => Some(FieldRole::ToolPart),
-                _ if is_content => None,
-                "model" | "max_tokens" | "speed" if top => None,
-                "type" if is_tool => Some(FieldRole::ToolType),
-                "model" if is_tool => Some(FieldRole::ToolModel),
-                "max_tokens" => Some(FieldRole::MaxTokens),
-                "speed" => Some(FieldRole::Speed),
-                "type" => Some(FieldRole::Type),
-                "max_uses" | "max_tool_calls" => Some(FieldRole::MaxCalls),
-                "model" | "models" | "fallbacks" if runs_models => Some(FieldRole::Name),
-                "model" | "models" | "fallbacks" => Some(FieldRole::Mention),
-                "svg" if runs_models => Some(FieldRole::ToolPart),
-                "tool" | "tools" | "definition" if runs_models && !top => Some(FieldRole::ToolPart),
-                name if CONTENT.contains(&name) => None,
-                _ => Some(FieldRole::Inside),
-            };
-            match place {
-                Some(place @ (FieldRole::Message | FieldRole::Block)) => {
-                    let searched = self.objects(fields.next_value()?, place);
-                    searched.map_err(A::Error::custom)?;
-                }
-                Some(FieldRole::Speed) => speed = Some(fields.next_value::<&RawValue>()?),
-                Some(place) if name == "model" => {
-                    self.found.last_name = None;
-                    fields.next_value_seed(self.at(place))?;
-                    model = self.found.last_name.take();
-                }
-                Some(place) => fields.next_value_seed(self.at(place))?,
-                None => {
-                    fields.next_value::<IgnoredAny>()?;
-                }
-            }
-        }
-        if let Some((model, speed)) = model.zip(speed) {
-            self.found.add_speed(model, speed);
-        }
-        if is_tool {
-            self.found.end_tool();
-        }
-        Ok(())
     }
 }
 
 impl NamedModels {
+    fn search(
+        &mut self,
+        value: RawJson<'_>,
+        place: FieldRole,
+        depth: usize,
+    ) -> Result<(), RequestBodyError> {
+        let depth = fields::deeper(depth)?;
+        let number = || value.get().parse().unwrap_or(0);
+        match (value.get().bytes().next(), place) {
+            (Some(b'{'), _) => self.search_object(value, place, depth)?,
+            (Some(b'['), _) => value
+                .items()
+                .try_for_each(|it| self.search(it, place, depth))?,
+            (Some(b'"'), _) => self.read_text(&fields::text(value)?, place),
+            (_, FieldRole::MaxTokens) => {
+                self.terms.max_tokens = self.terms.max_tokens.max(number())
+            }
+            (_, FieldRole::MaxCalls) => {
+                self.terms.searches = self.terms.searches.saturating_add(number())
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn search_object(
+        &mut self,
+        object: RawJson<'_>,
+        role: FieldRole,
+        depth: usize,
+    ) -> Result<(), RequestBodyError> {
+        let (mut model, mut speed) = (None, None);
+        for (name, value) in object.fields() {
+            let name = fields::text(name)?;
+            match role.of_field(&name) {
+                // Texts are not decoded here: they may be long, or have half a surrogate pair.
+                Some(place @ (FieldRole::Message | FieldRole::Block)) => {
+                    value
+                        .items()
+                        .try_for_each(|it| self.search_object(it, place, depth))?;
+                }
+                Some(FieldRole::Speed) => speed = Some(value),
+                Some(place) if name == "model" => {
+                    self.last_name = None;
+                    self.search(value, place, depth)?;
+                    model = self.last_name.take();
+                }
+                Some(place) => self.search(value, place, depth)?,
+                None => {}
+            }
+        }
+        if let Some((model, speed)) = model.zip(speed) {
+            self.add_speed(model, speed);
+        }
+        if role == FieldRole::Tool {
+            self.end_tool();
+        }
+        Ok(())
+    }
+
+    fn read_text(&mut self, text: &str, place: FieldRole) {
+        match place {
+            FieldRole::Type | FieldRole::ToolType => {
+                self.has_search_tool |= text.starts_with("web_search");
+                self.tool.makes_images |= place == FieldRole::ToolType && text == IMAGE_TOOL;
+                if place == FieldRole::ToolType {
+                    self.tool.is_of_client = matches!(text, "function" | "custom");
+                }
+            }
+            FieldRole::Name | FieldRole::ToolModel | FieldRole::Mention => {
+                self.last_name = Some(cut(text).into());
+                match place {
+                    FieldRole::Name => add_name(&mut self.names, text),
+                    FieldRole::ToolModel => add_name(&mut self.tool.models, text),
+                    _ => self.terms.mention(text),
+                }
+            }
+            _ => {}
+        }
+    }
+
     /// Of two speeds for one model, the one that costs extra counts.
-    fn add_speed(&mut self, model: Box<str>, speed: &RawValue) {
+    fn add_speed(&mut self, model: Box<str>, speed: RawJson<'_>) {
         let mut terms = PriceTerms::default();
         terms.read_speed(&json_view::owned_text(speed.get().as_bytes()).unwrap_or_default());
         let speeds = &mut self.terms.speeds;
@@ -433,95 +379,4 @@ impl NamedModels {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[track_caller]
-    fn check(body: &str, expected: &[&str]) {
-        let found = search(body).unwrap();
-        let found: Vec<&str> = found
-            .names
-            .iter()
-            .chain(&found.terms.mentioned)
-            .map(|name| &**name)
-            .collect();
-        assert_eq!(found, expected, "{body}");
-    }
-
-    #[test]
-    fn names_are_found_where_the_body_configures_the_request() {
-        check(r#"{"model":"a","messages":[]}"#, &[]);
-        check(
-            r#"{"model":"a","tools":[{"type":"advisor_20260301","name":"advisor","model":"b"}]}"#,
-            &["b"],
-        );
-        check(
-            r#"{"fallbacks":[{"model":"b","max_tokens":3},{"model":"c"}],"model":"a"}"#,
-            &["b", "c"],
-        );
-        check(r#"{"model":"a","fallbacks":"default"}"#, &["default"]);
-        check(r#"{"model":"a","models":["b","c","b"]}"#, &["b", "c"]);
-        check(
-            r#"{"model":"a","extra":{"deep":[{"mod\u0065l":"b"}]}}"#,
-            &["b"],
-        );
-        check(r#"{"model":"a","fallback\u0073":["b"]}"#, &["b"]);
-    }
-
-    #[test]
-    fn a_value_that_cannot_be_read_hides_no_model() {
-        for value in [r#""\ud800""#, "1e999", &"[".repeat(200)] {
-            let body = format!(r#"{{"model":"a","user":{value},"fallbacks":["b"]}}"#);
-            let refused = search(&body).unwrap_err();
-            assert!(
-                matches!(refused, RequestBodyError::NotJson { .. }),
-                "{value}"
-            );
-        }
-    }
-
-    #[test]
-    fn what_is_said_names_no_model() {
-        for field in CONTENT {
-            check(
-                &format!(r#"{{"model":"a","{field}":{{"model":"b"}}}}"#),
-                &[],
-            );
-            let nested = format!(r#"{{"model":"a","tools":[{{"{field}":{{"model":"b"}}}}]}}"#);
-            check(&nested, &[]);
-        }
-        // A schema for an argument called `model`.
-        check(
-            r#"{"model":"a","tools":[{"function":{"parameters":{"properties":{"model":{"type":"string"}}}}}]}"#,
-            &[],
-        );
-    }
-
-    #[test]
-    fn more_models_than_a_request_can_mean_are_refused() {
-        let list = |names: usize| {
-            let names: Vec<String> = (0..names).map(|name| format!("\"m{name}\"")).collect();
-            format!(r#"{{"model":"a","models":[{}]}}"#, names.join(","))
-        };
-        assert_eq!(search(&list(16)).unwrap().names.len(), 16);
-        let refused = search(&list(17)).unwrap_err();
-        assert_eq!(refused, RequestBodyError::TooManyModels { limit: 16 });
-    }
-
-    #[test]
-    fn only_a_search_tool_with_a_bound_counts_searches() {
-        let cases = [
-            (
-                r#""tools":[{"type":"web_search_20250305","max_uses":5}]"#,
-                5,
-            ),
-            (r#""max_tool_calls":3,"tools":[{"type":"web_search"}]"#, 3),
-            (r#""tools":[{"type":"web_search"}]"#, 0),
-            (r#""max_tool_calls":3,"tools":[{"type":"function"}]"#, 0),
-        ];
-        for (fields, searches) in cases {
-            let found = search(&format!(r#"{{"model":"a",{fields}}}"#)).unwrap();
-            assert_eq!(found.terms.searches, searches, "{fields}");
-        }
-    }
-}
+mod tests;

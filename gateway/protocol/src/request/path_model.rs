@@ -6,6 +6,7 @@ use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::value::RawValue;
 
+use super::fields::unique;
 use super::{
     ModelText, OutputModality, RequestBodyError, RequestFacts, UsageSplice, named, not_json,
     parse_known, prompt_size, read_facts, units, upstream_body,
@@ -42,21 +43,8 @@ pub(super) fn with_model(
     }
 }
 
-/// The part of a `generateContent` request that the gateway reads. Google's API takes both spellings
-/// of each name. Values stay text: parsed or quoted in an error, they can take many times their size.
-#[derive(Default, Deserialize)]
-struct GenerateContent<'a> {
-    #[serde(
-        borrow,
-        default,
-        alias = "generation_config",
-        rename = "generationConfig"
-    )]
-    config: Option<&'a RawValue>,
-    #[serde(borrow, default, alias = "service_tier", rename = "serviceTier")]
-    tier: Option<&'a RawValue>,
-}
-
+/// Google's API takes both spellings of each name. Values stay text: parsed or quoted in an error,
+/// they can take many times their size.
 #[derive(Default, Deserialize)]
 struct GenerationConfig<'a> {
     #[serde(
@@ -119,11 +107,17 @@ pub(crate) fn generate_content_facts(
     path: &PathModel,
     max_depth: usize,
 ) -> Result<RequestFacts, RequestBodyError> {
-    let text = std::str::from_utf8(body).map_err(|_| RequestBodyError::NotUtf8)?;
-    let size = prompt_size::measure(body, max_depth)?;
-    parse_known(text)?;
-    let read: GenerateContent<'_> = serde_json::from_str(text).map_err(|error| not_json(&error))?;
-    let config: GenerationConfig<'_> = match read.config.map(RawValue::get) {
+    let text = simdutf8::basic::from_utf8(body).map_err(|_| RequestBodyError::NotUtf8)?;
+    let size = prompt_size::measure(text, max_depth)?;
+    let root = size.index.root_of_text(text);
+    parse_known(root)?;
+    let config = unique(
+        root,
+        "generationConfig",
+        &["generationConfig", "generation_config"],
+    )?;
+    let tier = unique(root, "serviceTier", &["serviceTier", "service_tier"])?;
+    let config: GenerationConfig<'_> = match config.map(|it| it.get()).filter(|it| *it != "null") {
         Some(config) if config.starts_with('{') => {
             serde_json::from_str(config).map_err(|error| not_json(&error))?
         }
@@ -140,10 +134,7 @@ pub(crate) fn generate_content_facts(
     };
     let most: Option<i64> = short("maxOutputTokens", "an integer", config.max_output_tokens)?;
     let mut terms = PriceTerms::default();
-    if let Some(tier) = read
-        .tier
-        .and_then(|tier| json_view::owned_text(tier.get().as_bytes()))
-    {
+    if let Some(tier) = tier.and_then(|tier| json_view::owned_text(tier.get().as_bytes())) {
         terms.read_requested_tier(&tier.to_ascii_lowercase(), Dialect::Gemini);
     }
     Ok(RequestFacts {
@@ -166,6 +157,8 @@ pub(crate) fn generate_content_facts(
         named_terms: super::NamedTerms::default(),
         units: policy::Usage::default(),
         stored: super::StoredState::default(),
+        may_have_marks: size.may_have_marks,
+        index: size.index.clone(),
         model_span: 0..0,
         model_text: ModelText::Json,
         usage_splice: UsageSplice::Nothing,

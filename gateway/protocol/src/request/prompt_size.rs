@@ -1,7 +1,5 @@
-//! Measures the prompt in one cheap pass over the body, before it is parsed.
-//!
-//! The pass does not recurse. It also checks the nesting and the case of top-level
-//! names, because the parser skips unknown fields without looking at either.
+//! Measures the prompt during the pass that validates and indexes the body. That pass also checks the
+//! nesting and the case of top-level names.
 //!
 //! The text of all strings counts as prompt, names included. In a run of spaces
 //! each further one counts as a sixteenth, because tokenizers merge them. Each
@@ -10,11 +8,13 @@
 //! padding there cannot distort the learned ratio of bytes to tokens. Inlined
 //! media counts by its kind.
 
-use std::ops::Range;
+use std::ops::ControlFlow;
 
 use super::letter_case::miscased_field;
-use super::{INLINE_MEDIA_BYTES, RequestBodyError, media, text};
+use super::{INLINE_MEDIA_BYTES, RequestBodyError, media, not_json};
 use crate::FIELDS_MAX;
+use crate::json_index::{JsonIndex, StringInfo, Token, syntax_error};
+use crate::translation::may_be_marked;
 
 /// The size of a prompt.
 pub(super) struct PromptSize {
@@ -24,6 +24,9 @@ pub(super) struct PromptSize {
     pub(super) has_media: bool,
     /// The names that were passed.
     pub(super) names: FieldNames,
+    /// See `RequestFacts::may_have_marks`.
+    pub(super) may_have_marks: bool,
+    pub(super) index: JsonIndex,
 }
 
 /// What the names of fields say about a body, at any depth. Most bodies need no further search.
@@ -96,63 +99,42 @@ const PART_NAMES: [&[u8]; 11] = [
     b"function_response",
 ];
 
-/// Checks the nesting of a body and counts the bytes of its prompt. For bytes
-/// that are not JSON the count is arbitrary; the parser refuses them
-/// afterwards.
-pub(super) fn measure(body: &[u8], max_depth: usize) -> Result<PromptSize, RequestBodyError> {
+/// Validates and indexes a body, and counts the bytes of its prompt.
+pub(super) fn measure(body: &str, max_depth: usize) -> Result<PromptSize, RequestBodyError> {
     let mut scanner = PromptScanner {
-        body,
-        at: 0,
-        depth: 0,
-        fields: 0,
-        last: 0..0,
-        last_escaped: false,
-        names: FieldNames::default(),
-        named: false,
-        opaque: None,
-        object: Object::MIXED,
-        bytes: 0,
-        padding: 0,
-        media: 0,
+        max_depth,
+        ..PromptScanner::default()
     };
-    while let Some(byte) = body.get(scanner.at) {
-        scanner.at += 1;
-        match byte {
-            b'"' => scanner.string()?,
-            b' ' | b'\n' | b'\r' | b'\t' => {}
-            b':' => scanner.name(),
-            b',' => scanner.named = false,
-            b'{' | b'[' => {
-                if scanner.depth == max_depth {
-                    return Err(RequestBodyError::TooDeep { limit: max_depth });
-                }
-                scanner.open();
-            }
-            b'}' | b']' => scanner.close(),
-            _ => scanner.scalar(),
-        }
-    }
+    let Some(index) = JsonIndex::observed(
+        body,
+        #[inline(always)]
+        |token| scanner.token(token),
+    ) else {
+        return Err(scanner
+            .refusal
+            .unwrap_or_else(|| not_json(&syntax_error(body))));
+    };
     let text = scanner.bytes - scanner.media;
     Ok(PromptSize {
         prompt_bytes: text - scanner.padding + scanner.padding / MERGED_SPACES,
         has_media: scanner.media > 0,
         names: scanner.names,
+        may_have_marks: scanner.may_have_marks,
+        index,
     })
 }
 
+#[derive(Default)]
 struct PromptScanner<'a> {
-    body: &'a [u8],
-    at: usize,
+    may_have_marks: bool,
+    max_depth: usize,
+    refusal: Option<RequestBodyError>,
     depth: usize,
     /// The top-level names so far.
     fields: usize,
-    /// The content of the last string; behind a colon it is a name.
-    last: Range<usize>,
-    /// It has escapes.
-    last_escaped: bool,
+    /// The name whose value comes next, as it is written.
+    name: Option<&'a [u8]>,
     names: FieldNames,
-    /// A colon has passed, its value has not.
-    named: bool,
     /// The depth of the outermost value that is not part of a message.
     opaque: Option<usize>,
     object: Object,
@@ -163,6 +145,7 @@ struct PromptScanner<'a> {
 }
 
 /// The innermost object, as far as nothing is nested in it.
+#[derive(Default)]
 struct Object {
     /// By how many bytes its media is longer than what it counts as.
     excess: u64,
@@ -183,59 +166,74 @@ impl Object {
     };
 }
 
-impl PromptScanner<'_> {
-    /// A string whose opening quote has passed.
-    fn string(&mut self) -> Result<(), RequestBodyError> {
-        let start = self.at;
-        let read = text::content(self.body, start);
-        self.at = read.end + 1;
-        if self.depth == 1 && !self.named {
-            self.top_level_name(start - 1..self.at)?;
+impl<'a> PromptScanner<'a> {
+    /// Inlined, so that each call keeps only the branch of its token.
+    #[inline(always)]
+    fn token(&mut self, token: Token<'a>) -> ControlFlow<()> {
+        let name = self.name.take();
+        match token {
+            Token::Name(literal, info) => {
+                let name = self.count(literal, info);
+                self.names.add(name, info.has_escapes);
+                self.name = Some(name);
+                if self.depth == 1 {
+                    return self.top_level_name(literal);
+                }
+            }
+            Token::String(literal, info) => {
+                let (content, bytes) = (self.count(literal, info), info.text_bytes as u64);
+                self.may_have_marks |= may_be_marked(literal);
+                if bytes > INLINE_MEDIA_BYTES
+                    && !info.has_escapes
+                    && self.opaque.is_none()
+                    && name.is_some_and(|it| MEDIA_NAMES.contains(&it))
+                    && let Some(counts) = media::counts_as(content, bytes)
+                {
+                    self.object.excess += bytes.saturating_sub(counts);
+                }
+            }
+            Token::Scalar => self.bytes += SCALAR_BYTES,
+            Token::Open if self.depth == self.max_depth => {
+                return self.refuse(RequestBodyError::TooDeep {
+                    limit: self.max_depth,
+                });
+            }
+            Token::Open => self.open(name),
+            Token::Close => self.close(),
         }
-        self.bytes += read.bytes;
-        self.padding += read.padding;
-        let content = &self.body[start..read.end];
-        // An escaped string could be "text" without looking like it.
-        self.object.text |= read.escaped || content == b"text" || content.starts_with(b"text/");
-        if read.bytes > INLINE_MEDIA_BYTES
-            && !read.escaped
-            && self.is_media_field()
-            && let Some(counts) = media::counts_as(content, read.bytes)
-        {
-            self.object.excess += read.bytes.saturating_sub(counts);
-        }
-        self.last = start..read.end;
-        self.last_escaped = read.escaped;
-        self.named = false;
-        Ok(())
+        ControlFlow::Continue(())
     }
 
-    fn top_level_name(&mut self, quoted: Range<usize>) -> Result<(), RequestBodyError> {
+    /// Counts a string, and returns what is between its quotes.
+    #[inline]
+    fn count(&mut self, literal: &'a [u8], info: StringInfo) -> &'a [u8] {
+        let content = &literal[1..=info.length];
+        self.bytes += info.text_bytes as u64;
+        self.padding += info.padding as u64;
+        // An escaped string could be "text" without looking like it.
+        self.object.text |= info.has_escapes || content == b"text" || content.starts_with(b"text/");
+        content
+    }
+
+    fn top_level_name(&mut self, literal: &[u8]) -> ControlFlow<()> {
         // The fields of a longer object could not be read or changed later.
         self.fields += 1;
         if self.fields > FIELDS_MAX {
-            return Err(RequestBodyError::TooManyFields { limit: FIELDS_MAX });
+            return self.refuse(RequestBodyError::TooManyFields { limit: FIELDS_MAX });
         }
-        match self.body.get(quoted).and_then(miscased_field) {
-            Some(field) => Err(RequestBodyError::LetterCase { field }),
-            None => Ok(()),
+        match miscased_field(literal) {
+            Some(field) => self.refuse(RequestBodyError::LetterCase { field }),
+            None => ControlFlow::Continue(()),
         }
     }
 
-    /// The last string was a name.
-    fn name(&mut self) {
-        self.named = true;
-        let name = &self.body[self.last.clone()];
-        self.names.add(name, self.last_escaped);
+    fn refuse(&mut self, error: RequestBodyError) -> ControlFlow<()> {
+        self.refusal = Some(error);
+        ControlFlow::Break(())
     }
 
-    fn is_media_field(&self) -> bool {
-        self.opaque.is_none() && self.named && MEDIA_NAMES.contains(&&self.body[self.last.clone()])
-    }
-
-    fn open(&mut self) {
-        if self.named && self.opaque.is_none() {
-            let name = &self.body[self.last.clone()];
+    fn open(&mut self, name: Option<&[u8]>) {
+        if let (Some(name), None) = (name, self.opaque) {
             let known = match self.depth {
                 1 => ROOT_NAMES.contains(&name),
                 _ => PART_NAMES.contains(&name),
@@ -245,7 +243,6 @@ impl PromptScanner<'_> {
             }
         }
         self.depth += 1;
-        self.named = false;
         self.object = Object::EMPTY;
     }
 
@@ -258,14 +255,5 @@ impl PromptScanner<'_> {
         if self.opaque == Some(self.depth) {
             self.opaque = None;
         }
-    }
-
-    /// A number or word whose first byte has passed.
-    fn scalar(&mut self) {
-        self.bytes += SCALAR_BYTES;
-        let rest = &self.body[self.at..];
-        let ends = |byte: &u8| matches!(byte, b',' | b'}' | b']' | b'"' | b':') || *byte <= b' ';
-        self.at += rest.iter().position(ends).unwrap_or(rest.len());
-        self.named = false;
     }
 }

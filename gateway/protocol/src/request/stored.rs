@@ -1,15 +1,12 @@
 //! What a request says about objects that OpenAI keeps: responses, conversations and files.
 
-use std::borrow::Cow;
 use std::collections::HashSet;
-use std::fmt;
 
 use serde::Deserialize;
-use serde::de::{DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
-use serde_json::value::RawValue;
 
-use super::prompt_size::FieldNames;
+use super::prompt_size::{self, FieldNames};
 use super::{KnownFields, RequestBodyError, fields, named};
+use crate::json_index::RawJson;
 use crate::{Endpoint, anthropic};
 
 /// See the module.
@@ -40,17 +37,19 @@ impl StoredState {
     /// The body is not JSON, or refers to too many files, or names a model.
     pub fn from_object_body(body: &[u8]) -> Result<Self, RequestBodyError> {
         let text = std::str::from_utf8(body).map_err(|_| RequestBodyError::NotUtf8)?;
-        let files = match text.trim_ascii() {
-            "" => Vec::new(),
-            // The requests that run it later would be neither checked nor charged for it.
-            text if named::is_in_items(text)? => {
-                return Err(RequestBodyError::Unsupported {
-                    field: "items",
-                    why: "a conversation cannot keep a tool that runs a model; send it in the `tools` of each request",
-                });
-            }
-            text => files(text)?,
-        };
+        if text.trim_ascii().is_empty() {
+            return Ok(Self::default());
+        }
+        let size = prompt_size::measure(text, fields::SEARCH_DEPTH)?;
+        let root = size.index.root_of_text(text);
+        // The requests that run it later would be neither checked nor charged for it.
+        if named::is_in_items(root)? {
+            return Err(RequestBodyError::Unsupported {
+                field: "items",
+                why: "a conversation cannot keep a tool that runs a model; send it in the `tools` of each request",
+            });
+        }
+        let files = files(root)?;
         Ok(Self {
             files,
             ..Self::default()
@@ -70,8 +69,11 @@ fn cut(id: &str) -> &str {
 
 /// Reads an id, or an object with one. One that Tyr cannot read is refused: the provider might find
 /// an object of another virtual key in it.
-fn id(field: &'static str, value: Option<&RawValue>) -> Result<Option<Box<str>>, RequestBodyError> {
-    let read = match value.map(RawValue::get) {
+fn id(
+    field: &'static str,
+    value: Option<RawJson<'_>>,
+) -> Result<Option<Box<str>>, RequestBodyError> {
+    let read = match value.map(RawJson::get) {
         Some(text) if text.starts_with('{') => {
             serde_json::from_str(text).map(|it: Reference| it.id)
         }
@@ -90,7 +92,7 @@ fn id(field: &'static str, value: Option<&RawValue>) -> Result<Option<Box<str>>,
 /// The request uses a stored prompt, whose models and tools the gateway cannot see, or refers to too
 /// many files.
 pub(super) fn read(
-    body: &str,
+    body: RawJson<'_>,
     known: &KnownFields<'_>,
     endpoint: Endpoint,
     names: FieldNames,
@@ -109,7 +111,7 @@ pub(super) fn read(
         let thread = known.thread.filter(|_| endpoint == Endpoint::Messages);
         return Ok(StoredState {
             files,
-            continues_thread: anthropic::continues_thread(thread.map(RawValue::get)),
+            continues_thread: anthropic::continues_thread(thread.map(RawJson::get)),
             ..StoredState::default()
         });
     }
@@ -135,24 +137,21 @@ pub(super) fn read(
     })
 }
 
-fn compared_response(options: Option<&RawValue>) -> Result<Option<Box<str>>, RequestBodyError> {
-    #[derive(Deserialize)]
-    struct Options<'a> {
-        #[serde(borrow)]
-        comparison_response_id: Option<&'a RawValue>,
-    }
+fn compared_response(options: Option<RawJson<'_>>) -> Result<Option<Box<str>>, RequestBodyError> {
     let field = "prompt_cache_options";
-    let Some(options) = options.map(RawValue::get).filter(|it| it.starts_with('{')) else {
+    let Some(options) = options else {
         return Ok(None);
     };
     let expected = "an object with at most one `comparison_response_id`";
-    let options: Options<'_> = serde_json::from_str(options)
-        .map_err(|_| RequestBodyError::WrongType { field, expected })?;
-    id(field, options.comparison_response_id)
+    let compared = fields::unique(options, field, &["comparison_response_id"]);
+    id(
+        field,
+        compared.map_err(|_| RequestBodyError::WrongType { field, expected })?,
+    )
 }
 
 /// Returns the price tier of the completion window. Ambiguous options get no discount.
-fn completion_window(options: Option<&RawValue>) -> Option<Box<str>> {
+fn completion_window(options: Option<RawJson<'_>>) -> Option<Box<str>> {
     #[derive(Deserialize)]
     struct Options<'a> {
         completion_window: &'a str,
@@ -172,15 +171,9 @@ pub(super) const FILES_MAX: usize = 500;
 /// # Errors
 /// There are too many files, or the body cannot be parsed. The file ids in the rest of such a body would
 /// not be checked, and could belong to another virtual key.
-fn files(body: &str) -> Result<Vec<Box<str>>, RequestBodyError> {
+fn files(body: RawJson<'_>) -> Result<Vec<Box<str>>, RequestBodyError> {
     let mut found = FoundFiles::default();
-    let search = FileSearch {
-        found: &mut found,
-        is_id: false,
-    };
-    search
-        .deserialize(&mut serde_json::Deserializer::from_str(body))
-        .map_err(|error| super::not_json(&error))?;
+    found.search(body, false, 0)?;
     match found.ids.len() > FILES_MAX {
         true => Err(RequestBodyError::TooManyFiles { limit: FILES_MAX }),
         false => Ok(found.ids),
@@ -194,76 +187,31 @@ struct FoundFiles {
     known: HashSet<Box<str>>,
 }
 
-/// Collects the values of `file_id` and `file_ids`, wherever they are.
-struct FileSearch<'a> {
-    found: &'a mut FoundFiles,
-    is_id: bool,
-}
-
-impl<'de> DeserializeSeed<'de> for FileSearch<'_> {
-    type Value = ();
-
-    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<(), D::Error> {
-        deserializer.deserialize_any(self)
-    }
-}
-
-impl<'de> Visitor<'de> for FileSearch<'_> {
-    type Value = ();
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("any value")
-    }
-
-    fn visit_str<E>(self, text: &str) -> Result<(), E> {
-        let (FoundFiles { ids, known }, text) = (self.found, cut(text));
-        if self.is_id && ids.len() <= FILES_MAX && !known.contains(text) {
-            known.insert(text.into());
-            ids.push(text.into());
-        }
-        Ok(())
-    }
-
-    fn visit_bool<E>(self, _: bool) -> Result<(), E> {
-        Ok(())
-    }
-
-    fn visit_i64<E>(self, _: i64) -> Result<(), E> {
-        Ok(())
-    }
-
-    fn visit_u64<E>(self, _: u64) -> Result<(), E> {
-        Ok(())
-    }
-
-    fn visit_f64<E>(self, _: f64) -> Result<(), E> {
-        Ok(())
-    }
-
-    fn visit_unit<E>(self) -> Result<(), E> {
-        Ok(())
-    }
-
-    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<(), A::Error> {
-        loop {
-            let item = FileSearch {
-                found: self.found,
-                is_id: self.is_id,
-            };
-            if items.next_element_seed(item)?.is_none() {
-                return Ok(());
+impl FoundFiles {
+    /// Collects the values of `file_id` and `file_ids`, wherever they are.
+    fn search(
+        &mut self,
+        value: RawJson<'_>,
+        is_id: bool,
+        depth: usize,
+    ) -> Result<(), RequestBodyError> {
+        let depth = fields::deeper(depth)?;
+        if is_id && value.get().starts_with('"') && self.ids.len() <= FILES_MAX {
+            let id: Box<str> = cut(&fields::text(value)?).into();
+            if self.known.insert(id.clone()) {
+                self.ids.push(id);
             }
         }
-    }
-
-    fn visit_map<A: MapAccess<'de>>(self, mut fields: A) -> Result<(), A::Error> {
-        while let Some(name) = fields.next_key::<Cow<'de, str>>()? {
-            fields.next_value_seed(FileSearch {
-                found: self.found,
-                is_id: matches!(&*name, "file_id" | "file_ids"),
-            })?;
+        for (name, value) in value.fields() {
+            self.search(
+                value,
+                matches!(&*fields::text(name)?, "file_id" | "file_ids"),
+                depth,
+            )?;
         }
-        Ok(())
+        value
+            .items()
+            .try_for_each(|item| self.search(item, is_id, depth))
     }
 }
 
@@ -285,10 +233,11 @@ mod tests {
                 r#"{"messages":[{"file":{"fil\u0065_id":"a"}}]}"#,
                 Some(&["a"]),
             ),
-            (r#"{"user":"\ud800","file_id":"a"}"#, None),
+            (r#"{"user":"\ud800","file_id":"a"}"#, Some(&["a"])),
+            (r#"{"file_id":"a\ud800"}"#, None),
             (&format!(r#"{{"file_ids":[{}]}}"#, many.join(",")), None),
         ] {
-            let found = files(body).ok();
+            let found = files(crate::json_index::unindexed(body.as_bytes())).ok();
             let expected = expected.map(|ids| ids.iter().map(|id| Box::from(*id)).collect());
             assert_eq!(found, expected, "{body:.99}");
         }

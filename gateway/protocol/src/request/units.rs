@@ -10,7 +10,7 @@ use serde_json::value::RawValue;
 use super::form::{FormField, Separator, of_field};
 use super::{
     INLINE_MEDIA_BYTES, ModelText, OutputModality, RequestBodyError, RequestFacts, UsageSplice,
-    audio, fields, named, not_json,
+    audio, named, not_json,
 };
 use crate::{Endpoint, PriceTerms, json_view};
 
@@ -183,6 +183,8 @@ pub(super) fn form_facts(
         terms.read_image_kind(known.quality, known.size);
     }
     Ok(RequestFacts {
+        may_have_marks: false,
+        index: Default::default(),
         model: model.to_owned(),
         stream,
         max_output_tokens: None,
@@ -212,7 +214,7 @@ pub(super) fn missing_model(text: &str, model: &str) -> (usize, String) {
     let start = text.find('{').map_or(0, |at| at + 1);
     let is_empty = text[start..].trim_ascii_start().starts_with('}');
     let comma = if is_empty { "" } else { "," };
-    let name = fields::json_string(model);
+    let name = crate::json_text(model);
     (start, format!("\"model\":{name}{comma}"))
 }
 

@@ -133,12 +133,12 @@ mod tests {
             let letters: Vec<char> = text.chars().collect();
             for size in 1..=letters.len() {
                 let pieces = letters.chunks(size).map(String::from_iter);
-                let mut events = vec![StreamEvent::Begin(Content::Text(String::new()))];
+                let mut events = vec![StreamEvent::Begin(Content::Text("".into()))];
                 events.extend(pieces.map(StreamEvent::Append));
                 events.extend(Response::default().into_events().pop());
                 let events = CodeFenceFilter::default().filter(events);
                 let response = Response::from_events(events).unwrap();
-                let expected = Content::Text(expected.to_owned());
+                let expected = Content::Text(expected.into());
                 assert_eq!(response.parts[0].content, expected, "pieces of {size}");
             }
         }

@@ -220,9 +220,9 @@ fn calls_and_text(response: &Response) -> Vec<String> {
             Content::Text(text) => Some(text.clone()),
             Content::ToolCall(call) => {
                 let arguments: Value = serde_json::from_str(&call.arguments).unwrap();
-                Some(format!("{} {arguments}", call.name))
+                Some(format!("{} {arguments}", call.name).into())
             }
             _ => None,
         });
-    parts.collect()
+    parts.map(String::from).collect()
 }

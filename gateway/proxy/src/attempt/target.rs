@@ -299,7 +299,11 @@ impl<'a> TargetSelector<'a> {
     fn conversation(&self) -> Option<u64> {
         *self.conversation.get_or_init(|| {
             let header = self.upstream.config.session_header.as_ref()?;
-            conversation(self.outgoing.body, self.outgoing.client_headers.get(header))
+            conversation(
+                self.outgoing.body,
+                &self.outgoing.facts.index,
+                self.outgoing.client_headers.get(header),
+            )
         })
     }
 }

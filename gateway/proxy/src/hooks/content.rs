@@ -6,8 +6,11 @@ use pingora_core::protocols::http::ServerSession;
 
 use crate::error_reply::invalid_body;
 use crate::hooks::{Flow, HookResult};
+use crate::offload::Offload;
 use crate::request::ProxyRequest;
 use crate::{body, headers, named_models, websocket};
+
+static SCANNERS: Offload = Offload::new();
 
 pub(super) async fn read_body(
     session: &mut ServerSession,
@@ -32,10 +35,18 @@ pub(super) async fn parse(session: &mut ServerSession, request: &mut ProxyReques
         max_depth: live.bounds.max_json_depth,
     };
     let model = &mut request.model;
-    model.body = reader
-        .with_model(std::mem::take(&mut model.body))
-        .map_err(invalid_body)?;
-    let mut facts = reader.facts(&model.body).map_err(invalid_body)?;
+    let received = std::mem::take(&mut model.body);
+    let is_large = received.len() > body::LARGE_BODY;
+    let scan = move || {
+        let body = reader.with_model(received)?;
+        reader.facts(&body).map(|facts| (body, facts))
+    };
+    let scanned = match is_large {
+        true => Box::pin(SCANNERS.run(scan)).await,
+        false => scan(),
+    };
+    let (body, mut facts) = scanned.map_err(invalid_body)?;
+    model.body = body;
     let image_models = headers::image_models(&head.headers);
     facts.add_image_models(image_models).map_err(invalid_body)?;
     named_models::drop_unknown(live, &mut facts.named_terms).map_err(invalid_body)?;

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use gateway_config::live::LiveConfig;
 use gateway_config::prompts::{PromptError, PromptReference};
+use gateway_protocol::json_index::JsonIndex;
 use gateway_protocol::request::RequestBodyError;
 use gateway_protocol::{Endpoint, JsonObject};
 use http::HeaderMap;
@@ -126,7 +127,8 @@ impl PromptRequest<'_> {
         let upstreams = self.live.upstreams.iter();
         let mut sessions = upstreams.filter_map(|upstream| upstream.config.session_header.as_ref());
         let session = sessions.find_map(|name| self.headers.get(name));
-        let Some(conversation) = conversation(body.as_bytes(), session) else {
+        let index = JsonIndex::new(body.as_bytes()).unwrap_or_default();
+        let Some(conversation) = conversation(body.as_bytes(), &index, session) else {
             return rand::rng().random();
         };
         let mut hash = Sha256::new();

@@ -83,7 +83,7 @@ impl ToolRunner for KeyTools {
                     parts(result.content, result.structured_content),
                     result.is_error == Some(true),
                 ),
-                Err(why) => (vec![Content::Text(why).into()], true),
+                Err(why) => (vec![Content::Text(why.into()).into()], true),
             };
             ToolResult {
                 call_id: call.id.clone(),
@@ -125,7 +125,7 @@ fn tool(tool: rmcp::model::Tool) -> Tool {
 /// The result as the model gets it.
 fn parts(content: Vec<ContentBlock>, structured: Option<Value>) -> Vec<Part> {
     let structured = structured.filter(|structured| !is_repeated(structured, &content));
-    let structured = structured.map(|structured| Content::Text(structured.to_string()));
+    let structured = structured.map(|structured| Content::Text(structured.to_string().into()));
     let content = content.into_iter().map(part).chain(structured);
     content.map(Part::from).collect()
 }
@@ -149,21 +149,21 @@ fn is_repeated(structured: &Value, content: &[ContentBlock]) -> bool {
 
 fn part(block: ContentBlock) -> Content {
     match block {
-        ContentBlock::Text(text) => Content::Text(text.text),
+        ContentBlock::Text(text) => Content::Text(text.text.into()),
         ContentBlock::Image(image) => binary(image.mime_type, image.data),
         ContentBlock::Audio(audio) => binary(audio.mime_type, audio.data),
         ContentBlock::Resource(it) => match it.resource {
-            ResourceContents::TextResourceContents { text, .. } => Content::Text(text),
+            ResourceContents::TextResourceContents { text, .. } => Content::Text(text.into()),
             ResourceContents::BlobResourceContents {
                 uri,
                 mime_type,
                 blob,
                 ..
             } => binary(mime_type.unwrap_or(uri), blob),
-            other => Content::Text(serde_json::to_string(&other).unwrap_or_default()),
+            other => Content::Text(serde_json::to_string(&other).unwrap_or_default().into()),
         },
-        ContentBlock::ResourceLink(link) => Content::Text(link.uri),
-        other => Content::Text(serde_json::to_string(&other).unwrap_or_default()),
+        ContentBlock::ResourceLink(link) => Content::Text(link.uri.into()),
+        other => Content::Text(serde_json::to_string(&other).unwrap_or_default().into()),
     }
 }
 
@@ -171,7 +171,7 @@ fn part(block: ContentBlock) -> Content {
 /// after the tool has run, and would bill base64 as text.
 fn binary(media_type: String, data: String) -> Content {
     if !IMAGES.contains(&&*media_type) {
-        return Content::Text(format!("[{media_type}: cannot be shown]"));
+        return Content::Text(format!("[{media_type}: cannot be shown]").into());
     }
     Content::Media(Media {
         kind: MediaKind::Image,
@@ -213,9 +213,7 @@ mod tests {
                 ],
             ),
         ] {
-            let texts = expected
-                .iter()
-                .map(|text| Content::Text((*text).to_owned()));
+            let texts = expected.iter().map(|text| Content::Text((*text).into()));
             let expected: Vec<Part> = texts.map(Part::from).collect();
             let content = serde_json::from_value(content).unwrap();
             assert_eq!(parts(content, structured.clone()), expected);
@@ -232,6 +230,6 @@ mod tests {
         };
         assert!(matches!(read("image/png"), Content::Media(_)));
         let note = "[application/pdf: cannot be shown]".to_owned();
-        assert_eq!(read("application/pdf"), Content::Text(note));
+        assert_eq!(read("application/pdf"), Content::Text(note.into()));
     }
 }

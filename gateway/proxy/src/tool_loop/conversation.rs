@@ -103,7 +103,7 @@ impl Conversation {
                 // A conversation begins with the user. This message is not used.
                 Message {
                     role: Role::User,
-                    parts: vec![Content::Text("-".to_owned()).into()],
+                    parts: vec![Content::Text("-".into()).into()],
                 },
                 Message {
                     role: Role::Assistant,

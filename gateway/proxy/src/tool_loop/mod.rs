@@ -97,7 +97,9 @@ async fn run_all(runner: &dyn ToolRunner, calls: &[ToolCall]) -> Vec<ToolResult>
     let mut results = join_all(now.iter().map(|call| runner.call(call))).await;
     results.extend(late.iter().map(|call| ToolResult {
         call_id: call.id.clone(),
-        content: vec![Content::Text(format!("more than {CALLS_MAX} calls in one message")).into()],
+        content: vec![
+            Content::Text(format!("more than {CALLS_MAX} calls in one message").into()).into(),
+        ],
         is_error: true,
     }));
     results

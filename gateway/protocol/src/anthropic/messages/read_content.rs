@@ -91,7 +91,7 @@ impl<'a> ContentReader<'a> {
                 let name: String = block.require("tool_name")?;
                 self.tools.offer(&name, true);
                 let text = format!("The tool {name} can be called now.");
-                parts.push(Content::Text(text).into());
+                parts.push(Content::Text(text.into()).into());
             }
             "tool_addition" | "tool_removal" => {
                 self.change_tools(&mut block, kind == "tool_addition")?;
@@ -99,7 +99,7 @@ impl<'a> ContentReader<'a> {
             // The summary of earlier messages.
             "compaction" => {
                 let summary: Option<String> = block.take("content")?;
-                parts.extend(summary.map(|text| Content::Text(text).into()));
+                parts.extend(summary.map(|text| Content::Text(text.into()).into()));
                 return Ok(());
             }
             "container_upload" => return Err(unsupported(&block, "there is no container")),
@@ -150,7 +150,7 @@ impl<'a> ContentReader<'a> {
     ) -> Result<(), TranslationError> {
         let title: Option<String> = block.take("title")?;
         let context: Option<String> = block.take("context")?;
-        parts.extend(context.map(|text| Content::Text(text).into()));
+        parts.extend(context.map(|text| Content::Text(text.into()).into()));
         if let Some(mut citations) = block.object("citations")?
             && citations.take("enabled")? == Some(true)
         {
@@ -159,7 +159,7 @@ impl<'a> ContentReader<'a> {
         let mut source = required_object(block, "source")?;
         let kind: String = source.require("type")?;
         if kind == "content" {
-            parts.extend(title.map(|text| Content::Text(text).into()));
+            parts.extend(title.map(|text| Content::Text(text.into()).into()));
             parts.extend(self.parts(&mut source, "content")?);
             return Ok(());
         }
@@ -182,7 +182,7 @@ impl<'a> ContentReader<'a> {
         let title: String = block.require("title")?;
         let source: String = block.require("source")?;
         block.raw("citations");
-        parts.push(Content::Text(format!("{title}\n{source}")).into());
+        parts.push(Content::Text(format!("{title}\n{source}").into()).into());
         parts.extend(self.parts(block, "content")?);
         Ok(())
     }

@@ -9,6 +9,7 @@ use crate::conversation::{
     Content, Effort, Fields, Message, Notes, OutputFormat, Reasoning, Request, Role, Tool,
     ToolChoice, TranslationError,
 };
+use crate::json_index::RawJson;
 use crate::json_view as view;
 
 /// The start of a system block in which Claude Code reports its version to Anthropic. It would
@@ -28,7 +29,10 @@ const BOUND: [(&str, &str); 5] = [
 ];
 
 /// Reads the body of `POST /v1/messages`.
-pub(crate) fn read_request(body: &[u8], notes: &mut Notes) -> Result<Request, TranslationError> {
+pub(crate) fn read_request(
+    body: RawJson<'_>,
+    notes: &mut Notes,
+) -> Result<Request, TranslationError> {
     let mut fields = Fields::body(body)?;
     for (name, reason) in BOUND {
         if fields.raw(name).is_some() {

@@ -43,14 +43,14 @@ fn content(block: Json<'_>) -> Option<Content> {
         })
     };
     match (kind.word(), name.text()) {
-        ("text", _) => Some(Content::Text(text.text().unwrap_or_default())),
+        ("text", _) => Some(Content::Text(text.text().unwrap_or_default().into())),
         ("thinking", _) => Some(reasoning("signature", SignatureOrigin::Thinking)),
         ("redacted_thinking", _) => Some(reasoning("data", SignatureOrigin::RedactedThinking)),
         (kind, _) if kind != "tool_use" && is_hosted(kind, id.word()) => None,
         (kind, Some(name)) if kind == "tool_use" || input.is_set() => Some(Content::ToolCall(
             ToolCall::function(id.text(), name, input.arguments()),
         )),
-        _ => text.text().map(Content::Text),
+        _ => text.text().map(|it| Content::Text(it.into())),
     }
 }
 
@@ -118,6 +118,14 @@ impl StreamReader for Reader {
         }
     }
 
+    fn read_repeated(&mut self, text: String, events: &mut Vec<StreamEvent>) -> bool {
+        if self.block == OpenBlock::Text {
+            self.cited.add_text(&text);
+        }
+        events.push(StreamEvent::Append(text));
+        true
+    }
+
     fn end(&mut self, events: &mut Vec<StreamEvent>) {
         if self.stop.is_some() && !self.is_done {
             self.finish(events);
@@ -170,7 +178,7 @@ impl Reader {
                 return;
             }
             self.block = OpenBlock::Text;
-            events.push(StreamEvent::Begin(Content::Text(String::new())));
+            events.push(StreamEvent::Begin(Content::Text("".into())));
         }
         if let Some(piece) = text
             .or_else(|| thinking.text())
@@ -202,7 +210,7 @@ impl Reader {
             end.pick(["stop_reason", "stop_sequence", "stop_details"]);
         if let Some(text) = details.at("explanation").text() {
             self.close(events);
-            events.extend(Content::Refusal(text).into_events());
+            events.extend(Content::Refusal(text.into()).into_events());
         }
         self.stop = stop_reason(reason.word(), sequence).or(self.stop.take());
     }

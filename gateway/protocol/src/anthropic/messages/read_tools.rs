@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use serde_json::value::RawValue;
 
 use super::read_content::cache_lifetime;
-use crate::conversation::{Fields, Notes, Tool, ToolKind, TranslationError};
+use crate::conversation::{Fields, Notes, Text, Tool, ToolKind, TranslationError};
+use crate::json_index::RawJson;
 
 /// The tools that a request declares. Messages decide which deferred ones the model sees.
 #[derive(Debug, Default)]
@@ -128,15 +129,15 @@ impl Tools {
             self.host(format!("tools[].{kind}"));
             return Ok(());
         }
-        let own = entry.raw("input_schema").map(ToOwned::to_owned);
+        let own = entry.raw("input_schema").map(RawJson::boxed);
         let parameters = match known {
             Some(known) => RawValue::from_string(known.parameters.to_owned()).ok(),
             None => own,
         };
-        let description = entry.take("description")?;
+        let description: Option<Text> = entry.take("description")?;
         let tool = Tool {
             name: entry.require("name")?,
-            description: description.or_else(|| known.map(|it| it.description.to_owned())),
+            description: description.or_else(|| known.map(|it| it.description.into())),
             kind: ToolKind::Function {
                 parameters,
                 strict: entry.take("strict")?,

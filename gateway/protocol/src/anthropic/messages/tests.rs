@@ -13,11 +13,12 @@ use crate::conversation::{
     Content, Media, MediaKind, MediaSource, Message, Notes, Part, ReasoningText, Request, Role,
     Signature, SignatureOrigin, Target, Tool, ToolCall, ToolKind, ToolResult, TranslationError,
 };
+use crate::json_index::unindexed;
 
 /// Reads a request. The text is what was left out.
 fn read(body: &str) -> Result<(Request, String), TranslationError> {
     let mut notes = Notes::default();
-    let request = super::read_request(body.as_bytes(), &mut notes)?;
+    let request = super::read_request(unindexed(body.as_bytes()), &mut notes)?;
     Ok((request, notes.header().unwrap_or_default()))
 }
 
@@ -48,7 +49,7 @@ fn message(role: Role, contents: Vec<Content>) -> Message {
 }
 
 fn text(text: &str) -> Content {
-    Content::Text(text.to_owned())
+    Content::Text(text.into())
 }
 
 fn thought(text: &str, origin: SignatureOrigin, data: &str) -> Content {

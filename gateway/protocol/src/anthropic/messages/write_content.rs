@@ -15,7 +15,7 @@ use crate::anthropic::model::Model;
 use crate::conversation::identifier::is_plain_char;
 use crate::conversation::{
     CacheLifetime, Content, Media, MediaKind, MediaSource, Message, Notes, Part, ReasoningText,
-    Role, SignatureOrigin, ToolCall, TranslationError, reminder,
+    Role, SignatureOrigin, Text, ToolCall, TranslationError, reminder,
 };
 
 /// A message as the API has it.
@@ -38,7 +38,7 @@ pub(super) struct Block<'a> {
 #[serde(tag = "type", rename_all = "snake_case")]
 pub(super) enum BlockKind<'a> {
     Text {
-        text: Cow<'a, str>,
+        text: Text,
     },
     Image {
         source: Source<'a>,
@@ -105,7 +105,7 @@ impl From<CacheLifetime> for CacheControl {
 }
 
 impl<'a> BlockKind<'a> {
-    pub(super) fn text(text: impl Into<Cow<'a, str>>) -> Self {
+    pub(super) fn text(text: impl Into<Text>) -> Self {
         BlockKind::Text { text: text.into() }
     }
 }
@@ -182,7 +182,7 @@ fn write_part<'a>(
     let mut cache = part.cache;
     let kind = match &part.content {
         // The API refuses blank text.
-        Content::Text(text) | Content::Refusal(text) if text.trim().is_empty() => return Ok(None),
+        Content::Text(text) | Content::Refusal(text) if text.is_blank() => return Ok(None),
         Content::Text(text) if role == Role::System => {
             // Only some models and platforms take system messages here.
             notes.ignore("messages[].role");

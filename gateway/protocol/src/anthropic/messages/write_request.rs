@@ -11,8 +11,8 @@ use super::write_content::{Block, BlockKind, CacheControl, Turn, write_turns};
 use crate::anthropic::call_instruction;
 use crate::anthropic::model::Model;
 use crate::conversation::{
-    self, Content, Effort, Message, Notes, OutputFormat, Reasoning, Request, Role, Target, Tool,
-    ToolChoice, ToolKind, TranslationError, schema,
+    self, Content, Effort, Message, Notes, OutputFormat, Reasoning, Request, Role, Target, Text,
+    Tool, ToolChoice, ToolKind, TranslationError, schema, write_body,
 };
 
 /// The longest id of an end user.
@@ -52,7 +52,7 @@ struct Body<'a> {
 #[derive(Serialize)]
 struct ToolBody<'a> {
     name: Cow<'a, str>,
-    description: Option<&'a str>,
+    description: Option<&'a Text>,
     input_schema: Cow<'a, RawValue>,
     cache_control: Option<CacheControl>,
 }
@@ -147,15 +147,14 @@ pub(crate) fn write_request(
     write_sampling(request, model, &mut body, notes);
     write_rest(request, &mut body, notes);
     place_breakpoints(&mut body, notes);
-    serde_json::to_string(&body)
-        .map_err(|error| TranslationError::invalid("body", error.to_string()))
+    write_body(&body)
 }
 
 fn write_system(messages: &[Message]) -> Result<Vec<Block<'_>>, TranslationError> {
     let mut system = Vec::new();
     for part in messages.iter().flat_map(|message| &message.parts) {
         match &part.content {
-            Content::Text(text) if text.trim().is_empty() => {}
+            Content::Text(text) if text.is_blank() => {}
             Content::Text(text) => system.push(Block {
                 kind: BlockKind::text(text),
                 cache_control: part.cache.map(Into::into),
@@ -195,7 +194,7 @@ fn set_ends(messages: &mut Vec<Turn<'_>>, model: Model) {
         ..
     }) = last.content.last_mut()
     {
-        *text = Cow::Owned(text.trim_end().to_owned());
+        *text = text.trim_end().into();
     }
 }
 
@@ -268,7 +267,7 @@ fn write_tool<'a>(tool: &'a Tool, notes: &mut Notes) -> Result<ToolBody<'a>, Tra
     };
     Ok(ToolBody {
         name: Cow::Borrowed(&tool.name),
-        description: tool.description.as_deref().filter(|text| !text.is_empty()),
+        description: tool.description.as_ref().filter(|text| !text.is_empty()),
         input_schema,
         cache_control: tool.cache.map(Into::into),
     })

@@ -1,5 +1,7 @@
 //! Writes responses, complete and streamed.
 
+use std::fmt::Write;
+
 use policy::Usage;
 use serde_json::{Value, json};
 
@@ -7,7 +9,7 @@ use super::citations;
 use crate::anthropic::error_body;
 use crate::conversation::{
     Caller, Citation, CitationsByPart, Content, Media, MediaSource, Response, SignatureOrigin,
-    StopReason, StreamError, StreamEvent, StreamWriter, ToolCall, write_event,
+    StopReason, StreamError, StreamEvent, StreamWriter, ToolCall, write_event, write_json,
 };
 use crate::{ErrorBody, JsonObject};
 
@@ -216,13 +218,18 @@ impl Writer {
         }
     }
 
+    /// Nearly all events are these, so they are written without a `Value`.
     fn delta(&self, kind: &str, field: &str, text: &str, out: &mut String) {
-        let data = json!({
-            "type": "content_block_delta",
-            "index": self.index,
-            "delta": {"type": kind, field: text},
-        });
-        write_event(out, Some("content_block_delta"), &data);
+        out.push_str("event: content_block_delta\ndata: ");
+        // Writing to a string cannot fail.
+        let _ = write!(
+            out,
+            r#"{{"type":"content_block_delta","index":{}"#,
+            self.index
+        );
+        out.extend([r#","delta":{"type":""#, kind, r#"",""#, field, r#"":"#]);
+        write_json(out, &text);
+        out.push_str("}}\n\n");
     }
 
     fn append(&mut self, text: &str, out: &mut String) {

@@ -12,7 +12,7 @@ fn response(parts: Vec<Content>, stop: StopReason, usage: Usage) -> Response {
 }
 
 fn text(text: &str) -> Content {
-    Content::Text(text.to_owned())
+    Content::Text(text.into())
 }
 
 fn call(id: &str, name: &str, arguments: &str) -> Content {

@@ -48,7 +48,7 @@ fn refusal(request: &Request, model: &str) -> String {
 }
 
 fn text(text: &str) -> Part {
-    Content::Text(text.to_owned()).into()
+    Content::Text(text.into()).into()
 }
 
 fn cached(mut part: Part, lifetime: CacheLifetime) -> Part {
@@ -102,7 +102,7 @@ fn reasoning(words: &str, origin: SignatureOrigin) -> Part {
 fn function(name: &str, parameters: &str) -> Tool {
     Tool {
         name: name.to_owned(),
-        description: Some(format!("Returns the {name}.")),
+        description: Some(format!("Returns the {name}.").into()),
         kind: ToolKind::Function {
             parameters: Some(RawValue::from_string(parameters.to_owned()).unwrap()),
             strict: None,

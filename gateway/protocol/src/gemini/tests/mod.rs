@@ -20,7 +20,7 @@ fn message(role: Role, parts: impl IntoIterator<Item = Content>) -> Message {
 }
 
 fn text(text: &str) -> Content {
-    Content::Text(text.to_owned())
+    Content::Text(text.into())
 }
 
 fn call(id: &str, name: &str, arguments: &str) -> Content {
@@ -35,7 +35,7 @@ fn call(id: &str, name: &str, arguments: &str) -> Content {
 fn result(id: &str, text: &str) -> Content {
     Content::ToolResult(ToolResult {
         call_id: id.to_owned(),
-        content: vec![Content::Text(text.to_owned()).into()],
+        content: vec![Content::Text(text.into()).into()],
         is_error: false,
     })
 }

@@ -8,15 +8,16 @@ use crate::conversation::{
     Role, SignatureOrigin, ToolChoice, ToolKind, ToolResult,
 };
 use crate::gemini::read_request;
+use crate::json_index::unindexed;
 
 fn read(body: &str) -> (Request, Option<String>) {
     let mut notes = Notes::default();
-    let request = read_request(body.as_bytes(), &mut notes).unwrap();
+    let request = read_request(unindexed(body.as_bytes()), &mut notes).unwrap();
     (request, notes.header())
 }
 
 fn refused(body: &str) -> String {
-    let error = read_request(body.as_bytes(), &mut Notes::default()).unwrap_err();
+    let error = read_request(unindexed(body.as_bytes()), &mut Notes::default()).unwrap_err();
     error.to_string()
 }
 

@@ -174,7 +174,7 @@ fn blocked_prompts_are_refusals() {
     );
     let explained = r#"{"promptFeedback":{"blockReason":"SAFETY","blockReasonMessage":"No."}}"#;
     let response = read_response(explained.as_bytes()).unwrap();
-    assert_eq!(response.parts, [Content::Refusal("No.".to_owned()).into()]);
+    assert_eq!(response.parts, [Content::Refusal("No.".into()).into()]);
 }
 
 #[test]

@@ -10,6 +10,7 @@ use crate::conversation::{
     ToolKind, ToolResult, TranslationError,
 };
 use crate::gemini::{read_request, write_request};
+use crate::json_index::unindexed;
 
 const PLACEHOLDER: &str = "skip_thought_signature_validator";
 
@@ -45,7 +46,7 @@ fn raw(text: &str) -> Box<RawValue> {
 fn function(name: &str, parameters: Option<&str>) -> Tool {
     Tool {
         name: name.to_owned(),
-        description: Some("Does it.".to_owned()),
+        description: Some("Does it.".into()),
         kind: ToolKind::Function {
             parameters: parameters.map(raw),
             strict: None,
@@ -483,6 +484,6 @@ fn written_messages_are_read_back() {
         ..Request::default()
     };
     let (body, _) = try_write(&request, "gemini-3.8-flash").unwrap();
-    let read = read_request(body.as_bytes(), &mut Notes::default()).unwrap();
+    let read = read_request(unindexed(body.as_bytes()), &mut Notes::default()).unwrap();
     assert_eq!(read.messages, request.messages);
 }

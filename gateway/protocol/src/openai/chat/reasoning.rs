@@ -102,7 +102,7 @@ pub(super) fn block(block: &mut Fields<'_>) -> Result<ReasoningText, Translation
     let mut read = ReasoningText::default();
     match block.items("thinking")? {
         None => {}
-        Some(Items::Text(text)) => read.text = text,
+        Some(Items::Text(text)) => read.text = text.into(),
         Some(Items::Objects(pieces)) => {
             for mut piece in pieces {
                 let text: Option<String> = piece.take("text")?;

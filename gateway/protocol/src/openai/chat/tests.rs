@@ -9,9 +9,10 @@ use crate::conversation::{
     Request, Response, Signature, SignatureOrigin, StopReason, StreamReader, StreamWriter, Target,
     ToolCall,
 };
+use crate::json_index::unindexed;
 
 fn text(text: &str) -> Content {
-    Content::Text(text.to_owned())
+    Content::Text(text.into())
 }
 
 fn thought(text: &str, signature: Option<(SignatureOrigin, &str)>) -> Content {
@@ -50,7 +51,7 @@ fn responses() -> Vec<Response> {
     let all = [
         (vec![text("a")], StopReason::End),
         (vec![text("a")], StopReason::MaxTokens),
-        (vec![Content::Refusal("no".to_owned())], StopReason::Refusal),
+        (vec![Content::Refusal("no".into())], StopReason::Refusal),
         (
             vec![text("a"), call("1", false), call("2", true)],
             StopReason::ToolCalls,
@@ -150,7 +151,7 @@ fn clients_return_the_whole_message() {
         let written = write_response(response.clone(), &caller());
         let body = json!({"messages": [written["choices"][0]["message"]]}).to_string();
         let mut notes = Notes::default();
-        let request = read_request(body.as_bytes(), &mut notes).unwrap();
+        let request = read_request(unindexed(body.as_bytes()), &mut notes).unwrap();
         assert_eq!(
             (&request.messages[0].parts, notes),
             (&response.parts, Notes::default())
@@ -198,7 +199,11 @@ fn requests_are_read_back() {
             "name": "n", "description": "N", "schema": {"b": 1, "a": 2}, "strict": false}},
         "user": "u", "service_tier": "flex", "stream": true,
     });
-    let mut request = read_request(body.to_string().as_bytes(), &mut Notes::default()).unwrap();
+    let mut request = read_request(
+        unindexed(body.to_string().as_bytes()),
+        &mut Notes::default(),
+    )
+    .unwrap();
     let contents = [
         media(MediaKind::Image, "image/png", None),
         media(MediaKind::Audio, "audio/mpeg", None),
@@ -216,7 +221,7 @@ fn requests_are_read_back() {
     };
     let mut notes = Notes::default();
     let written = write_request(&request, target, &mut notes).unwrap();
-    let again: Request = read_request(written.as_bytes(), &mut notes).unwrap();
+    let again: Request = read_request(unindexed(written.as_bytes()), &mut notes).unwrap();
     assert_eq!(notes, Notes::default());
     assert_eq!(format!("{again:#?}"), format!("{request:#?}"));
 }

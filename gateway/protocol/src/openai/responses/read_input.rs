@@ -1,7 +1,6 @@
 //! Reads the items of `input`.
 
 use serde::de::IgnoredAny;
-use serde_json::value::RawValue;
 
 use super::builtin_tools::{self, BuiltinTool};
 use super::read_media;
@@ -11,6 +10,7 @@ use crate::conversation::{
     CacheLifetime, Content, Effort, Fields, Items, Media, MediaKind, MediaSource, Message, Notes,
     Part, ReasoningText, Role, Signature, SignatureOrigin, ToolCall, ToolResult, TranslationError,
 };
+use crate::json_index::RawJson;
 
 /// Fields that say nothing to a model.
 const WITHOUT_EFFECT: [&str; 10] = [
@@ -230,7 +230,7 @@ impl Input {
                 Some(id) => id,
                 None => item.require("id")?,
             };
-            let output = (!output.is_empty()).then(|| Content::Text(output).into());
+            let output = (!output.is_empty()).then(|| Content::Text(output.into()).into());
             let is_error = status.as_deref() == Some("failed");
             self.push_result(call_id, output.into_iter().collect(), is_error);
         }
@@ -299,7 +299,7 @@ fn read_part(part: &mut Fields<'_>) -> Result<Content, TranslationError> {
                     why,
                 ));
             }
-            Content::Text(text)
+            Content::Text(text.into())
         }
         Some(kind) => {
             let why = format!("content of type '{kind}' cannot be translated");
@@ -359,7 +359,7 @@ fn read_builtin_call(
     tool: &'static BuiltinTool,
     item: &mut Fields<'_>,
 ) -> Result<Part, TranslationError> {
-    let arguments = item.raw(tool.field).map_or("{}", RawValue::get);
+    let arguments = item.raw(tool.field).map_or("{}", RawJson::get);
     let call = ToolCall {
         id: item.require("call_id")?,
         name: ToolName::Builtin(tool).flatten().unwrap_or_default(),
@@ -387,6 +387,6 @@ fn read_generated_image(item: &mut Fields<'_>) -> Result<Option<Part>, Translati
 }
 
 /// The text of a string; other values as they were written.
-fn text_of(value: &RawValue) -> String {
+fn text_of(value: RawJson<'_>) -> String {
     serde_json::from_str(value.get()).unwrap_or_else(|_| value.get().to_owned())
 }

@@ -6,6 +6,7 @@ use crate::conversation::{
     CacheLifetime, Content, Fields, Items, Message, Notes, OutputFormat, Reasoning, Request, Role,
     TranslationError,
 };
+use crate::json_index::RawJson;
 
 /// Fields that ask for what only OpenAI has.
 const REFUSED: [(&str, &str); 5] = [
@@ -17,7 +18,7 @@ const REFUSED: [(&str, &str); 5] = [
 ];
 
 /// Reads a request.
-pub fn read_request(body: &[u8], notes: &mut Notes) -> Result<Request, TranslationError> {
+pub fn read_request(body: RawJson<'_>, notes: &mut Notes) -> Result<Request, TranslationError> {
     let mut body = Fields::body(body)?;
     refuse(&mut body)?;
     for name in ["model", "stream_options"] {
@@ -35,7 +36,7 @@ pub fn read_request(body: &[u8], notes: &mut Notes) -> Result<Request, Translati
         .take::<String>("instructions")?
         .filter(|text| !text.is_empty())
     {
-        input.push(Role::System, [Content::Text(text).into()]);
+        input.push(Role::System, [Content::Text(text.into()).into()]);
     }
     match body.items("input")? {
         None => return Err(TranslationError::invalid("input", "it is required")),
@@ -188,7 +189,7 @@ fn read_format(body: &mut Fields<'_>, notes: &mut Notes) -> Result<OutputFormat,
             OutputFormat::JsonSchema {
                 name: format.take("name")?,
                 description: format.take("description")?,
-                schema: schema.to_owned(),
+                schema: schema.boxed(),
                 strict: format.take("strict")?,
             }
         }

@@ -129,9 +129,10 @@ impl Output {
                 .extend(annotations::read(cited).map(|it| it.after(self.length)));
             if let Some(text) = text.text().or_else(|| part.text()) {
                 self.length += text.chars().count();
-                self.contents.push(Content::Text(text));
+                self.contents.push(Content::Text(text.into()));
             }
-            self.contents.extend(refusal.text().map(Content::Refusal));
+            self.contents
+                .extend(refusal.text().map(|it| Content::Refusal(it.into())));
         }
     }
 }

@@ -214,8 +214,8 @@ impl Reader {
             }
             _ => {
                 let content = match kind {
-                    PartKind::Text => Content::Text(String::new()),
-                    PartKind::Refusal => Content::Refusal(String::new()),
+                    PartKind::Text => Content::Text("".into()),
+                    PartKind::Refusal => Content::Refusal("".into()),
                     _ => Content::Reasoning(ReasoningText::default()),
                 };
                 self.begin(content, kind, index, events);

@@ -7,8 +7,9 @@ use serde_json::value::RawValue;
 use super::builtin_tools::{self, BuiltinTool};
 use super::tool_name::ToolName;
 use crate::conversation::{
-    AllowedTools, Fields, Notes, Tool, ToolChoice, ToolKind, TranslationError,
+    AllowedTools, Fields, Notes, Text, Tool, ToolChoice, ToolKind, TranslationError,
 };
+use crate::json_index::RawJson;
 
 /// The longest name of a namespace. It becomes a part of the name of each of its tools.
 const NAMESPACE_MAX: usize = 256;
@@ -67,7 +68,7 @@ impl ToolSet {
             let why = format!("it must have at most {NAMESPACE_MAX} bytes");
             return Err(TranslationError::unsupported(namespace.path("name"), why));
         }
-        let mut about: Option<String> = namespace.take("description")?;
+        let mut about: Option<Text> = namespace.take("description")?;
         let mut names = Vec::new();
         for mut tool in namespace.objects("tools")? {
             let kind: String = tool.require("type")?;
@@ -197,7 +198,7 @@ fn function(
     notes: &mut Notes,
 ) -> Result<Option<Tool>, TranslationError> {
     let kind = ToolKind::Function {
-        parameters: tool.raw("parameters").map(ToOwned::to_owned),
+        parameters: tool.raw("parameters").map(RawJson::boxed),
         strict: tool.take("strict")?,
     };
     named(namespace, tool, kind, notes)
@@ -215,7 +216,7 @@ fn custom(
         // The model must know the form, because nothing else enforces it.
         grammar = definition.map(|definition| {
             let syntax = syntax.unwrap_or_default();
-            format!("The input must match this {syntax} grammar:\n{definition}")
+            format!("The input must match this {syntax} grammar:\n{definition}").into()
         });
     }
     let mut read = named(namespace, tool, ToolKind::Custom, notes)?;
@@ -253,10 +254,14 @@ fn read_builtin(
     tool: &mut Fields<'_>,
 ) -> Result<Tool, TranslationError> {
     let description: Option<String> = tool.take("description")?;
-    let parameters = tool.raw("parameters").map(ToOwned::to_owned);
+    let parameters = tool.raw("parameters").map(RawJson::boxed);
     Ok(Tool {
         name: ToolName::Builtin(builtin).flatten().unwrap_or_default(),
-        description: Some(description.unwrap_or_else(|| builtin.description.to_owned())),
+        description: Some(
+            description
+                .unwrap_or_else(|| builtin.description.to_owned())
+                .into(),
+        ),
         kind: ToolKind::Function {
             parameters: parameters
                 .or_else(|| RawValue::from_string(builtin.parameters.to_owned()).ok()),
@@ -266,8 +271,7 @@ fn read_builtin(
     })
 }
 
-fn join(first: Option<String>, second: Option<String>) -> Option<String> {
-    let texts = [first, second].into_iter().flatten();
-    let texts: Vec<String> = texts.filter(|text| !text.is_empty()).collect();
-    (!texts.is_empty()).then(|| texts.join("\n\n"))
+fn join(first: Option<Text>, second: Option<Text>) -> Option<Text> {
+    let texts = first.iter().chain(&second).filter(|text| !text.is_empty());
+    Some(Text::join(texts, "\n\n")).filter(|text| !text.is_empty())
 }

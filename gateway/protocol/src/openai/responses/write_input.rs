@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use crate::conversation::{
     Content, Media, MediaKind, MediaSource, Message, Part, ReasoningText, Role, SignatureOrigin,
-    ToolCall, ToolResult, TranslationError, identifier,
+    Text, ToolCall, ToolResult, TranslationError, identifier,
 };
 
 /// The longest id, user or name of a schema that the API takes, in bytes.
@@ -51,10 +51,10 @@ pub(super) enum Item<'a> {
 #[serde(tag = "type", rename_all = "snake_case")]
 pub(super) enum InputPart<'a> {
     InputText {
-        text: Cow<'a, str>,
+        text: Text,
     },
     OutputText {
-        text: &'a str,
+        text: &'a Text,
     },
     Refusal {
         refusal: &'a str,
@@ -91,7 +91,7 @@ pub(super) struct Summary<'a> {
 #[derive(Debug, Serialize)]
 #[serde(untagged)]
 pub(super) enum Output<'a> {
-    Text(&'a str),
+    Text(Text),
     Parts(Vec<InputPart<'a>>),
 }
 
@@ -170,14 +170,14 @@ fn write_parts<'a>(
 
 fn write_output(result: &ToolResult) -> Result<Output<'_>, TranslationError> {
     Ok(match &*result.content {
-        [] if result.is_error => Output::Text("The tool failed."),
-        [] => Output::Text(""),
+        [] if result.is_error => Output::Text("The tool failed.".into()),
+        [] => Output::Text("".into()),
         [
             Part {
                 content: Content::Text(text),
                 ..
             },
-        ] => Output::Text(text),
+        ] => Output::Text(text.into()),
         parts => {
             let parts = parts.iter().map(|part| write_part(&part.content));
             Output::Parts(
@@ -270,7 +270,7 @@ fn write_media(media: &Media) -> Result<InputPart<'_>, TranslationError> {
             return Ok(InputPart::InputText {
                 text: match name {
                     Some(name) => format!("{name}:\n{text}").into(),
-                    None => text.into(),
+                    None => text.as_str().into(),
                 },
             });
         }

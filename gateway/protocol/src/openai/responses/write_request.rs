@@ -7,8 +7,8 @@ use serde_json::value::RawValue;
 
 use super::write_input::{ID_MAX, InputPart, Item, short_id, write_input};
 use crate::conversation::{
-    Content, Effort, Message, Notes, OutputFormat, Request, Role, StopFilter, Target, Tool,
-    ToolChoice, ToolKind, TranslationError, identifier, mentions_json, schema,
+    Content, Effort, Message, Notes, OutputFormat, Request, Role, StopFilter, Target, Text, Tool,
+    ToolChoice, ToolKind, TranslationError, identifier, mentions_json, schema, write_body,
 };
 use crate::json_view;
 use crate::openai::model::ReasoningModel;
@@ -48,14 +48,14 @@ enum ToolBody<'a> {
     Function {
         name: &'a str,
         #[serde(skip_serializing_if = "Option::is_none")]
-        description: Option<&'a str>,
+        description: Option<&'a Text>,
         parameters: Cow<'a, RawValue>,
         strict: bool,
     },
     Custom {
         name: &'a str,
         #[serde(skip_serializing_if = "Option::is_none")]
-        description: Option<&'a str>,
+        description: Option<&'a Text>,
     },
 }
 
@@ -154,8 +154,7 @@ pub fn write_request(
         store: false,
         stream: request.stream,
     };
-    serde_json::to_string(&body)
-        .map_err(|error| TranslationError::invalid("body", error.to_string()))
+    write_body(&body)
 }
 
 /// Writes a request that was read from the chat completion `chat`, with the options that only these
@@ -262,7 +261,7 @@ fn write_tool(tool: &Tool) -> Result<ToolBody<'_>, TranslationError> {
         return Err(TranslationError::unsupported("tools[].name", why));
     }
     let name = &*tool.name;
-    let description = tool.description.as_deref();
+    let description = tool.description.as_ref();
     let ToolKind::Function { parameters, strict } = &tool.kind else {
         return Ok(ToolBody::Custom { name, description });
     };

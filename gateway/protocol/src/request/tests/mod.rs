@@ -123,7 +123,7 @@ fn known_fields_in_another_letter_case_are_refused() {
         let body = format!(r#"{{"model":"m","{name}" :1}}"#);
         assert_eq!(chat(&body), Err(RequestBodyError::LetterCase { field }));
     }
-    for field in KNOWN {
+    for &field in KNOWN {
         let escapes = field
             .bytes()
             .map(|it| format!("\\u{:04x}", it.to_ascii_uppercase()));
@@ -145,7 +145,7 @@ fn duplicates_are_refused_even_when_spelled_with_escapes() {
         }
         other => panic!("{body}: {other:?}"),
     };
-    for field in KNOWN {
+    for &field in KNOWN {
         assert_eq!(
             twice(&format!(r#"{{"{field}":1,"a":2,"{field}":1}}"#)),
             field
@@ -226,7 +226,7 @@ fn nothing_to_change_is_no_copy() {
 fn only_the_model_value_is_spliced() {
     let body = r#"{ "a":{"model":"x"},  "model" :  "gpt\u002d4o" , "b":1.50e1 }"#;
     let out = sent(body, Endpoint::Messages, "up/stream \"1\"\n", true);
-    let expected = r#"{ "a":{"model":"x"},  "model" :  "up/stream \"1\"\u000a" , "b":1.50e1 }"#;
+    let expected = r#"{ "a":{"model":"x"},  "model" :  "up/stream \"1\"\n" , "b":1.50e1 }"#;
     assert_eq!(out, expected);
     // Escapes in the client's spelling of the same name stay.
     assert_eq!(sent(body, Endpoint::Messages, "gpt-4o", true), body);
@@ -348,7 +348,7 @@ proptest! {
 
         // The same bytes around the model, and no more than one other splice.
         let span = facts.model_span.clone();
-        let literal = fields::json_string(&names.1);
+        let literal = crate::json_text(&names.1);
         let literal = if names.0 == names.1 { &body[span.clone()] } else { literal.as_bytes() };
         let expected = [&body[..span.start], literal, &body[span.end..]].concat();
         let same_start = expected.iter().zip(&out).take_while(|(a, b)| a == b).count();

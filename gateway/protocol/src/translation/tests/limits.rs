@@ -109,14 +109,11 @@ fn deep_schemas_count_several_times() {
 
 #[test]
 fn nesting_is_limited_whatever_the_configuration_allows() {
-    use crate::conversation::limits::{BodyLimits, check_body};
-    let allowed = BodyLimits {
-        values: 100_000,
-        depth: 10_000,
-    };
+    use crate::conversation::limits::check_body;
     let nested = |levels| "[".repeat(levels) + &"]".repeat(levels);
-    assert!(check_body(nested(512).as_bytes(), &allowed).is_ok());
-    assert!(check_body(nested(513).as_bytes(), &allowed).is_err());
+    let index = |depth| crate::json_index::JsonIndex::new(nested(depth).as_bytes()).unwrap();
+    assert!(check_body(&index(512), usize::MAX).is_ok());
+    assert!(check_body(&index(513), usize::MAX).is_err());
     let effort = |effort| parsed(chat(json!({"reasoning_effort": {"effort": effort}})));
     assert!(effort(json!("low")).is_ok());
     assert!(effort(json!({"effort": "low"})).is_err());

@@ -29,7 +29,7 @@ fn relayed(merger: &mut dyn ResponseMerger, round: &[Value]) -> Vec<Value> {
 }
 
 fn text(text: &str) -> Content {
-    Content::Text(text.to_owned())
+    Content::Text(text.into())
 }
 
 fn call(name: &str) -> Content {

@@ -68,7 +68,7 @@ fn text_after_a_finish_reason_of_gemini_is_kept() {
     }
     reader.end(&mut events);
     let parts = Response::from_events(events).unwrap().parts;
-    assert_eq!(parts, [Content::Text("AB".to_owned()).into()]);
+    assert_eq!(parts, [Content::Text("AB".into()).into()]);
 }
 
 #[test]
@@ -100,7 +100,7 @@ fn a_stop_sequence_that_the_provider_would_refuse_ends_the_answer_too() {
         );
         assert_eq!(request.stop, stop[..sent], "{model}");
         let answer = Response {
-            parts: vec![Content::Text("1\n2".to_owned()).into()],
+            parts: vec![Content::Text("1\n2".into()).into()],
             ..Response::default()
         };
         let mut events = Vec::new();
@@ -108,7 +108,7 @@ fn a_stop_sequence_that_the_provider_would_refuse_ends_the_answer_too() {
             filter.push(event, &mut events);
         }
         let parts = Response::from_events(events).unwrap().parts;
-        assert_eq!(parts[0].content, Content::Text("1".to_owned()), "{model}");
+        assert_eq!(parts[0].content, Content::Text("1".into()), "{model}");
     }
 }
 

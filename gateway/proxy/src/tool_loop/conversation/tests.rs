@@ -7,7 +7,7 @@ fn tool(name: &str) -> Tool {
     let schema = r#"{"type":"object","properties":{"q":{"type":"string"}}}"#;
     Tool {
         name: name.to_owned(),
-        description: Some("Finds pages".to_owned()),
+        description: Some("Finds pages".into()),
         kind: ToolKind::Function {
             parameters: RawValue::from_string(schema.to_owned()).ok(),
             strict: None,
@@ -28,7 +28,7 @@ fn call(name: &str) -> ToolCall {
 fn result() -> ToolResult {
     ToolResult {
         call_id: "c1".to_owned(),
-        content: vec![Content::Text("found".to_owned()).into()],
+        content: vec![Content::Text("found".into()).into()],
         is_error: false,
     }
 }

@@ -168,7 +168,7 @@ data: {"delta":{"stop_reason":"refusal","stop_details":{"type":"refusal","catego
         (
             refused,
             vec![
-                StreamEvent::Begin(Content::Refusal(String::new())),
+                StreamEvent::Begin(Content::Refusal("".into())),
                 append("No."),
                 finish(StopReason::Refusal),
             ],
@@ -274,7 +274,7 @@ fn a_stream_is_written_with_rising_indexes() {
         StreamEvent::Sign(signature),
         StreamEvent::Begin(text("")),
         append(""),
-        StreamEvent::Begin(Content::Refusal(String::new())),
+        StreamEvent::Begin(Content::Refusal("".into())),
         append("No"),
         append("."),
         StreamEvent::Begin(call("c", "f", "")),
@@ -371,7 +371,7 @@ fn a_complete_response_is_written() {
             json!(null),
         ),
         (
-            vec![Content::Refusal("No.".to_owned())],
+            vec![Content::Refusal("No.".into())],
             StopReason::Refusal,
             json!([{"type": "text", "text": "No."}]),
             "refusal",

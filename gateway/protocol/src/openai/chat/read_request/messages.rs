@@ -91,7 +91,7 @@ impl Conversation {
         let thoughts = reasoning::read(message)?;
         let mut content = parts::read(message, notes)?;
         if let Some(text) = message.take::<String>("refusal")? {
-            content.push(Content::Refusal(text).into());
+            content.push(Content::Refusal(text.into()).into());
         }
         let mut calls = Vec::new();
         for mut call in message.objects("tool_calls")? {

@@ -9,6 +9,7 @@ use serde_json::value::RawValue;
 use crate::conversation::{
     CacheLifetime, Effort, Fields, Notes, OutputFormat, Reasoning, Request, TranslationError,
 };
+use crate::json_index::RawJson;
 
 /// Options that are listed unless they have their default value.
 const OPTIONS: [(&str, &str); 4] = [
@@ -19,7 +20,7 @@ const OPTIONS: [(&str, &str); 4] = [
 ];
 
 /// Reads a request.
-pub fn read_request(body: &[u8], notes: &mut Notes) -> Result<Request, TranslationError> {
+pub fn read_request(body: RawJson<'_>, notes: &mut Notes) -> Result<Request, TranslationError> {
     let mut fields = Fields::body(body)?;
     refuse_other_output(&mut fields)?;
     let newer = fields.take("max_completion_tokens")?;

@@ -99,7 +99,7 @@ fn read_custom(custom: &mut Fields<'_>) -> Result<Tool, TranslationError> {
     }
     Ok(Tool {
         name: custom.require("name")?,
-        description,
+        description: description.map(Into::into),
         kind: ToolKind::Custom,
         cache: None,
     })

@@ -92,6 +92,13 @@ impl StreamReader for Reader {
         }
     }
 
+    fn read_repeated(&mut self, text: String, events: &mut Vec<StreamEvent>) -> bool {
+        // The arguments of a call decide when the next one begins.
+        let is_plain = !self.parts.is_in_call();
+        events.extend(is_plain.then_some(StreamEvent::Append(text)));
+        is_plain
+    }
+
     fn end(&mut self, events: &mut Vec<StreamEvent>) {
         if self.stop.is_some() && !self.is_done {
             self.finish(events);

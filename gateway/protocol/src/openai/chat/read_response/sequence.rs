@@ -33,6 +33,10 @@ impl Sequence {
         self.calls.iter().any(|call| call.name.is_some())
     }
 
+    pub(super) fn is_in_call(&self) -> bool {
+        matches!(self.current, Some(Kind::Call(_)))
+    }
+
     /// Adds a piece of a call.
     pub(super) fn call(&mut self, mut delta: CallDelta, events: &mut Vec<StreamEvent>) {
         let at = find(&mut self.calls, &mut delta);
@@ -121,8 +125,8 @@ impl Sequence {
     fn begin(&mut self, kind: Kind, events: &mut Vec<StreamEvent>) {
         self.close(events);
         let content = match kind {
-            Kind::Text => Content::Text(String::new()),
-            Kind::Refusal => Content::Refusal(String::new()),
+            Kind::Text => Content::Text("".into()),
+            Kind::Refusal => Content::Refusal("".into()),
             Kind::Reasoning => Content::Reasoning(ReasoningText::default()),
             Kind::Call(at) => {
                 let call = &mut self.calls[at];

@@ -57,7 +57,7 @@ fn contents(response: Response) -> Vec<Content> {
 }
 
 fn text(text: &str) -> Content {
-    Content::Text(text.to_owned())
+    Content::Text(text.into())
 }
 
 fn reasoning(text: &str) -> Content {

@@ -30,7 +30,7 @@ pub(super) struct Message<'a> {
 #[serde(untagged)]
 enum Text<'a> {
     Absent,
-    Whole(Cow<'a, str>),
+    Whole(model::Text),
     Parts(Vec<Part<'a>>),
 }
 
@@ -288,7 +288,7 @@ impl<'a> Draft<'a> {
             role: self.role,
             content: match text(self.parts, profile) {
                 // Only calls can stand without any content.
-                Text::Absent if self.calls.is_empty() => Text::Whole(Cow::Borrowed("")),
+                Text::Absent if self.calls.is_empty() => Text::Whole("".into()),
                 text => text,
             },
             reasoning_content: with_reasoning.then(|| match self.reasoning.is_empty() {
@@ -312,11 +312,10 @@ fn text(mut parts: Vec<Part<'_>>, profile: Profile) -> Text<'_> {
         },
         _ if profile.fills_template && is_text => {
             let texts = parts.iter().filter_map(|part| match &part.content {
-                Content::Text { text } => Some(&**text),
+                Content::Text { text } => Some(text),
                 _ => None,
             });
-            let texts: Vec<&str> = texts.collect();
-            Text::Whole(Cow::Owned(texts.join("\n\n")))
+            Text::Whole(model::Text::join(texts, "\n\n"))
         }
         _ => Text::Parts(parts),
     }

@@ -12,7 +12,9 @@ use serde::Serialize;
 use serde_json::value::RawValue;
 
 use crate::conversation::identifier::{fingerprint, sanitized};
-use crate::conversation::{Notes, OutputFormat, Request, Target, TranslationError, mentions_json};
+use crate::conversation::{
+    Notes, OutputFormat, Request, Target, TranslationError, mentions_json, write_body,
+};
 use crate::openai::strict::is_of_object;
 use crate::vendor::{MaxTokensField, Profile, SeedField};
 
@@ -127,8 +129,7 @@ pub fn write_request(
         leave_out(&mut body.tool_choice, "tool_choice", notes);
     }
     body.adapt(profile, notes);
-    serde_json::to_string(&body)
-        .map_err(|error| TranslationError::invalid("body", error.to_string()))
+    write_body(&body)
 }
 
 impl Body<'_> {

@@ -22,7 +22,7 @@ pub(super) struct Part<'a> {
 #[derive(Debug, Serialize)]
 #[serde(tag = "type", rename_all = "snake_case")]
 pub(super) enum Content<'a> {
-    Text { text: Cow<'a, str> },
+    Text { text: model::Text },
     Refusal { refusal: &'a str },
     ImageUrl { image_url: Address<'a> },
     VideoUrl { video_url: Address<'a> },
@@ -74,7 +74,7 @@ impl<'a> From<Content<'a>> for Part<'a> {
 }
 
 impl<'a> Part<'a> {
-    pub(super) fn text(text: impl Into<Cow<'a, str>>) -> Self {
+    pub(super) fn text(text: impl Into<model::Text>) -> Self {
         Content::Text { text: text.into() }.into()
     }
 
@@ -176,7 +176,7 @@ fn document<'a>(media: &Media, text: Cow<'a, str>) -> Content<'a> {
         Some(name) => Cow::Owned(format!("{name}:\n\n{text}")),
         None => text,
     };
-    Content::Text { text }
+    Content::Text { text: text.into() }
 }
 
 fn address<'a>(source: &'a MediaSource, detail: Option<&'a str>) -> Address<'a> {

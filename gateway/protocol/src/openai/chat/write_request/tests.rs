@@ -5,6 +5,7 @@ use crate::conversation::{
     CacheLifetime, Content, Media, MediaKind, MediaSource, Message, Part, ReasoningText, Role,
     Signature, SignatureOrigin, ToolCall, ToolResult,
 };
+use crate::json_index::unindexed;
 use crate::openai::chat::read_request;
 
 /// Writes a request for a model `provider/name`. Returns what was ignored, too.
@@ -27,7 +28,11 @@ fn request(mut fields: Value) -> Request {
     if fields["messages"].is_null() {
         fields["messages"] = json!([{"role": "user", "content": "x"}]);
     }
-    read_request(fields.to_string().as_bytes(), &mut Notes::default()).unwrap()
+    read_request(
+        unindexed(fields.to_string().as_bytes()),
+        &mut Notes::default(),
+    )
+    .unwrap()
 }
 
 fn with_messages(messages: Vec<Message>) -> Request {
@@ -43,7 +48,7 @@ fn message(role: Role, contents: Vec<Content>) -> Message {
 }
 
 fn text(text: &str) -> Content {
-    Content::Text(text.to_owned())
+    Content::Text(text.into())
 }
 
 fn thought(text: &str, origin: SignatureOrigin) -> Content {

@@ -6,7 +6,7 @@ use serde::Serialize;
 use serde_json::value::RawValue;
 
 use super::NAME_MAX;
-use crate::conversation::{self as model, Request, ToolKind, TranslationError, schema};
+use crate::conversation::{self as model, Request, Text, ToolKind, TranslationError, schema};
 use crate::vendor::Profile;
 
 #[derive(Serialize)]
@@ -20,7 +20,7 @@ pub(super) enum Tool<'a> {
 #[derive(Serialize)]
 pub(super) struct Function<'a> {
     name: &'a str,
-    description: Option<&'a str>,
+    description: Option<&'a Text>,
     parameters: Cow<'a, RawValue>,
     strict: Option<bool>,
 }
@@ -29,7 +29,7 @@ pub(super) struct Function<'a> {
 pub(super) struct Custom<'a> {
     name: &'a str,
     #[serde(skip_serializing_if = "Option::is_none")]
-    description: Option<&'a str>,
+    description: Option<&'a Text>,
 }
 
 #[derive(Serialize)]
@@ -104,7 +104,7 @@ pub(super) fn write(
 }
 
 fn write_tool(tool: &model::Tool, has_extensions: bool) -> Tool<'_> {
-    let (name, description) = (&*tool.name, tool.description.as_deref());
+    let (name, description) = (&*tool.name, tool.description.as_ref());
     let (parameters, strict) = match &tool.kind {
         ToolKind::Custom if has_extensions => {
             let custom = Custom { name, description };

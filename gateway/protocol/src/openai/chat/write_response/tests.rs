@@ -75,8 +75,8 @@ fn stream(events: Vec<StreamEvent>) -> (Vec<Value>, bool) {
 fn a_whole_response_has_every_field() {
     let mut response = response(vec![
         thought("a", Some((SignatureOrigin::Thinking, "S"))),
-        Content::Text("b".to_owned()),
-        Content::Text("c".to_owned()),
+        Content::Text("b".into()),
+        Content::Text("c".into()),
         call("f", "{}"),
         call("patch", "{\"input\": \"+x\"}"),
     ]);
@@ -111,8 +111,8 @@ fn a_whole_response_has_every_field() {
 
 #[test]
 fn reasons_to_stop_have_their_word() {
-    let text = || Content::Text("a".to_owned());
-    let refusal = || Content::Refusal("no".to_owned());
+    let text = || Content::Text("a".into());
+    let refusal = || Content::Refusal("no".into());
     for (content, stop, expected) in [
         (text(), StopReason::End, "stop"),
         (text(), StopReason::StopSequence(None), "stop"),
@@ -221,7 +221,7 @@ fn signatures_stand_where_clients_return_them() {
         vec![
             thought("a", Some((Thinking, "S"))),
             thought("", Some((RedactedThinking, "X"))),
-            Content::Text("b".to_owned()),
+            Content::Text("b".into()),
             thought("c", Some((Responses, "rs_1:E"))),
             call("f", "{}"),
             thought("", Some((Gemini, "G"))),
@@ -279,7 +279,7 @@ fn images_are_passed_on() {
 
 #[test]
 fn an_error_ends_a_stream_without_done() {
-    let mut events = response(vec![Content::Text("a".to_owned())]).into_events();
+    let mut events = response(vec![Content::Text("a".into())]).into_events();
     events.pop();
     events.push(StreamEvent::Error(StreamError {
         message: "busy".to_owned(),

@@ -12,10 +12,11 @@ use crate::conversation::{
     Caller, Content, Notes, ReasoningText, Request, Signature, SignatureOrigin, ToolCall,
     TranslationError,
 };
+use crate::json_index::unindexed;
 
 fn read(body: &Value) -> Result<(Request, String), TranslationError> {
     let mut notes = Notes::default();
-    let request = read_request(body.to_string().as_bytes(), &mut notes)?;
+    let request = read_request(unindexed(body.to_string().as_bytes()), &mut notes)?;
     Ok((request, notes.header().unwrap_or_default()))
 }
 
@@ -27,7 +28,7 @@ fn read_items(items: &[Value]) -> Result<(Request, String), TranslationError> {
 }
 
 fn text(text: &str) -> Content {
-    Content::Text(text.to_owned())
+    Content::Text(text.into())
 }
 
 fn thought(text: &str, origin: SignatureOrigin, data: &str) -> Content {

@@ -335,7 +335,7 @@ fn items_are_read_as_clients_write_them() {
     let expected = vec![
         thought("s", SignatureOrigin::Responses, "rs_2:gAAA"),
         image(inline("image/png", "iVBO")),
-        Content::Refusal("No.".to_owned()),
+        Content::Refusal("No.".into()),
     ];
     assert_eq!(contents(&request)[1], (Role::Assistant, expected));
     assert_eq!(ignored, "input[web_search_call]");

@@ -30,7 +30,7 @@ fn response(contents: Vec<Content>, stop: StopReason) -> Response {
 
 #[test]
 fn a_written_response_is_read_as_the_same() {
-    let refusal = || Content::Refusal("No.".to_owned());
+    let refusal = || Content::Refusal("No.".into());
     for (contents, stop) in [
         (vec![text("a"), text("b")], StopReason::End),
         (vec![text("a")], StopReason::MaxTokens),

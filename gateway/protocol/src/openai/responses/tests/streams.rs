@@ -110,7 +110,7 @@ fn each_text_of_a_provider_passes_on_at_once() {
     };
     let begin = StreamEvent::Begin;
     let thought = Content::Reasoning(ReasoningText::default());
-    let refusal = Content::Refusal(String::new());
+    let refusal = Content::Refusal("".into());
     let part = json!({"type": "response.content_part.added", "output_index": 1});
     check_steps(vec![
         (end("created", &created), vec![start("resp_1")]),
@@ -281,7 +281,7 @@ fn answer() -> Response {
         thought("", SignatureOrigin::RedactedThinking, "Ab"),
         text("One."),
         text("Two."),
-        Content::Refusal("No.".to_owned()),
+        Content::Refusal("No.".into()),
         call("c1", "ls", "{\"a\":1}"),
         call("c2", "now", ""),
         call("c3", "apply_patch", "{\"input\":\"a\\nb\"}"),
@@ -468,7 +468,9 @@ fn commentary_is_left_out_of_an_answer_in_json() {
         }
         data.push(json!({"type": "response.completed", "response": response}));
         let texts = expected.iter().map(|(_, text)| (*text).to_owned());
-        let expected: Vec<Part> = texts.map(|text| Content::Text(text).into()).collect();
+        let expected: Vec<Part> = texts
+            .map(|text| Content::Text(text.into()).into())
+            .collect();
         let streamed = Response::from_events(read_all(&data));
         let whole = read_response(response.to_string().as_bytes());
         assert_eq!(streamed.unwrap().parts, expected);

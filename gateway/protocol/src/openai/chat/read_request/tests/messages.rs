@@ -11,7 +11,7 @@ fn messages(messages: Value) -> Vec<Message> {
 }
 
 fn text(text: &str) -> Part {
-    Content::Text(text.to_owned()).into()
+    Content::Text(text.into()).into()
 }
 
 fn thought(text: &str, signature: Option<(SignatureOrigin, &str)>) -> Part {
@@ -73,7 +73,7 @@ fn messages_of_every_role_are_read() {
         arguments: "ls -l".to_owned(),
         is_custom: true,
     });
-    let refusal = |text: &str| vec![Content::Refusal(text.to_owned()).into()];
+    let refusal = |text: &str| vec![Content::Refusal(text.into()).into()];
     let expected = [
         message(Role::System, vec![text("Be brief.")]),
         message(Role::System, vec![text("Use tools.")]),

@@ -1,5 +1,6 @@
 use super::*;
 use crate::conversation::{AllowedTools, ToolChoice, ToolKind};
+use crate::json_index::unindexed;
 
 #[test]
 fn tools_and_choices_are_read() {
@@ -286,7 +287,11 @@ fn errors_name_the_field() {
     ] {
         let mut body = json!({"model": "m", "messages": user});
         body[name] = value;
-        let error = read_request(body.to_string().as_bytes(), &mut Notes::default()).unwrap_err();
+        let error = read_request(
+            unindexed(body.to_string().as_bytes()),
+            &mut Notes::default(),
+        )
+        .unwrap_err();
         assert_eq!(error.field(), field);
         assert!(error.to_string().contains(kind), "{error}");
     }

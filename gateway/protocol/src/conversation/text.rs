@@ -1,0 +1,196 @@
+//! Text that passes from one request to another without being decoded.
+
+use std::borrow::Cow;
+use std::ops::Deref;
+use std::sync::{Arc, OnceLock};
+use std::{fmt, io};
+
+use serde::{Serialize, Serializer};
+use serde_json::ser::Formatter;
+
+use super::TranslationError;
+use crate::json_index::RawJson;
+
+/// The text of a message. That of a client keeps its JSON spelling, which [`write_body`] copies. It
+/// is decoded only when something reads it as a `str`.
+#[derive(Clone, Default)]
+pub struct Text {
+    /// A valid JSON string, with its quotes.
+    literal: Option<Arc<str>>,
+    decoded: OnceLock<String>,
+}
+
+impl Text {
+    /// `None` if the value is no string. It must not have half a surrogate pair.
+    pub(crate) fn undecoded(value: RawJson<'_>) -> Option<Self> {
+        value.get().starts_with('"').then(|| Text {
+            literal: Some(value.get().into()),
+            decoded: OnceLock::new(),
+        })
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.first_char().is_none()
+    }
+
+    /// Returns true if it has only white space.
+    pub(crate) fn is_blank(&self) -> bool {
+        let written = self
+            .literal
+            .as_deref()
+            .unwrap_or("\\")
+            .trim_start_matches('"');
+        let is_certain = written
+            .trim_start()
+            .starts_with(|it| it != '\\' && it != '"');
+        !is_certain && self.trim().is_empty()
+    }
+
+    pub(crate) fn starts_with(&self, prefix: &str) -> bool {
+        prefix
+            .chars()
+            .next()
+            .is_none_or(|it| self.first_char() == Some(it))
+            && str::starts_with(self, prefix)
+    }
+
+    pub(crate) fn push_str(&mut self, more: &str) {
+        *self = (String::from(std::mem::take(self)) + more).into();
+    }
+
+    pub(crate) fn join<'a>(texts: impl Iterator<Item = &'a Text>, separator: &str) -> Self {
+        match &texts.collect::<Vec<_>>()[..] {
+            [only] => Text::clone(only),
+            all => all
+                .iter()
+                .map(|it| &***it)
+                .collect::<Vec<_>>()
+                .join(separator)
+                .into(),
+        }
+    }
+
+    fn first_char(&self) -> Option<char> {
+        match self.literal.as_ref().and_then(|it| it.chars().nth(1)) {
+            None | Some('\\' | '"') => self.chars().next(),
+            plain => plain,
+        }
+    }
+
+    fn decode(&self) -> String {
+        let decoded = self
+            .literal
+            .as_ref()
+            .and_then(|it| serde_json::from_str(it).ok());
+        decoded.unwrap_or_default()
+    }
+}
+
+/// Serializes a request. Only this function can write a [`Text`] that came from a client.
+pub(crate) fn write_body(body: &impl Serialize) -> Result<String, TranslationError> {
+    /// Requests have no byte arrays, so those can stand for JSON that is written already. A
+    /// `RawValue` would be validated again.
+    struct Verbatim;
+
+    impl Formatter for Verbatim {
+        fn write_byte_array<W: io::Write + ?Sized>(
+            &mut self,
+            out: &mut W,
+            json: &[u8],
+        ) -> io::Result<()> {
+            out.write_all(json)
+        }
+    }
+
+    let invalid = |error: &dyn fmt::Display| TranslationError::invalid("body", error.to_string());
+    let mut json = serde_json::Serializer::with_formatter(Vec::with_capacity(4_096), Verbatim);
+    body.serialize(&mut json).map_err(|error| invalid(&error))?;
+    String::from_utf8(json.into_inner()).map_err(|error| invalid(&error))
+}
+
+impl Serialize for Text {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match &self.literal {
+            Some(literal) => serializer.serialize_bytes(literal.as_bytes()),
+            None => serializer.serialize_str(self),
+        }
+    }
+}
+
+impl Deref for Text {
+    type Target = str;
+
+    fn deref(&self) -> &str {
+        self.decoded.get_or_init(|| self.decode())
+    }
+}
+
+impl From<String> for Text {
+    fn from(text: String) -> Self {
+        Text {
+            literal: None,
+            decoded: text.into(),
+        }
+    }
+}
+
+impl From<&str> for Text {
+    fn from(text: &str) -> Self {
+        text.to_owned().into()
+    }
+}
+
+impl From<Cow<'_, str>> for Text {
+    fn from(text: Cow<'_, str>) -> Self {
+        text.into_owned().into()
+    }
+}
+
+impl From<&Text> for Text {
+    fn from(text: &Text) -> Self {
+        text.clone()
+    }
+}
+
+impl From<Text> for String {
+    fn from(mut text: Text) -> Self {
+        text.decoded.take().unwrap_or_else(|| text.decode())
+    }
+}
+
+impl PartialEq for Text {
+    fn eq(&self, other: &Self) -> bool {
+        **self == **other
+    }
+}
+
+impl fmt::Debug for Text {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        (**self).fmt(f)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::json_index::unindexed;
+
+    proptest! {
+        #[test]
+        fn it_reads_as_its_text_and_is_written_as_it_came(
+            literal in r#""( |\u{a0}|a|é|\\n|\\"|\\\\|\\u0020|\\u0061){0,4}""#,
+        ) {
+            let plain: String = serde_json::from_str(&literal).unwrap();
+            let mut text = Text::undecoded(unindexed(literal.as_bytes())).unwrap();
+            prop_assert_eq!(
+                [text.is_empty(), text.is_blank(), text.starts_with("a "), text.starts_with("\"")],
+                [plain.is_empty(), plain.trim().is_empty(), plain.starts_with("a "), plain.starts_with('"')]
+            );
+            prop_assert_eq!(write_body(&text).unwrap(), literal);
+            text.push_str("!");
+            prop_assert_eq!(write_body(&text).unwrap(), crate::json_text(&(plain + "!")));
+        }
+    }
+}

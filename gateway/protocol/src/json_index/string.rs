@@ -1,0 +1,195 @@
+//! Validates and measures a JSON string with vector instructions.
+//!
+//! Strings are nearly all of a prompt, and source code has an escape every few bytes. So 64 bytes are
+//! classified at a time, and the common escapes never leave the bit masks. The vectors are those that
+//! every processor has: SSE2 on amd64 and NEON on arm64.
+
+use wide::u8x16;
+
+const LANES: usize = 16;
+const BLOCK: usize = 64;
+
+/// What is known of a valid string.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct StringInfo {
+    /// Bytes between the quotes.
+    pub(crate) length: usize,
+    /// Bytes of the text that it stands for, in UTF-8.
+    pub(crate) text_bytes: usize,
+    /// How many of those are spaces right after a space.
+    pub(crate) padding: usize,
+    /// It has an escape other than that of a slash.
+    pub(crate) has_escapes: bool,
+    /// It has the escape of half a surrogate pair, which is valid JSON but no Unicode.
+    pub(crate) has_unpaired: bool,
+}
+
+/// Reads the string that follows an opening quote; `None` if it is invalid or does not end. UTF-8 is
+/// not checked.
+#[inline]
+pub(crate) fn scan_string(rest: &[u8]) -> Option<StringInfo> {
+    // Names and types end within one vector.
+    if let Some(start) = rest.first_chunk::<LANES>() {
+        let start = u8x16::from_array(*start);
+        let stops = equals(start, b'"') | equals(start, b'\\') | is_control(start);
+        let length = stops.to_bitmask().trailing_zeros() as usize;
+        let spaces = equals(start, b' ').to_bitmask();
+        if length < LANES && rest[length] == b'"' && spaces & spaces << 1 == 0 {
+            return Some(StringInfo {
+                length,
+                text_bytes: length,
+                ..StringInfo::default()
+            });
+        }
+    }
+    scan_blocks(rest)
+}
+
+fn scan_blocks(rest: &[u8]) -> Option<StringInfo> {
+    let mut scan = EscapeScan::default();
+    // What the last byte of a block means for the first one of the next.
+    let (mut first_is_escaped, mut after_space) = (0, 0);
+    for start in (0..rest.len()).step_by(BLOCK) {
+        let block = Block::new(&rest[start..]);
+        let [quotes, backslashes, spaces] = [block.find(b'"'), block.find(b'\\'), block.find(b' ')];
+        let escaped = escaped_bytes(backslashes, &mut first_is_escaped);
+        let ends = (quotes & !escaped) | block.mask(is_control);
+        let inside = !ends & ends.wrapping_sub(1);
+        let padding = spaces & (spaces << 1 | after_space) & inside;
+        scan.info.padding += padding.count_ones() as usize;
+        after_space = spaces >> (BLOCK - 1);
+        let escaped = escaped & inside;
+        if escaped != 0 {
+            scan.saved += escaped.count_ones() as usize;
+            let mut rare = escaped & !(quotes | backslashes | block.find(b'n'));
+            scan.info.has_escapes |= rare != escaped;
+            while rare != 0 {
+                scan.escape(rest, start + rare.trailing_zeros() as usize)?;
+                rare &= rare - 1;
+            }
+        }
+        if ends != 0 {
+            let length = start + ends.trailing_zeros() as usize;
+            let text_bytes = length - scan.saved;
+            return (rest.get(length) == Some(&b'"')).then_some(StringInfo {
+                length,
+                text_bytes,
+                ..scan.info
+            });
+        }
+    }
+    None
+}
+
+/// Marks the bytes that follow an odd number of backslashes (Langdale and Lemire, "Parsing Gigabytes of
+/// JSON per Second", section 3.1.1).
+fn escaped_bytes(backslashes: u64, first_is_escaped: &mut u64) -> u64 {
+    const EVEN: u64 = 0x5555_5555_5555_5555;
+    let runs = backslashes & !*first_is_escaped;
+    let starts = runs & !(runs << 1);
+    // Adding the first bit of a run carries through it, and so clears it.
+    let from_odd = runs & runs.wrapping_add(starts & EVEN);
+    // Every other backslash of a run begins an escape.
+    let escapes = runs & (from_odd ^ EVEN);
+    escapes << 1 | std::mem::replace(first_is_escaped, escapes >> (BLOCK - 1))
+}
+
+#[derive(Default)]
+struct EscapeScan {
+    info: StringInfo,
+    /// By how many bytes the escapes are longer than their text.
+    saved: usize,
+    /// Where the `u` of a following escape would be, after a high surrogate and after a space.
+    low_surrogate_at: usize,
+    after_space_at: usize,
+}
+
+impl EscapeScan {
+    /// Reads the escape whose letter is at `at`.
+    #[inline]
+    fn escape(&mut self, text: &[u8], at: usize) -> Option<()> {
+        self.info.has_escapes |= text[at] != b'/';
+        if text[at] != b'u' {
+            return matches!(text[at], b'/' | b'b' | b'f' | b'r' | b't').then_some(());
+        }
+        let (unit, next) = (code_unit(text, at)?, at + 6);
+        let utf8_length = match unit {
+            0x20 => {
+                let follows = text[..at].ends_with(b" \\") || self.after_space_at == at;
+                let precedes = text.get(next - 1) == Some(&b' ');
+                self.info.padding += usize::from(follows) + usize::from(precedes);
+                self.after_space_at = next;
+                1
+            }
+            0..=0x7f => 1,
+            0x80..=0x7ff => 2,
+            0xd800..=0xdbff => {
+                self.info.has_unpaired |= !matches!(code_unit(text, next), Some(0xdc00..=0xdfff));
+                self.low_surrogate_at = next;
+                2
+            }
+            0xdc00..=0xdfff => {
+                self.info.has_unpaired |= self.low_surrogate_at != at;
+                2
+            }
+            _ => 3,
+        };
+        self.saved += 5 - utf8_length;
+        Some(())
+    }
+}
+
+/// Reads an escape such as `\u00e9`, whose `u` is at `at`.
+#[inline]
+fn code_unit(text: &[u8], at: usize) -> Option<u32> {
+    let [b'\\', b'u', digits @ ..] = text.get(at - 1..)?.first_chunk::<6>()? else {
+        return None;
+    };
+    digits.iter().try_fold(0, |unit, digit| {
+        Some(unit << 4 | char::from(*digit).to_digit(16)?)
+    })
+}
+
+struct Block([u8x16; BLOCK / LANES]);
+
+impl Block {
+    /// Missing bytes are zeros, which no string may contain.
+    #[inline]
+    fn new(bytes: &[u8]) -> Self {
+        let mut padded = [[0; LANES]; BLOCK / LANES];
+        match bytes.first_chunk::<BLOCK>() {
+            Some(whole) => padded.as_flattened_mut().copy_from_slice(whole),
+            None => padded.as_flattened_mut()[..bytes.len()].copy_from_slice(bytes),
+        }
+        let [a, b, c, d] = padded;
+        Block([
+            u8x16::from_array(a),
+            u8x16::from_array(b),
+            u8x16::from_array(c),
+            u8x16::from_array(d),
+        ])
+    }
+
+    #[inline]
+    fn find(&self, byte: u8) -> u64 {
+        let wanted = u8x16::splat(byte);
+        self.mask(|vector| vector.simd_eq(wanted))
+    }
+
+    /// One bit for each byte, the first byte lowest.
+    #[inline]
+    fn mask(&self, test: impl Fn(u8x16) -> u8x16) -> u64 {
+        let bits = |index: usize| u64::from(test(self.0[index]).to_bitmask()) << (index * LANES);
+        bits(0) | bits(1) | bits(2) | bits(3)
+    }
+}
+
+#[inline]
+fn equals(vector: u8x16, byte: u8) -> u8x16 {
+    vector.simd_eq(u8x16::splat(byte))
+}
+
+#[inline]
+fn is_control(vector: u8x16) -> u8x16 {
+    equals(vector & u8x16::splat(0xe0), 0)
+}
