@@ -3,11 +3,14 @@
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::fmt;
+use std::ops::ControlFlow;
 
 use serde::Deserialize;
 use serde::de::{Deserializer, Error, MapAccess, Unexpected, Visitor};
 use serde_json::Value;
 use serde_json::value::RawValue;
+
+use crate::json_index::JsonIndex;
 
 /// Most fields of an object. No API has nearly as many.
 pub(crate) const FIELDS_MAX: usize = 10_000;
@@ -25,7 +28,38 @@ impl<'a> JsonObject<'a> {
     /// # Errors
     /// The text is no JSON object, or a field is given twice. The error does not quote values.
     pub fn parse(text: &'a str) -> Result<Self, serde_json::Error> {
-        serde_json::from_str(text)
+        // The serde path words the errors.
+        Self::indexed(text).map_or_else(|| serde_json::from_str(text), Self::from_fields)
+    }
+
+    fn indexed(text: &'a str) -> Option<Vec<(Cow<'a, str>, Cow<'a, str>)>> {
+        text.trim_ascii_start().strip_prefix('{')?;
+        let index = JsonIndex::observed(text, |_| ControlFlow::Continue(()))?;
+        let fields = index
+            .root_of_text(text)
+            .fields()
+            .take(FIELDS_MAX + 1)
+            .map(|(name, value)| {
+                let Name(name) = serde_json::from_str(&text[name.range()]).ok()?;
+                Some((name, text[value.range()].into()))
+            });
+        fields
+            .collect::<Option<Vec<_>>>()
+            .filter(|it| it.len() <= FIELDS_MAX)
+    }
+
+    fn from_fields<E: Error>(fields: Vec<(Cow<'a, str>, Cow<'a, str>)>) -> Result<Self, E> {
+        let mut known = BTreeSet::new();
+        for (name, _) in &fields {
+            if !known.insert(&**name) {
+                let name: String = name.chars().take(64).collect();
+                return Err(E::custom(format!("duplicate field `{name}`")));
+            }
+        }
+        Ok(JsonObject {
+            fields,
+            is_changed: false,
+        })
     }
 
     /// A field as it was written. `None` if it is absent or null.
@@ -184,17 +218,7 @@ impl<'de> Visitor<'de> for Fields {
             let value: &RawValue = map.next_value()?;
             fields.push((name, Cow::Borrowed(value.get())));
         }
-        let mut known = BTreeSet::new();
-        for (name, _) in &fields {
-            if !known.insert(&**name) {
-                let name: String = name.chars().take(64).collect();
-                return Err(A::Error::custom(format!("duplicate field `{name}`")));
-            }
-        }
-        Ok(JsonObject {
-            fields,
-            is_changed: false,
-        })
+        JsonObject::from_fields(fields)
     }
 }
 

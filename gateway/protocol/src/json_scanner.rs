@@ -8,6 +8,7 @@
 
 use crate::anthropic::Refusals;
 use crate::gemini::{self, SearchCounter};
+use crate::json_index::scan_string;
 use crate::openai::svg::{SVG_CALLS_MAX, SVG_USAGE, SVG_USAGE_MAX};
 
 /// Top-level fields whose values are kept, and the longest value of each.
@@ -329,6 +330,10 @@ impl JsonScanner {
         };
         let mut at = from;
         let mut ended = false;
+        // Most strings are whole in their chunk.
+        if !escaped && let Some(string) = scan_string(&chunk[at..]) {
+            (at, ended) = (at + string.length + 1, true);
+        }
         while at < chunk.len() && !ended {
             if escaped {
                 escaped = false;

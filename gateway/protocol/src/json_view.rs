@@ -224,19 +224,10 @@ pub(crate) fn string_end(bytes: &[u8]) -> Option<usize> {
     if bytes.first() != Some(&b'"') {
         return None;
     }
+    if let Some(valid) = scan_string(&bytes[1..]) {
+        return Some(valid.length + 2);
+    }
     let mut at = 1;
-    // Most strings of an event are shorter than a vector search pays for.
-    let near = bytes.len().min(24);
-    while at < near {
-        match bytes[at] {
-            b'"' => return Some(at + 1),
-            b'\\' => at += 2,
-            _ => at += 1,
-        }
-    }
-    if let Some(valid) = bytes.get(at..).and_then(scan_string) {
-        return Some(at + valid.length + 1);
-    }
     while at < bytes.len() {
         at += memchr::memchr2(b'"', b'\\', &bytes[at..])?;
         if bytes[at] == b'"' {

@@ -151,6 +151,11 @@ async fn read_raw(
             rest.reserve(usize::try_from(expected).unwrap_or(0).max(2 * first.len()));
             rest.extend_from_slice(&std::mem::take(&mut first));
         }
+        if rest.capacity() - rest.len() < chunk.len() {
+            // Each growth copies all of it, so the trust in the declared length grows quickly.
+            let expected = declared.unwrap_or(0).saturating_sub(size).min(7 * size);
+            rest.reserve(usize::try_from(expected).unwrap_or(0));
+        }
         rest.extend_from_slice(&chunk);
         // A fast client always has more, and would keep the thread to itself.
         if rest.len() > LARGE_BODY {

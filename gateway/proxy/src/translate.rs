@@ -282,7 +282,9 @@ impl OutgoingRequest<'_> {
             caller: self.caller(ctx, request),
         };
         TRANSLATORS
-            .run_if_large(self.body.len(), move || writer.write(&parsed))
+            .run_if_large(self.facts.index.structure_bytes(), move || {
+                writer.write(&parsed)
+            })
             .await
     }
 
@@ -376,7 +378,9 @@ impl OutgoingRequest<'_> {
             request.stream = stream;
             Ok(Arc::new(NeutralRequest { request, notes }))
         };
-        let parsed = TRANSLATORS.run_if_large(self.body.len(), read).await;
+        let parsed = TRANSLATORS
+            .run_if_large(self.facts.index.structure_bytes(), read)
+            .await;
         self.parsed.read.get_or_init(|| parsed).clone()
     }
 }

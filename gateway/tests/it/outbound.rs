@@ -24,7 +24,11 @@ pub struct Tinyproxy {
 
 impl Tinyproxy {
     pub fn start() -> Self {
-        let (address, directory) = (ports::free(), tempfile::tempdir().unwrap());
+        Self::at(ports::free())
+    }
+
+    pub fn at(address: SocketAddr) -> Self {
+        let directory = tempfile::tempdir().unwrap();
         let (ip, port) = (address.ip(), address.port());
         let path = directory.path().join("tinyproxy.conf");
         std::fs::write(

@@ -36,7 +36,7 @@ pub fn write_request(
         .extend(tools.instruction.map(|text| Block::Text(text.into())));
     write_format(&request.format, &model, &mut body, notes)?;
     write_response_fields(&model, &mut body);
-    write_body(&body)
+    write_body(&body, request.size_hint())
 }
 
 /// Asks for parts of Claude's own response that Converse leaves out of its own.

@@ -131,14 +131,30 @@ impl Request {
             .any(|media| matches!(media.source, MediaSource::File(_)))
     }
 
-    /// The media of all messages, also those in the results of tools.
-    pub fn media(&self) -> impl Iterator<Item = &Media> {
+    /// About how many bytes its body has in any protocol.
+    pub(crate) fn size_hint(&self) -> usize {
+        let parts = self.parts().map(|part| match &part.content {
+            Content::Text(text) => text.written_len(),
+            Content::ToolCall(call) => call.arguments.len(),
+            _ => 0,
+        });
+        let descriptions = self.tools.iter().flat_map(|tool| &tool.description);
+        let tools = descriptions.map(|text| text.written_len() + 1_024);
+        parts.chain(tools).map(|bytes| bytes + 128).sum::<usize>() + 1_024
+    }
+
+    /// The parts of all messages, with the content of each result in its place.
+    fn parts(&self) -> impl Iterator<Item = &super::Part> {
         let parts = self.messages.iter().flat_map(|message| &message.parts);
-        let parts = parts.flat_map(|part| match &part.content {
+        parts.flat_map(|part| match &part.content {
             Content::ToolResult(result) => &result.content[..],
             _ => std::slice::from_ref(part),
-        });
-        parts.filter_map(|part| match &part.content {
+        })
+    }
+
+    /// The media of all messages, also those in the results of tools.
+    pub fn media(&self) -> impl Iterator<Item = &Media> {
+        self.parts().filter_map(|part| match &part.content {
             Content::Media(media) => Some(media),
             _ => None,
         })

@@ -70,6 +70,11 @@ impl Text {
         }
     }
 
+    /// About how many bytes it takes in a body.
+    pub(crate) fn written_len(&self) -> usize {
+        self.literal.as_deref().unwrap_or_else(|| self).len()
+    }
+
     fn first_char(&self) -> Option<char> {
         match self.literal.as_ref().and_then(|it| it.chars().nth(1)) {
             None | Some('\\' | '"') => self.chars().next(),
@@ -87,7 +92,10 @@ impl Text {
 }
 
 /// Serializes a request. Only this function can write a [`Text`] that came from a client.
-pub(crate) fn write_body(body: &impl Serialize) -> Result<String, TranslationError> {
+pub(crate) fn write_body(
+    body: &impl Serialize,
+    capacity: usize,
+) -> Result<String, TranslationError> {
     /// Requests have no byte arrays, so those can stand for JSON that is written already. A
     /// `RawValue` would be validated again.
     struct Verbatim;
@@ -103,7 +111,7 @@ pub(crate) fn write_body(body: &impl Serialize) -> Result<String, TranslationErr
     }
 
     let invalid = |error: &dyn fmt::Display| TranslationError::invalid("body", error.to_string());
-    let mut json = serde_json::Serializer::with_formatter(Vec::with_capacity(4_096), Verbatim);
+    let mut json = serde_json::Serializer::with_formatter(Vec::with_capacity(capacity), Verbatim);
     body.serialize(&mut json).map_err(|error| invalid(&error))?;
     String::from_utf8(json.into_inner()).map_err(|error| invalid(&error))
 }
@@ -188,9 +196,9 @@ mod tests {
                 [text.is_empty(), text.is_blank(), text.starts_with("a "), text.starts_with("\"")],
                 [plain.is_empty(), plain.trim().is_empty(), plain.starts_with("a "), plain.starts_with('"')]
             );
-            prop_assert_eq!(write_body(&text).unwrap(), literal);
+            prop_assert_eq!(write_body(&text, 0).unwrap(), literal);
             text.push_str("!");
-            prop_assert_eq!(write_body(&text).unwrap(), crate::json_text(&(plain + "!")));
+            prop_assert_eq!(write_body(&text, 0).unwrap(), crate::json_text(&(plain + "!")));
         }
     }
 }

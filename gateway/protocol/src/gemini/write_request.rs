@@ -110,7 +110,7 @@ pub fn write_request(
     if request.parallel_tool_calls == Some(false) && has_tools {
         notes.ignore("parallel_tool_calls");
     }
-    write_body(&body)
+    write_body(&body, request.size_hint())
 }
 
 fn function<'a>(tool: &'a Tool, notes: &mut Notes) -> Result<Function<'a>, TranslationError> {

@@ -65,6 +65,15 @@ impl JsonIndex {
         (text.len() == self.length).then(|| self.root_of_text(text))
     }
 
+    /// The size of a document of short values that would take as long to translate. Long strings are
+    /// only copied, unless they are in deeply nested schemas, which are read again at each level.
+    pub fn structure_bytes(&self) -> usize {
+        match self.depth <= 16 {
+            true => self.length.min(self.length / 8 + 16 * self.values),
+            false => self.length,
+        }
+    }
+
     pub(crate) fn root_of_text<'a>(&'a self, text: &'a str) -> RawJson<'a> {
         RawJson {
             text: text.trim_ascii(),

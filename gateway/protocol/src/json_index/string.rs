@@ -24,6 +24,16 @@ pub(crate) struct StringInfo {
     pub(crate) has_unpaired: bool,
 }
 
+impl StringInfo {
+    fn plain(length: usize) -> Self {
+        StringInfo {
+            length,
+            text_bytes: length,
+            ..Self::default()
+        }
+    }
+}
+
 /// Reads the string that follows an opening quote; `None` if it is invalid or does not end. UTF-8 is
 /// not checked.
 #[inline]
@@ -35,12 +45,14 @@ pub(crate) fn scan_string(rest: &[u8]) -> Option<StringInfo> {
         let length = stops.to_bitmask().trailing_zeros() as usize;
         let spaces = equals(start, b' ').to_bitmask();
         if length < LANES && rest[length] == b'"' && spaces & spaces << 1 == 0 {
-            return Some(StringInfo {
-                length,
-                text_bytes: length,
-                ..StringInfo::default()
-            });
+            return Some(StringInfo::plain(length));
         }
+    } else if let Some(length) = rest
+        .iter()
+        .position(|it| matches!(it, 0..=b' ' | b'"' | b'\\'))
+        && rest[length] == b'"'
+    {
+        return Some(StringInfo::plain(length));
     }
     scan_blocks(rest)
 }
@@ -56,7 +68,10 @@ fn scan_blocks(rest: &[u8]) -> Option<StringInfo> {
         let ends = (quotes & !escaped) | block.mask(is_control);
         let inside = !ends & ends.wrapping_sub(1);
         let padding = spaces & (spaces << 1 | after_space) & inside;
-        scan.info.padding += padding.count_ones() as usize;
+        // Without POPCNT, counting costs more than this branch.
+        if padding != 0 {
+            scan.info.padding += padding.count_ones() as usize;
+        }
         after_space = spaces >> (BLOCK - 1);
         let escaped = escaped & inside;
         if escaped != 0 {
@@ -153,21 +168,20 @@ fn code_unit(text: &[u8], at: usize) -> Option<u32> {
 struct Block([u8x16; BLOCK / LANES]);
 
 impl Block {
-    /// Missing bytes are zeros, which no string may contain.
     #[inline]
     fn new(bytes: &[u8]) -> Self {
-        let mut padded = [[0; LANES]; BLOCK / LANES];
-        match bytes.first_chunk::<BLOCK>() {
-            Some(whole) => padded.as_flattened_mut().copy_from_slice(whole),
-            None => padded.as_flattened_mut()[..bytes.len()].copy_from_slice(bytes),
+        match bytes.as_chunks().0 {
+            [a, b, c, d, ..] => Block([*a, *b, *c, *d].map(u8x16::from_array)),
+            _ => Self::padded(bytes),
         }
-        let [a, b, c, d] = padded;
-        Block([
-            u8x16::from_array(a),
-            u8x16::from_array(b),
-            u8x16::from_array(c),
-            u8x16::from_array(d),
-        ])
+    }
+
+    /// Missing bytes are zeros, which no string may contain.
+    #[cold]
+    fn padded(bytes: &[u8]) -> Self {
+        let mut padded = [[0; LANES]; BLOCK / LANES];
+        padded.as_flattened_mut()[..bytes.len()].copy_from_slice(bytes);
+        Block(padded.map(u8x16::from_array))
     }
 
     #[inline]

@@ -208,13 +208,13 @@ pub struct Event<'a> {
 impl Event<'_> {
     /// Returns the event for the reader of a protocol. Data that is not UTF-8 becomes U+FFFD.
     pub fn as_text(&mut self) -> crate::conversation::Event<'_> {
-        if std::str::from_utf8(&self.data).is_err() {
+        if !self.data.is_ascii() && std::str::from_utf8(&self.data).is_err() {
             let text = String::from_utf8_lossy(&self.data).into_owned();
             self.data = Cow::Owned(text.into_bytes());
         }
         crate::conversation::Event {
             name: std::str::from_utf8(self.name).unwrap_or_default(),
-            data: std::str::from_utf8(&self.data).unwrap_or_default(),
+            data: simdutf8::basic::from_utf8(&self.data).unwrap_or_default(),
         }
     }
 }

@@ -41,7 +41,7 @@ impl EventTranslator {
     /// Translates whole events. `is_part`: an event is not complete yet, so that nothing follows
     /// from it.
     pub(super) fn push(&mut self, bytes: Bytes, is_part: bool) -> Bytes {
-        let mut out = String::new();
+        let mut out = String::with_capacity(bytes.len());
         if self.part.len() + bytes.len() > DOCUMENT_MAX {
             self.part = Vec::new();
             self.stream

@@ -15,6 +15,7 @@ use crate::harness::pressure::{Pressure, count};
 use crate::harness::process::Process;
 use crate::harness::wait::look_for;
 use crate::harness::{Fleet, tyr_binary};
+use crate::outbound::Tinyproxy;
 
 const TOKEN: &str = "the-token-of-the-brokers-in-tests-01";
 
@@ -89,10 +90,11 @@ fn a_broker_that_is_killed_under_load_loses_no_count() {
 }
 
 #[test]
-fn a_shared_limit_holds_through_a_broker_with_tls() {
+fn a_shared_limit_holds_through_a_proxy_and_a_broker_with_tls() {
     const LIMIT: u64 = 30;
     let _check = Check::begin("broker");
-    let mut plan = Plan::limited(&format!("rate_limits: [{{requests: {LIMIT}, every: 1d}}]"));
+    let limit = format!("rate_limits: [{{requests: {LIMIT}, every: 1d}}]");
+    let mut plan = Plan::limited(&limit);
     plan.seeds = vec![Vec::new(); 3];
     let mut fleet = Fleet::prepare(3, plan);
     let folder = tempfile::tempdir().expect("a folder");
@@ -105,6 +107,15 @@ fn a_shared_limit_holds_through_a_broker_with_tls() {
     let (cert, key) = (cert.display(), key.display());
     let more = format!(", cert: {cert}, key: {key}");
     let _broker = broker(folder.path(), address, &more);
+    let proxy = Tinyproxy::at((address.ip(), 3_128).into());
+    let (direct, provider) = (Plan::limited(&limit).conf, fleet.mock.address.port());
+    let setting = format!(
+        "outbound_proxy: {{url: '{}', no_proxy: ['{}:{provider}']}}",
+        proxy.url(),
+        address.ip()
+    );
+    fleet.plan.conf = Box::new(move |at| direct(at).server(&setting));
     apart(&[address], &format!("ca: file.{cert}"), &mut fleet);
+    assert!(proxy.has_seen(&format!("CONNECT {address}")));
     judge_limit(&fleet, LIMIT);
 }

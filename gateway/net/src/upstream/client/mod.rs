@@ -132,11 +132,15 @@ impl Client {
         &self,
         slot: Slot,
         pool: &SharedPool,
-        request: &Request<Full<Bytes>>,
+        request: &mut Request<Full<Bytes>>,
     ) -> Result<Response<WireBody>, SendError> {
         let response = match slot {
             Slot::Http1(mut pooled) => {
-                let response = pooled.connection.send(request.clone(), &self.host).await?;
+                // Only HTTP/2 can refuse a request unprocessed, so no copy is kept.
+                let response = pooled
+                    .connection
+                    .send(std::mem::take(request), &self.host)
+                    .await?;
                 response.map(|body| Source::Http1(body, pooled, Arc::clone(pool)))
             }
             Slot::Http2(mut stream, _) => {

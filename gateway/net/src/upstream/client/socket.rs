@@ -141,7 +141,10 @@ impl AsyncWrite for BufferedSocket {
         parts: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let mut writer = locked(&self.writer);
-        if writer.batch.is_none() || writer.unsent.len() >= BUFFER {
+        let length: usize = parts.iter().map(|part| part.len()).sum();
+        // Such a write is worth a call of its own, and is not copied.
+        let is_large = (BUFFER / 2..=BATCH_MAX).contains(&length);
+        if writer.batch.is_none() || is_large || writer.unsent.len() >= BUFFER {
             ready!(writer.poll_send(cx))?;
         }
         let Writer {
@@ -152,6 +155,11 @@ impl AsyncWrite for BufferedSocket {
         match batch {
             None => Pin::new(half).poll_write_vectored(cx, parts),
             Some(BATCH_MAX..) => Poll::Pending,
+            Some(written) if is_large => {
+                let sent = ready!(Pin::new(half).poll_write_vectored(cx, parts))?;
+                *written += sent;
+                Poll::Ready(Ok(sent))
+            }
             Some(written) => {
                 let before = unsent.len();
                 for part in parts {

@@ -147,7 +147,7 @@ pub(crate) fn write_request(
     write_sampling(request, model, &mut body, notes);
     write_rest(request, &mut body, notes);
     place_breakpoints(&mut body, notes);
-    write_body(&body)
+    write_body(&body, request.size_hint())
 }
 
 fn write_system(messages: &[Message]) -> Result<Vec<Block<'_>>, TranslationError> {

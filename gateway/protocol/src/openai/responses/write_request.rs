@@ -154,7 +154,7 @@ pub fn write_request(
         store: false,
         stream: request.stream,
     };
-    write_body(&body)
+    write_body(&body, request.size_hint())
 }
 
 /// Writes a request that was read from the chat completion `chat`, with the options that only these

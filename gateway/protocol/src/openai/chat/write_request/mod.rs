@@ -129,7 +129,7 @@ pub fn write_request(
         leave_out(&mut body.tool_choice, "tool_choice", notes);
     }
     body.adapt(profile, notes);
-    write_body(&body)
+    write_body(&body, request.size_hint())
 }
 
 impl Body<'_> {
