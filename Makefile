@@ -49,7 +49,7 @@ doc: setup ## documentation with warnings as errors
 deny: ## licences, sources, duplicates and advisories of the dependencies (installs cargo-deny when missing)
 	@exec scripts/deny
 
-bench: ## CPU time per request against proxies that only forward and LiteLLM, interleaved (loadtest/README.md)
+bench: ## CPU time and latency of HTTPS traffic, beside nginx, Pingora and LiteLLM (loadtest/README.md)
 	@exec scripts/bench
 
 k6: ## load scenarios that fail on a broken promise (loadtest/README.md)

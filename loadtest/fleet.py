@@ -62,7 +62,7 @@ def start_postgres(
 
 
 def start_fleet(
-        processes: harness.Processes, profile: str, upstream: int, count: int, limit: int = 50,
+        processes: harness.Processes, profile: str, upstream: int | str, count: int, limit: int = 50,
         threads: int | None = None, seconds: float = 60) -> list[Node]:
     """`count` nodes that are ready; with one there is no cluster, but its store is Postgres too."""
     base = pathlib.Path(processes.folder) / f"fleet-{count}"
@@ -94,7 +94,7 @@ def start_fleet(
         config = harness.tyr_config(
             folder, listen, admin, upstream, limit, threads, host=host, role="admin",
             store="{type: postgres, url: env.TYR_LOADTEST_POSTGRES}", more=cluster if count > 1 else "")
-        process = harness.Process(f"n{number}", [harness.binary("tyr", profile), "serve", "--conf", config], base, env)
+        process = harness.Process(f"n{number}", [harness.binary("tyr", profile), "serve", "--conf", config], base, {**processes.env, **env})
         processes.all.append(process)
         nodes.append(Node(process, host, listen, admin))
     for node in nodes:

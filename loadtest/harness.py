@@ -41,6 +41,11 @@ def free_port() -> int:
             return port
 
 
+def origin(server: int | str) -> str:
+    """The URL of a server. A number is a local port without TLS."""
+    return f"http://127.0.0.1:{server}" if isinstance(server, int) else server
+
+
 def binary(name: str, profile: str) -> str:
     """The built program; TYR_BIN, MOCK_LLM_BIN, … name another one."""
     override = os.environ.get(name.upper().replace("-", "_") + "_BIN")
@@ -108,6 +113,8 @@ class Processes:
 
     def __init__(self, folder: str | pathlib.Path) -> None:
         self.folder, self.all = folder, list[Process]()
+        # Variables for all programs that start from now on.
+        self.env = dict[str, str]()
 
     def __enter__(self) -> "Processes":
         return self
@@ -119,7 +126,7 @@ class Processes:
     def start(
             self, name: str, command: Sequence[object], port: int, path: str = "/",
             env: Mapping[str, str] | None = None, seconds: float = 20, host: str = "127.0.0.1") -> Process:
-        process = Process(name, command, self.folder, env)
+        process = Process(name, command, self.folder, {**self.env, **(env or {})})
         self.all.append(process)
         self.await_answer(process, port, path, seconds, host)
         return process
@@ -154,7 +161,7 @@ def start_mock(processes: Processes, profile: str, *args: str, host: str = "127.
 
 
 def tyr_config(
-        folder: str | pathlib.Path, listen: int, admin: int, upstream: int, limit: int, threads: int | None,
+        folder: str | pathlib.Path, listen: int, admin: int, upstream: int | str, limit: int, threads: int | None,
         host: str = "127.0.0.1", role: str = "viewer", store: str | None = None, more: str = "",
         sheds_load: bool = False) -> pathlib.Path:
     """A node with everything on: keys, limits, budget, prices, store; far from any limit but one.
@@ -178,12 +185,12 @@ store: {store or f"{{type: sqlite, path: {folder}/data/tyr.db}}"}
 providers:
   - name: openai
     kind: openai
-    base_url: http://127.0.0.1:{upstream}/v1
+    base_url: {origin(upstream)}/v1
     allow_private_addresses: true
     keys: [{{name: main, value: env.TYR_LOADTEST_UPSTREAM}}]
   - name: anthropic
     kind: anthropic
-    base_url: http://127.0.0.1:{upstream}/v1
+    base_url: {origin(upstream)}/v1
     allow_private_addresses: true
     keys: [{{name: main, value: env.TYR_LOADTEST_UPSTREAM}}]
 models:
@@ -211,7 +218,7 @@ virtual_keys:
 
 
 def start_tyr(
-        processes: Processes, profile: str, upstream: int, limit: int = 50,
+        processes: Processes, profile: str, upstream: int | str, limit: int = 50,
         threads: int | None = None) -> tuple[Process, int]:
     listen, admin = free_port(), free_port()
     config = tyr_config(processes.folder, listen, admin, upstream, limit, threads)

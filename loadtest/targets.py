@@ -8,29 +8,35 @@ import re
 import shutil
 import subprocess
 import sys
+import time
 import urllib.error
 import urllib.request
 from collections.abc import Sequence
 
 import harness
+import shapes
 
 NGINX = """
-worker_processes 1; daemon off; pid {folder}/nginx.pid; error_log stderr warn; {user}
+worker_processes 1; daemon off; pid {folder}/nginx-{port}.pid; error_log stderr warn; {user}
 worker_rlimit_nofile 65536;
 events {{ worker_connections 32768; }}
 http {{
   access_log off; client_body_temp_path {folder}/body; proxy_temp_path {folder}/proxy;
   fastcgi_temp_path {folder}/f; uwsgi_temp_path {folder}/u; scgi_temp_path {folder}/s;
-  client_max_body_size 0; client_body_buffer_size 64k; keepalive_requests 100000000;
-  upstream mock {{ server 127.0.0.1:{upstream}; keepalive 16384; keepalive_requests 100000000; }}
+  client_max_body_size 0; client_body_buffer_size 5m; keepalive_requests 100000000;
+  {server}
+}}
+"""
+
+NGINX_PROXY = """
+  upstream mock {{ server {address}; keepalive 16384; keepalive_requests 100000000; }}
   server {{
     listen 127.0.0.1:{listen} backlog=4096;
     location / {{
-      proxy_pass http://mock; proxy_http_version 1.1; proxy_set_header Connection "";
-      proxy_buffering {buffering}; proxy_request_buffering {buffering};
+      proxy_pass {scheme}://mock; proxy_http_version 1.1; proxy_set_header Connection "";
+      proxy_ssl_protocols TLSv1.3; proxy_buffering {buffering}; proxy_buffer_size 16k; proxy_buffers 8 16k;
     }}
   }}
-}}
 """
 
 HAPROXY = """
@@ -47,13 +53,15 @@ frontend load
   bind 127.0.0.1:{listen}
   default_backend mock
 backend mock
-  server mock 127.0.0.1:{upstream}
+  server mock {address} {tls}
 """
 
 LITELLM = """
 model_list:
-  - model_name: {model}
-    litellm_params: {{model: anthropic/{model}, api_base: "http://127.0.0.1:{upstream}", api_key: sk-upstream}}
+  - model_name: {claude}
+    litellm_params: {{model: anthropic/{claude}, api_base: "{upstream}", api_key: sk-upstream}}
+  - model_name: {gpt}
+    litellm_params: {{model: hosted_vllm/{gpt}, api_base: "{upstream}/v1", api_key: sk-upstream}}
 general_settings: {settings}
 """
 
@@ -79,11 +87,18 @@ class Target:
     port: int
     # The processes whose CPU time counts.
     pids: Sequence[int]
-    # Other nodes that are loaded at the same time.
-    others: Sequence[str] = ()
 
     def cpu_seconds(self) -> float:
         return sum(self.process.cpu_seconds(pid) for pid in self.pids)
+
+    def cpu_seconds_at_rest(self) -> float:
+        """The same when its work has ended, or after ten seconds."""
+        for _ in range(100):
+            before = self.cpu_seconds()
+            time.sleep(0.1)
+            if self.cpu_seconds() - before < 0.025:
+                break
+        return self.cpu_seconds()
 
 
 @dataclasses.dataclass
@@ -97,8 +112,13 @@ class Load:
 
 
 def install(no_install: bool) -> None:
-    """Installs nginx, haproxy and wrk from the distribution if they are missing."""
-    packages = {"nginx": "nginx-light", "haproxy": "haproxy", "wrk": "wrk"}
+    """Installs the programs of the benchmarks from the distribution if they are missing."""
+    packages = {
+        "nginx": "nginx-light",
+        "haproxy": "haproxy",
+        "wrk": "wrk",
+        "openssl": "openssl",
+    }
     missing = [package for program, package in packages.items() if not _path(program)]
     if not missing:
         return
@@ -130,42 +150,55 @@ def find(program: str) -> str:
     return found
 
 
-def start_nginx(processes: harness.Processes, upstream: int, streams: bool) -> Target:
-    port, folder = harness.free_port(), pathlib.Path(processes.folder)
+def run_nginx(
+    processes: harness.Processes, name: str, server: str, port: int
+) -> Target:
+    folder = pathlib.Path(processes.folder)
     conf = folder / f"nginx-{port}.conf"
     user = "user root;" if os.geteuid() == 0 else ""
-    buffering = "off" if streams else "on"
-    conf.write_text(
-        NGINX.format(
-            folder=folder,
-            upstream=upstream,
-            listen=port,
-            user=user,
-            buffering=buffering,
-        )
-    )
+    conf.write_text(NGINX.format(folder=folder, user=user, server=server, port=port))
     command = [find("nginx"), "-c", conf, "-p", folder]
-    process = processes.start("nginx", command, port, "/v1/models")
+    process = processes.start(name, command, port, "/v1/models")
     return Target(process, port, process.children())
 
 
-def start_haproxy(processes: harness.Processes, upstream: int) -> Target:
+def start_nginx(
+    processes: harness.Processes, upstream: int | str, streams: bool
+) -> Target:
+    port, buffering = harness.free_port(), "off" if streams else "on"
+    scheme, address = harness.origin(upstream).split("://")
+    server = NGINX_PROXY.format(
+        scheme=scheme, address=address, listen=port, buffering=buffering
+    )
+    return run_nginx(processes, "nginx", server, port)
+
+
+def start_haproxy(processes: harness.Processes, upstream: int | str) -> Target:
     port = harness.free_port()
     conf = pathlib.Path(processes.folder) / f"haproxy-{port}.conf"
-    conf.write_text(HAPROXY.format(listen=port, upstream=upstream))
+    scheme, address = harness.origin(upstream).split("://")
+    tls = "ssl ca-file ca.pem alpn h2,http/1.1" if scheme == "https" else ""
+    conf.write_text(HAPROXY.format(listen=port, address=address, tls=tls))
     command = [find("haproxy"), "-db", "-f", conf]
     process = processes.start("haproxy", command, port, "/v1/models")
     return Target(process, port, [process.pid])
 
 
-def start_pingora(processes: harness.Processes, profile: str, upstream: int) -> Target:
+def start_pingora(
+    processes: harness.Processes, profile: str, upstream: str, has_http2: bool
+) -> Target:
     port, program = harness.free_port(), harness.binary("pingora-noop", profile)
-    command = [program, f"127.0.0.1:{port}", f"127.0.0.1:{upstream}"]
+    scheme, address = upstream.split("://")
+    command = [program, f"127.0.0.1:{port}", address]
+    if scheme == "https":
+        command.append("h2" if has_http2 else "h1")
     process = processes.start("pingora-noop", command, port, "/v1/models")
     return Target(process, port, [process.pid])
 
 
-def start_tyr(processes: harness.Processes, profile: str, upstream: int) -> Target:
+def start_tyr(
+    processes: harness.Processes, profile: str, upstream: int | str
+) -> Target:
     process, port = harness.start_tyr(processes, profile, upstream, threads=1)
     return Target(process, port, [process.pid])
 
@@ -193,7 +226,7 @@ def _litellm(no_install: bool) -> str:
             [venv / "bin/pip", "install", "-q", "uv"], check=True, timeout=300
         )
         env = {**os.environ, "RUST_LOG": "error"}
-        subprocess.run(install, check=True, timeout=900, env=env)
+        subprocess.run(install, check=True, timeout=240, env=env)
     except subprocess.SubprocessError as problem:
         shutil.rmtree(venv, ignore_errors=True)
         raise harness.Missing(f"cannot be installed: {problem}") from problem
@@ -202,8 +235,7 @@ def _litellm(no_install: bool) -> str:
 
 def start_litellm(
     processes: harness.Processes,
-    upstream: int,
-    model: str,
+    upstream: int | str,
     no_install: bool,
     has_budget: bool,
 ) -> Target:
@@ -221,14 +253,19 @@ def start_litellm(
             "custom_auth_run_common_checks": True,
         }
     conf.write_text(
-        LITELLM.format(model=model, upstream=upstream, settings=json.dumps(settings))
+        LITELLM.format(
+            claude=shapes.CLAUDE,
+            gpt=shapes.GPT,
+            upstream=harness.origin(upstream),
+            settings=json.dumps(settings),
+        )
     )
     command = [program, "--config", conf, "--host", "127.0.0.1", "--port", port]
     env = {"LITELLM_RUST_FIRST": "true", "LITELLM_LOCAL_MODEL_COST_MAP": "true"}
     process = processes.start(
         name, command, port, "/health/liveliness", env, seconds=180
     )
-    if has_budget and not any(_is_over_budget(port, model) for _ in range(20)):
+    if has_budget and not any(_is_over_budget(port, shapes.CLAUDE) for _ in range(20)):
         raise Invalid("LiteLLM does not enforce the budget")
     # A supervisor, the proxy in Python and the gateway in Rust.
     return Target(process, port, [process.pid, *process.children()])

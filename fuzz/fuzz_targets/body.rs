@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use gateway_protocol::json_index::JsonIndex;
 use gateway_protocol::request::{RequestBodyError, RequestFacts, read_facts, upstream_body};
 use gateway_protocol::{Endpoint, OutputBound};
 use libfuzzer_sys::fuzz_target;
@@ -20,6 +21,8 @@ const MAX_OUTPUT: u64 = 100;
 
 fuzz_target!(|bytes: &[u8]| {
     let body = Bytes::copy_from_slice(bytes);
+    let is_json = serde_json::from_slice::<&RawValue>(bytes).is_ok();
+    assert_eq!(JsonIndex::new(bytes).is_ok(), is_json);
     for endpoint in Endpoint::ALL {
         if let Ok(facts) = read_facts(&body, endpoint, MAX_DEPTH) {
             check_copy(&body, endpoint, &facts);

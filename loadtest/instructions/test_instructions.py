@@ -1,6 +1,6 @@
 """Counts the instructions of one request with callgrind, which hardly depend on the machine.
 
-Only the thread that serves requests counts. The figures are those of a debug build, the one that
+Only the threads that work on requests count. The figures are those of a debug build, the one that
 the other tests use.
 """
 
@@ -17,12 +17,13 @@ import pytest
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent))
 import harness
+import shapes
 
 # Lower them with each improvement. Raise them only for a change that is worth its cost.
-EXPECTED = {"unary": 1_320_000, "stream": 5_300_000}
+EXPECTED = {"unary": 1_320_000, "stream": 5_300_000, "agent": 1, "agent-translated": 1}
 TOLERANCE = 0.05
 
-WARM_UP, REQUESTS, ROUNDS = 20, 20, 3
+ROUNDS = 3
 PROMPT = "Plain words about the sea. " * 70
 
 
@@ -79,7 +80,11 @@ class Node:
             "content-type": "application/json",
             "authorization": f"Bearer {harness.KEYS['load']}",
         }
-        self.client.request("POST", "/v1/chat/completions", json.dumps(body), headers)
+        path, payload = "/v1/chat/completions", json.dumps(body)
+        if shape in shapes.SHAPES:
+            path, payload = shapes.PATH, shapes.SHAPES[shape].body
+            headers = shapes.HEADERS
+        self.client.request("POST", path, payload, headers)
         response = self.client.getresponse()
         text = response.read()
         assert response.status == 200, text
@@ -89,25 +94,28 @@ class Node:
 
         A busy machine splits responses into more reads, so the lowest of several rounds counts.
         """
-        for _ in range(WARM_UP):
+        count = 3 if shape in shapes.SHAPES else 20
+        for _ in range(count):
             self.request(shape)
-        return min(self.round(shape) for _ in range(ROUNDS))
+        return min(self.round(shape, count) for _ in range(ROUNDS))
 
-    def round(self, shape: str) -> float:
+    def round(self, shape: str, count: int) -> float:
         self.control("--zero")
         self.control("--instr=on")
-        for _ in range(REQUESTS):
+        for _ in range(count):
             self.request(shape)
         self.control("--instr=off")
         self.control("--dump")
         self.dumps += 1
-        # One file for each thread.
-        for path in self.folder.glob(f"out.{self.dumps}-*"):
-            text = path.read_text()
-            if "process_new_http" in text:
-                (total,) = re.findall(r"^totals: (\d+)", text, re.MULTILINE)
-                return int(total) / REQUESTS
-        raise AssertionError("no thread has served requests")
+        # One file for each thread. Large requests are translated on other threads.
+        threads = [it.read_text() for it in self.folder.glob(f"out.{self.dumps}-*")]
+        working = "".join(
+            it for it in threads if re.search("process_new_http|Offload", it)
+        )
+        assert working, "no thread has served requests"
+        return (
+            sum(map(int, re.findall(r"^totals: (\d+)", working, re.MULTILINE))) / count
+        )
 
 
 @pytest.fixture(scope="module")
