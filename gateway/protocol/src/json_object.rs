@@ -10,7 +10,7 @@ use serde::de::{Deserializer, Error, MapAccess, Unexpected, Visitor};
 use serde_json::Value;
 use serde_json::value::RawValue;
 
-use crate::json_index::JsonIndex;
+use crate::json_index::{JsonIndex, Token};
 
 /// Most fields of an object. No API has nearly as many.
 pub(crate) const FIELDS_MAX: usize = 10_000;
@@ -28,13 +28,23 @@ impl<'a> JsonObject<'a> {
     /// # Errors
     /// The text is no JSON object, or a field is given twice. The error does not quote values.
     pub fn parse(text: &'a str) -> Result<Self, serde_json::Error> {
-        // The serde path words the errors.
+        // serde_json reads what is unusual, and explains what is wrong.
         Self::indexed(text).map_or_else(|| serde_json::from_str(text), Self::from_fields)
     }
 
     fn indexed(text: &'a str) -> Option<Vec<(Cow<'a, str>, Cow<'a, str>)>> {
         text.trim_ascii_start().strip_prefix('{')?;
-        let index = JsonIndex::observed(text, |_| ControlFlow::Continue(()))?;
+        // The text may not have been checked yet, and each level takes memory.
+        let mut levels_left = 1_024;
+        let index = JsonIndex::observed(text, |token| {
+            match token {
+                Token::Open if levels_left == 0 => return ControlFlow::Break(()),
+                Token::Open => levels_left -= 1,
+                Token::Close => levels_left += 1,
+                _ => {}
+            }
+            ControlFlow::Continue(())
+        })?;
         let fields = index
             .root_of_text(text)
             .fields()

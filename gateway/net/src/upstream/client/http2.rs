@@ -15,7 +15,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use h2::client::{Builder, ResponseFuture, SendRequest};
 use h2::{Ping, PingPong, Reason, SendStream};
-use http::header::{CONNECTION, TE};
+use http::header::{CONNECTION, HeaderName, TE};
 use http::{Request, Version};
 use http_body_util::Full;
 use tokio::time::{sleep, timeout};
@@ -37,6 +37,14 @@ const CONNECTION_WINDOW: u32 = 512 * STREAM_WINDOW;
 const HEAD_MAX: u32 = 64 * 1024;
 /// The silence before a ping, and the time for its response.
 const PING_AFTER: Duration = Duration::from_secs(10);
+
+/// Headers that HTTP/2 forbids (RFC 9113, section 8.2.2).
+static HTTP1_ONLY: [HeaderName; 4] = [
+    CONNECTION,
+    TE,
+    HeaderName::from_static("keep-alive"),
+    HeaderName::from_static("proxy-connection"),
+];
 
 /// It closes when it has been dropped and its streams have ended.
 pub(super) struct Http2Connection {
@@ -142,8 +150,9 @@ impl Http2Stream {
     ) -> Result<ResponseFuture, h2::Error> {
         let (mut head, body) = request.into_parts();
         head.version = Version::HTTP_2;
-        head.headers.remove(CONNECTION);
-        head.headers.remove(TE);
+        for name in &HTTP1_ONLY {
+            head.headers.remove(name);
+        }
         let body = body.into_inner();
         let head = Request::from_parts(head, ());
         let (response, upload) = self.sender.send_request(head, body.is_none())?;
