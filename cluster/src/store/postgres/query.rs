@@ -9,6 +9,7 @@ use tokio_postgres::Row;
 
 use super::connect::DatabaseError;
 use crate::error::StoreError;
+pub(super) use crate::store::{signed, unsigned};
 
 /// The reason why a query failed.
 #[derive(Debug, thiserror::Error)]
@@ -64,12 +65,4 @@ pub(super) fn node_of(text: &str) -> QueryResult<NodeKey> {
 pub(super) fn digest(row: &Row, column: usize) -> QueryResult<[u8; 32]> {
     let bytes: &[u8] = row.try_get(column)?;
     bytes.try_into().map_err(QueryError::content)
-}
-
-pub(super) fn signed(value: u64) -> i64 {
-    i64::try_from(value).unwrap_or(i64::MAX)
-}
-
-pub(super) fn unsigned(value: i64) -> u64 {
-    u64::try_from(value).unwrap_or(0)
 }

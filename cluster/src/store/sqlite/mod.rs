@@ -51,6 +51,7 @@ use crate::error::{StoreError, WriteError};
 use crate::record::{
     StoredObject, UsageRecord, append_charges, charges_from_json, from_column, to_column,
 };
+use crate::store::{signed, unsigned};
 use crate::yielding::yielding;
 
 /// Migrations in order, never edited after a release. `user_version` counts those that were
@@ -559,14 +560,6 @@ where
 /// Returns the key of a node as the tables store it.
 fn bytes(node: NodeKey) -> [u8; 16] {
     node.0.to_be_bytes()
-}
-
-fn signed(value: u64) -> i64 {
-    i64::try_from(value).unwrap_or(i64::MAX)
-}
-
-fn unsigned(value: i64) -> u64 {
-    u64::try_from(value).unwrap_or(0)
 }
 
 fn failed(action: &'static str, source: rusqlite::Error) -> StoreError {

@@ -1,9 +1,8 @@
 //! `providers[].retries`.
 
-use std::borrow::Cow;
 use std::fmt;
 
-use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
+use schemars::JsonSchema;
 use serde::de::{SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -132,20 +131,8 @@ impl Serialize for Texts {
     }
 }
 
-impl JsonSchema for Texts {
-    fn inline_schema() -> bool {
-        true
-    }
-
-    fn schema_name() -> Cow<'static, str> {
-        "Texts".into()
-    }
-
-    fn json_schema(_: &mut SchemaGenerator) -> Schema {
-        json_schema!({
-            "type": ["string", "integer", "array"],
-            "minLength": 1,
-            "items": {"type": ["string", "integer"], "minLength": 1},
-        })
-    }
-}
+super::text::inline_schema!(Texts, {
+    "type": ["string", "integer", "array"],
+    "minLength": 1,
+    "items": {"type": ["string", "integer"], "minLength": 1},
+});

@@ -1,10 +1,6 @@
 //! `server`: listen addresses, and limits on connections and request sizes.
 
-use std::borrow::Cow;
-use std::fmt;
-
-use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
-use serde::de::{SeqAccess, Visitor};
+use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::text::{AddressText, ByteSize, DurationText, SecretText};
@@ -147,29 +143,8 @@ pub struct Listen(pub Vec<AddressText>);
 
 impl<'de> Deserialize<'de> for Listen {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct OneOrMore;
-
-        impl<'de> Visitor<'de> for OneOrMore {
-            type Value = Listen;
-
-            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("an address or a list of them")
-            }
-
-            fn visit_str<E>(self, text: &str) -> Result<Listen, E> {
-                Ok(Listen(vec![AddressText(text.to_owned())]))
-            }
-
-            fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Listen, A::Error> {
-                let mut all = Vec::new();
-                while let Some(item) = items.next_element()? {
-                    all.push(item);
-                }
-                Ok(Listen(all))
-            }
-        }
-
-        deserializer.deserialize_any(OneOrMore)
+        let texts = super::retry::Texts::deserialize(deserializer)?;
+        Ok(Listen(texts.0.into_iter().map(AddressText).collect()))
     }
 }
 
@@ -182,25 +157,13 @@ impl Serialize for Listen {
     }
 }
 
-impl JsonSchema for Listen {
-    fn inline_schema() -> bool {
-        true
-    }
-
-    fn schema_name() -> Cow<'static, str> {
-        "Listen".into()
-    }
-
-    fn json_schema(_: &mut SchemaGenerator) -> Schema {
-        json_schema!({
-            "type": ["string", "array"],
-            "minLength": 1,
-            "minItems": 1,
-            "$comment": crate::reference::TAKES_REFERENCES,
-            "items": {"type": "string", "minLength": 1},
-        })
-    }
-}
+super::text::inline_schema!(Listen, {
+    "type": ["string", "array"],
+    "minLength": 1,
+    "minItems": 1,
+    "$comment": crate::reference::TAKES_REFERENCES,
+    "items": {"type": "string", "minLength": 1},
+});
 
 /// A certificate and its key, PEM.
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]

@@ -4,12 +4,10 @@
 //! Durations, sizes and periods have a pattern in the schema, so every document
 //! that the schema accepts parses. All values are shown as written, except secrets.
 
-use std::borrow::Cow;
 use std::fmt;
 use std::time::Duration;
 
 use policy::Timestamp;
-use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::de::{Error, Unexpected, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -377,21 +375,23 @@ macro_rules! plain_text {
 
 macro_rules! inline_schema {
     ($type:ident, $schema:tt) => {
-        impl JsonSchema for $type {
+        impl schemars::JsonSchema for $type {
             fn inline_schema() -> bool {
                 true
             }
 
-            fn schema_name() -> Cow<'static, str> {
+            fn schema_name() -> std::borrow::Cow<'static, str> {
                 stringify!($type).into()
             }
 
-            fn json_schema(_: &mut SchemaGenerator) -> Schema {
-                json_schema!($schema)
+            fn json_schema(_: &mut schemars::SchemaGenerator) -> schemars::Schema {
+                schemars::json_schema!($schema)
             }
         }
     };
 }
+
+pub(super) use inline_schema;
 
 parsed_text!(DurationText, "a duration");
 parsed_text!(ByteSize, "a size");
