@@ -7,6 +7,7 @@ use tokio_tungstenite::tungstenite::Message;
 
 use crate::harness::conf::{self, KEY, OPENAI_SECRET};
 use crate::harness::{Ask, Conf, Connection, Mock, Node};
+use crate::outbound::Tinyproxy;
 use crate::websocket::{Client, upgrade};
 
 const PATH: &str = "/v1/realtime?model=gpt-4o-mini";
@@ -65,6 +66,18 @@ fn handshakes_that_are_refused() {
     assert_eq!(mock.requests(), 0);
     // The provider's own error.
     assert_eq!(refused(handshake().header("x-mock", "status=400")).0, 400);
+}
+
+#[test]
+fn a_session_passes_through_the_outbound_proxy() {
+    let (proxy, mock) = (Tinyproxy::start(), Mock::start());
+    let setting = format!("outbound_proxy: {{url: '{}'}}", proxy.url());
+    let node = Node::start(&Conf::for_upstream(mock.address).server(&setting));
+    let mut client = Client::open_with(&node, &handshake());
+    respond(&mut client, "[[mock tokens=5]]");
+    let done = await_event(&mut client, "response.done");
+    assert_eq!(done["response"]["usage"]["output_tokens"], 5);
+    assert!(proxy.has_seen(&format!("CONNECT {}", mock.address)));
 }
 
 #[test]
