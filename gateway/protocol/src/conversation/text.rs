@@ -11,7 +11,7 @@ use serde_json::ser::Formatter;
 use super::TranslationError;
 use crate::json_index::RawJson;
 
-/// The text of a message. That of a client keeps its JSON spelling, which [`write_body`] copies. It
+/// The text of a message. That of a client keeps its JSON spelling, which `write_body` copies. It
 /// is decoded only when something reads it as a `str`.
 #[derive(Clone, Default)]
 pub struct Text {
