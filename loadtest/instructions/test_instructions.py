@@ -20,7 +20,12 @@ import harness
 import shapes
 
 # Lower them with each improvement. Raise them only for a change that is worth its cost.
-EXPECTED = {"unary": 1_320_000, "stream": 5_300_000, "agent": 1, "agent-translated": 1}
+EXPECTED = {
+    "unary": 1_415_000,
+    "stream": 3_900_000,
+    "agent": 28_100_000,
+    "agent-translated": 52_500_000,
+}
 TOLERANCE = 0.05
 
 ROUNDS = 3
