@@ -361,7 +361,7 @@ fn a_kept_credential_goes_nowhere_else() {
         (elsewhere.to_owned(), "base_url"),
         (
             format!(r#"{known}, "tls": {{"ca": "-----BEGIN CERTIFICATE-----"}}"#),
-            "tls",
+            "tls.ca",
         ),
         (
             format!(r#""endpoints": [{{{known}}}, {{{elsewhere}}}]"#),
