@@ -102,14 +102,16 @@ class Node:
         count = 3 if shape in shapes.SHAPES else 20
         for _ in range(count):
             self.request(shape)
-        return min(self.round(shape, count) for _ in range(ROUNDS))
+        # Each switch makes Valgrind translate the program again, which takes seconds.
+        self.control("--instr=on")
+        lowest = min(self.round(shape, count) for _ in range(ROUNDS))
+        self.control("--instr=off")
+        return lowest
 
     def round(self, shape: str, count: int) -> float:
         self.control("--zero")
-        self.control("--instr=on")
         for _ in range(count):
             self.request(shape)
-        self.control("--instr=off")
         self.control("--dump")
         self.dumps += 1
         # One file for each thread. Large requests are translated on other threads.
