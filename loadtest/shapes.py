@@ -145,7 +145,9 @@ def completion(is_stream: bool) -> str:
     def chunk(delta: Json, finish: str | None = None) -> Json:
         return {"choices": [{"index": 0, "delta": delta, "finish_reason": finish}]}
 
-    chunks = [chunk({"role": "assistant"}), *[chunk({"content": WORD})] * EVENTS]
+    # LiteLLM aborts a stream that repeats one chunk.
+    pair = [chunk({"content": WORD}), chunk({"content": WORD.title()})]
+    chunks = [chunk({"role": "assistant"}), *pair * (EVENTS // 2)]
     chunks += [chunk({}, "stop"), {"choices": [], "usage": usage}]
     return (
         "".join(f"data: {compact({**head, **it})}\n\n" for it in chunks)
