@@ -1,11 +1,11 @@
-"""Draws bars and lines as SVG, for the documentation."""
+"""Draws line charts as SVG, for the documentation."""
 
 import math
 import pathlib
 from collections.abc import Mapping, Sequence
 from xml.sax.saxutils import escape
 
-WIDTH, ROW, LEFT, RIGHT = 720, 26, 150, 90
+WIDTH, LEFT, RIGHT = 720, 150, 90
 COLOURS = ("#2f6fb0", "#c2571a", "#3a8a4d", "#7a4fa3", "#8a8a2e")
 STYLE = "font: 13px sans-serif"
 
@@ -23,24 +23,6 @@ def _text(x: float, y: float, text: str, anchor: str = "start") -> str:
 
 def _number(value: float) -> str:
     return f"{value:,.0f}" if value >= 100 else f"{value:.3g}"
-
-
-def bars(
-    path: pathlib.Path, title: str, values: Mapping[str, tuple[float, float, float]]
-) -> None:
-    """One bar for each name: median, lowest and highest value. The line shows the range."""
-    scale = (WIDTH - LEFT - RIGHT) / max(high for _, _, high in values.values())
-    parts = [_text(10, 20, title)]
-    for row, (name, (median, low, high)) in enumerate(values.items()):
-        top = 34 + row * ROW
-        middle, end = top + 9, LEFT + median * scale
-        parts += [
-            _text(LEFT - 8, top + 14, name, "end"),
-            f'<rect x="{LEFT}" y="{top}" width="{median * scale:.1f}" height="18" fill="{COLOURS[0]}"/>',
-            f'<path d="M{LEFT + low * scale:.1f} {middle}H{LEFT + high * scale:.1f}" stroke="black"/>',
-            _text(max(end, LEFT + high * scale) + 6, top + 14, _number(median)),
-        ]
-    path.write_text(_svg(44 + len(values) * ROW, parts))
 
 
 def lines(
