@@ -2,13 +2,13 @@
 # Runs test suites side by side. `scripts/test` and `scripts/test-system` source it.
 
 # Python, Node.js and npm at pinned versions, and servers that Debian keeps off the PATH of users.
-export PATH="$PWD/.cache/venv/bin:$PATH:/usr/sbin:/sbin"
+export PATH="$PWD/.cache/venv/bin:$PATH:/usr/sbin:/sbin:$PWD/.cache/tools/bin"
 
 results=$(mktemp -d)
 trap 'rm -r "$results"' EXIT
 
-# Tests that need large outside programs: Chromium, HAProxy, Claude Code and Codex.
-export SYSTEM_RUST=(a_person_signs_in_with_a_browser fleet::console:: fleet::haproxy::)
+# Tests that need large outside programs: Chromium, HAProxy, Consul, Claude Code and Codex.
+export SYSTEM_RUST=(a_person_signs_in_with_a_browser fleet::console:: fleet::haproxy:: fleet::discovery::consul_)
 export SYSTEM_PYTHON=(gateway/tests/sdk/agents gateway/tests/sdk/translation/test_coding_agents.py)
 
 # Builds the programs and tests. TYR_BIN and MOCK_BIN, when set, replace the programs.
@@ -32,6 +32,11 @@ suite() {
 # python_suite NAME ARGUMENT...
 python_suite() {
     suite "$1" python -m pytest -q -rfEs -p no:cacheprovider "${@:2}"
+}
+
+# isolated_suite NAME ARGUMENT...: a Python suite with a network, mounts and processes of its own.
+isolated_suite() {
+    suite "$1" unshare --net --mount-proc --pid --fork --kill-child python -m pytest -q -rfEs -p no:cacheprovider "${@:2}"
 }
 
 # Waits for all suites, and fails if one of them has failed.

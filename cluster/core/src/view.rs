@@ -188,6 +188,8 @@ pub enum DegradedReason {
     ClockSkew { node: String, ms: i64 },
     /// This node keeps no more cells: new ones of other nodes are ignored.
     TooManyCells,
+    /// Discovery returns no node of this cluster, not even this one.
+    Discovery,
 }
 
 /// A feature that is off because a live member lacks it.
@@ -309,6 +311,7 @@ impl DegradedReason {
             | Self::KeyTaken { .. }
             | Self::KeyShared { .. }
             | Self::Isolated
+            | Self::Discovery
             | Self::TooManyCells => &[],
         }
     }
@@ -329,6 +332,7 @@ impl DegradedReason {
             Self::ForeignHeartbeats { .. } => "foreign_heartbeats",
             Self::ClockSkew { .. } => "clock_skew",
             Self::TooManyCells => "too_many_cells",
+            Self::Discovery => "discovery",
         }
     }
 }

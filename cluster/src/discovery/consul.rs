@@ -55,15 +55,34 @@ pub(super) async fn look(
     timeout: Duration,
     candidates: &mut Candidates<'_>,
 ) -> Result<Infallible, DiscoveryError> {
-    let mut client = JsonClient::new(agent.ca_pem.as_deref(), timeout)?;
-    if let Some(token) = &agent.token {
-        client = client.with_credential("x-consul-token", token)?;
-    }
+    let client = client(agent, timeout)?;
     tokio::try_join!(
         register(&client, agent, own),
         follow(&client, agent, candidates),
     )
     .map(|(never, _)| never)
+}
+
+pub(super) async fn deregister(
+    agent: &ConsulConfig,
+    own: &Registration,
+    timeout: Duration,
+) -> Result<(), DiscoveryError> {
+    let id = service_id(agent, own);
+    let uri = format!("{}/v1/agent/service/deregister/{id}", agent.address);
+    Ok(client(agent, timeout)?.put(&uri, &Value::Null).await?)
+}
+
+fn client(agent: &ConsulConfig, timeout: Duration) -> Result<JsonClient, DiscoveryError> {
+    let mut client = JsonClient::new(agent.ca_pem.as_deref(), timeout)?;
+    if let Some(token) = &agent.token {
+        client = client.with_credential("x-consul-token", token)?;
+    }
+    Ok(client)
+}
+
+fn service_id(agent: &ConsulConfig, own: &Registration) -> String {
+    format!("{}-{}", agent.service, own.id)
 }
 
 /// Registers this node and renews its check. Fails if the agent no longer knows the check.
@@ -72,7 +91,7 @@ async fn register(
     agent: &ConsulConfig,
     own: &Registration,
 ) -> Result<Infallible, DiscoveryError> {
-    let id = format!("{}-{}", agent.service, own.id);
+    let id = service_id(agent, own);
     let service = json!({
         "ID": id,
         "Name": agent.service,

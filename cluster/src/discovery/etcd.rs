@@ -84,6 +84,47 @@ async fn use_endpoint(
     timeout: Duration,
     candidates: &mut Candidates<'_>,
 ) -> Result<Infallible, DiscoveryError> {
+    let client = sign_in(endpoint, etcd, timeout).await?;
+    let folder = prefix(etcd);
+    tokio::try_join!(
+        register(&client, endpoint, &folder, own),
+        follow(&client, endpoint, &folder, candidates),
+    )
+    .map(|(never, _)| never)
+}
+
+pub(super) async fn deregister(
+    etcd: &EtcdConfig,
+    own: &Registration,
+    timeout: Duration,
+) -> Result<(), DiscoveryError> {
+    let key = json!({"key": BASE64.encode(prefix(etcd) + &own.id)});
+    let mut result = Ok(());
+    for endpoint in &etcd.endpoints {
+        let delete = async {
+            let client = sign_in(endpoint, etcd, timeout).await?;
+            let _: Value = client
+                .post(&format!("{endpoint}/v3/kv/deleterange"), &key)
+                .await?;
+            Ok(())
+        };
+        result = delete.await;
+        if result.is_ok() {
+            break;
+        }
+    }
+    result
+}
+
+fn prefix(etcd: &EtcdConfig) -> String {
+    format!("/services/{}/", etcd.service)
+}
+
+async fn sign_in(
+    endpoint: &str,
+    etcd: &EtcdConfig,
+    timeout: Duration,
+) -> Result<JsonClient, DiscoveryError> {
     let mut client = JsonClient::new(etcd.ca_pem.as_deref(), timeout)?;
     if let Some((name, password)) = &etcd.user {
         let uri = format!("{endpoint}/v3/auth/authenticate");
@@ -91,12 +132,7 @@ async fn use_endpoint(
         let Token { token } = client.post(&uri, &user).await?;
         client = client.with_token(&token)?;
     }
-    let folder = format!("/services/{}/", etcd.service);
-    tokio::try_join!(
-        register(&client, endpoint, &folder, own),
-        follow(&client, endpoint, &folder, candidates),
-    )
-    .map(|(never, _)| never)
+    Ok(client)
 }
 
 async fn register(

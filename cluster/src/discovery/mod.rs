@@ -23,6 +23,7 @@ use cluster_core::config::{
 };
 use ipnet::IpNet;
 use tokio::sync::watch;
+use tokio::task::JoinHandle;
 
 use self::http::HttpError;
 use crate::transport::network::Found;
@@ -39,6 +40,9 @@ const RECOVERED: Duration = Duration::from_secs(60);
 /// The pause after a failure. It doubles with each further one.
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
 const LONGEST_PAUSE: Duration = Duration::from_secs(15);
+
+/// How long a stopping node waits for its registry.
+const DEREGISTRATION_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How this node registers itself.
 #[derive(Clone, Debug)]
@@ -82,17 +86,61 @@ struct Candidates<'a> {
     pause: Duration,
 }
 
+/// Discovery in the background. Dropping it keeps the registration, for a process that takes over.
+#[derive(Debug)]
+pub(crate) struct Discovery {
+    config: DiscoveryConfig,
+    own: Registration,
+    task: JoinHandle<()>,
+}
+
+impl Discovery {
+    pub(crate) fn start(
+        config: DiscoveryConfig,
+        own: Registration,
+        sealer: Sealer,
+        traffic: TrafficCounters,
+        found: watch::Sender<Found>,
+    ) -> Self {
+        let task = tokio::spawn(run(config.clone(), own.clone(), sealer, traffic, found));
+        Self { config, own, task }
+    }
+
+    /// Removes this node from its registry, where a planned stop would otherwise look like a crash.
+    pub(crate) async fn deregister(self) {
+        self.task.abort();
+        let (own, timeout) = (&self.own, self.config.timeout);
+        let removal = async {
+            match &self.config.method {
+                DiscoveryMethod::Consul(agent) => consul::deregister(agent, own, timeout).await,
+                DiscoveryMethod::Etcd(etcd) => etcd::deregister(etcd, own, timeout).await,
+                _ => Ok(()),
+            }
+        };
+        let result = tokio::time::timeout(DEREGISTRATION_TIMEOUT, removal).await;
+        if let Err(error) = result.unwrap_or(Err(DiscoveryError::Reply("timed out"))) {
+            tracing::warn!(%error, "cannot deregister this node; its registration will expire");
+        }
+    }
+}
+
+impl Drop for Discovery {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
 /// Looks for nodes for ever.
-pub(crate) async fn run(
+async fn run(
     config: DiscoveryConfig,
     own: Registration,
     sealer: Sealer,
     traffic: TrafficCounters,
-    found: &watch::Sender<Found>,
+    found: watch::Sender<Found>,
 ) {
     let mut candidates = Candidates {
         allowed: config.allowed.clone(),
-        found,
+        found: &found,
         traffic,
         failed_at: None,
         logged_ignored: false,

@@ -142,16 +142,8 @@ impl Running {
         let keys = ClusterKeys::new("tyr", &[vec![1; 32]], &[]).unwrap();
         let traffic = TrafficCounters::default();
         let counted = traffic.clone();
-        tokio::spawn(async move {
-            run(
-                config,
-                own,
-                Sealer::new(keys, origin(1, 1)),
-                counted,
-                &publisher,
-            )
-            .await;
-        });
+        let sealer = Sealer::new(keys, origin(1, 1));
+        tokio::spawn(run(config, own, sealer, counted, publisher));
         Self { found, traffic }
     }
 

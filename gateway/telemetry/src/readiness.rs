@@ -4,7 +4,7 @@
 //! them. A degraded node stays ready, unless another node has its name or its
 //! key, or its cluster thread does not respond.
 
-use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
 /// A reason why the node is degraded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,13 +40,15 @@ pub enum Degraded {
     ClockSkew,
     /// The other nodes have more counters than this node can keep.
     TooManyCells,
+    /// Discovery returns no node of this cluster, not even this one.
+    Discovery,
     /// The thread that talks to the other nodes does not respond.
     ClusterStalled,
 }
 
 impl Degraded {
     /// All reasons, in the order in which they are listed.
-    pub const ALL: [Degraded; 16] = [
+    pub const ALL: [Degraded; 17] = [
         Degraded::Store,
         Degraded::UsageFile,
         Degraded::Configuration,
@@ -62,11 +64,12 @@ impl Degraded {
         Degraded::ForeignHeartbeats,
         Degraded::ClockSkew,
         Degraded::TooManyCells,
+        Degraded::Discovery,
         Degraded::ClusterStalled,
     ];
 
     /// Reasons that the view of the cluster contains.
-    pub const OF_CLUSTER: [Degraded; 11] = [
+    pub const OF_CLUSTER: [Degraded; 12] = [
         Degraded::Peers,
         Degraded::StreamsBlocked,
         Degraded::NameTaken,
@@ -78,6 +81,7 @@ impl Degraded {
         Degraded::ForeignHeartbeats,
         Degraded::ClockSkew,
         Degraded::TooManyCells,
+        Degraded::Discovery,
     ];
 
     /// The name in `/readyz` and in metrics.
@@ -98,11 +102,12 @@ impl Degraded {
             Degraded::ForeignHeartbeats => "foreign_heartbeats",
             Degraded::ClockSkew => "clock_skew",
             Degraded::TooManyCells => "too_many_cells",
+            Degraded::Discovery => "discovery",
             Degraded::ClusterStalled => "cluster_stalled",
         }
     }
 
-    fn bit(self) -> u16 {
+    fn bit(self) -> u32 {
         1 << self as u8
     }
 }
@@ -114,7 +119,7 @@ pub struct Readiness {
     draining: AtomicBool,
     /// True until the node knows the counts of the other nodes.
     catching_up: AtomicBool,
-    degraded: AtomicU16,
+    degraded: AtomicU32,
 }
 
 impl Readiness {

@@ -8,7 +8,7 @@ use cluster_core::origin::Origin;
 use tokio::net::{TcpListener, UdpSocket};
 use tokio::sync::{mpsc, watch};
 
-use crate::discovery::Registration;
+use crate::discovery::{Discovery, Registration};
 use crate::transport::broker_network::{BrokerInputs, BrokerNetwork, BrokerPorts, broker_address};
 use crate::transport::network::{DatagramSocket, Found, Listener, Network};
 use crate::transport::seal::Sealer;
@@ -32,11 +32,11 @@ pub(super) struct Endpoints {
     pub(super) grpc_port: u16,
     /// The nodes that discovery finds, or that are attached to the brokers.
     pub(super) discovered: watch::Receiver<Found>,
+    pub(super) discovery: Option<Discovery>,
 }
 
 impl Endpoints {
-    /// Uses the node's sockets, and starts discovery if it is configured. It ends with the receiver
-    /// of what it finds.
+    /// Uses the node's sockets, and starts discovery if it is configured.
     pub(super) fn direct(
         config: &ClusterConfig,
         sockets: Sockets,
@@ -50,20 +50,14 @@ impl Endpoints {
             port => port,
         };
         let (publisher, discovered) = watch::channel(None);
-        if let Some(discovery) = config.discovery.clone() {
+        let discovery = config.discovery.clone().map(|discovery| {
             let own = Registration {
                 id: me.node.to_string(),
                 cluster: config.name.clone(),
                 gossip: advertised,
             };
-            let (sealer, traffic) = (sealer.clone(), traffic.clone());
-            tokio::spawn(async move {
-                tokio::select! {
-                    () = publisher.closed() => {}
-                    () = crate::discovery::run(discovery, own, sealer, traffic, &publisher) => {}
-                }
-            });
-        }
+            Discovery::start(discovery, own, sealer.clone(), traffic.clone(), publisher)
+        });
         Ok(Self {
             datagrams: DatagramSocket::Direct(UdpSocket::from_std(sockets.datagrams)?),
             exchanges: Listener::Direct(TcpListener::from_std(sockets.exchanges)?),
@@ -72,6 +66,7 @@ impl Endpoints {
             advertised,
             grpc_port,
             discovered,
+            discovery,
         })
     }
 
@@ -115,6 +110,7 @@ impl Endpoints {
             advertised: SocketAddr::new(broker_address(me.node).into(), ports.gossip),
             grpc_port: ports.links,
             discovered,
+            discovery: None,
         }))
     }
 }

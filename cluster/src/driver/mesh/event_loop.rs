@@ -11,6 +11,7 @@ use cluster_core::lease::LeaseInput;
 use cluster_core::message::{Frame, WireCell};
 use cluster_core::origin::{NodeKey, Origin};
 use cluster_core::reachability::{ExchangeFailure, ProbeOutcome};
+use cluster_core::view::DegradedReason;
 use cluster_core::{ClusterEvent, Command, Core, Diagnosis, Effect, Input, Now};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
@@ -24,6 +25,7 @@ use super::seeds::{OwnAddresses, Seeds};
 use super::sources::{BackgroundResult, DriverEvent, DriverInputs, EventSources};
 use super::{DriverOutputs, Mesh};
 use crate::cell_log::CellLog;
+use crate::discovery::Discovery;
 use crate::driver::DriverRequest;
 use crate::driver::{ClusterClock, LeaseDriver, StoreWorker};
 use crate::entity_log::EntityLog;
@@ -63,6 +65,7 @@ pub(super) struct EventLoop {
     /// The revision of the entity log that was last reported to the core.
     read: u64,
     seeds: Seeds,
+    discovery: Option<Discovery>,
     network: Network,
     sealer: Sealer,
     traffic: TrafficCounters,
@@ -91,12 +94,13 @@ pub(super) async fn begin(
     let (cell_log_writer, logged) =
         CellLogWriter::open(CellLog::new(&parts.data_dir, parts.me)).await;
     let (config, traffic) = (&parts.config, TrafficCounters::default());
-    let endpoints = match sockets {
+    let mut endpoints = match sockets {
         Some(sockets) => Endpoints::direct(config, sockets, parts.me, &sealer, &traffic)?,
         None => Endpoints::through_brokers(config, parts.me)?
             .ok_or_else(|| io::Error::other("no socket is bound"))?,
     };
     let (advertised, grpc_port) = (endpoints.advertised, endpoints.grpc_port);
+    let discovery = endpoints.discovery.take();
     let core = new_core(&parts, &endpoints, logged);
     let (link_events, received_events) = mpsc::channel(FRAMES);
     let network = endpoints.network.clone();
@@ -131,6 +135,7 @@ pub(super) async fn begin(
         entities: parts.entities,
         read: 0,
         seeds,
+        discovery,
         network,
         sealer,
         links: OpenLinks::new(traffic.clone()),
@@ -182,6 +187,9 @@ impl EventLoop {
         tracing::info!("left the cluster");
         if !hands_over {
             finish_leases(&mut self.core, &self.clock, &mut self.leases).await;
+            if let Some(discovery) = self.discovery {
+                discovery.deregister().await;
+            }
             return Ok(self.store_worker);
         }
         let (mut writer, store_worker) = self.into_handover_writer();
@@ -289,6 +297,14 @@ impl EventLoop {
     fn publish(&mut self, sources: &EventSources) {
         let now = self.now();
         let mut view = self.core.view(now);
+        let linked = view
+            .members
+            .iter()
+            .filter(|it| it.link_up)
+            .map(|it| it.address);
+        if self.discovery.is_some() && self.seeds.misses_cluster(linked, now.mono) {
+            view.degraded.push(DegradedReason::Discovery);
+        }
         self.traffic.fill(&mut view.figures);
         view.figures.secret = Some(self.sealer.keys().ring().first().id());
         view.figures.secrets_in_use = sources.datagrams.keys_in_use();

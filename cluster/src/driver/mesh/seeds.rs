@@ -13,6 +13,9 @@ use cluster_core::config::ClusterConfig;
 
 use crate::transport::network::Found;
 
+/// How long a registry may take to list a new node.
+const LISTING_DELAY: Duration = Duration::from_secs(15);
+
 /// The configured `peers`, their addresses, and those of the discovered nodes.
 #[derive(Debug)]
 pub(super) struct Seeds {
@@ -25,6 +28,9 @@ pub(super) struct Seeds {
     discovers: bool,
     /// `None` until the first reply of discovery.
     discovered: Found,
+    /// Since when discovery has returned no node of this cluster.
+    missing_since: Option<Duration>,
+    has_warned: bool,
     /// The number of other nodes.
     most_others: RecentMaximum,
 }
@@ -80,6 +86,8 @@ impl Seeds {
             looking: false,
             discovers,
             discovered: None,
+            missing_since: None,
+            has_warned: false,
             most_others: RecentMaximum::new(match discovers {
                 true => config.forget_after,
                 false => Duration::MAX,
@@ -94,6 +102,29 @@ impl Seeds {
     /// Replaces the discovered addresses.
     pub(super) fn set_discovered(&mut self, found: Found) {
         self.discovered = found;
+    }
+
+    /// Returns true if discovery has returned neither this node nor one of `members` for a while.
+    /// Another member is enough, because a name may list only some seed nodes.
+    pub(super) fn misses_cluster(
+        &mut self,
+        mut members: impl Iterator<Item = SocketAddr>,
+        now: Duration,
+    ) -> bool {
+        let found = self.discovered.as_deref().unwrap_or_default();
+        if found.iter().any(|it| self.own.is(*it)) || members.any(|it| found.contains(&it)) {
+            (self.missing_since, self.has_warned) = (None, false);
+            return false;
+        }
+        let is_overdue = now >= *self.missing_since.get_or_insert(now) + LISTING_DELAY;
+        if is_overdue && !std::mem::replace(&mut self.has_warned, true) {
+            tracing::warn!(
+                address = %self.own.advertised,
+                found = found.len(),
+                "discovery does not return this node: check cluster.discovery"
+            );
+        }
+        is_overdue
     }
 
     /// Returns the lookup to run. `None` if there are no peers or one is in progress.

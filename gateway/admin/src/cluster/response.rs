@@ -445,6 +445,9 @@ fn of_reason(reason: &DegradedReason) -> DegradedResponse {
                 .to_owned()
         }
         DegradedReason::ClockSkew { ms, .. } => format!("its clock is off by {ms} ms"),
+        DegradedReason::Discovery => {
+            "discovery does not return even this node: check cluster.discovery".to_owned()
+        }
         DegradedReason::TooManyCells => {
             "the other nodes have more counters than this node keeps: some are ignored".to_owned()
         }

@@ -223,6 +223,7 @@ async fn every_reason_of_the_cluster_is_told_by_name_and_goes_again() {
             "clock_skew",
             json!(["n2"]),
         ),
+        (DegradedReason::Discovery, "discovery", json!([])),
         (DegradedReason::TooManyCells, "too_many_cells", json!([])),
     ];
     for (reason, word, nodes) in reasons {

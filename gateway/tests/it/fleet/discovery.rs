@@ -1,6 +1,5 @@
-//! Nodes without `peers` find each other by each discovery method, through real servers where there
-//! are some: dnsmasq, etcd, broadcasts and multicasts on a bridge. Kubernetes and Consul are played
-//! by `harness/registry.py`.
+//! Nodes without `peers` find each other through dnsmasq, etcd, Consul, and broadcasts and multicasts
+//! on a bridge. `tests/kubernetes` covers Kubernetes.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -10,15 +9,15 @@ use std::time::Duration;
 use serde_json::json;
 
 use super::Check;
-use crate::harness::Fleet;
 use crate::harness::fleet::{Plan, WHOLE, chat, up_in};
 use crate::harness::process::Process;
 use crate::harness::wait::within;
+use crate::harness::{Ask, Connection, Fleet};
 
 /// Requests that the three nodes allow together.
 const LIMIT: u64 = 30;
 
-/// Files that exist while this does: those of the nodes' namespaces, or of a service account.
+/// Files that exist while this does: those of the nodes' namespaces.
 struct Files(Vec<PathBuf>);
 
 impl Files {
@@ -63,7 +62,11 @@ fn prepared(discovery: &str) -> Fleet {
 }
 
 /// Checks the cluster that nodes form, also while the registry is away, and after it has returned.
-fn judge(name: &'static str, mut fleet: Fleet, registry: impl Fn(&Fleet) -> Option<Process>) {
+fn judge(
+    name: &'static str,
+    mut fleet: Fleet,
+    registry: impl Fn(&Fleet) -> Option<Process>,
+) -> (Option<Process>, Fleet) {
     let mut running = registry(&fleet);
     for node in 0..3 {
         fleet.nodes.push(fleet.launch(node));
@@ -93,8 +96,14 @@ fn judge(name: &'static str, mut fleet: Fleet, registry: impl Fn(&Fleet) -> Opti
     fleet.await_whole();
 
     judge_limit(&fleet, LIMIT);
-    drop(fleet);
-    drop(running);
+    (running, fleet)
+}
+
+fn a_stopped_node_deregisters(fleet: &mut Fleet, registered: impl Fn() -> usize) {
+    assert!(within(WHOLE, || (registered() == 3).then_some(())).is_some());
+    fleet.nodes[2].process.signal("TERM");
+    assert!(fleet.nodes[2].process.wait(WHOLE).is_some(), "it ends");
+    assert_eq!(registered(), 2, "{}", fleet.nodes[2].process.log());
 }
 
 /// The nodes allow `limit` requests together, and not many more.
@@ -161,7 +170,7 @@ fn etcd_has_the_nodes() {
         "discovery: {{enabled: true, type: etcd, etcd_endpoints: ['{client}']}}"
     )];
     let folder = tempfile::tempdir().expect("a folder");
-    judge("by-etcd", fleet, |fleet| {
+    let (_etcd, mut fleet) = judge("by-etcd", fleet, |fleet| {
         let program = Path::new(env!("CARGO_MANIFEST_DIR")).join("../.cache/etcd/usr/bin/etcd");
         let peer = format!("http://{}:2380", fleet.network.outside());
         let mut command = Command::new(program);
@@ -181,10 +190,16 @@ fn etcd_has_the_nodes() {
         command.arg("--data-dir").arg(folder.path().join("data"));
         Some(registry(folder.path(), "etcd", &mut command))
     });
+    let address = (fleet.network.outside(), 2379).into();
+    let all_keys = Ask::post("/v3/kv/range", &json!({"key": "AA==", "range_end": "AA=="}));
+    a_stopped_node_deregisters(&mut fleet, || {
+        let range = Connection::open(address).exchange(&all_keys);
+        range.json()["kvs"].as_array().map_or(0, Vec::len)
+    });
 }
 
 #[test]
-fn a_server_with_the_api_of_consul_has_the_nodes() {
+fn consul_has_the_nodes() {
     let _check = Check::begin("discovery");
     let mut fleet = prepared("");
     let outside = fleet.network.outside();
@@ -192,47 +207,16 @@ fn a_server_with_the_api_of_consul_has_the_nodes() {
         "discovery: {{enabled: true, type: consul, consul_address: '{outside}:8500'}}"
     )];
     let folder = tempfile::tempdir().expect("a folder");
-    judge("by-consul", fleet, |_| {
-        let mut command = python();
-        command.args(["consul", &outside.to_string(), "8500"]);
+    let (_consul, mut fleet) = judge("by-consul", fleet, |_| {
+        let mut command = Command::new("consul");
+        command.args(["agent", "-dev", "-hcl=disable_update_check = true"]);
+        command.args([format!("-bind={outside}"), format!("-client={outside}")]);
         Some(registry(folder.path(), "consul", &mut command))
     });
-}
-
-fn python() -> Command {
-    let mut command = Command::new("python3");
-    command.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/it/harness/registry.py"));
-    command
-}
-
-#[test]
-fn a_server_with_the_api_of_kubernetes_has_the_pods() {
-    const HOST: &str = "kubernetes.default.svc";
-    const ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
-    let _check = Check::begin("discovery");
-    let fleet = prepared("type: kubernetes, k8s_namespace: llm, k8s_label_selector: app=tyr");
-    let outside = fleet.network.outside();
-    let folder = tempfile::tempdir().expect("a folder");
-    let made = rcgen::generate_simple_self_signed(vec![HOST.to_owned()]).expect("a certificate");
-    let (cert, key) = (folder.path().join("cert"), folder.path().join("key"));
-    fs::write(&cert, made.cert.pem()).expect("written");
-    fs::write(&key, made.signing_key.serialize_pem()).expect("written");
-    let account = |name: &str, text: &str| (Path::new(ACCOUNT).join(name), text.to_owned());
-    let _account = Files::write(&[
-        account("token", "the-token\n"),
-        account("ca.crt", &made.cert.pem()),
-    ]);
-    let _hosts = Files::of_nodes(
-        &fleet,
-        "hosts",
-        &format!("127.0.0.1 localhost\n{outside} {HOST}\n"),
-    );
-    judge("by-kubernetes", fleet, |fleet| {
-        let mut command = python();
-        command.args(["kubernetes", &outside.to_string(), "443"]);
-        command.arg(&cert).arg(&key).arg("the-token");
-        command.args((0..3).map(|node| fleet.network.address(node).to_string()));
-        Some(registry(folder.path(), "kubernetes", &mut command))
+    let address = (outside, 8500).into();
+    a_stopped_node_deregisters(&mut fleet, || {
+        let services = Connection::open(address).exchange(&Ask::get("/v1/agent/services"));
+        services.json().as_object().map_or(0, |all| all.len())
     });
 }
 

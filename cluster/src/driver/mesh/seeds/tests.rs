@@ -147,3 +147,25 @@ fn a_node_that_is_no_longer_discovered_counts_for_a_time() {
     assert_eq!(nodes(None, minutes(19)), (3, 0, 0));
     assert_eq!(nodes(None, minutes(30)), (1, 0, 0));
 }
+
+#[test]
+fn discovery_misses_the_cluster_if_it_returns_no_member() {
+    let (own, member) = (own(), at("10.0.0.7:1"));
+    let mut seeds = Seeds::new(&cluster_config("one", own.advertised, own.bound), own);
+    for (seconds, found, misses) in [
+        (0, None, false),
+        (15, None, true),
+        (16, Some(vec![own.advertised]), false),
+        (20, Some(vec![]), false),
+        (35, Some(vec![at("10.0.0.8:1")]), true),
+        (36, Some(vec![member]), false),
+    ] {
+        seeds.set_discovered(found);
+        let now = Duration::from_secs(seconds);
+        assert_eq!(
+            seeds.misses_cluster([member].into_iter(), now),
+            misses,
+            "{seconds}"
+        );
+    }
+}
