@@ -23,6 +23,8 @@ use crate::{headers, limit_headers};
 /// The cost of a request in US dollars.
 pub(crate) const COST: HeaderName = HeaderName::from_static("x-tyr-cost-usd");
 
+const SERVER_TIMING: HeaderName = HeaderName::from_static("server-timing");
+
 /// Builds the head of a relayed response. Answers about stored objects have no account. The
 /// provider's head is not reused, because one received over HTTP/2 cannot be written to an HTTP/1
 /// client.
@@ -93,6 +95,9 @@ fn account_headers(
     if let Some(reservation) = account.reservation() {
         limit_headers::insert(head, reservation, ctx.protocol, now)?;
     }
+    let micros = account.overhead.as_micros();
+    let timing = format!("tyr;dur={}.{:03}", micros / 1_000, micros % 1_000);
+    head.append(SERVER_TIMING, timing.try_into().ok()?);
     if let Some(attempts) = account.shown_attempts() {
         head.insert(ATTEMPTS_HEADER, attempts.try_into().ok()?);
     }

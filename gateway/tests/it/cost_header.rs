@@ -1,6 +1,7 @@
-//! `x-tyr-cost-usd`.
+//! `x-tyr-cost-usd` and `server-timing`.
 
 use std::io::Write;
+use std::time::Instant;
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
@@ -8,7 +9,7 @@ use serde_json::json;
 
 use crate::harness::api::chat;
 use crate::harness::upstream::chat_completion;
-use crate::harness::{Conf, Exchange, Node, Upstream};
+use crate::harness::{Conf, Exchange, Mock, Node, Upstream};
 
 const CHAT: &str = "/v1/chat/completions";
 const JSON: (&str, &str) = ("content-type", "application/json");
@@ -55,5 +56,33 @@ fn a_response_that_is_held_anyway_carries_its_recorded_cost() {
     }
     for record in node.records_exactly(cases.len()) {
         assert_eq!(record.cost_nano_usd, 156_000);
+    }
+}
+
+#[test]
+fn server_timing_leaves_out_the_time_of_the_provider() {
+    let mock = Mock::start();
+    let node = Node::start(&Conf::for_upstream(mock.address));
+    for (path, stream) in [
+        (CHAT, false),
+        (CHAT, true),
+        ("/v1/messages", false),
+        ("/v1/messages", true),
+    ] {
+        let mut body = chat("gpt-4o-mini", 10);
+        body["messages"] = json!([{"role": "user", "content": "[[mock ttft=200 head_first]]"}]);
+        body["stream"] = stream.into();
+        let started = Instant::now();
+        let response = node.post(path, &body);
+        let rest_ms = started.elapsed().as_secs_f64() * 1e3 - 200.0;
+        let timing = response.header("server-timing").expect("a header");
+        let ms: f64 = timing
+            .trim_start_matches("tyr;dur=")
+            .parse()
+            .expect("a number");
+        assert!(
+            ms > 0.0 && ms < rest_ms,
+            "{path} {stream}: {ms} of {rest_ms}"
+        );
     }
 }

@@ -156,6 +156,7 @@ async fn try_choice(
     } = target;
     let live = ctx.live.clone();
     let destination = live.destination(choice.model);
+    let preparing_since = clock::monotonic();
     // The price list may be wrong, so the provider of the last choice decides itself.
     if has_alternative && let Err(error) = outgoing.check_model(destination.model).await {
         return Ok(Err(AttemptError::Untranslatable(error)));
@@ -167,6 +168,7 @@ async fn try_choice(
         Ok(written) => written,
         Err(error) => return Ok(Err(AttemptError::Untranslatable(error))),
     };
+    account.overhead += preparing_since.elapsed();
     if written.body.as_ptr() != outgoing.body.as_ptr() {
         ctx.hold_bytes(written.body.len())?;
     }

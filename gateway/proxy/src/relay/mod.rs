@@ -139,6 +139,7 @@ pub(crate) async fn relay(
         ours_since = clock::monotonic();
     }
     let metered = relay.meter_ahead(coding, events);
+    relay.account.overhead += ours_since.elapsed();
     let account = Some(&*relay.account);
     let head = response::relayed_head(relay.session, account, &parts, events, ctx, now);
     let has_end = events || is_json(&parts.headers);
@@ -147,7 +148,6 @@ pub(crate) async fn relay(
         relay.session.set_keepalive(None);
     }
     relay.write_head(head).await?;
-    relay.account.overhead += ours_since.elapsed();
     if let Some(document) = document {
         return relay.send_whole(document).await;
     }

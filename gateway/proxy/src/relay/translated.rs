@@ -183,6 +183,7 @@ impl ResponseRelay<'_> {
                 meter.on_chunk(&document[before..]);
             }
         }
+        let received_at = clock::monotonic();
         self.end_meter();
         let text = match self.account.request.stream {
             stream if events => {
@@ -192,6 +193,7 @@ impl ResponseRelay<'_> {
             true => translation.document_as_stream(&document),
             false => translation.document(&document),
         };
+        self.account.overhead += received_at.elapsed();
         text.map(Bytes::from).ok_or_else(|| self.refuse(INVALID))
     }
 }
