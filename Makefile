@@ -22,7 +22,7 @@ cluster: ## starts Postgres, three nodes on 127.0.0.1 to 127.0.0.3 and mock-llm;
 test: ## installs what is missing and runs the tests
 	@exec scripts/test
 
-test-system: ## tests packages, images, the Helm chart, upgrades, load balancers, browsers and coding agents (needs root)
+test-system: ## tests packages, images, releases, Kubernetes, Consul, k6, upgrades, load balancers, browsers and coding agents (needs root)
 	@exec scripts/test-system
 
 check: fmt-check lint doc ## formatting, clippy and documentation, all without a warning
@@ -52,7 +52,7 @@ deny: ## licences, sources, duplicates and advisories of the dependencies (insta
 bench: ## CPU time and latency of HTTPS traffic, beside nginx, Pingora and LiteLLM (loadtest/README.md)
 	@exec scripts/bench
 
-k6: ## load scenarios that fail on a broken promise (loadtest/README.md)
+k6: ## installs k6 and runs all its scenarios against three local nodes (docs/load-testing.md)
 	@exec scripts/k6
 
 fuzz: ## fuzzes the parsers, each target for FUZZ_SECONDS (default: 60); installs cargo-fuzz when missing

@@ -1,24 +1,18 @@
-# The image of Tyr, and that of the mock provider as the target "mock-llm". From the root of the repository:
+# The image of Tyr, which also has the mock provider. From the root of the repository:
 #   docker build -f docker/Dockerfile -t tyr .
 #
-# To pack programs that are already built, write their files with docker/image-files, and give their directory in place of
-# the stage "build", which then does not run: --build-context build=Directory
+# To pack programs that are already built, write their files to DIRECTORY/tyr with docker/image-files, and replace
+# the stage "build", which then does not run: --build-context build=DIRECTORY
 FROM rust:1.95-bookworm AS build
 WORKDIR /src
 COPY . .
 RUN scripts/setup-build
+# "quick" compiles several times faster, and its programs are a little slower.
+ARG PROFILE=release
 # The cache keeps what is compiled for the next build.
 RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,target=/src/target \
-    cargo build --release --locked --package gateway --package loadtest --bin tyr --bin mock-llm \
-    && docker/image-files target/release/tyr /tyr \
-    && docker/image-files target/release/mock-llm /mock-llm
-
-FROM scratch AS mock-llm
-COPY --from=build /mock-llm /
-USER 65532:65532
-EXPOSE 9001
-ENTRYPOINT ["mock-llm"]
-CMD ["--listen", "0.0.0.0:9001"]
+    cargo build --profile "$PROFILE" --locked --package gateway --package loadtest --bin tyr --bin mock-llm \
+    && docker/image-files "target/$PROFILE/tyr" "target/$PROFILE/mock-llm" /tyr
 
 FROM scratch AS tyr
 LABEL org.opencontainers.image.title="Tyr" \

@@ -4,8 +4,8 @@
 name: tyr
 
 x-node: &node
-  image: tyr
-  build: {context: .., dockerfile: docker/Dockerfile, target: tyr}
+  image: tyr-demo                     # built once, by the service mock-llm
+  pull_policy: never
   environment:
     TYR_ADMIN_TOKEN: admin-token-for-trying-out
     TYR_CLUSTER_SECRET: a-secret-for-trying-a-cluster-out-0001
@@ -18,6 +18,7 @@ x-node: &node
   restart: unless-stopped
   depends_on:
     postgres: {condition: service_healthy}
+    mock-llm: {condition: service_started}
 
 services:
   # The host name is the name of the node.
@@ -46,8 +47,10 @@ services:
       tyr-3: {condition: service_started, restart: true}
 
   mock-llm:
-    image: mock-llm
-    build: {context: .., dockerfile: docker/Dockerfile, target: mock-llm}
+    image: tyr-demo
+    pull_policy: never
+    build: {context: .., dockerfile: docker/Dockerfile, args: {PROFILE: quick}}
+    entrypoint: [mock-llm, --listen, "0.0.0.0:9001"]
     read_only: true
     restart: unless-stopped
 

@@ -1,26 +1,15 @@
-// Whole answers at a fixed rate: no errors, every answer complete, usage present.
-import { chat, filler, keeps, settings, whole } from './lib.js';
+// Requests without streaming, at a fixed rate.
+import { chat } from './lib/gateway.js';
+import { byTime, fixedRate, scenario } from './lib/scenario.js';
+import { count, number } from './lib/settings.js';
 
-export const options = {
-  scenarios: {
-    unary: {
-      executor: 'constant-arrival-rate',
-      rate: settings.rate,
-      timeUnit: '1s',
-      duration: `${settings.seconds}s`,
-      preAllocatedVUs: 64,
-      maxVUs: 256,
-    },
-  },
-  thresholds: {
-    promises_broken: ['rate==0'],
-    http_req_failed: ['rate==0'],
-    checks: ['rate==1'],
-    dropped_iterations: ['count==0'],
-  },
-  summaryTrendStats: ['min', 'med', 'p(99)', 'p(99.9)', 'max'],
-};
+const seconds = count('SECONDS', 30);
+const run = scenario({ name: 'unary', load: fixedRate(number('RATE', 1, 0.01), seconds), axis: byTime(seconds) });
 
-export default function () {
-  keeps(chat(filler, false), whole);
+export const { options, handleSummary } = run;
+export { probe as setup } from './lib/probe.js';
+
+/** @param {import('./lib/probe.js').Model} model */
+export default function (model) {
+  run.measure(model, chat(model, false));
 }

@@ -5,6 +5,7 @@
 
 use std::io::Write;
 use std::net::SocketAddr;
+use std::num::NonZeroU32;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
@@ -31,6 +32,9 @@ struct Args {
     /// Milliseconds between two output tokens.
     #[arg(long, default_value_t = 0)]
     token_ms: u64,
+    /// Output tokens per second of a stream.
+    #[arg(long, conflicts_with = "token_ms")]
+    tokens_per_second: Option<NonZeroU32>,
     /// Output tokens per response.
     #[arg(long, default_value_t = 20)]
     tokens: u64,
@@ -83,7 +87,10 @@ async fn run(args: Args) -> anyhow::Result<()> {
     let address = listener.local_addr()?;
     let mock = Mock::new(Options {
         ttft: Duration::from_millis(args.ttft_ms),
-        token_interval: Duration::from_millis(args.token_ms),
+        token_interval: match args.tokens_per_second {
+            Some(rate) => Duration::from_secs(1) / rate.get(),
+            None => Duration::from_millis(args.token_ms),
+        },
         tokens: args.tokens,
         error_rate: args.error_rate,
         error_status: args.error_status,

@@ -70,7 +70,6 @@ fn a_good_provider_keeps_every_promise() {
     let mock = Mock::start("");
     mock.keeps(&UNARY);
     mock.keeps(&STREAMING);
-    mock.keeps(&["limits", "--limit", "20", "--requests", "20"]);
 }
 
 #[test]
@@ -79,29 +78,6 @@ fn broken_answers_are_noticed() {
     Mock::start("no_usage").breaks(&UNARY, "no usage");
     Mock::start("no_done").breaks(&STREAMING, "not in [DONE]");
     Mock::start("cut_after=5").breaks(&STREAMING, "the response ended");
-}
-
-#[test]
-fn limits_are_judged_by_the_exact_number_and_by_retry_after() {
-    let burst = ["limits", "--limit", "15", "--requests", "20"];
-    Mock::start("status=429 retry_after=1 times=5").keeps(&burst);
-    Mock::start("status=429 retry_after=1 times=4").breaks(&burst, "16 admitted, the limit is 15");
-    Mock::start("status=429 times=5").breaks(&burst, "retry-after");
-}
-
-#[test]
-fn several_nodes_are_asked_in_turn_and_judged_together() {
-    let refusing = Mock::start("status=429 retry_after=1");
-    let mut both = Mock::start("");
-    both.base = format!("{},{}", refusing.base, both.base);
-    let burst = |limit| {
-        let burst = ["cluster", "--requests", "20", "--rate", "100"];
-        [&burst[..], &["--slack", "1", "--limit", limit]].concat()
-    };
-    both.keeps(&burst("10"));
-    both.keeps(&burst("9"));
-    both.breaks(&burst("8"), "10 admitted by 2 nodes, expected 7..=9");
-    both.breaks(&burst("13"), "10 admitted by 2 nodes, expected 11..=14");
 }
 
 #[test]

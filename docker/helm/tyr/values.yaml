@@ -1,14 +1,17 @@
 # docs/kubernetes.md describes these values. `helm install` refuses unknown names and wrong types.
 
+kind: StatefulSet                     # or Deployment: no volumes; needs tyr.cluster.enabled
 replicaCount: 1                       # more than one needs tyr.cluster.enabled
 
 image:
   repository: tyr
   tag: ""                             # default: the appVersion of the chart
+  digest: ""                          # sha256:…; takes precedence over the tag
   pullPolicy: IfNotPresent
 imagePullSecrets: []
 
 fullnameOverride: ""                  # name of all objects; default: the release, with "-tyr" unless it contains "tyr"
+commonLabels: {}                      # for all objects and pods
 
 storage:
   mode: sqlite                        # sqlite | postgres; a cluster needs postgres
@@ -77,6 +80,24 @@ envFrom: []                           # [{secretRef: {name: my-secret}}]
 volumes: []
 volumeMounts: []
 
+initContainers: []
+extraContainers: []
+
+configCheck:                          # a job runs `tyr check --resolve` before each installation and upgrade
+  enabled: true
+  podAnnotations: {}
+
+mockLlm:                              # adds the model "mock" of the providers mock-a and mock-b (docs/load-testing.md)
+  enabled: false
+  firstTokenMs: 300
+  tokensPerSecond: 50
+  tokens: 200                         # of a response, unless the request allows fewer
+  errorPercent: 0                     # of the requests to mock-a
+  errorStatus: 503
+  resources:
+    requests: {cpu: 100m, memory: 64Mi}
+    limits: {memory: 512Mi}
+
 service:                              # for clients
   type: ClusterIP
   port: 8080
@@ -106,6 +127,10 @@ podDisruptionBudget:
 shutdownDelaySeconds: 10
 terminationGracePeriodSeconds: 90
 
+minReadySeconds: 0
+updateStrategy: {}                    # default: one pod at a time; a Deployment starts the new pod first
+
+priorityClassName: ""
 affinity: {}                          # default: pods prefer different machines
 topologySpreadConstraints: []         # default: pods prefer different zones
 nodeSelector: {}

@@ -137,3 +137,5 @@ pip() { :; }       # downloads packages
 cargo() { :; }     # builds for minutes
 docker() { :; }    # needs images
 kubectl() { :; }   # needs a cluster of machines
+helm() { :; }      # runs in tests/kubernetes
+k6() { :; }        # runs in tests/kubernetes and loadtest/tests

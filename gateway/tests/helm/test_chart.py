@@ -1,9 +1,9 @@
-"""The Helm chart: rendered by Helm's own engine, checked against the schemas of Kubernetes, and run."""
+"""The Helm chart: what Helm renders. `tests/kubernetes` installs it."""
 
+import functools
 import json
 import os
 import re
-import shutil
 import subprocess
 import textwrap
 from collections.abc import Iterator
@@ -11,7 +11,6 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-import helm_python as helm
 import kubernetes_validate  # type: ignore[import-untyped]
 import pytest
 import yaml
@@ -70,7 +69,9 @@ MONITORED: Values = {
     "prometheusRule": {"enabled": True},
 }
 SCALED: Values = {"autoscaling": {"enabled": True}}
-# Without a search, as the nodes of the test have no Kubernetes to ask.
+MOCKED: Values = {"mockLlm": {"enabled": True}}
+CONFIGURED: Values = {"tyr": {"config": {"teams": [{"name": "search"}]}}}
+DEPLOYMENT: Values = {"kind": "Deployment"}
 STATIC: Values = {"tyr": {"cluster": {"discovery": {"enabled": False, "bindPort": 0}}}}
 
 
@@ -89,23 +90,28 @@ def nested(path: str, value: object) -> Values:
     return {name: nested(rest, value) if rest else value}
 
 
-def manifests(values: Values, folder: Path = CHART) -> list[Values]:
-    with helm.Chart.load(folder) as chart:
-        files = chart.render(values, name="tyr", namespace="ai")
-    texts = [text for name, text in files.items() if not name.endswith("NOTES.txt")]
-    read = (
-        yaml.load_all(text, yaml.CSafeLoader) for text in texts
-    )  # in C: ten times as fast
-    return [found for documents in read for found in documents if found]
+@functools.cache
+def helm(command: str, values: str) -> subprocess.CompletedProcess[str]:
+    words = ["helm", *command.split(), str(CHART), "--namespace=ai", "--values=-"]
+    return subprocess.run(
+        words, input=values, check=False, capture_output=True, text=True
+    )
+
+
+def manifests(values: Values) -> list[Values]:
+    done = helm("template tyr", json.dumps(values))
+    assert done.returncode == 0, done.stderr
+    return [found for found in yaml.load_all(done.stdout, yaml.CSafeLoader) if found]
 
 
 def rendered(values: Values) -> Values:
     """The objects by kind, and some parts that tests look at often."""
     objects: Values = {}
     for found in manifests(values):
-        headless = found["metadata"]["name"].endswith("-headless")
-        objects["Headless" if headless else found["kind"]] = found
-    objects["Pod"] = objects["StatefulSet"]["spec"]["template"]
+        suffix = found["metadata"]["name"].partition("-")[2]
+        objects[f"{suffix} {found['kind']}".strip()] = found
+    objects["Headless"] = objects["headless Service"]
+    objects["Pod"] = objects[values.get("kind", "StatefulSet")]["spec"]["template"]
     objects["Container"] = objects["Pod"]["spec"]["containers"][0]
     objects["Configuration"] = yaml.safe_load(objects["ConfigMap"]["data"]["tyr.yaml"])
     return objects
@@ -123,24 +129,28 @@ def at(objects: Values, path: str) -> Any:
 
 
 def refusal(values: Values) -> str:
-    with pytest.raises(helm.HelmError) as refused:
-        manifests(values)
-    return str(refused.value)
+    done = helm("template tyr", json.dumps(values))
+    assert done.returncode != 0
+    return done.stderr
 
 
 # Objects
 
 
-def test_autoscaling_keeps_the_running_nodes(tmp_path: Path) -> None:
-    # Without a cluster `lookup` finds nothing, so its result is put in its place.
-    chart = shutil.copytree(CHART, tmp_path / "tyr")
-    template = chart / "templates/statefulset.yaml"
-    lookup = 'lookup "apps/v1" "StatefulSet" .Release.Namespace $name'
-    running = 'dict "spec" (dict "replicas" 5)'
-    template.write_text(template.read_text().replace(lookup, running))
-    for folder, replicas in [(chart, 5), (CHART, None)]:
-        objects = {it["kind"]: it for it in manifests(merged(CLUSTER, SCALED), folder)}
-        assert at(objects, "StatefulSet.spec.replicas") == replicas
+def test_all_objects_have_the_common_labels() -> None:
+    # A parent chart passes `enabled` on.
+    values = merged(SCENARIOS["everything"], {"commonLabels": LABELS, "enabled": True})
+    assert {it["metadata"]["labels"].get("team") for it in manifests(values)} == {"ai"}
+
+
+def test_only_nodes_are_behind_the_service() -> None:
+    objects = rendered(SCENARIOS["everything"])
+    selector = at(objects, "Service.spec.selector").items()
+    for other in ("check Job", "mock-a Deployment"):
+        assert (
+            not selector
+            <= at(objects, f"{other}.spec.template.metadata.labels").items()
+        )
 
 
 def documented() -> Values:
@@ -155,22 +165,22 @@ SCENARIOS: dict[str, Values] = {
     "one node": {},
     "cluster": CLUSTER,
     "manual": documented(),
-    "everything": merged(CLUSTER, MONITORED, SCALED),
+    "everything": merged(CLUSTER, MONITORED, SCALED, MOCKED, CONFIGURED),
+    "deployment": merged(CLUSTER, DEPLOYMENT, SCALED),
 }
 
 
 def test_helm_finds_no_fault() -> None:
     for values in SCENARIOS.values():
-        report = helm.lint(CHART, values, strict=True)
-        assert [found for found in report["messages"] if found["severity"] > 1] == []
+        done = helm("lint --strict", json.dumps(values))
+        assert done.returncode == 0, done.stdout
 
 
-@pytest.mark.parametrize("version", ["1.27", kubernetes_validate.latest_version()])
 @pytest.mark.parametrize("scenario", SCENARIOS)
-def test_kubernetes_knows_every_field(scenario: str, version: str) -> None:
+def test_the_oldest_kubernetes_knows_every_field(scenario: str) -> None:
     for found in manifests(SCENARIOS[scenario]):
         if not found["apiVersion"].startswith("monitoring.coreos.com/"):
-            kubernetes_validate.validate(found, version, strict=True)
+            kubernetes_validate.validate(found, "1.27", strict=True)
 
 
 def test_alerts_find_the_nodes() -> None:
@@ -277,6 +287,8 @@ BROKER: Values = {
         }
     }
 }
+MOCK = "mock-a Deployment.spec.template.spec.containers.0"
+SIDECAR = {"name": "proxy", "image": "proxy"}
 SECRETS = "Pod.spec.volumes.1.projected.sources"
 
 
@@ -288,6 +300,24 @@ def search(kind: str, **fields: object) -> Values:
 
 # fmt: off
 CHANGES = [
+    Change("kind", "Deployment", "HorizontalPodAutoscaler.spec.scaleTargetRef.kind", given=SCALED),
+    Change("image.digest", "sha256:" + "a" * 64, "Container.image", "tyr:0.3.0@sha256:" + "a" * 64),
+    Change("commonLabels", LABELS, "Pod.metadata.labels.team", "ai"),
+    Change("priorityClassName", "high", "Pod.spec.priorityClassName"),
+    Change("minReadySeconds", 30, "StatefulSet.spec.minReadySeconds"),
+    Change("updateStrategy", {"type": "OnDelete"}, "StatefulSet.spec.updateStrategy"),
+    Change("updateStrategy", {"type": "Recreate"}, "Deployment.spec.strategy", given=DEPLOYMENT),
+    Change("initContainers", [SIDECAR], "Pod.spec.initContainers"),
+    Change("extraContainers", [SIDECAR], "Pod.spec.containers.1", SIDECAR),
+    Change("configCheck.enabled", False, "check Job", ..., CONFIGURED),
+    Change("configCheck.podAnnotations", LABELS, "check Job.spec.template.metadata.annotations", given=CONFIGURED),
+    Change("mockLlm.enabled", True, f"{MOCK}.command", ["mock-llm"]),
+    Change("mockLlm.firstTokenMs", 9, f"{MOCK}.args.2", "--ttft-ms=9", MOCKED),
+    Change("mockLlm.tokensPerSecond", 9, f"{MOCK}.args.3", "--tokens-per-second=9", MOCKED),
+    Change("mockLlm.tokens", 9, f"{MOCK}.args.4", "--tokens=9", MOCKED),
+    Change("mockLlm.errorPercent", 25, f"{MOCK}.args.5", "--error-rate=0.25", MOCKED),
+    Change("mockLlm.errorStatus", 429, f"{MOCK}.args.6", "--error-status=429", MOCKED),
+    Change("mockLlm.resources", {"requests": {"cpu": "4"}}, f"{MOCK}.resources.requests.cpu", "4", MOCKED),
     Change("replicaCount", 5, "StatefulSet.spec.replicas"),
     Change("image.repository", "registry.example/tyr", "Container.image", "registry.example/tyr:0.3.0"),
     Change("image.tag", "9.9.9", "Container.image", "tyr:9.9.9"),
@@ -435,6 +465,7 @@ def test_a_wrong_type_is_refused_by_its_path(value: str) -> None:
         ({"replicas": 3}, "'replicas' not allowed"),
         ({"postgresql": {"enabled": True}}, "/postgresql/enabled"),
         ({"replicaCount": 3}, "replicaCount: "),
+        (DEPLOYMENT, "kind: "),
         (SCALED, "autoscaling.enabled: "),
         ({"storage": {"mode": "postgres"}}, "postgresql.external.host: "),
         (merged(CLUSTER, {"storage": {"mode": "sqlite"}}), "storage.mode: "),
@@ -493,69 +524,8 @@ ACCEPTED: dict[str, Values] = {
 @pytest.mark.parametrize("scenario", ACCEPTED)
 def test_the_node_accepts_its_configuration(scenario: str, tmp_path: Path) -> None:
     objects = rendered(ACCEPTED[scenario])
-    (tmp_path / "tyr.yaml").write_text(objects["ConfigMap"]["data"]["tyr.yaml"])
+    for name, text in objects["ConfigMap"]["data"].items():
+        (tmp_path / name).write_text(text)
     command = [str(TYR), "check", "--conf", str(tmp_path)]
     done = subprocess.run(command, check=False, capture_output=True, text=True)
     assert (done.stdout, done.returncode) == ("", 0)
-
-
-def lay_out(values: Values, folder: Path) -> None:
-    """Writes the files that the pods of the chart see, and what the Kubernetes API knows of them."""
-    objects = rendered(values)
-    for name in ("config", "secrets", "serviceaccount"):
-        (folder / name).mkdir()
-    for name, text in objects["ConfigMap"]["data"].items():
-        (folder / "config" / name).write_text(text)
-    for volume in objects["Pod"]["spec"]["volumes"]:
-        for source in volume.get("projected", {}).get("sources", []):
-            for item in source["secret"]["items"]:
-                secret = "a-secret-of-32-or-more-characters-0001"
-                (folder / "secrets" / item["path"]).write_text(secret)
-    pods = [
-        {
-            "metadata": {"uid": f"{pod}", "labels": at(objects, "Pod.metadata.labels")},
-            "status": {"phase": "Running", "podIP": f"10.1.0.{pod}"},
-        }
-        for pod in range(1, 4)
-    ]
-    (folder / "api.json").write_text(
-        json.dumps({"role": objects.get("Role"), "pods": pods})
-    )
-    (folder / "serviceaccount/token").write_text("token")
-    request = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -subj /CN=kubernetes"
-    extensions = [
-        "subjectAltName=DNS:kubernetes.default.svc",
-        "basicConstraints=CA:FALSE",
-    ]
-    subprocess.run(
-        [
-            *request.split(),
-            *(word for extension in extensions for word in ("-addext", extension)),
-            *("-keyout", folder / "api.key", "-out", folder / "serviceaccount/ca.crt"),
-        ],
-        check=True,
-        capture_output=True,
-    )
-
-
-@pytest.mark.parametrize(
-    ("nodes", "values"),
-    [
-        (1, nested("tyr.encryptionKeySecret.name", "tyr-encryption")),
-        (3, merged(CLUSTER, STATIC)),
-        (3, CLUSTER),
-    ],
-    ids=["one node", "by the headless service", "by the Kubernetes API"],
-)
-def test_nodes_become_ready(nodes: int, values: Values, tmp_path: Path) -> None:
-    lay_out(values, tmp_path)
-    apart = ["unshare", "--net", "--mount-proc", "--pid", "--fork", "--kill-child"]
-    done = subprocess.run(
-        [*apart, HERE / "pods.sh", tmp_path, str(nodes)],
-        check=False,
-        capture_output=True,
-        text=True,
-        timeout=150,
-        env={**os.environ, "TYR_BIN": str(TYR)},
-    )
-    assert done.returncode == 0, done.stdout + done.stderr

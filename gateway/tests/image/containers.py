@@ -71,26 +71,21 @@ class Image:
     config: dict[str, Any]
 
 
-def build(targets: dict[str, Path], folder: Path) -> dict[str, Image]:
-    """Builds targets of docker/Dockerfile from their programs, without the stage that compiles these."""
+def build(tyr: Path, mock: Path, folder: Path) -> Image:
+    """Builds docker/Dockerfile from these programs, without the stage that compiles them."""
     store = [f"--root={folder}/store", f"--runroot={folder}/run"]
     buildah: Command = ["buildah", "--storage-driver=vfs", *store]
-    images = {}
     (folder / "empty").mkdir()
-    for target, program in targets.items():
-        run(ROOT / "docker/image-files", program, folder / "files" / target)
-        options = [
-            f"--file={ROOT}/docker/Dockerfile",
-            f"--build-context=build={folder}/files",
-            f"--target={target}",
-            f"--tag={target}",
-        ]
-        run(*buildah, "build", "--isolation=chroot", *options, folder / "empty")
-        container = run(*buildah, "from", "--pull-never", target)
-        root = Path(run(*buildah, "mount", container))
-        about = json.loads(run(*buildah, "inspect", "--type=image", target))
-        images[target] = Image(root, about["OCIv1"]["config"])
-    return images
+    run(ROOT / "docker/image-files", tyr, mock, folder / "files/tyr")
+    options = [
+        f"--file={ROOT}/docker/Dockerfile",
+        f"--build-context=build={folder}/files",
+        "--tag=tyr",
+    ]
+    run(*buildah, "build", "--isolation=chroot", *options, folder / "empty")
+    container = run(*buildah, "from", "--pull-never", "tyr")
+    about = json.loads(run(*buildah, "inspect", "--type=image", "tyr"))
+    return Image(Path(run(*buildah, "mount", container)), about["OCIv1"]["config"])
 
 
 def enter_network(containers: list[str], others: list[str], hosts: Path) -> None:
@@ -127,10 +122,12 @@ def container(
     image: Image,
     volumes: dict[str, Path],
     environment: dict[str, str],
+    arguments: list[str] | None = None,
+    hostname: str | None = None,
 ) -> Command:
     """The command that runs an image in the network `name`, with a root that is read-only."""
     steps: list[Command] = [
-        ["hostname", name],
+        ["hostname", hostname or name],
         ["mount", "--bind", image.root, image.root],
     ]
     for target, source in {"/proc": Path("/proc"), **volumes}.items():
@@ -150,7 +147,7 @@ def container(
         *("setpriv", "--clear-groups", "--no-new-privs"),
         *("unshare", f"--root={image.root}", f"--wd={config.get('WorkingDir', '/')}"),
         *(f"--setgid={group}", f"--setuid={user}"),
-        *(*config["Entrypoint"], *config["Cmd"]),
+        *(arguments or config["Entrypoint"] + config["Cmd"]),
     ]
     script = " && ".join(shlex.join(map(str, step)) for step in [*steps, command])
     return ["ip", "netns", "exec", name, "unshare", "--uts", "sh", "-c", script]

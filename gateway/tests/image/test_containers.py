@@ -1,4 +1,4 @@
-"""The images of docker/Dockerfile as the services of docker/compose.yaml.
+"""The image of docker/Dockerfile as the services of docker/compose.yaml.
 
 Debian's Postgres, HAProxy and Prometheus run in place of those images that come from a registry.
 """
@@ -32,8 +32,11 @@ from containers import (
 )
 
 DOCKER = ROOT / "docker"
-SERVICES: dict[str, Any] = json.loads(run("yq", ".services", DOCKER / "compose.yaml"))
-OURS = [name for name, service in SERVICES.items() if "build" in service]
+COMPOSE = run(
+    "docker-compose", "-f", DOCKER / "compose.yaml", "config", "--format=json"
+)
+SERVICES: dict[str, Any] = json.loads(COMPOSE)["services"]
+OURS = [name for name, service in SERVICES.items() if service["image"] == "tyr-demo"]
 NODES = [name for name in OURS if name != "mock-llm"]
 PROMETHEUS = ROOT / ".cache/prometheus/usr/bin"
 
@@ -47,17 +50,14 @@ def folder() -> Iterator[Path]:
 
 
 @pytest.fixture(scope="session")
-def images(folder: Path) -> dict[str, Image]:
+def image(folder: Path) -> Image:
     built = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target"), "debug")
-    programs = {
-        "tyr": Path(os.environ.get("TYR_BIN", built / "tyr")),
-        "mock-llm": Path(os.environ.get("MOCK_BIN", built / "mock-llm")),
-    }
-    return build(programs, folder)
+    tyr = Path(os.environ.get("TYR_BIN", built / "tyr"))
+    return build(tyr, Path(os.environ.get("MOCK_BIN", built / "mock-llm")), folder)
 
 
 @pytest.fixture(scope="session")
-def cluster(images: dict[str, Image], folder: Path) -> Iterator[None]:
+def cluster(image: Image, folder: Path) -> Iterator[None]:
     """Every service but Grafana."""
     hosts = folder / "hosts"
     enter_network(OURS, [name for name in SERVICES if name not in OURS], hosts)
@@ -65,21 +65,26 @@ def cluster(images: dict[str, Image], folder: Path) -> Iterator[None]:
         start_postgres(stack, folder)
         for name in OURS:
             service = SERVICES[name]
-            image = images[service["build"]["target"]]
             volumes = {"/etc/hosts": hosts}
             for volume in service.get("volumes", []):
-                source, target, *_ = volume.split(":")
-                volumes[target] = DOCKER / source
-                if not source.startswith("."):
+                target = volume["target"]
+                volumes[target] = Path(volume["source"])
+                if volume["type"] == "volume":
                     volumes[target] = folder / name
                     new_volume(folder / name, image.root / target[1:])
-            command = container(name, image, volumes, service.get("environment", {}))
+            command = container(
+                name,
+                image,
+                volumes,
+                service.get("environment", {}),
+                service["entrypoint"],
+            )
             stack.enter_context(process(command, folder / f"{name}.log"))
         for node in NODES:
             await_answer(f"http://{node}:9091/readyz")
 
         [volume] = SERVICES["haproxy"]["volumes"]
-        command = ["haproxy", "-db", "-f", DOCKER / volume.split(":")[0]]
+        command = ["haproxy", "-db", "-f", volume["source"]]
         stack.enter_context(process(command, folder / "haproxy.log"))
         await_answer("http://haproxy/v1/models", 401)
         start_prometheus(stack, folder)
@@ -160,25 +165,23 @@ def has_data(query: str) -> bool:
         return bool(json.load(answer)["data"]["result"])
 
 
-def test_the_image_has_no_shell(images: dict[str, Image]) -> None:
-    for name, image in images.items():
-        assert os.listdir(image.root / "usr/bin") == [name]
-        assert not (image.root / "bin").exists()
+def test_the_image_has_no_shell(image: Image) -> None:
+    assert sorted(os.listdir(image.root / "usr/bin")) == ["mock-llm", "tyr"]
+    assert not (image.root / "bin").exists()
 
 
-def test_what_the_compose_file_names_exists() -> None:
-    volumes = json.loads(run("yq", ".volumes", DOCKER / "compose.yaml"))
+def test_compose_builds_one_image_and_finds_its_files() -> None:
+    [builder] = [it for it in SERVICES.values() if "build" in it]
+    assert builder["build"]["args"] == {"PROFILE": "quick"}
     for service in SERVICES.values():
         for volume in service.get("volumes", []):
-            source = volume.split(":")[0]
-            assert source in volumes or (DOCKER / source).exists(), source
-        assert set(service.get("depends_on", [])) <= set(SERVICES)
+            assert volume["type"] == "volume" or Path(volume["source"]).exists()
 
 
-def test_the_nodes_are_one_cluster(images: dict[str, Image], cluster: None) -> None:
+def test_the_nodes_are_one_cluster(image: Image, cluster: None) -> None:
     token = SERVICES["tyr-1"]["environment"]["TYR_ADMIN_TOKEN"]
     inside = ["ip", "netns", "exec", "tyr-1", "env", f"TYR_ADMIN_TOKEN={token}"]
-    status = run(*inside, images["tyr"].root / "usr/bin/tyr", "cluster", "status")
+    status = run(*inside, image.root / "usr/bin/tyr", "cluster", "status")
     assert re.findall(r"^(\S+) +up ", status, re.MULTILINE) == NODES, status
 
 

@@ -67,6 +67,8 @@ def test_the_tarball_runs(packages: Path, tmp_path: Path) -> None:
     tyr = only(tmp_path, "tyr-*/tyr")
     sample = tyr.with_name("conf") / "quickstart.yaml"
     assert run(tyr, "check", "--conf", sample) == ""
+    assert run(tyr.with_name("mock-llm"), "--version").startswith("mock-llm ")
+    assert "smoke" in run("k6", "inspect", tyr.with_name("k6") / "smoke.js")
 
 
 def test_the_debian_package_has_a_service_and_keeps_changed_files(
@@ -76,6 +78,7 @@ def test_the_debian_package_has_a_service_and_keeps_changed_files(
     run("dpkg-deb", "--raw-extract", package, tmp_path)
     binary = tmp_path / "usr/bin/tyr"
     version = run(binary, "--version").split()[1]
+    assert version in run(binary.with_name("mock-llm"), "--version")
     assert run("dpkg-deb", "--field", package, "Version").strip() == version
     assert run(binary, "check", "--conf", tmp_path / "etc/tyr/tyr.yaml") == ""
     for path in (tmp_path / "DEBIAN/conffiles").read_text().split():

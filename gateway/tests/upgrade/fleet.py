@@ -1,4 +1,4 @@
-"""What both upgrades have in common: a network with a Postgres, the mock provider, and clients that never pause."""
+"""What the upgrades with systemd and Kubernetes have in common: a network with a Postgres, the mock provider, and clients that never pause."""
 
 import json
 import subprocess
@@ -11,7 +11,7 @@ from pathlib import Path
 
 from programs import KEY, ROOT, binary, eventually, get
 
-PODS = ROOT / "gateway/tests/helm/pods.sh"
+NETWORK = ROOT / "gateway/tests/upgrade/network.sh"
 GATEWAY = "10.1.0.254"
 ADDRESSES = ["10.1.0.1", "10.1.0.2", "10.1.0.3"]
 
@@ -31,15 +31,15 @@ ENTITIES = {
 }
 
 
-def pods(script: str) -> None:
-    """Runs a script with the functions of pods.sh."""
-    command = ["bash", "-c", f"source {PODS}; {script}"]
+def network(script: str) -> None:
+    """Runs a script with the functions of network.sh."""
+    command = ["bash", "-c", f"source {NETWORK}; {script}"]
     subprocess.run(command, check=True, stdin=subprocess.DEVNULL, timeout=60)
 
 
 def start_servers() -> None:
     """Everything but the nodes."""
-    pods(f"start_network {len(ADDRESSES)}; start_postgres >/run/postgres.log")
+    network(f"start_network {len(ADDRESSES)}; start_postgres >/run/postgres.log")
     mock = [str(binary("MOCK_BIN", "mock-llm")), "--listen", f"{GATEWAY}:9001"]
     with Path("/run/mock.log").open("w") as log:
         subprocess.Popen(mock, stdout=log, stderr=log)

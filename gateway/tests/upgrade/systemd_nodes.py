@@ -76,7 +76,7 @@ def main(folder: Path) -> None:
         for number, address in enumerate(fleet.ADDRESSES, 1):
             hosts.write(f"{address} tyr-{number}\n")
             hosts.flush()
-            fleet.pods(f"add_host tyr-{number} {address}")
+            fleet.network(f"add_host tyr-{number} {address}")
             machine = Machine(f"tyr-{number}", folder, f"tyr-{number}")
             ends.callback(machine.end)
             machines[address] = machine

@@ -58,10 +58,6 @@ def test_machines_with_systemd(tmp_path: Path) -> None:
     run_apart("systemd_nodes.py", tmp_path)
 
 
-def test_pods_of_the_chart(tmp_path: Path) -> None:
-    run_apart("kubernetes_pods.py", tmp_path)
-
-
 def test_defaults_leave_time_to_drain() -> None:
     schema = json.loads((ROOT / "conf/tyr.schema.json").read_text())
     server = schema["properties"]["server"]["default"]

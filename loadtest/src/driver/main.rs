@@ -1,4 +1,4 @@
-//! The binary `load-driver`: runs the checks of the k6 scripts where k6 is not available.
+//! The binary `load-driver`: the load of benchmarks, at rates that k6 cannot send from one core.
 //!
 //! Duration and number of requests are bounded. The exit code is 1 if a check fails. With a fixed
 //! rate, latency is measured from the time at which a request was due, so the delays of a stalled
@@ -112,38 +112,6 @@ enum Scenario {
         #[command(flatten)]
         load: OverloadArgs,
     },
-    /// Exceed a request limit; exactly the limit must be admitted, the rest needs `retry-after`.
-    Limits {
-        #[command(flatten)]
-        at: TargetArgs,
-        /// Request limit of the key per window.
-        #[arg(long, default_value_t = 50)]
-        limit: u64,
-        /// Number of requests.
-        #[arg(long, default_value_t = 200)]
-        requests: u64,
-        #[arg(long, default_value_t = 32)]
-        in_flight: usize,
-    },
-    /// Exceed a limit that several nodes share; `--target` lists the nodes, separated by commas.
-    Cluster {
-        #[command(flatten)]
-        at: TargetArgs,
-        /// Request limit of the key per window, for all nodes together.
-        #[arg(long, default_value_t = 50)]
-        limit: u64,
-        #[arg(long, default_value_t = 200)]
-        requests: u64,
-        /// Requests per second to all nodes; by default, the run takes ten seconds.
-        #[arg(long)]
-        rate: Option<u64>,
-        /// Allowed admissions above the limit; by default, the requests of 150 ms, because an
-        /// admission may take that long to reach all nodes.
-        #[arg(long)]
-        slack: Option<u64>,
-        #[arg(long, default_value_t = 64)]
-        in_flight: usize,
-    },
 }
 
 fn main() -> anyhow::Result<ExitCode> {
@@ -188,36 +156,5 @@ async fn run(scenario: Scenario) -> anyhow::Result<Report> {
         )
         .await),
         Scenario::Overload { at, load } => Ok(overload::run(target(&at)?, load.offered()).await),
-        Scenario::Limits {
-            at,
-            limit,
-            requests,
-            in_flight,
-        } => {
-            let requests = requests.min(MAX_REQUESTS);
-            Ok(scenarios::limits(target(&at)?, limit, requests, in_flight.max(1)).await)
-        }
-        Scenario::Cluster {
-            at,
-            limit,
-            requests,
-            rate,
-            slack,
-            in_flight,
-        } => {
-            let bases = at.target.split(',');
-            let targets = bases.map(|base| Target::new(base, &at.key, &at.model));
-            let targets = targets.collect::<anyhow::Result<Vec<Target>>>()?;
-            let requests = requests.min(MAX_REQUESTS);
-            let rate = rate.unwrap_or(requests.div_ceil(10)).max(1);
-            let shared = scenarios::SharedLimit {
-                limit,
-                requests,
-                rate,
-                slack: slack.unwrap_or((rate * 3).div_ceil(20)),
-                in_flight: in_flight.max(1),
-            };
-            Ok(scenarios::cluster(&targets, shared).await)
-        }
     }
 }

@@ -61,10 +61,6 @@ impl Report {
         }
     }
 
-    pub(crate) fn admitted(&self) -> u64 {
-        self.admitted
-    }
-
     /// Returns true if there were requests and no check failed.
     pub(crate) fn kept(&self) -> bool {
         self.broken == 0 && self.requests > 0

@@ -1,3 +1,24 @@
+{{- /* The files of /etc/tyr, which a node merges. */ -}}
+{{- define "tyr.configFiles" -}}
+tyr.yaml: |
+  {{- include "tyr.config" . | nindent 2 }}
+{{- if .Values.mockLlm.enabled }}
+mock-llm.yaml: |
+  providers:
+    {{- range list "mock-a" "mock-b" }}
+    - name: {{ . }}
+      kind: openai
+      base_url: http://{{ include "tyr.fullname" $ }}-{{ . }}:9001/v1
+      allow_private_addresses: true
+      keys: [{name: main, value: any-value-for-the-mock}]
+    {{- end }}
+  models:
+    - {name: mock-model, provider: mock-a, price: {input: 0.1, output: 0.4}}
+    - {name: mock-model, provider: mock-b, price: {input: 0.1, output: 0.4}}
+    - {name: mock, choices: [mock-a/mock-model, mock-b/mock-model]}
+{{- end }}
+{{- end -}}
+
 {{- /* The node's configuration. */ -}}
 {{- define "tyr.config" -}}
 {{- toYaml (mergeOverwrite (include "tyr.generatedConfig" . | fromYaml) (deepCopy .Values.tyr.config)) -}}
@@ -67,7 +88,9 @@ broker:
   auth_token: file./run/secrets/tyr/broker-token
 {{- else }}
 {{- $discovery := include "tyr.discovery" $ }}
-peers: {{ .peers | default (ternary list (list (printf "%s:%v" $pods .gossip.port)) (ne $discovery "")) | toJson }}
+{{- /* A search for other pods must not split the release into nodes that each grant the whole limit. */}}
+{{- $mayMissPods := or (not $discovery) .discovery.k8sNamespace .discovery.k8sLabelSelector .discovery.dnsNames }}
+peers: {{ .peers | default (ternary list (list (printf "%s:%v" $pods .gossip.port)) (not $mayMissPods)) | toJson }}
 {{- if $discovery }}
 {{- with .discovery }}
 discovery:

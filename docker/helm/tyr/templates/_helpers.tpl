@@ -11,6 +11,10 @@ app.kubernetes.io/instance: {{ .Release.Name }}
 {{- end -}}
 
 {{- define "tyr.labels" -}}
+{{- mergeOverwrite (deepCopy .Values.commonLabels) (include "tyr.ownLabels" . | fromYaml) | toYaml -}}
+{{- end -}}
+
+{{- define "tyr.ownLabels" -}}
 {{ include "tyr.selectorLabels" . }}
 app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
 app.kubernetes.io/managed-by: {{ .Release.Service }}
@@ -47,4 +51,27 @@ cluster-secret: {name: {{ $cluster.existingSecret }}, key: {{ $cluster.secretKey
 {{- if and $cluster.enabled (eq $cluster.type "broker") $cluster.broker.existingSecret }}
 broker-token: {name: {{ $cluster.broker.existingSecret }}, key: {{ $cluster.broker.authTokenKey }}}
 {{- end }}
+{{- end -}}
+
+{{- /*
+spec.replicas of the nodes; empty if it is left to the autoscaler.
+
+Kubernetes scales to one pod when the last manager of the field removes it. So after a switch to autoscaling, the field
+keeps its current value until server-side apply has passed it to the autoscaler.
+*/ -}}
+{{- define "tyr.replicas" -}}
+{{- if not .Values.autoscaling.enabled -}}
+  {{- .Values.replicaCount -}}
+{{- else -}}
+  {{- with lookup "apps/v1" .Values.kind .Release.Namespace (include "tyr.fullname" .) -}}
+    {{- $applied := false -}}
+    {{- $scaled := false -}}
+    {{- range .metadata.managedFields -}}
+      {{- $applied = or $applied (and (hasPrefix "helm" .manager) (eq .operation "Apply")) -}}
+      {{- $scaled = or $scaled (eq (get . "subresource") "scale") -}}
+    {{- end -}}
+    {{- $omitted := dig "annotations" "tyr/replicas" "" .metadata -}}
+    {{- if not (or $omitted (and $applied $scaled)) }}{{ .spec.replicas }}{{ end -}}
+  {{- end -}}
+{{- end -}}
 {{- end -}}

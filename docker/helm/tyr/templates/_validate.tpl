@@ -44,6 +44,9 @@
   {{- if gt (int .Values.replicaCount) 1 -}}
     {{- $problems = append $problems "replicaCount: more than one node needs tyr.cluster.enabled, or each has limits of its own" -}}
   {{- end -}}
+  {{- if eq .Values.kind "Deployment" -}}
+    {{- $problems = append $problems "kind: a Deployment needs tyr.cluster.enabled, because its pods keep no data and overlap in an update" -}}
+  {{- end -}}
   {{- if .Values.autoscaling.enabled -}}
     {{- $problems = append $problems "autoscaling.enabled: needs tyr.cluster.enabled" -}}
   {{- end -}}

@@ -4,6 +4,4 @@ kind: ConfigMap
 metadata:
   name: {{ include "tyr.fullname" . }}
   labels: {{- include "tyr.labels" . | nindent 4 }}
-data:
-  tyr.yaml: |
-    {{- include "tyr.config" . | nindent 4 }}
+data: {{- include "tyr.configFiles" . | nindent 2 }}

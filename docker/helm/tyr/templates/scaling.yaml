@@ -1,5 +1,5 @@
 {{- $name := include "tyr.fullname" . -}}
-{{- $least := int (ternary .Values.autoscaling.minReplicas .Values.replicaCount .Values.autoscaling.enabled) -}}
+{{- $least := int (include "tyr.minReplicas" .) -}}
 {{- if and .Values.podDisruptionBudget.enabled (gt $least 1) -}}
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -21,7 +21,7 @@ metadata:
   name: {{ $name }}
   labels: {{- include "tyr.labels" $ | nindent 4 }}
 spec:
-  scaleTargetRef: {apiVersion: apps/v1, kind: StatefulSet, name: {{ $name }}}
+  scaleTargetRef: {apiVersion: apps/v1, kind: {{ $.Values.kind }}, name: {{ $name }}}
   minReplicas: {{ .minReplicas }}
   maxReplicas: {{ .maxReplicas }}
   metrics:

@@ -19,8 +19,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ $name }}-headless
-  labels: {{- include "tyr.labels" . | nindent 4 }}
-    app.kubernetes.io/component: headless
+  labels: {{- set (include "tyr.labels" . | fromYaml) "app.kubernetes.io/component" "headless" | toYaml | nindent 4 }}
 spec:
   clusterIP: None
   publishNotReadyAddresses: true        # nodes find each other before they are ready

@@ -191,7 +191,8 @@ fn etcd_has_the_nodes() {
         Some(registry(folder.path(), "etcd", &mut command))
     });
     let address = (fleet.network.outside(), 2379).into();
-    let all_keys = Ask::post("/v3/kv/range", &json!({"key": "AA==", "range_end": "AA=="}));
+    let all_keys = Ask::post("/v3/kv/range", &json!({"key": "AA==", "range_end": "AA=="}))
+        .without("authorization");
     a_stopped_node_deregisters(&mut fleet, || {
         let range = Connection::open(address).exchange(&all_keys);
         range.json()["kvs"].as_array().map_or(0, Vec::len)

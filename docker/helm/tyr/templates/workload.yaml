@@ -1,29 +1,37 @@
 {{- $name := include "tyr.fullname" . -}}
-{{- $secrets := include "tyr.secrets" . | fromYaml -}}
+{{- $replicas := include "tyr.replicas" . -}}
+{{- $isStateful := eq .Values.kind "StatefulSet" -}}
 apiVersion: apps/v1
-kind: StatefulSet
+kind: {{ .Values.kind }}
 metadata:
   name: {{ $name }}
   labels: {{- include "tyr.labels" . | nindent 4 }}
+  {{- if not $replicas }}
+  annotations: {tyr/replicas: autoscaler}
+  {{- end }}
 spec:
+  {{- with $replicas }}
+  replicas: {{ . }}
+  {{- end }}
+  {{- with .Values.minReadySeconds }}
+  minReadySeconds: {{ . }}
+  {{- end }}
+  {{- if $isStateful }}
   serviceName: {{ $name }}-headless
-  {{- if not .Values.autoscaling.enabled }}
-  replicas: {{ .Values.replicaCount }}
-  {{- else }}
-  {{- with lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
-  # The current number. If an upgrade removed the field, Kubernetes would scale down to one pod.
-  replicas: {{ .spec.replicas }}
-  {{- end }}
-  {{- end }}
   # After an outage of everything, a node may need the others before it is ready. Updates are still one by one.
   podManagementPolicy: Parallel
+  {{- with .Values.updateStrategy }}
+  updateStrategy: {{- toYaml . | nindent 4 }}
+  {{- end }}
+  {{- else }}
+  strategy: {{ .Values.updateStrategy | default (dict "rollingUpdate" (dict "maxSurge" 1 "maxUnavailable" 0)) | toJson }}
+  {{- end }}
   selector:
     matchLabels:
       {{- include "tyr.selectorLabels" . | nindent 6 }}
   template:
     metadata:
-      labels:
-        {{- mergeOverwrite (deepCopy .Values.podLabels) (include "tyr.selectorLabels" . | fromYaml) | toYaml | nindent 8 }}
+      labels: {{- include "tyr.podLabels" (list . "tyr") | nindent 8 }}
       annotations:
         # Restarts the pods when a section changes that a node reads at its start. It reloads the others by itself.
         checksum/config: {{ pick (include "tyr.config" . | fromYaml) "server" "store" "retention" "catalogue" "cluster" | toYaml | sha256sum }}
@@ -33,25 +41,17 @@ spec:
     spec:
       serviceAccountName: {{ include "tyr.serviceAccountName" . }}
       automountServiceAccountToken: {{ eq (include "tyr.discovery" .) "kubernetes" }}
-      {{- with .Values.imagePullSecrets }}
-      imagePullSecrets: {{- toYaml . | nindent 8 }}
-      {{- end }}
+      {{- include "tyr.podSettings" . | nindent 6 }}
       # SIGTERM starts the drain: readiness fails, the node accepts requests for server.shutdown_delay more, and those in
       # flight have server.drain_grace to end. So there is no preStop hook.
       terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
-      securityContext: {{- toYaml .Values.podSecurityContext | nindent 8 }}
+      {{- with .Values.initContainers }}
+      initContainers: {{- toYaml . | nindent 8 }}
+      {{- end }}
       containers:
         - name: tyr
-          image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
-          imagePullPolicy: {{ .Values.image.pullPolicy }}
           args: [serve, --conf, /etc/tyr]
-          workingDir: /var/lib/tyr
-          {{- with .Values.env }}
-          env: {{- toYaml . | nindent 12 }}
-          {{- end }}
-          {{- with .Values.envFrom }}
-          envFrom: {{- toYaml . | nindent 12 }}
-          {{- end }}
+          {{- include "tyr.nodeEnvironment" . | nindent 10 }}
           ports:
             - {name: http, containerPort: 8080}
             - {name: health, containerPort: 9091}
@@ -75,34 +75,14 @@ spec:
             periodSeconds: 2
             timeoutSeconds: 2
             failureThreshold: 2
-          resources: {{- toYaml .Values.resources | nindent 12 }}
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: {drop: [ALL]}
-            seccompProfile: {type: RuntimeDefault}
-          volumeMounts:
-            - {name: config, mountPath: /etc/tyr, readOnly: true}
-            - {name: data, mountPath: /var/lib/tyr}
-            {{- if $secrets }}
-            - {name: secrets, mountPath: /run/secrets/tyr, readOnly: true}
-            {{- end }}
-            {{- with .Values.volumeMounts }}
-            {{- toYaml . | nindent 12 }}
-            {{- end }}
-      volumes:
-        - name: config
-          configMap: {name: {{ $name }}}
-        {{- if $secrets }}
-        - name: secrets
-          projected:
-            sources:
-              {{- range $file, $secret := $secrets }}
-              - secret: {name: {{ $secret.name }}, items: [{key: {{ $secret.key }}, path: {{ $file }}}]}
-              {{- end }}
-        {{- end }}
-        {{- with .Values.volumes }}
+        {{- with .Values.extraContainers }}
         {{- toYaml . | nindent 8 }}
+        {{- end }}
+      volumes:
+        - {name: config, configMap: {name: {{ $name }}}}
+        {{- include "tyr.sharedVolumes" . | indent 8 }}
+        {{- if not $isStateful }}
+        - {name: data, emptyDir: {sizeLimit: {{ .Values.storage.persistence.size }}}}
         {{- end }}
       affinity:
         {{- with .Values.affinity }}
@@ -124,12 +104,7 @@ spec:
           whenUnsatisfiable: ScheduleAnyway
           labelSelector: {matchLabels: {{ include "tyr.selectorLabels" . | fromYaml | toJson }}}
         {{- end }}
-      {{- with .Values.nodeSelector }}
-      nodeSelector: {{- toYaml . | nindent 8 }}
-      {{- end }}
-      {{- with .Values.tolerations }}
-      tolerations: {{- toYaml . | nindent 8 }}
-      {{- end }}
+  {{- if $isStateful }}
   volumeClaimTemplates:
     - metadata: {name: data}
       spec:
@@ -138,3 +113,4 @@ spec:
         {{- with .Values.storage.persistence.storageClass }}
         storageClassName: {{ . }}
         {{- end }}
+  {{- end }}

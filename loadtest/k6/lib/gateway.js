@@ -1,0 +1,119 @@
+// Sends requests to the gateway, and reads its responses.
+import http from 'k6/http';
+import { settings } from './settings.js';
+
+/**
+ * @typedef {{path: string, body: Record<string, unknown>}} Request
+ * @typedef {{input: number, output: number}} Tokens
+ * @typedef {object} Result
+ * @property {'served' | 'refused' | 'failed'} outcome
+ * @property {string} detail the provider and model that served the request, or why none did
+ * @property {import('k6/http').Response} response
+ * @property {Tokens} tokens
+ * @property {boolean} isStream
+ */
+
+export const PROMPT = 'Describe the sea in plain words, and go on for as long as you may. '.repeat(4);
+
+// Limits, budgets and load shedding. All other errors are failures.
+const REFUSALS = [402, 429, 503, 529];
+
+/**
+ * @param {{outputBound: string}} model
+ * @param {boolean} stream
+ * @returns {Request}
+ */
+export function chat(model, stream, content = PROMPT, maxTokens = settings.maxTokens) {
+  const body = { messages: [{ role: 'user', content }], [model.outputBound]: maxTokens };
+  const streaming = stream ? { stream, stream_options: { include_usage: true } } : {};
+  return { path: '/v1/chat/completions', body: { ...body, ...streaming } };
+}
+
+const parameters = {
+  headers: {
+    authorization: `Bearer ${settings.key}`,
+    'content-type': 'application/json',
+    'x-tyr-attempts': '1',
+  },
+  timeout: settings.timeout,
+};
+
+/** @param {string} path */
+export const get = (path) => http.get(settings.nodes[0] + path, parameters);
+
+/**
+ * @param {Request} request
+ * @returns {Result}
+ */
+export function send({ path, body }, node = 0) {
+  const version = path === '/v1/messages' ? { 'anthropic-version': '2023-06-01' } : undefined;
+  const headers = { ...parameters.headers, ...version };
+  const text = JSON.stringify({ model: settings.model, ...body });
+  const response = http.post(settings.nodes[node] + path, text, { ...parameters, headers });
+  const isStream = String(response.headers['Content-Type']).startsWith('text/event-stream');
+  const parts = isStream ? significantEvents(String(response.body)) : [parse(String(response.body))];
+  const tokens = tokensOf(parts);
+  const problem = problemOf(response, parts, isStream) ?? (tokens.output ? undefined : 'no output tokens reported');
+  const lastChoice = response.headers['X-Tyr-Attempts']?.split(', ').pop()?.replace(/ \S+ \S+$/, '');
+  const unserved = REFUSALS.includes(response.status) ? 'refused' : 'failed';
+  const detail = problem ?? lastChoice ?? settings.model;
+  return { outcome: problem ? unserved : 'served', detail, response, tokens, isStream };
+}
+
+/**
+ * @typedef {object} Part a response or an event, of OpenAI or Anthropic
+ * @property {{code?: string, type?: string}} [error]
+ * @property {Record<string, number>} [usage]
+ * @property {Part} [message]
+ */
+
+/**
+ * @param {string} text
+ * @returns {Part}
+ */
+function parse(text) {
+  try {
+    return JSON.parse(text) ?? {};
+  } catch {
+    return {};
+  }
+}
+
+/**
+ * Usage and errors are at the ends of a stream. Parsing all events would limit the load that k6 can send.
+ * @param {string} body
+ */
+function significantEvents(body) {
+  const lines = body.split('\n').filter((line) => line.startsWith('data:'));
+  return [...lines.slice(0, 1), ...lines.slice(-4)].map((line) => parse(line.slice('data:'.length)));
+}
+
+/** @param {Part[]} parts */
+function tokensOf(parts) {
+  const most = (/** @type {string} */ name) =>
+    Math.max(0, ...parts.map((part) => (part.message ?? part).usage?.[name] ?? 0));
+  const cached = most('cache_read_input_tokens') + most('cache_creation_input_tokens');
+  return {
+    input: most('prompt_tokens') || most('input_tokens') + cached,
+    output: most('completion_tokens') || most('output_tokens'),
+  };
+}
+
+/**
+ * @param {import('k6/http').Response} response
+ * @param {Part[]} parts
+ * @param {boolean} isStream
+ */
+function problemOf(response, parts, isStream) {
+  const error = parts.find((part) => part.error)?.error;
+  const code = error?.code ?? error?.type;
+  // Without addresses, so that equal errors are counted together.
+  if (response.status === 0) return response.error.split(': ').pop();
+  if (response.status !== 200) {
+    const limit = REFUSALS.includes(response.status) && response.headers['X-Tyr-Limit'];
+    return [response.status, code, limit].filter(Boolean).join(' ');
+  }
+  if (error) return `error in the response: ${code}`;
+  const hasEnded = !isStream || /data: ?\[DONE\]|"message_stop"/.test(String(response.body).slice(-1000));
+  return hasEnded && !response.error ? undefined : 'incomplete response';
+}

@@ -1,0 +1,169 @@
+// What all scenarios share: the spending cap, metrics, thresholds and the report.
+import { check } from 'k6';
+import exec from 'k6/execution';
+import { Counter, Rate, Trend } from 'k6/metrics';
+import { send } from './gateway.js';
+import { html } from './html.js';
+import { cost, reportedCost } from './probe.js';
+import { count, number, settings } from './settings.js';
+import { summarize, text } from './summary.js';
+
+/**
+ * @typedef {import('./probe.js').Model} Model
+ * @typedef {object} Axis the horizontal axis of the charts
+ * @property {string} title
+ * @property {string[]} labels
+ * @property {() => number} step the index of the label for a request that starts now
+ * @typedef {object} Plan
+ * @property {string} name
+ * @property {import('k6/options').Scenario} load
+ * @property {Axis} axis
+ * @property {number} [largestBody] in bytes, if requests differ in size
+ * @property {Record<string, import('k6/options').Threshold[]>} [thresholds]
+ * @property {(data: import('./summary.js').Data) => string} [conclusion]
+ */
+
+const outcomes = { served: new Counter('served'), refused: new Counter('refused'), failed: new Counter('failed') };
+const failedOver = new Counter('failed_over');
+const unserved = new Rate('unserved');
+const firstToken = new Trend('time_to_first_token', true);
+const responseTime = new Trend('response_time', true);
+const overhead = new Trend('gateway_overhead', true);
+const tokenRate = new Trend('tokens_per_second');
+const inputTokens = new Counter('input_tokens');
+const outputTokens = new Counter('output_tokens');
+const spent = new Counter('cost_usd');
+const capReached = new Counter('spending_cap_reached');
+
+const CHARTED = [...Object.values(outcomes), failedOver, firstToken, responseTime, overhead, tokenRate];
+// Prose has about four bytes per token, and source code about three.
+const BYTES_PER_TOKEN = 2.5;
+
+export const elapsedSeconds = () => (Date.now() - exec.scenario.startTime) / 1000;
+export const currentNode = () => exec.scenario.iterationInTest % settings.nodes.length;
+
+/** @type {Axis} */
+export const byNode = {
+  title: 'Node',
+  labels: settings.nodes.map((url) => url.replace(/^.*(\/\/|@)/, '')),
+  step: currentNode,
+};
+
+/**
+ * @param {number} seconds
+ * @returns {Axis}
+ */
+export function byTime(seconds) {
+  const width = Math.ceil(seconds / 30);
+  return {
+    title: 'Seconds since the start',
+    labels: Array.from({ length: Math.ceil(seconds / width) }, (_, step) => String(step * width)),
+    step: () => Math.floor(elapsedSeconds() / width),
+  };
+}
+
+/**
+ * Enough clients for responses of ten seconds. k6 drops requests while it starts more.
+ * @param {number} rate
+ */
+export const clientsFor = (rate) => count('CLIENTS', Math.min(500, 10 + 10 * rate));
+
+/**
+ * @param {number} rate requests per second
+ * @param {number} seconds
+ * @returns {import('k6/options').Scenario}
+ */
+export const fixedRate = (rate, seconds) => ({
+  executor: 'constant-arrival-rate',
+  rate: Math.round(rate * 100),
+  timeUnit: '100s',
+  duration: `${seconds}s`,
+  preAllocatedVUs: clientsFor(rate),
+});
+
+/** @param {Plan} plan */
+export function scenario(plan) {
+  // k6 summarizes a tagged series only if `thresholds` names it.
+  const series = CHARTED.flatMap(({ name }) => plan.axis.labels.map((_, step) => [`${name}{step:${step}}`, []]));
+  const thresholds = {
+    ...Object.fromEntries(series),
+    served: ['count>0'],
+    unserved: [`rate<=${number('MAX_UNSERVED_PERCENT', 1) / 100}`],
+    time_to_first_token: [`p(95)<=${number('MAX_FIRST_TOKEN_MS', 10_000)}`],
+    gateway_overhead: [`p(95)<=${number('MAX_OVERHEAD_MS', 50)}`],
+    dropped_iterations: ['count==0'],
+    spending_cap_reached: ['count==0'],
+    ...plan.thresholds,
+  };
+  return {
+    options: {
+      scenarios: { [plan.name]: { gracefulStop: settings.timeout, ...plan.load } },
+      setupTimeout: '10m',
+      summaryTrendStats: ['count', 'med', 'p(95)', 'p(99)', 'max'],
+      thresholds,
+    },
+
+    /**
+     * Sends the one request of an iteration.
+     * @param {Model} model
+     * @param {import('./gateway.js').Request} request
+     */
+    measure(model, request) {
+      enforceCap(model, plan.largestBody ?? JSON.stringify(request.body).length);
+      const step = Math.min(plan.axis.step(), plan.axis.labels.length - 1);
+      const result = send(request, currentNode());
+      record(model, result, { step: String(step) });
+      return result;
+    },
+
+    /** @param {import('./summary.js').Data} data */
+    handleSummary(data) {
+      // The probe has failed, and said why.
+      if (!data.setup_data) return {};
+      const summary = summarize(plan, data);
+      const file = __ENV.REPORT || `tyr-report-${plan.name}.html`;
+      return { stdout: `${text(summary)}\nReport: ${file}\n\n`, [file]: html(summary) };
+    },
+  };
+}
+
+/**
+ * Clients share nothing but the number of the iteration, so each request counts with its highest possible cost.
+ * @param {Model} model
+ * @param {number} bytes
+ */
+function enforceCap(model, bytes) {
+  const highest = cost({ input: bytes / BYTES_PER_TOKEN, output: settings.maxTokens }, model.price);
+  if (model.probeUsd + (exec.scenario.iterationInTest + 1) * highest > settings.maxUsd) {
+    capReached.add(1);
+    exec.test.abort(`further requests could exceed the spending cap of $${settings.maxUsd}: raise MAX_USD`);
+  }
+}
+
+/**
+ * @param {Model} model
+ * @param {import('./gateway.js').Result} result
+ * @param {Record<string, string>} tags
+ */
+function record(model, result, tags) {
+  const { outcome, detail, tokens, response } = result;
+  outcomes[outcome].add(1, { ...tags, detail });
+  unserved.add(outcome !== 'served');
+  // Checks are the only series of the summary whose names need not be known in advance.
+  check(outcome, { [`${outcome} ${detail.replace(/:+/g, ':')}`]: (it) => it === 'served' });
+  if (outcome !== 'served') return;
+
+  failedOver.add(Number(detail !== model.choice), tags);
+  inputTokens.add(tokens.input);
+  outputTokens.add(tokens.output);
+  spent.add(reportedCost(result) || cost(tokens, model.price));
+  const { sending, waiting, receiving, duration } = response.timings;
+  responseTime.add(duration, tags);
+  const timing = /\btyr;dur=([\d.]+)/.exec(response.headers['Server-Timing'] ?? '');
+  if (timing) overhead.add(Number(timing[1]), tags);
+  if (result.isStream) {
+    // Tyr holds the head of a stream until its first token.
+    firstToken.add(sending + waiting, tags);
+    if (tokens.output > 1 && receiving > 0) tokenRate.add(((tokens.output - 1) * 1000) / receiving, tags);
+  }
+}
