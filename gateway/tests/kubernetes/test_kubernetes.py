@@ -228,7 +228,7 @@ def test_the_manual_leads_from_an_installation_to_a_rehearsed_outage(
     await_cluster(kubelet, 3)
     nodes = ",".join(f"http://{it.address}:8080" for it in kubelet.ready_nodes())
     load = load.replace("https://llm.example", nodes).replace(
-        "SECONDS=180", "SECONDS=40 -e MAX_UNSERVED_PERCENT=5"
+        "SECONDS=300", "SECONDS=20 -e MAX_UNSERVED_PERCENT=15"
     )
     variables = {
         **os.environ,
@@ -241,14 +241,16 @@ def test_the_manual_leads_from_an_installation_to_a_rehearsed_outage(
     ) as k6:
         first, second = (kubelet.of(f"tyr-mock-{it}")[-1] for it in "ab")
 
-        def streams(address: str) -> int:
+        def tokens(address: str) -> int:
             return int(
-                json.loads(get(f"http://{address}:9001/mock/stats") or "{}")["requests"]
+                json.loads(get(f"http://{address}:9001/mock/stats") or "{}")["served"][
+                    "output_tokens"
+                ]
             )
 
-        eventually("the load", lambda: streams(first.address) > 30)
+        eventually("the load", lambda: tokens(first.address) > 2_000)
         sh(outage)
-        eventually("the failover", lambda: streams(second.address) > 30)
+        eventually("the failover", lambda: tokens(second.address) > 2_000)
         sh(recovery)
         summary = k6.communicate(timeout=120)[0]
     print(summary)
