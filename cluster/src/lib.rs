@@ -47,6 +47,7 @@ mod log_throttle;
 mod node;
 mod outbound_proxy;
 mod record;
+mod refusal_log;
 mod retention;
 mod root_certificates;
 mod status;
@@ -87,12 +88,15 @@ pub use node::{
     Node, NodeConfig, Predecessor, StandaloneStore, StoreConfig, copy_store, open_store, start,
 };
 pub use outbound_proxy::{InvalidProxy, OutboundProxy, ProxyRules};
+pub use record::RefusingLimit;
 pub use record::{
     AttemptDetails, Basis, EndReason, ModelUsage, OBJECT_TEXT_BYTES, StoredObject, UnknownWord,
     UsageDetails, UsageRecord,
 };
+pub use refusal_log::RefusalLog;
 pub use retention::Retention;
 pub use status::{NodeStatus, StatusSnapshot};
+pub use store::search::{LatencySample, RequestFilter};
 pub use store::{
     CounterFilter, CounterPeriod, CounterUsage, ObjectQuery, PasswordSource, PostgresConfig,
     PostgresUrlError, ReconciliationQuery, StoreCopySummary, StoredUsage, SummaryQuery, SummaryRow,

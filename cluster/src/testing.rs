@@ -141,7 +141,7 @@ pub(crate) fn details(tier: &str) -> UsageDetails {
         speed: Some("fast".to_owned()),
         inference_geo: Some("us".to_owned()),
         models: Vec::new(),
-        attempts: Vec::new(),
+        ..UsageDetails::default()
     };
     let usage = Usage {
         input: 3,
@@ -150,6 +150,8 @@ pub(crate) fn details(tier: &str) -> UsageDetails {
     };
     details.add("image-1", &usage, NanoUsd(5));
     details.add_attempt(AttemptDetails {
+        began_ms: None,
+        error: None,
         provider: "openai".to_owned(),
         model: "gpt".to_owned(),
         credential: "main".to_owned(),
@@ -183,7 +185,6 @@ pub(crate) fn newest(limit: u32) -> UsageQuery<'static> {
     UsageQuery {
         limit,
         older_than: None,
-        key: None,
     }
 }
 

@@ -1,6 +1,8 @@
 //! Reads usage records and totals from the store, for reports.
 
+use crate::store::search::{self, LatencySample, RequestFilter, Search};
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -10,12 +12,13 @@ use crate::error::StoreError;
 use crate::record::{Basis, UsageRecord};
 use crate::retention::Retention;
 use crate::store::{
-    KeyFilter, ReconciliationQuery, Store, StoredUsage, SummaryQuery, UsagePage, UsageQuery,
-    UsageSummary, first_request_id,
+    ReconciliationQuery, SqlStore, Store, StoredUsage, SummaryQuery, UsagePage, UsageQuery,
+    UsageSummary, first_request_id, refusals,
 };
 
-/// Maximum number of records searched for one page of a virtual key, well under a second's work.
-const KEY_SCAN: u32 = 50_000;
+/// The records that a search looks at in one statement, and its time for one page.
+const SEARCH_WINDOW: u64 = 10_000;
+const SEARCH_FOR: Duration = Duration::from_millis(400);
 
 /// Number of records that are read at once to add up a day.
 const DAY_PAGE: u32 = 2_000;
@@ -79,20 +82,53 @@ impl UsageLog {
         self.store.usage(request_id)
     }
 
-    /// Reads at most `limit` records, newest first. `older_than` is the `next` of the previous
-    /// page; `key` restricts the records to one virtual key.
-    pub fn recent(
-        &self,
-        limit: u32,
-        older_than: Option<&str>,
-        key: Option<&str>,
-    ) -> Result<UsagePage, StoreError> {
-        let scan = KEY_SCAN;
-        self.store.recent_usage(UsageQuery {
+    /// Reads at most `limit` records, newest first. `older_than` is the `next` of the previous page.
+    pub fn recent(&self, limit: u32, older_than: Option<&str>) -> Result<UsagePage, StoreError> {
+        self.store.recent_usage(UsageQuery { limit, older_than })
+    }
+
+    /// Searches for a short time. So a page may be short or empty, and still have a `next`.
+    pub fn search(&self, filter: &RequestFilter, limit: u32) -> Result<UsagePage, StoreError> {
+        Search {
+            store: self.sql()?,
+            filter,
             limit,
-            older_than,
-            key: key.map(|name| KeyFilter { name, scan }),
-        })
+            window: SEARCH_WINDOW,
+            deadline: Instant::now() + SEARCH_FOR,
+        }
+        .run()
+    }
+
+    /// Reads the next records of a period, oldest first. `after` is the id of the previous one.
+    pub fn oldest(
+        &self,
+        period: &Range<Timestamp>,
+        after: Option<&str>,
+    ) -> Result<Vec<UsageRecord>, StoreError> {
+        let first = first_request_id(period.start);
+        search::oldest(
+            self.sql()?,
+            after.unwrap_or(&first),
+            &first_request_id(period.end),
+            DAY_PAGE.into(),
+        )
+    }
+
+    /// Reads the times of a sample of the successful requests of a period.
+    pub fn latencies(&self, period: &Range<Timestamp>) -> Result<Vec<LatencySample>, StoreError> {
+        search::latencies(self.sql()?, period)
+    }
+
+    /// Reads the latest refusal of each budget.
+    pub fn budget_refusals(&self, since: Timestamp) -> Result<Vec<UsageRecord>, StoreError> {
+        refusals::by_budget(self.sql()?, since)
+    }
+
+    pub(crate) fn sql(&self) -> Result<&dyn SqlStore, StoreError> {
+        let unsupported = || std::io::Error::other("the store is no database");
+        self.store
+            .sql()
+            .ok_or_else(|| StoreError::failed("search requests", unsupported()))
     }
 
     /// Returns the number of records.
@@ -124,7 +160,7 @@ impl UsageLog {
             if begun.elapsed() > DAY_FOR {
                 return Ok(usage);
             }
-            let page = self.recent(DAY_PAGE, Some(&older_than), None)?;
+            let page = self.recent(DAY_PAGE, Some(&older_than))?;
             next = page.next;
             for record in &page.records {
                 if record.started_at.0.saturating_add(BEFORE_MS) < day.0 {

@@ -111,12 +111,14 @@ fn snapshot(nodes: Nodes, mut limits: usize) -> (Snapshot, Arc<VirtualKey>) {
     };
     let parts = BaseConfig {
         teams: vec![Team {
+            models: Default::default(),
             name: "red".into(),
             customer: Some("acme".into()),
             scope: next(ScopeKind::Team, "red"),
             tools: None,
         }],
         customers: vec![Customer {
+            models: Default::default(),
             name: "acme".into(),
             scope: next(ScopeKind::Customer, "acme"),
             tools: None,

@@ -77,7 +77,7 @@ pub use route::{
     endpoint, explain_route, route, visible_models,
 };
 pub use rule::{RouteTarget, Rule, RuleError, RuleFailure, RuleScope, RuleSet, RuleSpec};
-pub use scope::{Customer, Scope, ScopeKind, Team, Unit};
+pub use scope::{Customer, ModelRestriction, Scope, ScopeKind, Team, Unit};
 pub use snapshot::{BaseConfig, KeyRefusal, Snapshot};
 pub use standing::Standing;
 pub use time::{Clock, ManualClock, Timestamp};

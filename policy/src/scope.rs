@@ -1,5 +1,6 @@
 //! What a limit belongs to, and what it counts.
 
+use crate::AllowList;
 use std::fmt;
 use std::sync::Arc;
 
@@ -65,6 +66,8 @@ pub struct Team {
     pub scope: Option<Arc<Scope>>,
     /// Restricts the tools of its keys.
     pub tools: Option<ToolList>,
+    /// The models that its keys may use at most.
+    pub models: ModelRestriction,
 }
 
 /// A customer, to whom teams and keys belong.
@@ -76,6 +79,8 @@ pub struct Customer {
     pub scope: Option<Arc<Scope>>,
     /// Restricts the tools of its keys.
     pub tools: Option<ToolList>,
+    /// The models that its keys may use at most.
+    pub models: ModelRestriction,
 }
 
 impl ScopeKind {
@@ -172,5 +177,19 @@ impl Unit {
 impl fmt::Display for Unit {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.as_str())
+    }
+}
+
+/// The allowed models by provider. The default allows all.
+#[derive(Clone, Debug, Default)]
+pub struct ModelRestriction(pub Option<Vec<(Arc<str>, AllowList)>>);
+
+impl ModelRestriction {
+    /// Returns true if the provider is allowed, and its list of models passes `test`.
+    pub fn allows(&self, provider: &str, test: impl Fn(&AllowList) -> bool) -> bool {
+        self.0.as_ref().is_none_or(|all| {
+            all.iter()
+                .any(|(name, models)| **name == *provider && test(models))
+        })
     }
 }

@@ -194,12 +194,14 @@ impl World {
             ],
             model_scopes: ["gpt", "mini"].into_iter().filter_map(find).collect(),
             teams: vec![Team {
+                models: Default::default(),
                 name: "red".into(),
                 customer: Some("acme".into()),
                 scope: find("team"),
                 tools: None,
             }],
             customers: vec![Customer {
+                models: Default::default(),
                 name: "acme".into(),
                 scope: find("customer"),
                 tools: None,

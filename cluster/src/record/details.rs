@@ -1,4 +1,4 @@
-//! The details that determined the cost of a request, besides its tokens.
+//! The details of a request: what else determined its cost, and why it failed.
 //!
 //! Most requests have none. The store keeps them in one JSON column, together with the usage
 //! buckets that have no column of their own.
@@ -14,7 +14,7 @@ const MODELS_MAX: usize = 16;
 /// Maximum number of attempts in a record.
 const ATTEMPTS_MAX: usize = 16;
 
-/// Conditions that changed the price, and further models that were used.
+/// What only some requests have.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct UsageDetails {
     /// The service tier, if not the standard one.
@@ -29,9 +29,28 @@ pub struct UsageDetails {
     /// Usage and cost of models other than `model_served`. Also included in the totals.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub models: Vec<ModelUsage>,
-    /// The attempts in their order, if there were several. At most 16.
+    /// The attempts in their order, if one of them failed. At most 16.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub attempts: Vec<AttemptDetails>,
+    /// The id that the client has given the request.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub client_request_id: Option<String>,
+    /// Why the client got an error, as in the metric `tyr_refusals_total`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub limit: Option<RefusingLimit>,
+    /// The name of the node. Refusals have it, and records that are found by their id.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub node: Option<String>,
+}
+
+/// The limit that has refused a request.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RefusingLimit {
+    pub id: String,
+    /// What the request needed of it: requests, tokens or nano-dollars.
+    pub needed: u64,
 }
 
 /// One attempt to get a response from a provider.
@@ -44,6 +63,12 @@ pub struct AttemptDetails {
     pub credential: String,
     /// `answered`, or the failure, as in the metric `tyr_upstream_attempts_total`.
     pub outcome: String,
+    /// The status and the codes of the provider's error. Its message is not kept: it may quote the prompt.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
+    /// From the start of the request.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub began_ms: Option<u64>,
     /// Until the head of the response, the first output of a stream or the failure.
     pub duration_ms: u64,
     /// What the provider may bill for it beside the response. Also included in the total.

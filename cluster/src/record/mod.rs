@@ -17,7 +17,7 @@ pub(crate) use cluster_core::lease::{CLAIM_JOBS_EVERY, JOB_LEASE};
 use policy::{Charge, NanoUsd, Timestamp, Usage};
 use serde::{Deserialize, Serialize};
 
-pub use self::details::{AttemptDetails, ModelUsage, UsageDetails};
+pub use self::details::{AttemptDetails, ModelUsage, RefusingLimit, UsageDetails};
 pub(crate) use self::details::{from_column, to_column};
 pub(crate) use self::json::{append as append_json, append_charges};
 pub use self::object::{OBJECT_TEXT_BYTES, StoredObject};
@@ -122,6 +122,10 @@ impl UsageRecord {
     /// Ends the id of a record that settles what a provider went on with after it had answered. The
     /// rest is the id of the request, which has a record of its own without usage.
     pub const RESULT: &str = ".result";
+
+    pub fn refusing_limit(&self) -> Option<&RefusingLimit> {
+        self.details.as_ref()?.limit.as_ref()
+    }
 
     /// Returns the column of the tags; `None` for none.
     pub(crate) fn tags_column(&self) -> Option<String> {

@@ -16,7 +16,10 @@ mod objects;
 mod origin_id;
 mod postgres;
 mod reconciliation;
+pub(crate) mod refusals;
+pub(crate) mod search;
 mod sqlite;
+mod statement;
 mod summary;
 
 #[cfg(test)]
@@ -26,6 +29,7 @@ use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::time::Duration;
 
+pub(crate) use self::statement::SqlStore;
 pub(crate) use audit_log::verify_store;
 use cluster_core::entity::{Change, Entity, EntityWrite, Expect};
 use cluster_core::origin::{NodeKey, Origin};
@@ -114,18 +118,6 @@ pub(crate) struct UsageQuery<'a> {
     pub(crate) limit: u32,
     /// Only records with a smaller request id: the `next` of the previous page.
     pub(crate) older_than: Option<&'a str>,
-    /// Only records of one virtual key.
-    pub(crate) key: Option<KeyFilter<'a>>,
-}
-
-/// A filter by virtual key. Records have no index by key, because that would cost every request, so
-/// the search is bounded.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct KeyFilter<'a> {
-    /// The virtual key's name.
-    pub(crate) name: &'a str,
-    /// Maximum number of records to search, including those of other keys.
-    pub(crate) scan: u32,
 }
 
 /// One page of records.
@@ -182,6 +174,11 @@ pub(crate) trait Store: ClusterStore + Send + Sync + Debug {
     /// Reads records, newest first. Successive pages contain every record that existed at the first
     /// page exactly once.
     fn recent_usage(&self, query: UsageQuery<'_>) -> Result<UsagePage, StoreError>;
+
+    /// Returns the database; `None` for a store in memory.
+    fn sql(&self) -> Option<&dyn SqlStore> {
+        None
+    }
 
     /// Reads the usage records and totals of counters as of one moment. Does not block writers.
     fn reconcile(&self, query: &ReconciliationQuery) -> Result<StoredUsage, StoreError>;
@@ -366,14 +363,20 @@ impl UsageQuery<'_> {
         self.limit as usize + 1
     }
 
-    /// Builds the page from up to `wanted` records. `scanned` is the last searched record if the
-    /// search ended early.
-    fn page(&self, mut records: Vec<UsageRecord>, scanned: Option<String>) -> UsagePage {
-        let more = records.len() >= self.wanted();
-        records.truncate(self.limit as usize);
+    /// Makes a page of up to [`Self::wanted`] records.
+    fn page(&self, records: Vec<UsageRecord>) -> UsagePage {
+        UsagePage::new(records, self.limit, None)
+    }
+}
+
+impl UsagePage {
+    /// `searched_to` is where the search has stopped, if that is before its end.
+    fn new(mut records: Vec<UsageRecord>, limit: u32, searched_to: Option<String>) -> Self {
+        let has_more = records.len() > limit as usize;
+        records.truncate(limit as usize);
         let last = records.last().map(|record| record.request_id.clone());
         UsagePage {
-            next: if more { last } else { scanned },
+            next: if has_more { last } else { searched_to },
             records,
         }
     }

@@ -3,6 +3,7 @@
 //! The stores keep sums of their usage records. A report reads the longest sums that lie entirely
 //! within a period, and the records of the rest. The statement is the same for every database.
 
+use super::statement::{SqlDialect, SqlValue, Statement};
 use std::fmt::Write;
 use std::ops::Range;
 
@@ -42,6 +43,8 @@ pub struct SummaryQuery {
     pub group_by: Vec<UsageGroup>,
     /// Only usage with these values.
     pub only: Vec<(UsageGroup, String)>,
+    /// Only usage with at least one of these values.
+    pub any_of: Option<Vec<(UsageGroup, String)>>,
     /// Maximum number of rows. Those with the highest cost of each period come first.
     pub limit: u32,
 }
@@ -85,28 +88,6 @@ pub struct UsageTotals {
     /// Requests whose response began, and the time until then of all of them together.
     pub answered: u64,
     pub first_byte_ms: u64,
-}
-
-/// A value of a statement.
-#[derive(Clone, Debug)]
-pub(super) enum SummaryValue {
-    Text(String),
-    Number(i64),
-}
-
-/// A statement that returns the columns of the groups and ten sums.
-pub(super) struct SummaryStatement {
-    pub(super) text: String,
-    pub(super) values: Vec<SummaryValue>,
-}
-
-/// What the databases spell differently.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct SqlDialect {
-    /// Follows an expression that is the text of a JSON object.
-    pub(super) json_cast: &'static str,
-    /// The function for the smaller of two numbers.
-    pub(super) least: &'static str,
 }
 
 /// A part of a period, and where its usage is read.
@@ -159,8 +140,8 @@ impl SummaryQuery {
         period: &Range<Timestamp>,
         known: &UsageSummary,
         dialect: SqlDialect,
-    ) -> SummaryStatement {
-        let mut statement = SummaryStatement::new("SELECT ");
+    ) -> Statement {
+        let mut statement = Statement::new("SELECT ");
         for group in &self.group_by {
             statement.push_group(group, dialect);
             statement.text.push_str(", ");
@@ -177,13 +158,13 @@ impl SummaryQuery {
         statement.text.push_str(" LIMIT ");
         // One more, to detect further ones.
         let left = i64::from(self.limit) + 1 - known.rows.len() as i64;
-        statement.push_value(SummaryValue::Number(left));
+        statement.push_value(SqlValue::Number(left));
         statement
     }
 
     /// Returns the statement for the sum of all periods.
-    pub(super) fn total(&self, dialect: SqlDialect) -> SummaryStatement {
-        let mut statement = SummaryStatement::new("SELECT ");
+    pub(super) fn total(&self, dialect: SqlDialect) -> Statement {
+        let mut statement = Statement::new("SELECT ");
         let begin = self
             .periods
             .first()
@@ -195,7 +176,11 @@ impl SummaryQuery {
 
     /// Returns the sums that have the groups of this query from `start` on, the longest first.
     fn resolutions(&self, start: Timestamp) -> &'static [SummaryResolution] {
-        let filters = self.only.iter().map(|(group, _)| group);
+        let filters = self
+            .only
+            .iter()
+            .chain(self.any_of.iter().flatten())
+            .map(|(group, _)| group);
         let mut groups = self.group_by.iter().chain(filters);
         let has_groups = groups.all(|it| matches!(it, UsageGroup::Model | UsageGroup::Provider));
         // Sums expire by the store's clock, which may be ahead.
@@ -284,20 +269,7 @@ impl UsageSummary {
     }
 }
 
-impl SummaryStatement {
-    fn new(text: &str) -> Self {
-        Self {
-            text: text.to_owned(),
-            values: Vec::new(),
-        }
-    }
-
-    /// Values are numbered in the order of the text, as SQLite does.
-    fn push_value(&mut self, value: SummaryValue) {
-        self.values.push(value);
-        let _ = write!(self.text, "${}", self.values.len());
-    }
-
+impl Statement {
     fn push_group(&mut self, group: &UsageGroup, dialect: SqlDialect) {
         let column = match group {
             UsageGroup::Key => "virtual_key",
@@ -309,7 +281,7 @@ impl SummaryStatement {
             UsageGroup::Tag(tag) => {
                 let cast = dialect.json_cast;
                 let _ = write!(self.text, "coalesce(nullif(tags, ''){cast} ->> CAST(");
-                self.push_value(SummaryValue::Text(tag.clone()));
+                self.push_value(SqlValue::Text(tag.clone()));
                 " AS TEXT), '')"
             }
         };
@@ -328,7 +300,7 @@ impl SummaryStatement {
                 (select, "began_ms")
             }
         };
-        let number = |value: u64| SummaryValue::Number(i64::try_from(value).unwrap_or(i64::MAX));
+        let number = |value: u64| SqlValue::Number(i64::try_from(value).unwrap_or(i64::MAX));
         let _ = write!(self.text, "{select} {time} >= ");
         self.push_value(number(segment.millis.start));
         let _ = write!(self.text, " AND {time} < ");
@@ -346,12 +318,25 @@ impl SummaryStatement {
             before = " UNION ALL ";
         }
         self.text.push_str(") AS segments WHERE true");
-        for (group, value) in &query.only {
-            self.text.push_str(" AND ");
-            self.push_group(group, dialect);
-            self.text.push_str(" = ");
-            self.push_value(SummaryValue::Text(value.clone()));
+        for filter in &query.only {
+            self.push_any_of(std::slice::from_ref(filter), dialect);
         }
+        if let Some(filters) = &query.any_of {
+            self.push_any_of(filters, dialect);
+        }
+    }
+
+    /// Adds the condition that one of the groups has its value.
+    pub(super) fn push_any_of(&mut self, filters: &[(UsageGroup, String)], dialect: SqlDialect) {
+        self.push(" AND (");
+        // One list for each group, because SQLite limits the depth of an expression.
+        for (index, same) in filters.chunk_by(|a, b| a.0 == b.0).enumerate() {
+            self.push(if index == 0 { "" } else { " OR " });
+            self.push_group(&same[0].0, dialect);
+            self.push(" IN ")
+                .push_list(same.iter().map(|(_, value)| value.as_str()));
+        }
+        self.push(if filters.is_empty() { "false)" } else { ")" });
     }
 }
 

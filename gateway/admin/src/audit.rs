@@ -87,7 +87,7 @@ pub(crate) async fn list(
     State(shared): State<AdminContext>,
     query: Result<Query<AuditListQuery>, QueryRejection>,
 ) -> Result<Json<AuditPage>, ApiError> {
-    let Query(query) = query.map_err(|rejection| ApiError::invalid(rejection.body_text()))?;
+    let Query(query) = query?;
     let limit = PageSize::from_query(query.limit)?.limit;
     let after = query.after.unwrap_or(0);
     let reader = Arc::clone(&shared.state.audit);

@@ -14,7 +14,8 @@ use axum::middleware::Next;
 use axum::response::Response;
 use gateway_config::entities::Actor;
 use gateway_config::live::AdminToken;
-use gateway_config::permissions::{AdminOperation, AdminResource, Permissions};
+use gateway_config::permissions::{AdminOperation, AdminResource, Permissions, ScopedPermissions};
+use gateway_config::sso::personal_key;
 use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use policy::{KeyHash, Timestamp};
 use subtle::{Choice, ConditionallySelectable, ConstantTimeEq};
@@ -24,7 +25,17 @@ use crate::response::ApiError;
 use crate::session::{self, Session};
 
 /// Largest body of a call.
-const MAX_BODY_BYTES: usize = 1024 * 1024;
+pub(crate) const MAX_BODY_BYTES: usize = 1024 * 1024;
+
+/// Who may call a route, and with how large a body.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Requirement {
+    /// `None`: any caller.
+    pub(crate) permission: Option<(AdminResource, AdminOperation)>,
+    /// The permission for some teams is enough, because the handler applies an `AccessScope`.
+    pub(crate) is_scoped: bool,
+    pub(crate) max_body: usize,
+}
 /// How long a body may take to arrive.
 const BODY_PATIENCE: Duration = Duration::from_secs(10);
 
@@ -38,6 +49,10 @@ pub(crate) struct AdminCaller {
     pub(crate) name: Arc<str>,
     /// Its permissions, limited by the ceiling of the token.
     pub(crate) rights: Permissions,
+    /// Its further permissions for some teams and customers.
+    pub(crate) scoped: Vec<ScopedPermissions>,
+    /// The keys of `tyr login`; `None` if the caller is no person.
+    pub(crate) own_keys: Option<Vec<String>>,
     /// Where the call comes from.
     pub(crate) peer: IpAddr,
     /// The accounts of the person, or the holders of the token, its owner first.
@@ -96,16 +111,24 @@ pub(crate) async fn guard(
 
 /// Admits calls with this permission, once their whole body has arrived.
 pub(crate) async fn authorise(
-    resource: AdminResource,
-    operation: AdminOperation,
-    request: Request,
+    State((shared, requirement)): State<(AdminContext, Requirement)>,
+    mut request: Request,
     next: Next,
 ) -> Result<Response, ApiError> {
     let caller = request.extensions().get::<AdminCaller>();
     // Without a caller the guard is missing, so the call is refused.
     let caller = caller.ok_or_else(ApiError::internal)?;
-    caller.needs(resource, operation)?;
-    Ok(next.run(with_whole_body(request).await?).await)
+    match requirement.permission {
+        Some((resource, operation)) if requirement.is_scoped => {
+            let scope = caller.scope(&shared.state.live.load().policy, resource, operation)?;
+            request.extensions_mut().insert(scope);
+        }
+        Some((resource, operation)) => caller.needs(resource, operation)?,
+        None => {}
+    }
+    Ok(next
+        .run(with_whole_body(request, requirement.max_body).await?)
+        .await)
 }
 
 fn authenticate(
@@ -152,6 +175,12 @@ fn authenticate(
             Ok(AdminCaller {
                 name: format!("{}/{}", issuer.name, person.name).into(),
                 rights: issuer.rights(&person.groups),
+                scoped: person
+                    .groups
+                    .iter()
+                    .filter_map(|it| issuer.scoped_roles.get(it).cloned())
+                    .collect(),
+                own_keys: Some(personal_key::all_of(&live, &issuer.name, &person)),
                 peer,
                 accounts: person.accounts(&issuer.name).into(),
                 expires_at: None,
@@ -186,6 +215,8 @@ pub(crate) fn identify(
     Ok(AdminCaller {
         name: Arc::clone(&token.name),
         rights: token.rights,
+        scoped: token.scoped.iter().cloned().collect(),
+        own_keys: None,
         peer,
         accounts,
         expires_at: token.expires_at,
@@ -247,16 +278,16 @@ fn find<'a>(tokens: &'a [AdminToken], hash: &KeyHash) -> Option<&'a AdminToken> 
 
 /// Reads the whole body before the call runs, so that a slow or large one cannot
 /// leave a call half done.
-async fn with_whole_body(request: Request) -> Result<Request, ApiError> {
+async fn with_whole_body(request: Request, most: usize) -> Result<Request, ApiError> {
     let (parts, body) = request.into_parts();
-    let whole = tokio::time::timeout(BODY_PATIENCE, to_bytes(body, MAX_BODY_BYTES))
+    let whole = tokio::time::timeout(BODY_PATIENCE, to_bytes(body, most))
         .await
         .map_err(|_| {
             let message = format!("the body did not arrive within {BODY_PATIENCE:?}");
             ApiError::new(StatusCode::REQUEST_TIMEOUT, "timeout", message)
         })?
         .map_err(|_| {
-            let message = format!("the body is incomplete or larger than {MAX_BODY_BYTES} bytes");
+            let message = format!("the body is incomplete or larger than {most} bytes");
             ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, "body_too_large", message)
         })?;
     Ok(Request::from_parts(parts, Body::from(whole)))

@@ -92,14 +92,21 @@ impl<'a> AdminClient<'a> {
         })
     }
 
+    /// Reads a path, and returns the response as `T`.
+    pub fn get<T: serde::de::DeserializeOwned>(&self, path: &str) -> Result<T, AdminClientError> {
+        serde_json::from_value(self.send(Method::GET, path, None)?)
+            .map_err(AdminClientError::Unreadable)
+    }
+
     /// Sends a request and calls `each` with every line of the response as it
     /// arrives, until that returns false.
     pub fn send_and_stream(
         &self,
         path: &str,
+        body: Option<&Value>,
         mut each: impl FnMut(Value) -> bool,
     ) -> Result<(), AdminClientError> {
-        let request = self.request(Method::POST, path, None)?;
+        let request = self.request(Method::POST, path, body)?;
         self.wait(async {
             let response = self.in_time(call(request)).await?;
             if response.status() != 200 {
@@ -274,4 +281,33 @@ async fn call(request: Request<Full<Bytes>>) -> Result<Response<Incoming>, Strin
     let client = Client::builder(TokioExecutor::new()).build(connector);
     let response = client.request(request).await;
     response.map_err(|error| gateway_net::upstream::Causes(&error).to_string())
+}
+
+/// Returns `path` with those parameters that are not empty.
+pub fn url<'a>(path: &str, parameters: impl IntoIterator<Item = (&'a str, &'a str)>) -> String {
+    let parameters = parameters
+        .into_iter()
+        .filter(|(_, value)| !value.is_empty());
+    match form_urlencoded::Serializer::new(String::new())
+        .extend_pairs(parameters)
+        .finish()
+        .as_str()
+    {
+        "" => path.to_owned(),
+        query => format!("{path}?{query}"),
+    }
+}
+
+/// Returns the body of an override. The API explains what is wrong with an amount.
+pub fn limit_override(id: &str, amount: &str) -> Value {
+    let amount = amount.trim().trim_start_matches('$');
+    match id
+        .parse::<policy::CounterId>()
+        .is_ok_and(|it| it.unit == policy::Unit::Usd)
+    {
+        true => serde_json::json!({"limit_usd": amount}),
+        false => {
+            serde_json::json!({"amount": amount.parse::<u64>().map_or_else(|_| Value::from(amount), Value::from)})
+        }
+    }
 }

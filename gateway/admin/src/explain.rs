@@ -3,17 +3,19 @@
 //! The functions that decide about real requests decide here too, with the
 //! current configuration and counts. Nothing is sent, reserved or counted.
 
-use axum::Json;
 use axum::body::Bytes;
 use axum::extract::State;
+use axum::{Extension, Json};
 use gateway_proxy::explanation::{ExplainRequest, ExplainResponse};
 
 use crate::AdminContext;
 use crate::entities::{parse, problem};
 use crate::response::ApiError;
+use crate::scope::AccessScope;
 
 pub(crate) async fn run(
     State(shared): State<AdminContext>,
+    Extension(scope): Extension<AccessScope>,
     body: Bytes,
 ) -> Result<Json<ExplainResponse>, ApiError> {
     let mut question: ExplainRequest = parse(&body)?;
@@ -23,6 +25,11 @@ pub(crate) async fn run(
         question.user = Some(name.as_ref().to_owned());
     }
     let live = shared.state.live.load_full();
+    if !scope.has_key_named(&live.policy, &question.key) {
+        return Err(ApiError::forbidden(
+            "the key must belong to one of your teams or customers",
+        ));
+    }
     let now = shared.state.clock.now();
     gateway_proxy::explain(&live, &shared.state.predictor, &question, now)
         .map(Json)

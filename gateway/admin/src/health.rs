@@ -33,7 +33,7 @@ pub(crate) async fn livez() -> &'static str {
 /// Returns 200 while the node accepts traffic, even if it is degraded.
 pub(crate) async fn readyz(State(shared): State<AdminContext>) -> Response {
     let readiness = &shared.state.readiness;
-    shared.refresh();
+    let health = shared.health();
     let reasons = readiness.reasons();
     let status = match reasons.is_empty() {
         true => StatusCode::OK,
@@ -52,6 +52,9 @@ pub(crate) async fn readyz(State(shared): State<AdminContext>) -> Response {
     });
     if let Some(cluster) = &shared.state.cluster {
         body["members"] = json!(concerned(&cluster.view()));
+        for warning in health.warnings.iter().filter(|it| !it.nodes.is_empty()) {
+            body["members"][&warning.reason] = warning.nodes.len().into();
+        }
     }
     (status, Json(body)).into_response()
 }
@@ -119,7 +122,7 @@ pub(crate) async fn drain(
 
 impl AdminContext {
     /// Updates metrics and readiness from the store, the cluster and the configuration.
-    fn refresh(&self) {
+    pub(crate) fn refresh(&self) {
         let status = (self.state.store_status)();
         self.state.metrics.observe_usage(status);
         let readiness = &self.state.readiness;

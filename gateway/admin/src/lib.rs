@@ -13,13 +13,16 @@
 
 mod audit;
 mod auth;
+mod choices;
 pub mod client;
 mod cluster;
 mod configuration;
 mod console;
+pub mod display;
 mod entities;
 pub mod explain;
 mod health;
+mod identity;
 mod limit_status;
 mod limits;
 mod lockouts;
@@ -27,14 +30,20 @@ mod login;
 mod mcp_health;
 mod oidc;
 mod openapi;
+mod path_prefix;
+pub mod plan;
+mod playground;
 mod prices;
 mod provider_health;
 mod reconciliation;
 mod reports;
+mod requests;
 mod response;
 mod routes;
+mod scope;
 mod server;
 mod session;
+mod status;
 mod throttle;
 mod usage;
 mod usage_report;
@@ -53,6 +62,7 @@ use axum::extract::{DefaultBodyLimit, Request};
 use axum::middleware::{self, Next};
 use axum::response::Response;
 use axum::routing::{get, post};
+pub use choices::KeyChoices;
 pub use cluster::{
     ClusterBackend, ClusterResponse, DegradedResponse, DiagnosisLine, Finding, ForgetResponse,
     LimitRightsResponse, MemberResponse,
@@ -72,9 +82,8 @@ use response::ApiError;
 pub use server::{AdminServer, ServeError, serve};
 pub use session::SessionSigner;
 use throttle::Throttle;
-pub use usage::{
-    DayResponse, ModelDay, TokenTotals, UsagePage, UsageQuery, UsageReader, UsageUnavailable,
-};
+pub use usage::{DayResponse, ModelDay, TokenTotals, UsagePage, UsageReader, UsageUnavailable};
+pub use usage_report::{Report, ReportRow, ReportTotals};
 
 /// Concurrent reads of the store. With one change and one reload, this leaves
 /// threads of the port for calls that do not wait.
@@ -101,6 +110,10 @@ pub struct AdminState {
     pub readiness: Arc<Readiness>,
     /// Called by `POST /api/reload`.
     pub reload: Reload,
+    /// Called by `POST /api/plan`.
+    pub preview: plan::PreviewFiles,
+    /// The data plane, for the playground and the latest refusals.
+    pub services: Option<Arc<gateway_proxy::Services>>,
     /// Called at each scrape and each `GET /readyz`.
     pub store_status: StoreStatus,
     /// The name of this node.
@@ -148,6 +161,8 @@ struct AdminContext {
     revocation_permits: Arc<tokio::sync::Semaphore>,
     /// Bounds writes that wait for the other nodes.
     propagation_permits: Arc<tokio::sync::Semaphore>,
+    /// One plan at a time.
+    plan_permit: Arc<tokio::sync::Semaphore>,
     /// One diagnosis at a time.
     diagnosis_permit: Arc<tokio::sync::Semaphore>,
     /// Bounds calls of OpenID issuers.
@@ -164,6 +179,7 @@ impl AdminContext {
             store_read_permits: Arc::new(tokio::sync::Semaphore::new(STORE_READS)),
             revocation_permits: Arc::new(tokio::sync::Semaphore::new(entities::REVOKING)),
             propagation_permits: Arc::new(tokio::sync::Semaphore::new(cluster::WAITERS)),
+            plan_permit: Arc::new(tokio::sync::Semaphore::new(1)),
             diagnosis_permit: Arc::new(tokio::sync::Semaphore::new(1)),
             sign_in_permits: Arc::new(tokio::sync::Semaphore::new(oidc::SIGN_INS)),
         }
@@ -191,7 +207,7 @@ pub fn health_router(state: AdminState) -> Router {
 /// All routes of the admin port.
 pub fn router(state: AdminState) -> Router {
     let shared = AdminContext::new(state);
-    let api = routes::router()
+    let api = routes::router(&shared)
         .fallback(async || ApiError::not_found("no such path in the admin API"))
         .method_not_allowed_fallback(async || ApiError::method_not_allowed())
         // Also guards the fallbacks: callers without a token do not learn which
@@ -208,10 +224,10 @@ pub fn router(state: AdminState) -> Router {
         .route("/session/oidc/{name}", get(oidc::begin))
         .route("/session/callback", get(oidc::callback))
         .route("/session/login", post(login::allow))
-        .route("/session/key", post(login::key))
+        .route("/session/key", post(login::key)).route("/session/logout", post(login::logout))
         // These need no token.
         .layer(DefaultBodyLimit::max(16 * 1024));
-    open_routes()
+    let routes = open_routes()
         .merge(console)
         .merge(sessions)
         .nest("/api", api)
@@ -220,7 +236,11 @@ pub fn router(state: AdminState) -> Router {
         })
         .method_not_allowed_fallback(async || ApiError::method_not_allowed())
         .layer(middleware::from_fn(harden))
-        .with_state(shared)
+        .with_state(shared.clone());
+    // The layers of a router run after it has chosen the route.
+    Router::new()
+        .fallback_service(routes)
+        .layer(middleware::from_fn_with_state(shared, path_prefix::apply))
 }
 
 /// Sets headers that forbid caching, content sniffing and framing of all responses.

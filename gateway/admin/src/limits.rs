@@ -4,6 +4,7 @@
 //! and go with the users.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use axum::body::Bytes;
 use axum::extract::rejection::QueryRejection;
@@ -11,7 +12,7 @@ use axum::extract::{Query, State};
 use axum::{Extension, Json};
 use gateway_config::entities::EntityWriteError;
 use gateway_proxy::limit_status::LimitStanding;
-use policy::{CounterId, Snapshot, Timestamp, VirtualKey};
+use policy::{CounterId, ScopeKind, Snapshot, Timestamp, VirtualKey};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -21,6 +22,7 @@ use crate::cluster::{AppliedCount, PropagatedChange};
 use crate::entities::{EntityListQuery, parse};
 use crate::limit_status::scope_statuses;
 use crate::response::{ApiError, PageSize};
+use crate::scope::AccessScope;
 
 /// A page of limits.
 #[derive(Debug, Serialize, JsonSchema)]
@@ -53,15 +55,15 @@ pub(crate) struct ResetLimitResponse {
 
 pub(crate) async fn list(
     State(shared): State<AdminContext>,
+    Extension(scope): Extension<AccessScope>,
     query: Result<Query<EntityListQuery>, QueryRejection>,
 ) -> Result<Json<LimitPage>, ApiError> {
-    let Query(query) = query.map_err(|rejection| ApiError::invalid(rejection.body_text()))?;
+    let Query(query) = query?;
     let limit = PageSize::from_query(query.limit)?.limit;
     let live = shared.state.live.load_full();
     let now = shared.state.clock.now();
     // A million keys take a while: not on the thread that serves the port.
-    let page =
-        tokio::task::spawn_blocking(move || page(&live.policy, query.after.as_deref(), limit, now));
+    let page = tokio::task::spawn_blocking(move || page(&live.policy, &scope, &query, limit, now));
     Ok(Json(page.await.map_err(|_| ApiError::internal())?))
 }
 
@@ -109,7 +111,19 @@ pub(crate) fn find(snapshot: &Snapshot, id: &str, now: Timestamp) -> Vec<LimitSt
 /// At most `limit` limits after the one with the id `after`: first those of
 /// everything except keys, by id, then those of each key and of its providers, by
 /// key.
-fn page(snapshot: &Snapshot, after: Option<&str>, limit: usize, now: Timestamp) -> LimitPage {
+fn page(
+    snapshot: &Snapshot,
+    scope: &AccessScope,
+    query: &EntityListQuery,
+    limit: usize,
+    now: Timestamp,
+) -> LimitPage {
+    let after = query.after.as_deref();
+    let has_key = |key: &Arc<VirtualKey>| scope.has_key(key) && query.has_team(key.team.as_deref());
+    let has_base = |id: CounterId| {
+        scope.has_limit(snapshot, &id)
+            && query.has_team((id.scope == ScopeKind::Team).then_some(&id.entity))
+    };
     let after_key = after.and_then(key_of);
     let base: BTreeMap<String, LimitStanding> = match after_key {
         Some(_) => BTreeMap::new(),
@@ -117,22 +131,27 @@ fn page(snapshot: &Snapshot, after: Option<&str>, limit: usize, now: Timestamp) 
             .base_scopes()
             .cloned()
             .flat_map(|scope| scope_statuses(&scope, now).collect::<Vec<_>>())
+            .filter(|standing| standing.id.parse().is_ok_and(has_base))
             .filter(|standing| after.is_none_or(|after| *standing.id > *after))
             .map(|standing| (standing.id.clone(), standing))
             .collect(),
     };
-    let begun = after_key.as_deref().and_then(|key| snapshot.seen_key(key));
+    let begun = after_key
+        .as_deref()
+        .and_then(|key| snapshot.seen_key(key))
+        .filter(has_key);
     let begun = begun.map_or_else(Vec::new, |key| {
         let all = of_key(&key, now);
         let shown = all.iter().position(|one| Some(one.id.as_str()) == after);
         // If that limit no longer exists, the page begins with the first of the key.
         all.into_iter().skip(shown.map_or(0, |at| at + 1)).collect()
     });
-    let keys = snapshot.keys_after(after_key.as_deref());
+    let keys = snapshot.keys_after(after_key.as_deref()).filter(has_key);
     let mut rest = base
         .into_values()
         .chain(begun)
-        .chain(keys.flat_map(|key| of_key(&key, now)));
+        .chain(keys.flat_map(|key| of_key(&key, now)))
+        .filter(|it| query.has_name(&it.id));
     let data: Vec<_> = rest.by_ref().take(limit).collect();
     let more = rest.next().is_some();
     let next = data.last().filter(|_| more).map(|last| last.id.clone());

@@ -63,7 +63,7 @@ pub(crate) async fn list(
     State(shared): State<AdminContext>,
     query: Result<Query<LockoutQuery>, QueryRejection>,
 ) -> Result<Json<LockoutPage>, ApiError> {
-    let Query(query) = query.map_err(|rejection| ApiError::invalid(rejection.body_text()))?;
+    let Query(query) = query?;
     let limit = PageSize::from_query(query.limit)?.limit;
     let live = shared.state.live.load();
     let mut all = live.lockouts(&query.after);

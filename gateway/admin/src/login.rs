@@ -177,6 +177,38 @@ pub(crate) async fn key(
     Ok((in_force.header(), Json(body)).into_response())
 }
 
+#[derive(Deserialize)]
+pub(crate) struct LogoutRequest {
+    value: String,
+}
+
+/// `POST /session/logout`: revokes a personal key, which also ends its owner's sessions. The key
+/// outlives the session, so its value is the proof. As in RFC 7009, an unknown one is no error.
+pub(crate) async fn logout(
+    State(shared): State<AdminContext>,
+    peer: Option<Extension<ClientIp>>,
+    body: Result<Json<LogoutRequest>, JsonRejection>,
+) -> Result<Json<Value>, ApiError> {
+    let Json(body) = body.map_err(|rejection| ApiError::invalid(rejection.body_text()))?;
+    let (live, hash) = (
+        shared.state.live.load_full(),
+        policy::KeyHash::new(body.value.as_bytes()),
+    );
+    if let Some(key) = live
+        .policy
+        .key(&hash)
+        .filter(|key| key.hash == hash && !live.policy.is_revoked(&hash))
+        && let Some(person) = personal_key::person_of(&key.name)
+    {
+        let actor = Actor {
+            peer: session::address(peer).to_string(),
+            ..Actor::of_node(person)
+        };
+        crate::entities::revoke_as(&shared, key.name.to_string(), actor).await?;
+    }
+    Ok(Json(json!({})))
+}
+
 /// Creates the key, or renews it.
 fn write_key(
     entities: &dyn EntityBackend,

@@ -6,8 +6,9 @@
 use std::sync::OnceLock;
 
 use axum::Json;
-use schemars::SchemaGenerator;
 use schemars::generate::SchemaSettings;
+use schemars::transform::RecursiveTransform;
+use schemars::{Schema, SchemaGenerator};
 use serde_json::{Map, Value, json};
 
 use crate::routes::{ApiRoute, Parameter, table};
@@ -22,6 +23,9 @@ pub(crate) fn document() -> Value {
     let mut settings = SchemaSettings::draft2020_12();
     settings.definitions_path = "/components/schemas".into();
     settings.meta_schema = None;
+    settings
+        .transforms
+        .push(Box::new(RecursiveTransform(for_generators)));
     let mut generator = settings.into_generator();
     let mut paths = Map::new();
     for route in table() {
@@ -51,7 +55,6 @@ pub(crate) fn document() -> Value {
 }
 
 fn operation(generator: &mut SchemaGenerator, route: &ApiRoute) -> Value {
-    let (resource, right) = route.need;
     let mut responses = Map::new();
     for (status, body) in &route.responses {
         let reason = http::StatusCode::from_u16(*status);
@@ -77,17 +80,67 @@ fn operation(generator: &mut SchemaGenerator, route: &ApiRoute) -> Value {
         .collect();
     let mut operation = json!({
         "summary": route.summary,
-        "tags": [resource.as_str()],
-        "x-right": format!("{}:{}", resource.as_str(), right.as_str()),
+        "operationId": operation_id(route),
+        "tags": ["caller"],
         "parameters": parameters,
         "responses": responses,
     });
+    if let Some((resource, right)) = route.requirement.permission {
+        operation["tags"] = json!([resource.as_str()]);
+        operation["x-right"] = format!("{}:{}", resource.as_str(), right.as_str()).into();
+    }
     if let Some(body) = route.body {
         let schema = body(generator);
         operation["requestBody"] =
             json!({"required": true, "content": {"application/json": {"schema": schema}}});
     }
     operation
+}
+
+/// Such as `list_teams`, `get_teams_by_name` or `post_virtual_keys_rotate`.
+fn operation_id(route: &ApiRoute) -> String {
+    let is_list = route.parameters.iter().any(|it| it.name == "after");
+    let mut words = vec![if is_list {
+        "list"
+    } else {
+        route.method.as_str()
+    }];
+    words.extend(
+        route
+            .path
+            .split(['/', '-', '.'])
+            .filter(|it| !it.is_empty() && !it.starts_with('{')),
+    );
+    if let Some((_, last)) = route
+        .path
+        .strip_suffix('}')
+        .and_then(|it| it.rsplit_once(['{', '*']))
+    {
+        words.extend(["by", last]);
+    }
+    words.join("_").to_lowercase()
+}
+
+/// Rewrites valid schemas that generators of clients get wrong.
+fn for_generators(schema: &mut Schema) {
+    let variants = schema.get("oneOf").and_then(Value::as_array);
+    let words = variants.and_then(|all| {
+        all.iter()
+            .map(|it| it["const"].as_str())
+            .collect::<Option<Value>>()
+    });
+    if let Some(words) = words {
+        schema.remove("oneOf");
+        schema.insert("type".to_owned(), "string".into());
+        schema.insert("enum".to_owned(), words);
+    }
+    if let Some(word) = schema.remove("const") {
+        schema.insert("enum".to_owned(), json!([word]));
+    }
+    // A client would send each default, even one that conflicts with another field.
+    if let Some(default) = schema.remove("default") {
+        schema.insert("x-default".to_owned(), default);
+    }
 }
 
 fn parameter(parameter: &Parameter) -> Value {

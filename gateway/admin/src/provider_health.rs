@@ -3,15 +3,19 @@
 use std::time::Instant;
 
 use axum::Json;
-use axum::extract::State;
+use axum::extract::rejection::PathRejection;
+use axum::extract::{Path, State};
 use gateway_config::live::LiveConfig;
 use gateway_net::clock;
 use gateway_net::upstream::{Cooldown, Endpoint, HealthReport, Upstream};
+use gateway_proxy::connection_test::{self, ConnectionTest};
 use policy::{HealthState, Timestamp};
 use schemars::JsonSchema;
 use serde::Serialize;
 
 use crate::AdminContext;
+use crate::entities::{named, unknown};
+use crate::response::ApiError;
 
 /// The health of all providers, as this node sees it.
 #[derive(Debug, Serialize, JsonSchema)]
@@ -103,6 +107,67 @@ pub(crate) async fn show(State(shared): State<AdminContext>) -> Json<ProvidersHe
     Json(ProvidersHealthResponse {
         providers: all(&live, shared.state.clock.now()),
     })
+}
+
+/// `GET /api/providers/{name}/test`.
+pub(crate) async fn test(
+    State(shared): State<AdminContext>,
+    name: Result<Path<String>, PathRejection>,
+) -> Result<Json<Vec<ConnectionTest>>, ApiError> {
+    let live = shared.state.live.load_full();
+    let provider = live
+        .policy
+        .provider_named(&named(name)?)
+        .ok_or_else(unknown)?;
+    Ok(Json(
+        connection_test::run(&live, provider, shared.state.clock.now()).await,
+    ))
+}
+
+/// The state of a provider, which needs both an endpoint and a credential.
+pub(crate) fn state_of(live: &LiveConfig, name: &str, wall: Timestamp) -> Option<&'static str> {
+    let upstream = live.upstreams.iter().find(|it| *it.config.name == *name)?;
+    let ProviderHealth { state, keys, .. } = health(live, upstream, clock::monotonic(), wall);
+    let rank = |state: &&str| STATES.iter().position(|it| it.as_str() == *state);
+    keys.iter()
+        .map(|it| it.health.state)
+        .min_by_key(rank)
+        .into_iter()
+        .chain([state])
+        .max_by_key(rank)
+}
+
+/// The provider and a description for each endpoint and credential that is not healthy.
+pub(crate) fn problems(live: &LiveConfig, wall: Timestamp) -> Vec<(String, String)> {
+    let mut problems = Vec::new();
+    for provider in all(live, wall) {
+        let endpoints = provider
+            .endpoints
+            .iter()
+            .map(|it| (it.base_url.clone(), &it.health, &it.cooldowns));
+        let keys = provider
+            .keys
+            .iter()
+            .map(|it| (format!("the key '{}'", it.name), &it.health, &it.cooldowns));
+        for (part, health, cooldowns) in endpoints.chain(keys) {
+            let cause = match cooldowns.first().map(|it| it.reason).or(health.reason) {
+                None => continue,
+                Some("credential_refused") => "is refused",
+                Some("no_credential") => "has no valid credential",
+                Some("rate_limit" | "rate_limited") => "is at the provider's rate limit",
+                Some("unreachable") => "is unreachable",
+                Some("overloaded") => "is overloaded",
+                Some("latency") => "is slower than usual",
+                Some("health_check") => "fails its health check",
+                Some(_) => "has failed many requests",
+            };
+            problems.push((
+                provider.name.clone(),
+                format!("{part} {cause} ({})", health.state),
+            ));
+        }
+    }
+    problems
 }
 
 /// The health of each provider.

@@ -1,20 +1,25 @@
 //! `GET /api/usage/summary`: who used and spent what.
 
-use axum::Json;
 use axum::extract::rejection::QueryRejection;
 use axum::extract::{Query, State};
 use axum::response::{IntoResponse, Response};
+use axum::{Extension, Json};
 use http::header;
 
 use crate::response::ApiError;
-use crate::usage_report::{Report, ReportError, ReportQuery};
+use crate::scope::AccessScope;
+use crate::usage_report::{Report, ReportQuery};
 use crate::{AdminContext, usage};
 
-async fn read(shared: &AdminContext, query: &ReportQuery) -> Result<Report, ApiError> {
+async fn read(
+    shared: &AdminContext,
+    scope: &AccessScope,
+    query: &ReportQuery,
+) -> Result<Report, ApiError> {
     let now = shared.state.clock.now();
-    let invalid = |error: ReportError| ApiError::invalid(error.to_string());
-    let zone = query.zone().map_err(invalid)?;
-    let query = query.resolve(now).map_err(invalid)?;
+    let zone = query.zone()?;
+    let mut query = query.resolve(now)?;
+    query.any_of = scope.usage_filter();
     let asked = query.clone();
     let summary = usage::read(shared, move |reader| reader.summarise(&asked)).await?;
     Ok(Report::new(&query, zone, summary))
@@ -22,15 +27,16 @@ async fn read(shared: &AdminContext, query: &ReportQuery) -> Result<Report, ApiE
 
 pub(crate) async fn show(
     State(shared): State<AdminContext>,
+    Extension(scope): Extension<AccessScope>,
     query: Result<Query<ReportQuery>, QueryRejection>,
 ) -> Result<Response, ApiError> {
-    let Query(query) = query.map_err(|rejection| ApiError::invalid(rejection.body_text()))?;
+    let Query(query) = query?;
     let is_csv = match query.format.as_deref() {
         None | Some("json") => false,
         Some("csv") => true,
         Some(_) => return Err(ApiError::invalid("format must be json or csv")),
     };
-    let report = read(&shared, &query).await?;
+    let report = read(&shared, &scope, &query).await?;
     if !is_csv {
         return Ok(Json(report).into_response());
     }

@@ -1,6 +1,7 @@
 //! Errors, entity tags and page sizes of the admin port.
 
 use axum::Json;
+use axum::extract::rejection::QueryRejection;
 use axum::response::{IntoResponse, Response};
 use gateway_config::entities::PointerProblem;
 use http::{HeaderName, HeaderValue, StatusCode, header};
@@ -8,6 +9,8 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::Value;
 use sha2::{Digest, Sha256};
+
+use crate::usage_report::ReportError;
 
 /// An error response: `{"error": {"type", "message"}}`. Its texts never contain
 /// headers that the caller sent.
@@ -123,6 +126,18 @@ impl ApiError {
     pub(crate) fn with_header(mut self, name: HeaderName, value: HeaderValue) -> Self {
         self.header = Some(Box::new((name, value)));
         self
+    }
+}
+
+impl From<QueryRejection> for ApiError {
+    fn from(rejection: QueryRejection) -> Self {
+        Self::invalid(rejection.body_text())
+    }
+}
+
+impl From<ReportError> for ApiError {
+    fn from(error: ReportError) -> Self {
+        Self::invalid(error.to_string())
     }
 }
 

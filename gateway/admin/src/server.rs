@@ -89,8 +89,8 @@ pub fn serve(
         .enable_io()
         .enable_time()
         // One change, one reload, two reads of the store, three waits for other
-        // nodes and one diagnosis. The rest is for calls that do not wait.
-        .max_blocking_threads(12)
+        // nodes, one diagnosis and one plan. The rest is for calls that do not wait.
+        .max_blocking_threads(13)
         .thread_name(format!("{thread}-io"))
         .build()
         .map_err(ServeError::Start)?;

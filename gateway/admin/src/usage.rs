@@ -1,21 +1,24 @@
 //! `GET /api/usage`, `GET /api/usage/models` and `GET /api/usage/{request_id}`.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::Json;
 use axum::extract::rejection::{PathRejection, QueryRejection};
 use axum::extract::{Path, Query, State};
+use axum::{Extension, Json};
 use cluster::{
-    DailyUsage, ReconciliationQuery, StoredUsage, SummaryQuery, TokenCounts, UsageSummary,
+    DailyUsage, LatencySample, ReconciliationQuery, RequestFilter, StoreError, StoredUsage,
+    SummaryQuery, TokenCounts, UsageRecord, UsageSummary,
 };
 use policy::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::AdminContext;
-use crate::response::{ApiError, PageSize};
+use crate::response::ApiError;
+use crate::scope::AccessScope;
 
 /// The store is unreachable or failed. The caller may retry.
 #[derive(Debug, thiserror::Error)]
@@ -25,15 +28,12 @@ pub struct UsageUnavailable {
     pub reason: String,
 }
 
-/// A query of usage records, newest first.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct UsageQuery {
-    /// The maximum number of records, 1 to 1,000.
-    pub limit: usize,
-    /// Only records older than this request id.
-    pub after: Option<String>,
-    /// Only records of this virtual key.
-    pub key: Option<String>,
+impl From<StoreError> for UsageUnavailable {
+    fn from(error: StoreError) -> Self {
+        Self {
+            reason: error.to_string(),
+        }
+    }
 }
 
 /// One page of records.
@@ -51,7 +51,20 @@ pub trait UsageReader: Send + Sync {
     /// The record of one request.
     fn record(&self, request_id: &str) -> Result<Option<Value>, UsageUnavailable>;
     /// The newest records.
-    fn recent(&self, query: &UsageQuery) -> Result<UsagePage, UsageUnavailable>;
+    fn recent(&self, filter: &RequestFilter, limit: u32) -> Result<UsagePage, UsageUnavailable>;
+
+    /// The next records of a period, oldest first; none at its end.
+    fn oldest(
+        &self,
+        period: &Range<Timestamp>,
+        after: Option<&str>,
+    ) -> Result<Vec<UsageRecord>, UsageUnavailable>;
+
+    /// The times of a sample of the successful requests of a period.
+    fn latencies(&self, period: &Range<Timestamp>) -> Result<Vec<LatencySample>, UsageUnavailable>;
+
+    /// The latest refusal of each budget.
+    fn budget_refusals(&self, since: Timestamp) -> Result<Vec<UsageRecord>, UsageUnavailable>;
     /// The usage records and totals of limits. Takes seconds if there are many.
     fn reconcile(&self, query: &ReconciliationQuery) -> Result<StoredUsage, UsageUnavailable>;
     /// The tokens of the UTC day that begins then. Takes seconds if there are many records.
@@ -145,39 +158,17 @@ pub(crate) struct UsageRecordSchema {
 #[allow(dead_code, reason = "only its schema is used: records come as JSON")]
 #[schemars(rename = "RecordPage")]
 pub(crate) struct UsagePageSchema {
-    /// With `key`, a page may be short or empty before the last one.
+    /// With a filter, a page may be short or empty before the last one.
     data: Vec<UsageRecordSchema>,
     /// The `after` of the next page; null on the last one.
     next: Option<String>,
-}
-
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct UsageListQuery {
-    limit: Option<usize>,
-    after: Option<String>,
-    key: Option<String>,
-}
-
-pub(crate) async fn list(
-    State(shared): State<AdminContext>,
-    query: Result<Query<UsageListQuery>, QueryRejection>,
-) -> Result<Json<Value>, ApiError> {
-    let Query(query) = query.map_err(|rejection| ApiError::invalid(rejection.body_text()))?;
-    let query = UsageQuery {
-        limit: PageSize::from_query(query.limit)?.limit,
-        after: query.after,
-        key: query.key,
-    };
-    let found = read(&shared, move |reader| reader.recent(&query)).await?;
-    Ok(Json(json!({"data": found.records, "next": found.next})))
 }
 
 pub(crate) async fn models(
     State(shared): State<AdminContext>,
     query: Result<Query<DayQuery>, QueryRejection>,
 ) -> Result<Json<DayResponse>, ApiError> {
-    let Query(query) = query.map_err(|rejection| ApiError::invalid(rejection.body_text()))?;
+    let Query(query) = query?;
     let today = || shared.state.clock.now().to_date();
     let day = query.day.unwrap_or_else(today);
     let midnight = policy::Timestamp::from_date(&day);
@@ -208,12 +199,14 @@ pub(crate) async fn models(
 
 pub(crate) async fn show(
     State(shared): State<AdminContext>,
+    Extension(scope): Extension<AccessScope>,
     request_id: Result<Path<String>, PathRejection>,
 ) -> Result<Json<Value>, ApiError> {
     let Path(request_id) =
         request_id.map_err(|rejection| ApiError::invalid(rejection.body_text()))?;
     let record = read(&shared, move |reader| reader.record(&request_id)).await?;
     record
+        .filter(|it| scope.has_record(it))
         .map(Json)
         .ok_or_else(|| ApiError::not_found("no usage record has this request id"))
 }

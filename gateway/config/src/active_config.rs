@@ -12,6 +12,7 @@ use arc_swap::ArcSwap;
 use policy::KeyHash;
 use tokio::sync::Notify;
 
+use crate::difference::ConfigChange;
 use crate::encryption::KeyRing;
 use crate::entities::{ClusterNotifier, EntityStore, EntityTombstones, FileKeys, SideEffect};
 use crate::live::LiveConfig;
@@ -35,6 +36,8 @@ pub(crate) struct ActiveConfig {
     /// Held during a poll, so that changes are applied in the order of their revisions.
     poll_turn: Mutex<()>,
     state: Mutex<ActiveConfigState>,
+    /// What reloads have changed since the last audit row of a reload.
+    unaudited: Mutex<Vec<ConfigChange>>,
     /// Hashes refused by calls that do not wait for `state`. Every
     /// configuration that is activated meanwhile refuses them too. Locked only
     /// for a swap, never while waiting.
@@ -81,6 +84,7 @@ impl ActiveConfig {
             poll_turn: Mutex::default(),
             state: Mutex::new(state),
             refused: Mutex::default(),
+            unaudited: Mutex::default(),
         }
     }
 
@@ -88,6 +92,12 @@ impl ActiveConfig {
         // A panic while it was held leaves an old fingerprint at worst: `live`
         // is swapped as a whole.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn unaudited(&self) -> MutexGuard<'_, Vec<ConfigChange>> {
+        self.unaudited
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Runs `read`, which polls and applies changes of other processes, and

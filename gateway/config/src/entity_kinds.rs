@@ -5,11 +5,12 @@
 //! read the table. Modules that need a part of it pass a macro to `entity_kinds!`.
 
 /// Fields that the admin API adds to an entity that is read. A write ignores them.
-pub const READ_ONLY_FIELDS: [&str; 6] = [
+pub const READ_ONLY_FIELDS: [&str; 7] = [
     "source",
     "defined_at",
     "revision",
     "standing",
+    "state",
     "applied_on",
     "unpriced",
 ];

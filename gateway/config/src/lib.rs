@@ -12,6 +12,7 @@
 mod active_config;
 pub mod cluster_events;
 mod de;
+pub mod difference;
 pub mod encoding;
 pub mod encryption;
 pub mod entities;
@@ -22,6 +23,7 @@ pub mod live;
 mod load;
 pub mod permissions;
 mod placeholder;
+pub mod preview;
 pub mod price_schedule;
 pub mod price_sync;
 pub mod prices;
@@ -39,7 +41,7 @@ mod validate;
 mod watch;
 
 pub use entities::{EntityIndex, EntityService};
-pub use load::{Document, load, load_parts, parse_all};
+pub use load::{Document, load, load_parts, parse_all, read_sources};
 pub use problem::Problem;
 pub use reference::{Environment, References, host_name, user_directory};
 pub use resolve::{

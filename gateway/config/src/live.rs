@@ -20,7 +20,7 @@ use serde_json::{Map, Value};
 use crate::encryption::DerivedKey;
 use crate::entities::EntityKind;
 use crate::file::{AlertKind, McpApproval};
-use crate::permissions::Permissions;
+use crate::permissions::{Permissions, ScopedPermissions};
 use crate::prices::{ListedModel, PriceQuery, Pricing, is_same_model};
 use crate::prompts::PromptLibrary;
 use crate::sso::Issuer;
@@ -307,6 +307,8 @@ pub struct AdminToken {
     pub role: Arc<str>,
     /// What the bearer may do: what the role allows, within the token's ceiling.
     pub rights: Permissions,
+    /// What the bearer may do instead, if the role is limited to teams or customers.
+    pub scoped: Option<ScopedPermissions>,
     /// SHA-256 of the token; the token itself is not kept.
     pub hash: KeyHash,
     /// Its owner in the file. That of a token of the API is in a record.

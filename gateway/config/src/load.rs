@@ -127,16 +127,36 @@ pub fn load(path: &Path) -> Result<Document, Vec<Problem>> {
 pub fn load_parts(paths: &[PathBuf]) -> Result<ConfigFile, Vec<Problem>> {
     let mut texts = vec![(PathBuf::new(), "version: 1\n".to_owned())];
     for path in paths {
-        let unreadable = |error| vec![unreadable(path, &error)];
-        for file in sources(path).map_err(unreadable)? {
-            let text = read(&file).map_err(unreadable)?;
-            texts.push((file, text));
-        }
+        texts.extend(read_sources(path)?);
     }
     let document = parse_all(&texts)?;
     match document.pending.is_empty() {
         true => Ok(document.file),
         false => Err(document.pending),
+    }
+}
+
+/// Returns the names and texts of the file, or of the directory's `*.yaml`, at `path`.
+pub fn read_sources(path: &Path) -> Result<Vec<(PathBuf, String)>, Vec<Problem>> {
+    let with_text = |file: PathBuf| read(&file).map(|text| (file, text));
+    let texts = sources(path).and_then(|files| files.into_iter().map(with_text).collect());
+    texts.map_err(|error| vec![unreadable(path, &error)])
+}
+
+/// Accepts the section `roles` in place of `admin.roles`.
+fn move_roles(tree: &mut ConfigNode) {
+    let Some(roles) = tree.entry("roles").cloned() else {
+        return;
+    };
+    let Value::Map(sections) = &mut tree.value else {
+        return;
+    };
+    let admin = sections.iter_mut().find(|it| it.key == "admin");
+    if let Some(Value::Map(fields)) = admin.map(|it| &mut it.node.value)
+        && fields.iter().all(|it| it.key != "roles")
+    {
+        fields.push(roles);
+        sections.retain(|it| it.key != "roles");
     }
 }
 
@@ -155,6 +175,7 @@ pub fn parse_all(texts: &[(PathBuf, String)]) -> Result<Document, Vec<Problem>> 
         return Err(problems);
     }
     let mut tree = merge(roots)?;
+    move_roles(&mut tree);
     let verdict = validate(&tree);
     let pending = verdict.problems;
     match verdict.unknown {

@@ -105,6 +105,14 @@ pub enum AdminOperation {
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub struct Permissions(u128);
 
+/// Permissions on the keys, usage and prompts of some teams and customers.
+#[derive(Clone, Debug)]
+pub struct ScopedPermissions {
+    pub rights: Permissions,
+    pub teams: Vec<String>,
+    pub customers: Vec<String>,
+}
+
 /// A text that names no right.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
@@ -150,6 +158,21 @@ impl Permissions {
             "viewer" => Some(Self::viewer()),
             _ => None,
         }
+    }
+
+    /// The permissions that can be limited to teams. None of them changes a team or its limits.
+    pub fn scopable() -> Self {
+        let all = [
+            "virtual-keys:*",
+            "prompts:*",
+            "prompt-deployments:*",
+            "usage:read",
+            "limits:read",
+            "teams:read",
+            "customers:read",
+            "explain:run",
+        ];
+        Self::parse_all(all).unwrap_or_default()
     }
 
     /// Every read, and `explain:run`.

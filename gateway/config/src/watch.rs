@@ -15,6 +15,7 @@ use policy::{Clock, CounterTable, Model};
 use tokio::time::Interval;
 
 use crate::active_config::{ActiveConfig, ActiveConfigState};
+use crate::difference;
 use crate::encryption::KeyRing;
 use crate::entities::{EntityService, EntityTombstones, SideEffect, audit_key};
 use crate::live::LiveConfig;
@@ -97,7 +98,7 @@ pub enum FileCheck {
 
 /// Reloads the configuration on request and when the files change.
 pub struct Reloader {
-    running: Arc<ActiveConfig>,
+    pub(crate) running: Arc<ActiveConfig>,
 }
 
 /// Loads the first configuration, without the entities of the API.
@@ -278,6 +279,11 @@ impl Reloader {
         for warning in &warnings {
             tracing::warn!(problem = %warning, "configuration warning");
         }
+        let changes = difference::between(&state.document, &document);
+        let mut unaudited = self.running.unaudited();
+        unaudited.extend(changes);
+        unaudited.truncate(difference::AUDITED_MAX + 1);
+        drop(unaudited);
         state.document = document;
         state.ring = resolved.ring;
         if let Some(entity_store) = self.running.entity_store.get() {

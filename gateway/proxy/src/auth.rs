@@ -115,11 +115,12 @@ impl CallerIdentity {
 /// sent.
 pub(crate) fn identify(
     live: &LiveConfig,
+    on_behalf_of: Option<KeyHash>,
     headers: &HeaderMap,
     peer: Option<IpAddr>,
     now: Timestamp,
 ) -> Result<CallerIdentity, ErrorReply> {
-    let sent_hash = KeyHash::new(credential(headers)?);
+    let sent_hash = on_behalf_of.map_or_else(|| credential(headers).map(KeyHash::new), Ok)?;
     let key = find_key(live, &sent_hash, now)?;
     let own_key = present(headers, TYR_KEY_HEADER, HeaderValue::as_bytes).next();
     let user = live.users.identify(headers, peer, own_key.is_some(), now);

@@ -40,6 +40,8 @@ pub(crate) struct RequestContext {
     in_flight: Option<GaugeGuard>,
     /// The request belongs to another one, whose client gets no tools of the gateway a second time.
     pub(crate) is_round: bool,
+    /// The key of a request of the playground, which has no credential.
+    pub(crate) on_behalf_of: Option<Box<policy::KeyHash>>,
 }
 
 impl RequestContext {
@@ -57,6 +59,7 @@ impl RequestContext {
             held_bytes: HeldBytes::new(services),
             in_flight: Some(services.metrics.in_flight()),
             is_round: false,
+            on_behalf_of: None,
             services: services.clone(),
         }
     }

@@ -67,7 +67,9 @@ pub(crate) struct ErrorReply {
     /// Whether the official SDKs retry; `None` leaves it to the reason.
     pub should_retry: Option<bool>,
     /// `scope/name/unit/every` of the limit that refused.
-    pub limit: Option<String>,
+    pub limit: Option<Box<str>>,
+    /// The same limit, for the log of refusals.
+    pub refusing_limit: Option<Box<cluster::RefusingLimit>>,
     /// Further headers, such as those of rate limits.
     pub extra_headers: Vec<(HeaderName, String)>,
     /// Overrides the status of the table.
@@ -95,6 +97,7 @@ impl ErrorReply {
             retry_after: None,
             should_retry: None,
             limit: None,
+            refusing_limit: None,
             extra_headers: Vec::new(),
             status: None,
             close: false,
@@ -143,7 +146,11 @@ impl ErrorReply {
         let mut reply = ErrorReply {
             retry_after: has_end.then_some(rejection.retry_after),
             should_retry,
-            limit: Some(rejection.limit_label()),
+            limit: Some(rejection.limit_label().into()),
+            refusing_limit: Some(Box::new(cluster::RefusingLimit {
+                id: rejection.id_text(),
+                needed: rejection.requested,
+            })),
             extra_headers: limit_headers::of_rejection(rejection, protocol, now).collect(),
             status: budget_status.filter(|_| reason == ErrorReason::BudgetSpent),
             ..ErrorReply::new(reason, rejection.to_string())
@@ -182,7 +189,7 @@ impl ErrorReply {
         let again = self.should_retry.unwrap_or_else(|| is_passing(self.reason));
         let mut headers = retry_headers(self.retry_after, again);
         if let Some(limit) = &self.limit {
-            headers.push((limit_headers::LIMIT, header_text::encode(limit.clone())));
+            headers.push((limit_headers::LIMIT, header_text::encode(limit.to_string())));
         }
         headers.extend(self.extra_headers.iter().cloned());
         if self.reason == ErrorReason::UpgradeRefused {

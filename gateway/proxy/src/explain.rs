@@ -257,6 +257,11 @@ fn endpoint(asked: Option<&str>) -> Result<Endpoint, String> {
     })
 }
 
+/// Returns the state of a virtual key, such as `active`, `revoked` or `expired`.
+pub fn key_state(live: &LiveConfig, name: &str, now: Timestamp) -> String {
+    of_this_key(live, live.policy.seen_key(name).as_deref(), name, now).state
+}
+
 fn of_this_key(
     live: &LiveConfig,
     key: Option<&VirtualKey>,

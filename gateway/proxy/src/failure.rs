@@ -114,6 +114,10 @@ fn note_refusal(request: &mut ProxyRequest, reply: &ErrorReply) {
         }),
     };
     guard.refuse(reply.reason, reply.limit.as_deref());
+    guard
+        .outcome
+        .refusing_limit
+        .clone_from(&reply.refusing_limit);
     guard.status = reply.status(request.ctx.protocol).as_u16();
     guard.end = match reply.reason {
         ErrorReason::UpstreamTimeout => EndReason::Timeout,

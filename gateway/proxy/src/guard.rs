@@ -9,7 +9,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use cluster::{Basis, EndReason, StoredObject, UsageDetails, UsageRecord};
+use cluster::{Basis, EndReason, RefusingLimit, StoredObject, UsageDetails, UsageRecord};
 use gateway_config::live::LiveConfig;
 use gateway_protocol::{Endpoint, ErrorReason};
 use gateway_telemetry::otlp::{RequestExporter, TraceContext};
@@ -43,6 +43,7 @@ pub(crate) struct Outcome {
     pub reason: Option<&'static str>,
     /// The limit that refused the request.
     pub limit: Option<String>,
+    pub refusing_limit: Option<Box<RefusingLimit>>,
     /// What replaces the reservation.
     pub charge: ActualUsage,
     /// The usage and cost of the last attempt.
@@ -184,13 +185,35 @@ impl RequestGuard {
         self.count();
         // Stored objects reach the store inside a usage record.
         if self.is_admitted || !self.outcome.objects.is_empty() {
+            let details = self.outcome.details.take();
             self.services.recorder.record(UsageRecord {
-                details: self.outcome.details.take(),
+                details: self.with_diagnosis(details),
                 objects: std::mem::take(&mut self.outcome.objects),
                 charges: charges.unwrap_or_default(),
                 ..self.record()
             });
+        } else if self.outcome.reason.is_some() && self.endpoint.is_some() {
+            let key = self.key().map_or("", |key| &key.name);
+            self.services.refusals.record(key, || UsageRecord {
+                details: self.with_diagnosis(None),
+                end: EndReason::Refused,
+                ..self.record()
+            });
         }
+    }
+
+    /// Adds what an operator needs to find the request and its fault.
+    fn with_diagnosis(&self, mut details: Option<Box<UsageDetails>>) -> Option<Box<UsageDetails>> {
+        if self.origin.request_id != self.origin.record_id {
+            details.get_or_insert_default().client_request_id =
+                Some(self.origin.request_id.clone());
+        }
+        if let Some(reason) = self.outcome.reason {
+            let details = details.get_or_insert_default();
+            details.reason = Some(reason.to_owned());
+            details.limit = self.outcome.refusing_limit.as_deref().cloned();
+        }
+        details
     }
 
     /// Settles, then writes the access log and the trace, unless that is done.

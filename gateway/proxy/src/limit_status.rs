@@ -17,17 +17,17 @@ pub struct LimitStanding {
     /// Its id in resets and overrides.
     pub id: String,
     /// The kind of entity that has the limit.
-    scope: Word,
+    pub scope: Word,
     /// The name of that entity.
-    name: String,
+    pub name: String,
     /// What it counts: `requests`, `tokens`, `concurrent` or `usd`.
-    unit: Word,
+    pub unit: Word,
     /// The length of the window; null for requests in flight.
-    every: Option<String>,
+    pub every: Option<String>,
     /// `sliding`, `smooth`, `fixed` or `calendar`.
     window: Word,
     /// The limit's own name.
-    limit_name: Option<String>,
+    pub limit_name: Option<String>,
     /// The amount that may be used.
     limit: Amount,
     /// Recorded usage.
@@ -35,7 +35,7 @@ pub struct LimitStanding {
     /// Reservations of requests in flight.
     reserved: Amount,
     /// What is left.
-    remaining: Amount,
+    pub remaining: Amount,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     limit_nano_usd: Option<u64>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -48,7 +48,7 @@ pub struct LimitStanding {
     /// `every: never`.
     resets_at: Option<String>,
     /// `eventual` or `strict`.
-    enforcement: Word,
+    pub enforcement: Word,
     /// `single` without a cluster. In a cluster, `live`: a node may use what all
     /// nodes have left; `guard_band`: its part of the rest; `share`: its quota
     /// while nodes are unreachable; `divided`: its part of the whole limit.
@@ -60,7 +60,7 @@ pub struct LimitStanding {
     /// flight can then exceed the limit by more than `overshoot_bound`.
     answers_may_exceed_hold: bool,
     /// True if an override replaces the limit's own amount.
-    overridden: bool,
+    pub overridden: bool,
     /// True if it counts without refusing requests.
     shadow: bool,
 }

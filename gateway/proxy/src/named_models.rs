@@ -250,7 +250,7 @@ fn is_allowed(live: &LiveConfig, key: &VirtualKey, provider: ProviderId, name: &
     if let Some(known) = names.find_map(|name| policy.model_of(provider_name, name)) {
         return policy.grant_of(key, policy.model(known)).is_some();
     }
-    has_all_models(key, provider_name)
+    has_all_models(policy, key, provider_name)
         && (name == ANY_MODEL || live.price_of(provider, name).is_some())
 }
 
@@ -267,11 +267,12 @@ fn is_allowed_elsewhere(
     let mut known = policy.models().iter().filter(is_named).peekable();
     match known.peek() {
         Some(_) => known.any(|model| policy.grant_of(key, model).is_some()),
-        None => has_all_models(key, &policy.provider(provider).name),
+        None => has_all_models(policy, key, &policy.provider(provider).name),
     }
 }
 
-fn has_all_models(key: &VirtualKey, provider: &str) -> bool {
+fn has_all_models(policy: &policy::Snapshot, key: &VirtualKey, provider: &str) -> bool {
     let mut grants = key.grants.iter();
     grants.any(|grant| *grant.provider == *provider && grant.models.is_all())
+        && policy.owners_allow(key, provider, policy::AllowList::is_all)
 }

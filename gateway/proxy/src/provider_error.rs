@@ -109,6 +109,22 @@ impl ProviderError {
         }
     }
 
+    /// The status and the codes, as in `400 invalid_request_error context_length_exceeded`. Some
+    /// servers put a sentence there, which may quote the prompt and is left out.
+    pub(crate) fn codes(&self) -> String {
+        let codes = self
+            .said
+            .codes
+            .iter()
+            .filter(|code| code.len() <= 64 && code.bytes().all(|it| it.is_ascii_graphic()));
+        let mut words: Vec<&str> = [self.status.as_str()]
+            .into_iter()
+            .chain(codes.map(String::as_str))
+            .collect();
+        words.dedup();
+        words.join(" ")
+    }
+
     /// Returns true if another credential of the provider may succeed at once.
     pub(crate) fn is_credential_error(&self) -> bool {
         matches!(

@@ -24,6 +24,8 @@ use pingora_core::server::configuration::ServerConf;
 use pingora_core::upstreams::peer::HttpPeer;
 use pingora_core::{Error, ErrorType, Result};
 use pingora_proxy::{FailToProxy, HttpProxy, ProxyHttp, Session};
+use policy::KeyHash;
+use tokio::io::DuplexStream;
 
 use crate::context::RequestContext;
 use crate::forward::forward;
@@ -148,4 +150,14 @@ pub(crate) fn run_subrequest(mut session: ServerSession, ctx: RequestContext) ->
         let _ = failure::conclude(&mut session, &mut request, result).await;
         request.finish();
     })
+}
+
+/// Serves one HTTP/1.1 request from within the process, as if it had the key with this hash.
+pub async fn serve_on_behalf_of(services: Arc<Services>, key: KeyHash, connection: DuplexStream) {
+    let mut session = ServerSession::new_http1(Box::new(connection));
+    if let Ok(true) = session.read_request().await {
+        let mut ctx = RequestContext::new(&services);
+        ctx.on_behalf_of = Some(Box::new(key));
+        run_subrequest(session, ctx).await;
+    }
 }

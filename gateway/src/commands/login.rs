@@ -1,4 +1,4 @@
-//! `tyr login` and `tyr token`: a virtual key for the person at this machine.
+//! `tyr login`, `tyr logout` and `tyr token`: a virtual key for the person at this machine.
 
 use std::fs::{self, OpenOptions};
 use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
@@ -30,7 +30,7 @@ const PATIENCE: Duration = Duration::from_secs(10);
 #[derive(Debug, clap::Args)]
 pub struct LoginArguments {
     /// URL of the console.
-    #[arg(long, default_value = "http://127.0.0.1:9090")]
+    #[arg(long, default_value_t = super::node::default_url())]
     admin: String,
 }
 
@@ -43,6 +43,8 @@ struct Login {
     expires_at: TimestampText,
     /// For the admin API.
     session: String,
+    /// The URL of the console; absent in the files of version 0.2.
+    admin: Option<String>,
 }
 
 /// Signs a person in, and stores their virtual key.
@@ -74,6 +76,31 @@ pub fn token() -> ExitCode {
 /// The session of `tyr login`, for commands that use the admin API.
 pub fn session() -> Option<String> {
     read().map(|login| login.session)
+}
+
+pub(super) fn admin_url() -> Option<String> {
+    read()?.admin
+}
+
+/// Revokes the key of `tyr login`, and removes it from this machine.
+pub fn logout(arguments: &LoginArguments) -> ExitCode {
+    let Some((login, file)) = read().zip(path()) else {
+        return print("You are not signed in.\n");
+    };
+    // Any other gateway would not know the key.
+    let client = AdminClient::without_token(login.admin.as_ref().unwrap_or(&arguments.admin));
+    let revoked = client.send(
+        Method::POST,
+        "/session/logout",
+        Some(&json!({"value": login.value})),
+    );
+    super::print_outcome(revoked.map_err(CommandError::from).and_then(|_| {
+        fs::remove_file(&file).map_err(|error| CommandError::File {
+            file,
+            reason: error.to_string(),
+        })?;
+        Ok("Your key is revoked, and you are signed out.\n".to_owned())
+    }))
 }
 
 fn signed_in(arguments: &LoginArguments) -> Result<String, CommandError> {
@@ -118,8 +145,9 @@ fn signed_in(arguments: &LoginArguments) -> Result<String, CommandError> {
     };
     let body = json!({"code": code, "verifier": verifier});
     let login = client.send(Method::POST, "/session/key", Some(&body))?;
-    let login: Login = serde_json::from_value(login)
+    let mut login: Login = serde_json::from_value(login)
         .map_err(|_| CommandError::CheckFailed("unexpected response of the node".to_owned()))?;
+    login.admin = Some(admin.to_owned());
     write(&file, &login).map_err(|error| failed(&file.display().to_string(), error))?;
     Ok(format!(
         "You have a virtual key until {}. `tyr token` prints it.\n",

@@ -11,18 +11,24 @@ pub mod cluster;
 pub mod explain;
 mod import;
 mod init;
+mod keys;
+mod limits;
 mod login;
 mod migrate;
+mod node;
+mod plan;
 pub mod prompts;
+mod providers;
 mod rotate;
 mod starter;
+mod usage;
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use ::cluster::{StandaloneStore, StartError, StoreConfig, StoreError};
-use gateway_admin::client::AdminClientError;
+use gateway_admin::client::{AdminClient, AdminClientError};
 use gateway_config::encryption::KeyRing;
 use gateway_config::{Environment, Problem};
 
@@ -31,10 +37,78 @@ pub use self::broker::broker;
 pub use self::check::{check, schema};
 pub use self::import::{ImportSource, import_configuration};
 pub use self::init::{default_configuration, init, usual_configuration};
-pub use self::login::{LoginArguments, login, session, token};
+pub use self::login::{LoginArguments, login, logout, session, token};
 pub use self::migrate::migrate;
+use self::node::NodeArgs;
+pub use self::plan::{PlanArgs, plan};
 pub use self::rotate::rotate_keys;
 use crate::startup::store_config;
+
+/// The commands for daily work with a running gateway.
+#[derive(Debug, clap::Subcommand)]
+pub enum AdminCommand {
+    /// List, create, rotate and revoke virtual keys.
+    Keys {
+        #[command(subcommand)]
+        command: keys::KeysCommand,
+        #[command(flatten)]
+        node: NodeArgs,
+    },
+    /// List, raise and reset limits and budgets.
+    Limits {
+        #[command(subcommand)]
+        command: limits::LimitsCommand,
+        #[command(flatten)]
+        node: NodeArgs,
+    },
+    /// Show who has spent what; by default in the last 30 days.
+    Usage {
+        #[command(flatten)]
+        arguments: usage::UsageArgs,
+        #[command(flatten)]
+        node: NodeArgs,
+    },
+    /// Find requests, and see why they failed.
+    Requests {
+        #[command(flatten)]
+        arguments: usage::RequestsArgs,
+        #[command(flatten)]
+        node: NodeArgs,
+    },
+    /// Test the connections to providers.
+    Providers {
+        #[command(subcommand)]
+        command: providers::ProvidersCommand,
+        #[command(flatten)]
+        node: NodeArgs,
+    },
+}
+
+impl AdminCommand {
+    /// `token` is an admin token, or the session of `tyr login`.
+    pub fn run(&self, token: Option<String>) -> ExitCode {
+        let (Self::Keys { node, .. }
+        | Self::Limits { node, .. }
+        | Self::Usage { node, .. }
+        | Self::Requests { node, .. }
+        | Self::Providers { node, .. }) = self;
+        let client = AdminClient::new(&node.admin, token).map_err(CommandError::from);
+        print_outcome(client.and_then(|client| match self {
+            Self::Keys { command, .. } => keys::run(command, node, &client),
+            Self::Limits { command, .. } => limits::run(command, node, &client),
+            Self::Usage { arguments, .. } => usage::usage(arguments, node, &client),
+            Self::Requests { arguments, .. } => usage::requests(arguments, node, &client),
+            Self::Providers { command, .. } => providers::run(command, node, &client),
+        }))
+    }
+}
+
+/// Prints the completions of a command line for a shell.
+pub fn completions(shell: clap_complete::Shell, mut cli: clap::Command) -> ExitCode {
+    let mut script = Vec::new();
+    clap_complete::generate(shell, &mut cli, "tyr", &mut script);
+    print(&String::from_utf8_lossy(&script))
+}
 
 /// Why a command failed. What it reported as done stays done.
 #[derive(Debug, thiserror::Error)]

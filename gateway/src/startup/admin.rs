@@ -1,24 +1,26 @@
 //! What the admin port reads and calls, wired to the node.
 
 use std::net::TcpListener;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use ::cluster::audit::AuditRow;
 use ::cluster::{
-    DailyUsage, EntityLog, ReconciliationQuery, StatusSnapshot, StoredUsage, SummaryQuery,
-    UsageLog, UsageSummary,
+    DailyUsage, EntityLog, LatencySample, ReconciliationQuery, RequestFilter, StatusSnapshot,
+    StoredUsage, SummaryQuery, UsageLog, UsageRecord, UsageSummary,
 };
 use anyhow::Context;
 use gateway_admin::{
     AdminState, AuditReader, AuditUnavailable, AuditedChange, ReloadProblem, SessionSigner,
-    UsagePage, UsageQuery, UsageReader, UsageUnavailable,
+    UsagePage, UsageReader, UsageUnavailable,
 };
 use gateway_config::Problem;
 use gateway_net::edge::TlsIdentity;
 use gateway_telemetry::metrics::UsageStatus;
 use policy::Timestamp;
+use serde_json::json;
 use tokio::sync::watch;
 
 use super::NodeComponents;
@@ -46,7 +48,7 @@ pub(super) fn serve(
     ports: AdminListeners,
     closed: watch::Receiver<bool>,
 ) -> anyhow::Result<AdminServers> {
-    let reloader = parts.reloader.clone();
+    let (reloader, previewer) = (parts.reloader.clone(), parts.reloader.clone());
     let certificates = parts.tls.all();
     let admin_tls = parts.tls.admin.as_ref();
     let admin_tls = admin_tls.map(TlsIdentity::http1_config).transpose();
@@ -66,6 +68,8 @@ pub(super) fn serve(
                 Err(problems) => Err(problems.iter().map(reload_problem).collect()),
             }
         }),
+        preview: Arc::new(move |files| previewer.preview(files)),
+        services: Some(parts.services.clone()),
         store_status: Arc::new(move || {
             let mut status = usage_status(&status.snapshot());
             status.store_ok &= !pending.load(Ordering::Acquire);
@@ -122,53 +126,45 @@ fn usage_status(status: &StatusSnapshot) -> UsageStatus {
 /// Reads usage records for the admin port.
 struct UsageLogReader(UsageLog);
 
-impl UsageLogReader {
-    fn value(record: &cluster::UsageRecord) -> Result<serde_json::Value, UsageUnavailable> {
-        serde_json::to_value(record).map_err(|error| UsageUnavailable {
-            reason: error.to_string(),
-        })
-    }
-}
-
 impl UsageReader for UsageLogReader {
     fn record(&self, request_id: &str) -> Result<Option<serde_json::Value>, UsageUnavailable> {
-        let found = self.0.usage(request_id).map_err(|error| UsageUnavailable {
-            reason: error.to_string(),
-        })?;
-        found.as_ref().map(Self::value).transpose()
+        Ok(self.0.usage(request_id)?.map(|record| json!(record)))
     }
 
-    fn recent(&self, query: &UsageQuery) -> Result<UsagePage, UsageUnavailable> {
-        let limit = u32::try_from(query.limit).unwrap_or(u32::MAX);
-        let page = self
-            .0
-            .recent(limit, query.after.as_deref(), query.key.as_deref());
-        let page = page.map_err(|error| UsageUnavailable {
-            reason: error.to_string(),
-        })?;
-        let records: Result<_, _> = page.records.iter().map(Self::value).collect();
+    fn recent(&self, filter: &RequestFilter, limit: u32) -> Result<UsagePage, UsageUnavailable> {
+        let page = self.0.search(filter, limit)?;
         Ok(UsagePage {
-            records: records?,
+            records: page.records.iter().map(|record| json!(record)).collect(),
             next: page.next,
         })
     }
 
+    fn oldest(
+        &self,
+        period: &Range<Timestamp>,
+        after: Option<&str>,
+    ) -> Result<Vec<UsageRecord>, UsageUnavailable> {
+        Ok(self.0.oldest(period, after)?)
+    }
+
+    fn latencies(&self, period: &Range<Timestamp>) -> Result<Vec<LatencySample>, UsageUnavailable> {
+        Ok(self.0.latencies(period)?)
+    }
+
+    fn budget_refusals(&self, since: Timestamp) -> Result<Vec<UsageRecord>, UsageUnavailable> {
+        Ok(self.0.budget_refusals(since)?)
+    }
+
     fn reconcile(&self, query: &ReconciliationQuery) -> Result<StoredUsage, UsageUnavailable> {
-        self.0.reconcile(query).map_err(|error| UsageUnavailable {
-            reason: error.to_string(),
-        })
+        Ok(self.0.reconcile(query)?)
     }
 
     fn day(&self, day: Timestamp) -> Result<DailyUsage, UsageUnavailable> {
-        self.0.day(day).map_err(|error| UsageUnavailable {
-            reason: error.to_string(),
-        })
+        Ok(self.0.day(day)?)
     }
 
     fn summarise(&self, query: &SummaryQuery) -> Result<UsageSummary, UsageUnavailable> {
-        self.0.summarise(query).map_err(|error| UsageUnavailable {
-            reason: error.to_string(),
-        })
+        Ok(self.0.summarise(query)?)
     }
 
     fn kept_for(&self) -> Option<Duration> {

@@ -351,6 +351,13 @@ fn build(conf: &Path, upgrade: bool) -> anyhow::Result<NodeComponents> {
         live: started.live.clone(),
         clock: clock.clone(),
         recorder: node.recorder(),
+        refusals: ::cluster::RefusalLog::start(
+            node.usage_log(),
+            node.node_key(),
+            &startup.node_id,
+            clock.clone(),
+        )
+        .context("log of refusals")?,
         metrics: metrics.clone(),
         readiness: readiness.clone(),
         predictor: Arc::new(OutputLengthPredictor::new()),

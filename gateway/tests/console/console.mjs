@@ -2,13 +2,14 @@
 // and this script, and kills and starts a node when a line on standard output asks for it.
 
 import assert from "node:assert/strict";
+import { execSync } from "node:child_process";
 import { readFileSync } from "node:fs";
 import { createRequire } from "node:module";
 import { createInterface } from "node:readline";
 
 import { chromium } from "playwright-core";
 
-const { ADMIN_URL, DATA_URL, ADMIN_TOKEN, SPENT, SCREENSHOTS } = process.env;
+const { ADMIN_URL, DATA_URL, ADMIN_TOKEN, MOCK_URL, SPENT, SCREENSHOTS } = process.env;
 const axe = readFileSync(createRequire(import.meta.url).resolve("axe-core/axe.min.js"), "utf8");
 const answers = createInterface({ input: process.stdin })[Symbol.asyncIterator]();
 
@@ -22,11 +23,11 @@ const browser = await chromium.launch({
   executablePath: process.env.CHROMIUM ?? "/usr/bin/chromium",
   args: ["--no-sandbox", "--disable-quic", "--no-first-run"],
 });
-// The policy of the pages forbids the script of axe.
-const context = await browser.newContext({ bypassCSP: true });
+const context = await browser.newContext();
 const page = await context.newPage();
 const outside = [];
 page.on("pageerror", (error) => outside.push(`error: ${error.message}`));
+page.on("dialog", (dialog) => dialog.accept());
 page.on("request", (request) => {
   const url = request.url();
   if (!url.startsWith(ADMIN_URL) && !url.startsWith("data:")) outside.push(url);
@@ -34,14 +35,54 @@ page.on("request", (request) => {
 
 const open = (path) => page.goto(ADMIN_URL + path);
 const text = () => page.locator("main").innerText();
-const button = (name) => page.getByRole("button", { name });
+const field = (label, within = page) => within.getByLabel(new RegExp(`^${label}`));
+const section = (name) => page.getByRole("group", { name, exact: true });
+const menu = page.getByRole("navigation", { name: "Pages" });
+
+async function click(target) {
+  await target.click();
+  await page.waitForLoadState();
+}
+const press = (name) => click(page.getByRole("button", { name, exact: true }));
+const follow = (name, within = page.locator("main")) => click(within.getByRole("link", { name, exact: true }).first());
+const go = (name) => follow(name, menu);
+
+async function fill(values, within = page) {
+  for (const [label, value] of Object.entries(values)) {
+    const control = field(label, within);
+    if (await control.evaluate((it) => it.matches("select"))) await control.selectOption(value);
+    else await control.fill(value);
+  }
+}
+
+async function create(kind, values) {
+  await go(`${kind}s`);
+  await follow(`New ${kind.toLowerCase()}`);
+  await fill(values);
+}
+
+/** Records reach the database a moment after their request. */
+async function reloadUntil(pattern) {
+  const deadline = Date.now() + 30_000;
+  while (!pattern.test(await text()) && Date.now() < deadline) await page.reload();
+  assert.match(await text(), pattern);
+}
+
+async function status(key, headers = {}) {
+  const response = await fetch(`${DATA_URL}/v1/chat/completions`, {
+    method: "POST",
+    headers: { authorization: `Bearer ${key}`, "content-type": "application/json", ...headers },
+    body: JSON.stringify({ model: "llama", max_tokens: 5, messages: [{ role: "user", content: "hi" }] }),
+  });
+  return response.status;
+}
 
 /** Without faults of accessibility, on a phone and in the dark. */
 async function check(name) {
   await page.evaluate(axe);
   for (const colorScheme of ["light", "dark"]) {
     await page.emulateMedia({ colorScheme });
-    const found = await page.evaluate(() => globalThis.axe.run());
+    const found = await page.evaluate(() => globalThis.axe.run({ preload: false }));
     const faults = found.violations.map((rule) => `${rule.id}: ${rule.nodes.map((node) => node.html)}`);
     assert.deepEqual(faults, [], `${name}, ${colorScheme}`);
   }
@@ -58,85 +99,170 @@ await page.setViewportSize({ width: 1200, height: 800 });
 // Signing in, also after a wrong token.
 await open("/usage?group_by=team&every=1d");
 await check("sign-in");
-await page.getByLabel("Admin token").fill("wrong");
-await button("Sign in").click();
+await fill({ "Admin token": "wrong" });
+await press("Sign in");
 assert.match(await text(), /not valid/);
 await open("/usage?group_by=team&every=1d");
-await page.getByLabel("Admin token").fill(ADMIN_TOKEN);
-await button("Sign in").click();
-
-// A team has spent what the provider has served.
-await page.getByText("Download as CSV").waitFor();
+await fill({ "Admin token": ADMIN_TOKEN });
+await press("Sign in");
 assert.ok((await text()).includes(`${SPENT} for`), `${await text()} without ${SPENT}`);
-await check("usage");
-
-// The cluster, while a node dies and returns.
-await open("/cluster");
-const node = page.locator("li.node", { hasText: "n3" });
-assert.equal(await node.getAttribute("data-state"), "up");
+await go("Cluster");
 await check("cluster");
-await ask("kill");
-await page.locator('li.node[data-state="down"]', { hasText: "n3" }).waitFor();
-await ask("start");
-await page.locator('li.node[data-state="up"]', { hasText: "n3" }).waitFor({ timeout: 60_000 });
-await button("Test every connection").click();
-await page.getByRole("heading", { name: "Diagnosis" }).waitFor();
+
+// A provider is added and tested, and gets a model.
+await create("Provider", { Name: "local", Protocol: "OpenAI", "Base URL": MOCK_URL, "API key": "sk-of-the-provider" });
+await press("Save");
+assert.match(await page.getByRole("alert").innerText(), /private/);
+await field("In a private network").check();
+await press("Save");
+assert.doesNotMatch(await page.content(), /sk-of-the-provider/);
+await press("Test connection");
 assert.match(await text(), /passed/);
+await create("Model", { Name: "llama", Provider: "local", "Maximum output": "1000", Input: "2", Output: "4" });
+await press("Save");
+assert.match(await text(), /\$2\.00/);
 
-// A key with a name that is no harmless text is made, used and revoked.
+// A team and a key get budgets. The name of the key is no harmless text.
+await create("Team", { Name: "support" });
+await press("Add a budget");
+await fill({ Dollars: "60" });
+await press("Save");
 const name = `<b>'"&amp; \\ = ${"x".repeat(80)}`;
-await open("/config/virtual-keys/one");
+await create("Virtual key", { Name: name, Team: "support", Provider: "local" });
+await press("Add a budget");
+await fill({ Dollars: "1", Per: "year" }, section("Budgets"));
 await check("editor");
-await page.getByRole("textbox").fill("{");
-await button("Save").click();
-assert.match(await text(), /not valid JSON/);
-await page.getByRole("textbox").fill(JSON.stringify({ name, providers: [{ name: "nobody" }] }));
-await button("Save").click();
-assert.match(await text(), /providers/, "the problem names the field");
-await page.getByRole("textbox").fill(JSON.stringify({ name, team: "all", providers: [{ name: "openai" }] }));
-await button("Save").click();
-const secret = await page.locator("code.secret").innerText();
-const request = () =>
-  fetch(`${DATA_URL}/v1/chat/completions`, {
-    method: "POST",
-    headers: { authorization: `Bearer ${secret}`, "content-type": "application/json" },
-    body: JSON.stringify({ model: "gpt-4o-mini", messages: [{ role: "user", content: "hi" }] }),
-  });
-assert.equal((await request()).status, 200);
-await page.getByRole("link", { name: "Continue" }).click();
-assert.equal(await page.getByRole("heading", { level: 1 }).innerText(), name);
-await check("key");
-page.once("dialog", (dialog) => dialog.accept());
-await button("Revoke").click();
-await page.getByRole("heading", { name }).waitFor();
-assert.equal((await request()).status, 401);
+await press("YAML");
+await press("Copy as YAML");
+// Without HTTPS there is no clipboard, so the button selects the text.
+assert.match(await page.evaluate(() => getSelection().toString()), /^virtual_keys:.*team: support/s);
+await press("JSON");
+assert.equal(JSON.parse(await field("Definition").inputValue()).name, name);
+await press("Save");
+const first = await page.locator("#secret pre").innerText();
+assert.match(execSync(await page.locator("#example pre").innerText(), { stdio: "pipe" }).toString(), /"choices"/);
 
-// Every other page, found by its link.
+// Its budget runs out. The overview says so, and leads to the remedy.
+assert.equal(await status(first, { "x-mock": "input=1000000" }), 200);
+assert.equal(await status(first), 429);
+await go("Overview");
+await check("overview");
+await follow("Open the budget");
+await fill({ "New amount": "5" });
+await press("Raise");
+assert.match(await text(), /\$2\.00 of \$5\.00.*An override applies until 2/s);
+await check("limit");
+assert.equal(await status(first), 200);
+
+// The top spender, and its export.
+await go("Usage");
+await reloadUntil(/\$2\.00 for/);
+assert.match(await page.locator("tbody tr").first().innerText(), /^support.*\$2\.00/);
+await page.locator("[data-tooltip*=support]").last().hover();
+assert.match(await page.locator(".tooltip").innerText(), /\$2\.00/);
+await check("usage");
+const [download] = await Promise.all([page.waitForEvent("download"), follow("Download as CSV")]);
+assert.match(readFileSync(await download.path(), "utf8"), /,support,/);
+await follow("Last month");
+assert.match(await text(), /From \d+-\d+-01 until \d+-\d+-01/);
+
+// Why a request has failed, and why another one was refused.
+await status(first, { "x-request-id": "ticket-7", "x-mock": "status=400 code=context_length_exceeded" });
+await go("Requests");
+await fill({ "Request id": "ticket-7" });
+await press("Find");
+await reloadUntil(/context_length_exceeded.*Node\s+n1.*Attempts.*local\/llama/s);
+await check("request");
+await go("Requests");
+await fill({ Outcome: "Refused", Team: "support" });
+await press("Find");
+await reloadUntil(/Newest first/);
+await check("requests");
+await click(page.locator("tbody a").first());
+assert.match(await text(), /Refused by.*Budget per year/s);
+
+// A prompt is tried as that key.
+await follow(name);
+await check("key");
+await follow("Try it");
+await fill({ Model: "llama", Message: "Hello" });
+await press("Send");
+await page.locator("#request", { hasText: /succeeded.*Cost\$0\.0.*local\/llama/s }).waitFor();
+assert.match(await page.locator("#response pre").innerText(), /\w/);
+assert.match(await page.locator("#explanation").innerText(), /Budget per year/);
+await check("playground");
+
+// The key is edited, rotated and revoked.
+await follow(name);
+await follow("Edit");
+await press("Add a rate limit");
+await fill({ Requests: "600" });
+await press("Save");
+assert.match(await text(), /Requests per minute/);
+assert.equal(await status(first), 200);
+await fill({ "The old value": "not at all" });
+await press("Rotate");
+const second = await page.locator("#secret pre").innerText();
+await page.reload();
+assert.deepEqual([await status(first), await status(second)], [401, 200], "a reload does not rotate again");
 await open("/config/virtual-keys?search=XXX");
-assert.equal(await page.getByRole("link", { name }).count(), 1);
-for (const link of ["Overview", "Requests", "Teams", "Providers", "Models", "Explain", "Audit log"]) {
-  await page.getByRole("navigation", { name: "Pages" }).getByRole("link", { name: link }).click();
-  await page.getByRole("heading", { level: 1, name: link }).waitFor();
+await follow(name);
+await press("Revoke");
+assert.match(await text(), /State\s+revoked/);
+assert.equal(await status(second), 401);
+
+// A node dies and returns, while the focus is in the live part.
+await go("Cluster");
+const node = (state) => page.locator(`li.node[data-state="${state}"]`, { hasText: "n3" });
+await node("up").waitFor();
+await page.locator("[data-live] [tabindex]").first().focus();
+await ask("kill");
+await node("down").waitFor();
+assert.match(await page.locator("#age").innerText(), /Updated \d+ s ago/);
+await go("Overview");
+await follow("What to do", page.locator("li", { hasText: "Node down (n3)" }));
+assert.equal(await page.locator(":target").innerText(), "node_down");
+await go("Cluster");
+await ask("start");
+await node("up").waitFor({ timeout: 60_000 });
+await press("Test every connection");
+assert.match(await text(), /Diagnosis.*passed/s);
+
+for (const link of ["Limits", "Providers", "Audit log"]) {
+  await go(link);
   await check(link.toLowerCase().replace(" ", "-"));
 }
 assert.match(await text(), /revoke/);
-await open("/requests");
-await page.locator("tbody a").first().click();
-assert.match(await text(), /Routing rule/);
-await open("/explain");
-await page.getByLabel("Virtual key").fill("demo");
-await page.getByLabel("Model").fill("gpt-4o-mini");
-await button("Explain").click();
+await go("Explain");
+await fill({ "Virtual key": "demo", Model: "gpt-4o-mini" });
+await press("Explain");
 assert.match(await text(), /would go to/);
+await check("explain");
+
+// A lead gets a role, and manages only that team.
+await create("Role", { Name: "lead", Teams: "support", Resource: "*", Operations: "*" });
+await press("Save");
+await create("Admin token", { Name: "ann", Role: "lead" });
+await press("Save");
+const token = await page.locator("#secret pre").innerText();
+await press("Sign out");
+await open("/");
+await fill({ "Admin token": token });
+await press("Sign in");
+for (const link of await menu.getByRole("link").allInnerTexts()) {
+  await go(link);
+  assert.equal(await page.getByRole("heading", { level: 1 }).innerText(), link);
+  assert.doesNotMatch(await page.content(), /demo|role="alert"/, link);
+}
+await create("Virtual key", { Name: "of the lead", Provider: "local" });
+await press("Save");
+assert.equal(await status(await page.locator("#secret pre").innerText()), 200);
 
 // By keyboard alone.
 await open("/");
 await page.keyboard.press("Tab");
 assert.equal(await page.evaluate(() => document.activeElement.textContent), "Skip to content");
 
-await button("Sign out").click();
-await open("/cluster");
-assert.match(page.url(), /sign-in/);
 assert.deepEqual(outside, [], "no error, and nothing from elsewhere");
 await browser.close();
 process.exit(0);

@@ -73,6 +73,17 @@ assert.equal((await request()).status, 200);
 assert.equal((await request()).status, 429, "the limit of the team");
 // Its session also serves commands for the admin API.
 assert.match(run("explain", "--admin", admin, "--key", "demo", "--model", "gpt-4o-mini"), /openai/);
+assert.match(run("keys", "list"), /ann@example.com/, "the address is remembered");
+
+// She sees what her key has spent.
+await page.goto(admin);
+do await page.getByRole("link", { name: "My keys and spend" }).click();
+while ((await page.locator("main").innerText()).includes("No requests"));
+assert.match(await page.locator("main").innerText(), /ann@example.com.*Requests\s+1\s.*Cost\s+\$0\.0+[1-9].*1 of 1/s);
+
+run("logout");
+assert.equal((await request()).status, 401);
+assert.throws(() => run("token"));
 
 await browser.close();
 process.exit(0);

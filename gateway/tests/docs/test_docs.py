@@ -268,6 +268,15 @@ def parse(block: Block, folder: Path) -> None:
             assert all(
                 re.fullmatch(instruction, line) for line in block.text.splitlines()
             )
+        case "sql":
+            # The manual repeats statements of migrations, to run them ahead of an upgrade.
+            files = (ROOT / "cluster/src/store/migrations/postgres").iterdir()
+            migrations = "".join(file.read_text() for file in files)
+            for statement in block.text.split(";"):
+                assert (
+                    statement.strip().replace("CONCURRENTLY", "IF NOT EXISTS")
+                    in migrations
+                )
         case "haproxy":
             (folder / "haproxy.cfg").write_text(block.text)
             subprocess.run(

@@ -123,3 +123,20 @@ fn the_session_of_a_removed_token_does_not_lock_its_address_out() {
     assert!((0..12).all(|_| status(&page) == 401));
     assert_eq!(status(&Ask::get("/api/teams").bearer(token)), 200);
 }
+
+#[test]
+fn the_form_of_a_known_vendor_needs_only_its_name_and_key() {
+    let node = Node::start(&Conf {
+        more: ENCRYPTION.to_owned(),
+        ..Conf::empty()
+    });
+    let form = r#"action=save&tab=Form&body={"keys":[{}]}&/name=groq&/kind=&/base_url=&/models=*&/keys/0/name=main&/keys/0/value=gsk-1"#;
+    let saved = ask(
+        node.admin,
+        &Ask::form("/config/providers", form)
+            .without("authorization")
+            .header("cookie", &sign_in(&node)),
+    );
+    assert_eq!(saved.status(), 303, "{}", saved.text());
+    assert_eq!(node.shown("/api/served-models")[0]["provider"], "groq");
+}

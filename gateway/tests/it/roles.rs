@@ -43,7 +43,15 @@ const ENTITIES: [(&str, May, May, May); 14] = [
 ];
 
 /// The other routes, and who may call them.
-const ROUTES: [(&str, &str, May); 21] = [
+const ROUTES: [(&str, &str, May); 29] = [
+    ("GET", "/api/me", [true; 5]),
+    ("GET", "/api/status", [true; 5]),
+    ("GET", "/api/key-choices", KEYS),
+    ("GET", "/api/served-models", READ),
+    ("GET", "/api/requests", READ),
+    ("GET", "/api/providers/x/test", READ),
+    ("POST", "/api/virtual-keys/x/chat", CHANGE),
+    ("POST", "/api/plan", CHANGE),
     ("GET", "/api/lockouts", READ),
     ("POST", "/api/lockouts", ADMINS),
     ("DELETE", "/api/lockouts/x", ADMINS),

@@ -338,6 +338,42 @@ fn a_session_ends_when_its_issuer_is_replaced() {
 }
 
 #[test]
+fn a_developer_sees_only_their_own_keys() {
+    let (node, session) = signed_in();
+    node.made_key(&json!({"name": "of-a-colleague", "team": "search"}));
+    let call = |request: Ask| {
+        ask(
+            node.admin,
+            &request
+                .without("authorization")
+                .header("cookie", &session)
+                .header("origin", "http://tyr.test"),
+        )
+    };
+    assert_eq!(call(Ask::get("/")).header("location"), Some("/me"));
+    assert!(call(Ask::get("/me")).text().contains("You have no key yet"));
+
+    let name = login(&node, &session).json()["name"].take();
+    let keys = call(Ask::get("/api/virtual-keys")).json();
+    assert_eq!(
+        (&keys["data"][0]["name"], &keys["data"][1]),
+        (&name, &Value::Null)
+    );
+    assert_eq!(
+        call(Ask::get("/api/virtual-keys/of-a-colleague")).status(),
+        404
+    );
+    assert_eq!(
+        call(Ask::post(
+            "/api/virtual-keys",
+            &json!({"name": "more", "team": "search"})
+        ))
+        .status(),
+        403
+    );
+}
+
+#[test]
 fn a_login_does_not_prolong_the_session() {
     let (node, session) = signed_in();
     let login = login(&node, &session);

@@ -14,6 +14,7 @@ mod base;
 mod keys;
 mod scopes;
 
+use crate::{AllowList, ModelRestriction};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
@@ -283,6 +284,34 @@ impl Snapshot {
         key.grants
             .iter()
             .find(|grant| grant.provider == *provider && grant.models.allows(&model.name))
+            .filter(|_| self.owners_allow(key, provider, |models| models.allows(&model.name)))
+    }
+
+    /// Returns true if the key's team and customer allow a provider, and their lists of its models
+    /// pass `test`.
+    pub fn owners_allow(
+        &self,
+        key: &VirtualKey,
+        provider: &str,
+        test: impl Fn(&AllowList) -> bool,
+    ) -> bool {
+        self.restrictions(key.team.as_deref(), key.customer.as_deref())
+            .all(|it| it.allows(provider, &test))
+    }
+
+    /// The restrictions for a key of this team or customer.
+    pub fn restrictions<'a>(
+        &'a self,
+        team: Option<&str>,
+        customer: Option<&str>,
+    ) -> impl Iterator<Item = &'a ModelRestriction> + use<'a> {
+        let team = team.and_then(|name| self.team(name));
+        let customer = customer
+            .or_else(|| team?.customer.as_deref())
+            .and_then(|name| self.customer(name));
+        team.map(|it| &it.models)
+            .into_iter()
+            .chain(customer.map(|it| &it.models))
     }
 
     /// Bare model names; a name may have several providers.
@@ -296,7 +325,7 @@ impl Snapshot {
     }
 
     /// Aliases with their choices in order.
-    pub(crate) fn aliases(&self) -> &BTreeMap<Arc<str>, Vec<ModelId>> {
+    pub fn aliases(&self) -> &BTreeMap<Arc<str>, Vec<ModelId>> {
         &self.base.aliases
     }
 }

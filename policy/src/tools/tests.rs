@@ -104,12 +104,14 @@ fn rights() {
     ] {
         let base = BaseConfig {
             teams: vec![Team {
+                models: Default::default(),
                 name: "red".into(),
                 customer: Some("acme".into()),
                 scope: None,
                 tools: team.map(list),
             }],
             customers: vec![Customer {
+                models: Default::default(),
                 name: "acme".into(),
                 scope: None,
                 tools: customer.map(list),

@@ -383,6 +383,7 @@ impl Gateway {
             providers: vec![fixture::provider()],
             models: vec![fixture::model()],
             teams: vec![Team {
+                models: Default::default(),
                 name: "team".into(),
                 customer: None,
                 scope: scope(LimitOwner::Team, ScopeKind::Team, "team"),

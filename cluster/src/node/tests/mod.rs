@@ -60,7 +60,7 @@ fn a_restart_brings_back_the_settled_cells() {
     assert_eq!(amount(&node.cells(), "requests"), 20);
     let log = node.usage_log();
     assert_eq!(log.count().unwrap(), 20);
-    assert_eq!(log.recent(1, None, None).unwrap().records, [record(20)]);
+    assert_eq!(log.recent(1, None).unwrap().records, [record(20)]);
     let id = record(7).request_id;
     assert_eq!(log.usage(&id).unwrap(), Some(record(7)));
     assert_exactly(&*node.store, 1..=20);

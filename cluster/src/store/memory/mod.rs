@@ -216,18 +216,11 @@ impl Store for MemoryStore {
     fn recent_usage(&self, query: UsageQuery<'_>) -> Result<UsagePage, StoreError> {
         let tables = self.tables();
         let older = tables.usage.range(..query.upper().to_owned()).rev();
-        let older: Vec<&UsageRecord> = older.map(|(_, record)| record).collect();
-        let Some(key) = query.key else {
-            let found = older.into_iter().take(query.wanted()).cloned();
-            return Ok(query.page(found.collect(), None));
-        };
-        let (looked_at, rest) = older.split_at(older.len().min(key.scan as usize));
-        let found = looked_at.iter().filter(|record| record.key == key.name);
-        let found = found.take(query.wanted()).map(|record| (*record).clone());
-        let scanned = looked_at.last().filter(|_| !rest.is_empty());
         Ok(query.page(
-            found.collect(),
-            scanned.map(|record| record.request_id.clone()),
+            older
+                .take(query.wanted())
+                .map(|(_, record)| record.clone())
+                .collect(),
         ))
     }
 

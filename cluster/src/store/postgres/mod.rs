@@ -25,6 +25,7 @@ mod schema;
 mod seal;
 mod shared_database;
 mod sqlite_import;
+mod statement;
 mod summary;
 mod tls;
 mod url_parameters;
@@ -33,6 +34,7 @@ mod usage;
 #[cfg(test)]
 mod tests;
 
+use crate::store::SqlStore;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
@@ -252,6 +254,10 @@ impl Store for PostgresStore {
         self.call("read a usage record", async |client| {
             usage::one(client, request_id).await
         })
+    }
+
+    fn sql(&self) -> Option<&dyn SqlStore> {
+        Some(self)
     }
 
     fn recent_usage(&self, query: UsageQuery<'_>) -> Result<UsagePage, StoreError> {

@@ -22,7 +22,7 @@ struct Migration {
 }
 
 /// In order; the first is version 1.
-const MIGRATIONS: [Migration; 11] = [
+const MIGRATIONS: [Migration; 12] = [
     Migration {
         works_with: 1,
         sql: include_str!("../migrations/postgres/0001_usage_and_cells.sql"),
@@ -66,6 +66,10 @@ const MIGRATIONS: [Migration; 11] = [
     Migration {
         works_with: 1,
         sql: include_str!("../migrations/postgres/0011_limit_lease.sql"),
+    },
+    Migration {
+        works_with: 1,
+        sql: include_str!("../migrations/postgres/0012_request_search.sql"),
     },
 ];
 

@@ -1,21 +1,14 @@
 //! Reports from the usage records in Postgres and their sums.
 
-use tokio_postgres::types::ToSql;
+use super::statement::{DIALECT, parameters};
+use crate::store::statement::Statement;
 use tokio_postgres::{IsolationLevel, Row};
 
-use super::query::{Client, QueryResult, Transaction, clean, unsigned};
-use crate::store::summary::{
-    INTERVALS_KEPT_MS, SqlDialect, SummaryColumns, SummaryResolution, SummaryStatement,
-    SummaryValue, UsageTotals,
-};
+use super::query::{Client, QueryResult, Transaction, unsigned};
+use crate::store::summary::{INTERVALS_KEPT_MS, SummaryColumns, SummaryResolution, UsageTotals};
 use crate::store::{SummaryQuery, UsageSummary};
 
 const PATIENCE: &str = "SET LOCAL statement_timeout = '30s'";
-
-const DIALECT: SqlDialect = SqlDialect {
-    json_cast: "::jsonb",
-    least: "least",
-};
 
 /// Number of earlier records that are added at once.
 const EARLIER: i32 = 20_000;
@@ -56,24 +49,10 @@ pub(super) async fn read(client: &mut Client, query: &SummaryQuery) -> QueryResu
 
 async fn rows(
     transaction: &Transaction<'_>,
-    statement: &SummaryStatement,
+    statement: &Statement,
 ) -> QueryResult<Vec<SummaryColumns>> {
     let select = transaction.prepare_cached(&statement.text).await?;
-    let values: Vec<Box<dyn ToSql + Send + Sync>> = statement
-        .values
-        .iter()
-        .map(|value| -> Box<dyn ToSql + Send + Sync> {
-            match value {
-                SummaryValue::Text(text) => Box::new(clean(text).into_owned()),
-                SummaryValue::Number(number) => Box::new(*number),
-            }
-        })
-        .collect();
-    let parameters: Vec<&(dyn ToSql + Sync)> = values
-        .iter()
-        .map(|value| &**value as &(dyn ToSql + Sync))
-        .collect();
-    let rows = transaction.query(&select, &parameters).await?;
+    let rows = transaction.query(&select, &parameters(statement)).await?;
     rows.iter().map(columns).collect()
 }
 

@@ -51,16 +51,6 @@ const SELECT_USAGE: &str = select_usage!("WHERE request_id = $1");
 const SELECT_RECENT: &str =
     select_usage!("WHERE request_id < $1 ORDER BY request_id DESC LIMIT $2");
 
-// The last record of the search for a key, and the one before it if there is one.
-const SELECT_BOUND: &str = "
-    SELECT request_id FROM usage_record WHERE request_id < $1
-    ORDER BY request_id DESC OFFSET $2 LIMIT 2";
-
-const SELECT_RECENT_OF_KEY: &str = select_usage!(
-    "WHERE request_id < $1 AND request_id >= $3 AND virtual_key = $4
-    ORDER BY request_id DESC LIMIT $2"
-);
-
 const COUNT_USAGE: &str = "SELECT count(*) FROM usage_record";
 
 /// Stores the records and adds the charges of new ones. Returns the number of new records.
@@ -103,27 +93,9 @@ pub(super) async fn one(client: &mut Client, request_id: &str) -> QueryResult<Op
 pub(super) async fn recent(client: &mut Client, query: UsageQuery<'_>) -> QueryResult<UsagePage> {
     let upper = clean(query.upper());
     let wanted = signed(query.wanted() as u64);
-    let Some(key) = query.key else {
-        let select = client.prepare_cached(SELECT_RECENT).await?;
-        let rows = client.query(&select, &[&upper, &wanted]).await?;
-        return Ok(query.page(rows.iter().map(read_row).collect::<QueryResult<_>>()?, None));
-    };
-    let bound = client.prepare_cached(SELECT_BOUND).await?;
-    let skipped = i64::from(key.scan.max(1)) - 1;
-    let bound = client.query(&bound, &[&upper, &skipped]).await?;
-    // The search ended early only if there is a record after its last one.
-    let scanned: Option<String> = match bound.as_slice() {
-        [last, _] => Some(last.try_get(0)?),
-        _ => None,
-    };
-    let lower = scanned.as_deref().unwrap_or_default();
-    let select = client.prepare_cached(SELECT_RECENT_OF_KEY).await?;
-    let parameters: [&(dyn ToSql + Sync); 4] = [&upper, &wanted, &lower, &clean(key.name)];
-    let rows = client.query(&select, &parameters).await?;
-    Ok(query.page(
-        rows.iter().map(read_row).collect::<QueryResult<_>>()?,
-        scanned,
-    ))
+    let select = client.prepare_cached(SELECT_RECENT).await?;
+    let rows = client.query(&select, &[&upper, &wanted]).await?;
+    Ok(query.page(rows.iter().map(read_row).collect::<QueryResult<_>>()?))
 }
 
 pub(super) async fn count(client: &mut Client) -> QueryResult<u64> {

@@ -17,9 +17,11 @@ mod reconciliation;
 mod retention;
 mod seal;
 mod snapshot;
+mod statement;
 mod summary;
 mod usage_sums;
 
+use crate::store::SqlStore;
 use std::collections::BTreeMap;
 use std::fs::OpenOptions;
 use std::io;
@@ -59,7 +61,7 @@ use crate::yielding::yielding;
 ///
 /// During a takeover the old process continues with its own statements. If a migration makes them
 /// fail, its records stay in its usage files until the new process stores them.
-const MIGRATIONS: [&str; 10] = [
+const MIGRATIONS: [&str; 11] = [
     include_str!("../migrations/0001_usage_and_cells.sql"),
     include_str!("../migrations/0002_boots.sql"),
     include_str!("../migrations/0003_entities.sql"),
@@ -70,6 +72,7 @@ const MIGRATIONS: [&str; 10] = [
     include_str!("../migrations/0008_usage_summary.sql"),
     include_str!("../migrations/0009_stored_object.sql"),
     include_str!("../migrations/0010_usage_by_start.sql"),
+    include_str!("../migrations/0011_request_search.sql"),
 ];
 
 /// Longest wait for another process that has locked the file: a successor, a backup, a shell.
@@ -245,6 +248,10 @@ impl Store for SqliteStore {
             .prepare_cached(SELECT_USAGE)
             .and_then(|mut statement| statement.query_row([request_id], read_row).optional())
             .map_err(|source| failed("read a usage record", source))
+    }
+
+    fn sql(&self) -> Option<&dyn SqlStore> {
+        Some(self)
     }
 
     fn recent_usage(&self, query: UsageQuery<'_>) -> Result<UsagePage, StoreError> {
@@ -462,26 +469,8 @@ fn insert_one(
 
 fn recent(reader: &Connection, query: UsageQuery<'_>) -> rusqlite::Result<UsagePage> {
     let mut statement = reader.prepare_cached(SELECT_RECENT)?;
-    let mut rows = statement.query([query.upper()])?;
-    let (mut records, mut looked_at, mut last) = (Vec::new(), 0, None);
-    while records.len() < query.wanted() {
-        let Some(row) = rows.next()? else {
-            last = None;
-            break;
-        };
-        if let Some(key) = query.key {
-            if looked_at == key.scan {
-                break;
-            }
-            looked_at += 1;
-            last = Some(row.get("request_id")?);
-            if row.get_ref("virtual_key")?.as_str()? != key.name {
-                continue;
-            }
-        }
-        records.push(read_row(row)?);
-    }
-    Ok(query.page(records, last))
+    let rows = statement.query_map([query.upper()], read_row)?;
+    Ok(query.page(rows.take(query.wanted()).collect::<Result<_, _>>()?))
 }
 
 fn read_row(row: &Row<'_>) -> rusqlite::Result<UsageRecord> {

@@ -1,16 +1,14 @@
 //! Reports from the usage records in SQLite and their sums.
 
+use super::statement::DIALECT;
+use crate::store::statement::Statement;
 use std::sync::Mutex;
 
-use rusqlite::types::{ToSqlOutput, Value, ValueRef};
-use rusqlite::{Connection, ToSql, params_from_iter};
+use rusqlite::{Connection, params_from_iter};
 
 use super::fleet::now;
 use super::{lock, unsigned};
-use crate::store::summary::{
-    INTERVALS_KEPT_MS, SqlDialect, SummaryColumns, SummaryResolution, SummaryStatement,
-    SummaryValue, UsageTotals,
-};
+use crate::store::summary::{INTERVALS_KEPT_MS, SummaryColumns, SummaryResolution, UsageTotals};
 use crate::store::{SummaryQuery, UsageSummary};
 
 const EXPIRE: &str = concat!(
@@ -18,11 +16,6 @@ const EXPIRE: &str = concat!(
     now!(),
     " - ?2"
 );
-
-const DIALECT: SqlDialect = SqlDialect {
-    json_cast: "",
-    least: "min",
-};
 
 /// Releases the connection after each period, because lookups of stored objects share it.
 pub(super) fn read(
@@ -43,10 +36,7 @@ pub(super) fn read(
     Ok(summary)
 }
 
-fn rows(
-    reader: &Connection,
-    statement: &SummaryStatement,
-) -> rusqlite::Result<Vec<SummaryColumns>> {
+fn rows(reader: &Connection, statement: &Statement) -> rusqlite::Result<Vec<SummaryColumns>> {
     let mut select = reader.prepare_cached(&statement.text)?;
     let groups = select.column_count() - UsageTotals::COLUMNS;
     let rows = select.query_map(params_from_iter(&statement.values), |row| {
@@ -66,13 +56,4 @@ pub(super) fn expire(writer: &Connection) -> rusqlite::Result<()> {
     let length = SummaryResolution::FiveMinutes.length_ms() as i64;
     writer.execute(EXPIRE, [length, INTERVALS_KEPT_MS])?;
     Ok(())
-}
-
-impl ToSql for SummaryValue {
-    fn to_sql(&self) -> rusqlite::Result<ToSqlOutput<'_>> {
-        Ok(match self {
-            Self::Text(text) => ToSqlOutput::Borrowed(ValueRef::Text(text.as_bytes())),
-            Self::Number(number) => ToSqlOutput::Owned(Value::Integer(*number)),
-        })
-    }
 }

@@ -23,7 +23,7 @@ pub(crate) use forget::forget;
 use futures_util::stream;
 use http::{StatusCode, header};
 pub(crate) use propagation::{AppliedCount, PropagatedChange, WAITERS};
-use response::cluster_response;
+pub(crate) use response::cluster_response;
 pub use response::{
     ClusterResponse, DegradedResponse, DiagnosisLine, Finding, LimitRightsResponse, MemberResponse,
 };
@@ -100,16 +100,7 @@ impl fmt::Debug for dyn ClusterBackend {
 
 /// The cluster as this node sees it.
 pub(crate) async fn show(State(shared): State<AdminContext>) -> Json<ClusterResponse> {
-    Json(match &shared.state.cluster {
-        Some(cluster) => {
-            let mut shown = cluster_response(&cluster.view());
-            if cluster.is_stalled() {
-                shown.note_stalled();
-            }
-            shown
-        }
-        None => ClusterResponse::alone(&shared.state.node),
-    })
+    Json(shared.health())
 }
 
 /// Streams one line of JSON for each finding. The last line says if all checks were made.

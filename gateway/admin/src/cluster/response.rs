@@ -6,7 +6,6 @@ use std::time::Duration;
 use cluster::view::{LeadersView, LimitView};
 use cluster::{ClusterView, DegradedReason, Diagnosis, MemberView, StrandedLease};
 use gateway_proxy::limit_status::{Amount, amount};
-use gateway_telemetry::readiness::Degraded;
 use gateway_telemetry::state_word;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -33,6 +32,9 @@ pub struct ClusterResponse {
     pub degraded: Vec<String>,
     /// The same reasons with the nodes that they concern.
     pub detail: Vec<DegradedResponse>,
+    /// What needs attention without degrading this node, such as `node_down`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<DegradedResponse>,
     /// Features that are off until all live nodes support them.
     pub waiting: Vec<PendingFeatureResponse>,
     /// The protocol version that all live members use.
@@ -252,19 +254,8 @@ impl From<Diagnosis> for Finding {
 }
 
 impl ClusterResponse {
-    /// Marks the view as out of date.
-    pub(super) fn note_stalled(&mut self) {
-        let reason = Degraded::ClusterStalled.as_str().to_owned();
-        self.degraded.push(reason.clone());
-        self.detail.push(DegradedResponse {
-            reason,
-            nodes: Vec::new(),
-            message: "the cluster thread does not respond: this view is out of date".to_owned(),
-        });
-    }
-
     /// A node without a cluster.
-    pub(super) fn alone(node: &str) -> Self {
+    pub(crate) fn alone(node: &str) -> Self {
         ClusterResponse {
             node: node.to_owned(),
             caught_up: true,
@@ -300,6 +291,7 @@ pub(crate) fn cluster_response(view: &ClusterView) -> ClusterResponse {
         leaders: LeadersResponse { cluster, regions },
         terms: terms(view),
         degraded,
+        warnings: Vec::new(),
         detail: view.degraded.iter().map(of_reason).collect(),
         waiting: view
             .waiting

@@ -2,7 +2,6 @@
 //!
 //! So a page shows and changes only what its reader may, and every change is in the audit log.
 
-use std::convert::Infallible;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -15,13 +14,17 @@ use gateway_config::live::LiveConfig;
 use gateway_protocol::percent_encoded;
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, Method, Request, StatusCode, header};
-use maud::html;
+use maud::{Markup, html};
 use policy::{Clock, Timestamp};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tower_service::Service;
 
 use super::page::Page;
+use super::widgets::problems;
+use crate::client::url;
+use crate::identity::Identity;
+use crate::status::Status;
 
 /// The headers that identify the caller and the page.
 const FORWARDED: [HeaderName; 4] = [
@@ -53,24 +56,35 @@ pub(super) struct Api {
     /// Where the reader returns after signing in.
     page: String,
     pub(super) now: Timestamp,
+    pub(super) me: Arc<Identity>,
+    /// The parameters of the page that are not empty.
+    pub(super) query: Vec<(String, String)>,
+}
+
+/// A page of a list.
+#[derive(serde::Deserialize)]
+pub(super) struct Listed<T> {
+    pub(super) data: Vec<T>,
+    pub(super) next: Option<String>,
 }
 
 /// The API refused a call.
 #[derive(Debug)]
 pub(super) struct ApiRefusal {
-    status: StatusCode,
+    pub(super) status: StatusCode,
+    me: Arc<Identity>,
     /// What is wrong, and with which field.
     pub(super) messages: Vec<String>,
     page: String,
 }
 
 impl FromRequestParts<ConsoleState> for Api {
-    type Rejection = Infallible;
+    type Rejection = ApiRefusal;
 
     async fn from_request_parts(
         parts: &mut Parts,
         state: &ConsoleState,
-    ) -> Result<Self, Infallible> {
+    ) -> Result<Self, ApiRefusal> {
         let mut headers = HeaderMap::new();
         for name in FORWARDED {
             for value in parts.headers.get_all(&name) {
@@ -78,17 +92,56 @@ impl FromRequestParts<ConsoleState> for Api {
             }
         }
         let page = parts.uri.path_and_query();
-        Ok(Api {
+        let query =
+            form_urlencoded::parse(parts.uri.query().unwrap_or_default().as_bytes()).into_owned();
+        let api = Api {
+            me: Arc::default(),
+            query: query.filter(|(_, value)| !value.is_empty()).collect(),
             routes: state.api.clone(),
             now: state.clock.now(),
             headers,
             peer: parts.extensions.get().copied(),
             page: page.map_or("/", |page| page.as_str()).to_owned(),
+        };
+        Ok(Api {
+            me: Arc::new(api.get("/me").await?),
+            ..api
         })
     }
 }
 
 impl Api {
+    pub(super) fn page(&self, title: impl Into<String>, content: Markup) -> Page {
+        Page::new(title, content).with_menu(&self.me, &self.page)
+    }
+
+    /// A parameter of the page; empty if it is absent.
+    pub(super) fn parameter(&self, name: &str) -> &str {
+        self.query
+            .iter()
+            .find(|it| it.0 == name)
+            .map_or("", |it| &it.1)
+    }
+
+    /// Returns `path` with these parameters of the page, and `more`.
+    pub(super) fn url_with(&self, path: &str, names: &[&str], more: &[(&str, &str)]) -> String {
+        let own = names.iter().map(|name| (*name, self.parameter(name)));
+        url(path, own.chain(more.iter().copied()))
+    }
+
+    /// Reads a path that needs the store, without waiting for one that is known to be down.
+    pub(super) async fn read_stored<T: DeserializeOwned>(
+        &self,
+        status: &Status,
+        path: &str,
+    ) -> Result<T, ApiRefusal> {
+        let message = "Usage figures are unavailable until the database is back.";
+        match status.has_store {
+            true => self.get(path).await,
+            false => Err(self.refusal(StatusCode::SERVICE_UNAVAILABLE, vec![message.to_owned()])),
+        }
+    }
+
     /// Makes a write fail if the entity no longer has this revision.
     pub(super) fn if_match(mut self, revision: Option<u64>) -> Self {
         let tag = revision.and_then(|revision| format!("\"{revision}\"").parse().ok());
@@ -161,11 +214,12 @@ impl Api {
         self.refusal(StatusCode::INTERNAL_SERVER_ERROR, vec![message])
     }
 
-    fn refusal(&self, status: StatusCode, messages: Vec<String>) -> ApiRefusal {
+    pub(super) fn refusal(&self, status: StatusCode, messages: Vec<String>) -> ApiRefusal {
         ApiRefusal {
             status,
             messages,
             page: self.page.clone(),
+            me: Arc::clone(&self.me),
         }
     }
 }
@@ -194,9 +248,14 @@ impl IntoResponse for ApiRefusal {
             return Redirect::to(&format!("/sign-in?next={next}")).into_response();
         }
         let content = html! {
-            ul.problems role="alert" { @for message in &self.messages { li { (message) } } }
+            (problems(&self.messages))
             p { a href=(self.page) { "Try again" } }
         };
-        (self.status, Page::new("Not possible", content)).into_response()
+        (
+            self.status,
+            Page::new(self.status.canonical_reason().unwrap_or_default(), content)
+                .with_menu(&self.me, &self.page),
+        )
+            .into_response()
     }
 }

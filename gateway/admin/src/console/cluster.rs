@@ -8,14 +8,16 @@ use maud::{Markup, html};
 use serde::Deserialize;
 
 use super::api::{Api, ApiRefusal};
-use super::page::{Page, amount, live, millis, table};
+use super::page::Page;
+use super::widgets::{badge, empty, live, millis, table};
+use super::{banner, limits};
+use crate::display::amount;
 
 /// What the page shows of `GET /api/cluster`.
 #[derive(Deserialize)]
 struct Cluster {
     node: String,
     members: Vec<Member>,
-    detail: Vec<Detail>,
     limits: Vec<Limit>,
     stranded: Vec<Stranded>,
     sync_lag_ms: f64,
@@ -48,13 +50,6 @@ struct Member {
 }
 
 #[derive(Deserialize)]
-struct Detail {
-    reason: String,
-    nodes: Vec<String>,
-    message: String,
-}
-
-#[derive(Deserialize)]
 struct Limit {
     id: String,
     limit: Amount,
@@ -83,21 +78,19 @@ struct Finding {
 
 pub(super) async fn show(api: Api) -> Result<Page, ApiRefusal> {
     let cluster: Cluster = api.get("/cluster").await?;
+    let status = api.get("/status").await?;
     let content = html! {
-        (live("cluster", 1, &html! {
-            @for detail in &cluster.detail {
-                p.problems role="status" {
-                    strong { (detail.reason) " " (detail.nodes.join(", ")) } " – " (detail.message)
-                }
-            }
+        (live("cluster", 2, &html! {
+            (banner::render(&api, &status))
             (topology(&cluster))
             (links(&cluster))
-            (limits(&cluster.limits))
+            (fullest_limits(&api, &cluster.limits))
             @if !cluster.stranded.is_empty() { (stranded(&cluster.stranded)) }
         }))
-        form method="post" { button { "Test every connection" } }
+        @if cluster.members.len() == 1 { (empty("This node knows no others. With Postgres and cluster.enabled, several nodes share limits and keys.")) }
+        @if api.me.may("cluster:run") { form method="post" { button { "Test every connection" } } }
     };
-    Ok(Page::new("Cluster", content))
+    Ok(api.page("Cluster", content))
 }
 
 /// The nodes, grouped by region and zone.
@@ -112,16 +105,16 @@ fn topology(cluster: &Cluster) -> Markup {
     html! {
         div.topology {
             @for ((region, zone), members) in &places {
-                section {
+                section.card {
                     h2 {
-                        @if region.is_empty() { "No region" } @else { (region) }
+                        @if region.is_empty() || *region == "unknown" { "No region" } @else { (region) }
                         @if !zone.is_empty() { " / " (zone) }
                     }
                     ul {
                         @for member in members {
                             li.node data-state=(member.state) {
                                 strong { (member.node) }
-                                " " span.state { (member.state) }
+                                " " (badge(&member.state))
                                 @if member.leader { " " span.badge { "leader" } }
                                 @if member.regional_leader { " " span.badge { "leader of the region" } }
                                 @if member.is_self { " " span.badge { "this node" } }
@@ -167,19 +160,19 @@ fn links(cluster: &Cluster) -> Markup {
         cluster.node,
         millis(Some(cluster.sync_lag_ms))
     );
-    table(&caption, &columns, &rows)
+    table(&caption, &columns, rows)
 }
 
-fn limits(limits: &[Limit]) -> Markup {
+fn fullest_limits(api: &Api, limits: &[Limit]) -> Markup {
     let rows: Vec<Vec<Markup>> = limits
         .iter()
         .take(20)
         .map(|limit| {
             let overshoot = limit.overshoot_bound.as_ref().map(amount);
             vec![
-                html! { code { (limit.id) } },
+                html! { (limits::owner(api, &limit.id)) br; (limits::name(&limit.id)) },
                 html! { (amount(&limit.total)) " of " (amount(&limit.limit)) },
-                html! { (limit.mode) },
+                html! { (limit.mode.replace('_', " ")) },
                 html! { (overshoot.unwrap_or_else(|| "not known".to_owned())) },
                 html! {
                     @for rights in &limit.rights {
@@ -198,7 +191,7 @@ fn limits(limits: &[Limit]) -> Markup {
         "Maximum overshoot",
         "Leases of nodes",
     ];
-    table("Limits near their end", &columns, &rows)
+    table("The fullest limits", &columns, rows)
 }
 
 fn stranded(leases: &[Stranded]) -> Markup {
@@ -211,7 +204,7 @@ fn stranded(leases: &[Stranded]) -> Markup {
     };
     let rows: Vec<Vec<Markup>> = leases.iter().take(100).map(row).collect();
     html! {
-        (table("Stranded leases", &["Limit", "Failed node", "Amount"], &rows))
+        (table("Stranded leases", &["Limit", "Failed node", "Amount"], rows))
         p { "These amounts count as used. " code { "tyr cluster forget NODE" } " returns them." }
     }
 }
@@ -227,7 +220,11 @@ pub(super) async fn diagnose(api: Api) -> Result<Page, ApiRefusal> {
             vec![
                 html! { (finding.node.unwrap_or_default()) },
                 html! { (finding.check.unwrap_or_default()) },
-                html! { (if finding.ok == Some(true) { "passed" } else { "failed" }) },
+                badge(if finding.ok == Some(true) {
+                    "passed"
+                } else {
+                    "failed"
+                }),
                 html! { (finding.detail.unwrap_or_default()) },
                 html! { (millis(finding.took_ms)) },
             ]
@@ -235,8 +232,8 @@ pub(super) async fn diagnose(api: Api) -> Result<Page, ApiRefusal> {
         .collect();
     let columns = ["Node", "Check", "Result", "Detail", "Time"];
     let content = html! {
-        (table("Tests of every connection", &columns, &rows))
+        (table("Tests of every connection", &columns, rows))
         p { a href="/cluster" { "Back to the cluster" } }
     };
-    Ok(Page::new("Diagnosis", content))
+    Ok(api.page("Diagnosis", content))
 }

@@ -1,14 +1,18 @@
 //! What would happen to a request, limit by limit and rule by rule.
 
 use axum::Form;
-use gateway_proxy::explanation::{ExplainResponse, ExplainedLimit};
+use gateway_proxy::explanation::ExplainResponse;
+use gateway_proxy::limit_status::Amount;
 use http::Method;
 use maud::{Markup, html};
 use serde::Deserialize;
 use serde_json::json;
 
 use super::api::{Api, ApiRefusal};
-use super::page::{Page, amount, table};
+use super::page::Page;
+use super::widgets::{badge, link, table, text};
+use super::{limits, playground};
+use crate::display::{amount, count};
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -19,8 +23,8 @@ pub(super) struct ExplainForm {
     max_tokens: String,
 }
 
-pub(super) async fn show() -> Page {
-    page(&ExplainForm::default(), None)
+pub(super) async fn show(api: Api) -> Page {
+    page(&api, &ExplainForm::default(), None).await
 }
 
 pub(super) async fn run(api: Api, Form(form): Form<ExplainForm>) -> Result<Page, ApiRefusal> {
@@ -32,83 +36,64 @@ pub(super) async fn run(api: Api, Form(form): Form<ExplainForm>) -> Result<Page,
         body["max_tokens"] = json!(tokens);
     }
     let response: ExplainResponse = api.call(Method::POST, "/explain", Some(&body)).await?;
-    Ok(page(&form, Some(&response)))
+    Ok(page(&api, &form, Some(&response)).await)
 }
 
-fn page(form: &ExplainForm, response: Option<&ExplainResponse>) -> Page {
+async fn page(api: &Api, form: &ExplainForm, response: Option<&ExplainResponse>) -> Page {
     let content = html! {
-        p { "Nothing is sent or counted." }
-        form.filters method="post" {
-            label { "Virtual key " input name="key" required value=(form.key); }
-            label { "Model " input name="model" required value=(form.model); }
-            label { "Path " input name="endpoint" value=(form.endpoint) placeholder="/v1/chat/completions"; }
+        p.quiet { "See how a request would be routed and limited. Nothing is sent or counted." }
+        form.card.filters method="post" {
+            (playground::key_and_model(api, &form.key, &form.model).await)
+            label.wide { "Path " input name="endpoint" value=(form.endpoint) placeholder="/v1/chat/completions"; }
             label { "Maximum tokens " input type="number" min="1" name="max_tokens" value=(form.max_tokens); }
-            button { "Explain" }
+            button.primary { "Explain" }
         }
-        @if let Some(response) = response { (result(response)) }
+        @if let Some(response) = response { (result(api, response)) }
     };
-    Page::new("Explain", content)
+    api.page("Explain", content)
 }
 
-fn result(response: &ExplainResponse) -> Markup {
-    let rules: Vec<Vec<Markup>> = response
-        .rules
-        .iter()
-        .map(|rule| {
-            let says = rule.says.as_deref().unwrap_or_default();
-            vec![
-                html! { (rule.rule) },
-                html! { (rule.outcome.replace('_', " ")) },
-                html! { (says) },
-            ]
-        })
-        .collect();
-    let choices: Vec<Vec<Markup>> = response
-        .choices
-        .iter()
-        .map(|choice| {
-            let demand = &choice.demand;
-            vec![
-                html! { (choice.model) },
-                html! { (if choice.fits { "has room" } else { "is full" }) },
-                html! { (demand.tokens) " tokens, $" (demand.cost_usd) },
-            ]
-        })
-        .collect();
-    let skipped = response.skipped.iter();
-    let skipped: Vec<Vec<Markup>> = skipped
-        .map(|skip| vec![html! { (skip.model) }, html! { (skip.why) }])
-        .collect();
-    let limits = response
+fn result(api: &Api, response: &ExplainResponse) -> Markup {
+    let fits = |fits| badge(if fits { "fits" } else { "does not fit" });
+    let rules = response.rules.iter().map(|it| {
+        row![
+            link(api, "routing-rules", &it.rule),
+            badge(&it.outcome),
+            it.says.as_deref().unwrap_or_default()
+        ]
+    });
+    let choices = response.choices.iter().map(|it| {
+        row![
+            it.model,
+            fits(it.fits),
+            count(it.demand.tokens),
+            amount(&Amount::Usd(it.demand.cost_usd.clone()))
+        ]
+    });
+    let checked = response
         .limits
         .iter()
         .chain(response.choices.iter().flat_map(|choice| &choice.limits));
-    let limits: Vec<Vec<Markup>> = limits.map(limit).collect();
+    let checked = checked.map(|it| {
+        row![
+            limits::owner(api, &it.standing.id),
+            limits::name(&it.standing.id),
+            limits::gauge(&it.standing),
+            amount(&it.asked),
+            fits(it.fits)
+        ]
+    });
     html! {
-        p.fine role="status" {
-            @match (&response.refusal, &response.chosen) {
-                (Some(refusal), _) => {
-                    "The request would be refused with " (refusal.status) ": "
-                    (refusal.body["error"]["message"].as_str().unwrap_or_default())
-                }
-                (None, Some(chosen)) => { "The request would go to " strong { (chosen) } "." }
-                (None, None) => { (response.verdict) }
-            }
+        @if let Some(refusal) = &response.refusal {
+            p.problems role="status" { "The request would be refused with " (refusal.status) ": " (text(&refusal.body["error"]["message"])) }
+        } @else if let Some(chosen) = &response.chosen {
+            p.fine role="status" { "The request would go to " strong { (chosen) } "." }
         }
-        (table("Routing rules", &["Rule", "Outcome", "Reason"], &rules))
-        (table("Destinations, in order", &["Model", "Limits", "Would reserve"], &choices))
-        (table("Ruled out", &["Model", "Reason"], &skipped))
-        (table("Limits", &["Limit", "Used", "Of", "Would reserve", "Result"], &limits))
+        div #explanation {
+            (table("Routing rules", &["Rule", "Outcome", "Reason"], rules))
+            (table("Destinations, in order", &["Model", "Limits", "#Reserves tokens", "#Reserves"], choices))
+            (table("Ruled out", &["Model", "Reason"], response.skipped.iter().map(|it| row![it.model, it.why])))
+            (table("Limits", &["Applies to", "Limit", "Used", "#Reserves", "Result"], checked))
+        }
     }
-}
-
-fn limit(limit: &ExplainedLimit) -> Vec<Markup> {
-    let standing = &limit.standing;
-    vec![
-        html! { code { (standing.id) } },
-        html! { (amount(standing.used())) },
-        html! { (amount(standing.limit())) },
-        html! { (amount(&limit.asked)) },
-        html! { (if limit.fits { "fits" } else { "does not fit" }) },
-    ]
 }

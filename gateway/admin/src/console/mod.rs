@@ -3,17 +3,28 @@
 //! Pages are made on the server from responses of the admin API. A small script refreshes the parts
 //! that change. There are no files of other sites.
 
+/// The cells of a table's row.
+macro_rules! row {
+    ($($cell:expr),* $(,)?) => { vec![$(maud::html! { ($cell) }),*] };
+}
+
 mod api;
 mod audit;
+mod banner;
 mod chart;
 mod cluster;
 mod entities;
 mod explain;
+mod limits;
+mod my_keys;
 mod overview;
 mod page;
+mod playground;
 mod requests;
+mod runbook;
 mod sign_in;
 mod usage;
+mod widgets;
 
 use std::sync::Arc;
 
@@ -25,6 +36,7 @@ use http::header;
 use policy::Clock;
 
 use self::api::ConsoleState;
+pub(crate) use self::page::IsPage;
 pub(crate) use self::sign_in::return_to_command;
 
 const STYLE: &str = include_str!("assets/console.css");
@@ -44,6 +56,11 @@ pub(crate) fn router<S: Clone + Send + Sync + 'static>(
         .route("/requests/{id}", get(requests::show))
         .route("/config/{kind}", get(entities::list).post(entities::change))
         .route("/config/{kind}/one", get(entities::show))
+        .route("/limits", get(limits::list))
+        .route("/limits/one", get(limits::show).post(limits::change))
+        .route("/me", get(my_keys::show))
+        .route("/playground", get(playground::show))
+        .route("/runbook", get(runbook::show))
         .route("/explain", get(explain::show).post(explain::run))
         .route("/audit", get(audit::show))
         .route("/sign-in", get(sign_in::show))

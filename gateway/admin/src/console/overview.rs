@@ -1,200 +1,186 @@
-//! The overview: requests, errors, latency and spending, and what needs attention.
+//! The overview: what needs attention, and requests, cost and latency.
 
-use axum::extract::Query;
+use axum::response::{IntoResponse, Redirect, Response};
 use gateway_proxy::limit_status::LimitStanding;
 use maud::{Markup, html};
-use serde::Deserialize;
-use serde_json::Value;
+use policy::Timestamp;
 
-use super::api::{Api, ApiRefusal};
-use super::chart;
-use super::page::{self, Page, count, live, millis, money, table};
-use crate::usage_report::{Report, ReportTotals, STEP_MS};
+use super::api::{Api, ApiRefusal, Listed};
+use super::chart::{self, Chart, Series};
+use super::widgets::{empty, link, live, or_problems, table};
+use super::{banner, limits, usage};
+use crate::display::{self, count, money};
+use crate::requests::{LatencyReport, PeriodLatency};
+use crate::status::Status;
+use crate::usage_report::{Report, STEP_MS};
 
-/// Name, length in milliseconds and length of the periods.
-const RANGES: [(&str, u64, &str); 4] = [
-    ("hour", 3_600_000, "5m"),
-    ("day", 86_400_000, "1h"),
-    ("week", 7 * 86_400_000, "6h"),
-    ("month", 30 * 86_400_000, "1d"),
+const HOUR: u64 = 3_600_000;
+
+#[derive(Clone, Copy)]
+struct TimeRange {
+    name: &'static str,
+    periods: u64,
+    period_ms: u64,
+}
+
+const RANGES: [TimeRange; 4] = [
+    TimeRange {
+        name: "hour",
+        periods: 12,
+        period_ms: STEP_MS,
+    },
+    TimeRange {
+        name: "day",
+        periods: 24,
+        period_ms: HOUR,
+    },
+    TimeRange {
+        name: "week",
+        periods: 7,
+        period_ms: 24 * HOUR,
+    },
+    TimeRange {
+        name: "month",
+        periods: 30,
+        period_ms: 24 * HOUR,
+    },
 ];
 
-/// Most limits that the page looks at.
-const LIMITS: usize = 1_000;
-
-/// Limits are shown from this part of their amount on.
-const NEAR: f64 = 0.5;
-
-#[derive(Deserialize)]
-pub(super) struct OverviewQuery {
-    range: Option<String>,
-}
-
-#[derive(Deserialize)]
-struct LimitPage {
-    data: Vec<LimitStanding>,
-    next: Option<String>,
-}
-
-pub(super) async fn show(api: Api, Query(query): Query<OverviewQuery>) -> Result<Page, ApiRefusal> {
-    let asked = query.range.as_deref().unwrap_or("day");
-    let (name, length, every) = RANGES
-        .into_iter()
-        .find(|range| range.0 == asked)
-        .unwrap_or(RANGES[1]);
-    // The page refreshes often, and the store has sums for whole steps.
-    let from = policy::Timestamp(api.now.0.saturating_sub(length) / STEP_MS * STEP_MS);
-    let to = policy::Timestamp(api.now.0.next_multiple_of(STEP_MS));
-    let path = format!("/usage/summary?from={from}&to={to}");
-    let series: Report = api.get(&format!("{path}&every={every}")).await?;
-    let models: Report = api
-        .get(&format!("{path}&group_by=provider,model&limit=20"))
-        .await?;
-    let problems = problems(&api).await?;
-    let limits: LimitPage = api.get(&format!("/limits?limit={LIMITS}")).await?;
-    let content = html! {
-        nav.tabs aria-label="Time range" {
-            @for (range, ..) in RANGES {
-                a href=(format!("/?range={range}")) aria-current=[(range == name).then_some("page")] {
-                    "Last " (range)
-                }
-            }
-        }
-        (live("overview", 5, &html! {
-            (attention(&problems))
-            (tiles(&series.total))
-            div.charts {
-                (chart::bars("Requests", &series, |totals| (totals.requests as f64, count(totals.requests))))
-                (chart::bars("Failed", &series, |totals| (totals.failed as f64, count(totals.failed))))
-                (chart::bars("Cost", &series, |totals| (totals.cost_nano_usd as f64, money(totals.cost_nano_usd))))
-                (chart::bars("Time to first byte", &series, |totals| {
-                    let mean = totals.mean_first_byte_ms.map(|mean| mean as f64);
-                    (mean.unwrap_or_default(), millis(mean))
-                }))
-            }
-            (by_model(&models))
-            (page::limits("Limits that are half used", &near_end(limits.data)))
-            @if limits.next.is_some() { p { "Only the first " (LIMITS) " limits were checked." } }
-        }))
-    };
-    Ok(Page::new("Overview", content))
-}
-
-/// The ten limits that are closest to their end.
-fn near_end(limits: Vec<LimitStanding>) -> Vec<LimitStanding> {
-    let part =
-        |limit: &LimitStanding| page::number(limit.used()) / page::number(limit.limit()).max(1e-9);
-    let mut near: Vec<LimitStanding> = limits
-        .into_iter()
-        .filter(|limit| part(limit) >= NEAR)
-        .collect();
-    near.sort_by(|one, other| part(other).total_cmp(&part(one)));
-    near.truncate(10);
-    near
-}
-
-fn tiles(total: &ReportTotals) -> Markup {
-    let failed = match total.requests {
-        0 => 0.0,
-        requests => total.failed as f64 * 100.0 / requests as f64,
-    };
-    let mean = |mean: Option<u64>| millis(mean.map(|mean| mean as f64));
-    let tiles = [
-        ("Requests", count(total.requests)),
-        ("Failed", format!("{failed:.2} %")),
-        ("Cost", money(total.cost_nano_usd)),
-        ("Mean duration", mean(total.mean_duration_ms)),
-        ("Mean time to first byte", mean(total.mean_first_byte_ms)),
-        (
-            "Tokens",
-            count(
-                total.input_tokens
-                    + total.cache_read_tokens
-                    + total.cache_write_tokens
-                    + total.output_tokens,
-            ),
-        ),
-    ];
-    html! { dl.tiles { @for (name, value) in tiles { div { dt { (name) } dd { (value) } } } } }
-}
-
-fn by_model(models: &Report) -> Markup {
-    let rows: Vec<Vec<Markup>> = models
-        .data
+pub(super) async fn show(api: Api) -> Result<Response, ApiRefusal> {
+    if api.me.is_only_key_holder() {
+        return Ok(Redirect::to("/me").into_response());
+    }
+    // The page refreshes often, and the store has the sums of a team only for whole days.
+    let ranges = &RANGES[if api.me.may_everywhere("usage:read") {
+        0
+    } else {
+        2
+    }..];
+    let range = *ranges
         .iter()
-        .map(|row| {
-            let group = |name: &str| row.group.get(name).cloned().flatten().unwrap_or_default();
-            let totals = &row.totals;
-            let mean = |mean: Option<u64>| millis(mean.map(|mean| mean as f64));
-            vec![
-                html! { (group("provider")) },
-                html! { (group("model")) },
-                html! { (count(totals.requests)) },
-                html! { (count(totals.failed)) },
-                html! { (mean(totals.mean_first_byte_ms)) },
-                html! { (money(totals.cost_nano_usd)) },
-            ]
-        })
-        .collect();
-    let columns = [
-        "Provider",
-        "Model",
-        "Requests",
-        "Failed",
-        "First byte",
-        "Cost",
+        .find(|it| it.name == api.parameter("range"))
+        .unwrap_or(&ranges[1]);
+    let status: Status = api.get("/status").await?;
+    let content = html! {
+        (banner::render(&api, &status))
+        @if api.me.may("usage:read") { (or_problems(traffic(&api, &status, range).await)) }
+        @else { (empty("Your role does not include usage. The menu has the pages that you may open.")) }
+        @if api.me.may("limits:read") { (or_problems(fullest_limits(&api).await)) }
+    };
+    let tabs = html! {
+        nav.tabs aria-label="Time range" {
+            @for it in ranges { a href={ "/?range=" (it.name) } aria-current=[(it.name == range.name).then_some("page")] { "Last " (it.name) } }
+        }
+    };
+    Ok(api
+        .page("Overview", live("overview", 5, &content))
+        .with_actions(tabs)
+        .into_response())
+}
+
+async fn traffic(api: &Api, status: &Status, range: TimeRange) -> Result<Markup, ApiRefusal> {
+    let to = Timestamp(api.now.0.next_multiple_of(range.period_ms));
+    let from = Timestamp(to.0.saturating_sub(range.periods * range.period_ms));
+    let (times, every) = (
+        format!("from={from}&to={to}"),
+        format!("{}m", range.period_ms / 60_000),
+    );
+    let models: Report = api
+        .read_stored(
+            status,
+            &format!("/usage/summary?{times}&group_by=provider,model&limit=20"),
+        )
+        .await?;
+    if models.data.is_empty() {
+        return Ok(empty(html! {
+            "There were no requests in the last " (range.name) ". "
+            @if api.me.may("virtual-keys:update") { a href="/playground" { "Send one from the playground." } }
+        }));
+    }
+    let series: Report = api
+        .get(&format!(
+            "/usage/summary?{times}&every={every}&group_by=model"
+        ))
+        .await?;
+    let periods = &chart::periods(&series, &every);
+    let outcomes = vec![
+        Series::sum("served", &series, periods, |it| {
+            it.totals.requests - it.totals.failed
+        }),
+        Series::sum("failed", &series, periods, |it| it.totals.failed),
     ];
-    table("By provider and model", &columns, &rows)
-}
-
-/// What is degraded, and what to do about it.
-async fn problems(api: &Api) -> Result<Vec<(String, String)>, ApiRefusal> {
-    let cluster: Value = api.get("/cluster").await?;
-    let health: Value = api.get("/health/providers").await?;
-    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-    let details = cluster["detail"].as_array().into_iter().flatten();
-    let mut problems: Vec<(String, String)> = details
-        .map(|detail| {
-            let nodes = detail["nodes"].as_array().into_iter().flatten();
-            let nodes: Vec<String> = nodes.map(text).collect();
-            let what = format!("{} {}", text(&detail["reason"]), nodes.join(", "));
-            (what, text(&detail["message"]))
-        })
-        .collect();
-    for provider in health["providers"].as_array().into_iter().flatten() {
-        for (kind, name) in [("endpoints", "base_url"), ("keys", "name")] {
-            for part in provider[kind].as_array().into_iter().flatten() {
-                let state = text(&part["state"]);
-                if state == "healthy" {
-                    continue;
-                }
-                let what = format!("{} {}", text(&provider["name"]), text(&part[name]));
-                problems.push((what, format!("{state}: {}", advice(&text(&part["reason"])))));
+    let requests = Chart {
+        title: "Requests (UTC)",
+        periods,
+        series: outcomes,
+        format: count,
+        is_stacked: true,
+    };
+    let latency = api
+        .get::<LatencyReport>(&format!("/usage/latency?{times}&every={every}"))
+        .await;
+    let rows = models.data.iter().map(|it| {
+        let group = |name: &str| it.group.get(name).cloned().flatten().unwrap_or_default();
+        let first_byte = it
+            .totals
+            .mean_first_byte_ms
+            .map(display::duration)
+            .unwrap_or_default();
+        row![
+            link(api, "providers", &group("provider")),
+            group("model"),
+            count(it.totals.requests),
+            count(it.totals.failed),
+            first_byte,
+            money(it.totals.cost_nano_usd)
+        ]
+    });
+    Ok(html! {
+        (usage::tiles(&models.total))
+        div.charts {
+            (requests.render())
+            (chart::cost("Cost by model", &series, periods))
+            @if let Ok(latency) = &latency {
+                (percentiles("Time to first byte", periods, latency, |it| it.first_byte_ms))
+                (percentiles("Duration", periods, latency, |it| it.duration_ms))
             }
         }
-    }
-    Ok(problems)
+        (table("By provider and model", &["Provider", "Model", "#Requests", "#Failed", "#Mean first byte", "#Cost"], rows))
+    })
 }
 
-fn advice(reason: &str) -> &'static str {
-    match reason {
-        "rate_limit" => {
-            "the provider's rate limit is nearly used up. Add a key, or a provider to the model"
-        }
-        "latency" => "it is slower than usual. Requests go elsewhere where they can",
-        "health_check" => "it fails its health check. Check the address and the network",
-        "cooldown" => "requests avoid it for now. The log has the provider's response",
-        _ => "many of its requests fail. The log has the provider's responses",
+fn percentiles(
+    title: &str,
+    periods: &[String],
+    latency: &LatencyReport,
+    of: fn(&PeriodLatency) -> Option<[u64; 3]>,
+) -> Markup {
+    let series = ["median", "p95", "p99"]
+        .into_iter()
+        .enumerate()
+        .map(|(index, name)| Series {
+            name: name.to_owned(),
+            values: latency.data.iter().map(|it| Some(of(it)?[index])).collect(),
+        });
+    Chart {
+        title,
+        periods,
+        series: series.collect(),
+        format: display::duration,
+        is_stacked: false,
     }
+    .render()
 }
 
-fn attention(problems: &[(String, String)]) -> Markup {
-    html! {
-        @if problems.is_empty() { p.fine { "Everything works." } } @else {
-            section.problems aria-label="What needs attention" {
-                h2 { "Needs attention" }
-                ul { @for (what, advice) in problems { li { strong { (what) } " – " (advice) } } }
-            }
-        }
-    }
+async fn fullest_limits(api: &Api) -> Result<Markup, ApiRefusal> {
+    let Listed { mut data, next } = api
+        .get::<Listed<LimitStanding>>("/limits?limit=1000")
+        .await?;
+    data.retain(|it| display::percent_used(it) >= 50 || display::runs_out(it, api.now).is_some());
+    data.sort_by_key(|it| std::cmp::Reverse(display::percent_used(it)));
+    data.truncate(10);
+    Ok(html! {
+        (limits::table(api, "Limits to watch", &data))
+        @if next.is_some() { p.quiet { "Only the first 1000 limits are checked here. " a href="/limits" { "See all limits." } } }
+    })
 }

@@ -1,160 +1,229 @@
-//! Single requests: what happened, and what each part cost.
+//! The request finder, and the page of one request.
 
-use axum::extract::{Path, Query};
+use axum::extract::Path;
+use axum::response::{IntoResponse, Redirect, Response};
+use cluster::UsageRecord;
 use gateway_protocol::percent_encoded;
-use maud::{Markup, html};
-use serde::Deserialize;
-use serde_json::Value;
+use http::StatusCode;
+use maud::{Markup, Render, html};
 
-use super::api::{Api, ApiRefusal};
-use super::page::{Page, count, millis, money, table, time};
+use super::api::{Api, ApiRefusal, Listed};
+use super::limits;
+use super::page::{Page, title};
+use super::widgets::{badge, empty, facts, filter, link, or_problems, select, table, time};
+use crate::client::url;
+use crate::display::{self, count, duration, money, outcome};
 
-#[derive(Default, Deserialize)]
-#[serde(default)]
-pub(super) struct RequestQuery {
-    key: String,
-    after: String,
+const FILTERS: [&str; 7] = [
+    "id",
+    "outcome",
+    "key",
+    "team",
+    "user",
+    "model",
+    "min_duration_ms",
+];
+const OUTCOMES: [(&str, &str); 5] = [
+    ("", "Any"),
+    ("succeeded", "Succeeded"),
+    ("failed", "Failed"),
+    ("refused", "Refused"),
+    ("cancelled", "Cancelled"),
+];
+
+fn page_url(record: &UsageRecord) -> String {
+    format!("/requests/{}", percent_encoded(&record.request_id))
 }
 
-#[derive(Deserialize)]
-struct RecordPage {
-    data: Vec<Value>,
-    next: Option<String>,
-}
-
-fn text(value: &Value) -> String {
-    match value {
-        Value::Null => "–".to_owned(),
-        Value::String(text) => text.clone(),
-        other => other.to_string(),
-    }
-}
-
-fn number(value: &Value) -> u64 {
-    value.as_u64().unwrap_or_default()
-}
-
-fn started(record: &Value) -> Markup {
-    time(&policy::Timestamp(number(&record["started_at_ms"])).to_rfc3339())
-}
-
-pub(super) async fn list(api: Api, Query(query): Query<RequestQuery>) -> Result<Page, ApiRefusal> {
-    let mut path = "/usage?limit=50".to_owned();
-    for (name, value) in [("key", &query.key), ("after", &query.after)] {
-        if !value.is_empty() {
-            path.push_str(&format!("&{name}={}", percent_encoded(value)));
-        }
-    }
-    let page: RecordPage = api.get(&path).await?;
-    let row = |record: &Value| {
-        let id = text(&record["request_id"]);
-        vec![
-            html! { a href=(format!("/requests/{}", percent_encoded(&id))) { (started(record)) } },
-            html! { (text(&record["key"])) },
-            html! { (text(&record["model_requested"])) },
-            html! { (text(&record["provider"])) },
-            html! { (text(&record["status"])) },
-            html! { (millis(record["duration_ms"].as_f64())) },
-            html! { (money(number(&record["cost_nano_usd"]))) },
-        ]
-    };
-    let rows: Vec<Vec<Markup>> = page.data.iter().map(row).collect();
-    let columns = [
-        "Began",
-        "Virtual key",
-        "Model",
-        "Provider",
-        "Status",
-        "Time",
-        "Cost",
+pub(super) async fn list(api: Api) -> Result<Response, ApiRefusal> {
+    // The field of a browser has neither seconds nor a zone.
+    let [from, to] = ["from", "to"].map(|name| match api.parameter(name) {
+        time if time.len() == 16 => format!("{time}:00Z"),
+        other => other.to_owned(),
+    });
+    let more = [
+        ("from", &*from),
+        ("to", &to),
+        ("after", api.parameter("after")),
+        ("limit", "50"),
     ];
-    let content = html! {
-        form.filters method="get" {
-            label { "Virtual key " input name="key" value=(query.key); }
-            button { "Show" }
+    let result = match api
+        .get::<Listed<UsageRecord>>(&api.url_with("/requests", &FILTERS, &more))
+        .await
+    {
+        Ok(page) if page.data.len() == 1 && !api.parameter("id").is_empty() => {
+            return Ok(Redirect::to(&page_url(&page.data[0])).into_response());
         }
-        (table("Requests, newest first", &columns, &rows))
-        @if let Some(next) = page.next {
-            a href=(format!("/requests?key={}&after={}", percent_encoded(&query.key), percent_encoded(&next))) { "Older ones" }
-        }
+        Err(refusal) if refusal.status == StatusCode::FORBIDDEN => return Err(refusal),
+        result => result.map(|page| results(&api, &page)),
     };
-    Ok(Page::new("Requests", content))
+    let content = html! {
+        form.card.filters {
+            label.wide { "Request id" input type="search" name="id" value=(api.parameter("id")) placeholder="of Tyr, client or provider"; }
+            label { "Outcome" (select("outcome", api.parameter("outcome"), OUTCOMES)) }
+            (filter(&api, "From (UTC)", "from", "datetime-local")) (filter(&api, "Before (UTC)", "to", "datetime-local"))
+            @for name in ["key", "team", "user", "model"] { (filter(&api, &title(name), name, "text")) }
+            (filter(&api, "Slower than (ms)", "min_duration_ms", "number"))
+            button.primary { "Find" }
+        }
+        (or_problems(result))
+    };
+    Ok(api.page("Requests", content).into_response())
+}
+
+fn results(api: &Api, page: &Listed<UsageRecord>) -> Markup {
+    let rows = page.data.iter().map(|it| {
+        let began = html! { a href=(page_url(it)) { (time(&it.started_at.to_rfc3339())) } };
+        let outcome = html! { (badge(outcome(it.end))) " " small { (display::cause(it)) } };
+        row![
+            began,
+            outcome,
+            link(api, "virtual-keys", &it.key),
+            link(api, "teams", it.team.as_deref().unwrap_or_default()),
+            it.model_requested,
+            count(it.usage.total()),
+            duration(it.duration_ms),
+            money(it.cost.0)
+        ]
+    });
+    let older = page.next.as_deref().map(|next| {
+        api.url_with(
+            "/requests",
+            &FILTERS,
+            &[
+                ("from", api.parameter("from")),
+                ("to", api.parameter("to")),
+                ("after", next),
+            ],
+        )
+    });
+    html! {
+        (table("Newest first", &["Began (UTC)", "Outcome", "Key", "Team", "Model", "#Tokens", "#Duration", "#Cost"], rows))
+        @match (older, page.data.is_empty()) {
+            (Some(older), false) => { a.button href=(older) { "Older requests" } }
+            (Some(older), true) => { (empty(html! { "No match yet. A key, team or time range speeds this up. " a data-continue href=(older) { "Search older requests" } })) }
+            (None, true) => { (empty("No request matches. A request appears about a second after its end, and refusals are sampled.")) }
+            (None, false) => {}
+        }
+    }
 }
 
 pub(super) async fn show(api: Api, Path(id): Path<String>) -> Result<Page, ApiRefusal> {
-    let record: Value = api.get(&format!("/usage/{}", percent_encoded(&id))).await?;
-    let facts = [
-        ("Began", started(&record)),
-        ("Virtual key", html! { (text(&record["key"])) }),
-        ("Team", html! { (text(&record["team"])) }),
-        ("Customer", html! { (text(&record["customer"])) }),
-        ("User", html! { (text(&record["user"])) }),
-        (
-            "Model that was asked for",
-            html! { (text(&record["model_requested"])) },
-        ),
-        ("Routing rule", html! { (text(&record["rule"])) }),
-        (
-            "Served by",
-            html! { (text(&record["provider"])) " / " (text(&record["model_served"])) },
-        ),
-        (
-            "Status",
-            html! { (text(&record["status"])) ", " (text(&record["end"])) },
-        ),
-        (
-            "First byte",
-            html! { (millis(record["first_byte_ms"].as_f64())) },
-        ),
-        (
-            "Whole time",
-            html! { (millis(record["duration_ms"].as_f64())) },
-        ),
-        ("Cost", html! { (money(number(&record["cost_nano_usd"]))) }),
-        ("Usage", html! { (text(&record["basis"])) }),
-        (
-            "Tags",
-            html! {
-                @for (name, value) in record["tags"].as_object().into_iter().flatten() {
-                    (name) "=" (text(value)) " "
-                }
-            },
-        ),
-    ];
-    let attempts = attempts(&record);
-    let tokens = record["usage"].as_object().into_iter().flatten();
-    let tokens: Vec<Vec<Markup>> = tokens
-        .filter(|(_, tokens)| number(tokens) > 0)
-        .map(|(kind, tokens)| {
-            vec![
-                html! { (kind.replace('_', " ")) },
-                html! { (count(number(tokens))) },
-            ]
-        })
-        .collect();
-    let content = html! {
-        dl.facts { @for (name, value) in facts { dt { (name) } dd { (value) } } }
-        (table("Tokens", &["Kind", "Number"], &tokens))
-        (table("Attempts, if there were several", &["Provider", "Model", "Key", "Outcome", "Time"], &attempts))
+    let page: Listed<UsageRecord> = api
+        .get(&url("/requests", [("id", &*id), ("limit", "1")]))
+        .await?;
+    let unknown = || {
+        api.refusal(
+            StatusCode::NOT_FOUND,
+            vec!["No request has this id.".to_owned()],
+        )
     };
-    Ok(Page::new(format!("Request {id}"), content))
+    let record = page.data.first().ok_or_else(unknown)?;
+    let usage = serde_json::json!(record)["usage"].take();
+    let tokens = usage
+        .as_object()
+        .into_iter()
+        .flatten()
+        .filter(|(_, it)| **it != 0);
+    let content = html! {
+        div #request { (summary(&api, record)) (timeline(&api, record)) }
+        (table("Tokens and units", &["Kind", "#Number"], tokens.map(|(kind, it)| row![title(kind), count(it.as_u64().unwrap_or(0))])))
+    };
+    Ok(api.page(format!("Request {}", record.request_id), content))
 }
 
-/// The rows of the table of attempts.
-fn attempts(record: &Value) -> Vec<Vec<Markup>> {
-    let attempts = record["details"]["attempts"]
-        .as_array()
-        .into_iter()
-        .flatten();
-    attempts
-        .map(|attempt| {
-            vec![
-                html! { (text(&attempt["provider"])) },
-                html! { (text(&attempt["model"])) },
-                html! { (text(&attempt["credential"])) },
-                html! { (text(&attempt["outcome"])) },
-                html! { (millis(attempt["duration_ms"].as_f64())) },
-            ]
-        })
-        .collect()
+fn summary(api: &Api, record: &UsageRecord) -> Markup {
+    let details = record.details.clone().unwrap_or_default();
+    let text = |text: &Option<String>| text.as_deref().unwrap_or_default().render();
+    let linked = |kind, name: &Option<String>| link(api, kind, name.as_deref().unwrap_or_default());
+    let limit = html! { @if let Some(it) = &details.limit { (limits::owner(api, &it.id)) ": " (limits::name(&it.id)) } };
+    let is_estimate = record.basis == cluster::Basis::PartialEstimate;
+    facts([
+        (
+            "Outcome",
+            html! { (badge(outcome(record.end))) " " (record.status) },
+        ),
+        ("Cause", display::cause(record).render()),
+        ("Refused by", limit),
+        (
+            "Cost",
+            html! { (money(record.cost.0)) @if is_estimate { " (estimated)" } },
+        ),
+        ("First byte", text(&record.first_byte_ms.map(duration))),
+        ("Duration", duration(record.duration_ms).render()),
+        ("Began (UTC)", time(&record.started_at.to_rfc3339())),
+        ("Node", text(&details.node)),
+        ("Virtual key", link(api, "virtual-keys", &record.key)),
+        ("Team", linked("teams", &record.team)),
+        ("Customer", linked("customers", &record.customer)),
+        ("User", text(&record.user)),
+        (
+            "Endpoint",
+            html! { (record.endpoint) @if record.stream { ", streamed" } },
+        ),
+        ("Requested model", record.model_requested.render()),
+        ("Routing rule", linked("routing-rules", &record.rule)),
+        ("Client's id", text(&details.client_request_id)),
+        ("Provider's id", text(&record.upstream_request_id)),
+        (
+            "Tags",
+            html! { @for (name, value) in &record.tags { (name) "=" (value) " " } },
+        ),
+    ])
+}
+
+fn timeline(api: &Api, record: &UsageRecord) -> Markup {
+    let bar = |from: u64, length: u64, color: &str| {
+        let percent = |it: u64| it as f64 * 99.0 / record.duration_ms.max(1) as f64;
+        html! { svg.span.(color) aria-hidden="true" { rect x={ (percent(from)) "%" } width={ (percent(length) + 1.0) "%" } height="100%" rx="2" {} } }
+    };
+    let target = |provider: &str, model: &str, key: &str| html! { (link(api, "providers", provider)) "/" (model) " " small { "key " (key) } };
+    let (mut rows, mut end) = (Vec::new(), 0);
+    for it in record.details.iter().flat_map(|it| &it.attempts) {
+        let began = it.began_ms.unwrap_or(end);
+        end = began + it.duration_ms;
+        let result = html! { (badge(display::attempt_outcome(it))) " " small { (it.error.as_deref().unwrap_or_default()) } };
+        let color = if display::attempt_outcome(it) == "answered" {
+            "series-0"
+        } else {
+            "failures"
+        };
+        rows.push(row![
+            target(&it.provider, &it.model, &it.credential),
+            result,
+            duration(it.duration_ms),
+            bar(began, it.duration_ms, color)
+        ]);
+    }
+    // A record lists its attempts only if one has failed.
+    if let (true, Some(provider), Some(model)) =
+        (rows.is_empty(), &record.provider, &record.model_served)
+    {
+        let waited = record.first_byte_ms.unwrap_or(record.duration_ms);
+        let result = if record.status == 200 {
+            "answered"
+        } else {
+            outcome(record.end)
+        };
+        rows.push(row![
+            target(
+                provider,
+                model,
+                record.credential.as_deref().unwrap_or_default()
+            ),
+            badge(result),
+            duration(waited),
+            bar(0, waited, "series-0")
+        ]);
+    }
+    if let Some(first) = record.first_byte_ms {
+        let length = record.duration_ms.saturating_sub(first);
+        rows.push(row![
+            "Response to the client",
+            badge(outcome(record.end)),
+            duration(length),
+            bar(first, length, "series-1")
+        ]);
+    }
+    table("Attempts", &["Step", "Result", "#Time", "Timeline"], rows)
 }

@@ -47,10 +47,10 @@ pub(super) async fn show(
             // Password managers store it under this name.
             input type="text" name="user" value="admin" autocomplete="username" hidden;
             label { "Admin token" input type="password" name="token" required autofocus[live.admin.issuers.is_empty()] autocomplete="current-password"; }
-            button { "Sign in" }
+            button.primary { "Sign in" }
         }
     };
-    Page::new("Sign in", content).without_menu()
+    Page::new("Sign in", content)
 }
 
 #[derive(Default, Deserialize)]
@@ -71,10 +71,10 @@ pub(super) async fn login(Query(query): Query<LoginQuery>) -> Page {
             input type="hidden" name="challenge" value=(query.challenge);
             input type="hidden" name="state" value=(query.state);
             input type="hidden" name="device" value=(query.device);
-            button { "Continue" }
+            button.primary { "Continue" }
         }
     };
-    Page::new("Sign in on the command line", content).without_menu()
+    Page::new("Sign in on the command line", content)
 }
 
 /// Sends the browser back to the command. A redirect would not do: browsers forbid one to another
@@ -84,7 +84,5 @@ pub(crate) fn return_to_command(url: &str) -> Response {
         meta http-equiv="refresh" content=(format!("0;url={url}"));
         p { a href=(url) { "Return to the command line" } }
     };
-    Page::new("Signed in", content)
-        .without_menu()
-        .into_response()
+    Page::new("Signed in", content).into_response()
 }

@@ -1,26 +1,24 @@
 //! Who used and spent what.
 
-use axum::extract::RawQuery;
-use gateway_protocol::percent_encoded;
 use maud::{Markup, html};
+use policy::{CalendarUnit, Period, TimeZone};
 
 use super::api::{Api, ApiRefusal};
 use super::chart;
-use super::page::{Page, count, money, table};
-use crate::usage_report::{Report, ReportRow};
+use super::page::{Page, title};
+use super::widgets::{empty, filter, link, or_problems, select, table};
+use crate::client::url;
+use crate::display::{self, count, money};
+use crate::status::Status;
+use crate::usage_report::{Report, ReportRow, ReportTotals};
 
 /// Most rows of the table.
 const ROWS_MAX: usize = 1_000;
 
-const GROUPS: [(&str, &str); 6] = [
-    ("team", "Team"),
-    ("customer", "Customer"),
-    ("key", "Virtual key"),
-    ("user", "User"),
-    ("model", "Model"),
-    ("provider", "Provider"),
+const GROUPS: [&str; 6] = ["team", "customer", "key", "user", "model", "provider"];
+const FILTERS: [&str; 8] = [
+    "timezone", "team", "customer", "key", "user", "model", "provider", "tag",
 ];
-
 const PERIODS: [(&str, &str); 4] = [
     ("", "One sum"),
     ("1d", "Days"),
@@ -28,83 +26,135 @@ const PERIODS: [(&str, &str); 4] = [
     ("1M", "Months"),
 ];
 
-/// What the form has sent, as a query of the API.
-struct Asked(Vec<(String, String)>);
+/// Each with its unit, and how many of these it lies in the past.
+const PRESETS: [(&str, CalendarUnit, i64); 5] = [
+    ("Today", CalendarUnit::Day, 0),
+    ("This week", CalendarUnit::Week, 0),
+    ("Last week", CalendarUnit::Week, 1),
+    ("This month", CalendarUnit::Month, 0),
+    ("Last month", CalendarUnit::Month, 1),
+];
 
-impl Asked {
-    fn new(query: &str) -> Self {
-        let pairs = form_urlencoded::parse(query.as_bytes());
-        Asked(
-            pairs
-                .into_owned()
-                .filter(|(_, value)| !value.is_empty())
-                .collect(),
-        )
+pub(super) async fn show(api: Api) -> Result<Page, ApiRefusal> {
+    let groups = api
+        .query
+        .iter()
+        .filter(|it| it.0 == "group_by")
+        .flat_map(|it| it.1.split(','))
+        .map(str::to_owned);
+    let tag = Some(api.parameter("group_tag")).filter(|it| !it.is_empty());
+    let mut groups = Vec::from_iter(groups.chain(tag.map(|it| format!("tag:{it}"))));
+    if groups.is_empty() {
+        groups.push(
+            if api.me.may_everywhere("usage:read") {
+                "team"
+            } else {
+                "key"
+            }
+            .to_owned(),
+        );
     }
-
-    fn value(&self, name: &str) -> &str {
-        let found = self.0.iter().find(|(known, _)| known == name);
-        found.map_or("", |(_, value)| value)
-    }
-
-    /// The same without groups, for a chart; `None` for a single period.
-    fn series(&self) -> Option<String> {
-        let rest = self.0.iter().filter(|(name, _)| name != "group_by");
-        let rest = rest
-            .map(|(name, value)| format!("{}={}", percent_encoded(name), percent_encoded(value)));
-        let rest: Vec<String> = rest.collect();
-        let has_periods = !self.value("every").is_empty();
-        has_periods.then(|| format!("/usage/summary?{}", rest.join("&")))
-    }
-
-    /// The API takes one `group_by` with commas.
-    fn path(&self) -> String {
-        let groups = self.0.iter().filter(|(name, _)| name == "group_by");
-        let groups: Vec<&str> = groups.map(|(_, value)| &**value).collect();
-        let groups = if groups.is_empty() {
-            "team".to_owned()
-        } else {
-            groups.join(",")
-        };
-        let rest = self.0.iter().filter(|(name, _)| name != "group_by");
-        let rest = rest
-            .map(|(name, value)| format!("&{}={}", percent_encoded(name), percent_encoded(value)));
-        format!(
-            "/usage/summary?group_by={}{}",
-            percent_encoded(&groups),
-            rest.collect::<String>()
-        )
-    }
+    let zone = api.parameter("timezone").parse().unwrap_or(TimeZone::UTC);
+    let presets = html! {
+        nav.tabs aria-label="Time range" {
+            @for (name, unit, back) in PRESETS {
+                @let period = Period::Calendar(unit, zone);
+                @let [from, to] = [0, 1].map(|it| zone.to_rfc3339(period.start(period.epoch(api.now) - back + it)));
+                @let range = [("from", &from[..10]), ("to", &to[..10])];
+                @let is_current = range.iter().all(|(name, day)| api.parameter(name) == *day);
+                a href=(api.url_with("/usage", &FILTERS, &[range[0], range[1], ("group_by", &groups.join(","))]))
+                    aria-current=[is_current.then_some("page")] { (name) }
+            }
+        }
+    };
+    let result = match report(&api, &groups).await {
+        Err(refusal) if refusal.status == http::StatusCode::FORBIDDEN => return Err(refusal),
+        result => or_problems(result),
+    };
+    Ok(api
+        .page("Usage", html! { (form(&api, &groups)) (result) })
+        .with_actions(presets))
 }
 
-pub(super) async fn show(api: Api, RawQuery(query): RawQuery) -> Result<Page, ApiRefusal> {
-    let asked = Asked::new(&query.unwrap_or_default());
-    let path = asked.path();
-    let report: Report = api.get(&path).await?;
-    let series = asked.series();
-    let series: Option<Report> = match series {
-        Some(path) => Some(api.get(&path).await?),
-        None => None,
+async fn report(api: &Api, groups: &[String]) -> Result<Markup, ApiRefusal> {
+    let path = |groups: &[String], every: &str| {
+        let more = [
+            ("group_by", &*groups.join(",")),
+            ("every", every),
+            ("from", api.parameter("from")),
+            ("to", api.parameter("to")),
+        ];
+        api.url_with("/usage/summary", &FILTERS, &more)
     };
-    let content = html! {
-        (form(&asked, &report))
+    let every = api.parameter("every");
+    let report: Report = api.get(&path(groups, every)).await?;
+    let bars = if every.is_empty() { "1d" } else { every };
+    // A chart with missing rows would show too little.
+    let series = api
+        .get::<Report>(&path(&groups[..1], bars))
+        .await
+        .ok()
+        .filter(|it| !it.has_more);
+    Ok(html! {
         @if !report.complete { p.problems { "Usage from before the upgrade is still being added." } }
-        @if report.has_more || report.data.len() > ROWS_MAX {
-            p.problems { "Only the first rows are shown. The sum includes all." }
-        }
+        @if report.has_more || report.data.len() > ROWS_MAX { p.problems { "Only the first rows are shown. The sum includes all." } }
         p {
             "From " (day_or_time(&report.from)) " until " (day_or_time(&report.to)) " (" (report.timezone) "): "
-            strong { (money(report.total.cost_nano_usd)) } " for "
-            (count(report.total.requests))
-            @if report.total.requests == 1 { " request. " } @else { " requests. " }
-            a href=(format!("/api{path}&format=csv")) { "Download as CSV" }
+            strong { (money(report.total.cost_nano_usd)) } " for " (display::counted(report.total.requests, "request")) ". "
+            a href={ "/api" (path(groups, every)) "&format=csv" } { "Download as CSV" }
         }
-        @if let Some(series) = &series {
-            (chart::bars("Cost", series, |totals| (totals.cost_nano_usd as f64, money(totals.cost_nano_usd))))
-        }
-        (rows(&report))
-    };
-    Ok(Page::new("Usage", content))
+        @if report.data.is_empty() { (empty("There was no usage. Choose a longer time range, or remove a filter.")) }
+        @else if let Some(series) = &series { (chart::cost(&format!("Cost by {}", groups[0]), series, &chart::periods(series, bars))) }
+        (rows(api, &report, !every.is_empty()))
+    })
+}
+
+/// The totals and daily cost of one key, team, customer or provider.
+pub(super) async fn last_month(
+    api: &Api,
+    status: &Status,
+    group: &str,
+    name: &str,
+) -> Result<Markup, ApiRefusal> {
+    let path = url(
+        "/usage/summary",
+        [(group, name), ("every", "1d"), ("group_by", "model")],
+    );
+    let report: Report = api.read_stored(status, &path).await?;
+    Ok(html! {
+        @if report.data.is_empty() { p.quiet { "No requests in the last 30 days." } }
+        @else { (tiles(&report.total)) (chart::cost("Cost in the last 30 days", &report, &chart::periods(&report, "1d"))) }
+    })
+}
+
+pub(super) fn tiles(total: &ReportTotals) -> Markup {
+    let tiles = [
+        ("Requests", count(total.requests)),
+        (
+            "Failed",
+            format!(
+                "{:.2} %",
+                total.failed as f64 * 100.0 / total.requests.max(1) as f64
+            ),
+        ),
+        ("Cost", money(total.cost_nano_usd)),
+        (
+            "Tokens",
+            count(
+                total.input_tokens
+                    + total.cache_read_tokens
+                    + total.cache_write_tokens
+                    + total.output_tokens,
+            ),
+        ),
+        (
+            "Mean first byte",
+            total
+                .mean_first_byte_ms
+                .map_or_else(|| "–".to_owned(), display::duration),
+        ),
+    ];
+    html! { dl.tiles { @for (name, value) in tiles { div.card { dt { (name) } dd { (value) } } } } }
 }
 
 /// Shortens an RFC 3339 time to its day if it is midnight.
@@ -115,65 +165,83 @@ fn day_or_time(time: &str) -> &str {
     }
 }
 
-fn form(asked: &Asked, report: &Report) -> Markup {
-    let has = |group: &str| report.group_by.iter().any(|known| known == group);
+fn form(api: &Api, groups: &[String]) -> Markup {
     html! {
-        form.filters method="get" {
-            fieldset {
-                legend { "Group by" }
-                @for (group, name) in GROUPS {
-                    label { input type="checkbox" name="group_by" value=(group) checked[has(group)]; " " (name) }
+        form.card {
+            div.filters {
+                (filter(api, "From", "from", "date")) (filter(api, "Before", "to", "date"))
+                label { "Time zone" input name="timezone" value=(api.parameter("timezone")) placeholder="UTC"; }
+                @for name in GROUPS {
+                    @if matches!(name, "team" | "key") || !api.parameter(name).is_empty() { (filter(api, &format!("Only {name}"), name, "text")) }
                 }
+                label { "Only tag" input name="tag" value=(api.parameter("tag")) placeholder="project=search"; }
             }
-            label { "Tag " input name="tag" value=(asked.value("tag")) placeholder="project=search"; }
-            label { "From " input type="date" name="from" value=(&report.from[..10]); }
-            label { "Before " input type="date" name="to" value=(&report.to[..10]); }
-            label { "Time zone " input name="timezone" value=(report.timezone) placeholder="Europe/Berlin"; }
-            label {
-                "By "
-                select name="every" {
-                    @for (value, name) in PERIODS {
-                        option value=(value) selected[asked.value("every") == value] { (name) }
+            div.filters {
+                fieldset {
+                    legend { "Group by" }
+                    @for group in GROUPS {
+                        label.check { input type="checkbox" name="group_by" value=(group) checked[groups.iter().any(|it| it == group)]; (title(group)) }
                     }
                 }
+                label { "Group by tag" input name="group_tag" value=[groups.iter().find_map(|it| it.strip_prefix("tag:"))] placeholder="project"; }
+                label { "Rows" (select("every", api.parameter("every"), PERIODS)) }
+                button.primary { "Show" }
             }
-            button { "Show" }
         }
     }
 }
 
-fn rows(report: &Report) -> Markup {
-    let groups = report.group_by.iter().map(|group| {
-        let known = GROUPS.iter().find(|(name, _)| name == group);
-        known.map_or(group.as_str(), |(_, title)| title)
-    });
-    let sums = [
-        "Requests",
-        "Failed",
-        "Input tokens",
-        "Cached",
-        "Output tokens",
-        "Cost",
-    ];
-    let columns: Vec<&str> = ["From"].into_iter().chain(groups).chain(sums).collect();
-    let row = |row: &ReportRow| {
-        let group = |name: &String| row.group.get(name).cloned().flatten();
-        let mut cells = vec![html! { (day_or_time(&row.from)) }];
-        cells.extend(report.group_by.iter().map(|name| match group(name) {
-            Some(value) => html! { (value) },
-            None => html! { span.none { "none" } },
-        }));
-        let totals = &row.totals;
-        cells.extend([
-            html! { (count(totals.requests)) },
-            html! { (count(totals.failed)) },
-            html! { (count(totals.input_tokens + totals.cache_write_tokens)) },
-            html! { (count(totals.cache_read_tokens)) },
-            html! { (count(totals.output_tokens)) },
-            html! { (money(totals.cost_nano_usd)) },
-        ]);
-        cells
-    };
-    let rows: Vec<Vec<Markup>> = report.data.iter().take(ROWS_MAX).map(row).collect();
-    table("Usage", &columns, &rows)
+fn rows(api: &Api, report: &Report, has_periods: bool) -> Markup {
+    let groups = Vec::from_iter(report.group_by.iter().map(|it| title(it)));
+    let mut columns = Vec::from_iter(
+        has_periods
+            .then_some("From")
+            .into_iter()
+            .chain(groups.iter().map(String::as_str)),
+    );
+    columns.extend([
+        "#Requests",
+        "#Failed",
+        "#Input tokens",
+        "#Cached",
+        "#Output tokens",
+        "#Cost",
+    ]);
+    let cells =
+        |ReportRow {
+             from,
+             group,
+             totals,
+             ..
+         }: &ReportRow| {
+            let mut cells = if has_periods {
+                row![day_or_time(from)]
+            } else {
+                Vec::new()
+            };
+            cells.extend(report.group_by.iter().map(|name| {
+                match (name.as_str(), group.get(name)) {
+                    ("key", Some(Some(value))) => link(api, "virtual-keys", value),
+                    ("team" | "customer" | "provider", Some(Some(value))) => {
+                        link(api, &format!("{name}s"), value)
+                    }
+                    (_, Some(Some(value))) => html! { (value) },
+                    _ => html! { span.quiet { "none" } },
+                }
+            }));
+            cells.extend(row![
+                count(totals.requests),
+                count(totals.failed),
+                count(totals.input_tokens + totals.cache_write_tokens),
+                count(totals.cache_read_tokens),
+                count(totals.output_tokens),
+                money(totals.cost_nano_usd)
+            ]);
+            cells
+        };
+    table(
+        "Highest cost first",
+        &columns,
+        report.data.iter().take(ROWS_MAX).map(cells),
+    )
 }

@@ -26,24 +26,24 @@ pub(crate) use body::{parse, problem};
 pub(crate) use gateway_config::entities::{
     EntityKind, EntitySource, EntityView, EntityWriteError, PointerProblem, WriteOutcome,
 };
+use gateway_config::live::LiveConfig;
 use gateway_config::permissions::AdminOperation;
 use gateway_protocol::percent_encoded;
 use http::{HeaderMap, HeaderValue, StatusCode, header};
-use policy::Snapshot;
+use policy::{Snapshot, Timestamp};
 use precondition::Precondition;
 pub(crate) use schemas::shapes;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
-pub(crate) use virtual_keys::{REVOKING, RevokeKeyResponse, RotateKeyRequest, revoke, rotate};
+pub(crate) use virtual_keys::{
+    REVOKING, RevokeKeyResponse, RotateKeyRequest, revoke, revoke_as, rotate,
+};
 
 use crate::auth::AdminCaller;
 use crate::cluster::PropagatedChange;
 use crate::response::{ApiError, PageSize};
+use crate::scope::AccessScope;
 use crate::{AdminContext, limit_status};
-
-/// How many names one search looks at, and how many at a time.
-const SEARCHED: usize = 20_000;
-const SEARCH_PAGE: usize = 1_000;
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -51,6 +51,19 @@ pub(crate) struct EntityListQuery {
     pub(crate) limit: Option<usize>,
     pub(crate) after: Option<String>,
     pub(crate) search: Option<String>,
+    pub(crate) team: Option<String>,
+}
+
+impl EntityListQuery {
+    pub(crate) fn has_name(&self, name: &str) -> bool {
+        self.search
+            .as_ref()
+            .is_none_or(|text| name.to_lowercase().contains(&text.to_lowercase()))
+    }
+
+    pub(crate) fn has_team(&self, team: Option<&str>) -> bool {
+        self.team.is_none() || self.team.as_deref() == team
+    }
 }
 
 /// The path of one entity, as axum matches it. Names of models and limits contain
@@ -65,21 +78,20 @@ pub(crate) fn path_of_one(kind: EntityKind) -> String {
 pub(crate) async fn list(
     State(shared): State<AdminContext>,
     Extension(kind): Extension<EntityKind>,
+    Extension(scope): Extension<AccessScope>,
     query: Result<Query<EntityListQuery>, QueryRejection>,
 ) -> Result<Json<Value>, ApiError> {
-    let Query(query) = query.map_err(|rejection| ApiError::invalid(rejection.body_text()))?;
+    let Query(query) = query?;
     let limit = PageSize::from_query(query.limit)?.limit;
-    let entities = &shared.state.entities;
-    let (shown, next) = match query.search {
-        Some(text) => search(&**entities, kind, query.after, limit, &text),
-        None => {
-            let mut shown = entities.list(kind, query.after.as_deref(), limit + 1);
-            let more = shown.len() > limit;
-            shown.truncate(limit);
-            let next = shown.last().filter(|_| more).map(|last| last.name.clone());
-            (shown, next)
-        }
-    };
+    if query.team.is_some() && kind != EntityKind::VirtualKey {
+        return Err(ApiError::invalid(
+            "only virtual keys can be listed by `team`",
+        ));
+    }
+    let live = shared.state.live.load_full();
+    let (shown, next) = shared
+        .without_store(move |entities| page(entities, &live, kind, &scope, &query, limit))
+        .await?;
     let data: Vec<Value> = shown
         .into_iter()
         .map(|one| with_standing(&shared, one))
@@ -87,44 +99,52 @@ pub(crate) async fn list(
     Ok(Json(json!({"data": data, "next": next})))
 }
 
-/// Returns entities whose name contains `text` in any letter case, and the `after` of the next page.
-/// Looks at [`SEARCHED`] names at most, so a page may be short.
-fn search(
+/// Returns a page, and the `after` of the next one.
+fn page(
     entities: &dyn EntityBackend,
+    live: &LiveConfig,
     kind: EntityKind,
-    mut after: Option<String>,
+    scope: &AccessScope,
+    query: &EntityListQuery,
     limit: usize,
-    text: &str,
 ) -> (Vec<EntityView>, Option<String>) {
-    let text = text.to_lowercase();
-    let mut found = Vec::new();
-    for _ in 0..SEARCHED / SEARCH_PAGE {
-        let page = entities.list(kind, after.as_deref(), SEARCH_PAGE);
-        let is_last = page.len() < SEARCH_PAGE;
-        for entity in page {
-            after = Some(entity.name.clone());
-            if entity.name.to_lowercase().contains(&text) {
-                found.push(entity);
-                if found.len() == limit {
-                    return (found, after);
-                }
-            }
-        }
-        if is_last {
-            return (found, None);
-        }
-    }
-    (found, after)
+    let after = query.after.as_deref();
+    let mut shown: Vec<EntityView> = if scope.is_all
+        && query.search.is_none()
+        && query.team.is_none()
+    {
+        entities.list(kind, after, limit + 1)
+    } else if kind == EntityKind::VirtualKey {
+        // There may be millions, so only the matches are parsed.
+        let keys = live.policy.keys_after(after).filter(|key| {
+            scope.has_key(key) && query.has_team(key.team.as_deref()) && query.has_name(&key.name)
+        });
+        keys.filter_map(|key| entities.show(kind, &key.name))
+            .take(limit + 1)
+            .collect()
+    } else {
+        let all = entities.list(kind, after, usize::MAX).into_iter();
+        all.filter(|it| query.has_name(&it.name) && scope.sees(live, it))
+            .collect()
+    };
+    let has_more = shown.len() > limit;
+    shown.truncate(limit);
+    let next = shown
+        .last()
+        .filter(|_| has_more)
+        .map(|last| last.name.clone());
+    (shown, next)
 }
 
 pub(crate) async fn show(
     State(shared): State<AdminContext>,
     Extension(kind): Extension<EntityKind>,
+    Extension(scope): Extension<AccessScope>,
     name: Result<Path<String>, PathRejection>,
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {
     let name = named(name)?;
-    let shown = current(&shared, kind, &name).ok_or_else(unknown)?;
+    let shown = current(&shared, &scope, kind, &name).ok_or_else(unknown)?;
     let tag = precondition::tag(&shown);
     if crate::response::is_unchanged(&headers, &tag) {
         return Ok((StatusCode::NOT_MODIFIED, [(header::ETAG, tag)]).into_response());
@@ -136,6 +156,7 @@ pub(crate) async fn show(
 pub(crate) async fn create(
     State(shared): State<AdminContext>,
     Extension(kind): Extension<EntityKind>,
+    Extension(scope): Extension<AccessScope>,
     Extension(caller): Extension<AdminCaller>,
     headers: HeaderMap,
     body: Bytes,
@@ -143,6 +164,7 @@ pub(crate) async fn create(
     let condition = Precondition::from_headers(&headers)?;
     condition.for_new()?;
     let mut body = body::entity(&body)?;
+    scope.check_write(&shared.state.live.load(), kind, &body)?;
     access::check_privilege_escalation(&shared, kind, &caller, None, Some(&mut body))?;
     let actor = caller.actor();
     let written = shared
@@ -155,6 +177,7 @@ pub(crate) async fn create(
 pub(crate) async fn replace(
     State(shared): State<AdminContext>,
     Extension(kind): Extension<EntityKind>,
+    Extension(scope): Extension<AccessScope>,
     Extension(caller): Extension<AdminCaller>,
     name: Result<Path<String>, PathRejection>,
     headers: HeaderMap,
@@ -162,16 +185,22 @@ pub(crate) async fn replace(
 ) -> Result<Response, ApiError> {
     let name = named(name)?;
     let condition = Precondition::from_headers(&headers)?;
-    let found = current(&shared, kind, &name);
+    let found = current(&shared, &scope, kind, &name);
     condition.check(found.as_ref())?;
-    if found.is_none() {
-        caller.needs(kind.resource(), AdminOperation::Create)?;
-    }
+    let scope = match found {
+        Some(_) => scope,
+        None => caller.scope(
+            &shared.state.live.load().policy,
+            kind.resource(),
+            AdminOperation::Create,
+        )?,
+    };
     let mut body = body::entity(&body)?;
     body::name(kind, &mut body, &name)?;
+    scope.check_write(&shared.state.live.load(), kind, &body)?;
     access::check_privilege_escalation(&shared, kind, &caller, found.as_ref(), Some(&mut body))?;
     let actor = caller.actor();
-    let expected = expected(kind, &condition, found.as_ref());
+    let expected = expected(kind, &scope, &condition, found.as_ref());
     let written = shared
         .change(move |entities| match found {
             Some(_) => entities.replace(kind, &name, body, expected, &actor),
@@ -189,16 +218,24 @@ pub(crate) async fn replace(
 pub(crate) async fn delete(
     State(shared): State<AdminContext>,
     Extension(kind): Extension<EntityKind>,
+    Extension(scope): Extension<AccessScope>,
     Extension(caller): Extension<AdminCaller>,
     name: Result<Path<String>, PathRejection>,
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {
     let name = named(name)?;
     let condition = Precondition::from_headers(&headers)?;
-    let found = current(&shared, kind, &name);
+    let found = current(&shared, &scope, kind, &name);
     condition.check(found.as_ref())?;
+    if !scope.is_all {
+        scope.check_write(
+            &shared.state.live.load(),
+            kind,
+            &found.as_ref().ok_or_else(unknown)?.body,
+        )?;
+    }
     access::check_privilege_escalation(&shared, kind, &caller, found.as_ref(), None)?;
-    let expected = expected(kind, &condition, found.as_ref());
+    let expected = expected(kind, &scope, &condition, found.as_ref());
     let actor = caller.actor();
     let revision = shared
         .change(move |entities| entities.delete(kind, &name, expected, &actor))
@@ -210,12 +247,18 @@ pub(crate) async fn delete(
     Ok((StatusCode::NO_CONTENT, in_force.header()).into_response())
 }
 
-/// The revision that a write must still find. For kinds whose current state
+/// The revision that a write must still find. For entities whose current state
 /// decides who may change them, this is the revision that was checked, whatever
 /// the caller sent.
-fn expected(kind: EntityKind, condition: &Precondition, found: Option<&EntityView>) -> Option<u64> {
+fn expected(
+    kind: EntityKind,
+    scope: &AccessScope,
+    condition: &Precondition,
+    found: Option<&EntityView>,
+) -> Option<u64> {
     match kind {
         EntityKind::AdminToken | EntityKind::Role => found.map(|found| found.revision),
+        _ if !scope.is_all => found.map(|found| found.revision),
         _ => condition.revision(found),
     }
 }
@@ -225,12 +268,21 @@ pub(crate) fn named(name: Result<Path<String>, PathRejection>) -> Result<String,
         .map_err(|rejection| ApiError::invalid(rejection.body_text()))
 }
 
-fn unknown() -> ApiError {
+pub(crate) fn unknown() -> ApiError {
     ApiError::not_found("no entity of this kind has this name")
 }
 
-fn current(shared: &AdminContext, kind: EntityKind, name: &str) -> Option<EntityView> {
-    shared.state.entities.show(kind, name)
+fn current(
+    shared: &AdminContext,
+    scope: &AccessScope,
+    kind: EntityKind,
+    name: &str,
+) -> Option<EntityView> {
+    shared
+        .state
+        .entities
+        .show(kind, name)
+        .filter(|it| scope.sees(&shared.state.live.load(), it))
 }
 
 /// The response to a write, with the secret that Tyr generated, if any. Waits up
@@ -265,6 +317,7 @@ fn with_standing(shared: &AdminContext, shown: EntityView) -> Value {
     let now = shared.state.clock.now();
     let standing = limit_status::entity_statuses(&live.policy, &shown, now);
     let is_unpriced = is_unpriced(&live.policy, &shown);
+    let state = state(&live, &shown, now);
     let mut entity = match shown.body {
         Value::Object(entity) => entity,
         _ => Map::new(),
@@ -279,10 +332,31 @@ fn with_standing(shared: &AdminContext, shown: EntityView) -> Value {
     entity.insert("source".to_owned(), json!(source));
     entity.insert("revision".to_owned(), json!(shown.revision));
     entity.insert("standing".to_owned(), json!(standing));
+    entity.extend(state.map(|it| ("state".to_owned(), it.into())));
     if is_unpriced {
         entity.insert("unpriced".to_owned(), json!(true));
     }
     Value::Object(entity)
+}
+
+/// Returns whether a credential or provider works, or why it does not.
+fn state(live: &LiveConfig, shown: &EntityView, now: Timestamp) -> Option<String> {
+    let state = match shown.kind {
+        EntityKind::VirtualKey => return Some(gateway_proxy::key_state(live, &shown.name, now)),
+        EntityKind::Provider => crate::provider_health::state_of(live, &shown.name, now)?,
+        EntityKind::AdminToken => match live.admin.token(&shown.name)? {
+            token
+                if live.policy.is_revoked(&token.hash)
+                    || live.is_locked_out(&live.token_holders(token)) =>
+            {
+                "revoked"
+            }
+            token if token.expires_at.is_some_and(|end| end <= now) => "expired",
+            _ => "active",
+        },
+        _ => return None,
+    };
+    Some(state.to_owned())
 }
 
 /// Returns true for a model that is not served, because the price list lacks it.

@@ -103,6 +103,9 @@ fn read<T: JsonSchema>(generator: &mut SchemaGenerator, suffix: &str) -> Schema 
         schema["properties"]["unpriced"] =
             json!({"type": "boolean", "description": says, "readOnly": true});
     }
+    let says = "For keys, tokens and providers: such as `active`, `revoked` or `failed`.";
+    schema["properties"]["state"] =
+        json!({"type": "string", "description": says, "readOnly": true});
     if suffix == "Created" {
         let says = "How many of the live nodes apply it, such as `2/3`.";
         schema["properties"]["applied_on"] =

@@ -20,6 +20,7 @@ use crate::AdminContext;
 use crate::auth::AdminCaller;
 use crate::cluster::{AppliedCount, PropagatedChange};
 use crate::response::ApiError;
+use crate::scope::AccessScope;
 
 /// The options of a rotation.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
@@ -53,13 +54,14 @@ pub(crate) const REVOKING: usize = 64;
 pub(crate) async fn rotate(
     State(shared): State<AdminContext>,
     Extension(caller): Extension<AdminCaller>,
+    Extension(scope): Extension<AccessScope>,
     name: Result<Path<String>, PathRejection>,
     headers: HeaderMap,
     body: Bytes,
 ) -> Result<Response, ApiError> {
     let name = named(name)?;
     let condition = Precondition::from_headers(&headers)?;
-    let found = current(&shared, EntityKind::VirtualKey, &name);
+    let found = current(&shared, &scope, EntityKind::VirtualKey, &name);
     condition.check(found.as_ref())?;
     found.ok_or_else(unknown)?;
     let rotation: RotateKeyRequest = match body.is_empty() {
@@ -77,10 +79,21 @@ pub(crate) async fn rotate(
 pub(crate) async fn revoke(
     State(shared): State<AdminContext>,
     Extension(caller): Extension<AdminCaller>,
+    Extension(scope): Extension<AccessScope>,
     name: Result<Path<String>, PathRejection>,
 ) -> Result<Response, ApiError> {
     let name = named(name)?;
-    let actor = caller.actor();
+    if !scope.has_key_named(&shared.state.live.load().policy, &name) {
+        return Err(unknown());
+    }
+    revoke_as(&shared, name, caller.actor()).await
+}
+
+pub(crate) async fn revoke_as(
+    shared: &AdminContext,
+    name: String,
+    actor: Actor,
+) -> Result<Response, ApiError> {
     let begun = gateway_net::clock::monotonic();
     // First, because everything below may wait, even for a thread.
     let refused = shared.state.entities.refuse(&name, &actor);

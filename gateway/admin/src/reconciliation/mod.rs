@@ -62,7 +62,7 @@ pub(crate) async fn show(
     State(shared): State<AdminContext>,
     query: Result<Query<AuditQuery>, QueryRejection>,
 ) -> Result<Json<AuditResponse>, ApiError> {
-    let Query(query) = query.map_err(|rejection| ApiError::invalid(rejection.body_text()))?;
+    let Query(query) = query?;
     let asked = query.at.as_deref().map(parse_time).transpose()?;
     if asked.is_some_and(|at| at > shared.state.clock.now()) {
         return Err(ApiError::invalid("at is in the future"));

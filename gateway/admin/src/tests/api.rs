@@ -260,6 +260,7 @@ async fn a_key_shows_where_each_limit_of_its_walk_stands() {
         "defined_at": "conf/tyr.yaml:9",
         "revision": 1,
         "standing": null,
+        "state": "active",
     });
     assert_eq!(key, expected);
     let walk: Vec<_> = standing

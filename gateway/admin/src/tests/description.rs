@@ -12,6 +12,9 @@ use crate::routes::{ApiRoute, table};
 
 const NONE: &[(&str, &str)] = &[];
 
+/// The integration tests make the calls of these routes that succeed.
+const NEED_A_DATA_PLANE: [&str; 2] = ["/providers/{name}/test", "/virtual-keys/{name}/chat"];
+
 /// The entity that the paths of a kind are called with.
 fn entity_of(path: &str) -> Option<(EntityKind, Value)> {
     let kind = EntityKind::from_path(path.split('/').nth(1)?)?;
@@ -20,6 +23,9 @@ fn entity_of(path: &str) -> Option<(EntityKind, Value)> {
 
 /// A path of the table with the name of that entity in it.
 fn filled(path: &str) -> String {
+    if NEED_A_DATA_PLANE.contains(&path) {
+        return with_name(path, "demo");
+    }
     let name = entity_of(path).map(|(kind, body)| kind.name_of(&body));
     with_name(path, &name.unwrap_or_default())
 }
@@ -92,6 +98,10 @@ fn body_for(method: &Method, path: &str) -> Value {
         ("POST", "/lockouts") => json!({"owner": "board"}),
         ("POST", "/explain") => json!({"key": "demo", "model": "fast"}),
         ("POST", "/virtual-keys/{name}/rotate") => json!({"grace": "1h"}),
+        ("POST", "/virtual-keys/{name}/chat") => {
+            json!({"model": "fast", "message": "hi", "max_tokens": 1})
+        }
+        ("POST", "/plan") => json!({"files": {"tyr.yaml": "version: 1"}}),
         _ => Value::Null,
     }
 }
@@ -107,7 +117,10 @@ async fn right_body(world: &World, route: &ApiRoute) -> Value {
 #[tokio::test]
 async fn every_route_answers_as_it_is_described() {
     let document = document();
-    for route in table() {
+    for route in table()
+        .into_iter()
+        .filter(|it| !NEED_A_DATA_PLANE.contains(&&*it.path))
+    {
         let world = world_for(&route.path);
         let body = right_body(&world, &route).await;
         let call = async |path: &str| {
@@ -149,7 +162,9 @@ async fn every_route_refuses_whoever_may_not() {
             assert_eq!(answer.status.as_u16(), 401, "{} {path}", route.method);
             check(&document, &route.method, &route.path, &answer);
         }
-        let (resource, operation) = route.need;
+        let Some((resource, operation)) = route.requirement.permission else {
+            continue;
+        };
         let may_view = operation == AdminOperation::Read || resource == AdminResource::Explain;
         let answer = call(VIEWER).await;
         assert_eq!(
@@ -201,7 +216,7 @@ async fn every_body_refuses_unknown_fields() {
         check(&document, &route.method, &route.path, &answer);
         bodies += 1;
     }
-    assert_eq!(bodies, 2 * EntityKind::ALL.len() + 4);
+    assert_eq!(bodies, 2 * EntityKind::ALL.len() + 6);
 }
 
 #[tokio::test]
@@ -219,9 +234,11 @@ async fn table_and_document_agree() {
                     && route.method.as_str().eq_ignore_ascii_case(method)
             };
             let route = table.iter().find(is_this).expect("a route of the table");
-            let (resource, right) = route.need;
-            let right = format!("{}:{}", resource.as_str(), right.as_str());
-            assert_eq!(operation["x-right"], right, "{method} {path}");
+            let right = route
+                .requirement
+                .permission
+                .map(|(resource, right)| format!("{}:{}", resource.as_str(), right.as_str()));
+            assert_eq!(operation["x-right"], json!(right), "{method} {path}");
             assert!(!route.summary.is_empty(), "{method} {path}");
             let in_path = path.matches('{').count();
             let parameters = operation["parameters"].as_array().expect("a list").iter();

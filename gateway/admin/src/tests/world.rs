@@ -34,7 +34,7 @@ use super::ledger::Ledger;
 use crate::entities::{EntityKind, EntitySource};
 use crate::{
     AdminState, AuditReader, AuditUnavailable, AuditedChange, ReloadProblem, SessionSigner,
-    UsagePage, UsageQuery, UsageReader, UsageUnavailable, router,
+    UsagePage, UsageReader, UsageUnavailable, router,
 };
 
 pub(super) const ADMIN: &str = "canary-admin-token-0123456789";
@@ -86,15 +86,38 @@ impl UsageReader for Records {
         }
     }
 
-    fn recent(&self, query: &UsageQuery) -> Result<UsagePage, UsageUnavailable> {
+    fn oldest(
+        &self,
+        _: &std::ops::Range<Timestamp>,
+        _: Option<&str>,
+    ) -> Result<Vec<cluster::UsageRecord>, UsageUnavailable> {
+        Ok(Vec::new())
+    }
+
+    fn latencies(
+        &self,
+        _: &std::ops::Range<Timestamp>,
+    ) -> Result<Vec<cluster::LatencySample>, UsageUnavailable> {
+        Ok(Vec::new())
+    }
+
+    fn budget_refusals(&self, _: Timestamp) -> Result<Vec<cluster::UsageRecord>, UsageUnavailable> {
+        Ok(Vec::new())
+    }
+
+    fn recent(
+        &self,
+        query: &cluster::RequestFilter,
+        limit: u32,
+    ) -> Result<UsagePage, UsageUnavailable> {
         let records = [("r3", "a"), ("r2", "b"), ("r1", "a")].into_iter();
         let older = records.filter(|(id, key)| {
-            query.after.as_deref().is_none_or(|after| *id < after)
+            query.older_than.as_deref().is_none_or(|after| *id < after)
                 && query.key.as_deref().is_none_or(|wanted| wanted == *key)
         });
         let mut found: Vec<&str> = older.map(|(id, _)| id).collect();
-        let more = found.len() > query.limit;
-        found.truncate(query.limit);
+        let more = found.len() > limit as usize;
+        found.truncate(limit as usize);
         let next = found.last().filter(|_| more);
         Ok(UsagePage {
             next: next.map(|id| (*id).to_owned()),
@@ -201,6 +224,8 @@ impl World {
         );
         let ledger = Arc::new(ledger());
         let router = router(AdminState {
+            preview: Arc::new(|_| Err(Vec::new())),
+            services: None,
             live: Arc::clone(&live),
             metrics: Arc::new(Metrics::new()),
             clock: Arc::clone(&clock) as Arc<dyn policy::Clock>,
@@ -314,6 +339,7 @@ impl World {
 
 pub(super) fn token(name: &str, rights: Permissions, value: &str) -> AdminToken {
     AdminToken {
+        scoped: None,
         name: name.into(),
         role: "some".into(),
         owner: None,
@@ -424,12 +450,14 @@ fn snapshot() -> Snapshot {
         models: vec![model()],
         aliases: vec![("fast".into(), vec![ModelId(0)])],
         teams: vec![Team {
+            models: Default::default(),
             name: "search".into(),
             customer: Some("acme".into()),
             scope: Some(of_team),
             tools: None,
         }],
         customers: vec![Customer {
+            models: Default::default(),
             name: "acme".into(),
             scope: Some(of_customer),
             tools: None,

@@ -10,12 +10,12 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use self::query::group_name;
-pub(crate) use self::query::{ReportError, ReportQuery, STEP_MS};
+pub(crate) use self::query::{ReportError, ReportQuery, STEP_MS, time};
 
 /// Usage by period and group.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "UsageReport")]
-pub(crate) struct Report {
+pub struct Report {
     /// The beginning of the range.
     pub from: String,
     /// The end of the range, exclusive.
@@ -36,7 +36,7 @@ pub(crate) struct Report {
 
 /// The usage of one group in one period.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub(crate) struct ReportRow {
+pub struct ReportRow {
     /// The beginning of the period.
     pub from: String,
     /// The end of the period.
@@ -50,7 +50,7 @@ pub(crate) struct ReportRow {
 
 /// Sums over requests.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub(crate) struct ReportTotals {
+pub struct ReportTotals {
     /// The number of requests.
     pub requests: u64,
     /// Those that failed by a fault of the provider or the gateway.
@@ -110,19 +110,8 @@ impl Report {
         }
     }
 
-    /// Where the period of a row begins and ends in the range of the report, from 0 to 1.
-    pub(crate) fn place_of(&self, row: &ReportRow) -> (f64, f64) {
-        let millis = |text: &str| {
-            let at = policy::Timestamp::from_rfc3339(text);
-            at.unwrap_or_default().0 as f64
-        };
-        let (from, to) = (millis(&self.from), millis(&self.to));
-        let place = |text: &str| (millis(text) - from) / (to - from).max(1.0);
-        (place(&row.from), place(&row.to))
-    }
-
     /// The rows as CSV, with a header.
-    pub(crate) fn to_csv(&self) -> Result<Vec<u8>, csv::Error> {
+    pub fn to_csv(&self) -> Result<Vec<u8>, csv::Error> {
         const SUMS: [&str; 10] = [
             "requests",
             "failed",

@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use cluster::{SummaryQuery, UsageGroup};
+use gateway_config::file::DurationText;
 use policy::{CalendarUnit, Period, TimeZone, Timestamp, UnknownTimeZone};
 use serde::Deserialize;
 
@@ -55,7 +56,7 @@ pub(crate) enum ReportError {
     )]
     Group(String),
     #[error(
-        "{0} must be a day such as 2026-11-30 or a time such as 2026-11-30T18:00:00Z; write the + of an offset as %2B"
+        "{0} must be a day such as 2026-11-30, a duration such as 7d or a time such as 2026-11-30T18:00:00Z; write the + of an offset as %2B"
     )]
     Time(&'static str),
     #[error("`from` must be earlier than `to`, which is exclusive")]
@@ -90,6 +91,7 @@ impl ReportQuery {
             periods: self.periods(every, now)?,
             group_by,
             only,
+            any_of: None,
             limit,
         })
     }
@@ -133,7 +135,7 @@ impl ReportQuery {
     ) -> Result<Range<Timestamp>, ReportError> {
         let zone = self.zone()?;
         let days = Period::Calendar(CalendarUnit::Day, zone);
-        let to = match time("to", self.to.as_deref(), zone)? {
+        let to = match time(now, "to", self.to.as_deref(), zone)? {
             Some(to) => to,
             None if every.is_some_and(|every| every.longest() < days.longest()) => {
                 Timestamp(now.0.next_multiple_of(STEP_MS))
@@ -141,7 +143,7 @@ impl ReportQuery {
             None => days.end(days.epoch(now)),
         };
         let last_day = days.epoch(Timestamp(to.0.saturating_sub(1)));
-        let from = time("from", self.from.as_deref(), zone)?;
+        let from = time(now, "from", self.from.as_deref(), zone)?;
         let from = from.unwrap_or_else(|| days.end(last_day - DEFAULT_DAYS));
         (from < to).then_some(from..to).ok_or(ReportError::Empty)
     }
@@ -202,7 +204,9 @@ pub(super) fn group_name(group: &UsageGroup) -> String {
     }
 }
 
-fn time(
+/// Reads a day, a time, or a duration before `now`.
+pub(crate) fn time(
+    now: Timestamp,
     field: &'static str,
     text: Option<&str>,
     zone: TimeZone,
@@ -211,7 +215,15 @@ fn time(
         return Ok(None);
     };
     let at = Timestamp::from_rfc3339(text).or_else(|| zone.parse_date(text));
-    at.map(Some).ok_or(ReportError::Time(field))
+    let ago = || {
+        let millis = DurationText::parse(text)?
+            .get()
+            .as_millis()
+            .try_into()
+            .ok()?;
+        Some(Timestamp(now.0.saturating_sub(millis)))
+    };
+    at.or_else(ago).map(Some).ok_or(ReportError::Time(field))
 }
 
 #[cfg(test)]

@@ -278,7 +278,7 @@ impl EntityKind {
     }
 
     /// The section of the file; `None` for kinds that only the API has.
-    pub(crate) fn section(self) -> Option<&'static [&'static str]> {
+    pub fn section(self) -> Option<&'static [&'static str]> {
         self.descriptor().section.map(|section| section.path)
     }
 

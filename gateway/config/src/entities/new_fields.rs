@@ -38,9 +38,12 @@ pub(super) const RELEASES: [Release; 2] = [
 
 fn added_in_0_3(kind: EntityKind) -> &'static [&'static str] {
     match kind {
-        EntityKind::Customer | EntityKind::Team | EntityKind::Model => {
-            &["budgets/every=never", "budgets/timezone"]
+        EntityKind::Customer | EntityKind::Team => {
+            &["budgets/every=never", "budgets/timezone", "providers"]
         }
+        EntityKind::Role => &["customers", "teams"],
+        EntityKind::Prompt => &["teams"],
+        EntityKind::Model => &["budgets/every=never", "budgets/timezone"],
         EntityKind::McpServer => &[
             "budgets/every=never",
             "budgets/timezone",

@@ -26,6 +26,11 @@ pub(super) fn check_change(
     });
     let path = EntityKind::PromptDeployment.path();
     let by: Vec<String> = by.map(|(name, _)| format!("{path}/{name}")).collect();
+    // Who may use a version is no part of its text.
+    let changed = Prompt {
+        teams: stored.teams.clone(),
+        ..changed
+    };
     if by.is_empty() || changed == stored {
         return Ok(());
     }

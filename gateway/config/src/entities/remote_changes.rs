@@ -167,6 +167,11 @@ impl EntityService {
 
     /// Keeps an audit row of what was done to the node itself.
     pub fn note(&self, action: &str, actor: &Actor) -> Result<(), EntityWriteError> {
+        let changes = match action {
+            "reload" => std::mem::take(&mut *self.running.unaudited()),
+            _ => Vec::new(),
+        };
+        let [before, after] = crate::difference::for_audit(&changes);
         let change = Change {
             at: self.running.parts.clock.now(),
             actor: actor.name.clone(),
@@ -174,11 +179,14 @@ impl EntityService {
             action: action.to_owned(),
             kind: "node".to_owned(),
             name: String::new(),
-            before: None,
-            after: None,
+            before,
+            after,
         };
-        self.record(&change)
-            .map_err(|error| EntityWriteError::Store(error.to_string()))
+        self.record(&change).map_err(|error| {
+            // The row of the next reload has them.
+            self.running.unaudited().splice(..0, changes);
+            EntityWriteError::Store(error.to_string())
+        })
     }
 
     /// Keeps an audit row of something that changed no entity. May block.

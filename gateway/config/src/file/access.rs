@@ -18,6 +18,9 @@ pub struct Customer {
     /// Its name in logs, metrics and limits.
     #[schemars(regex(pattern = NAME))]
     pub name: String,
+    /// The providers and models that its keys may use at most; default: all.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub providers: Option<Vec<AllowedProvider>>,
     /// The tools of MCP servers that its keys may use at most; default: all.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mcp: Option<McpAccess>,
@@ -39,6 +42,9 @@ pub struct Team {
     /// The customer it belongs to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub customer: Option<String>,
+    /// The providers and models that its keys may use at most; default: all.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub providers: Option<Vec<AllowedProvider>>,
     /// The tools of MCP servers that its keys may use at most; default: all.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mcp: Option<McpAccess>,
@@ -48,6 +54,18 @@ pub struct Team {
     /// Limits on spending.
     #[serde(default)]
     pub budgets: Vec<Budget>,
+}
+
+/// A provider that the keys of a team or customer may use.
+#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct AllowedProvider {
+    /// The provider's name.
+    #[schemars(regex(pattern = PROVIDER_NAME))]
+    pub name: String,
+    /// Its allowed models, by `name`: `["*"]` is all, `[]` none.
+    #[serde(default = "everything")]
+    pub models: Vec<String>,
 }
 
 /// A key that clients authenticate with.

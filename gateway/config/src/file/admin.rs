@@ -26,6 +26,10 @@ pub struct Admin {
     /// request.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub public_url: Option<AddressText>,
+    /// URL of the data port in the examples for new keys; default: the host of the request with the
+    /// port of `server.listen`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub gateway_url: Option<String>,
 }
 
 /// An OpenID Connect issuer, and what the groups of its people may do.
@@ -118,6 +122,14 @@ pub struct RoleEntry {
     /// Its name. The names of the built-in roles are reserved.
     #[schemars(regex(pattern = NAME))]
     pub name: String,
+    /// Limits the role to the keys, usage and prompts of these teams; default: no limit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1))]
+    pub teams: Option<Vec<String>>,
+    /// The same for customers and all their teams.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1))]
+    pub customers: Option<Vec<String>>,
     /// What the role allows; nothing if absent or `[]`.
     #[serde(default)]
     pub permissions: Vec<Permission>,

@@ -25,8 +25,8 @@ mod telemetry;
 pub mod text;
 
 pub use access::{
-    Budget, Customer, Enforcement, Grant, KeyMaterial, OnTight, Queue, RateLimit, Retiring, Team,
-    VirtualKey, Window,
+    AllowedProvider, Budget, Customer, Enforcement, Grant, KeyMaterial, OnTight, Queue, RateLimit,
+    Retiring, Team, VirtualKey, Window,
 };
 pub use adjustment::LimitOverride;
 pub use admin::{

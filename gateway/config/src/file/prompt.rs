@@ -22,6 +22,10 @@ pub struct Prompt {
     /// A note for people, such as what changed.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub description: String,
+    /// The teams whose keys may use this version; default: all keys.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1))]
+    pub teams: Option<Vec<String>>,
     /// The messages before those of the request.
     #[schemars(length(min = 1))]
     pub messages: Vec<PromptMessage>,

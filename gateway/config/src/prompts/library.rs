@@ -71,6 +71,16 @@ impl PromptLibrary {
         last.map_or(0, |(version, _)| *version)
     }
 
+    /// The teams of each version of a prompt; `None` for a version that all keys may use.
+    pub fn teams_of(&self, name: &str) -> Vec<Option<&[String]>> {
+        let versions = self
+            .0
+            .get(name)
+            .into_iter()
+            .flat_map(|named| named.versions.values());
+        versions.map(|it| it.teams.as_deref()).collect()
+    }
+
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -80,9 +90,20 @@ impl PromptLibrary {
     pub fn find(
         &self,
         reference: PromptReference<'_>,
+        team: Option<&str>,
         point: impl FnOnce() -> u64,
     ) -> Result<&Arc<Prompt>, PromptError> {
-        let named = self.0.get(reference.name);
+        // The prompts of other teams look like ones that do not exist.
+        let is_allowed = |prompt: &Arc<Prompt>| {
+            prompt
+                .teams
+                .as_ref()
+                .is_none_or(|teams| teams.iter().any(|it| Some(it.as_str()) == team))
+        };
+        let named = self
+            .0
+            .get(reference.name)
+            .filter(|named| named.versions.values().any(is_allowed));
         let named = named.ok_or_else(|| PromptError::Unknown(shown(reference.name)))?;
         let version = match reference.version {
             PromptVersion::Number(version) => version,
@@ -95,7 +116,7 @@ impl PromptLibrary {
                 choose(weights, point)
             }
         };
-        let prompt = named.versions.get(&version);
+        let prompt = named.versions.get(&version).filter(|it| is_allowed(it));
         prompt.ok_or_else(|| PromptError::Version {
             prompt: reference.name.into(),
             version,
@@ -141,6 +162,7 @@ mod tests {
         let mut library = PromptLibrary::default();
         for version in [1, 2, 10] {
             let prompt = Prompt {
+                teams: None,
                 name: format!("greeting@{version}").into(),
                 messages: Vec::new(),
                 variables: BTreeMap::new(),
@@ -174,7 +196,7 @@ mod tests {
             ("a@99999999999", 0, "'a@99999999999' is not the name"),
         ] {
             let reference = PromptReference::parse(name);
-            let found = reference.and_then(|it| library.find(it, || point));
+            let found = reference.and_then(|it| library.find(it, None, || point));
             let found = found.map_or_else(|error| error.to_string(), |it| it.name.to_string());
             assert!(found.starts_with(expected), "{name}: {found}");
         }

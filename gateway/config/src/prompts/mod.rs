@@ -26,6 +26,8 @@ pub(crate) const DEFAULT_LABEL: &str = "production";
 pub struct Prompt {
     /// With its version, as `greeting@3`.
     pub name: Arc<str>,
+    /// The teams that may use it; `None` for all keys.
+    pub(crate) teams: Option<Vec<String>>,
     /// In order.
     pub(crate) messages: Vec<(PromptRole, Template)>,
     /// By name.

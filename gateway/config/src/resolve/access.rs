@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use policy::{ScopeKind, ToolList};
+use policy::{ModelRestriction, ScopeKind, ToolList};
 
-use super::Checks;
 use super::limit::{ScopePlan, scope};
 use super::mcp_access::tool_restriction;
 use super::names::EntityNames;
-use crate::file::ConfigFile;
+use super::provider::allow_list;
+use super::{Checks, unknown};
+use crate::file::{AllowedProvider, ConfigFile};
 use crate::problem::FieldPath;
 
 /// A team without its counters.
@@ -17,12 +18,14 @@ pub(super) struct TeamPlan {
     pub(super) customer: Option<Arc<str>>,
     pub(super) scope: ScopePlan,
     pub(super) tools: Option<ToolList>,
+    pub(super) models: ModelRestriction,
 }
 
 /// A customer without its counters.
 pub(super) struct CustomerPlan {
     pub(super) scope: ScopePlan,
     pub(super) tools: Option<ToolList>,
+    pub(super) models: ModelRestriction,
 }
 
 pub(super) fn customers(
@@ -47,6 +50,7 @@ pub(super) fn customers(
                 &customer.budgets,
             ),
             tools: tool_restriction(checks, names, &at, customer.mcp.as_ref()),
+            models: model_restriction(checks, names, &at, customer.providers.as_deref()),
         });
     }
     plans
@@ -78,7 +82,49 @@ pub(super) fn teams(
                 &team.budgets,
             ),
             tools: tool_restriction(checks, names, &at, team.mcp.as_ref()),
+            models: model_restriction(checks, names, &at, team.providers.as_deref()),
         });
     }
     plans
+}
+
+fn model_restriction(
+    checks: &mut Checks<'_>,
+    names: &EntityNames,
+    owner: &FieldPath,
+    providers: Option<&[AllowedProvider]>,
+) -> ModelRestriction {
+    let resolve = |(index, AllowedProvider { name, models }): (usize, &AllowedProvider)| {
+        let at = owner.key("providers").index(index);
+        if !names.has_provider(name) {
+            checks.missing(
+                &at.key("name"),
+                name,
+                unknown("provider", name, names.provider_names()),
+            );
+        }
+        (
+            name.as_str().into(),
+            allow_list(checks, names, &at.key("models"), name, models),
+        )
+    };
+    ModelRestriction(providers.map(|all| all.iter().enumerate().map(resolve).collect()))
+}
+
+/// Checks the field `teams` of a role or a prompt.
+pub(super) fn check_teams(
+    checks: &mut Checks<'_>,
+    names: &EntityNames,
+    owner: &FieldPath,
+    teams: Option<&[String]>,
+) {
+    for (index, team) in teams.into_iter().flatten().enumerate() {
+        if !names.has_team(team) {
+            checks.missing(
+                &owner.key("teams").index(index),
+                team,
+                unknown("team", team, names.team_names()),
+            );
+        }
+    }
 }

@@ -12,11 +12,18 @@ use super::url::parse_url;
 use super::{Checks, unknown};
 use crate::file::{AdminTokenEntry, ConfigFile, OidcIssuer, RoleEntry};
 use crate::live::{AdminAccess, AdminToken};
-use crate::permissions::Permissions;
+use crate::permissions::{Permissions, ScopedPermissions};
 use crate::problem::FieldPath;
 use crate::sso::Issuer;
 
 const BUILT_IN: [&str; 3] = ["admin", "operator", "viewer"];
+
+/// At most one of both parts has permissions.
+#[derive(Clone, Default)]
+struct Role {
+    rights: Permissions,
+    scoped: Option<ScopedPermissions>,
+}
 
 pub(super) fn admin(
     checks: &mut Checks<'_>,
@@ -24,14 +31,14 @@ pub(super) fn admin(
     file: &ConfigFile,
 ) -> AdminAccess {
     let at = FieldPath::root().key("admin");
-    let roles = roles(checks, &at.key("roles"), &file.admin.roles);
+    let roles = roles(checks, names, &at.key("roles"), &file.admin.roles);
     let entries = &file.admin.tokens;
     let mut seen = BTreeMap::new();
     let mut tokens: Vec<AdminToken> = Vec::with_capacity(entries.len());
     for (index, entry) in entries.iter().enumerate() {
         let at = at.key("tokens").index(index);
         checks.once(&mut seen, "admin token", &entry.name, &at.key("name"));
-        let rights = rights(checks, &at, entry, &roles);
+        let Role { rights, scoped } = role_of_token(checks, &at, entry, &roles);
         let Some((hash, field)) = hash(checks, &at, entry) else {
             continue;
         };
@@ -46,6 +53,7 @@ pub(super) fn admin(
             name: entry.name.as_str().into(),
             role: entry.role.as_str().into(),
             rights,
+            scoped,
             hash,
             owner: entry.owner.clone(),
             expires_at: moment(checks, &at.key("expires_at"), entry.expires_at.as_ref()),
@@ -72,7 +80,7 @@ fn issuer(
     at: &FieldPath,
     entry: &OidcIssuer,
     names: &EntityNames,
-    roles: &BTreeMap<&str, Permissions>,
+    roles: &BTreeMap<&str, Role>,
 ) -> Issuer {
     let url = checks.read(&at.key("issuer"), &entry.issuer.0);
     let url = url.unwrap_or_default();
@@ -85,10 +93,12 @@ fn issuer(
             Ok(_) => {}
         }
     }
-    let mut rights = BTreeMap::new();
+    let (mut rights, mut scoped_roles) = (BTreeMap::new(), BTreeMap::new());
     for (group, role) in &entry.roles {
         let at = at.key("roles").key(group);
-        rights.insert(group.clone(), permissions_of(checks, &at, role, roles));
+        let role = find_role(checks, &at, role, roles);
+        rights.insert(group.clone(), role.rights);
+        scoped_roles.extend(role.scoped.map(|it| (group.clone(), it)));
     }
     for (index, provider) in entry.providers.iter().flatten().enumerate() {
         if !names.has_provider(provider) {
@@ -112,31 +122,38 @@ fn issuer(
         groups_claim: entry.groups_claim.clone(),
         allow_private: entry.allow_private_addresses,
         roles: rights,
+        scoped_roles,
         teams: entry.teams.clone(),
         customers: entry.customers.clone(),
         providers: entry.providers.clone(),
     }
 }
 
-fn permissions_of(
+fn find_role(
     checks: &mut Checks<'_>,
     at: &FieldPath,
     role: &str,
-    roles: &BTreeMap<&str, Permissions>,
-) -> Permissions {
-    let rights = Permissions::built_in(role).or_else(|| roles.get(role).copied());
-    rights.unwrap_or_else(|| {
-        let known = BUILT_IN.iter().chain(roles.keys());
-        checks.missing(at, role, unknown("role", role, known));
-        Permissions::NONE
-    })
+    roles: &BTreeMap<&str, Role>,
+) -> Role {
+    let built_in = Permissions::built_in(role).map(|rights| Role {
+        rights,
+        scoped: None,
+    });
+    built_in
+        .or_else(|| roles.get(role).cloned())
+        .unwrap_or_else(|| {
+            let known = BUILT_IN.iter().chain(roles.keys());
+            checks.missing(at, role, unknown("role", role, known));
+            Role::default()
+        })
 }
 
 fn roles<'f>(
     checks: &mut Checks<'_>,
+    names: &EntityNames,
     all: &FieldPath,
     entries: &'f [RoleEntry],
-) -> BTreeMap<&'f str, Permissions> {
+) -> BTreeMap<&'f str, Role> {
     let mut seen = BTreeMap::new();
     let mut roles = BTreeMap::new();
     for (index, role) in entries.iter().enumerate() {
@@ -149,11 +166,22 @@ fn roles<'f>(
             );
             checks.problem(&at.key("name"), message);
         }
+        let is_scoped = role.teams.is_some() || role.customers.is_some();
         let mut rights = Permissions::NONE;
         for (index, permission) in role.permissions.iter().enumerate() {
             for operation in &permission.operations {
                 let text = format!("{}:{}", permission.resource.as_str(), operation.as_str());
                 match Permissions::parse(&text) {
+                    Ok(more)
+                        if is_scoped
+                            && more.intersection(Permissions::scopable()) == Permissions::NONE =>
+                    {
+                        let allowed = Permissions::scopable().to_short_strings().join(", ");
+                        checks.problem(
+                            &at.key("permissions").index(index),
+                            format!("{text} cannot be limited to teams; these can: {allowed}"),
+                        );
+                    }
                     Ok(more) => rights = rights.union(more),
                     Err(error) => {
                         checks.problem(&at.key("permissions").index(index), error.to_string());
@@ -161,26 +189,58 @@ fn roles<'f>(
                 }
             }
         }
-        roles.insert(role.name.as_str(), rights);
+        let scoped = is_scoped.then(|| scope(checks, names, &at, role, rights));
+        let rights = if is_scoped { Permissions::NONE } else { rights };
+        roles.insert(role.name.as_str(), Role { rights, scoped });
     }
     roles
 }
 
-fn rights(
+fn scope(
+    checks: &mut Checks<'_>,
+    names: &EntityNames,
+    at: &FieldPath,
+    role: &RoleEntry,
+    rights: Permissions,
+) -> ScopedPermissions {
+    super::access::check_teams(checks, names, at, role.teams.as_deref());
+    let customers = role.customers.clone().unwrap_or_default();
+    for (index, name) in customers.iter().enumerate() {
+        if !names.has_customer(name) {
+            checks.missing(
+                &at.key("customers").index(index),
+                name,
+                unknown("customer", name, names.customer_names()),
+            );
+        }
+    }
+    ScopedPermissions {
+        rights: rights.intersection(Permissions::scopable()),
+        teams: role.teams.clone().unwrap_or_default(),
+        customers,
+    }
+}
+
+fn role_of_token(
     checks: &mut Checks<'_>,
     at: &FieldPath,
     entry: &AdminTokenEntry,
-    roles: &BTreeMap<&str, Permissions>,
-) -> Permissions {
-    let of_role = permissions_of(checks, &at.key("role"), &entry.role, roles);
-    let Some(ceiling) = &entry.ceiling else {
-        return of_role;
-    };
-    let ceiling = Permissions::parse_all(ceiling.iter().map(String::as_str));
-    of_role.intersection(ceiling.unwrap_or_else(|error| {
-        checks.problem(&at.key("ceiling"), error.to_string());
-        Permissions::NONE
-    }))
+    roles: &BTreeMap<&str, Role>,
+) -> Role {
+    let mut role = find_role(checks, &at.key("role"), &entry.role, roles);
+    if let Some(ceiling) = &entry.ceiling {
+        let ceiling =
+            Permissions::parse_all(ceiling.iter().map(String::as_str)).unwrap_or_else(|error| {
+                checks.problem(&at.key("ceiling"), error.to_string());
+                Permissions::NONE
+            });
+        let rights = role
+            .scoped
+            .as_mut()
+            .map_or(&mut role.rights, |it| &mut it.rights);
+        *rights = rights.intersection(ceiling);
+    }
+    role
 }
 
 /// Returns the token's hash and the name of the field that it comes from.

@@ -48,25 +48,18 @@ pub(super) fn base(
     into: &ResolveContext<'_>,
     entries: &EntityIndex,
 ) -> Result<BuiltBase, Vec<Problem>> {
-    let builder = PolicyBuilder { into, entries };
-    let mut providers = Vec::with_capacity(plan.providers.len());
     let mut upstreams: Vec<Arc<Upstream>> = Vec::with_capacity(plan.providers.len());
     let mut problems = Vec::new();
-    for (index, provider) in plan.providers.into_iter().enumerate() {
-        match into.clients.upstream(provider.upstream) {
+    for (index, provider) in plan.providers.iter().enumerate() {
+        match into.clients.upstream(provider.upstream.clone()) {
             Ok(upstream) => upstreams.push(Arc::new(upstream)),
             Err(error) => {
                 let at = FieldPath::root().key("providers").index(index);
                 problems.push(document.problem(&at, error.to_string()));
             }
         }
-        providers.push(policy::Provider {
-            scope: builder.scope(provider.scope),
-            ..provider.policy
-        });
     }
-    let governance = plan.governance;
-    let users = user_rule(governance.users.as_ref(), into).unwrap_or_else(|message| {
+    let users = user_rule(plan.governance.users.as_ref(), into).unwrap_or_else(|message| {
         let at = ["governance", "users", "jwt", "jwks"];
         let at = at.iter().fold(FieldPath::root(), |at, name| at.key(name));
         problems.push(document.problem(&at, message));
@@ -80,11 +73,32 @@ pub(super) fn base(
     if !problems.is_empty() {
         return Err(problems);
     }
+    Ok(BuiltBase {
+        parts: policy_base(document, plan, into, entries),
+        upstreams: upstreams.into(),
+        users: Arc::new(users),
+        pricing,
+    })
+}
+
+/// Builds the part of a base that needs no network.
+pub(super) fn policy_base(
+    document: &Document,
+    plan: BasePlan,
+    into: &ResolveContext<'_>,
+    entries: &EntityIndex,
+) -> BaseConfig {
+    let (builder, governance) = (PolicyBuilder { into, entries }, plan.governance);
+    let providers = plan.providers.into_iter().map(|it| policy::Provider {
+        scope: builder.scope(it.scope),
+        ..it.policy
+    });
+    let providers: Vec<_> = providers.collect();
     let models = builder.models(plan.models, &providers, &plan.prices);
     let (teams, customers) = (plan.teams.into_iter(), plan.customers.into_iter());
     let tool_servers = plan.tool_servers.into_iter();
     let model_scopes = governance.models.into_iter();
-    let parts = BaseConfig {
+    BaseConfig {
         teams: teams.map(|team| builder.team(team)).collect(),
         customers: customers.map(|it| builder.customer(it)).collect(),
         model_scopes: model_scopes
@@ -99,13 +113,7 @@ pub(super) fn base(
         aliases: plan.aliases,
         providers,
         models,
-    };
-    Ok(BuiltBase {
-        parts,
-        upstreams: upstreams.into(),
-        users: Arc::new(users),
-        pricing,
-    })
+    }
 }
 
 /// The node's region; `None` for the default, which means unknown.
@@ -199,6 +207,7 @@ impl PolicyBuilder<'_> {
             customer: plan.customer,
             scope: self.scope(plan.scope),
             tools: plan.tools,
+            models: plan.models,
         }
     }
 
@@ -207,6 +216,7 @@ impl PolicyBuilder<'_> {
             name: Arc::clone(&plan.scope.entity),
             scope: self.scope(plan.scope),
             tools: plan.tools,
+            models: plan.models,
         }
     }
 

@@ -64,8 +64,10 @@ use policy::{CounterTable, Timestamp};
 pub(crate) use removed_names::keys_losing_a_reference;
 use served::ListInUse;
 pub use store::{PostgresSettings, StoreSettings};
+pub(crate) use whole::{
+    DryRun, base, base_tolerating, build_key, dry_run, plan_file_key, plan_stored_key,
+};
 pub use whole::{Resolved, resolve};
-pub(crate) use whole::{base, base_tolerating, build_key, plan_file_key, plan_stored_key};
 
 use crate::encryption::{KeyRing, SecretContext, is_sealed};
 use crate::entities::EntityIndex;

@@ -86,7 +86,9 @@ fn prompt(
         }
         messages.push((role(message.role), template));
     }
+    super::access::check_teams(checks, names, at, prompt.teams.as_deref());
     Prompt {
+        teams: prompt.teams.clone(),
         name: prompt.full_name().into(),
         messages,
         variables: variables(checks, &at.key("variables"), &prompt.variables),

@@ -135,6 +135,58 @@ pub fn resolve(document: &Document, into: &ResolveContext<'_>) -> Result<Resolve
     })
 }
 
+/// A document that is valid together with the entities of the API.
+pub(crate) struct DryRun {
+    /// It has the keys of the document, but not those of the API.
+    pub(crate) policy: Snapshot,
+    pub(crate) entries: EntityIndex,
+    pub(crate) startup: StartupConfig,
+    pub(crate) warnings: Vec<Problem>,
+}
+
+/// Makes the checks of [`resolve`] against `live`, but reads no reference and prepares no connection.
+pub(crate) fn dry_run(
+    document: &Document,
+    live: &LiveConfig,
+    ring: &KeyRing,
+    into: &ResolveContext<'_>,
+) -> Result<DryRun, Vec<Problem>> {
+    let (references, file) = (References::Skip, &document.file);
+    let in_use = &ListInUse::new(prices::list_in_use(file, Some(live)), file, into.now);
+    let (plan, warnings) = plan(document, references, in_use)?;
+    let mut entries = live.entries.with_file(document);
+    let sources = Sources {
+        references,
+        ring,
+        in_use,
+    };
+    let (_, mut base) = check_base(
+        document,
+        plan.base,
+        &entries,
+        sources,
+        Tolerate::Known(live.dangling.in_base()),
+    )?;
+    let mut problems = clashes(document, &plan.keys, Some(live), &entries);
+    problems.extend(removed_names::problems(Some(live), &base.names, &entries));
+    if !problems.is_empty() {
+        return Err(in_order(problems));
+    }
+    entries.set_names(Arc::new(std::mem::take(&mut base.names)));
+    let policy = with_file_keys(
+        build::policy_base(document, base, into, &entries),
+        plan.keys,
+        into,
+        &entries,
+    );
+    Ok(DryRun {
+        policy,
+        entries,
+        startup: plan.startup,
+        warnings,
+    })
+}
+
 fn profiles(policy: &Snapshot, upstreams: &[Arc<Upstream>]) -> Arc<[Profile]> {
     let profiles = policy.models().iter().map(|model| {
         let provider = &upstreams[usize::from(model.provider.0)].config;

@@ -26,7 +26,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use sha2::{Digest, Sha256};
 
-use crate::permissions::Permissions;
+use crate::permissions::{Permissions, ScopedPermissions};
 use crate::users::{JwksCache, KeySetError, TokenError, TokenVerifier};
 
 /// Maximum time for one call of the issuer.
@@ -55,6 +55,8 @@ pub struct Issuer {
     pub allow_private: bool,
     /// The permissions on the admin API, by group.
     pub roles: BTreeMap<String, Permissions>,
+    /// The roles that are limited to teams or customers, by group.
+    pub scoped_roles: BTreeMap<String, ScopedPermissions>,
     /// The team of personal keys, by group.
     pub teams: BTreeMap<String, String>,
     /// The customer of personal keys without a team, by group.

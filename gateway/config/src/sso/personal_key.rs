@@ -3,6 +3,8 @@
 use sha2::{Digest, Sha256};
 
 use super::Person;
+use crate::entities::EntityKind;
+use crate::live::LiveConfig;
 
 /// Maximum number of characters of the person and of the device.
 const PERSON_MAX: usize = 70;
@@ -18,8 +20,26 @@ pub fn name(issuer: &str, person: &Person, device: &str) -> String {
     format!("{person} {}-{hash}", printable(device, DEVICE_MAX))
 }
 
+/// Returns the names of a person's keys.
+pub fn all_of(live: &LiveConfig, issuer: &str, person: &Person) -> Vec<String> {
+    let prefix = format!("{} ", printable(&person.name, PERSON_MAX));
+    let [_, by_subject] = person.accounts(issuer);
+    let names = live
+        .policy
+        .keys_after(Some(&prefix))
+        .map(|key| key.name.to_string());
+    // The name alone proves nothing: two people can have the same one.
+    names
+        .take_while(|name| name.starts_with(&prefix))
+        .filter(|name| {
+            live.holders(EntityKind::VirtualKey, name)
+                .contains(&by_subject)
+        })
+        .collect()
+}
+
 /// Returns the person in the name of a key; `None` if the name has another form.
-pub(crate) fn person_of(key: &str) -> Option<&str> {
+pub fn person_of(key: &str) -> Option<&str> {
     let (person, rest) = key.split_once(' ')?;
     let (device, hash) = rest.rsplit_once('-')?;
     let is_hash = hex::decode_to_slice(hash, &mut [0; HASH_BYTES]).is_ok();

@@ -139,7 +139,7 @@ const FIELDS_AND_TYPES_BELOW: &[[&str; 2]] = &[
     ],
     [
         "admin: {x: 1}\n",
-        "t.yaml:12: admin.x: unknown field `x`; known fields: `oidc`, `public_url`, `roles`, `tokens`",
+        "t.yaml:12: admin.x: unknown field `x`; known fields: `gateway_url`, `oidc`, `public_url`, `roles`, `tokens`",
     ],
     [
         "server:\n",

@@ -216,8 +216,8 @@ impl RequestAccount {
     }
 
     /// Records how an attempt ended, or that its response has begun.
-    pub(crate) fn end_attempt(&mut self, outcome: &'static str) {
-        self.trail.end(outcome);
+    pub(crate) fn end_attempt(&mut self, outcome: &'static str, error: Option<String>) {
+        self.trail.end(outcome, error);
     }
 
     /// The attempts so far, if the client wants to see them.
@@ -318,7 +318,7 @@ impl RequestAccount {
         outcome.attempts = self.attempts;
         outcome.first_byte = self.first_byte;
         outcome.overhead = Some(self.overhead);
-        outcome.details = std::mem::take(&mut self.trail).add_to(details);
+        outcome.details = std::mem::take(&mut self.trail).add_to(self.guard.started, details);
     }
 
     /// The usage, and how it is known. The text of an error never counts.

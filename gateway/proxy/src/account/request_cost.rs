@@ -151,7 +151,7 @@ impl RequestCost {
                 speed: text(&terms.speed),
                 inference_geo: text(&terms.region),
                 models: Vec::new(),
-                attempts: Vec::new(),
+                ..UsageDetails::default()
             }));
         }
         let model = served.model();

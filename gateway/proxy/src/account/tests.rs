@@ -84,6 +84,7 @@ fn world_with(conf: &str, clock: Arc<dyn Clock>) -> World {
     };
     let node = cluster::start(config, Arc::new(SystemClock)).expect("the node starts");
     let services = Arc::new(Services {
+        refusals: Arc::default(),
         live: started.live,
         clock,
         recorder: node.recorder(),
@@ -183,7 +184,7 @@ impl World {
 
     fn ends(&self) -> Vec<EndReason> {
         self.services.recorder.flush().expect("the store takes it");
-        let page = self.node.usage_log().recent(10, None, None);
+        let page = self.node.usage_log().recent(10, None);
         let records = page.expect("the store reads").records;
         records.iter().map(|record| record.end).collect()
     }

@@ -11,6 +11,7 @@ use gateway_telemetry::otlp::Attempt;
 use policy::NanoUsd;
 
 use crate::account::AttemptTarget;
+use crate::guard::millis;
 
 /// Most attempts in the response header.
 const SHOWN: usize = 16;
@@ -30,6 +31,7 @@ struct AttemptNote {
     /// `None` while it runs.
     ended: Option<(&'static str, Duration)>,
     cost: NanoUsd,
+    error: Option<String>,
 }
 
 impl AttemptTrail {
@@ -40,12 +42,14 @@ impl AttemptTrail {
             began: clock::monotonic(),
             ended: None,
             cost: NanoUsd::ZERO,
+            error: None,
         });
     }
 
     /// Records how the current attempt ended, or that its response has begun.
-    pub(crate) fn end(&mut self, outcome: &'static str) {
+    pub(crate) fn end(&mut self, outcome: &'static str, error: Option<String>) {
         if let Some(last) = &mut self.last {
+            last.error = error;
             last.ended = Some((outcome, last.began.elapsed()));
         }
     }
@@ -57,9 +61,17 @@ impl AttemptTrail {
         }
     }
 
-    /// Adds the attempts to the details of a usage record, if there were several.
-    pub(crate) fn add_to(self, details: Option<Box<UsageDetails>>) -> Option<Box<UsageDetails>> {
-        if self.earlier.is_empty() {
+    /// Adds the attempts to the details of a usage record, if one of them failed.
+    pub(crate) fn add_to(
+        self,
+        started: Instant,
+        details: Option<Box<UsageDetails>>,
+    ) -> Option<Box<UsageDetails>> {
+        // An error that the request has caused is an answer too.
+        let has_failed = self.last.as_ref().is_some_and(|it| {
+            it.error.is_some() || it.ended.is_some_and(|(outcome, _)| outcome != "answered")
+        });
+        if self.earlier.is_empty() && !has_failed {
             return details;
         }
         let mut details = details.unwrap_or_default();
@@ -70,7 +82,9 @@ impl AttemptTrail {
                 model: note.target.model().upstream_name.to_string(),
                 credential: note.target.credential.to_string(),
                 outcome: outcome.to_owned(),
-                duration_ms: u64::try_from(duration.as_millis()).unwrap_or(u64::MAX),
+                duration_ms: millis(duration),
+                began_ms: Some(millis(note.began.saturating_duration_since(started))),
+                error: note.error,
                 cost: note.cost,
             });
         }

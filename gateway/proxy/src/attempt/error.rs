@@ -39,6 +39,13 @@ pub(crate) enum AttemptError {
 }
 
 impl AttemptError {
+    pub(crate) fn provider_codes(&self) -> Option<String> {
+        match self {
+            Self::ErrorResponse(error) => Some(error.codes()),
+            _ => None,
+        }
+    }
+
     pub(crate) fn label(&self) -> &'static str {
         match self {
             AttemptError::Send(error) => error.label(),

@@ -352,7 +352,7 @@ async fn send_once(
     let failure = tried.as_ref().err();
     let outcome = failure.map_or("answered", AttemptError::label);
     ctx.services.metrics.attempt(&upstream.config.name, outcome);
-    account.end_attempt(outcome);
+    account.end_attempt(outcome, failure.and_then(AttemptError::provider_codes));
     account.is_client_gone = is_gone;
     if has_own_credential && let Some((served, terms)) = target_and_terms(account) {
         let attempt = SentAttempt {

@@ -54,6 +54,7 @@ pub(super) async fn expand(session: &mut ServerSession, request: &mut ProxyReque
         headers,
         endpoint,
         user: caller.user.as_deref(),
+        team: caller.key.team.as_deref(),
     };
     let Some((name, changed)) = request.run(named.as_deref(), body)? else {
         return Ok(Flow::Continue);
@@ -70,6 +71,7 @@ struct PromptRequest<'a> {
     headers: &'a HeaderMap,
     endpoint: Endpoint,
     user: Option<&'a str>,
+    team: Option<&'a str>,
 }
 
 impl PromptRequest<'_> {
@@ -112,7 +114,7 @@ impl PromptRequest<'_> {
         let found = self
             .live
             .prompts
-            .find(reference, || self.point(reference.name, &object));
+            .find(reference, self.team, || self.point(reference.name, &object));
         let prompt = found.map_err(refusal)?;
         let bytes_max = usize::try_from(self.live.bounds.max_body).unwrap_or(usize::MAX);
         let left = bytes_max.saturating_sub(body.len());

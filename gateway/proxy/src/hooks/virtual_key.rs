@@ -26,6 +26,7 @@ pub(super) async fn authenticate(
     let headers = &session.req_header().headers;
     ctx.caller = Some(auth::identify(
         &ctx.live,
+        ctx.on_behalf_of.as_deref().copied(),
         headers,
         peer,
         ctx.services.clock.now(),

@@ -25,7 +25,7 @@ pub(super) fn of_reply(reply: &ErrorReply) -> ErrorData {
         data.insert("retry_after_ms".to_owned(), ms.into());
     }
     if let Some(limit) = &reply.limit {
-        data.insert("limit".to_owned(), limit.as_str().into());
+        data.insert("limit".to_owned(), limit.as_ref().into());
     }
     ErrorData::new(code, reply.message.clone(), Some(Value::Object(data)))
 }

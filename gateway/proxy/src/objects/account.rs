@@ -38,7 +38,9 @@ impl ObjectAccount {
         object: &StoredObject,
     ) -> Result<Self, ErrorReply> {
         let mut grants = key.grants.iter();
-        if !grants.any(|grant| *grant.provider == *object.provider) {
+        if !grants.any(|grant| *grant.provider == *object.provider)
+            || !live.policy.owners_allow(key, &object.provider, |_| true)
+        {
             let provider = &object.provider;
             let message = format!("this key may not use the provider '{provider}' any more");
             return Err(ErrorReply::new(ErrorReason::Forbidden, message));
@@ -76,18 +78,22 @@ impl ObjectAccount {
         key: &VirtualKey,
         kind: ObjectKind,
     ) -> Result<Self, ErrorReply> {
-        let granted = key.grants.iter().filter_map(|grant| {
-            let id = live.policy.provider_named(&grant.provider)?;
-            let config = &live.upstreams[usize::from(id.0)].config;
-            let rank = match config.responses_api {
-                _ if config.dialect != Dialect::OpenAi => return None,
-                ResponsesApi::Preferred => 0,
-                ResponsesApi::Passed => 1,
-                ResponsesApi::Missing if kind == ObjectKind::File => 2,
-                ResponsesApi::Missing => return None,
-            };
-            Some((rank, id))
-        });
+        let granted = key
+            .grants
+            .iter()
+            .filter(|grant| live.policy.owners_allow(key, &grant.provider, |_| true))
+            .filter_map(|grant| {
+                let id = live.policy.provider_named(&grant.provider)?;
+                let config = &live.upstreams[usize::from(id.0)].config;
+                let rank = match config.responses_api {
+                    _ if config.dialect != Dialect::OpenAi => return None,
+                    ResponsesApi::Preferred => 0,
+                    ResponsesApi::Passed => 1,
+                    ResponsesApi::Missing if kind == ObjectKind::File => 2,
+                    ResponsesApi::Missing => return None,
+                };
+                Some((rank, id))
+            });
         let Some((_, id)) = granted.min_by_key(|(rank, _)| *rank) else {
             let message = "this key may use no provider that keeps such objects";
             return Err(ErrorReply::new(ErrorReason::UnsupportedEndpoint, message));
@@ -214,6 +220,16 @@ impl ObjectAccount {
             Ok(Ok(response)) => Ok(response),
             Ok(Err(error)) => Err(AttemptError::Send(error).reply(&config.name)),
             Err(_) => Err(AttemptError::FirstByteTimeout.reply(&config.name)),
+        }
+    }
+}
+
+impl ObjectAccount {
+    pub(crate) fn at(upstream: Arc<Upstream>, credential: Arc<str>, target: Target) -> Self {
+        Self {
+            upstream,
+            credential,
+            target,
         }
     }
 }

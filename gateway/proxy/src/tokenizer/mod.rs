@@ -124,7 +124,7 @@ fn work(queue: &Mutex<Receiver<Job>>) {
 
 fn count(body: &[u8]) -> Option<PromptCount> {
     let read = text::read(body, TEXT_MAX)?;
-    let tokens = bpe_openai::o200k_base().count(read.text.as_str()) as u64;
+    let tokens = tiktoken_rs::o200k_base_singleton().count_ordinary(&read.text) as u64;
     Some(PromptCount {
         tokens: tokens + read.scalars,
         rest_bytes: read.rest_bytes,

@@ -17,15 +17,16 @@ use gateway_protocol::percent_encoded;
 use http::Method;
 
 use self::audit::{AuditArgs, Audited};
+use super::node::NodeArgs;
 use super::{CommandError, print, print_error, print_outcome};
 
 /// The commands about a cluster.
 #[derive(Debug, clap::Subcommand)]
 pub enum ClusterCommand {
     /// Show nodes, leaders, delays and problems.
-    Status(ClusterArgs),
+    Status(NodeArgs),
     /// Test the connections to every node.
-    Diagnose(ClusterArgs),
+    Diagnose(NodeArgs),
     /// Compare usage records, totals and counts of limits, and explain each
     /// difference. Fails if one is unexplained.
     Audit(AuditArgs),
@@ -36,19 +37,8 @@ pub enum ClusterCommand {
         node: String,
         /// The node to call, and the output format.
         #[command(flatten)]
-        arguments: ClusterArgs,
+        arguments: NodeArgs,
     },
-}
-
-/// The node to call, and the output format.
-#[derive(Debug, clap::Args)]
-pub struct ClusterArgs {
-    /// Address of the node's admin port.
-    #[arg(long, default_value = "http://127.0.0.1:9090")]
-    admin: String,
-    /// Print the JSON of the admin API.
-    #[arg(long)]
-    json: bool,
 }
 
 /// Runs the command. `token` is the value of `TYR_ADMIN_TOKEN`.
@@ -73,7 +63,7 @@ pub fn run(command: &ClusterCommand, token: Option<String>) -> ExitCode {
     }
 }
 
-fn status(arguments: &ClusterArgs, token: Option<String>) -> Result<String, CommandError> {
+fn status(arguments: &NodeArgs, token: Option<String>) -> Result<String, CommandError> {
     let client = AdminClient::new(&arguments.admin, token)?;
     let response = client.send(Method::GET, "/api/cluster", None)?;
     if arguments.json {
@@ -84,11 +74,7 @@ fn status(arguments: &ClusterArgs, token: Option<String>) -> Result<String, Comm
     Ok(text::format_cluster(&shown))
 }
 
-fn forget(
-    node: &str,
-    arguments: &ClusterArgs,
-    token: Option<String>,
-) -> Result<String, CommandError> {
+fn forget(node: &str, arguments: &NodeArgs, token: Option<String>) -> Result<String, CommandError> {
     let client = AdminClient::new(&arguments.admin, token)?;
     let path = format!("/api/cluster/nodes/{}/forget", percent_encoded(node));
     let send = || -> Result<ForgetResponse, AdminClientError> {
@@ -119,11 +105,11 @@ fn forget(
     })
 }
 
-fn diagnose(arguments: &ClusterArgs, token: Option<String>) -> Result<(), CommandError> {
+fn diagnose(arguments: &NodeArgs, token: Option<String>) -> Result<(), CommandError> {
     let client = AdminClient::new(&arguments.admin, token)?;
     let mut out = std::io::stdout().lock();
     let (mut end, mut unread, mut has_findings) = (None, None, false);
-    client.send_and_stream("/api/cluster/diagnose", |line| {
+    client.send_and_stream("/api/cluster/diagnose", None, |line| {
         let text = line.to_string();
         match serde_json::from_value(line) {
             Ok(DiagnosisLine::Found(finding)) => {

@@ -4,6 +4,8 @@ use std::fmt::Write;
 
 use gateway_admin::{ClusterResponse, Finding, LimitRightsResponse, MemberResponse};
 
+use crate::commands::node::align;
+
 const HEADS: [&str; 11] = [
     "NODE", "STATE", "REGION", "VERSION", "ROLE", "RTT", "LAG", "UNACKED", "CLOCK", "FILE",
     "APPLIED",
@@ -52,12 +54,18 @@ fn write(text: &mut String, shown: &ClusterResponse) -> std::fmt::Result {
         let nodes = waiting.nodes.join(", ");
         writeln!(text, "waiting  {} for {nodes}", waiting.feature)?;
     }
-    for degraded in &shown.detail {
+    let warnings = shown.warnings.iter().map(|it| ("warning", it));
+    for (level, degraded) in shown
+        .detail
+        .iter()
+        .map(|it| ("degraded", it))
+        .chain(warnings)
+    {
         let nodes = degraded.nodes.join(", ");
         let (reason, message) = (&degraded.reason, &degraded.message);
         match nodes.is_empty() {
-            true => writeln!(text, "degraded {reason}: {message}")?,
-            false => writeln!(text, "degraded {reason}: {nodes}: {message}")?,
+            true => writeln!(text, "{level} {reason}: {message}")?,
+            false => writeln!(text, "{level} {reason}: {nodes}: {message}")?,
         }
     }
     write_limits(text, shown)
@@ -88,23 +96,6 @@ fn write_limits(text: &mut String, shown: &ClusterResponse) -> std::fmt::Result 
         }
     }
     Ok(())
-}
-
-/// Returns lines with columns as wide as their widest cell.
-pub(super) fn align<const N: usize>(rows: &[[String; N]]) -> Vec<String> {
-    let mut widths = [0; N];
-    for row in rows {
-        for (width, cell) in widths.iter_mut().zip(row) {
-            *width = cell.chars().count().max(*width);
-        }
-    }
-    let line = |row: &[String; N]| {
-        let cells = widths.iter().zip(row);
-        let cells = cells.map(|(width, cell)| format!("{cell:<width$}"));
-        let line = cells.collect::<Vec<_>>().join("  ");
-        line.trim_end().to_owned()
-    };
-    rows.iter().map(line).collect()
 }
 
 /// Formats what a node may still use of a strict limit, and how long that lasts.

@@ -17,7 +17,7 @@ use http::Method;
 #[derive(Debug, clap::Args)]
 pub struct Arguments {
     /// URL of the node's admin API.
-    #[arg(long, default_value = "http://127.0.0.1:9090")]
+    #[arg(long, default_value_t = super::node::default_url())]
     admin: String,
     /// Name of the virtual key.
     #[arg(long)]

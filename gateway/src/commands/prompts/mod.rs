@@ -29,7 +29,7 @@ pub enum PromptsCommand {
     /// Write all prompts and their deployments as YAML.
     Export {
         /// Address of the node's admin port.
-        #[arg(long, default_value = "http://127.0.0.1:9090")]
+        #[arg(long, default_value_t = super::node::default_url())]
         admin: String,
         /// Write a file for each prompt to this directory instead of stdout.
         #[arg(long)]
@@ -38,7 +38,7 @@ pub enum PromptsCommand {
     /// Create and change the prompts and deployments of these files. Others stay.
     Import {
         /// Address of the node's admin port.
-        #[arg(long, default_value = "http://127.0.0.1:9090")]
+        #[arg(long, default_value_t = super::node::default_url())]
         admin: String,
         /// YAML files, or directories of `*.yaml` files.
         #[arg(required = true)]

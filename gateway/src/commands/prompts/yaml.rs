@@ -31,6 +31,9 @@ fn prompt(prompt: &Prompt) -> String {
         let description = block(&prompt.description, 6);
         line(&mut text, format_args!("    description: {description}"));
     }
+    if let Some(teams) = &prompt.teams {
+        field(&mut text, "teams", teams);
+    }
     text.push_str("    messages:\n");
     for message in &prompt.messages {
         let content = block(&message.content, 10);

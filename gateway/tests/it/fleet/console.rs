@@ -4,16 +4,27 @@ use std::io::{BufRead, BufReader, Write};
 use std::process::{Command, Stdio};
 
 use super::Check;
+use crate::harness::api::ENCRYPTION;
 use crate::harness::conf::ADMIN;
-use crate::harness::fleet::{Plan, chat};
-use crate::harness::{Fleet, eventually};
+use crate::harness::fleet::{Plan, chat, counting};
+use crate::harness::{Conf, Fleet, eventually};
 
 const REQUESTS: u64 = 20;
 
 #[test]
 fn people_see_and_change_a_cluster_in_a_browser() {
     let _check = Check::begin("console");
-    let mut fleet = Fleet::start(3, Plan::limited(""));
+    let conf = |mock| Conf {
+        more: ENCRYPTION.to_owned(),
+        ..counting(Conf::for_upstream(mock), "")
+    };
+    let mut fleet = Fleet::start(
+        3,
+        Plan {
+            conf: Box::new(conf),
+            ..Plan::limited("")
+        },
+    );
     for request in 0..REQUESTS {
         let node = &fleet.nodes[request as usize % 3];
         assert_eq!(node.ask(&chat(10)).status(), 200);
@@ -36,7 +47,15 @@ fn people_see_and_change_a_cluster_in_a_browser() {
         .env("ADMIN_URL", format!("http://{}", fleet.nodes[0].admin))
         .env("DATA_URL", format!("http://{}", fleet.nodes[0].data))
         .env("ADMIN_TOKEN", ADMIN)
-        .env("SPENT", format!("$0.{:06}", spent / 1_000))
+        .env("SPENT", gateway_admin::display::money(spent))
+        .env(
+            "MOCK_URL",
+            format!(
+                "http://{}:{}/v1",
+                fleet.network.outside(),
+                fleet.mock.address.port()
+            ),
+        )
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .spawn()

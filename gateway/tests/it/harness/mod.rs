@@ -6,6 +6,7 @@
 pub mod api;
 pub mod balanced;
 pub mod client;
+pub mod command;
 pub mod conf;
 pub mod counted;
 pub mod database;

@@ -64,12 +64,14 @@ fn ruled(specs: &[RuleSpec]) -> Snapshot {
         });
     }
     parts.teams = vec![Team {
+        models: Default::default(),
         name: "search".into(),
         customer: Some("acme".into()),
         scope: None,
         tools: None,
     }];
     parts.customers = vec![Customer {
+        models: Default::default(),
         name: "acme".into(),
         scope: None,
         tools: None,

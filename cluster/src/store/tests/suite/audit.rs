@@ -160,7 +160,6 @@ pub(crate) fn old_rows_are_removed_and_the_rest_verifies(store: &dyn Store) {
         .recent_usage(UsageQuery {
             limit: 9,
             older_than: None,
-            key: None,
         })
         .unwrap()
         .records;

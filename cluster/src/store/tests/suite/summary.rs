@@ -21,6 +21,7 @@ const TODAY: u64 = 1_764_000_000_000 / DAY * DAY;
 pub(crate) fn all(group_by: &[UsageGroup]) -> SummaryQuery {
     let day = |number: u64| Timestamp(TODAY + number * DAY);
     SummaryQuery {
+        any_of: None,
         now: day(3),
         periods: (0..3).map(|number| day(number)..day(number + 1)).collect(),
         group_by: group_by.to_vec(),

@@ -1,15 +1,16 @@
 //! Usage records and cells, for any store.
 
+use crate::store::search::{RequestFilter, Search};
+use crate::store::{SqlStore, UsageGroup, refusals};
 use cluster_core::origin::Origin;
 use policy::{Cell, Timestamp};
 use proptest::prelude::*;
 use proptest::test_runner::TestRunner;
+use std::time::Instant;
 
 use super::Factory;
 use crate::record::{Basis, EndReason, UsageRecord};
-use crate::store::{
-    CellCursor, CellLoadOptions, KeyFilter, MemoryStore, RecordPosition, Store, UsageQuery,
-};
+use crate::store::{CellCursor, CellLoadOptions, MemoryStore, RecordPosition, Store, UsageQuery};
 use crate::testing::{EXPIRY, amount, assert_exactly, charge, newest, origin, record};
 
 const ME: Origin = origin(9 << 70, 7);
@@ -176,13 +177,12 @@ pub(crate) fn what_a_boot_added_is_read_page_by_page(stores: Factory<'_>) {
 }
 
 /// Returns the numbers of all records, page by page.
-fn paged(store: &dyn Store, limit: u32, key: Option<KeyFilter<'_>>) -> Vec<Vec<u64>> {
+fn paged(store: &dyn Store, limit: u32) -> Vec<Vec<u64>> {
     let (mut pages, mut next) = (Vec::new(), None::<String>);
     loop {
         let query = UsageQuery {
             limit,
             older_than: next.as_deref(),
-            key,
         };
         let page = store.recent_usage(query).unwrap();
         let numbers = page.records.iter().map(|record| record.cost.0);
@@ -206,27 +206,11 @@ pub(crate) fn pages_follow_one_another_without_gap_or_repeat(stores: Factory<'_>
         };
         store.record_usage(ME, &[record]).unwrap();
     }
-    let key = |name, scan| Some(KeyFilter { name, scan });
-    assert_eq!(
-        paged(store, 3, None),
-        [vec![7, 6, 5], vec![4, 3, 2], vec![1]]
-    );
-    assert_eq!(paged(store, 7, None), [[7, 6, 5, 4, 3, 2, 1]]);
-    assert_eq!(paged(store, 1, key("rare", 99)), [[6], [3]]);
-    assert_eq!(paged(store, 2, key("rare", 99)), [[6, 3]]);
-    assert_eq!(
-        paged(store, 2, key("demo", 99)),
-        [vec![7, 5], vec![4, 2], vec![1]]
-    );
-    // A search that ended early continues with the next page.
-    assert_eq!(
-        paged(store, 2, key("rare", 2)),
-        [vec![6], vec![], vec![3], vec![]]
-    );
-    assert_eq!(paged(store, 9, key("rare", 7)), [[6, 3]]);
-    assert_eq!(paged(store, 2, key("none", 4)), [[0; 0], []]);
-    assert_eq!(paged(store, 2, key("d\0mo", 4)), [[0; 0], []]);
-    assert_eq!(paged(store, 2, key("' OR 1=1 --", 99)), [[0; 0]]);
+    assert_eq!(paged(store, 3), [vec![7, 6, 5], vec![4, 3, 2], vec![1]]);
+    assert_eq!(paged(store, 7), [[7, 6, 5, 4, 3, 2, 1]]);
+    if let Some(store) = store.sql() {
+        searches_follow_one_another(store);
+    }
     // An invalid id is no error.
     let odd = UsageQuery {
         older_than: Some("\0"),
@@ -337,4 +321,62 @@ pub(crate) fn cells_of_ended_processes_are_merged_and_sums_stay(stores: Factory<
     assert_eq!(store.merge_cells(me, &CellCursor::default()).unwrap(), None);
     let cells = store.load_cells(Timestamp(0)).unwrap();
     assert_eq!(amount(&cells.cells(), "a"), 60);
+}
+
+/// The records are 1 to 7, and the key `rare` has 3 and 6.
+fn searches_follow_one_another(store: &dyn SqlStore) {
+    let pages = |limit, window, mut filter: RequestFilter| {
+        let mut pages: Vec<Vec<u64>> = Vec::new();
+        while pages.is_empty() || filter.older_than.is_some() {
+            let search = Search {
+                store,
+                filter: &filter,
+                limit,
+                window,
+                deadline: Instant::now(),
+            };
+            let page = search.run().unwrap();
+            pages.push(page.records.iter().map(|it| it.cost.0).collect());
+            filter.older_than = page.next;
+        }
+        pages
+    };
+    let key = |name: &str| RequestFilter {
+        key: Some(name.to_owned()),
+        ..RequestFilter::default()
+    };
+    assert_eq!(pages(1, 99, key("rare")), [[6], [3]]);
+    assert_eq!(pages(2, 3, key("rare")), [[6, 3]], "by its index");
+    for odd in ["d\0mo", "' OR 1=1 --"] {
+        assert_eq!(pages(2, 99, key(odd)), [[0; 0]]);
+    }
+    let keys = |names: &[&str]| RequestFilter {
+        any_of: Some(
+            names
+                .iter()
+                .map(|it| (UsageGroup::Key, (*it).to_owned()))
+                .collect(),
+        ),
+        has_refusals: true,
+        ..RequestFilter::default()
+    };
+    assert_eq!(
+        pages(2, 2, keys(&["rare", "none"])),
+        [vec![6], vec![], vec![3], vec![]]
+    );
+
+    let refused = [0, 8, 9].map(|number| UsageRecord {
+        key: "rare".to_owned(),
+        ..record(number)
+    });
+    refusals::insert(store, &refused).unwrap();
+    for (limit, window) in [(1, 1), (2, 3), (9, 2), (9, 99)] {
+        assert_eq!(
+            pages(limit, window, keys(&["rare", "none"])).concat(),
+            [9, 8, 6, 3, 0]
+        );
+    }
+    assert_eq!(pages(9, 99, keys(&[])), [[0; 0]]);
+    refusals::prune(store, 1, Timestamp(0)).unwrap();
+    assert_eq!(pages(9, 99, keys(&["rare"])), [[9, 6, 3]]);
 }

@@ -1,44 +1,158 @@
-// Refreshes the live parts of a page, asks before changes that cannot be undone, and copies secrets.
+// What a page cannot do by itself: live parts, tooltips, confirmations, the clipboard and the playground.
+
+/** The root of the admin port, which may have a path prefix. */
+const root = new URL("..", /** @type {HTMLScriptElement} */ (document.currentScript).src);
+
+/** @param {string} selector */
+const all = (selector, within = document.body) => /** @type {HTMLElement[]} */ ([...within.querySelectorAll(selector)]);
+
+/** @param {number} ms */
+const pause = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
 
 /**
- * Reads the page again and replaces one part of it.
+ * Replaces the content of a part by that of the same part of another page. Returns false if that has none.
  * @param {HTMLElement} part
+ * @param {string} url
+ * @param {RequestInit} [options]
  */
-async function refresh(part) {
-  if (document.hidden || part.contains(document.activeElement)) return;
-  try {
-    const response = await fetch(location.href, { credentials: "same-origin" });
-    const page = new DOMParser().parseFromString(await response.text(), "text/html");
-    const fresh = page.getElementById(part.id);
-    // Without the part, the reader has been signed out or the node refuses: stay, and say so.
-    part.classList.toggle("stale", !fresh);
-    if (fresh) part.replaceChildren(...fresh.childNodes);
-  } catch {
-    part.classList.add("stale");
+async function load(part, url, options) {
+  const response = await fetch(new URL(url, root), { signal: AbortSignal.timeout(30_000), ...options });
+  const fresh = new DOMParser().parseFromString(await response.text(), "text/html").getElementById(part.id);
+  if (!fresh) return false;
+  const controls = () => all("a, [tabindex], details, summary", part);
+  const states = controls().map((it) => ({
+    hasFocus: it === document.activeElement,
+    isOpen: it.hasAttribute("open"),
+    scrollLeft: it.scrollLeft,
+  }));
+  part.replaceChildren(...fresh.childNodes);
+  for (const [index, it] of controls().slice(0, states.length).entries()) {
+    it.toggleAttribute("open", states[index].isOpen);
+    it.scrollLeft = states[index].scrollLeft;
+    if (states[index].hasFocus) it.focus({ preventScroll: true });
+  }
+  return true;
+}
+
+/** @param {HTMLElement} part */
+async function keepLive(part) {
+  const every = Number(part.dataset.live);
+  const age = Object.assign(document.createElement("span"), { id: "age" });
+  all("h1")[0].after(age);
+  let loadedAt = Date.now();
+  const showAge = () => {
+    const seconds = Math.round((Date.now() - loadedAt) / 1000);
+    const isStale = seconds > 2 * every + 3;
+    age.textContent = isStale ? `Not updated for ${seconds} s` : `Updated ${seconds} s ago`;
+    age.className = isStale ? "badge bad" : "quiet";
+  };
+  showAge();
+  setInterval(showAge, 1000);
+  for (;;) {
+    await pause(every * 1000);
+    // An update would remove the text that the reader is about to copy.
+    if (document.hidden || getSelection()?.toString()) continue;
+    if (await load(part, location.href).catch(() => false)) loadedAt = Date.now();
   }
 }
 
-/** @type {NodeListOf<HTMLElement>} */
-const parts = document.querySelectorAll("[data-live]");
-for (const part of parts) {
-  const pause = Number(part.dataset.live) * 1000;
-  const next = async () => {
-    await refresh(part);
-    setTimeout(next, pause);
-  };
-  setTimeout(next, pause);
+/**
+ * Writes the text of a stream of chat completions as it arrives.
+ * @param {Response} response
+ * @param {HTMLElement} output
+ */
+async function showStream(response, output) {
+  if (!response.ok || !response.body) throw new Error((await response.json()).error?.message ?? response.statusText);
+  const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
+  let rest = "";
+  for (let read = await reader.read(); !read.done; read = await reader.read()) {
+    const lines = (rest + read.value).split("\n");
+    rest = lines.pop() ?? "";
+    for (const line of lines.filter((it) => /^data: ?\{/.test(it))) {
+      const event = JSON.parse(line.slice("data:".length));
+      if (event.error) throw new Error(event.error.message);
+      output.append(event.choices?.[0]?.delta?.content ?? "");
+    }
+  }
+}
+
+/** @param {HTMLFormElement} form */
+async function play(form) {
+  const [section, output, request, explanation] = all("#response, #response pre, #request, #explanation");
+  const fields = /** @type {Record<string, string>} */ (Object.fromEntries(new FormData(form)));
+  const { key, ...chat } = fields;
+  /** @param {Error} error */
+  const fail = (error) => output.append(Object.assign(document.createElement("p"), { className: "problems", textContent: error.message }));
+  for (const part of [output, request, explanation]) part.replaceChildren();
+  section.hidden = false;
+  const response = await fetch(new URL(`api/virtual-keys/${encodeURIComponent(key)}/chat`, root), {
+    method: "POST",
+    body: JSON.stringify({ ...chat, max_tokens: Number(chat.max_tokens) }),
+  }).catch(fail);
+  if (!response) return;
+  await showStream(response, output).catch(fail);
+  await load(explanation, "explain", { method: "POST", body: new URLSearchParams(fields) });
+  // The record reaches the database a moment later.
+  const id = response.headers.get("x-request-id");
+  for (let tries = 0; id && tries < 8; tries++) {
+    await pause(500);
+    if (await load(request, `requests/${id}`)) break;
+  }
+}
+
+/** @param {HTMLInputElement} key */
+async function suggestModels(key) {
+  if (!key.value) return;
+  const response = await fetch(new URL(`api/key-choices?key=${encodeURIComponent(key.value)}`, root));
+  /** @type {string[]} */
+  const models = (await response.json()).models ?? [];
+  all("#models")[0].replaceChildren(...models.map((it) => new Option(it)));
 }
 
 document.addEventListener("submit", (event) => {
   const form = /** @type {HTMLFormElement} */ (event.target);
-  const question = form.dataset.confirm;
-  if (question && !confirm(question)) event.preventDefault();
+  const button = /** @type {HTMLButtonElement} */ (event.submitter);
+  if (button.dataset.confirm && !confirm(button.dataset.confirm)) event.preventDefault();
+  // After a row is added or removed, the page returns to its section.
+  const section = button.closest("fieldset[id]");
+  if (section) button.formAction = `${form.getAttribute("action")}#${section.id}`;
+  if (form.matches("#playground")) {
+    event.preventDefault();
+    button.disabled = true;
+    play(form).finally(() => button.removeAttribute("disabled"));
+  }
 });
 
 document.addEventListener("click", async (event) => {
   const button = /** @type {HTMLElement} */ (event.target);
-  const secret = button.dataset.copy;
-  if (!secret) return;
-  await navigator.clipboard.writeText(secret);
-  button.textContent = "Copied";
+  const source = button.matches("[data-copy]") && button.previousElementSibling;
+  if (!source) return;
+  // Without HTTPS, only a page of localhost has the clipboard.
+  if (navigator.clipboard) await navigator.clipboard.writeText(source.textContent);
+  else getSelection()?.selectAllChildren(source);
+  button.textContent = navigator.clipboard ? "Copied" : "Selected: now copy it";
 });
+
+const tooltip = Object.assign(document.createElement("div"), { className: "card tooltip", hidden: true });
+all("main")[0].append(tooltip);
+document.addEventListener("pointerover", ({ target, clientX, clientY }) => {
+  tooltip.textContent = /** @type {HTMLElement} */ (target).dataset.tooltip ?? "";
+  tooltip.hidden = !tooltip.textContent;
+  tooltip.style.left = `${Math.max(0, Math.min(clientX + 16, innerWidth - tooltip.offsetWidth - 20))}px`;
+  tooltip.style.top = `${Math.max(0, clientY - tooltip.offsetHeight - 8)}px`;
+});
+
+const phone = matchMedia("(width < 50rem)");
+const foldMenu = () => all("#menu")[0]?.toggleAttribute("open", !phone.matches);
+phone.addEventListener("change", foldMenu);
+foldMenu();
+
+all("[data-live]").forEach(keepLive);
+for (const key of /** @type {HTMLInputElement[]} */ (all("input#key"))) {
+  key.addEventListener("change", () => suggestModels(key));
+  suggestModels(key);
+}
+// A long search goes on by itself, unless the reader begins to narrow it.
+for (const link of /** @type {HTMLAnchorElement[]} */ (all("[data-continue]"))) {
+  setTimeout(() => all("form:focus-within").length || location.replace(link.href), 500);
+}

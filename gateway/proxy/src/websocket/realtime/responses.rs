@@ -284,7 +284,7 @@ impl Responses {
         Arc::make_mut(&mut call.origin).trace = exporter.map(|it| it.trace(&self.headers));
         let mut account = RequestAccount::open(call, request, reservation, 0);
         account.begin_attempt(self.served.clone());
-        account.end_attempt("answered");
+        account.end_attempt("answered", None);
         account.meter = Some(Meter::for_stream(Endpoint::Realtime, false));
         account.guard.status = StatusCode::OK.as_u16();
         if let Verdict::Refused(refusal) = &verdict {

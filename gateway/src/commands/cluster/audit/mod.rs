@@ -18,14 +18,14 @@ use serde_json::{Value, json};
 
 use self::comparison::{DayComparison, compare};
 use self::provider_report::ProviderReport;
-use super::ClusterArgs;
+use super::NodeArgs;
 use crate::commands::CommandError;
 
 /// What to compare.
 #[derive(Debug, clap::Args)]
 pub struct AuditArgs {
     #[command(flatten)]
-    cluster: ClusterArgs,
+    cluster: NodeArgs,
     /// Compare the periods of this time or day, such as 2026-11-30 [default: now].
     #[arg(long, value_name = "TIME")]
     at: Option<String>,

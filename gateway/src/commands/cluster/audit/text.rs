@@ -7,7 +7,7 @@ use gateway_net::clock::SystemClock;
 
 use super::comparison::{DayComparison, ModelComparison};
 use super::provider_report::ProviderReport;
-use crate::commands::cluster::text::align;
+use crate::commands::node::align;
 
 const LIMIT_HEADS: [&str; 8] = [
     "LIMIT", "UNIT", "SINCE", "REQUESTS", "RECORDS", "STORED", "COUNTED", "OF",

@@ -1,0 +1,280 @@
+//! Searches usage records.
+//!
+//! One condition of a search follows an index. The others are tested on one window of its rows after
+//! the other, until the page is full or the time is over. So no search takes long, whatever it asks.
+
+use std::ops::Range;
+use std::time::Instant;
+
+use policy::Timestamp;
+
+use super::statement::{SqlDialect, SqlStore, Statement};
+use super::{UsageGroup, UsagePage, first_request_id, refusals};
+use crate::error::StoreError;
+use crate::record::{EndReason, UsageRecord};
+
+/// The latencies of a period are sampled from the first records of each of its parts.
+const SAMPLE_PARTS: u64 = 10;
+const SAMPLE_SIZE: u64 = 100;
+
+/// What a request must have to be found.
+#[derive(Clone, Debug, Default)]
+pub struct RequestFilter {
+    /// The id that Tyr, the client or the provider has given it.
+    pub id: Option<String>,
+    pub from: Option<Timestamp>,
+    /// Exclusive.
+    pub to: Option<Timestamp>,
+    /// One of these ends; any, if it is empty.
+    pub ends: Vec<EndReason>,
+    pub key: Option<String>,
+    pub team: Option<String>,
+    pub user: Option<String>,
+    /// The model that was requested or served.
+    pub model: Option<String>,
+    pub min_duration_ms: Option<u64>,
+    /// At least one of these keys, teams and customers.
+    pub any_of: Option<Vec<(UsageGroup, String)>>,
+    /// Requests that were not admitted are found too.
+    pub has_refusals: bool,
+    /// The `next` of the previous page.
+    pub older_than: Option<String>,
+}
+
+/// The times of one request, in milliseconds.
+#[derive(Clone, Copy, Debug)]
+pub struct LatencySample {
+    pub first_byte_ms: u64,
+    pub duration_ms: u64,
+}
+
+/// Who has chosen an id.
+#[derive(Clone, Copy, PartialEq)]
+enum IdSource {
+    Tyr,
+    Client,
+    Provider,
+}
+
+/// The search for one page.
+pub(crate) struct Search<'a> {
+    pub(crate) store: &'a dyn SqlStore,
+    pub(crate) filter: &'a RequestFilter,
+    pub(crate) limit: u32,
+    /// The rows that one statement looks at.
+    pub(crate) window: u64,
+    /// No further window is searched after this.
+    pub(crate) deadline: Instant,
+}
+
+impl Search<'_> {
+    /// Returns the newest requests first.
+    pub(crate) fn run(&self) -> Result<UsagePage, StoreError> {
+        let mut refused = refusals::find(self.store, self.filter, self.limit + 1)?;
+        let mut page = self.admitted(IdSource::Tyr)?;
+        if self.filter.id.is_some() {
+            if page.records.is_empty() {
+                page = self.admitted(IdSource::Client)?;
+            }
+            if page.records.is_empty() && refused.is_empty() {
+                page = self.admitted(IdSource::Provider)?;
+            }
+            for record in &mut page.records {
+                record.details.get_or_insert_default().node =
+                    node_of(self.store, &record.request_id)?;
+            }
+        }
+        refused.retain(|it| page.next.as_ref().is_none_or(|next| it.request_id >= *next));
+        page.records.append(&mut refused);
+        page.records.sort_by(|a, b| b.request_id.cmp(&a.request_id));
+        Ok(UsagePage::new(page.records, self.limit, page.next))
+    }
+
+    fn admitted(&self, source: IdSource) -> Result<UsagePage, StoreError> {
+        let (mut rest, mut records) = (self.filter.ids(), Vec::new());
+        loop {
+            let mut last = self.select("SELECT request_id", source, &rest);
+            last.push(" ORDER BY request_id DESC LIMIT 1 OFFSET ")
+                .push_number(self.window - 1);
+            let last = self.store.texts(&last)?.pop();
+
+            let window = last.as_ref().unwrap_or(&rest.start).clone()..rest.end;
+            // The limit keeps the database from choosing another index for the outer conditions.
+            let mut found = self.select("SELECT * FROM (SELECT *", source, &window);
+            found
+                .push(" ORDER BY request_id DESC LIMIT ")
+                .push_number(2 * self.window)
+                .push(") AS candidate WHERE true");
+            self.push_conditions(&mut found, source);
+            found
+                .push(" ORDER BY request_id DESC LIMIT ")
+                .push_number(u64::from(self.limit) + 1 - records.len() as u64);
+            records.append(&mut self.store.records(&found)?);
+
+            if last.is_none()
+                || records.len() > self.limit as usize
+                || Instant::now() >= self.deadline
+            {
+                return Ok(UsagePage::new(records, self.limit, last));
+            }
+            rest.end = window.start;
+        }
+    }
+
+    /// Selects by the condition with an index that is likely to have the fewest rows.
+    fn select(&self, columns: &'static str, source: IdSource, ids: &Range<String>) -> Statement {
+        let (filter, dialect) = (self.filter, self.store.dialect());
+        let mut select = Statement::new(columns);
+        select.push(" FROM usage_record").push_ids(ids);
+        let mut owners = filter.owners();
+        match (&filter.id, source) {
+            (Some(id), IdSource::Tyr) => {
+                select.push(" AND request_id = ").push_text(id);
+            }
+            (Some(id), IdSource::Client) => {
+                select
+                    .push(r#" AND details LIKE '%"client_request_id"%' AND "#)
+                    .push(dialect.client_request_id)
+                    .push(" = ")
+                    .push_text(id);
+            }
+            _ if !filter.ends.is_empty() && !filter.ends.contains(&EndReason::Success) => {
+                select.push(" AND end_reason <> 'success'");
+            }
+            _ => {
+                if let Some([only @ (UsageGroup::Key | UsageGroup::Team, _)]) =
+                    filter.any_of.as_deref()
+                {
+                    owners.push(only.clone());
+                }
+                if let Some(first) = owners.get(..1) {
+                    select.push_any_of(first, dialect);
+                }
+            }
+        }
+        select
+    }
+
+    fn push_conditions(&self, select: &mut Statement, source: IdSource) {
+        let filter = self.filter;
+        filter.push_owners(select, self.store.dialect());
+        if let (Some(id), IdSource::Provider) = (&filter.id, source) {
+            select.push(" AND upstream_request_id = ").push_text(id);
+        }
+        if !filter.ends.is_empty() {
+            select
+                .push(" AND end_reason IN ")
+                .push_list(filter.ends.iter().map(|end| end.as_str()));
+        }
+        if let Some(model) = &filter.model {
+            select
+                .push(" AND ")
+                .push_text(model)
+                .push(" IN (model_requested, model_served, provider || '/' || model_served)");
+        }
+        if let Some(least) = filter.min_duration_ms {
+            select.push(" AND duration_ms >= ").push_number(least);
+        }
+    }
+}
+
+impl RequestFilter {
+    /// Ids begin with their time, and a tilde sorts after all of them.
+    pub(super) fn ids(&self) -> Range<String> {
+        let ends = self
+            .to
+            .map(first_request_id)
+            .into_iter()
+            .chain(self.older_than.clone());
+        self.from.map(first_request_id).unwrap_or_default()
+            ..ends.min().unwrap_or_else(|| "~".to_owned())
+    }
+
+    fn owners(&self) -> Vec<(UsageGroup, String)> {
+        let all = [
+            (UsageGroup::User, &self.user),
+            (UsageGroup::Key, &self.key),
+            (UsageGroup::Team, &self.team),
+        ];
+        all.into_iter()
+            .filter_map(|(group, name)| Some((group, name.clone()?)))
+            .collect()
+    }
+
+    pub(super) fn push_owners(&self, select: &mut Statement, dialect: SqlDialect) {
+        for owners in self.owners().chunks(1).chain(self.any_of.as_deref()) {
+            select.push_any_of(owners, dialect);
+        }
+    }
+}
+
+impl Statement {
+    pub(super) fn push_ids(&mut self, ids: &Range<String>) -> &mut Self {
+        self.push(" WHERE request_id >= ")
+            .push_text(&ids.start)
+            .push(" AND request_id < ")
+            .push_text(&ids.end)
+    }
+}
+
+fn node_of(store: &dyn SqlStore, request_id: &str) -> Result<Option<String>, StoreError> {
+    let mut select = Statement::new("SELECT name FROM node_name WHERE node = (SELECT ");
+    select
+        .push(store.dialect().node_digits)
+        .push(" FROM usage_record WHERE request_id = ")
+        .push_text(request_id)
+        .push(")");
+    Ok(store.texts(&select)?.pop())
+}
+
+/// Returns the oldest records whose ids are between these two.
+pub(crate) fn oldest(
+    store: &dyn SqlStore,
+    after: &str,
+    before: &str,
+    limit: u64,
+) -> Result<Vec<UsageRecord>, StoreError> {
+    let mut select = Statement::new("SELECT * FROM usage_record WHERE request_id > ");
+    select
+        .push_text(after)
+        .push(" AND request_id < ")
+        .push_text(before)
+        .push(" ORDER BY request_id LIMIT ")
+        .push_number(limit);
+    store.records(&select)
+}
+
+/// Returns the times of up to 1,000 successful requests, spread over a period.
+pub(crate) fn latencies(
+    store: &dyn SqlStore,
+    period: &Range<Timestamp>,
+) -> Result<Vec<LatencySample>, StoreError> {
+    let start_of = |part| {
+        first_request_id(Timestamp(
+            period.start.0 + (period.end.0 - period.start.0) * part / SAMPLE_PARTS,
+        ))
+    };
+    let mut select = Statement::new("");
+    for part in 0..SAMPLE_PARTS {
+        select
+            .push(if part == 0 { "" } else { " UNION ALL " })
+            .push("SELECT first_byte_ms || ' ' || duration_ms FROM (")
+            .push("SELECT first_byte_ms, duration_ms, end_reason FROM usage_record")
+            .push_ids(&(start_of(part)..start_of(part + 1)))
+            .push(" ORDER BY request_id LIMIT ")
+            .push_number(SAMPLE_SIZE)
+            .push(") AS part WHERE end_reason = 'success' AND first_byte_ms IS NOT NULL");
+    }
+    let sample = |text: String| {
+        let (first_byte, duration) = text.split_once(' ')?;
+        Some(LatencySample {
+            first_byte_ms: first_byte.parse().ok()?,
+            duration_ms: duration.parse().ok()?,
+        })
+    };
+    Ok(store
+        .texts(&select)?
+        .into_iter()
+        .filter_map(sample)
+        .collect())
+}

@@ -1,0 +1,174 @@
+//! `GET /api/key-choices` and `GET /api/served-models`: what forms and commands offer.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+
+use axum::extract::rejection::QueryRejection;
+use axum::extract::{Query, State};
+use axum::{Extension, Json};
+use http::uri::Authority;
+use http::{HeaderMap, header};
+use policy::PriceTermsRef;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::AdminContext;
+use crate::entities::unknown;
+use crate::response::ApiError;
+use crate::scope::AccessScope;
+
+/// What the caller's keys can have.
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
+pub struct KeyChoices {
+    pub teams: BTreeSet<String>,
+    pub customers: BTreeSet<String>,
+    pub providers: BTreeSet<String>,
+    /// With `key`: the names that this key can request, aliases and configured models first.
+    pub models: Vec<String>,
+    /// Where clients send their requests.
+    pub gateway_url: String,
+}
+
+impl KeyChoices {
+    /// Returns a shell command that sends a first request with the key.
+    pub fn curl(&self, value: &str) -> String {
+        let quoted = |text: String| format!("'{}'", text.replace('\'', r"'\''"));
+        let model = json!(self.models.first().map_or("MODEL", String::as_str));
+        format!(
+            "curl {} \\\n  -H {} -H 'content-type: application/json' \\\n  -d {}",
+            quoted(format!("{}/v1/chat/completions", self.gateway_url)),
+            quoted(format!("authorization: Bearer {value}")),
+            quoted(format!(
+                r#"{{"model": {model}, "messages": [{{"role": "user", "content": "Hello"}}]}}"#
+            )),
+        )
+    }
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct ChoicesQuery {
+    key: Option<String>,
+}
+
+pub(crate) async fn for_keys(
+    State(shared): State<AdminContext>,
+    Extension(scope): Extension<AccessScope>,
+    query: Result<Query<ChoicesQuery>, QueryRejection>,
+    headers: HeaderMap,
+) -> Result<Json<KeyChoices>, ApiError> {
+    let live = shared.state.live.load();
+    let policy = &live.policy;
+    let teams = policy.teams().map(|it| (Some(&*it.name), None));
+    let owners = teams.chain(policy.customers().map(|it| (None, Some(&*it.name))));
+    let owners: Vec<_> = owners
+        .filter(|(team, customer)| scope.has_owner(*team, *customer))
+        .collect();
+    let is_offered = |provider: &String| {
+        scope.is_all
+            || owners.iter().any(|(team, customer)| {
+                policy
+                    .restrictions(*team, *customer)
+                    .all(|it| it.allows(provider, |_| true))
+            })
+    };
+    let mut models = Vec::new();
+    if let Some(name) = query?.0.key {
+        let key = policy
+            .seen_key(&name)
+            .filter(|key| scope.has_key(key))
+            .ok_or_else(unknown)?;
+        let mut visible = policy::visible_models(policy, &key);
+        // The first one serves as the example, so it should be able to chat.
+        visible.sort_by_cached_key(|it| {
+            let model = policy
+                .model_of(&it.owned_by, &it.name)
+                .map(|id| policy.model(id));
+            model.map(|it| {
+                (
+                    it.price.quote(PriceTermsRef::default(), 0).rates.output.0 == 0,
+                    it.is_implicit,
+                    it.retires.is_some(),
+                )
+            })
+        });
+        models.extend(visible.into_iter().map(|it| it.name));
+    }
+    Ok(Json(KeyChoices {
+        teams: owners
+            .iter()
+            .filter_map(|it| it.0.map(str::to_owned))
+            .collect(),
+        customers: owners
+            .iter()
+            .filter_map(|it| it.1.map(str::to_owned))
+            .collect(),
+        providers: policy
+            .providers()
+            .iter()
+            .map(|it| it.name.to_string())
+            .filter(is_offered)
+            .collect(),
+        models,
+        gateway_url: gateway_url(&live.redacted, &headers),
+    }))
+}
+
+fn gateway_url(config: &Value, headers: &HeaderMap) -> String {
+    if let Some(url) = config["admin"]["gateway_url"].as_str() {
+        return url.trim_end_matches('/').to_owned();
+    }
+    let listen = &config["server"]["listen"];
+    let address = listen
+        .get(0)
+        .unwrap_or(listen)
+        .as_str()
+        .and_then(|it| it.parse::<SocketAddr>().ok());
+    let host = headers
+        .get(header::HOST)
+        .and_then(|it| Authority::try_from(it.as_bytes()).ok());
+    let scheme = if config["server"]["tls"].is_null() {
+        "http"
+    } else {
+        "https"
+    };
+    format!(
+        "{scheme}://{}:{}",
+        host.as_ref().map_or("127.0.0.1", Authority::host),
+        address.map_or(8080, |it| it.port())
+    )
+}
+
+/// A model that clients can request.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub(crate) struct ServedModel {
+    pub(crate) provider: String,
+    pub(crate) name: String,
+    /// False if only the provider's `models` has it.
+    pub(crate) has_entry: bool,
+    /// The standard price of a million input tokens.
+    pub(crate) input_nano_usd: u64,
+    /// The same for output tokens.
+    pub(crate) output_nano_usd: u64,
+}
+
+pub(crate) async fn served_models(State(shared): State<AdminContext>) -> Json<Vec<ServedModel>> {
+    let live = shared.state.live.load();
+    let served = live
+        .policy
+        .models()
+        .iter()
+        .filter(|it| it.price.is_known())
+        .map(|model| {
+            let rates = model.price.quote(PriceTermsRef::default(), 0).rates;
+            ServedModel {
+                provider: live.policy.provider(model.provider).name.to_string(),
+                name: model.name.to_string(),
+                has_entry: !model.is_implicit,
+                input_nano_usd: rates.input.0,
+                output_nano_usd: rates.output.0,
+            }
+        });
+    Json(served.collect())
+}

@@ -1,0 +1,156 @@
+//! The buttons of an entity, and what they do.
+
+use axum::Form;
+use axum::extract::Path;
+use axum::response::{IntoResponse, Redirect, Response};
+use gateway_config::entities::EntityKind;
+use gateway_proxy::connection_test::ConnectionTest;
+use http::Method;
+use maud::{Markup, html};
+use serde_json::{Value, json};
+
+use super::editor::{Editor, Tab};
+use super::form::{self, Submitted};
+use super::{api_path, fields, kind_at, may, warnings};
+use crate::client::url;
+use crate::console::api::{Api, ApiRefusal};
+use crate::console::page::Page;
+use crate::console::widgets::{badge, copyable, entity_url, select, table};
+use crate::{KeyChoices, display};
+
+const GRACE: [(&str, &str); 4] = [
+    ("0s", "not at all"),
+    ("1h", "for an hour"),
+    ("24h", "for a day"),
+    ("7d", "for a week"),
+];
+
+pub(super) fn buttons(api: &Api, editor: &Editor<'_>, entity: &Value) -> Markup {
+    let (kind, is_stored) = (editor.kind, entity["source"] == "api");
+    let button = |label: &str, effect: &str| {
+        html! {
+            button.danger name="action" value=(label.to_lowercase()) data-confirm={ (label) " " (editor.name) "? " (effect) } { (label) }
+        }
+    };
+    html! {
+        form.filters method="post" action={ "/config/" (kind.path()) } {
+            (editor.identity())
+            @if kind == EntityKind::VirtualKey && may(api, kind, "update") {
+                @if is_stored {
+                    label { "The old value stays valid" (select("grace", "24h", GRACE)) }
+                    (button("Rotate", "It gets a new value."))
+                }
+                @if entity["state"] != "revoked" { (button("Revoke", "Its value is refused from now on. This cannot be undone.")) }
+            }
+            @if is_stored && may(api, kind, "delete") { (button("Delete", "It is gone at once.")) }
+        }
+    }
+}
+
+pub(in crate::console) async fn change(
+    api: Api,
+    Path(path): Path<String>,
+    Form(form): Form<Submitted>,
+) -> Result<Response, ApiRefusal> {
+    let field = |name: &str| form.get(name).map_or("", String::as_str);
+    let editor = Editor {
+        kind: kind_at(&api, &path)?,
+        name: field("name"),
+        revision: field("revision").parse().ok(),
+        tab: Tab::named(field("tab")).unwrap_or(Tab::Json),
+        body: field("body").into(),
+    };
+    // With the revision, a reload of the result does not rotate a key again.
+    let (api, one) = (api.if_match(editor.revision), api_path(&path, editor.name));
+    match field("action") {
+        "delete" => {
+            api.send(Method::DELETE, &one, None).await?;
+            Ok(Redirect::to(&format!("/config/{path}")).into_response())
+        }
+        "revoke" => {
+            api.send(Method::POST, &format!("{one}/revoke"), None)
+                .await?;
+            Ok(Redirect::to(&entity_url(&path, editor.name)).into_response())
+        }
+        "rotate" => {
+            let grace = json!({"grace": form.get("grace").map_or("24h", String::as_str)});
+            let rotated = api
+                .call(Method::POST, &format!("{one}/rotate"), Some(&grace))
+                .await?;
+            Ok(written(&api, editor.kind, &rotated).await)
+        }
+        "test" => Ok(test(&api, editor.name).await?.into_response()),
+        _ => Ok(edit(&api, editor, &form).await),
+    }
+}
+
+/// Saves the entity, or shows the editor again: with its problems, another tab or another row.
+async fn edit(api: &Api, mut editor: Editor<'_>, form: &Submitted) -> Response {
+    editor.body = match serde_json::from_str(editor.body.as_str().unwrap_or_default()) {
+        Ok(fields) => Value::Object(fields),
+        Err(error) => {
+            return editor
+                .page(api, &[format!("This is not valid JSON: {error}")])
+                .await
+                .into_response();
+        }
+    };
+    if editor.tab == Tab::Form {
+        form::merge(fields::of(editor.kind), &mut editor.body, form);
+    }
+    editor.tab = form
+        .get("switch")
+        .and_then(|it| Tab::named(it))
+        .unwrap_or(editor.tab);
+    if form.get("action").is_none_or(|it| it != "save") {
+        return editor.page(api, &[]).await.into_response();
+    }
+    let (method, path) = match editor.name {
+        "" => (Method::POST, format!("/{}", editor.kind.path())),
+        name => (Method::PUT, api_path(editor.kind.path(), name)),
+    };
+    match api.call(method, &path, Some(&editor.body)).await {
+        Ok(saved) => written(api, editor.kind, &saved).await,
+        Err(refusal) => editor.page(api, &refusal.messages).await.into_response(),
+    }
+}
+
+/// Shows a new secret, or goes on to the page of the entity.
+async fn written(api: &Api, kind: EntityKind, entity: &Value) -> Response {
+    let name = kind.name_of(entity);
+    let next = entity_url(kind.path(), &name);
+    let Some(secret) = entity["value"].as_str() else {
+        return Redirect::to(&next).into_response();
+    };
+    let content = html! {
+        (warnings(kind, entity))
+        section #secret .card { h2 { "Copy the value now. It is not shown again." } (copyable("Copy", secret)) }
+        @if kind == EntityKind::VirtualKey {
+            @if let Ok(choices) = api.get::<KeyChoices>(&url("/key-choices", [("key", &*name)])).await {
+                section #example .card { h2 { "A first request" } (copyable("Copy the command", &choices.curl(secret))) }
+            }
+        }
+        a.button.primary href=(next) { "Continue" }
+    };
+    api.page(name, content).into_response()
+}
+
+async fn test(api: &Api, name: &str) -> Result<Page, ApiRefusal> {
+    let tests: Vec<ConnectionTest> = api
+        .get(&format!("{}/test", api_path("providers", name)))
+        .await?;
+    let rows = tests.iter().map(|it| {
+        row![
+            it.endpoint,
+            it.key,
+            badge(it.result.as_str()),
+            it.detail,
+            display::duration(it.duration_ms)
+        ]
+    });
+    let content = html! {
+        (table("Requests for the list of models", &["Endpoint", "Key", "Result", "Detail", "#Time"], rows))
+        a.button href=(entity_url("providers", name)) { "Back to the provider" }
+    };
+    Ok(api.page(format!("Connection to {name}"), content))
+}

@@ -1,0 +1,130 @@
+//! The editor of an entity. Its tabs are buttons of one form, so that unsaved changes move along.
+
+use gateway_config::entities::EntityKind;
+use maud::{Markup, html};
+use saphyr::{LoadableYamlNode, Yaml, YamlEmitter};
+use serde_json::{Value, json};
+
+use super::{fields, form};
+use crate::console::api::Api;
+use crate::console::page::Page;
+use crate::console::widgets::{copyable, problems};
+
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Tab {
+    Form,
+    Json,
+    Yaml,
+}
+
+impl Tab {
+    const ALL: [(Tab, &str); 3] = [
+        (Tab::Form, "Form"),
+        (Tab::Json, "JSON"),
+        (Tab::Yaml, "YAML"),
+    ];
+
+    pub(super) fn named(name: &str) -> Option<Tab> {
+        Self::ALL.iter().find(|it| it.1 == name).map(|it| it.0)
+    }
+}
+
+pub(super) struct Editor<'a> {
+    pub(super) kind: EntityKind,
+    /// Empty for a new entity.
+    pub(super) name: &'a str,
+    /// The revision that the reader has opened.
+    pub(super) revision: Option<u64>,
+    pub(super) tab: Tab,
+    /// An object, or the text that was no valid JSON.
+    pub(super) body: Value,
+}
+
+impl Editor<'_> {
+    pub(super) async fn page(&self, api: &Api, messages: &[String]) -> Page {
+        let sections = fields::of(self.kind);
+        let tab = if self.tab == Tab::Form && sections.is_empty() {
+            Tab::Json
+        } else {
+            self.tab
+        };
+        let json = self
+            .body
+            .as_str()
+            .map_or_else(|| format!("{:#}", self.body), str::to_owned);
+        let content = html! {
+            (problems(messages))
+            form.stacked method="post" action={ "/config/" (self.kind.path()) } {
+                (self.identity())
+                // The Enter key presses the first button.
+                button name="action" value="save" hidden {}
+                div.tabs {
+                    @for (it, name) in &Tab::ALL[usize::from(sections.is_empty())..] {
+                        button name="switch" value=(name) aria-current=[(*it == tab).then_some("page")] { (name) }
+                        @if *it == tab { input type="hidden" name="tab" value=(name); }
+                    }
+                }
+                @match tab {
+                    Tab::Form => { (form::render(sections, &self.body, &api.get("/key-choices").await.unwrap_or_default())) }
+                    Tab::Json => { label { "Definition, as in the admin API" textarea.code name="body" rows="20" spellcheck="false" { (json) } } }
+                    Tab::Yaml => { div.card { (copyable("Copy as YAML", &self.yaml())) } }
+                }
+                @if tab != Tab::Json { input type="hidden" name="body" value=(self.body); }
+                div.filters { button.primary name="action" value="save" { "Save" } a.button href={ "/config/" (self.kind.path()) } { "Cancel" } }
+            }
+        };
+        api.page(
+            match self.name {
+                "" => format!("New {}", self.kind.words()),
+                name => format!("Edit {name}"),
+            },
+            content,
+        )
+    }
+
+    /// The hidden fields that name the entity.
+    pub(super) fn identity(&self) -> Markup {
+        html! {
+            input type="hidden" name="name" value=(self.name);
+            @if let Some(revision) = self.revision { input type="hidden" name="revision" value=(revision); }
+        }
+    }
+
+    /// The entity as a part of a configuration file, with references in place of its secrets.
+    pub(super) fn yaml(&self) -> String {
+        let mut body = self.body.clone();
+        if let (EntityKind::VirtualKey | EntityKind::AdminToken, Some(fields)) =
+            (self.kind, body.as_object_mut())
+        {
+            fields.retain(|name, _| name != "sha256" && name != "retiring");
+            fields.entry("value").or_insert("***".into());
+        }
+        for key in body
+            .get_mut("keys")
+            .and_then(Value::as_array_mut)
+            .into_iter()
+            .flatten()
+            .filter_map(|it| it.get_mut("value"))
+        {
+            if key
+                .as_str()
+                .is_some_and(|it| !it.starts_with("env.") && !it.starts_with("file."))
+            {
+                *key = "***".into();
+            }
+        }
+        let sections = self.kind.section().unwrap_or_default().iter().rev();
+        let json = sections
+            .fold(json!([body]), |inner, name| json!({*name: inner}))
+            .to_string()
+            .replace(r#""***""#, r#""env.SET_THIS_SECRET""#);
+        let mut yaml = String::new();
+        match Yaml::load_from_str(&json).as_deref() {
+            Ok([document]) if YamlEmitter::new(&mut yaml).dump(document).is_ok() => {
+                yaml.trim_start_matches("---\n").to_owned()
+            }
+            // JSON is YAML too.
+            _ => json,
+        }
+    }
+}

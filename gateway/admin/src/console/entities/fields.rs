@@ -1,0 +1,308 @@
+//! The fields of the form of each kind. The JSON tab has all others.
+
+use gateway_config::entities::EntityKind;
+use serde_json::{Value, json};
+
+use self::Input::{Choice, Flag, List, Number, Offered, Period, Secret, Text, Time};
+use crate::KeyChoices;
+use crate::console::api::Api;
+
+#[derive(Clone, Copy)]
+pub(super) enum Input {
+    /// With an example.
+    Text(&'static str),
+    /// Texts that are separated by commas, with an example.
+    List(&'static str),
+    Secret,
+    Number,
+    Flag,
+    Time,
+    /// Values with their labels.
+    Choice(&'static [(&'static str, &'static str)]),
+    Period(&'static [&'static str]),
+    Offered(fn(&KeyChoices) -> Vec<&str>),
+}
+
+/// A JSON pointer within its section, a label, and how to enter the value.
+#[derive(Clone, Copy)]
+pub(super) struct Field(
+    pub(super) &'static str,
+    pub(super) &'static str,
+    pub(super) Input,
+);
+
+pub(super) struct Section {
+    pub(super) title: &'static str,
+    pub(super) hint: &'static str,
+    /// If set, the fields repeat for each item of this list.
+    pub(super) list: Option<Repeated>,
+    pub(super) fields: &'static [Field],
+}
+
+pub(super) struct Repeated {
+    pub(super) field: &'static str,
+    pub(super) noun: &'static str,
+    /// The JSON of a new item.
+    pub(super) item: &'static str,
+}
+
+const fn section(title: &'static str, hint: &'static str, fields: &'static [Field]) -> Section {
+    Section {
+        title,
+        hint,
+        list: None,
+        fields,
+    }
+}
+
+impl Section {
+    const fn repeated(self, field: &'static str, noun: &'static str, item: &'static str) -> Self {
+        Section {
+            list: Some(Repeated { field, noun, item }),
+            ..self
+        }
+    }
+}
+
+const NAME: Field = Field("/name", "Name", Text(""));
+const EXPIRES: Field = Field("/expires_at", "Expires (UTC)", Time);
+const CUSTOMER: Field = Field(
+    "/customer",
+    "Customer",
+    Offered(|it| it.customers.iter().map(|it| &**it).collect()),
+);
+const PROVIDER: Input = Offered(|it| it.providers.iter().map(|it| &**it).collect());
+const GRANT: &[Field] = &[
+    Field("/name", "Provider", PROVIDER),
+    Field("/models", "Models", List("all")),
+];
+const ENFORCEMENT: Field = Field(
+    "/enforcement",
+    "Enforcement",
+    Choice(&[("eventual", "Eventual"), ("strict", "Strict")]),
+);
+
+const BUDGETS: Section = section(
+    "Budgets",
+    "",
+    &[
+        Field("/limit_usd", "Dollars", Text("100")),
+        Field(
+            "/every",
+            "Per",
+            Period(&["1d", "1w", "1M", "1Q", "1Y", "never"]),
+        ),
+        ENFORCEMENT,
+    ],
+)
+.repeated(
+    "budgets",
+    "budget",
+    r#"{"every": "1M", "enforcement": "eventual"}"#,
+);
+const RATE_LIMITS: Section = section(
+    "Rate limits",
+    "Each counts either requests or tokens per period, or concurrent requests.",
+    &[
+        Field("/requests", "Requests", Number),
+        Field("/tokens", "Tokens", Number),
+        Field("/every", "Per", Period(&["", "1s", "1m", "1h", "1d"])),
+        Field("/concurrent", "Concurrent", Number),
+        ENFORCEMENT,
+    ],
+)
+.repeated(
+    "rate_limits",
+    "rate limit",
+    r#"{"every": "1m", "enforcement": "eventual"}"#,
+);
+const ALLOWED: Section = section(
+    "Allowed models",
+    "Without an entry, its keys may be given any provider.",
+    GRANT,
+)
+.repeated("providers", "provider", "{}");
+
+const KEY: &[Section] = &[
+    section(
+        "Key",
+        "It belongs to a team, to a customer, or to neither.",
+        &[
+            NAME,
+            Field(
+                "/team",
+                "Team",
+                Offered(|it| it.teams.iter().map(|it| &**it).collect()),
+            ),
+            CUSTOMER,
+            EXPIRES,
+            Field("/active", "Active", Flag),
+        ],
+    ),
+    section("Providers", "The key can use only these.", GRANT).repeated(
+        "providers",
+        "provider",
+        "{}",
+    ),
+    BUDGETS,
+    RATE_LIMITS,
+];
+const TEAM: &[Section] = &[
+    section("Team", "", &[NAME, CUSTOMER]),
+    BUDGETS,
+    RATE_LIMITS,
+    ALLOWED,
+];
+const CUSTOMER_FORM: &[Section] = &[
+    section("Customer", "", &[NAME]),
+    BUDGETS,
+    RATE_LIMITS,
+    ALLOWED,
+];
+const PROVIDER_FORM: &[Section] = &[
+    section(
+        "Provider",
+        "Known vendors, such as openai or groq, need only their name. Enter * under Models to serve all that the price list has.",
+        &[
+            NAME,
+            Field(
+                "/kind",
+                "Protocol",
+                Choice(&[
+                    ("", "That of the vendor"),
+                    ("openai", "OpenAI"),
+                    ("anthropic", "Anthropic"),
+                    ("gemini", "Gemini"),
+                    ("bedrock", "Bedrock"),
+                ]),
+            ),
+            Field("/base_url", "Base URL", Text("https://llm.example/v1")),
+            Field("/models", "Models", List("")),
+            Field("/allow_private_addresses", "In a private network", Flag),
+        ],
+    ),
+    section(
+        "Credentials",
+        "They are stored encrypted, and never shown again.",
+        &[
+            Field("/name", "Label", Text("")),
+            Field("/value", "API key", Secret),
+        ],
+    )
+    .repeated("keys", "credential", "{}"),
+    BUDGETS,
+    RATE_LIMITS,
+];
+const MODEL: &[Section] = &[
+    section(
+        "Model",
+        "Choose a provider, or list the choices of an alias in the order of failover.",
+        &[
+            NAME,
+            Field("/provider", "Provider", PROVIDER),
+            Field(
+                "/upstream_name",
+                "Upstream id",
+                Text("the same as the name"),
+            ),
+            Field("/max_output_tokens", "Maximum output tokens", Number),
+            Field("/choices", "Choices of an alias", List("provider/model, …")),
+        ],
+    ),
+    section(
+        "Price",
+        "In dollars per million tokens. An alias has none.",
+        &[
+            Field(
+                "/price",
+                "Source",
+                Choice(&[
+                    ("catalogue", "The price list"),
+                    ("free", "Free"),
+                    ("", "As entered here"),
+                ]),
+            ),
+            Field("/price/input", "Input", Text("")),
+            Field("/price/output", "Output", Text("")),
+        ],
+    ),
+    BUDGETS,
+    RATE_LIMITS,
+];
+const TOKEN: &[Section] = &[section(
+    "Admin token",
+    "",
+    &[
+        NAME,
+        Field("/role", "Role", Text("viewer, operator, admin, …")),
+        EXPIRES,
+    ],
+)];
+const ROLE: &[Section] = &[
+    section(
+        "Role",
+        "With teams or customers, it applies only to their keys, usage and prompts.",
+        &[
+            NAME,
+            Field("/teams", "Teams", List("")),
+            Field("/customers", "Customers", List("")),
+        ],
+    ),
+    section(
+        "Permissions",
+        "The operations are read, create, update, delete and run. * stands for all.",
+        &[
+            Field(
+                "/resource",
+                "Resource",
+                Offered(|_| {
+                    ["*"]
+                        .into_iter()
+                        .chain(
+                            gateway_config::permissions::AdminResource::ALL.map(|it| it.as_str()),
+                        )
+                        .collect()
+                }),
+            ),
+            Field("/operations", "Operations", List("read")),
+        ],
+    )
+    .repeated("permissions", "permission", "{}"),
+];
+
+/// Empty for a kind without a form.
+pub(super) fn of(kind: EntityKind) -> &'static [Section] {
+    match kind {
+        EntityKind::VirtualKey => KEY,
+        EntityKind::Team => TEAM,
+        EntityKind::Customer => CUSTOMER_FORM,
+        EntityKind::Provider => PROVIDER_FORM,
+        EntityKind::Model => MODEL,
+        EntityKind::AdminToken => TOKEN,
+        EntityKind::Role => ROLE,
+        _ => &[],
+    }
+}
+
+/// What a new entity begins with.
+pub(super) async fn initial(api: &Api, kind: EntityKind) -> Value {
+    match kind {
+        EntityKind::VirtualKey => {
+            let choices: KeyChoices = api.get("/key-choices").await.unwrap_or_default();
+            let mut key =
+                json!({"active": true, "providers": [{"name": choices.providers.first()}]});
+            if let Some(team) = choices
+                .teams
+                .first()
+                .filter(|_| !api.me.may_everywhere("virtual-keys:create"))
+            {
+                key["team"] = json!(team);
+            }
+            key
+        }
+        EntityKind::Provider => json!({"keys": [{"name": "main"}]}),
+        EntityKind::Role => json!({"permissions": [{"resource": "usage", "operations": ["read"]}]}),
+        _ if of(kind).is_empty() => serde_json::from_str(kind.example()).unwrap_or_default(),
+        _ => json!({}),
+    }
+}

@@ -1,0 +1,215 @@
+//! Shows the JSON of an entity as a form, and merges the form back into it.
+//!
+//! Only the fields that the reader has changed are written. So a form never loses or rewrites what it
+//! cannot show.
+
+use std::collections::HashMap;
+
+use maud::{Markup, html};
+use serde_json::{Value, json};
+
+use super::fields::{Field, Input, Section};
+use crate::console::widgets::{select, text};
+use crate::{KeyChoices, display};
+
+pub(super) type Submitted = HashMap<String, String>;
+
+/// The pointers of the rows of a section.
+fn rows(section: &Section, body: &Value) -> Vec<String> {
+    let Some(list) = &section.list else {
+        return vec![String::new()];
+    };
+    (0..body[list.field].as_array().map_or(0, Vec::len))
+        .map(|it| format!("/{}/{it}", list.field))
+        .collect()
+}
+
+/// A value as the browser sends it back if nobody changes it.
+fn shown(body: &Value, pointer: &str, input: Input) -> String {
+    match (input, body.pointer(pointer)) {
+        (_, None | Some(Value::Object(_) | Value::Bool(false))) => String::new(),
+        (Input::Time, Some(time)) => policy::Timestamp::from_rfc3339(&text(time))
+            .map(|it| it.to_rfc3339().chars().take(16).collect())
+            .unwrap_or_default(),
+        (_, Some(value)) => text(value),
+    }
+}
+
+pub(super) fn render(sections: &[Section], body: &Value, choices: &KeyChoices) -> Markup {
+    html! {
+        @for section in sections {
+            @let anchor = section.list.as_ref().map(|it| it.field);
+            fieldset.card id=[anchor] {
+                legend { (section.title) }
+                @if !section.hint.is_empty() { p.quiet { (section.hint) } }
+                @for row in rows(section, body) {
+                    div.filters {
+                        @for field in section.fields { (input(*field, &row, body, choices)) }
+                        @if anchor.is_some() { button name="remove" value=(row) { "Remove" } }
+                    }
+                }
+                @if let Some(list) = &section.list { button name="add" value=(list.field) { "Add a " (list.noun) } }
+            }
+        }
+    }
+}
+
+fn input(
+    Field(pointer, label, input): Field,
+    row: &str,
+    body: &Value,
+    choices: &KeyChoices,
+) -> Markup {
+    let name = &format!("{row}{pointer}");
+    let value = &shown(body, name, input);
+    let plain = |kind: &str, example: &str| html! { input type=(kind) name=(name) value=(value) placeholder=(example) autocomplete="off"; };
+    let control = match input {
+        Input::Flag => {
+            return html! { label.check { input type="checkbox" name=(name) value="true" checked[!value.is_empty()]; (label) } };
+        }
+        Input::Text(example) | Input::List(example) => plain("text", example),
+        // A password manager would otherwise fill in the admin token.
+        Input::Secret => {
+            html! { input type="password" name=(name) value=(value) autocomplete="new-password"; }
+        }
+        Input::Number => plain("number", ""),
+        Input::Time => plain("datetime-local", ""),
+        Input::Choice(options) => select(name, value, options.iter().copied()),
+        Input::Period(all) => select(
+            name,
+            value,
+            all.iter().map(|it| (*it, display::period_name(it))),
+        ),
+        Input::Offered(offer) if offer(choices).is_empty() => plain("text", ""),
+        Input::Offered(offer) => select(
+            name,
+            value,
+            [""].into_iter().chain(offer(choices)).map(|it| (it, it)),
+        ),
+    };
+    html! { label.wide[matches!(input, Input::Text(_) | Input::List(_) | Input::Secret)] { (label) (control) } }
+}
+
+/// Applies the changed fields, and the button that adds or removes a row.
+pub(super) fn merge(sections: &[Section], body: &mut Value, form: &Submitted) {
+    let before = body.clone();
+    for section in sections {
+        let rows = rows(section, &before);
+        for (row, Field(pointer, _, input)) in rows
+            .iter()
+            .flat_map(|row| section.fields.iter().map(move |it| (row, it)))
+        {
+            let name = format!("{row}{pointer}");
+            let entered = form.get(&name).map_or("", |it| it.trim());
+            if entered != shown(&before, &name, *input).trim()
+                && let Some(item) = body.pointer_mut(row)
+            {
+                set(item, &pointer[1..], parsed(entered, *input));
+            }
+        }
+        let Some(list) = &section.list else {
+            continue;
+        };
+        let mut items = body[list.field].as_array().cloned().unwrap_or_default();
+        if form.get("add").is_some_and(|it| it == list.field) {
+            items.extend(serde_json::from_str(list.item));
+        } else if let Some(index) = rows.iter().position(|it| Some(it) == form.get("remove")) {
+            items.remove(index);
+        } else {
+            continue;
+        }
+        set(body, list.field, (!items.is_empty()).then(|| items.into()));
+    }
+}
+
+/// What is no valid value stays text, so that the API can name the problem.
+fn parsed(entered: &str, input: Input) -> Option<Value> {
+    Some(match input {
+        Input::Flag => (!entered.is_empty()).into(),
+        _ if entered.is_empty() => return None,
+        Input::Number => entered
+            .parse::<u64>()
+            .map_or_else(|_| entered.into(), Value::from),
+        Input::List(_) => entered
+            .split(',')
+            .map(str::trim)
+            .filter(|it| !it.is_empty())
+            .collect(),
+        Input::Time => format!("{entered}:00Z").into(),
+        _ => entered.into(),
+    })
+}
+
+fn set(parent: &mut Value, path: &str, value: Option<Value>) {
+    if value.is_some() && !parent.is_object() {
+        *parent = json!({});
+    }
+    let Some(fields) = parent.as_object_mut() else {
+        return;
+    };
+    match (path.split_once('/'), value) {
+        (Some((field, rest)), value) => {
+            set(fields.entry(field).or_insert(Value::Null), rest, value)
+        }
+        (None, Some(value)) => drop(fields.insert(path.to_owned(), value)),
+        (None, None) => drop(fields.remove(path)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use gateway_config::entities::EntityKind;
+
+    use super::*;
+
+    fn merged(kind: EntityKind, mut body: Value, changes: &[(&str, &str)]) -> Value {
+        let (sections, mut form) = (super::super::fields::of(kind), Submitted::new());
+        for section in sections {
+            for row in rows(section, &body) {
+                let names = section
+                    .fields
+                    .iter()
+                    .map(|it| (format!("{row}{}", it.0), it.2));
+                form.extend(names.map(|(name, input)| (name.clone(), shown(&body, &name, input))));
+            }
+        }
+        form.extend(changes.iter().map(|it| (it.0.to_owned(), it.1.to_owned())));
+        merge(sections, &mut body, &form);
+        body
+    }
+
+    #[test]
+    fn a_form_keeps_what_it_cannot_show() {
+        let mut key = json!({
+            "active": true, "tags": {"a": "b"}, "expires_at": "2030-01-01T10:00:30+02:00",
+            "providers": [{"name": "none", "models": []}],
+            "budgets": [{"limit_usd": "1", "every": "1d"}, {"limit_usd": "5", "every": "6h", "shadow": true}],
+        });
+        let changes = [
+            ("/budgets/1/limit_usd", " 7.5 "),
+            ("remove", "/budgets/0"),
+            ("/active", ""),
+        ];
+        let changed = merged(EntityKind::VirtualKey, key.clone(), &changes);
+        key["budgets"] = json!([{"limit_usd": "7.5", "every": "6h", "shadow": true}]);
+        key["active"] = false.into();
+        assert_eq!(changed, key);
+    }
+
+    #[test]
+    fn a_price_changes_between_a_word_and_amounts() {
+        let (word, amounts) = (json!({"price": "free"}), json!({"price": {"input": "1"}}));
+        assert_eq!(
+            merged(EntityKind::Model, word.clone(), &[("/price/input", "1")]),
+            amounts
+        );
+        assert_eq!(
+            merged(
+                EntityKind::Model,
+                amounts,
+                &[("/price", "free"), ("/price/input", "")]
+            ),
+            word
+        );
+    }
+}

@@ -1,0 +1,187 @@
+//! Limits and budgets: how much is used, and the form to raise one.
+
+use axum::Form;
+use axum::response::Redirect;
+use gateway_protocol::percent_encoded;
+use gateway_proxy::limit_status::LimitStanding;
+use http::{Method, StatusCode};
+use maud::{Markup, html};
+use policy::CounterId;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::api::{Api, ApiRefusal, Listed};
+use super::page::{Page, title};
+use super::widgets::{self, badge, empty, filter, link, live, time};
+use crate::client::url;
+use crate::display;
+
+pub(super) fn page_url(id: &str) -> String {
+    url("/limits/one", [("id", id)])
+}
+
+pub(super) fn name(id: &str) -> String {
+    id.parse()
+        .map_or_else(|_| id.to_owned(), |id| display::limit_name(&id))
+}
+
+/// Who has a limit, such as `Team search`.
+pub(super) fn owner(api: &Api, id: &str) -> Markup {
+    let Ok(id) = id.parse::<CounterId>() else {
+        return html! {};
+    };
+    let kind = format!("{}s", id.scope.as_str().replace('_', "-"));
+    html! { span.quiet { (title(id.scope.as_str())) } " " (link(api, &kind, &id.entity)) }
+}
+
+pub(super) fn gauge(limit: &LimitStanding) -> Markup {
+    html! {
+        span.gauge {
+            meter max="100" low="80" high="95" optimum="0" value=(display::percent_used(limit)) aria-label="Percent used" {}
+            " " (display::used(limit))
+        }
+    }
+}
+
+pub(super) fn table(api: &Api, caption: &str, limits: &[LimitStanding]) -> Markup {
+    let rows = limits.iter().map(|limit| {
+        let marks = [("strict", limit.enforcement == "strict"), ("shadow", limit.is_shadow()), ("overridden", limit.overridden)];
+        let name = html! { (name(&limit.id)) @for (mark, applies) in marks { @if applies { " " (badge(mark)) } } };
+        let outlook = html! {
+            @if display::percent_used(limit) >= 100 { (badge("used up")) }
+            @else if let Some(end) = display::runs_out(limit, api.now) { span.badge.warn { "runs out " (end.to_date()) } }
+        };
+        let resets = limit.resets_at().filter(|_| limit.unit == "usd").unwrap_or_default();
+        row![owner(api, &limit.id), name, gauge(limit), outlook, time(resets), html! { a href=(page_url(&limit.id)) { "Raise until…" } }]
+    });
+    let columns = [
+        "Applies to",
+        "Limit",
+        "Used",
+        "At this rate",
+        "Resets (UTC)",
+        "Change",
+    ];
+    let may_change = api.me.may("limit-overrides:create") && api.me.may("limits:read");
+    widgets::table(
+        caption,
+        &columns[..columns.len() - usize::from(!may_change)],
+        rows,
+    )
+}
+
+pub(super) async fn list(api: Api) -> Result<Page, ApiRefusal> {
+    let page: Listed<LimitStanding> = api
+        .get(&api.url_with("/limits", &["search", "team", "after"], &[]))
+        .await?;
+    let content = html! {
+        form.filters { (filter(&api, "Name contains", "search", "search")) (filter(&api, "Team", "team", "text")) button { "Search" } }
+        @if page.data.is_empty() { (empty("No limits were found. Add them in the form of a virtual key, team, provider or model.")) }
+        (live("limits", 5, &table(&api, "Limits and budgets", &page.data)))
+        @if let Some(next) = &page.next { a.button href=(api.url_with("/limits", &["search", "team"], &[("after", next)])) { "More" } }
+    };
+    Ok(api.page("Limits", content))
+}
+
+async fn find(api: &Api) -> Result<LimitStanding, ApiRefusal> {
+    let id = api.parameter("id");
+    let page: Listed<LimitStanding> = api.get(&url("/limits", [("search", id)])).await?;
+    let unknown = || {
+        api.refusal(
+            StatusCode::NOT_FOUND,
+            vec!["There is no such limit.".to_owned()],
+        )
+    };
+    page.data
+        .into_iter()
+        .find(|it| it.id == id)
+        .ok_or_else(unknown)
+}
+
+fn override_path(limit: &LimitStanding) -> String {
+    format!("/limit-overrides/{}", percent_encoded(&limit.id))
+}
+
+pub(super) async fn show(api: Api) -> Result<Page, ApiRefusal> {
+    let limit = find(&api).await?;
+    let is_budget = limit.unit == "usd";
+    let tomorrow = api
+        .now
+        .plus(std::time::Duration::from_secs(86_400))
+        .to_rfc3339();
+    let until = limit
+        .resets_at()
+        .filter(|_| is_budget)
+        .unwrap_or(&tomorrow)
+        .get(..16);
+    let current = api
+        .get::<Value>(&override_path(&limit))
+        .await
+        .ok()
+        .filter(|_| limit.overridden);
+    let content = html! {
+        (live("limits", 5, &table(&api, "Now", std::slice::from_ref(&limit))))
+        @if let Some(current) = &current {
+            p.fine { "An override applies until " @if let Some(end) = current["until"].as_str() { (time(end)) " UTC." } @else { "it is removed." } }
+        }
+        @if api.me.may("limit-overrides:create") {
+            form.card method="post" {
+                h2 { "Raise until…" }
+                p.quiet { "The configured amount returns afterwards. Other limits, such as those of the team, still apply." }
+                div.filters {
+                    label {
+                        "New amount" @if is_budget { " in dollars" }
+                        input type="number" name="amount" min="0" step=[is_budget.then_some("any")] required;
+                    }
+                    label { "Until (UTC; empty: no end)" input type="datetime-local" name="until" value=[until]; }
+                    button.primary name="action" value="raise" { "Raise" }
+                }
+            }
+        } @else { (empty("To change this limit, edit its owner or ask an operator.")) }
+        form.filters method="post" {
+            @if current.is_some() && api.me.may("limit-overrides:delete") { button name="action" value="restore" { "Remove the override" } }
+            @if api.me.may("limits:run") && limit.every.is_some() {
+                button.danger name="action" value="reset" data-confirm="Set the used amount to zero? This cannot be undone." { "Reset the usage" }
+            }
+        }
+    };
+    Ok(api.page(format!("{}: {}", limit.name, name(&limit.id)), content))
+}
+
+#[derive(Deserialize)]
+#[serde(tag = "action", rename_all = "snake_case")]
+pub(super) enum LimitChange {
+    Raise { amount: String, until: String },
+    Restore,
+    Reset,
+}
+
+pub(super) async fn change(
+    api: Api,
+    Form(change): Form<LimitChange>,
+) -> Result<Redirect, ApiRefusal> {
+    let limit = find(&api).await?;
+    match change {
+        LimitChange::Raise { amount, until } => {
+            let mut body = crate::client::limit_override(&limit.id, &amount);
+            if !until.is_empty() {
+                body["until"] = format!("{until}:00Z").into();
+            }
+            api.send(Method::PUT, &override_path(&limit), Some(&body))
+                .await?
+        }
+        LimitChange::Restore => {
+            api.send(Method::DELETE, &override_path(&limit), None)
+                .await?
+        }
+        LimitChange::Reset => {
+            api.send(
+                Method::POST,
+                "/limits/reset",
+                Some(&json!({"limit": limit.id})),
+            )
+            .await?
+        }
+    };
+    Ok(Redirect::to(&page_url(&limit.id)))
+}

@@ -1,0 +1,200 @@
+//! Numbers, limits and requests in words, for the console and the command line.
+
+use cluster::{EndReason, UsageRecord};
+use gateway_proxy::limit_status::{Amount, LimitStanding};
+use policy::{CounterId, NanoUsd, Period, Timestamp};
+
+pub use crate::requests::outcome;
+
+/// Dollars, rounded to cents, or to two significant digits if that is finer.
+pub fn money(nano_usd: u64) -> String {
+    let decimals = nano_usd
+        .checked_ilog10()
+        .map_or(2, |digits| 10_u32.saturating_sub(digits).clamp(2, 9));
+    let (unit, one) = (10_u64.pow(9 - decimals), 10_u64.pow(decimals));
+    let rounded = nano_usd.saturating_add(unit / 2) / unit;
+    let fraction = format!("{:01$}", rounded % one, decimals as usize);
+    format!(
+        "${}.{:0<2}",
+        count(rounded / one),
+        fraction.trim_end_matches('0')
+    )
+}
+
+/// A number with commas between thousands.
+pub fn count(number: u64) -> String {
+    match number {
+        ..1_000 => number.to_string(),
+        _ => format!("{},{:03}", count(number / 1_000), number % 1_000),
+    }
+}
+
+/// `1 request` or `2 requests`.
+pub fn counted(number: u64, noun: &str) -> String {
+    format!(
+        "{} {noun}{}",
+        count(number),
+        if number == 1 { "" } else { "s" }
+    )
+}
+
+pub fn duration(millis: u64) -> String {
+    match millis {
+        ..1_000 => format!("{millis} ms"),
+        _ => format!("{:.1} s", millis as f64 / 1_000.0),
+    }
+}
+
+/// `2026-11-30 18:00:00`, from RFC 3339.
+pub fn time(rfc3339: &str) -> String {
+    rfc3339.get(..19).unwrap_or(rfc3339).replace('T', " ")
+}
+
+/// Requests, tokens or nano-dollars.
+pub fn number(amount: &Amount) -> u64 {
+    match amount {
+        Amount::Count(count) => *count,
+        Amount::Usd(dollars) => NanoUsd::from_decimal(dollars).map_or(0, |it| it.0),
+    }
+}
+
+pub fn amount(amount: &Amount) -> String {
+    match amount {
+        Amount::Count(amount) => count(*amount),
+        Amount::Usd(_) => money(number(amount)),
+    }
+}
+
+/// The part of a limit that is used.
+pub fn percent_used(limit: &LimitStanding) -> u64 {
+    let percent =
+        (u128::from(number(limit.used())) * 100).checked_div(number(limit.limit()).into());
+    percent.and_then(|it| it.try_into().ok()).unwrap_or(100)
+}
+
+/// `$6.31 of $60.00`.
+pub fn used(limit: &LimitStanding) -> String {
+    format!("{} of {}", amount(limit.used()), amount(limit.limit()))
+}
+
+/// `Budget per month` or `Requests per minute (burst)`.
+pub fn limit_name(id: &CounterId) -> String {
+    let what = match id.unit.as_str() {
+        "usd" => "Budget",
+        "requests" => "Requests",
+        "tokens" => "Tokens",
+        _ => "Concurrent requests",
+    };
+    let when = match id.period {
+        None => String::new(),
+        Some(Period::Never) => " without reset".to_owned(),
+        Some(period) => format!(" per {}", period_name(&period.to_string())),
+    };
+    let name = id
+        .name
+        .as_ref()
+        .map(|name| format!(" ({name})"))
+        .unwrap_or_default();
+    format!("{what}{when}{name}")
+}
+
+/// `month` for `1M`.
+pub fn period_name(every: &str) -> &str {
+    match every {
+        "1s" => "second",
+        "1m" => "minute",
+        "1h" => "hour",
+        "1d" => "day",
+        "1w" => "week",
+        "1M" => "month",
+        "1Q" => "quarter",
+        "1Y" => "year",
+        other => other,
+    }
+}
+
+/// When a budget is spent at the average rate of its period so far; `None` if it lasts until its reset.
+pub fn runs_out(limit: &LimitStanding, now: Timestamp) -> Option<Timestamp> {
+    let id = limit
+        .id
+        .parse::<CounterId>()
+        .ok()
+        .filter(|_| limit.unit == "usd")?;
+    projected_end(id.period?, number(limit.used()), number(limit.limit()), now)
+}
+
+fn projected_end(period: Period, used: u64, limit: u64, now: Timestamp) -> Option<Timestamp> {
+    let (start, end) = (
+        period.start(period.epoch(now)),
+        period.end(period.epoch(now)),
+    );
+    let lasts = (now.since(start).as_millis() * u128::from(limit)).checked_div(used.into())?;
+    let spent_at = Timestamp(start.0.checked_add(lasts.try_into().ok()?)?);
+    (period != Period::Never && used < limit && spent_at < end).then_some(spent_at)
+}
+
+/// For a provider's health, an error that the request has caused is an answer. For people it is not.
+pub fn attempt_outcome(attempt: &cluster::AttemptDetails) -> &str {
+    match (&*attempt.outcome, &attempt.error) {
+        ("answered", Some(_)) => "rejected",
+        (outcome, _) => outcome,
+    }
+}
+
+/// Why a request did not succeed; empty if it did.
+pub fn cause(record: &UsageRecord) -> String {
+    let details = record.details.as_deref();
+    let of_provider = details.and_then(|it| it.attempts.last()?.error.clone());
+    let of_gateway = details
+        .and_then(|it| it.reason.as_ref())
+        .map(|it| format!("{} {it}", record.status));
+    match record.end {
+        EndReason::Success => String::new(),
+        EndReason::ClientGone => "the client disconnected".to_owned(),
+        EndReason::UpstreamError if record.status == 200 && of_provider.is_none() => {
+            "the response broke off".to_owned()
+        }
+        end => of_provider
+            .or(of_gateway)
+            .unwrap_or_else(|| format!("{} {end}", record.status)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn money_is_rounded_and_never_looks_free() {
+        for (nano_usd, text) in [
+            (0, "$0.00"),
+            (1, "$0.000000001"),
+            (156_000, "$0.00016"),
+            (50_000_000, "$0.05"),
+            (99_900_000, "$0.10"),
+            (6_309_400_000, "$6.31"),
+            (1_234_999_000_000, "$1,235.00"),
+        ] {
+            assert_eq!(money(nano_usd), text);
+        }
+    }
+
+    #[test]
+    fn a_budget_runs_out_at_its_average_rate() {
+        let now = Timestamp::from_date("2026-11-11").unwrap();
+        for (every, used, day) in [
+            ("1M", 50, Some("2026-11-21")),
+            ("1M", 30, None),
+            ("1M", 0, None),
+            ("1M", 100, None),
+            ("never", 99, None),
+        ] {
+            let end = projected_end(every.parse().unwrap(), used, 100, now);
+            assert_eq!(
+                end.map(Timestamp::to_date).as_deref(),
+                day,
+                "{every} {used}"
+            );
+        }
+    }
+}

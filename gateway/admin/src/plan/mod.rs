@@ -1,0 +1,170 @@
+//! `POST /api/plan`: what another configuration file would change.
+
+mod replay;
+
+use std::convert::Infallible;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use axum::Extension;
+use axum::body::{Body, Bytes};
+use axum::extract::State;
+use axum::response::{IntoResponse, Response};
+use gateway_config::Problem;
+use gateway_config::difference::ConfigChange;
+use gateway_config::permissions::{AdminOperation, AdminResource};
+use gateway_config::preview::Preview;
+use http::{StatusCode, header};
+use policy::TimeZone;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+pub use self::replay::Replay;
+use crate::auth::AdminCaller;
+use crate::entities::parse;
+use crate::response::ApiError;
+use crate::{AdminContext, usage_report};
+
+pub(crate) const MAX_BODY_BYTES: usize = 16 << 20;
+
+/// Checks files, given by name and text, against the running configuration. Blocks.
+pub type PreviewFiles =
+    Arc<dyn Fn(&[(PathBuf, String)]) -> Result<Preview, Vec<Problem>> + Send + Sync>;
+
+/// A proposed configuration.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct PlanRequest {
+    /// The YAML text of each file, by its name.
+    files: std::collections::BTreeMap<PathBuf, String>,
+    /// Replays the usage records since this day, time or duration such as `7d`. Needs `usage:read`.
+    replay: Option<String>,
+}
+
+/// A line of the response. The last one is `invalid`, `failed` or `plan`.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum PlanLine {
+    /// The problems of the files.
+    Invalid(Vec<String>),
+    Progress(ReplayProgress),
+    /// Why the replay could not go on.
+    Failed(String),
+    Plan(Box<Plan>),
+}
+
+/// How far a replay has come.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub struct ReplayProgress {
+    pub requests: u64,
+    pub at: String,
+}
+
+/// What valid files would change.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub struct Plan {
+    /// The node whose file was compared.
+    pub node: String,
+    pub changes: Vec<ConfigChange>,
+    /// The changed settings that a node reads only at its start.
+    pub needs_restart: Vec<String>,
+    pub warnings: Vec<String>,
+    pub replay: Option<Replay>,
+}
+
+pub(crate) async fn run(
+    State(shared): State<AdminContext>,
+    Extension(caller): Extension<AdminCaller>,
+    body: Bytes,
+) -> Result<Response, ApiError> {
+    let request: PlanRequest = parse(&body)?;
+    // The difference to an empty file is the whole configuration.
+    caller.needs(AdminResource::Config, AdminOperation::Read)?;
+    let now = shared.state.clock.now();
+    let since = usage_report::time(now, "replay", request.replay.as_deref(), TimeZone::UTC);
+    let since = since.map_err(|_| {
+        ApiError::invalid("replay must be a duration such as 12h or 7d, a day or a time")
+    })?;
+    if since.is_some() {
+        caller.needs(AdminResource::Usage, AdminOperation::Read)?;
+    }
+    if request.files.is_empty() {
+        return Err(ApiError::invalid("there is no *.yaml file"));
+    }
+    let turn = Arc::clone(&shared.plan_permit).try_acquire_owned();
+    let turn = turn.map_err(|_| {
+        ApiError::new(
+            StatusCode::CONFLICT,
+            "busy",
+            "another plan is running; try again",
+        )
+    })?;
+
+    // Holds only the latest line, so a slow reader misses progress and never blocks the work.
+    let (sender, receiver) = tokio::sync::watch::channel(Bytes::new());
+    tokio::task::spawn_blocking(move || {
+        let send = |line: PlanLine| sender.send(format!("{}\n", json!(line)).into()).is_ok();
+        let last = match (shared.state.preview)(&Vec::from_iter(request.files)) {
+            Err(problems) => PlanLine::Invalid(problems.iter().map(Problem::to_string).collect()),
+            Ok(mut preview) => {
+                let replay = since
+                    .zip(shared.state.usage.as_deref())
+                    .map(|(since, usage)| replay::run(&mut preview, usage, since..now, send));
+                match replay.transpose() {
+                    Ok(replay) => PlanLine::Plan(Box::new(plan(&shared, preview, replay))),
+                    Err(error) => PlanLine::Failed(error.to_string()),
+                }
+            }
+        };
+        drop(turn);
+        send(last);
+    });
+    let lines = futures_util::stream::unfold(receiver, async |mut receiver| {
+        receiver.changed().await.ok()?;
+        let line = receiver.borrow_and_update().clone();
+        Some((Ok::<_, Infallible>(line), receiver))
+    });
+    Ok((
+        [(header::CONTENT_TYPE, "application/x-ndjson")],
+        Body::from_stream(lines),
+    )
+        .into_response())
+}
+
+fn plan(shared: &AdminContext, preview: Preview, replay: Option<Replay>) -> Plan {
+    let (health, mut warnings) = (shared.health(), preview.warnings);
+    for mismatch in health
+        .detail
+        .iter()
+        .filter(|it| it.reason == crate::Degraded::ConfigurationMismatch.as_str())
+    {
+        warnings.push(format!(
+            "node {}: {}, so it would see other changes",
+            mismatch.nodes.join(", "),
+            mismatch.message
+        ));
+    }
+    let version = env!("CARGO_PKG_VERSION");
+    for member in health
+        .members
+        .iter()
+        .filter(|it| it.linked && it.version != version)
+    {
+        warnings.push(format!(
+            "node {} runs version {}, but version {version} has checked the file",
+            member.node, member.version
+        ));
+    }
+    Plan {
+        node: health.node,
+        changes: preview.changes,
+        needs_restart: preview
+            .needs_restart
+            .into_iter()
+            .map(str::to_owned)
+            .collect(),
+        warnings,
+        replay,
+    }
+}

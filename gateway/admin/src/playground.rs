@@ -1,0 +1,82 @@
+//! `POST /api/virtual-keys/{name}/chat`: a request through the whole data plane, without the key's value.
+//!
+//! The body is built here from plain text, so the caller cannot reach the key's files or tools.
+
+use axum::Extension;
+use axum::body::{Body, Bytes};
+use axum::extract::rejection::PathRejection;
+use axum::extract::{Path, State};
+use axum::response::Response;
+use http::{Request, header};
+use hyper::client::conn::http1::handshake;
+use hyper_util::rt::TokioIo;
+use schemars::JsonSchema;
+use serde::Deserialize;
+use serde_json::json;
+
+use crate::AdminContext;
+use crate::entities::{named, parse, unknown};
+use crate::response::ApiError;
+use crate::scope::AccessScope;
+
+const BUFFER: usize = 64 * 1024;
+
+/// A message for a model.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct ChatRequest {
+    model: String,
+    message: String,
+    /// Instructions before the message.
+    #[serde(default)]
+    system: String,
+    max_tokens: u32,
+}
+
+pub(crate) async fn chat(
+    State(shared): State<AdminContext>,
+    Extension(scope): Extension<AccessScope>,
+    name: Result<Path<String>, PathRejection>,
+    body: Bytes,
+) -> Result<Response, ApiError> {
+    let key = shared.state.live.load().policy.seen_key(&named(name)?);
+    let key = key.filter(|key| scope.has_key(key)).ok_or_else(unknown)?;
+    let ChatRequest {
+        model,
+        message,
+        system,
+        max_tokens,
+    } = parse(&body)?;
+    let messages = [("system", system), ("user", message)]
+        .into_iter()
+        .filter(|(_, text)| !text.is_empty());
+    let messages: Vec<_> = messages
+        .map(|(role, text)| json!({"role": role, "content": text}))
+        .collect();
+    let body = json!({"model": model, "messages": messages, "max_completion_tokens": max_tokens, "stream": true});
+    let request = Request::post("/v1/chat/completions")
+        .header(header::HOST, "localhost")
+        .header(header::CONTENT_TYPE, "application/json")
+        .header(gateway_telemetry::tags::HEADER, "source=playground")
+        .body(Body::from(body.to_string()))
+        .map_err(|_| ApiError::internal())?;
+
+    let services = shared
+        .state
+        .services
+        .clone()
+        .ok_or_else(|| ApiError::unavailable("this node has no data plane"))?;
+    let (client, server) = tokio::io::duplex(BUFFER);
+    tokio::spawn(gateway_proxy::serve_on_behalf_of(
+        services, key.hash, server,
+    ));
+    let (mut sender, connection) = handshake(TokioIo::new(client))
+        .await
+        .map_err(|_| ApiError::internal())?;
+    tokio::spawn(connection);
+    let response = sender
+        .send_request(request)
+        .await
+        .map_err(|_| ApiError::internal())?;
+    Ok(response.map(Body::new))
+}

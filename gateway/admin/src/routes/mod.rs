@@ -1,0 +1,505 @@
+//! The table of all routes under `/api/`.
+//!
+//! The router, the required permissions and the description of the API are made from
+//! this table, so they always agree.
+
+mod parameters;
+
+use axum::extract::DefaultBodyLimit;
+use axum::handler::Handler;
+use axum::routing::{MethodFilter, MethodRouter, on};
+use axum::{Extension, Router, middleware};
+use gateway_config::permissions::AdminOperation::{Create, Delete, Read, Run, Update};
+use gateway_config::permissions::{AdminOperation, AdminResource};
+use http::Method;
+use schemars::{JsonSchema, Schema, SchemaGenerator};
+
+pub(crate) use self::parameters::Parameter;
+use self::parameters::*;
+use crate::auth::{MAX_BODY_BYTES, Requirement, authorise};
+use crate::entities::{self, EntityKind};
+use crate::response::ApiErrorResponse;
+use crate::{
+    AdminContext, audit, choices, cluster, configuration, explain, health, identity, limits,
+    lockouts, mcp_health, openapi, plan, playground, prices, provider_health, reconciliation,
+    reports, requests, status, usage,
+};
+
+/// Makes the schema of a body.
+pub(crate) type SchemaFn = fn(&mut SchemaGenerator) -> Schema;
+
+/// The schema of a type.
+pub(crate) fn schema_of<T: JsonSchema>(generator: &mut SchemaGenerator) -> Schema {
+    generator.subschema_for::<T>()
+}
+
+/// One operation of the API.
+pub(crate) struct ApiRoute {
+    pub(crate) method: Method,
+    /// Below `/api`, as axum matches it.
+    pub(crate) path: String,
+    pub(crate) requirement: Requirement,
+    /// One sentence.
+    pub(crate) summary: &'static str,
+    pub(crate) parameters: Vec<&'static Parameter>,
+    /// The required body.
+    pub(crate) body: Option<SchemaFn>,
+    /// Status and body of each response; `None` for an empty body.
+    pub(crate) responses: Vec<(u16, Option<SchemaFn>)>,
+    /// The content type of a successful response.
+    pub(crate) response_type: &'static str,
+    serve: MethodRouter<AdminContext>,
+}
+
+const REQUEST_FILTERS: [&Parameter; 11] = [
+    &LIMIT,
+    &AFTER,
+    &REQUEST_ID,
+    &SINCE,
+    &TO,
+    &OUTCOME,
+    &ONLY_KEY,
+    &ONLY_TEAM,
+    &ONLY_USER,
+    &ONLY_MODEL,
+    &MIN_DURATION,
+];
+
+/// Errors that any call may return.
+const ALWAYS: [u16; 7] = [401, 403, 408, 413, 429, 500, 504];
+
+/// Every route of the API.
+pub(crate) fn table() -> Vec<ApiRoute> {
+    let mut table = Vec::new();
+    for kind in EntityKind::ALL {
+        table.extend(entity_routes(kind));
+    }
+    table.extend(key_routes());
+    table.extend(lockout_routes());
+    table.extend(limit_routes());
+    table.extend(node_routes());
+    table.extend(record_routes());
+    table.extend(cluster_routes());
+    table.extend(console_routes());
+    table.extend(trial_routes());
+    table
+}
+
+/// The five operations that every kind of entity has.
+fn entity_routes(kind: EntityKind) -> impl IntoIterator<Item = ApiRoute> {
+    let (all, one) = (format!("/{}", kind.path()), entities::path_of_one(kind));
+    let resource = kind.resource();
+    let shapes = entities::shapes(kind);
+    [
+        ApiRoute::new(Method::GET, &all, entities::list)
+            .scoped(resource, Read)
+            .with_summary("Lists entities by name, a page at a time.")
+            .with_parameters(&[&LIMIT, &AFTER, &SEARCH])
+            .with_parameters(if kind == EntityKind::VirtualKey {
+                &[&KEYS_OF_TEAM]
+            } else {
+                &[]
+            })
+            .with_response(200, shapes.page)
+            .with_errors(&[400]),
+        ApiRoute::new(Method::POST, &all, entities::create)
+            .scoped(resource, Create)
+            .with_summary(
+                "Creates an entity. A secret that Tyr generates is only in this response.",
+            )
+            .with_parameters(&[&IF_NONE_MATCH])
+            .with_body(shapes.written)
+            .with_response(201, shapes.created)
+            .with_errors(&[400, 409, 412, 503]),
+        ApiRoute::new(Method::GET, &one, entities::show)
+            .scoped(resource, Read)
+            .with_summary("Returns an entity with the state of its limits.")
+            .with_parameters(&[&IF_NONE_MATCH])
+            .with_response(200, shapes.shown)
+            .with_empty_response(304)
+            .with_errors(&[400, 404]),
+        ApiRoute::new(Method::PUT, &one, entities::replace)
+            .scoped(resource, Update)
+            .with_summary("Replaces an entity as a whole, or creates it.")
+            .with_parameters(&[&IF_MATCH, &IF_NONE_MATCH])
+            .with_body(shapes.written)
+            .with_response(200, shapes.created)
+            .with_response(201, shapes.created)
+            .with_errors(&[400, 404, 409, 412, 503]),
+        ApiRoute::new(Method::DELETE, &one, entities::delete)
+            .scoped(resource, Delete)
+            .with_summary("Deletes an entity.")
+            .with_parameters(&[&IF_MATCH])
+            .with_empty_response(204)
+            .with_errors(&[400, 404, 409, 412, 503]),
+    ]
+    .map(|route| route.about(kind))
+}
+
+fn key_routes() -> impl IntoIterator<Item = ApiRoute> {
+    let keys = AdminResource::VirtualKeys;
+    let created = entities::shapes(EntityKind::VirtualKey).created;
+    [
+        ApiRoute::new(
+            Method::POST,
+            "/virtual-keys/{name}/rotate",
+            entities::rotate,
+        )
+        .scoped(keys, Update)
+        .with_summary("Gives a key a new value; the old one stays valid for the grace period.")
+        .with_parameters(&[&IF_MATCH])
+        .with_body(schema_of::<entities::RotateKeyRequest>)
+        .with_response(200, created)
+        .with_errors(&[400, 404, 409, 412, 503]),
+        ApiRoute::new(
+            Method::POST,
+            "/virtual-keys/{name}/revoke",
+            entities::revoke,
+        )
+        .scoped(keys, Update)
+        .with_summary("Revokes a key, also one of the configuration file.")
+        .with_response(200, schema_of::<entities::RevokeKeyResponse>)
+        .with_errors(&[400, 404, 503]),
+    ]
+}
+
+fn lockout_routes() -> impl IntoIterator<Item = ApiRoute> {
+    let tokens = AdminResource::AdminTokens;
+    let (all, one) = ("/lockouts", "/lockouts/{*owner}");
+    [
+        ApiRoute::new(Method::GET, all, lockouts::list)
+            .needs(tokens, Read)
+            .with_summary("Who is locked out, a page at a time.")
+            .with_parameters(&[&LIMIT, &AFTER])
+            .with_response(200, schema_of::<lockouts::LockoutPage>)
+            .with_errors(&[400]),
+        ApiRoute::new(Method::POST, all, lockouts::create)
+            .needs(tokens, Delete)
+            .with_summary("Ends all access of a person. Also needs `virtual-keys:update`.")
+            .with_body(schema_of::<lockouts::LockoutRequest>)
+            .with_response(200, schema_of::<lockouts::LockoutResponse>)
+            .with_errors(&[400, 404, 409, 503]),
+        ApiRoute::new(Method::DELETE, one, lockouts::delete)
+            .needs(tokens, Create)
+            .with_summary("Lets a person sign in again; their credentials stay revoked.")
+            .with_empty_response(204)
+            .with_errors(&[400, 404, 409, 503]),
+    ]
+}
+
+fn limit_routes() -> impl IntoIterator<Item = ApiRoute> {
+    let limits = AdminResource::Limits;
+    [
+        ApiRoute::new(Method::GET, "/limits", limits::list)
+            .scoped(limits, Read)
+            .with_summary("The state of each limit, a page at a time.")
+            .with_parameters(&[&LIMIT, &AFTER, &SEARCH, &LIMITS_OF_TEAM])
+            .with_response(200, schema_of::<limits::LimitPage>)
+            .with_errors(&[400]),
+        ApiRoute::new(Method::POST, "/limits/reset", limits::reset)
+            .needs(limits, Run)
+            .with_summary("Sets the count of a limit to zero.")
+            .with_body(schema_of::<limits::ResetLimitRequest>)
+            .with_response(200, schema_of::<limits::ResetLimitResponse>)
+            .with_errors(&[400, 404, 503]),
+    ]
+}
+
+fn node_routes() -> impl IntoIterator<Item = ApiRoute> {
+    use AdminResource::{Config, Drain, Explain, McpServers, Providers, Reload};
+    [
+        ApiRoute::new(Method::GET, "/config", configuration::show)
+            .needs(Config, Read)
+            .with_summary("The configuration in use, secrets masked.")
+            .with_parameters(&[&IF_NONE_MATCH])
+            .with_response(200, schema_of::<configuration::ConfigurationResponse>)
+            .with_empty_response(304),
+        ApiRoute::new(Method::GET, "/catalogue", prices::show)
+            .needs(Config, Read)
+            .with_summary("The state of the price list.")
+            .with_response(200, schema_of::<prices::PriceListResponse>),
+        ApiRoute::new(Method::GET, "/health/providers", provider_health::show)
+            .needs(Providers, Read)
+            .with_summary("Which providers and credentials this node avoids, and why.")
+            .with_response(200, schema_of::<provider_health::ProvidersHealthResponse>),
+        ApiRoute::new(Method::GET, "/health/mcp-servers", mcp_health::show)
+            .needs(McpServers, Read)
+            .with_summary("Which MCP servers this node is connected to, and what they offer.")
+            .with_response(200, schema_of::<mcp_health::McpServersHealthResponse>),
+        ApiRoute::new(Method::GET, "/openapi.json", openapi::show)
+            .needs(Config, Read)
+            .with_summary("This description.")
+            .with_response(200, schema_of::<serde_json::Map<String, serde_json::Value>>),
+        ApiRoute::new(Method::POST, "/reload", configuration::reload)
+            .needs(Reload, Run)
+            .with_summary("Reloads the configuration; an invalid one changes nothing.")
+            .with_response(200, schema_of::<configuration::ReloadResponse>)
+            .with_response(400, schema_of::<configuration::ReloadErrorResponse>),
+        ApiRoute::new(Method::POST, "/drain", health::drain)
+            .needs(Drain, Run)
+            .with_summary("Makes `/readyz` fail from now on.")
+            .with_response(200, schema_of::<health::DrainResponse>),
+        ApiRoute::new(Method::POST, "/explain", explain::run)
+            .scoped(Explain, Run)
+            .with_summary("Explains what would happen to a request; nothing is sent or counted.")
+            .with_body(schema_of::<gateway_proxy::explanation::ExplainRequest>)
+            .with_response(
+                200,
+                schema_of::<gateway_proxy::explanation::ExplainResponse>,
+            )
+            .with_errors(&[400]),
+    ]
+}
+
+fn cluster_routes() -> impl IntoIterator<Item = ApiRoute> {
+    let resource = AdminResource::Cluster;
+    [
+        ApiRoute::new(Method::GET, "/cluster", cluster::show)
+            .needs(resource, Read)
+            .with_summary("The nodes of the cluster and its limits, as this node sees them.")
+            .with_response(200, schema_of::<cluster::ClusterResponse>),
+        ApiRoute::new(Method::GET, "/cluster/audit", reconciliation::show)
+            .needs(resource, Read)
+            .with_summary(
+                "Compares usage records, totals and counts, and explains each difference.",
+            )
+            .with_parameters(&[&AT, &LIMIT_ID, &LIMITS_OF_KEY, &LIMITS_OF_TEAM])
+            .with_response(200, schema_of::<reconciliation::AuditResponse>)
+            .with_errors(&[400, 404, 503]),
+        ApiRoute::new(Method::POST, "/cluster/diagnose", cluster::diagnose)
+            .needs(resource, Run)
+            .with_summary(
+                "Tests the connections to every node; streams a line of JSON per finding.",
+            )
+            .with_response(200, schema_of::<cluster::DiagnosisLine>)
+            .with_response_type("application/x-ndjson")
+            .with_errors(&[409]),
+        ApiRoute::new(
+            Method::POST,
+            "/cluster/nodes/{name}/forget",
+            cluster::forget,
+        )
+        .needs(resource, Run)
+        .with_summary("Returns the stranded leases of a failed node to their strict limits.")
+        .with_response(200, schema_of::<cluster::ForgetResponse>)
+        .with_errors(&[503]),
+    ]
+}
+
+fn record_routes() -> impl IntoIterator<Item = ApiRoute> {
+    use AdminResource::{Audit, Usage};
+    [
+        ApiRoute::new(Method::GET, "/usage", requests::list_admitted)
+            .scoped(Usage, Read)
+            .with_summary("Usage records, newest first, a page at a time.")
+            .with_parameters(&REQUEST_FILTERS)
+            .with_response(200, schema_of::<usage::UsagePageSchema>)
+            .with_errors(&[400, 503]),
+        ApiRoute::new(Method::GET, "/requests", requests::list)
+            .scoped(Usage, Read)
+            .with_summary("Usage records and a sample of the refused requests, newest first.")
+            .with_parameters(&REQUEST_FILTERS)
+            .with_response(200, schema_of::<usage::UsagePageSchema>)
+            .with_errors(&[400, 503]),
+        ApiRoute::new(Method::GET, "/usage/latency", requests::latency)
+            .needs(Usage, Read)
+            .with_summary("Percentiles of successful requests, from a sample of each period.")
+            .with_parameters(&[&EVERY, &FROM, &TO])
+            .with_response(200, schema_of::<requests::LatencyReport>)
+            .with_errors(&[400, 503]),
+        ApiRoute::new(Method::GET, "/usage/models", usage::models)
+            .needs(Usage, Read)
+            .with_summary("The tokens of one day, by provider and model.")
+            .with_parameters(&[&DAY])
+            .with_response(200, schema_of::<usage::DayResponse>)
+            .with_errors(&[400, 503]),
+        ApiRoute::new(Method::GET, "/usage/summary", reports::show)
+            .scoped(Usage, Read)
+            .with_summary("Usage and cost by period and group.")
+            .with_parameters(&[
+                &GROUP_BY,
+                &EVERY,
+                &FROM,
+                &TO,
+                &TIMEZONE,
+                &ROWS,
+                &FORMAT,
+                &ONLY_KEY,
+                &ONLY_TEAM,
+                &ONLY_CUSTOMER,
+                &ONLY_USER,
+                &ONLY_MODEL,
+                &ONLY_PROVIDER,
+                &ONLY_TAG,
+            ])
+            .with_response(200, schema_of::<crate::usage_report::Report>)
+            .with_errors(&[400, 503]),
+        ApiRoute::new(Method::GET, "/usage/{request_id}", usage::show)
+            .scoped(Usage, Read)
+            .with_summary("The usage record of one request.")
+            .with_response(200, schema_of::<usage::UsageRecordSchema>)
+            .with_errors(&[400, 404, 503]),
+        ApiRoute::new(Method::GET, "/audit", audit::list)
+            .needs(Audit, Read)
+            .with_summary("The audit log, a page at a time.")
+            .with_parameters(&[&LIMIT, &AFTER, &ORDER, &BEFORE])
+            .with_response(200, schema_of::<audit::AuditPage>)
+            .with_errors(&[400, 503]),
+    ]
+}
+
+/// Each of them shows only what the caller may see.
+fn console_routes() -> impl IntoIterator<Item = ApiRoute> {
+    [
+        ApiRoute::new(Method::GET, "/me", identity::show)
+            .with_summary("The caller and its permissions.")
+            .with_response(200, schema_of::<identity::Identity>),
+        ApiRoute::new(Method::GET, "/status", status::show)
+            .with_summary("What needs attention, as far as the caller may read it.")
+            .with_response(200, schema_of::<status::Status>),
+        ApiRoute::new(Method::GET, "/key-choices", choices::for_keys)
+            .scoped(AdminResource::VirtualKeys, Read)
+            .with_summary(
+                "The teams, customers, providers and models that the caller's keys can have.",
+            )
+            .with_parameters(&[&MODELS_OF_KEY])
+            .with_response(200, schema_of::<choices::KeyChoices>)
+            .with_errors(&[400, 404]),
+        ApiRoute::new(Method::GET, "/served-models", choices::served_models)
+            .needs(AdminResource::Models, Read)
+            .with_summary(
+                "All models with their prices, including those that only a provider lists.",
+            )
+            .with_response(200, schema_of::<Vec<choices::ServedModel>>),
+    ]
+}
+
+/// They try something out, and change no configuration.
+fn trial_routes() -> impl IntoIterator<Item = ApiRoute> {
+    [
+        ApiRoute::new(Method::GET, "/providers/{name}/test", provider_health::test)
+            .needs(AdminResource::Providers, Read)
+            .with_summary(
+                "Tests a provider's endpoints and credentials by asking for its list of models.",
+            )
+            .with_response(
+                200,
+                schema_of::<Vec<gateway_proxy::connection_test::ConnectionTest>>,
+            )
+            .with_errors(&[400, 404]),
+        ApiRoute::new(Method::POST, "/virtual-keys/{name}/chat", playground::chat)
+            .scoped(AdminResource::VirtualKeys, Update)
+            .with_summary(
+                "Sends a chat request as this key, and streams the response. The key pays.",
+            )
+            .with_body(schema_of::<playground::ChatRequest>)
+            .with_response(200, schema_of::<String>)
+            .with_response_type("text/event-stream")
+            .with_errors(&[400, 404, 503]),
+        ApiRoute::new(Method::POST, "/plan", plan::run)
+            .needs(AdminResource::Config, Run)
+            .with_summary("Compares configuration files with those in use; streams lines of JSON.")
+            .with_max_body(plan::MAX_BODY_BYTES)
+            .with_body(schema_of::<plan::PlanRequest>)
+            .with_response(200, schema_of::<plan::PlanLine>)
+            .with_response_type("application/x-ndjson")
+            .with_errors(&[400, 409]),
+    ]
+}
+
+/// The router of the whole table.
+pub(crate) fn router(shared: &AdminContext) -> Router<AdminContext> {
+    table().into_iter().fold(Router::new(), |router, route| {
+        let check = middleware::from_fn_with_state((shared.clone(), route.requirement), authorise);
+        router.route(&route.path, route.serve.route_layer(check))
+    })
+    // `authorise` applies the limit of each route.
+    .layer(DefaultBodyLimit::disable())
+}
+
+impl ApiRoute {
+    fn new<H, T>(method: Method, path: &str, handler: H) -> Self
+    where
+        H: Handler<T, AdminContext>,
+        T: 'static,
+    {
+        let filter = MethodFilter::try_from(method.clone())
+            .expect("the table holds methods that axum knows");
+        ApiRoute {
+            method,
+            path: path.to_owned(),
+            requirement: Requirement {
+                permission: None,
+                is_scoped: false,
+                max_body: MAX_BODY_BYTES,
+            },
+            summary: "",
+            parameters: Vec::new(),
+            body: None,
+            response_type: "application/json",
+            responses: Vec::new(),
+            serve: on(filter, handler),
+        }
+        .with_errors(&ALWAYS)
+    }
+
+    fn needs(mut self, resource: AdminResource, operation: AdminOperation) -> Self {
+        self.requirement.permission = Some((resource, operation));
+        self
+    }
+
+    /// Like `needs`, for a handler that applies an `AccessScope`.
+    fn scoped(mut self, resource: AdminResource, operation: AdminOperation) -> Self {
+        self.requirement.is_scoped = true;
+        self.needs(resource, operation)
+    }
+
+    fn with_max_body(mut self, bytes: usize) -> Self {
+        self.requirement.max_body = bytes;
+        self
+    }
+
+    fn with_response_type(mut self, response_type: &'static str) -> Self {
+        self.response_type = response_type;
+        self
+    }
+
+    fn with_summary(mut self, summary: &'static str) -> Self {
+        self.summary = summary;
+        self
+    }
+
+    fn with_parameters(mut self, parameters: &[&'static Parameter]) -> Self {
+        self.parameters.extend(parameters);
+        self
+    }
+
+    fn with_body(mut self, body: SchemaFn) -> Self {
+        self.body = Some(body);
+        self
+    }
+
+    fn with_response(mut self, status: u16, body: SchemaFn) -> Self {
+        self.responses.push((status, Some(body)));
+        self
+    }
+
+    fn with_empty_response(mut self, status: u16) -> Self {
+        self.responses.push((status, None));
+        self
+    }
+
+    fn with_errors(mut self, statuses: &[u16]) -> Self {
+        let refusals = statuses
+            .iter()
+            .map(|status| (*status, Some(schema_of::<ApiErrorResponse> as SchemaFn)));
+        self.responses.extend(refusals);
+        self
+    }
+
+    /// Passes the kind of entity to the handler.
+    fn about(mut self, kind: EntityKind) -> Self {
+        self.serve = self.serve.layer(Extension(kind));
+        self
+    }
+}

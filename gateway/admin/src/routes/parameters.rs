@@ -1,0 +1,112 @@
+//! The parameters of the routes, for the description of the API.
+
+/// A parameter of a query, or a header.
+#[derive(Debug)]
+pub(crate) struct Parameter {
+    /// `query` or `header`.
+    pub(crate) place: &'static str,
+    pub(crate) name: &'static str,
+    /// The JSON Schema type of the value.
+    pub(crate) kind: &'static str,
+    pub(crate) description: &'static str,
+}
+
+pub(super) const LIMIT: Parameter = integer(
+    "limit",
+    "The maximum number of entries, 1 to 1000; default: 100.",
+);
+pub(super) const AFTER: Parameter = text(
+    "after",
+    "Only entries after this one: the `next` of the previous page.",
+);
+pub(super) const AT: Parameter = text(
+    "at",
+    "A time (RFC 3339) or a day in the periods to compare; default: now.",
+);
+pub(super) const LIMIT_ID: Parameter = text("limit_id", "Only the limit with this `id`.");
+pub(super) const LIMITS_OF_KEY: Parameter = text("key", "Only the limits of this virtual key.");
+pub(super) const LIMITS_OF_TEAM: Parameter = text("team", "Only the limits of this team.");
+pub(super) const DAY: Parameter = text("day", "The UTC day, such as `2026-11-30`; default: today.");
+pub(super) const GROUP_BY: Parameter = text(
+    "group_by",
+    "Some of key, team, customer, user, model, provider and tag:NAME, with commas.",
+);
+pub(super) const EVERY: Parameter = text(
+    "every",
+    "The length of the periods: 1d, 1w, 1M, 1Q, 1Y, or a multiple of 5m. Default: one period.",
+);
+pub(super) const FROM: Parameter = text("from", "A day or a time; default: 30 days before `to`.");
+pub(super) const TO: Parameter = text("to", "A day or a time, exclusive; default: now.");
+pub(super) const TIMEZONE: Parameter = text(
+    "timezone",
+    "The IANA time zone of days and periods; default: UTC.",
+);
+pub(super) const FORMAT: Parameter = text("format", "`json` (default) or `csv`.");
+pub(super) const ONLY_KEY: Parameter = text("key", "Only requests of this virtual key.");
+pub(super) const ONLY_TEAM: Parameter = text("team", "Only requests of this team.");
+pub(super) const ONLY_CUSTOMER: Parameter = text("customer", "Only requests of this customer.");
+pub(super) const ONLY_USER: Parameter = text("user", "Only requests of this user.");
+pub(super) const ONLY_MODEL: Parameter = text("model", "Only requests to this model.");
+pub(super) const ONLY_PROVIDER: Parameter = text("provider", "Only requests to this provider.");
+pub(super) const ONLY_TAG: Parameter = text("tag", "Only requests with this tag: `name=value`.");
+pub(super) const ROWS: Parameter =
+    integer("limit", "The maximum number of rows, 1 to 10000 (default).");
+pub(super) const IF_MATCH: Parameter = header(
+    "If-Match",
+    "The `ETag` that the entity must have; `*`: it must exist.",
+);
+pub(super) const IF_NONE_MATCH: Parameter = header(
+    "If-None-Match",
+    "On a read: the `ETag` that the caller has. On a write, `*`: it must not exist.",
+);
+pub(super) const SEARCH: Parameter = text(
+    "search",
+    "Only names that contain this text, in any letter case.",
+);
+pub(super) const KEYS_OF_TEAM: Parameter = text("team", "Only the keys of this team.");
+pub(super) const ORDER: Parameter = text("order", "`oldest` (default) or `newest` first.");
+pub(super) const BEFORE: Parameter = integer(
+    "before",
+    "With `order=newest`: the `next` of the previous page.",
+);
+pub(super) const REQUEST_ID: Parameter = text(
+    "id",
+    "The id that Tyr, the client or the provider has given the request.",
+);
+pub(super) const SINCE: Parameter = text(
+    "from",
+    "A day, a time, or a duration before now such as `1h`.",
+);
+pub(super) const OUTCOME: Parameter = text(
+    "outcome",
+    "`succeeded`, `failed`, `refused` or `cancelled`.",
+);
+pub(super) const MIN_DURATION: Parameter = integer(
+    "min_duration_ms",
+    "Only requests that took at least this long.",
+);
+pub(super) const MODELS_OF_KEY: Parameter =
+    text("key", "Only the models that this virtual key may request.");
+
+const fn text(name: &'static str, description: &'static str) -> Parameter {
+    Parameter {
+        place: "query",
+        name,
+        kind: "string",
+        description,
+    }
+}
+
+const fn integer(name: &'static str, description: &'static str) -> Parameter {
+    Parameter {
+        kind: "integer",
+        ..text(name, description)
+    }
+}
+
+const fn header(name: &'static str, description: &'static str) -> Parameter {
+    Parameter {
+        place: "header",
+        ..text(name, description)
+    }
+}

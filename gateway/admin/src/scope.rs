@@ -1,0 +1,196 @@
+//! What a call may see and change: everything, or what belongs to some teams, customers and keys.
+//!
+//! A route is closed to roles of teams unless the route table marks it as scoped. Its handler then
+//! gets an [`AccessScope`]. What lies outside of it looks as if it did not exist.
+
+use std::collections::BTreeSet;
+
+use cluster::UsageGroup;
+use gateway_config::live::LiveConfig;
+use gateway_config::permissions::{AdminOperation, AdminResource};
+use policy::{CounterId, ScopeKind, Snapshot, VirtualKey};
+use serde_json::Value;
+
+use crate::auth::AdminCaller;
+use crate::entities::{EntityKind, EntityView};
+use crate::response::ApiError;
+
+/// What people may read about their own keys, without any role.
+const OWN: [AdminResource; 3] = [
+    AdminResource::VirtualKeys,
+    AdminResource::Usage,
+    AdminResource::Limits,
+];
+
+/// The default has nothing.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct AccessScope {
+    pub(crate) is_all: bool,
+    /// Includes the teams of `customers`.
+    teams: BTreeSet<String>,
+    customers: BTreeSet<String>,
+    keys: BTreeSet<String>,
+}
+
+impl AdminCaller {
+    /// Returns where the caller has a permission, or an error if it has it nowhere.
+    pub(crate) fn scope(
+        &self,
+        policy: &Snapshot,
+        resource: AdminResource,
+        operation: AdminOperation,
+    ) -> Result<AccessScope, ApiError> {
+        let mut scope = AccessScope::default();
+        let Err(refusal) = self.needs(resource, operation) else {
+            return Ok(AccessScope {
+                is_all: true,
+                ..scope
+            });
+        };
+        for role in self
+            .scoped
+            .iter()
+            .filter(|it| it.rights.contains(resource, operation))
+        {
+            scope.teams.extend(role.teams.iter().cloned());
+            scope.customers.extend(role.customers.iter().cloned());
+        }
+        if operation == AdminOperation::Read && OWN.contains(&resource) {
+            scope.keys.extend(self.own_keys.iter().flatten().cloned());
+        }
+        if scope.teams.is_empty() && scope.customers.is_empty() && scope.keys.is_empty() {
+            return Err(refusal);
+        }
+        let of_customers = policy.teams().filter(|team| {
+            team.customer
+                .as_deref()
+                .is_some_and(|it| scope.customers.contains(it))
+        });
+        scope
+            .teams
+            .extend(of_customers.map(|team| team.name.to_string()));
+        Ok(scope)
+    }
+}
+
+impl AccessScope {
+    pub(crate) fn has_owner(&self, team: Option<&str>, customer: Option<&str>) -> bool {
+        self.is_all
+            || team.is_some_and(|it| self.teams.contains(it))
+            || customer.is_some_and(|it| self.customers.contains(it))
+    }
+
+    pub(crate) fn has_key(&self, key: &VirtualKey) -> bool {
+        self.has_owner(key.team.as_deref(), key.customer.as_deref())
+            || self.keys.contains(&*key.name)
+    }
+
+    pub(crate) fn has_key_named(&self, policy: &Snapshot, name: &str) -> bool {
+        self.is_all || policy.seen_key(name).is_some_and(|key| self.has_key(&key))
+    }
+
+    pub(crate) fn has_limit(&self, policy: &Snapshot, id: &CounterId) -> bool {
+        match (id.scope, id.virtual_key()) {
+            (_, Some(key)) => self.has_key_named(policy, key),
+            (ScopeKind::Team, _) => self.has_owner(Some(&id.entity), None),
+            (ScopeKind::Customer, _) => self.has_owner(None, Some(&id.entity)),
+            _ => self.is_all,
+        }
+    }
+
+    pub(crate) fn has_record(&self, record: &Value) -> bool {
+        self.has_owner(record["team"].as_str(), record["customer"].as_str())
+            || record["key"]
+                .as_str()
+                .is_some_and(|it| self.keys.contains(it))
+    }
+
+    /// The same as a filter for the store.
+    pub(crate) fn usage_filter(&self) -> Option<Vec<(UsageGroup, String)>> {
+        let groups = [
+            (UsageGroup::Team, &self.teams),
+            (UsageGroup::Customer, &self.customers),
+            (UsageGroup::Key, &self.keys),
+        ];
+        let all = groups
+            .iter()
+            .flat_map(|(group, names)| names.iter().map(|it| (group.clone(), it.clone())));
+        (!self.is_all).then(|| all.collect())
+    }
+
+    /// A team sees the prompts that it may use.
+    pub(crate) fn sees(&self, live: &LiveConfig, entity: &EntityView) -> bool {
+        let may_use = |teams: Option<&[String]>| {
+            teams.is_none_or(|all| all.iter().any(|it| self.teams.contains(it)))
+        };
+        self.is_all
+            || match entity.kind {
+                EntityKind::VirtualKey => self.has_key_named(&live.policy, &entity.name),
+                EntityKind::Team => self.teams.contains(&entity.name),
+                EntityKind::Customer => self.customers.contains(&entity.name),
+                EntityKind::Prompt => may_use(teams_of(&entity.body).as_deref()),
+                EntityKind::PromptDeployment => versions(live, &entity.body["prompt"])
+                    .into_iter()
+                    .any(may_use),
+                _ => false,
+            }
+    }
+
+    /// Returns an error unless an entity with this body lies entirely within the scope.
+    pub(crate) fn check_write(
+        &self,
+        live: &LiveConfig,
+        kind: EntityKind,
+        body: &Value,
+    ) -> Result<(), ApiError> {
+        let owns = |teams: &Option<&[String]>| {
+            teams.is_some_and(|all| all.iter().all(|it| self.teams.contains(it)))
+        };
+        let problem = match kind {
+            _ if self.is_all => return Ok(()),
+            // The error for a value that is taken would name the other key.
+            EntityKind::VirtualKey if sets_value(body) => {
+                "Tyr generates the values of a team's keys"
+            }
+            EntityKind::VirtualKey => match (body["team"].as_str(), body["customer"].as_str()) {
+                (team, customer)
+                    if team.xor(customer).is_some() && self.has_owner(team, customer) =>
+                {
+                    return Ok(());
+                }
+                _ => "the key must belong to one of your teams or customers",
+            },
+            EntityKind::Prompt
+                if owns(&teams_of(body).as_deref())
+                    && versions(live, &body["name"]).iter().all(owns) =>
+            {
+                return Ok(());
+            }
+            EntityKind::PromptDeployment if matches!(&versions(live, &body["prompt"])[..], all @ [_, ..] if all.iter().all(owns)) =>
+            {
+                return Ok(());
+            }
+            _ => "`teams` of every version of the prompt must name only your teams",
+        };
+        Err(ApiError::forbidden(problem))
+    }
+}
+
+fn teams_of(prompt: &Value) -> Option<Vec<String>> {
+    serde_json::from_value(prompt["teams"].clone()).ok()
+}
+
+fn versions<'a>(live: &'a LiveConfig, prompt: &Value) -> Vec<Option<&'a [String]>> {
+    live.prompts.teams_of(prompt.as_str().unwrap_or_default())
+}
+
+fn sets_value(key: &Value) -> bool {
+    let former = key["retiring"]
+        .as_array()
+        .into_iter()
+        .flatten()
+        .map(|it| &it["sha256"]);
+    former
+        .chain([&key["value"], &key["sha256"]])
+        .any(|it| !it.is_null() && it != "***")
+}

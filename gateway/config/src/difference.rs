@@ -1,0 +1,154 @@
+//! The difference between two configuration files, for `tyr plan` and the audit log.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+
+use crate::encryption::mask_body;
+use crate::entities::EntityKind;
+use crate::load::Document;
+
+/// Most changes in one row of the audit log.
+pub(crate) const AUDITED_MAX: usize = 1_000;
+
+/// A field or an entity that differs. Defaults are filled in, and secrets are masked.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct ConfigChange {
+    /// Such as `teams[search].budgets[0].limit_usd`.
+    pub path: String,
+    /// Null if it is new.
+    pub before: Value,
+    /// Null if it is removed.
+    pub after: Value,
+}
+
+/// A part of one document.
+#[derive(Clone, Copy)]
+struct Part<'a> {
+    masked: &'a Value,
+    /// As it was written. Only this shows that a secret has changed.
+    written: &'a Value,
+}
+
+pub(crate) fn between(before: &Document, after: &Document) -> Vec<ConfigChange> {
+    let sides = [before, after].map(|document| (masked(document), document.tree.to_json()));
+    let [before, after] = sides
+        .each_ref()
+        .map(|(masked, written)| Part { masked, written });
+    let mut changes = Vec::new();
+    compare("", before, after, &mut changes);
+    changes
+}
+
+/// Returns the values before and after, each as a JSON object by path.
+pub(crate) fn for_audit(changes: &[ConfigChange]) -> [Option<String>; 2] {
+    let (mut before, mut after) = (Map::new(), Map::new());
+    for change in changes.iter().take(AUDITED_MAX) {
+        before
+            .entry(&change.path)
+            .or_insert_with(|| change.before.clone());
+        after.insert(change.path.clone(), change.after.clone());
+    }
+    if changes.len() > AUDITED_MAX {
+        after.insert("further changes".to_owned(), "not listed".into());
+    }
+    [before, after].map(|it| (!changes.is_empty()).then(|| Value::Object(it).to_string()))
+}
+
+fn masked(document: &Document) -> Value {
+    let mut file = crate::redacted(document);
+    for kind in EntityKind::ALL {
+        let list = kind
+            .section()
+            .and_then(|path| file.pointer_mut(&format!("/{}", path.join("/"))));
+        for entity in list.and_then(Value::as_array_mut).into_iter().flatten() {
+            mask_body(kind.store_word(), entity);
+        }
+    }
+    file
+}
+
+fn compare(path: &str, before: Part<'_>, after: Part<'_>, changes: &mut Vec<ConfigChange>) {
+    let mut note = |path: &str, before: Value, after: Value| {
+        changes.push(ConfigChange {
+            path: path.to_owned(),
+            before,
+            after,
+        })
+    };
+    match (before.masked, after.masked) {
+        (old, new) if old == new && before.written == after.written => {}
+        (Value::Object(old), Value::Object(new)) => {
+            for field in old.keys().chain(new.keys()).collect::<BTreeSet<_>>() {
+                compare(
+                    format!("{path}.{field}").trim_start_matches('.'),
+                    before.at(field),
+                    after.at(field),
+                    changes,
+                );
+            }
+        }
+        (Value::Array(old), Value::Array(new)) if old.iter().chain(new).all(Value::is_object) => {
+            let names = [old, new].map(|items| names(path, items));
+            let [old, new] = names
+                .each_ref()
+                .map(|names| names.iter().zip(0..).collect::<BTreeMap<_, usize>>());
+            let order = |names: &[String]| {
+                names
+                    .iter()
+                    .filter(|it| old.contains_key(it) && new.contains_key(it))
+                    .cloned()
+                    .collect::<Value>()
+            };
+            if order(&names[0]) != order(&names[1]) {
+                note(
+                    &format!("{path} (order)"),
+                    order(&names[0]),
+                    order(&names[1]),
+                );
+            }
+            for name in old.keys().chain(new.keys()).collect::<BTreeSet<_>>() {
+                let [old, new] =
+                    [&old, &new].map(|places| *places.get(name).unwrap_or(&usize::MAX));
+                compare(
+                    &format!("{path}[{name}]"),
+                    before.at(old),
+                    after.at(new),
+                    changes,
+                );
+            }
+        }
+        (old, new) if old != new => note(path, old.clone(), new.clone()),
+        (old, _) if old.to_string().contains("***") => {
+            note(path, old.clone(), "*** (changed)".into())
+        }
+        _ => {}
+    }
+}
+
+/// The names of a list's items, or their positions if they have no unique names.
+fn names(path: &str, items: &[Value]) -> Vec<String> {
+    let kind = EntityKind::ALL
+        .into_iter()
+        .find(|kind| kind.section() == Some(&[path]));
+    let name = |item: &Value| {
+        kind.map(|kind| kind.name_of(item))
+            .or_else(|| item["name"].as_str().map(str::to_owned))
+    };
+    let names: Vec<String> = items.iter().filter_map(name).collect();
+    match names.iter().collect::<BTreeSet<_>>().len() == items.len() {
+        true => names,
+        false => (0..items.len()).map(|index| index.to_string()).collect(),
+    }
+}
+
+impl Part<'_> {
+    fn at(self, index: impl serde_json::value::Index) -> Self {
+        Part {
+            masked: &self.masked[&index],
+            written: &self.written[&index],
+        }
+    }
+}

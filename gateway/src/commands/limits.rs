@@ -1,0 +1,118 @@
+//! `tyr limits list`, `raise` and `reset`.
+
+use gateway_admin::client::{AdminClient, limit_override};
+use gateway_admin::display;
+use gateway_config::file::DurationText;
+use gateway_net::clock::SystemClock;
+use gateway_protocol::percent_encoded;
+use gateway_proxy::limit_status::LimitStanding;
+use http::Method;
+use policy::{Clock, Timestamp};
+use serde::Deserialize;
+use serde_json::json;
+
+use super::CommandError;
+use super::node::{NodeArgs, list, table};
+
+#[derive(Debug, clap::Subcommand)]
+pub enum LimitsCommand {
+    /// List limits and budgets with their ids and usage.
+    List {
+        /// Only the limits of this team and its keys.
+        #[arg(long)]
+        team: Option<String>,
+        /// Only ids that contain this text.
+        #[arg(long)]
+        search: Option<String>,
+    },
+    /// Replace the amount of a limit for a time.
+    Raise {
+        /// As `tyr limits list` shows it.
+        id: String,
+        /// Dollars, requests or tokens.
+        amount: String,
+        /// A day, a time, or a duration such as 2h [default: the end of the limit's period]
+        #[arg(long, value_parser = future_time)]
+        until: Option<String>,
+    },
+    /// Set the usage of a limit to zero.
+    Reset {
+        /// As `tyr limits list` shows it.
+        id: String,
+    },
+}
+
+#[derive(Deserialize)]
+struct Changed {
+    standing: Vec<LimitStanding>,
+    until: Option<String>,
+}
+
+/// Returns a day, a time or a duration from now in RFC 3339.
+pub(super) fn future_time(text: &str) -> Result<String, &'static str> {
+    let later = || DurationText::parse(text).map(|it| SystemClock.now().plus(it.get()));
+    let time = Timestamp::from_rfc3339(text)
+        .or_else(|| Timestamp::from_date(text))
+        .or_else(later);
+    time.map(Timestamp::to_rfc3339)
+        .ok_or("expected a day such as 2030-01-31, a time, or a duration such as 2h or 30d")
+}
+
+pub(super) fn run(
+    command: &LimitsCommand,
+    node: &NodeArgs,
+    client: &AdminClient<'_>,
+) -> Result<String, CommandError> {
+    let changed = match command {
+        LimitsCommand::List { team, search } => {
+            return node.format(
+                list(
+                    client,
+                    "/api/limits",
+                    &[("team", team), ("search", search)],
+                    usize::MAX,
+                )?,
+                as_table,
+            );
+        }
+        LimitsCommand::Raise { id, amount, until } => {
+            let mut body = limit_override(id, amount);
+            match until {
+                Some(until) => body["until"] = json!(until),
+                None => body["periods"] = json!(1),
+            }
+            client.send(
+                Method::PUT,
+                &format!("/api/limit-overrides/{}", percent_encoded(id)),
+                Some(&body),
+            )?
+        }
+        LimitsCommand::Reset { id } => client.send(
+            Method::POST,
+            "/api/limits/reset",
+            Some(&json!({"limit": id})),
+        )?,
+    };
+    node.format(changed, |it: Changed| {
+        as_table(it.standing)
+            + &it
+                .until
+                .map(|end| format!("The configured amount returns at {end}.\n"))
+                .unwrap_or_default()
+    })
+}
+
+fn as_table(limits: Vec<LimitStanding>) -> String {
+    let rows = limits.into_iter().map(|it| {
+        [
+            it.id.clone(),
+            display::used(&it),
+            format!("{} %", display::percent_used(&it)),
+            display::runs_out(&it, SystemClock.now())
+                .map(Timestamp::to_date)
+                .unwrap_or_default(),
+            display::time(it.resets_at().unwrap_or_default()),
+        ]
+    });
+    table(["ID", "USED", "PART", "RUNS OUT", "RESETS (UTC)"], rows)
+}

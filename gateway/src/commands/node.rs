@@ -1,0 +1,127 @@
+//! What the commands that call a node have in common: its address, pages, and tables.
+
+use gateway_admin::client::{AdminClient, AdminClientError, url};
+use gateway_config::Environment;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+use super::CommandError;
+
+const PAGE_MAX: usize = 1_000;
+
+/// The node to call, and the output format.
+#[derive(Debug, clap::Args)]
+pub struct NodeArgs {
+    /// Address of the node's admin port; also from TYR_ADMIN_URL or `tyr login`.
+    #[arg(long, global = true, default_value_t = default_url())]
+    pub(super) admin: String,
+    /// Print JSON.
+    #[arg(long, global = true)]
+    pub(super) json: bool,
+}
+
+/// The address of `tyr login` applies only together with its session, so that no admin token goes there.
+pub(super) fn default_url() -> String {
+    let variable = |name: &str| Environment::of_process().secret(name).ok();
+    let remembered =
+        || super::login::admin_url().filter(|_| variable("env.TYR_ADMIN_TOKEN").is_none());
+    variable("env.TYR_ADMIN_URL")
+        .or_else(remembered)
+        .unwrap_or_else(|| "http://127.0.0.1:9090".to_owned())
+}
+
+impl NodeArgs {
+    /// Returns a response as JSON, or as the text that `for_people` makes of it.
+    pub(super) fn format<T: DeserializeOwned>(
+        &self,
+        response: Value,
+        for_people: impl FnOnce(T) -> String,
+    ) -> Result<String, CommandError> {
+        match self.json {
+            true => Ok(format!("{response:#}\n")),
+            false => Ok(for_people(
+                serde_json::from_value(response).map_err(AdminClientError::Unreadable)?,
+            )),
+        }
+    }
+}
+
+/// Returns `path` with the parameters that are set.
+pub(super) fn query(path: &str, parameters: &[(&str, &Option<String>)]) -> String {
+    url(
+        path,
+        parameters
+            .iter()
+            .filter_map(|(name, value)| Some((*name, value.as_deref()?))),
+    )
+}
+
+/// Returns the first `most` entries of a list, from as many pages as that takes.
+pub(super) fn list(
+    client: &AdminClient<'_>,
+    path: &str,
+    parameters: &[(&str, &Option<String>)],
+    most: usize,
+) -> Result<Value, CommandError> {
+    let (mut entries, mut after) = (Vec::new(), None);
+    while entries.len() < most {
+        let limit = Some(PAGE_MAX.min(most - entries.len()).to_string());
+        let mut page: Value = client.get(&query(
+            path,
+            &[parameters, &[("limit", &limit), ("after", &after)]].concat(),
+        ))?;
+        entries.extend(
+            page["data"]
+                .as_array_mut()
+                .into_iter()
+                .flat_map(std::mem::take),
+        );
+        after = page["next"].as_str().map(str::to_owned);
+        if after.is_none() {
+            break;
+        }
+    }
+    Ok(entries.into())
+}
+
+pub(super) fn table<const N: usize>(
+    heads: [&str; N],
+    rows: impl IntoIterator<Item = [String; N]>,
+) -> String {
+    let rows = rows.into_iter().map(|row| {
+        row.map(|cell| {
+            if cell.is_empty() {
+                "-".to_owned()
+            } else {
+                printable(&cell)
+            }
+        })
+    });
+    align(&Vec::from_iter(
+        [heads.map(str::to_owned)].into_iter().chain(rows),
+    ))
+    .join("\n")
+        + "\n"
+}
+
+/// Clients choose names of models and users, which must not control the operator's terminal.
+pub(super) fn printable(text: &str) -> String {
+    text.replace(char::is_control, "\u{fffd}")
+}
+
+/// Returns lines with columns as wide as their widest cell.
+pub(super) fn align<const N: usize>(rows: &[[String; N]]) -> Vec<String> {
+    let mut widths = [0; N];
+    for row in rows {
+        for (width, cell) in widths.iter_mut().zip(row) {
+            *width = cell.chars().count().max(*width);
+        }
+    }
+    let line = |row: &[String; N]| {
+        let cells = widths.iter().zip(row);
+        let cells = cells.map(|(width, cell)| format!("{cell:<width$}"));
+        let line = cells.collect::<Vec<_>>().join("  ");
+        line.trim_end().to_owned()
+    };
+    rows.iter().map(line).collect()
+}

@@ -1,0 +1,243 @@
+//! `tyr usage` and `tyr requests`.
+
+use cluster::UsageRecord;
+use gateway_admin::client::AdminClient;
+use gateway_admin::display::{self, count, duration, money};
+use gateway_admin::{Report, ReportTotals};
+
+use super::node::{NodeArgs, list, query, table};
+use super::{CommandError, print_error};
+
+#[derive(Debug, clap::Args)]
+struct Filters {
+    /// A day, a time, or a duration before now such as 7d.
+    #[arg(long, visible_alias = "since")]
+    from: Option<String>,
+    /// The same for the end, which is exclusive.
+    #[arg(long)]
+    to: Option<String>,
+    /// Only this virtual key.
+    #[arg(long)]
+    key: Option<String>,
+    /// Only this team.
+    #[arg(long)]
+    team: Option<String>,
+    /// Only this end user.
+    #[arg(long)]
+    user: Option<String>,
+    /// Only this model.
+    #[arg(long)]
+    model: Option<String>,
+}
+
+impl Filters {
+    fn with<'a>(
+        &'a self,
+        more: &[(&'a str, &'a Option<String>)],
+    ) -> Vec<(&'a str, &'a Option<String>)> {
+        [
+            &[
+                ("from", &self.from),
+                ("to", &self.to),
+                ("key", &self.key),
+                ("team", &self.team),
+                ("user", &self.user),
+                ("model", &self.model),
+            ],
+            more,
+        ]
+        .concat()
+    }
+}
+
+#[derive(Debug, clap::Args)]
+pub struct UsageArgs {
+    /// Some of key, team, customer, user, model, provider and tag:NAME, with commas.
+    #[arg(long, default_value = "team")]
+    by: Option<String>,
+    /// One row for each period, such as 1d, 1w or 1M.
+    #[arg(long)]
+    every: Option<String>,
+    /// The IANA time zone in which days begin.
+    #[arg(long)]
+    timezone: Option<String>,
+    #[command(flatten)]
+    filters: Filters,
+    /// Print CSV.
+    #[arg(long, conflicts_with = "json")]
+    csv: bool,
+}
+
+#[derive(Debug, clap::Args)]
+pub struct RequestsArgs {
+    /// Show one request with its attempts, by the id of Tyr, the client or the provider.
+    id: Option<String>,
+    /// Only requests that ended like this.
+    #[arg(long, ignore_case = true, value_parser = ["succeeded", "failed", "refused", "cancelled"])]
+    outcome: Option<String>,
+    /// Only requests that took at least so many milliseconds.
+    #[arg(long, value_name = "MS")]
+    slower_than: Option<String>,
+    #[command(flatten)]
+    filters: Filters,
+    /// The number of requests.
+    #[arg(long, default_value_t = 20)]
+    limit: usize,
+}
+
+pub(super) fn usage(
+    arguments: &UsageArgs,
+    node: &NodeArgs,
+    client: &AdminClient<'_>,
+) -> Result<String, CommandError> {
+    let UsageArgs {
+        by,
+        every,
+        timezone,
+        filters,
+        csv,
+    } = arguments;
+    let path = query(
+        "/api/usage/summary",
+        &filters.with(&[("group_by", by), ("every", every), ("timezone", timezone)]),
+    );
+    node.format(client.get(&path)?, |report: Report| {
+        if report.has_more {
+            print_error("tyr: there are more rows than these; the total includes all");
+        }
+        if *csv {
+            return String::from_utf8_lossy(&report.to_csv().unwrap_or_default()).into_owned();
+        }
+        let row = |from: &str, name: String, it: &ReportTotals| {
+            [
+                display::time(from),
+                name,
+                count(it.requests),
+                count(it.failed),
+                count(it.input_tokens + it.cache_read_tokens + it.cache_write_tokens),
+                count(it.output_tokens),
+                money(it.cost_nano_usd),
+            ]
+        };
+        let rows = report.data.iter().map(|it| {
+            let names = report.group_by.iter().map(|group| {
+                it.group
+                    .get(group)
+                    .and_then(Option::as_deref)
+                    .unwrap_or("-")
+            });
+            row(&it.from, Vec::from_iter(names).join(", "), &it.totals)
+        });
+        let heads = [
+            "FROM",
+            &report.group_by.join(", ").to_uppercase(),
+            "REQUESTS",
+            "FAILED",
+            "INPUT",
+            "OUTPUT",
+            "COST",
+        ];
+        table(
+            heads,
+            rows.chain([row(&report.from, "TOTAL".to_owned(), &report.total)]),
+        )
+    })
+}
+
+pub(super) fn requests(
+    arguments: &RequestsArgs,
+    node: &NodeArgs,
+    client: &AdminClient<'_>,
+) -> Result<String, CommandError> {
+    let RequestsArgs {
+        id,
+        outcome,
+        slower_than,
+        filters,
+        limit,
+    } = arguments;
+    let parameters = filters.with(&[
+        ("id", id),
+        ("outcome", outcome),
+        ("min_duration_ms", slower_than),
+    ]);
+    let found = list(
+        client,
+        "/api/requests",
+        &parameters,
+        if id.is_some() { 1 } else { *limit },
+    )?;
+    if id.is_some() && found[0].is_null() {
+        return Err(CommandError::CheckFailed(
+            "no request has this id".to_owned(),
+        ));
+    }
+    node.format(found, |records: Vec<UsageRecord>| {
+        let rows = records.iter().map(|it| {
+            [
+                display::time(&it.started_at.to_rfc3339()),
+                it.request_id.clone(),
+                it.key.clone(),
+                it.model_requested.clone(),
+                duration(it.duration_ms),
+                money(it.cost.0),
+                display::outcome(it.end).to_owned(),
+                display::cause(it),
+            ]
+        });
+        table(
+            [
+                "BEGAN (UTC)",
+                "ID",
+                "KEY",
+                "MODEL",
+                "TIME",
+                "COST",
+                "OUTCOME",
+                "CAUSE",
+            ],
+            rows,
+        ) + &records
+            .first()
+            .filter(|_| id.is_some())
+            .map(details)
+            .unwrap_or_default()
+    })
+}
+
+fn details(record: &UsageRecord) -> String {
+    let details = record.details.clone().unwrap_or_default();
+    let facts = [
+        details.node,
+        record.provider.clone(),
+        record.first_byte_ms.map(duration),
+        details.limit.map(|it| it.id),
+        record.upstream_request_id.clone(),
+    ];
+    let facts = table(
+        [
+            "NODE",
+            "PROVIDER",
+            "FIRST BYTE",
+            "REFUSED BY",
+            "PROVIDER'S ID",
+        ],
+        [facts.map(Option::unwrap_or_default)],
+    );
+    if details.attempts.is_empty() {
+        return format!("\n{facts}");
+    }
+    let attempts = details.attempts.into_iter().map(|it| {
+        [
+            format!("{}/{}", it.provider, it.model),
+            it.began_ms.map(duration).unwrap_or_default(),
+            duration(it.duration_ms),
+            display::attempt_outcome(&it).to_owned(),
+            it.error.unwrap_or_default(),
+        ]
+    });
+    format!(
+        "\n{facts}\n{}",
+        table(["ATTEMPT", "AT", "TIME", "OUTCOME", "ERROR"], attempts)
+    )
+}

@@ -1,0 +1,156 @@
+//! `tyr plan` against a running node.
+
+use std::fs;
+
+use serde_json::{Value, json};
+
+use crate::harness::api::{Store, chat};
+use crate::harness::command::{Finished, assert_contains};
+use crate::harness::conf::{KEY, OPENAI_SECRET, OTHER_KEY, key};
+use crate::harness::{Ask, Conf, Mock, Node, eventually};
+
+fn conf(mock: &Mock) -> Conf {
+    let teams =
+        "  - {name: search, budgets: [{limit_usd: 100, every: never}]}\n  - {name: spare}\n";
+    Conf {
+        teams: teams.to_owned(),
+        ..Conf::for_upstream(mock.address).limited("team: search")
+    }
+}
+
+/// Plans the node's own file after these replacements.
+fn plan(node: &Node, edits: &[(&str, &str)], flags: &str) -> Finished {
+    let mut text = fs::read_to_string(node.conf_path()).unwrap();
+    for (old, new) in edits {
+        assert_contains(&text, &[old]);
+        text = text.replace(old, new);
+    }
+    fs::write(node.folder().join("proposed.yaml"), text).unwrap();
+    node.command(format!("plan --conf proposed.yaml {flags}").trim())
+}
+
+#[test]
+fn the_exit_code_tells_no_change_from_a_change_and_an_invalid_file() {
+    let node = Node::start(&conf(&Mock::start()));
+    node.made_key(&json!({"name": "stored", "team": "spare"}));
+    let before = node.shown("/api/config");
+    for (edit, code, text) in [
+        (("\n", " # a comment\r\n"), 0, "No changes"),
+        (("limit_usd: 100", "limit_usd: 250"), 2, "250"),
+        (("/tyr.db", "/other.db"), 2, "Needs a restart"),
+        ((OPENAI_SECRET, "upstream-secret-that-is-new"), 2, "***"),
+        (
+            (OPENAI_SECRET, "env.NOT_SET_ANYWHERE"),
+            2,
+            "NOT_SET_ANYWHERE",
+        ),
+        (("budgets:", "budget:"), 1, "did you mean `budgets`"),
+        (("  - {name: spare}\n", ""), 1, "stored"),
+    ] {
+        let planned = plan(&node, &[edit], "");
+        assert_eq!(planned.code, code, "{edit:?}: {planned:?}");
+        assert_contains(&planned.stdout, &[text]);
+        assert!(!planned.stdout.contains("upstream-secret"), "{planned:?}");
+    }
+    for flags in ["--replay soon", "--unknown"] {
+        assert_eq!(plan(&node, &[], flags).code, 1, "{flags}");
+    }
+    assert_eq!(node.shown("/api/config"), before);
+}
+
+#[test]
+fn a_proposed_file_cannot_show_the_files_and_variables_of_the_node() {
+    let node = Node::start_with(
+        &conf(&Mock::start()),
+        vec![("PRIVATE", "not-for-reviewers".to_owned())],
+    );
+    let file = node.folder().join("private");
+    fs::write(&file, "not-for-reviewers").unwrap();
+    for reference in ["env.PRIVATE".to_owned(), format!("file.{}", file.display())] {
+        let planned = plan(
+            &node,
+            &[("base_url: ", &format!("base_url: {reference} # "))],
+            "--json",
+        );
+        assert_contains(&planned.stdout, &[&reference]);
+        assert!(
+            !format!("{planned:?}").contains("not-for-reviewers"),
+            "{planned:?}"
+        );
+    }
+}
+
+#[test]
+fn an_applied_file_has_the_planned_difference_in_the_audit_log() {
+    let node = Node::start(&conf(&Mock::start()));
+    let edits = [
+        ("limit_usd: 100", "limit_usd: 250"),
+        (KEY, "sk-tyr-a-new-value-0001"),
+    ];
+    let planned: Value = plan(&node, &edits, "--json").stdout.parse().unwrap();
+    fs::rename(node.folder().join("proposed.yaml"), node.conf_path()).unwrap();
+    let audit = eventually("the reload is audited", || {
+        Some(node.shown("/api/audit")).filter(|it| it.to_string().contains("limit_usd"))
+    });
+    let row = audit["data"].as_array().unwrap().last().unwrap();
+    let changes = planned["plan"]["changes"].as_array().unwrap();
+    assert_eq!(changes.len(), 2, "{planned}");
+    for (change, side) in changes
+        .iter()
+        .flat_map(|it| [(it, "before"), (it, "after")])
+    {
+        assert_eq!(
+            row[side][change["path"].as_str().unwrap()],
+            change[side],
+            "{row}"
+        );
+    }
+    assert!(!audit.to_string().contains("sk-tyr"), "{audit}");
+}
+
+#[test]
+fn a_replay_says_who_is_refused_and_what_it_costs() {
+    let mock = Mock::with(&["--directives", "input=1000000 output=0"]);
+    for store in [Store::Sqlite, Store::Postgres] {
+        let node = Node::start(&store.under(conf(&mock)));
+        for (key, model, count) in [(KEY, "gpt-4o-mini", 10), (OTHER_KEY, "claude-haiku-4-5", 2)] {
+            for _ in 0..count {
+                assert_eq!(
+                    node.ask(&Ask::post("/v1/chat/completions", &chat(model, 5)).bearer(key))
+                        .status(),
+                    200
+                );
+            }
+        }
+        eventually("all are stored", || {
+            node.shown("/api/usage")["data"].get(11).cloned()
+        });
+        let limits = node.limits_at_rest();
+
+        let other = key("other", OTHER_KEY, "");
+        let edits = [
+            ("limit_usd: 100", "limit_usd: 1"),
+            (&*other, &*other.replace(", {name: anthropic}", "")),
+        ];
+        // Six requests of $0.15 fit into one dollar.
+        let expected = [
+            "### Replay of 12 requests",
+            "$3.50 -> $0.90 (-74.3 %)",
+            "team search: 4 requests refused",
+            "1 key would lose a model",
+            "other: claude-haiku-4-5",
+            "cannot tell",
+        ];
+        assert_contains(
+            &plan(&node, &edits, "--replay 7d --format markdown").stdout,
+            &expected,
+        );
+
+        let rule = "routing_rules: [{name: cheap, when: 'true', targets: [{provider: openai, model: gpt-4o-mini}]}]\nteams:";
+        assert_contains(
+            &plan(&node, &[("teams:", rule)], "--replay 1h").stdout,
+            &["$3.50 -> $1.80", "another model: 2"],
+        );
+        assert_eq!(node.limits(), limits, "a replay counts nothing");
+    }
+}
