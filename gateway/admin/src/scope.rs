@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use cluster::UsageGroup;
 use gateway_config::live::LiveConfig;
 use gateway_config::permissions::{AdminOperation, AdminResource};
+use gateway_config::sso::personal_key;
 use policy::{CounterId, ScopeKind, Snapshot, VirtualKey};
 use serde_json::Value;
 
@@ -146,11 +147,18 @@ impl AccessScope {
         let owns = |teams: &Option<&[String]>| {
             teams.is_some_and(|all| all.iter().all(|it| self.teams.contains(it)))
         };
+        let is_new_personal_key = |name: &str| {
+            personal_key::person_of(name).is_some() && live.policy.seen_key(name).is_none()
+        };
         let problem = match kind {
             _ if self.is_all => return Ok(()),
             // The error for a value that is taken would name the other key.
             EntityKind::VirtualKey if sets_value(body) => {
                 "Tyr generates the values of a team's keys"
+            }
+            // Revoking such a key would end the sessions of that person, in whichever team.
+            EntityKind::VirtualKey if body["name"].as_str().is_some_and(is_new_personal_key) => {
+                "only `tyr login` creates keys with such a name"
             }
             EntityKind::VirtualKey => match (body["team"].as_str(), body["customer"].as_str()) {
                 (team, customer)

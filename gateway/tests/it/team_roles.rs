@@ -243,6 +243,11 @@ fn a_lead_stays_within_the_limits_models_and_prompts_of_the_team() {
             "virtual-keys",
             json!({"name": "copy", "team": "web", "value": company.foreign_key}),
         ),
+        (
+            "POST",
+            "virtual-keys",
+            key("ann@example.com laptop-0123abcd", "web"),
+        ),
         ("PUT", "virtual-keys/web", key("web", FOREIGN)),
         ("PUT", "virtual-keys/payroll", key(FOREIGN, "web")),
         ("POST", "prompts", prompt(FOREIGN, 2, "web")),
