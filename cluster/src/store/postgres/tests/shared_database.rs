@@ -55,10 +55,12 @@ fn every_name_of_the_migrations_is_known() {
     let database = server.database();
     PostgresStore::open(&config(server, &database)).unwrap();
     // Postgres chooses free names for sequences and for the indexes of constraints. The table of
-    // versions and the indexes of usage records may exist before their migration.
+    // versions and these indexes of usage records may exist before their migration.
     let names = "SELECT relname FROM pg_class WHERE relnamespace = 'public'::regnamespace
         AND relkind <> 'S' AND oid NOT IN (SELECT conindid FROM pg_constraint)
-        AND relname <> 'tyr_schema' AND relname NOT LIKE 'usage_record_%'";
+        AND relname NOT IN ('tyr_schema', 'usage_record_by_start', 'usage_record_by_key',
+            'usage_record_by_team', 'usage_record_by_user', 'usage_record_unsuccessful',
+            'usage_record_by_client_id')";
     for name in server.admin(&database, names).lines() {
         assert!(names_after(0).contains(&name), "{name}");
     }
