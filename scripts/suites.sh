@@ -2,7 +2,7 @@
 # Runs test suites side by side. `scripts/test` and `scripts/test-system` source it.
 
 # Python, Node.js and npm at pinned versions, and servers that Debian keeps off the PATH of users.
-export PATH="$PWD/.cache/venv/bin:$PATH:/usr/sbin:/sbin:$PWD/.cache/tools/bin"
+export PATH="$PWD/.cache/venv/bin:$PATH:/usr/sbin:/sbin:$PWD/.cache/tools/bin:$PWD/.cache/ollama/bin"
 
 results=$(mktemp -d)
 trap 'rm -r "$results"' EXIT

@@ -161,6 +161,11 @@ pub enum StartError {
     /// The store is a SQLite file, which nodes cannot share.
     #[error("a cluster needs `store.type: postgres`: all nodes must share one database")]
     ClusterNeedsPostgres,
+    /// A site replaces the entities in its store with those of its hub.
+    #[error(
+        "the store has entities of the admin API, which a site would delete: give the site a new `store.path`"
+    )]
+    SiteNeedsEmptyStore,
     /// The operating system refused to start a thread.
     #[error("cannot start thread {name}: {source}")]
     Thread {

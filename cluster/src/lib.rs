@@ -14,6 +14,7 @@
 //! - `tyr-cluster-store`, only in a cluster, executes the store requests of `tyr-cluster`.
 //! - `tyr-leases`, only in a cluster, does the same for the leases of strict limits, which requests
 //!   may wait for.
+//! - `tyr-hub`, only in a cluster, serves edge sites. `tyr-site` is its counterpart at a site.
 //! - `tyr-postgres`, only with Postgres, serves the connections to the database.
 //!
 //! Any number of nodes share one Postgres database. A node that has run before can start without
@@ -42,6 +43,7 @@ mod entity_log;
 mod error;
 mod frame;
 mod handover_log;
+pub mod hub;
 mod journal;
 mod log_throttle;
 mod node;
@@ -50,6 +52,7 @@ mod record;
 mod refusal_log;
 mod retention;
 mod root_certificates;
+pub mod site;
 mod status;
 mod store;
 mod stored_objects;
@@ -58,6 +61,7 @@ mod testing;
 mod tls_advice;
 mod transport;
 mod usage_log;
+mod worker;
 mod yielding;
 
 pub use archive::Archive;
@@ -107,3 +111,4 @@ pub use tls_advice::with_tls_advice;
 pub use transport::keys::{KeyError, MOST_SECRETS, SHORTEST_SECRET};
 pub use transport::tls::TlsError;
 pub use usage_log::{DailyTokens, DailyUsage, TokenCounts, UsageLog};
+pub use worker::Worker;

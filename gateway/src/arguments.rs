@@ -30,7 +30,7 @@ pub(crate) enum Command {
     /// Run a broker, which connects the nodes of `cluster.type: broker`.
     Broker(ConfArgs),
     /// Write a first configuration for the providers whose keys are in the
-    /// environment.
+    /// environment, and for model servers on this machine.
     Init {
         /// The new file.
         #[arg(long, default_value = "tyr.yaml")]

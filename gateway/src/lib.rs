@@ -6,5 +6,6 @@ pub mod alerts;
 pub mod commands;
 pub mod config_watcher;
 pub mod hot_upgrade;
+mod model_discovery;
 pub mod shutdown;
 pub mod startup;

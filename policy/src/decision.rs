@@ -225,13 +225,21 @@ impl Rejection {
             )?,
             NodeRefusal::LeasedElsewhere => write!(
                 f,
-                "the rest of the strict {noun} is leased to a node that does not respond; retry on \
-                 another node"
+                "the rest of the strict {noun} is leased to a node that does not respond, or to an edge \
+                 site; retry on another node"
             )?,
+            NodeRefusal::SiteOffline => {
+                return write!(
+                    f,
+                    "this site cannot reach its hub, and has {} left to spend offline; this request needs {}",
+                    self.plain(self.remaining),
+                    self.plain(self.requested)
+                );
+            }
             NodeRefusal::Stranded => write!(
                 f,
-                "the rest of the strict {noun} is blocked, because a node may have used it \
-                 before it failed; an operator can release it with `tyr cluster forget`"
+                "the rest of the strict {noun} is blocked, because a failed node or an offline \
+                 site may have used it; an operator can release it with `tyr cluster forget`"
             )?,
         }
         self.write_level(f)

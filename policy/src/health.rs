@@ -94,6 +94,8 @@ pub struct HealthEvaluator {
     pause: Duration,
     /// The part of its load that a recovering target gets.
     part: f64,
+    /// The time since that part has last grown.
+    unproven: Duration,
 }
 
 /// Weighted numbers of requests and of failures.
@@ -184,6 +186,11 @@ impl HealthEvaluator {
         thousandths((part * (1.0 - least).powi(3) * speed).max(LEAST_PART))
     }
 
+    /// Ends the pause of a failed target at this time at the latest.
+    pub fn resume_by(&mut self, latest: Duration) {
+        self.resumes_at = self.resumes_at.min(latest);
+    }
+
     fn add(&mut self, sample: HealthSample, passed: Duration) {
         self.recent.add(sample, passed);
         self.last_requests.add(sample, Duration::ZERO);
@@ -211,9 +218,12 @@ impl HealthEvaluator {
     }
 
     fn recover(&mut self, sample: HealthSample, passed: Duration) -> HealthState {
+        self.unproven += passed;
         if sample.succeeded > 0 {
             // After a long wait for a request, one success is no proof.
-            let passed = passed.min(Duration::from_secs(1)).as_secs_f64();
+            let passed = std::mem::take(&mut self.unproven)
+                .min(Duration::from_secs(1))
+                .as_secs_f64();
             self.part *= GROWTH_PER_SECOND.powf(passed);
         }
         match self.part >= 1.0 {

@@ -72,7 +72,7 @@ pub use retry::{
     FailedAttempt, Fault, RetryAction, RetryPolicy, RetryRule, RetryRuleError, StatusRange,
 };
 pub use route::{
-    Choice, EndpointCandidate, Nearness, RouteDecision, RouteExplanation, RouteRefusal,
+    Affinity, Choice, EndpointCandidate, Nearness, RouteDecision, RouteExplanation, RouteRefusal,
     RouteRequest, RuleOutcome, RuleStep, SkipReason, SkippedChoice, VisibleModel, credential,
     endpoint, explain_route, route, visible_models,
 };

@@ -73,6 +73,8 @@ pub struct Model {
     pub price: Price,
     /// The longest prompt, in tokens.
     pub max_input_tokens: Option<u64>,
+    /// True if a prompt that is estimated to be longer goes to another choice.
+    pub checks_prompt_length: bool,
     /// The longest answer, in tokens.
     pub max_output_tokens: Option<u64>,
     /// True if that is the vendor's own maximum, from the price list.
@@ -106,6 +108,7 @@ impl Model {
             provider,
             price,
             max_input_tokens: None,
+            checks_prompt_length: false,
             max_output_tokens: None,
             is_max_output_listed: false,
             capabilities: Capabilities::default(),

@@ -19,4 +19,6 @@ pub enum NodeRefusal {
     LeasedElsewhere,
     /// The rest of a strict limit is in the leases of failed nodes, which may have used it.
     Stranded,
+    /// This node is an edge site that cannot reach its hub, and has used what it leased.
+    SiteOffline,
 }

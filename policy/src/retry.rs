@@ -279,8 +279,14 @@ impl RetryPolicy {
     /// Returns what follows a failed attempt.
     #[must_use]
     pub fn action(&self, failed: &FailedAttempt<'_>) -> RetryAction {
-        let rule = self.rules.iter().find(|rule| rule.matches(failed));
-        rule.map_or_else(|| self.default_action(failed.fault), |rule| rule.action)
+        self.action_of_rule(failed)
+            .unwrap_or_else(|| self.default_action(failed.fault))
+    }
+
+    /// Returns the action of the first rule that matches.
+    #[must_use]
+    pub fn action_of_rule(&self, failed: &FailedAttempt<'_>) -> Option<RetryAction> {
+        Some(self.rules.iter().find(|rule| rule.matches(failed))?.action)
     }
 
     /// The rules of the operator.

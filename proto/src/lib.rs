@@ -27,4 +27,16 @@ pub mod broker {
     include!("gen/tyr.broker.v1.rs");
 }
 
+/// Messages and service between an edge site and its hub.
+#[allow(
+    missing_debug_implementations,
+    unreachable_pub,
+    clippy::all,
+    clippy::too_many_lines,
+    reason = "generated"
+)]
+pub mod site {
+    include!("gen/tyr.site.v1.rs");
+}
+
 pub use prost::Message;

@@ -4,9 +4,10 @@ use std::fs;
 use std::path::Path;
 
 /// Each file, and the generated one in `src/gen`.
-const FILES: [[&str; 2]; 2] = [
+const FILES: [[&str; 2]; 3] = [
     ["cluster/v1/cluster.proto", "tyr.cluster.v1.rs"],
     ["broker/v1/broker.proto", "tyr.broker.v1.rs"],
+    ["site/v1/site.proto", "tyr.site.v1.rs"],
 ];
 
 /// `UPDATE_EXPECT=1` writes the files anew.

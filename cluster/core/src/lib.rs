@@ -33,6 +33,7 @@ pub mod reachability;
 mod replication;
 #[cfg(test)]
 mod simulation;
+pub mod site;
 #[cfg(test)]
 mod testing;
 mod time;

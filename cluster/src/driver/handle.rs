@@ -251,7 +251,7 @@ impl ClusterHandle {
         self.send(DriverRequest::Call(function));
     }
 
-    fn send_command(&self, command: Command) {
+    pub(crate) fn send_command(&self, command: Command) {
         self.send(DriverRequest::Command(command));
     }
 

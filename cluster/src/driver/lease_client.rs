@@ -16,17 +16,17 @@ use crate::store::Store;
 const GRACE: Duration = Duration::from_millis(100);
 
 /// Takes the result of a wait.
-pub(super) type Waker = oneshot::Sender<Result<(), LeaseDenial>>;
+pub(crate) type Waker = oneshot::Sender<Result<(), LeaseDenial>>;
 
 /// A handle to the leases of this process. Clones refer to the same ones.
 #[derive(Clone, Debug)]
 pub struct LeaseClient {
-    pub(super) inputs: mpsc::Sender<(LeaseInput, Option<Waker>)>,
-    pub(super) last_id: Arc<AtomicU64>,
-    pub(super) timeout: Duration,
+    pub(crate) inputs: mpsc::Sender<(LeaseInput, Option<Waker>)>,
+    pub(crate) last_id: Arc<AtomicU64>,
+    pub(crate) timeout: Duration,
     /// Weak, because the store keeps a handle to the cluster for its notifications.
-    pub(super) store: Weak<dyn Store>,
-    pub(super) clock: Arc<dyn Clock>,
+    pub(crate) store: Weak<dyn Store>,
+    pub(crate) clock: Arc<dyn Clock>,
 }
 
 /// Keeps other nodes from recalling the leases of a request. Drop it right after the next admission.

@@ -33,6 +33,7 @@ pub(crate) use self::event_queue::ClusterEventQueue;
 pub use self::event_queue::{ClusterEventReceiver, RecvError};
 pub use self::handle::ClusterHandle;
 pub(crate) use self::handle::{DriverRequest, ViewPublisher};
+pub(crate) use self::lease_client::Waker;
 pub use self::lease_client::{LeaseClient, LeaseTicket};
 pub(crate) use self::lease_driver::LeaseDriver;
 pub(crate) use self::mesh::{Mesh, MeshParts, keys_of};

@@ -65,7 +65,7 @@ pub struct Node {
     cells: Vec<Cell>,
     predecessor: Option<Predecessor>,
     status: Arc<NodeStatus>,
-    store: Arc<dyn Store>,
+    pub(crate) store: Arc<dyn Store>,
     entities: EntityLog,
     recovery: Arc<StoreRecovery>,
     retention: Arc<OnceLock<Retention>>,
@@ -183,8 +183,6 @@ fn follow_known_runs(data_dir: &mut DataDir, store: &dyn Store) -> Result<(), St
     let newest = rows.iter().map(|row| row.origin.boot).max();
     newest.map_or(Ok(()), |boot| data_dir.start_after(boot))
 }
-
-impl StoreConfig {}
 
 impl Node {
     /// Returns the settled cells at the start, without expired ones: those of the store or, if it

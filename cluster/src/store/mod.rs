@@ -18,6 +18,7 @@ mod postgres;
 mod reconciliation;
 pub(crate) mod refusals;
 pub(crate) mod search;
+pub(crate) mod site;
 mod sqlite;
 mod statement;
 mod summary;
@@ -177,6 +178,11 @@ pub(crate) trait Store: ClusterStore + Send + Sync + Debug {
 
     /// Returns the database; `None` for a store in memory.
     fn sql(&self) -> Option<&dyn SqlStore> {
+        None
+    }
+
+    /// Returns the store of a cluster; `None` for any other.
+    fn postgres(&self) -> Option<&PostgresStore> {
         None
     }
 

@@ -20,20 +20,15 @@ use proto::broker::broker_client::BrokerClient;
 use proto::broker::chunk::Body as ChunkBody;
 use proto::broker::from_node::Body as FromNodeBody;
 use proto::broker::to_node::Body as ToNodeBody;
-use rustls::pki_types::ServerName;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
-use tokio::net::TcpStream;
 use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
-use tokio_rustls::TlsConnector;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status, Streaming};
 
-use super::network::{Connection, Found, SingleUseConnector};
-use crate::OutboundProxy;
-use crate::root_certificates::{RootCertificatesError, root_certificates};
+use super::network::{Connection, Found};
 
 /// Largest message in bytes.
 pub(crate) const MESSAGE_BYTES: usize = 64 << 10;
@@ -106,10 +101,6 @@ struct AttachedBroker {
 enum AttachError {
     #[error("cannot connect: {0}")]
     Connect(#[from] io::Error),
-    #[error("the CA certificates are invalid: {0}")]
-    Roots(#[from] RootCertificatesError),
-    #[error("TLS: {0}")]
-    Tls(#[from] rustls::Error),
     #[error("no broker responds there: {0}")]
     Transport(#[from] tonic::transport::Error),
     #[error("{}", .0.message())]
@@ -248,40 +239,13 @@ impl BrokerNetwork {
         let access = &self.shared.access;
         let scheme = if access.tls { "https" } else { "http" };
         let endpoint = Endpoint::from_shared(format!("{scheme}://{address}"))?;
-        let stream = match OutboundProxy::default_for(endpoint.uri()) {
-            None => connect(address).await?,
-            Some(proxy) => {
-                let mut stream = connect(&proxy.address()).await?;
-                proxy.tunnel(&mut stream, address).await?;
-                stream
-            }
-        };
-        stream.set_nodelay(true)?;
-        let connector = match access.tls {
-            false => SingleUseConnector::new(stream),
-            true => {
-                let provider = Arc::new(rustls::crypto::ring::default_provider());
-                let mut config = rustls::ClientConfig::builder_with_provider(provider)
-                    .with_safe_default_protocol_versions()?
-                    .with_root_certificates(root_certificates(access.ca_pem.as_deref())?)
-                    .with_no_client_auth();
-                config.alpn_protocols = vec![b"h2".to_vec()];
-                let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-                let host = host
-                    .trim_start_matches('[')
-                    .trim_end_matches(']')
-                    .to_owned();
-                let name = ServerName::try_from(host).map_err(io::Error::other)?;
-                let connector = TlsConnector::from(Arc::new(config));
-                let stream = connector.connect(name, stream).await?;
-                SingleUseConnector::new(stream)
-            }
-        };
         let endpoint = endpoint
             .http2_keep_alive_interval(PING)
             .keep_alive_timeout(PING)
             .keep_alive_while_idle(true);
-        Ok(endpoint.connect_with_connector(connector).await?)
+        let stream =
+            super::outbound::connect(endpoint.uri(), access.ca_pem.as_deref(), DIAL).await?;
+        Ok(endpoint.connect_with_connector(stream).await?)
     }
 
     fn request<T>(&self, content: T) -> Request<T> {
@@ -473,23 +437,4 @@ async fn carry_both(
         let _ = write.shutdown().await;
     };
     tokio::join!(sending, receiving);
-}
-
-/// Connects to one of the addresses of a name. Each gets a part of the time, as the first may be silent.
-async fn connect(name: &str) -> io::Result<TcpStream> {
-    let addresses: Vec<_> = tokio::net::lookup_host(name).await?.collect();
-    let mut failure = io::ErrorKind::NotFound.into();
-    for address in &addresses {
-        match timeout(
-            DIAL.div_f64(addresses.len() as f64),
-            TcpStream::connect(address),
-        )
-        .await
-        {
-            Ok(Ok(stream)) => return Ok(stream),
-            Ok(Err(error)) => failure = error,
-            Err(elapsed) => failure = elapsed.into(),
-        }
-    }
-    Err(failure)
 }

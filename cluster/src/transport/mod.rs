@@ -25,6 +25,7 @@ pub(crate) mod connection_limiter;
 pub(crate) mod grpc;
 pub(crate) mod keys;
 pub(crate) mod network;
+pub(crate) mod outbound;
 pub(crate) mod seal;
 pub(crate) mod socket;
 pub(crate) mod tcp;

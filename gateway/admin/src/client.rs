@@ -203,6 +203,9 @@ impl<'a> AdminClient<'a> {
             let message = said.unwrap_or_else(|| "no error message; check --admin".to_owned());
             return Err(AdminClientError::Refused { status, message });
         }
+        if status == http::StatusCode::NO_CONTENT {
+            return Ok(Value::Null);
+        }
         response.map_err(AdminClientError::Unreadable)
     }
 

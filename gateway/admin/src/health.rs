@@ -90,6 +90,10 @@ pub(crate) async fn metrics(State(shared): State<AdminContext>) -> Response {
         Some(([it.provider, it.model], day))
     });
     metrics.prices().set_retirements(retirements);
+    metrics.sites().observe(
+        &shared.site_statuses(),
+        shared.site().map(|site| site.unsent_records()),
+    );
     let providers = provider_health::all(&live, now);
     metrics.observe_upstreams(
         provider_health::avoided(&providers),
@@ -147,6 +151,10 @@ impl AdminContext {
                 readiness.set_degraded(Degraded::Store, true);
             }
         }
+        readiness.set_degraded(
+            Degraded::Hub,
+            self.site().is_some_and(|site| !site.status().is_connected),
+        );
         let has_all_entities = self.state.live.load().has_all_entities();
         readiness.set_degraded(Degraded::Entities, !has_all_entities);
     }

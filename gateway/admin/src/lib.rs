@@ -65,7 +65,7 @@ use axum::routing::{get, post};
 pub use choices::KeyChoices;
 pub use cluster::{
     ClusterBackend, ClusterResponse, DegradedResponse, DiagnosisLine, Finding, ForgetResponse,
-    LimitRightsResponse, MemberResponse,
+    LimitRightsResponse, MemberResponse, SiteResponse,
 };
 pub use configuration::ReloadProblem;
 pub use entities::EntityBackend;
@@ -136,6 +136,8 @@ pub struct AdminState {
     pub local_signer: SessionSigner,
     /// True if the port needs HTTPS.
     pub has_tls: bool,
+    /// Knows the edge sites; `None` without a cluster.
+    pub hub: Option<Arc<::cluster::hub::Hub>>,
 }
 
 impl fmt::Debug for AdminState {

@@ -67,6 +67,10 @@ impl AdminContext {
                 "a stored entity does not fit this node's file; the log names it",
             ),
             (
+                Degraded::Hub,
+                "this site has no connection to its hub; the log has the cause",
+            ),
+            (
                 Degraded::ClusterStalled,
                 "the cluster thread does not respond: this view is out of date",
             ),

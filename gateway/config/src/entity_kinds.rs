@@ -153,6 +153,19 @@ macro_rules! entity_kinds {
                 effects: [],
                 example: r#"{"name": "new", "tools": ["files/read_file", "files/list_*"]}"#,
             }
+            /// Edge sites.
+            Site: file::Site, Sites "sites" Admin {
+                store: "site",
+                words: "site",
+                name: "name",
+                file: [sites],
+                resolves: Base,
+                effects: [],
+                example: r#"{
+                    "name": "new", "teams": ["search"], "providers": ["openai"],
+                    "offline_for": "7d", "offline_allowance_usd": "100"
+                }"#,
+            }
             /// Bearer tokens of the admin API.
             AdminToken: file::AdminTokenEntry, AdminTokens "admin-tokens" Admin {
                 store: "admin_token",

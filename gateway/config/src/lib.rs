@@ -45,9 +45,9 @@ pub use load::{Document, load, load_parts, parse_all, read_sources};
 pub use problem::Problem;
 pub use reference::{Environment, References, host_name, user_directory};
 pub use resolve::{
-    ClusterSettings, ClusterTlsFiles, DanglingReferences, PostgresSettings, ResolveContext,
-    Resolved, StartupConfig, StoreSettings, TlsFiles, broker, check, check_at, resolve,
-    store_and_keys,
+    ClusterSettings, ClusterTlsFiles, DanglingReferences, HubSettings, PostgresSettings,
+    ResolveContext, Resolved, StartupConfig, StoreSettings, TlsFiles, broker, check, check_at,
+    resolve, store_and_keys,
 };
 pub use schema::{schema, schema_text};
 pub use watch::{
@@ -55,10 +55,14 @@ pub use watch::{
     start,
 };
 
-/// Returns true if the file at `path` enables the cluster. An invalid file
-/// counts as disabled; `start` reports its problems.
-pub fn is_cluster_enabled(path: &std::path::Path) -> bool {
-    load(path).is_ok_and(|document| document.file.cluster.enabled)
+/// Returns the counters for the node of the file at `path`. Only a cluster and a site need to know
+/// which of them change. `start` reports the problems of an invalid file.
+pub fn counter_table(path: &std::path::Path) -> policy::CounterTable {
+    match load(path).map(|document| document.file) {
+        Ok(file) if file.cluster.enabled => policy::CounterTable::tracking(),
+        Ok(file) if file.site.is_some() => policy::CounterTable::for_site(),
+        _ => policy::CounterTable::new(),
+    }
 }
 
 /// The document with all defaults, secrets as `***` and references as written.

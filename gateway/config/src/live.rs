@@ -5,7 +5,7 @@
 //! request loads it once and keeps it until it ends, so a reload never changes a
 //! request in flight.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
@@ -51,12 +51,16 @@ pub struct LiveConfig {
     pub users: Arc<UserResolver>,
     /// The price list, for models whose price the configuration does not set.
     pub pricing: Pricing,
+    /// The models that the operator's own servers have reported.
+    pub discovered: Arc<DiscoveredModels>,
     /// The prompts that requests may use.
     pub prompts: Arc<PromptLibrary>,
     /// Who may use the admin API.
     pub admin: Arc<AdminAccess>,
     /// Webhooks that receive alerts.
     pub alerts: Arc<[AlertChannel]>,
+    /// The edge sites of the cluster. Each new base has a new `Arc`.
+    pub sites: Arc<cluster::hub::Sites>,
     /// The MCP servers, and selections of their tools.
     pub mcp: Arc<McpConfig>,
     /// What is removed from calls of their tools.
@@ -74,6 +78,9 @@ pub struct LiveConfig {
     /// in use here: they do not fit this node's file. `None` if all are in use.
     pub entity_conflict: Option<Arc<str>>,
 }
+
+/// By provider and model: the number of tokens at which the server cuts a prompt, if that is known.
+pub type DiscoveredModels = BTreeMap<Arc<str>, BTreeMap<String, Option<u64>>>;
 
 /// A model, its provider, and what it accepts there.
 #[derive(Clone, Copy, Debug)]

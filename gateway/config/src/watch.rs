@@ -166,21 +166,30 @@ impl Reloader {
     /// Activates another price list. If it changes a model in use, returns the new revision of
     /// the configuration. Blocks.
     pub(crate) fn use_prices(&self, list: Arc<PriceList>) -> Result<Option<u64>, Vec<Problem>> {
-        self.apply_prices(Some(list))
+        self.update_models(|live| live.pricing.list = list)
     }
 
     /// Like [`Reloader::use_prices`], for what has become due in the list in use.
     pub(crate) fn reapply_prices(&self) -> Result<Option<u64>, Vec<Problem>> {
-        self.apply_prices(None)
+        self.update_models(|_| {})
     }
 
-    fn apply_prices(&self, list: Option<Arc<PriceList>>) -> Result<Option<u64>, Vec<Problem>> {
+    /// Activates the models that servers have reported.
+    pub fn use_discovered(
+        &self,
+        models: crate::live::DiscoveredModels,
+    ) -> Result<Option<u64>, Vec<Problem>> {
+        self.update_models(|live| live.discovered = Arc::new(models))
+    }
+
+    fn update_models(
+        &self,
+        change: impl FnOnce(&mut LiveConfig),
+    ) -> Result<Option<u64>, Vec<Problem>> {
         let mut state = self.running.lock();
         let live = self.running.live.load_full();
         let mut with_list = LiveConfig::clone(&live);
-        if let Some(list) = list {
-            with_list.pricing.list = list;
-        }
+        change(&mut with_list);
         let (next, now) = {
             let into = self.running.resolve_with(&state, Some(&with_list));
             let (entries, ring) = (&with_list.entries, &state.ring);

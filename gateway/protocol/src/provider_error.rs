@@ -178,6 +178,18 @@ impl ProviderErrorBody {
         words.iter().any(|word| message.contains(word))
     }
 
+    /// Returns true if a model server refuses input that its model cannot read. llama.cpp and Ollama
+    /// report that with the status 500.
+    pub fn is_about_unsupported_input(&self) -> bool {
+        self.mentions(&[
+            "input is not supported",
+            "is too large to process",
+            "missing data required for image input",
+            "is not a multimodal model",
+            "does not support tools",
+        ])
+    }
+
     /// Returns true if the conversation is longer than the model's context window.
     pub fn is_about_context(&self) -> bool {
         self.names(&[

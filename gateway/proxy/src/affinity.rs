@@ -70,6 +70,18 @@ fn prompt_start(body: RawJson<'_>) -> Vec<&str> {
         .collect()
 }
 
+/// Returns true if the prompt has no earlier response.
+pub(crate) fn is_first_turn(body: &[u8], index: &JsonIndex) -> bool {
+    let lists = MESSAGES
+        .iter()
+        .filter_map(|name| index.root(body)?.field(name));
+    let mut messages = lists.flat_map(|it| it.items().take(FIRST_MAX));
+    messages.all(|it| {
+        it.field("role")
+            .is_some_and(|role| !matches!(role.get(), "\"assistant\"" | "\"model\""))
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -131,7 +131,7 @@ impl CallContext {
         let now = self.services.clock.now();
         CallContext {
             origin: Arc::new(Origin {
-                record_id: new_record_id(now),
+                record_id: new_record_id(&self.services, now),
                 ..Origin::clone(&self.origin)
             }),
             started: clock::monotonic(),

@@ -51,6 +51,7 @@ mod route_lookup;
 mod rule_input;
 mod service;
 mod services;
+mod site;
 mod subrequest;
 mod tokenizer;
 mod tool_loop;

@@ -5,14 +5,14 @@ use std::cell::RefCell;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use gateway_net::edge::TrustedProxies;
-use gateway_telemetry::otlp::{RequestExporter, TraceContext};
+use gateway_telemetry::otlp::TraceContext;
 use http::Method;
 use pingora_core::protocols::http::ServerSession;
 use policy::Timestamp;
 use uuid::{ContextV7, Uuid};
 
 use crate::headers::accepted_request_id;
+use crate::services::Services;
 
 /// The ids of one request and its client's address.
 #[derive(Clone, Debug, Default)]
@@ -33,12 +33,11 @@ impl Origin {
     /// The origin of the request that `session` has just read.
     pub(crate) fn from_session(
         session: &ServerSession,
-        trusted: &TrustedProxies,
-        exporter: Option<&RequestExporter>,
+        services: &Services,
         now: Timestamp,
     ) -> Self {
         let headers = &session.req_header().headers;
-        let record_id = new_record_id(now);
+        let record_id = new_record_id(services, now);
         let request_id = match accepted_request_id(headers) {
             Some(id) => id.to_owned(),
             None => record_id.clone(),
@@ -47,15 +46,27 @@ impl Origin {
             request_id,
             record_id,
             method: session.req_header().method.clone(),
-            client: peer_address(session).map(|sender| trusted.client_of(sender, headers)),
-            trace: exporter.map(|exporter| exporter.trace(headers)),
+            client: peer_address(session)
+                .map(|sender| services.trusted_proxies.client_of(sender, headers)),
+            trace: services
+                .exporter
+                .as_ref()
+                .map(|exporter| exporter.trace(headers)),
         }
     }
 }
 
+pub(crate) fn new_record_id(services: &Services, now: Timestamp) -> String {
+    let mut id = ascending_uuid(now);
+    if let Some(site) = &services.site {
+        site.mark_record_id(&mut id);
+    }
+    id
+}
+
 /// Returns an id with the time `now`, which is that of the cluster: reports and audits select
 /// records by their ids. The ids of one thread ascend, unless the clock is set back.
-pub(crate) fn new_record_id(now: Timestamp) -> String {
+fn ascending_uuid(now: Timestamp) -> String {
     thread_local! {
         static SEQUENCE: RefCell<(ContextV7, Timestamp)> =
             const { RefCell::new((ContextV7::new(), Timestamp(0))) };
@@ -84,10 +95,10 @@ mod tests {
     #[test]
     fn ids_ascend_and_follow_a_clock_that_is_set_back() {
         let now = Timestamp(1_800_000_000_000);
-        let ids = [0, 0, 0, 1].map(|later| new_record_id(Timestamp(now.0 + later)));
+        let ids = [0, 0, 0, 1].map(|later| ascending_uuid(Timestamp(now.0 + later)));
         assert!(ids.is_sorted_by(|first, second| first < second), "{ids:?}");
-        let ahead = new_record_id(now.plus(Duration::from_secs(86_400)));
-        let corrected = new_record_id(Timestamp(now.0 + 2));
+        let ahead = ascending_uuid(now.plus(Duration::from_secs(86_400)));
+        let corrected = ascending_uuid(Timestamp(now.0 + 2));
         assert!(ids[3] < corrected && corrected < ahead, "{corrected}");
     }
 }

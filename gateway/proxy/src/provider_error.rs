@@ -56,6 +56,8 @@ pub(crate) struct ProviderError {
     pub(crate) should_retry: Option<bool>,
     /// The stream that the error came in, with all of its events.
     pub(crate) stream: Option<(Parts, Body)>,
+    /// True if a model on the operator's own server is too small for the request. Another may not be.
+    pub(crate) exceeds_model: bool,
     headers: HeaderMap,
     body: Option<Bytes>,
     said: ProviderErrorBody,
@@ -77,14 +79,27 @@ impl ProviderError {
             Ok(Ok(collected)) => Some(collected.to_bytes()),
             _ => None,
         };
-        Self::new(parts, body, &texts(&upstream.secrets()), ours, now)
+        Self::new(parts, body, &texts(&upstream.secrets()), ours, now).at(upstream)
     }
 
     /// An error that came as an event of a stream, with its data.
     pub(crate) fn in_stream(data: Bytes, upstream: &Upstream, ours: bool, now: Timestamp) -> Self {
         let mut parts = Response::new(()).into_parts().0;
         parts.status = ProviderErrorBody::read(&data).status();
-        Self::new(parts, Some(data), &texts(&upstream.secrets()), ours, now)
+        Self::new(parts, Some(data), &texts(&upstream.secrets()), ours, now).at(upstream)
+    }
+
+    fn at(mut self, upstream: &Upstream) -> Self {
+        self.exceeds_model = upstream.config.is_self_hosted
+            && matches!(
+                self.category,
+                ErrorCategory::Request | ErrorCategory::Provider
+            )
+            && (self.said.is_about_context() || self.said.is_about_unsupported_input());
+        if self.exceeds_model {
+            self.category = ErrorCategory::Request;
+        }
+        self
     }
 
     pub(crate) fn new(
@@ -103,6 +118,7 @@ impl ProviderError {
             retry_after: retry_after(&parts.headers, now).or(said.retry_delay),
             should_retry: should_retry(&parts.headers),
             stream: None,
+            exceeds_model: false,
             headers: parts.headers,
             body,
             said,

@@ -31,9 +31,10 @@ pub(crate) fn find_route(
         random: rand::rng().random(),
         now,
     };
-    let routed = policy::route(&call.live.policy, &call.caller.key, &request)
+    let mut routed = policy::route(&call.live.policy, &call.caller.key, &request)
         .map_err(|refusal| route_error_reply(refusal, model))?;
     record_rule_matches(call, &routed.trace, now);
+    crate::site::keep_usable(call, &mut routed.choices)?;
     Ok(routed)
 }
 

@@ -304,6 +304,17 @@ impl OutgoingRequest<'_> {
 
     /// Refuses a request that the model is known not to serve, even if it needs no translation.
     pub(crate) async fn check_model(&self, model: &Model) -> Result<(), TranslationError> {
+        if model.checks_prompt_length
+            && self.endpoint != Endpoint::Embeddings
+            && model.max_input_tokens.is_some_and(|most| {
+                model.estimate.estimate_strict(self.facts.prompt_bytes).0 > most
+            })
+        {
+            return Err(TranslationError::Unsupported {
+                field: "messages".to_owned(),
+                reason: "the prompt is too long".to_owned(),
+            });
+        }
         // Most bodies need not be parsed: these words are in the names of such fields and types.
         let may_lack = |(capability, word): (Capability, &str)| {
             model.capabilities.lacks(capability)

@@ -211,7 +211,16 @@ impl<'a> Waiter<'a> {
         let OnTight::Queue(queue) = rejection.on_tight else {
             return Err(WaitError::NoQueue);
         };
-        let limit = rejection.limit_label();
+        self.wait_in(rejection.limit_label(), queue, key).await
+    }
+
+    /// The same for the queue with the name `limit`.
+    pub(crate) async fn wait_in(
+        &mut self,
+        limit: String,
+        queue: policy::LimitQueue,
+        key: &Arc<str>,
+    ) -> Result<(), WaitError> {
         let before = self.place.take();
         let place = self.queues.enter(limit, key, queue.max, before);
         let mut place = place.ok_or(WaitError::Full)?;

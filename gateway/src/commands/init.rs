@@ -34,7 +34,8 @@ pub fn init(path: &Path) -> ExitCode {
 
 fn write_configuration(path: &Path) -> Result<String, CommandError> {
     let mut providers = found();
-    let is_ready = !providers.is_empty();
+    let servers = super::local_servers::find(variable);
+    let is_ready = !providers.is_empty() || !servers.is_empty();
     if !is_ready {
         // An example that works as soon as its variable is set.
         providers = known().filter(|one| one.name() == "openai").collect();
@@ -42,6 +43,7 @@ fn write_configuration(path: &Path) -> Result<String, CommandError> {
     let (key, token) = (new_virtual_key(), new_admin_token());
     let starter = Starter {
         providers: &providers,
+        servers: &servers,
         key: key.expose(),
         admin_token: Some(token.expose()),
         encryption_key: Some(&hex::encode(rand::random::<[u8; 32]>())),
@@ -52,6 +54,12 @@ fn write_configuration(path: &Path) -> Result<String, CommandError> {
     };
     write_new(path, &starter.to_yaml()).map_err(|error| not_written(path, &error))?;
     let mut text = format!("written: {}\n", path.display());
+    for server in &servers {
+        text += &format!(
+            "added {}, which runs on port {} of this machine\n",
+            server.profile, server.port
+        );
+    }
     if !is_ready {
         let variables = providers.iter().map(StarterProvider::key_variable);
         let variables: Vec<&str> = variables.collect();
@@ -59,7 +67,7 @@ fn write_configuration(path: &Path) -> Result<String, CommandError> {
     }
     text += &format!("\nstart:  tyr serve --conf {}\n", path.display());
     text += "console: http://127.0.0.1:9090/, with the token under `admin` in the file\n";
-    text += &request(&providers, key.expose());
+    text += &starter.request(key.expose());
     Ok(text)
 }
 
@@ -108,6 +116,7 @@ fn prepare(home: &Path, providers: &[StarterProvider]) -> io::Result<PathBuf> {
     let reference = format!("file.{}", key_file.display());
     let starter = Starter {
         providers,
+        servers: &[],
         key: &reference,
         admin_token: None,
         encryption_key: None,
@@ -128,19 +137,12 @@ fn prepare(home: &Path, providers: &[StarterProvider]) -> io::Result<PathBuf> {
         home.display()
     );
     text += &match is_new {
-        true => request(providers, key.expose()),
+        true => starter.request(key.expose()),
         false => format!("Its virtual key is in {}.\n", key_file.display()),
     };
     // Without a reader the node still serves.
     let _ = writeln!(io::stderr().lock(), "{text}");
     Ok(path)
-}
-
-/// A request to try.
-fn request(providers: &[StarterProvider], key: &str) -> String {
-    let request = providers.iter().find_map(|one| one.sample_request(key));
-    let request = request.unwrap_or_else(|| format!("The virtual key is {key}"));
-    format!("\nA request with the new virtual key:\n\n{request}\n")
 }
 
 /// All providers with models, in the order of their names.

@@ -13,6 +13,7 @@ mod import;
 mod init;
 mod keys;
 mod limits;
+mod local_servers;
 mod login;
 mod migrate;
 mod node;
@@ -20,6 +21,7 @@ mod plan;
 pub mod prompts;
 mod providers;
 mod rotate;
+mod sites;
 mod starter;
 mod usage;
 
@@ -75,6 +77,13 @@ pub enum AdminCommand {
         #[command(flatten)]
         node: NodeArgs,
     },
+    /// List, create and delete edge sites.
+    Sites {
+        #[command(subcommand)]
+        command: sites::SitesCommand,
+        #[command(flatten)]
+        node: NodeArgs,
+    },
     /// Test the connections to providers.
     Providers {
         #[command(subcommand)]
@@ -91,6 +100,7 @@ impl AdminCommand {
         | Self::Limits { node, .. }
         | Self::Usage { node, .. }
         | Self::Requests { node, .. }
+        | Self::Sites { node, .. }
         | Self::Providers { node, .. }) = self;
         let client = AdminClient::new(&node.admin, token).map_err(CommandError::from);
         print_outcome(client.and_then(|client| match self {
@@ -98,6 +108,7 @@ impl AdminCommand {
             Self::Limits { command, .. } => limits::run(command, node, &client),
             Self::Usage { arguments, .. } => usage::usage(arguments, node, &client),
             Self::Requests { arguments, .. } => usage::requests(arguments, node, &client),
+            Self::Sites { command, .. } => sites::run(command, node, &client),
             Self::Providers { command, .. } => providers::run(command, node, &client),
         }))
     }

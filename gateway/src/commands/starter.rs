@@ -6,6 +6,8 @@ use std::path::Path;
 use gateway_config::prices::sample_model;
 use gateway_import::PublicProvider;
 
+use super::local_servers::LocalServer;
+
 /// Where clients connect to; the default of `server.listen`.
 pub(super) const LISTEN: &str = "127.0.0.1:8080";
 
@@ -23,6 +25,7 @@ pub(super) struct StarterProvider {
 #[derive(Debug)]
 pub(super) struct Starter<'a> {
     pub(super) providers: &'a [StarterProvider],
+    pub(super) servers: &'a [LocalServer],
     /// The value of the virtual key, or a reference to a file with it.
     pub(super) key: &'a str,
     /// The value of an admin token, if there is to be one.
@@ -66,13 +69,17 @@ impl StarterProvider {
     }
 
     /// A request that works with the key `key`, for a shell.
-    pub(super) fn sample_request(&self, key: &str) -> Option<String> {
+    fn sample_request(&self, listen: &str, key: &str) -> Option<String> {
         let model = match self.sample.as_ref()? {
             // `openai/gpt-oss-20b` of Groq would look like a model of OpenAI.
             name if name.contains('/') => format!("{}/{name}", self.name()),
             name => name.clone(),
         };
-        let (path, more, bound) = match self.provider.kind {
+        Some(Self::curl(listen, self.provider.kind, &model, key))
+    }
+
+    fn curl(listen: &str, kind: &str, model: &str, key: &str) -> String {
+        let (path, more, bound) = match kind {
             "anthropic" => (
                 "messages",
                 " -H 'anthropic-version: 2023-06-01'",
@@ -80,11 +87,11 @@ impl StarterProvider {
             ),
             _ => ("chat/completions", "", ""),
         };
-        Some(format!(
-            "curl http://{LISTEN}/v1/{path} -H 'Authorization: Bearer {key}'{more} \\\n  \
+        format!(
+            "curl http://{listen}/v1/{path} -H 'Authorization: Bearer {key}'{more} \\\n  \
              -H 'content-type: application/json' \\\n  \
              -d '{{\"model\":\"{model}\",{bound}\"messages\":[{{\"role\":\"user\",\"content\":\"say pong\"}}]}}'"
-        ))
+        )
     }
 
     fn write(&self, text: &mut String) -> std::fmt::Result {
@@ -116,6 +123,34 @@ impl StarterProvider {
 }
 
 impl Starter<'_> {
+    /// The default port of Tyr is also that of llama.cpp.
+    fn listen(&self) -> &'static str {
+        if self.servers.iter().any(|it| it.port == 8080) {
+            "127.0.0.1:8081"
+        } else {
+            LISTEN
+        }
+    }
+
+    /// A request to try, with a local model if there is one.
+    pub(super) fn request(&self, key: &str) -> String {
+        let local = self.servers.iter().find_map(|it| {
+            Some(StarterProvider::curl(
+                self.listen(),
+                "openai",
+                &format!("{}/{}", it.profile, it.sample.as_ref()?),
+                key,
+            ))
+        });
+        let request = local.or_else(|| {
+            self.providers
+                .iter()
+                .find_map(|one| one.sample_request(self.listen(), key))
+        });
+        let request = request.unwrap_or_else(|| format!("The virtual key is {key}"));
+        format!("\nA request with the new virtual key:\n\n{request}\n")
+    }
+
     /// Returns the configuration as YAML.
     pub(super) fn to_yaml(&self) -> String {
         let mut text = String::new();
@@ -128,18 +163,26 @@ impl Starter<'_> {
         for line in self.about.lines() {
             writeln!(text, "# {line}")?;
         }
+        let listen = self.listen();
         let path = |path: &Path| serde_json::Value::from(path.to_string_lossy());
         writeln!(
             text,
             "version: 1\n\n\
              server:\n  \
-               listen: {LISTEN} # clients connect here\n  \
+               listen: {listen} # clients connect here\n  \
                data_dir: {}\n\
              store: {{type: sqlite, path: {}}}\n\n\
              providers: # where requests go; keys are read from the environment",
             path(self.data_dir),
             path(self.database),
         )?;
+        for LocalServer { profile, port, .. } in self.servers {
+            writeln!(
+                text,
+                "  - name: {profile}\n    profile: {profile}\n    base_url: http://127.0.0.1:{port}/v1\n    \
+                 allow_private_addresses: true\n    models: ['*'] # all that the server has"
+            )?;
+        }
         for provider in self.providers {
             provider.write(text)?;
         }
@@ -160,7 +203,9 @@ impl Starter<'_> {
         let granted = self
             .providers
             .iter()
-            .map(|provider| format!("{{name: {}}}", provider.name()));
+            .map(StarterProvider::name)
+            .chain(self.servers.iter().map(|it| it.profile))
+            .map(|name| format!("{{name: {name}}}"));
         let granted: Vec<String> = granted.collect();
         writeln!(
             text,
@@ -194,6 +239,7 @@ mod tests {
             .collect();
         assert!(providers.len() > 10, "{}", providers.len());
         let starter = Starter {
+            servers: &[],
             admin_token: Some("tyr-admin-0123456789"),
             providers: &providers,
             key: "sk-tyr-0123456789abcdef",

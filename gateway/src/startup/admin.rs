@@ -87,6 +87,7 @@ pub(super) fn serve(
         prices: parts.prices.board.clone(),
         local_signer: SessionSigner::new(None),
         mcp: parts.services.mcp.clone(),
+        hub: parts.sites.hub.clone(),
         has_tls: parts.tls.admin.is_some(),
     };
     let mut served = Vec::with_capacity(2);

@@ -17,6 +17,7 @@ const CHECK_EVERY: Duration = Duration::from_secs(5);
 pub(super) struct Certificates {
     pub(super) data: Option<Arc<TlsIdentity>>,
     pub(super) admin: Option<Arc<TlsIdentity>>,
+    pub(super) hub: Option<Arc<TlsIdentity>>,
     /// Only for its expiry: the cluster reads the files itself, and reports their errors.
     cluster: Option<Arc<TlsIdentity>>,
 }
@@ -27,13 +28,15 @@ impl Certificates {
         Ok(Certificates {
             data: certificate(startup.tls.as_ref()).context("server.tls")?,
             admin: certificate(startup.admin_tls.as_ref()).context("server.admin_tls")?,
+            hub: certificate(startup.hub.as_ref().and_then(|it| it.tls.as_ref()))
+                .context("hub.tls")?,
             cluster: cluster
                 .and_then(|files| TlsIdentity::load(&files.cert, &files.key, None).ok()),
         })
     }
 
     pub(super) fn all(&self) -> Vec<Arc<TlsIdentity>> {
-        let all = [&self.data, &self.admin, &self.cluster];
+        let all = [&self.data, &self.admin, &self.hub, &self.cluster];
         all.into_iter().flatten().cloned().collect()
     }
 

@@ -36,10 +36,19 @@ pub(super) struct BoundPorts {
     pub(super) admin: Option<TcpListener>,
     /// Serves only health and metrics.
     pub(super) health: Option<TcpListener>,
+    pub(super) hub: Option<TcpListener>,
 }
 
 impl BoundPorts {
     pub(super) fn bind(startup: &StartupConfig, upgrade: bool) -> anyhow::Result<Self> {
+        anyhow::ensure!(
+            !upgrade || startup.site.is_none(),
+            "a site cannot use --upgrade, because two processes would spend the same allowance: restart it"
+        );
+        let hub = startup
+            .hub
+            .as_ref()
+            .map(|hub| bind_shareable(hub.listen, upgrade));
         let data = match upgrade {
             true => None,
             false => Some(DataPorts::reserve(&startup.listen).context("server.listen")?),
@@ -51,6 +60,7 @@ impl BoundPorts {
         Ok(Self {
             data,
             admin: Some(admin),
+            hub: hub.transpose().context("hub.listen")?,
             health: health.transpose().context("server.health_listen")?,
         })
     }

@@ -18,6 +18,7 @@ mod listening;
 mod mcp;
 mod open_files;
 mod recording;
+mod sites;
 mod store;
 mod upstreams;
 mod users;
@@ -99,6 +100,7 @@ struct NodeComponents {
     /// The usage of the old process after a hot upgrade; moved to the config watcher.
     predecessor_usage: Option<PredecessorUsage>,
     tls: Certificates,
+    sites: sites::SiteRole,
     /// Exports traces, if there is a collector; moved out when the node stops.
     otlp: Option<OtlpExport>,
     /// `true` once the requests that still run are out of time.
@@ -162,9 +164,11 @@ impl NodeComponents {
         let expiry = self
             .tls
             .report_expiry(self.metrics.clone(), self.clock.clone());
+        let models = crate::model_discovery::follow(self.live.clone(), self.reloader.clone());
         let all = async {
             tokio::join!(
                 mcp,
+                models,
                 users,
                 upstreams,
                 prices,
@@ -234,6 +238,7 @@ fn run(conf: &Path, upgrade: bool) -> anyhow::Result<()> {
     if let Some(otlp) = parts.otlp {
         otlp.stop();
     }
+    parts.sites.stop();
     match Arc::into_inner(parts.node) {
         Some(node) => node.stop(),
         None => {
@@ -284,11 +289,7 @@ fn load_config(conf: &Path) -> anyhow::Result<LoadedConfig> {
     let clock: Arc<dyn Clock> = time.clone();
     let metrics = Arc::new(Metrics::new());
     gateway_telemetry::count_panics(metrics.clone());
-    // Only a cluster needs to know which counters have changed.
-    let counters = Arc::new(match gateway_config::is_cluster_enabled(conf) {
-        true => CounterTable::tracking(),
-        false => CounterTable::new(),
-    });
+    let counters = Arc::new(gateway_config::counter_table(conf));
     let readiness = Arc::new(Readiness::default());
     let started = gateway_config::start(ReloaderParts {
         path: conf.to_owned(),
@@ -330,11 +331,13 @@ fn build(conf: &Path, upgrade: bool) -> anyhow::Result<NodeComponents> {
         counters,
         readiness,
     } = load_config(conf)?;
-    let ports = BoundPorts::bind(&started.startup, upgrade)?;
+    let mut ports = BoundPorts::bind(&started.startup, upgrade)?;
     let mut node = start_node(&started, upgrade, &counters, &time)?;
     let clock: Arc<dyn Clock> = time;
     // Set before `/readyz` can be called.
     readiness.set_catching_up(node.cluster().is_some());
+    let tls = Certificates::load(&started.startup)?;
+    let sites = sites::start(&node, &started, &tls, ports.hub.take(), &counters, &clock)?;
     let startup = started.startup;
     crate::hot_upgrade::clear_upgrade_socket(&upgrade_socket(&startup));
     let reloader = Arc::new(started.reloader);
@@ -363,7 +366,8 @@ fn build(conf: &Path, upgrade: bool) -> anyhow::Result<NodeComponents> {
         predictor: Arc::new(OutputLengthPredictor::new()),
         tokens: TokenCounter::start().context("cannot start the token counter")?,
         held_bytes: AtomicU64::new(0),
-        leases: node.cluster().map(|cluster| cluster.leases()),
+        leases: sites.leases(&node),
+        site: sites.site.clone(),
         queues: WaitQueues::default(),
         objects: ObjectDirectory::start(&node.stored_objects()).context("stored objects")?,
         jobs: PendingJobs::default(),
@@ -390,7 +394,8 @@ fn build(conf: &Path, upgrade: bool) -> anyhow::Result<NodeComponents> {
         cluster: node.cluster(),
         counters,
         store_pending: Arc::new(AtomicBool::new(node.degraded())),
-        tls: Certificates::load(&startup)?,
+        tls,
+        sites,
         startup,
         node: Arc::new(node),
         ports,

@@ -28,6 +28,7 @@ pub mod process;
 pub mod readiness;
 pub mod secret_detector;
 pub mod series;
+mod sites;
 pub mod tags;
 #[cfg(test)]
 mod tests;

@@ -37,6 +37,7 @@ use crate::mcp::{McpMetrics, McpServerSample};
 use crate::prices::PriceListMetrics;
 use crate::process;
 use crate::series::{FinishedRequest, ModelSeries};
+use crate::sites::SiteMetrics;
 
 /// Bounds of the request histogram, in seconds.
 pub(crate) const DURATION_BUCKETS: [f64; 16] = [
@@ -121,6 +122,7 @@ pub struct Metrics {
     budgets: BudgetMetrics,
     credentials: CredentialMetrics,
     prices: PriceListMetrics,
+    sites: SiteMetrics,
     mcp: McpMetrics,
     /// Set if the node is part of a cluster.
     cluster: OnceLock<ClusterMetrics>,
@@ -203,6 +205,7 @@ impl Metrics {
             budgets: BudgetMetrics::new(&make),
             credentials: CredentialMetrics::new(&make),
             prices: PriceListMetrics::new(&make),
+            sites: SiteMetrics::new(&make),
             mcp: McpMetrics::new(&make),
             cluster: OnceLock::new(),
             in_flight: make.gauge("tyr_in_flight_requests", "Requests being served."),
@@ -301,6 +304,10 @@ impl Metrics {
     /// Counts traces that were sent to the OpenTelemetry collector, or lost.
     pub fn exported(&self, result: &'static str, traces: u64) {
         self.traces.with_label_values(&[result]).inc_by(traces);
+    }
+
+    pub fn sites(&self) -> &SiteMetrics {
+        &self.sites
     }
 
     /// Metrics of the price list.

@@ -44,11 +44,13 @@ pub enum Degraded {
     Discovery,
     /// The thread that talks to the other nodes does not respond.
     ClusterStalled,
+    /// This edge site has no connection to its hub.
+    Hub,
 }
 
 impl Degraded {
     /// All reasons, in the order in which they are listed.
-    pub const ALL: [Degraded; 17] = [
+    pub const ALL: [Degraded; 18] = [
         Degraded::Store,
         Degraded::UsageFile,
         Degraded::Configuration,
@@ -66,6 +68,7 @@ impl Degraded {
         Degraded::TooManyCells,
         Degraded::Discovery,
         Degraded::ClusterStalled,
+        Degraded::Hub,
     ];
 
     /// Reasons that the view of the cluster contains.
@@ -104,6 +107,7 @@ impl Degraded {
             Degraded::TooManyCells => "too_many_cells",
             Degraded::Discovery => "discovery",
             Degraded::ClusterStalled => "cluster_stalled",
+            Degraded::Hub => "hub",
         }
     }
 

@@ -67,6 +67,7 @@ tyr() {
         "$TYR_BIN" "$@"
         return
     fi
+    case " $* " in *" conf/site.yaml "*) start site 'connected to the hub' "$TYR_BIN" "$@" && return ;; esac
     case " $* " in *" --upgrade "*) mv "$state/tyr.pid" "$state/replaced.pid" ;; esac # both run for a while
     with_mock "$(sed -E 's/.*--conf ([^ ]+).*/\1/' <<<"$*")"
     start tyr '"message":"ready"' "$TYR_BIN" "$@"
@@ -81,6 +82,9 @@ with_mock() {
         return 1
     fi
 }
+
+# Stops the node that `tyr serve` has started.
+pkill() { stop tyr; }
 
 mock-llm() { start mock-llm 'listening on' "$MOCK_BIN" "$@"; }
 

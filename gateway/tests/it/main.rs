@@ -80,6 +80,7 @@ mod otlp;
 mod outage;
 mod outbound;
 mod output_bound;
+mod own_servers;
 mod own_usage;
 mod parsed_size;
 mod passthrough;

@@ -25,7 +25,7 @@ const MAKE_KEY: May = [true, true, false, true, false];
 const ADMINS: May = [true, false, false, false, false];
 
 /// Kinds of entities, and who may read, create and change them.
-const ENTITIES: [(&str, May, May, May); 14] = [
+const ENTITIES: [(&str, May, May, May); 15] = [
     ("customers", READ, CHANGE, CHANGE),
     ("teams", READ, CHANGE, CHANGE),
     ("virtual-keys", KEYS, MAKE_KEY, CHANGE),
@@ -35,6 +35,7 @@ const ENTITIES: [(&str, May, May, May); 14] = [
     ("prompt-deployments", READ, CHANGE, CHANGE),
     ("limit-overrides", READ, CHANGE, CHANGE),
     ("mcp-approvals", READ, CHANGE, CHANGE),
+    ("sites", READ, ADMINS, ADMINS),
     ("mcp-tool-groups", READ, CHANGE, CHANGE),
     ("mcp-servers", READ, ADMINS, ADMINS),
     ("providers", READ, ADMINS, ADMINS),
@@ -43,7 +44,7 @@ const ENTITIES: [(&str, May, May, May); 14] = [
 ];
 
 /// The other routes, and who may call them.
-const ROUTES: [(&str, &str, May); 29] = [
+const ROUTES: [(&str, &str, May); 30] = [
     ("GET", "/api/me", [true; 5]),
     ("GET", "/api/status", [true; 5]),
     ("GET", "/api/key-choices", KEYS),
@@ -72,6 +73,7 @@ const ROUTES: [(&str, &str, May); 29] = [
     ("POST", "/api/drain", CHANGE),
     ("GET", "/api/cluster", READ),
     ("POST", "/api/cluster/diagnose", CHANGE),
+    ("GET", "/api/cluster/sites", READ),
     ("POST", "/api/cluster/nodes/x/forget", CHANGE),
 ];
 

@@ -117,7 +117,10 @@ impl LeaseDenials {
         };
         rejection.node_refusal = cause;
         rejection.retry_after = rejection.retry_after.max(TEMPORARY_RETRY);
-        if matches!(cause, None | Some(NodeRefusal::Stranded)) {
+        if matches!(
+            cause,
+            None | Some(NodeRefusal::Stranded | NodeRefusal::SiteOffline)
+        ) {
             rejection.max_tokens_left =
                 demand.and_then(|it| it.answer_within(rejection.unit, left));
             rejection.remaining = left;

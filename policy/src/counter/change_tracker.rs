@@ -18,6 +18,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::Counter;
 use super::cluster::QuotaPart;
+use crate::scope::Unit;
 use crate::time::Timestamp;
 
 /// True if a counter has changed since the flag was last cleared.
@@ -36,6 +37,8 @@ pub(super) struct ChangeTracker {
     closed: Flag,
     /// True while strict limits admit requests without a lease.
     leases_suspended: Flag,
+    /// True if strict rate limits need no lease.
+    leases_only_budgets: bool,
     pub(super) quota_part: QuotaPart,
     /// Since when other nodes are unreachable, in milliseconds since 1970; 0 =
     /// they are not.
@@ -92,6 +95,13 @@ impl TrackerHandle {
 }
 
 impl ChangeTracker {
+    pub(super) fn for_site() -> Self {
+        Self {
+            leases_only_budgets: true,
+            ..Self::default()
+        }
+    }
+
     fn put(&self, counter: Arc<Counter>) {
         if !self.closed.load(Ordering::Acquire) {
             self.changed.push(counter);
@@ -128,8 +138,9 @@ impl ChangeTracker {
         self.leases_suspended.store(suspended, Ordering::Relaxed);
     }
 
-    pub(super) fn requires_leases(&self) -> bool {
+    pub(super) fn requires_leases(&self, unit: Unit) -> bool {
         !self.leases_suspended.load(Ordering::Relaxed)
+            && (unit == Unit::Usd || !self.leases_only_budgets)
     }
 
     pub(super) fn set_urgent(&self) {

@@ -64,6 +64,14 @@ impl CounterTable {
         }
     }
 
+    /// The same for an edge site, at which only strict budgets need leases.
+    #[must_use]
+    pub fn for_site() -> Self {
+        let mut table = Self::new();
+        table.tracker = Some(Arc::new(ChangeTracker::for_site()));
+        table
+    }
+
     /// Takes at most `most` counters that have changed since they were last
     /// taken, the longest waiting first. Counters that change meanwhile are left
     /// for the next call. Empty if the table does not track changes.

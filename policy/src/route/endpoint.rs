@@ -28,6 +28,27 @@ pub struct EndpointCandidate {
     pub in_flight: u32,
 }
 
+/// Where a conversation should go.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Affinity {
+    /// A hash of the conversation.
+    pub conversation: u64,
+    /// The place of the endpoint that this node has last sent it to.
+    pub cached_at: Option<usize>,
+    /// True if no endpoint has it cached, so that an idle one is better.
+    pub is_new: bool,
+}
+
+impl From<u64> for Affinity {
+    fn from(conversation: u64) -> Self {
+        Self {
+            conversation,
+            cached_at: None,
+            is_new: false,
+        }
+    }
+}
+
 impl EndpointCandidate {
     fn share(&self) -> u64 {
         u64::from(self.weight) * u64::from(self.health)
@@ -43,7 +64,7 @@ impl EndpointCandidate {
 #[must_use]
 pub fn endpoint(
     candidates: &[EndpointCandidate],
-    affinity: Option<u64>,
+    affinity: Option<Affinity>,
     random: u64,
 ) -> Option<usize> {
     if let [only] = candidates {
@@ -65,7 +86,10 @@ pub fn endpoint(
 
 /// The endpoint that has the prompt cached, unless it is crowded or unhealthy: then the
 /// next one by the same order.
-fn cached<'a>(equals: &[&'a EndpointCandidate], affinity: u64) -> Option<&'a EndpointCandidate> {
+fn cached<'a>(
+    equals: &[&'a EndpointCandidate],
+    affinity: Affinity,
+) -> Option<&'a EndpointCandidate> {
     let weights: u64 = equals.iter().map(|one| u64::from(one.weight)).sum();
     let in_flight: u64 = equals.iter().map(|one| u64::from(one.in_flight)).sum();
     let has_room = |one: &&EndpointCandidate| {
@@ -73,10 +97,21 @@ fn cached<'a>(equals: &[&'a EndpointCandidate], affinity: u64) -> Option<&'a End
         u64::from(one.in_flight) <= share * CROWDED_TIMES + CROWDED_MORE
             && one.health >= FULL_LOAD / 2
     };
-    let order =
-        |one: &EndpointCandidate| -rendezvous(affinity, one.id).ln() / f64::from(one.weight);
+    let order = |one: &EndpointCandidate| {
+        -rendezvous(affinity.conversation, one.id).ln() / f64::from(one.weight)
+    };
     let usable = equals.iter().copied().filter(has_room);
-    usable.min_by(|left, right| order(left).total_cmp(&order(right)))
+    let rank = |one: &EndpointCandidate| {
+        (
+            affinity.cached_at != Some(one.place),
+            affinity.is_new && one.in_flight > 0,
+        )
+    };
+    usable.min_by(|left, right| {
+        rank(left)
+            .cmp(&rank(right))
+            .then(order(left).total_cmp(&order(right)))
+    })
 }
 
 /// The less loaded of two random endpoints.

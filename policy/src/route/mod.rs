@@ -22,7 +22,7 @@ mod visible;
 use std::sync::Arc;
 
 pub use credential::credential;
-pub use endpoint::{EndpointCandidate, endpoint};
+pub use endpoint::{Affinity, EndpointCandidate, endpoint};
 pub use nearness::Nearness;
 pub use visible::{VisibleModel, visible_models};
 

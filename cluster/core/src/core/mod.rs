@@ -250,6 +250,10 @@ impl Core {
                 self.entity_sync.set_configuration(mark, &mut self.local)
             }
             Command::Notify(notice) => self.local.send_region(&Frame::Notice(notice)),
+            Command::MergeSiteCells(cells) => {
+                self.counter_sync
+                    .on_stored_cells(&cells, now, &mut self.local)
+            }
             Command::Drain => self.drain(now),
             Command::Leave => self.leave(now),
             Command::Diagnose { id } => self.diagnose(id, now),

@@ -4,6 +4,7 @@
 //! lock of writers of usage, rows of `usage_record`, rows of `origin` by number, cells by counter,
 //! epoch and origin. Statements that remove cells skip locked rows.
 
+use cluster_core::site::SITE_BOOT;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::time::{Duration, Instant};
@@ -34,8 +35,8 @@ const KNOW_ORIGINS: &str = "
 
 // A sum that overflows its column would fail its batch on every retry.
 const ADD_CHARGES: &str = "
-    INSERT INTO counter_cells AS cell (counter, epoch, boot, expires_at_ms, amount)
-    SELECT counter, epoch, $1::bigint, expires_at_ms, amount
+    INSERT INTO counter_cells AS cell (counter, epoch, boot, expires_at_ms, amount, site_changed_at)
+    SELECT counter, epoch, $1::bigint, expires_at_ms, amount, CASE WHEN $6 THEN clock_timestamp() END
     FROM unnest($2::text[], $3::bigint[], $4::bigint[], $5::bigint[])
         AS addition (counter, epoch, expires_at_ms, amount)
     ORDER BY counter COLLATE \"C\", epoch
@@ -44,7 +45,8 @@ const ADD_CHARGES: &str = "
             WHEN cell.amount > 9223372036854775807 - excluded.amount THEN 9223372036854775807
             ELSE cell.amount + excluded.amount
         END,
-        expires_at_ms = greatest(cell.expires_at_ms, excluded.expires_at_ms)";
+        expires_at_ms = greatest(cell.expires_at_ms, excluded.expires_at_ms),
+        site_changed_at = excluded.site_changed_at";
 
 const RAISE_CELLS: &str = "
     INSERT INTO counter_cells AS cell (counter, epoch, boot, expires_at_ms, amount, live)
@@ -104,7 +106,10 @@ pub(super) async fn add(
     let number = origin_id::derive(origin);
     let add = transaction.prepare_cached(ADD_CHARGES).await?;
     transaction
-        .execute(&add, &additions.parameters(&number))
+        .execute(
+            &add,
+            &additions.parameters(&number, &(origin.boot == SITE_BOOT)),
+        )
         .await?;
     Ok(())
 }
@@ -233,13 +238,14 @@ impl<'a> ChargeColumns<'a> {
         additions
     }
 
-    fn parameters<'b>(&'b self, number: &'b i64) -> [&'b (dyn ToSql + Sync); 5] {
+    fn parameters<'b>(&'b self, number: &'b i64, is_site: &'b bool) -> [&'b (dyn ToSql + Sync); 6] {
         [
             number,
             &self.counters,
             &self.epochs,
             &self.expiries,
             &self.amounts,
+            is_site,
         ]
     }
 }

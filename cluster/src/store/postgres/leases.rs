@@ -25,19 +25,21 @@ const LEASE: &str = "
         coalesce(json_agg(json_build_array(granted, taken, others) ORDER BY ordinality), '[]')::text
     FROM lease_limits($1::text::json, make_interval(secs => $2)) WITH ORDINALITY";
 
+// The leases of edge sites are always included, because nodes cannot ask a site while Postgres is
+// unavailable. Their amount is 0 as long as the site may use them.
 const SELECT_STRANDED: &str = "
     SELECT counter, period, node::text, boot, name, version, epochs, settled, leased, held,
         last_epoch, expires_at_ms,
-        greatest(leased - (
+        CASE WHEN offline_until > now() THEN 0 ELSE greatest(leased - (
             SELECT coalesce(sum(greatest(greatest(amount, live)
                 - coalesce(settled[array_position(epochs, epoch)], 0), 0)), 0)
             FROM counter_cells AS cell
             WHERE cell.counter = lease.counter AND cell.boot = holder AND epoch <= last_epoch
-                AND cell.expires_at_ms > $2), 0)::bigint
-    FROM limit_lease AS lease
+                AND cell.expires_at_ms > $2), 0) END::bigint
+    FROM limit_lease AS lease LEFT JOIN (SELECT node, offline_until FROM site_node) AS site USING (node)
     WHERE leased > 0 AND lapses_at IS NULL AND expires_at_ms > $2
-        AND renewed_at <= now() - make_interval(secs => $1)
-    ORDER BY expires_at_ms DESC, counter, holder LIMIT 10000";
+        AND (renewed_at <= now() - make_interval(secs => $1) OR offline_until IS NOT NULL)
+    ORDER BY offline_until IS NULL DESC, expires_at_ms DESC, counter, holder LIMIT 10000";
 
 // The row keeps its version, so that no copy of the claim brings the lease back.
 const FORGET: &str = "
@@ -145,12 +147,14 @@ pub(super) async fn lease(client: &Client, call: &LeaseCall) -> QueryResult<Leas
         .query_one(&statement, &[&claims, &STRANDED_AFTER.as_secs_f64()])
         .await?;
     let grants: Vec<_> = serde_json::from_str(row.try_get(1)?).map_err(QueryError::content)?;
+    let grants = grants
+        .into_iter()
+        .map(|(amount, taken, leases)| grant(amount, taken, leases));
+    let mut grants = grants.collect::<QueryResult<Vec<_>>>()?;
+    super::sites::recall(client, &call.requests, &mut grants).await?;
     Ok(LeaseGrants {
         store_id: unsigned(row.try_get(0)?),
-        grants: grants
-            .into_iter()
-            .map(|(amount, taken, leases)| grant(amount, taken, leases))
-            .collect::<QueryResult<_>>()?,
+        grants,
     })
 }
 

@@ -24,6 +24,7 @@ mod retention;
 mod schema;
 mod seal;
 mod shared_database;
+mod sites;
 mod sqlite_import;
 mod statement;
 mod summary;
@@ -254,6 +255,10 @@ impl Store for PostgresStore {
         self.call("read a usage record", async |client| {
             usage::one(client, request_id).await
         })
+    }
+
+    fn postgres(&self) -> Option<&PostgresStore> {
+        Some(self)
     }
 
     fn sql(&self) -> Option<&dyn SqlStore> {

@@ -22,7 +22,7 @@ struct Migration {
 }
 
 /// In order; the first is version 1.
-const MIGRATIONS: [Migration; 12] = [
+const MIGRATIONS: [Migration; 13] = [
     Migration {
         works_with: 1,
         sql: include_str!("../migrations/postgres/0001_usage_and_cells.sql"),
@@ -70,6 +70,10 @@ const MIGRATIONS: [Migration; 12] = [
     Migration {
         works_with: 1,
         sql: include_str!("../migrations/postgres/0012_request_search.sql"),
+    },
+    Migration {
+        works_with: 1,
+        sql: include_str!("../migrations/postgres/0013_sites.sql"),
     },
 ];
 

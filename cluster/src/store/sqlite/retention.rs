@@ -18,7 +18,8 @@ const DELETE_USAGE: &str = concat!(
         SELECT request_id FROM usage_record ORDER BY request_id LIMIT ?2
     ) AND started_at_ms < ",
     now!(),
-    " - ?1 AND rowid < (SELECT max(rowid) FROM usage_record)"
+    " - ?1 AND rowid < (SELECT max(rowid) FROM usage_record)
+      AND request_id NOT IN (SELECT request_id FROM site_outbox)"
 );
 
 // The same records as those that are deleted without an archive.
@@ -27,7 +28,8 @@ const SELECT_USAGE: &str = concat!(
         SELECT request_id FROM usage_record ORDER BY request_id LIMIT ?2
     ) AND started_at_ms < ",
     now!(),
-    " - ?1 AND rowid < (SELECT max(rowid) FROM usage_record) ORDER BY request_id"
+    " - ?1 AND rowid < (SELECT max(rowid) FROM usage_record)
+      AND request_id NOT IN (SELECT request_id FROM site_outbox) ORDER BY request_id"
 );
 
 const DELETE_ONE: &str = "DELETE FROM usage_record WHERE request_id = ?1";

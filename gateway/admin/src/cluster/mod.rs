@@ -6,6 +6,7 @@
 mod forget;
 mod propagation;
 mod response;
+mod sites;
 
 use std::fmt;
 use std::sync::Arc;
@@ -30,6 +31,8 @@ pub use response::{
 use serde_json::json;
 use tokio::sync::mpsc;
 
+pub use self::sites::SiteResponse;
+pub(crate) use self::sites::sites;
 use crate::AdminContext;
 use crate::response::ApiError;
 

@@ -9,8 +9,9 @@ use serde::Deserialize;
 
 use super::api::{Api, ApiRefusal};
 use super::page::Page;
-use super::widgets::{badge, empty, live, millis, table};
+use super::widgets::{badge, empty, live, millis, table, time};
 use super::{banner, limits};
+use crate::cluster::SiteResponse;
 use crate::display::amount;
 
 /// What the page shows of `GET /api/cluster`.
@@ -79,15 +80,17 @@ struct Finding {
 pub(super) async fn show(api: Api) -> Result<Page, ApiRefusal> {
     let cluster: Cluster = api.get("/cluster").await?;
     let status = api.get("/status").await?;
+    let sites: Vec<SiteResponse> = api.get("/cluster/sites").await?;
     let content = html! {
         (live("cluster", 2, &html! {
             (banner::render(&api, &status))
             (topology(&cluster))
             (links(&cluster))
+            @if !sites.is_empty() { (edge_sites(&sites)) }
             (fullest_limits(&api, &cluster.limits))
             @if !cluster.stranded.is_empty() { (stranded(&cluster.stranded)) }
         }))
-        @if cluster.members.len() == 1 { (empty("This node knows no others. With Postgres and cluster.enabled, several nodes share limits and keys.")) }
+        @if cluster.members.len() == 1 && sites.is_empty() { (empty("This node knows no others. With Postgres and cluster.enabled, several nodes share limits and keys.")) }
         @if api.me.may("cluster:run") { form method="post" { button { "Test every connection" } } }
     };
     Ok(api.page("Cluster", content))
@@ -161,6 +164,37 @@ fn links(cluster: &Cluster) -> Markup {
         millis(Some(cluster.sync_lag_ms))
     );
     table(&caption, &columns, rows)
+}
+
+/// Those that need attention come first.
+fn edge_sites(sites: &[SiteResponse]) -> Markup {
+    let (connected, others): (Vec<_>, Vec<_>) =
+        sites.iter().partition(|site| site.state == "connected");
+    let caption = format!(
+        "Edge sites: {} of {} connected",
+        connected.len(),
+        sites.len()
+    );
+    let row = |site: &SiteResponse| {
+        vec![
+            html! { (site.name) },
+            badge(&site.state),
+            time(site.last_contact.as_deref().unwrap_or_default()),
+            html! { (site.allowance_left()) },
+            html! { (site.version.as_deref().unwrap_or_default()) },
+        ]
+    };
+    table(
+        &caption,
+        &[
+            "Site",
+            "State",
+            "Last contact",
+            "#Allowance left",
+            "Version",
+        ],
+        Vec::from_iter(others.into_iter().chain(connected).map(row)),
+    )
 }
 
 fn fullest_limits(api: &Api, limits: &[Limit]) -> Markup {

@@ -50,7 +50,12 @@ const MENU: [(&str, &[&str]); 6] = [
     ),
     (
         "Administration",
-        &["/config/admin-tokens", "/config/roles", "/audit"],
+        &[
+            "/config/sites",
+            "/config/admin-tokens",
+            "/config/roles",
+            "/audit",
+        ],
     ),
 ];
 

@@ -68,12 +68,11 @@ pub(super) fn or_problems(part: Result<Markup, ApiRefusal>) -> Markup {
 pub(super) fn badge(state: &str) -> Markup {
     let tone = match state {
         "" => return html! {},
-        "active" | "healthy" | "succeeded" | "passed" | "answered" | "up" | "fits" | "matched" => {
-            "good"
-        }
-        "degraded" | "recovering" | "refused" | "unverified" | "suspect" => "warn",
-        "inactive" | "cancelled" | "left" | "draining" | "shadow" | "strict" | "overridden"
-        | "not_matched" => "plain",
+        "active" | "healthy" | "succeeded" | "passed" | "answered" | "up" | "connected"
+        | "fits" | "matched" => "good",
+        "degraded" | "recovering" | "refused" | "unverified" | "suspect" | "offline" => "warn",
+        "inactive" | "pending" | "cancelled" | "left" | "draining" | "shadow" | "strict"
+        | "overridden" | "not_matched" => "plain",
         _ => "bad",
     };
     html! { span.badge.(tone) { (state.replace('_', " ")) } }

@@ -29,6 +29,9 @@ pub(super) fn check_privilege_escalation(
     found: Option<&EntityView>,
     body: Option<&mut Value>,
 ) -> Result<(), ApiError> {
+    if kind == EntityKind::Site && body.is_some() && caller.rights != Permissions::ALL {
+        return Err(ApiError::forbidden("a site receives the credentials of its providers, so only an admin can create or change one".to_owned()));
+    }
     if !matches!(kind, EntityKind::AdminToken | EntityKind::Role) {
         return Ok(());
     }

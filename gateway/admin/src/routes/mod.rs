@@ -274,6 +274,10 @@ fn cluster_routes() -> impl IntoIterator<Item = ApiRoute> {
             .with_response(200, schema_of::<cluster::DiagnosisLine>)
             .with_response_type("application/x-ndjson")
             .with_errors(&[409]),
+        ApiRoute::new(Method::GET, "/cluster/sites", cluster::sites)
+            .needs(resource, Read)
+            .with_summary("Lists the edge sites with their last contact and their allowance.")
+            .with_response(200, schema_of::<Vec<cluster::SiteResponse>>),
         ApiRoute::new(
             Method::POST,
             "/cluster/nodes/{name}/forget",

@@ -224,6 +224,7 @@ impl World {
         );
         let ledger = Arc::new(ledger());
         let router = router(AdminState {
+            hub: None,
             preview: Arc::new(|_| Err(Vec::new())),
             services: None,
             live: Arc::clone(&live),
@@ -351,6 +352,8 @@ pub(super) fn token(name: &str, rights: Permissions, value: &str) -> AdminToken 
 
 fn live(admin_tokens: Vec<AdminToken>) -> LiveConfig {
     LiveConfig {
+        discovered: Arc::default(),
+        sites: Arc::default(),
         profiles: vec![gateway_protocol::vendor::Profile::DEFAULT; snapshot().models().len()]
             .into(),
         policy: snapshot(),

@@ -51,6 +51,8 @@ const MASKED: &[(&str, &[SecretPathStep])] = &[
     ("virtual_key", &[Field("value")]),
     ("virtual_key", &[Field("sha256")]),
     ("virtual_key", &[Field("retiring"), Items, Field("sha256")]),
+    ("site", &[Field("value")]),
+    ("site", &[Field("sha256")]),
     ("admin_token", &[Field("value")]),
     ("admin_token", &[Field("sha256")]),
 ];

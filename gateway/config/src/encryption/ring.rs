@@ -15,6 +15,7 @@ const LEAST_SECRET: usize = 32;
 /// The purposes that keys are derived for.
 const STORED_SECRETS: &[u8] = b"tyr stored secrets v1";
 const AUDIT_LOG: &[u8] = b"tyr audit log v1";
+const SITE_KEY_ID: &[u8] = b"tyr site key id v1";
 const SESSIONS: &[u8] = b"tyr console sessions v1";
 
 /// `encryption.keys` is invalid. No key of it is used.
@@ -103,6 +104,17 @@ impl KeyRing {
             auditing: derive(AUDIT_LOG),
             sessions: derive(SESSIONS),
         })
+    }
+
+    /// Adds a last key for secrets, derived from the token of a site. Its id changes with the token.
+    pub(crate) fn with_site_token(mut self, token: &Secret) -> Self {
+        let id = DerivedKey::derive("", token, SITE_KEY_ID);
+        self.sealing.push(DerivedKey::derive(
+            &format!("site-{}", hex::encode(&id.expose()[..4])),
+            token,
+            STORED_SECRETS,
+        ));
+        self
     }
 
     /// Returns true if there is no key, so that nothing can be encrypted.

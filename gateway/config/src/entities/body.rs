@@ -56,7 +56,7 @@ pub(super) fn validate(
         complete_provider(&mut fields);
     }
     let value = match kind {
-        EntityKind::VirtualKey | EntityKind::AdminToken => {
+        EntityKind::VirtualKey | EntityKind::AdminToken | EntityKind::Site => {
             credential(kind, &mut fields, stored, &mut problems)
         }
         _ => None,
@@ -146,7 +146,9 @@ fn money_as_text(value: &mut Value) {
         Value::Object(fields) => {
             for (name, value) in fields {
                 match (name.as_str(), value) {
-                    ("limit_usd" | "price_usd_per_call", value) => as_text(value),
+                    ("limit_usd" | "offline_allowance_usd" | "price_usd_per_call", value) => {
+                        as_text(value)
+                    }
                     ("price" | "tool_prices", Value::Object(prices)) => {
                         prices.values_mut().for_each(as_text);
                     }
@@ -208,6 +210,7 @@ fn credential(
             None => {
                 let made = match kind {
                     EntityKind::AdminToken => value::admin_token(),
+                    EntityKind::Site => value::site_token(),
                     _ => value::virtual_key(),
                 };
                 fields.insert("sha256".to_owned(), hash_of(made.expose()).into());
@@ -321,7 +324,7 @@ fn references(kind: EntityKind, body: &Value, problems: &mut Vec<PointerProblem>
     }
 }
 
-fn provider_texts(body: &Value) -> Vec<String> {
+pub(super) fn provider_texts(body: &Value) -> Vec<String> {
     let mut pointers = vec!["/base_url".to_owned(), "/proxy".to_owned()];
     pointers.extend(fields_below(body, "tls"));
     let endpoints = body["endpoints"].as_array().map_or(0, Vec::len);

@@ -159,7 +159,7 @@ fn to_json(entity: &impl Serialize) -> Value {
 }
 
 /// What callers never see, by position after the kinds.
-static HIDDEN: [(RecordKind, StorageDescriptor); 7] = [
+static HIDDEN: [(RecordKind, StorageDescriptor); 8] = [
     (
         RecordKind::LimitReset,
         hidden("limit_reset", RebuildScope::Limit),
@@ -187,6 +187,10 @@ static HIDDEN: [(RecordKind, StorageDescriptor); 7] = [
     (
         RecordKind::McpGrant,
         hidden("mcp_grant", RebuildScope::Nothing),
+    ),
+    (
+        RecordKind::HubGovernance,
+        hidden("hub_governance", RebuildScope::Base),
     ),
 ];
 
@@ -337,6 +341,8 @@ pub(crate) enum RecordKind {
     KeyGenerations,
     /// The OAuth tokens that descend from a refresh token of an MCP server.
     McpGrant,
+    /// At a site: the limits in the section `governance` of its hub.
+    HubGovernance,
 }
 
 impl RecordKind {
@@ -377,6 +383,7 @@ impl RecordKind {
             RecordKind::Lockout => EntityKind::ALL.len() + 4,
             RecordKind::KeyGenerations => EntityKind::ALL.len() + 5,
             RecordKind::McpGrant => EntityKind::ALL.len() + 6,
+            RecordKind::HubGovernance => EntityKind::ALL.len() + 7,
         }
     }
 }

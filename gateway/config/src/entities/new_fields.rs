@@ -41,9 +41,15 @@ fn added_in_0_3(kind: EntityKind) -> &'static [&'static str] {
         EntityKind::Customer | EntityKind::Team => {
             &["budgets/every=never", "budgets/timezone", "providers"]
         }
-        EntityKind::Role => &["customers", "teams"],
+        EntityKind::Role => &["customers", "permissions/resource=sites", "teams"],
         EntityKind::Prompt => &["teams"],
-        EntityKind::Model => &["budgets/every=never", "budgets/timezone"],
+        // Earlier nodes would ignore its leases.
+        EntityKind::Site => &["name"],
+        EntityKind::Model => &[
+            "budgets/every=never",
+            "budgets/timezone",
+            "max_input_tokens",
+        ],
         EntityKind::McpServer => &[
             "budgets/every=never",
             "budgets/timezone",
@@ -59,9 +65,12 @@ fn added_in_0_3(kind: EntityKind) -> &'static [&'static str] {
         EntityKind::Provider => &[
             "budgets/every=never",
             "budgets/timezone",
+            "capacity",
+            "endpoints/capacity",
             "forward_identity_headers",
             "profile",
             "proxy",
+            "queue",
             "tls/cert",
             "tls/key",
         ],

@@ -43,11 +43,15 @@ impl EntityService {
     pub fn open(
         &self,
         entity_store: Arc<dyn EntityStore>,
-        loaded: Vec<Entity>,
+        mut loaded: Vec<Entity>,
         notifier: Option<Arc<dyn ClusterNotifier>>,
     ) -> Result<(), Vec<Problem>> {
         let mut state = self.running.lock();
         let entity_store = self.running.entity_store.get_or_init(|| entity_store);
+        if state.startup.site.is_some() {
+            // After a change of the token, the hub sends the credentials again.
+            loaded.retain(|entity| super::site_import::is_readable(entity, &state.ring));
+        }
         if !loaded.is_empty() {
             let live = self.running.live.load_full();
             let twice = in_both(&live, &loaded);
@@ -142,7 +146,7 @@ impl EntityService {
         self.running.clear_refused(&refused);
     }
 
-    fn apply_remote_entities(&self, entities: Vec<Entity>) {
+    pub(super) fn apply_remote_entities(&self, entities: Vec<Entity>) {
         let mut state = self.running.lock();
         let live = self.running.live.load_full();
         let mut entries = live.entries.clone();

@@ -23,6 +23,10 @@ pub fn admin_token() -> Secret {
     value("tyr-admin-")
 }
 
+pub(super) fn site_token() -> Secret {
+    value("tyr-site-")
+}
+
 fn value(prefix: &str) -> Secret {
     let mut random = rand::rng();
     let mut text = String::with_capacity(prefix.len() + RANDOM + CHECKSUM);

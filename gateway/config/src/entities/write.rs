@@ -237,6 +237,11 @@ impl EntityService {
         mut next: LiveConfig,
         step: PendingChange<'_>,
     ) -> Result<u64, EntityWriteError> {
+        if state.startup.site.is_some() && super::site_import::OF_HUB.contains(&step.class) {
+            return Err(EntityWriteError::FileOwned {
+                place: "the hub".to_owned(),
+            });
+        }
         let records = self.records_of(state, live, &next, &step)?;
         // The audit row shows the owner, which is in a record.
         for record in &records {

@@ -80,6 +80,18 @@ pub struct Users {
     pub budgets: Vec<Budget>,
 }
 
+impl Users {
+    /// Keeps how users are identified, and takes what is required of them from `other`.
+    pub(crate) fn with_limits_of(self, other: Users) -> Self {
+        Users {
+            required: other.required,
+            rate_limits: other.rate_limits,
+            budgets: other.budgets,
+            ..self
+        }
+    }
+}
+
 impl Default for Users {
     fn default() -> Self {
         Users {

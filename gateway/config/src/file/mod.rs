@@ -20,6 +20,7 @@ mod provider;
 mod retry;
 mod rule;
 mod server;
+mod site;
 mod store;
 mod telemetry;
 pub mod text;
@@ -57,6 +58,7 @@ pub use rule::{RoutingRule, RuleScope, RuleTarget};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 pub use server::{Listen, OutboundProxy, Server, ServerTls};
+pub use site::{Hub, HubTls, OnExpiry, Site, SiteLink};
 pub use store::{Encryption, EncryptionKey, Retention, Store, StoreTls, StoreTlsMode, StoreType};
 pub use telemetry::{AccessLog, Otlp, OtlpProtocol, Telemetry};
 pub use text::{
@@ -144,6 +146,15 @@ pub struct ConfigFile {
     /// A cluster of nodes that share their limits.
     #[serde(default)]
     pub cluster: Cluster,
+    /// The port on which this cluster serves edge sites.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hub: Option<Hub>,
+    /// The edge sites of this cluster.
+    #[serde(default)]
+    pub sites: Vec<Site>,
+    /// Makes this node an edge site of a cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub site: Option<SiteLink>,
 }
 
 pub(crate) fn everything() -> Vec<String> {

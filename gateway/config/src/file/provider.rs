@@ -44,8 +44,15 @@ pub struct Provider {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 1_000))]
     pub endpoints: Vec<ProviderEndpoint>,
-    /// Regular checks of the endpoints, for servers of your own; default: none.
+    /// Regular checks of the endpoints, for servers of your own; default: none, except with the profiles
+    /// `ollama`, `llama-cpp` and `vllm`.
     pub health_check: Option<HealthCheck>,
+    /// Most requests that a node sends to each endpoint at a time; default: no limit.
+    #[schemars(range(min = 1, max = 1_000_000))]
+    pub capacity: Option<u32>,
+    /// How requests wait while all endpoints are at their capacity, before they go to the next choice.
+    /// Default: they wait only at their last choice, for `60s`.
+    pub queue: Option<super::Queue>,
     /// Which endpoint a request goes to.
     #[serde(default, skip_serializing_if = "Balancing::is_default")]
     pub balancing: Balancing,
@@ -98,7 +105,8 @@ pub struct Provider {
     pub http2: Http2,
     /// Models of the price list that the provider serves without an entry in `models`;
     /// `*` stands for any text. `["*"]` is all that serve chats, responses, completions
-    /// or embeddings and are not retired.
+    /// or embeddings and are not retired. With the profiles `ollama`, `llama-cpp` and `vllm`, they
+    /// are the models that the server lists, and are free.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 1_000), inner(regex(pattern = MODEL_NAME)))]
     pub models: Vec<String>,
@@ -111,6 +119,15 @@ pub struct Provider {
 }
 
 impl Provider {
+    /// The operator's own model server, by its profile or its name. A paid service may have the same
+    /// profile, so it must be allowed a private address.
+    pub(crate) fn server(&self) -> Option<&'static gateway_protocol::vendor::Vendor> {
+        let name = self
+            .allow_private_addresses
+            .then(|| self.profile.as_ref().unwrap_or(&self.name))?;
+        gateway_protocol::vendor::find(name)?.as_server()
+    }
+
     /// The names of its credentials. The one that a cloud issues is named as the type of `auth`.
     pub(crate) fn credential_names(&self) -> impl Iterator<Item = &str> {
         let cloud = self.auth.as_ref().map(|auth| auth.kind);
@@ -144,6 +161,10 @@ pub struct ProviderEndpoint {
     #[serde(default = "one")]
     #[schemars(range(min = 0, max = 1_000_000))]
     pub priority: u32,
+    /// Most requests that a node sends to it at a time; default: the provider's `capacity`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 1_000_000))]
+    pub capacity: Option<u32>,
 }
 
 /// Regular checks of the endpoints of a provider.
@@ -395,6 +416,9 @@ pub struct ModelEntry {
     /// unknown, for requests that set no maximum.
     #[schemars(range(min = 1, max = 1_000_000_000))]
     pub max_output_tokens: Option<u64>,
+    /// Model: a prompt that is estimated to have more tokens goes to the next choice, if there is one.
+    #[schemars(range(min = 1, max = 1_000_000_000))]
+    pub max_input_tokens: Option<u64>,
     /// Alias: `provider/model` names, tried in order.
     #[schemars(length(min = 1))]
     pub choices: Option<Vec<String>>,

@@ -97,7 +97,8 @@ fn model_restriction(
     let resolve = |(index, AllowedProvider { name, models }): (usize, &AllowedProvider)| {
         let at = owner.key("providers").index(index);
         if !names.has_provider(name) {
-            checks.missing(
+            checks.missing_provider(
+                names,
                 &at.key("name"),
                 name,
                 unknown("provider", name, names.provider_names()),

@@ -103,8 +103,11 @@ pub(super) fn auth(
     let auth = provider.auth.as_ref();
     let kind = auth.map_or(AuthType::ApiKey, |auth| auth.kind);
     let is_of_api = checks.is_of_api(at);
-    if kind == AuthType::ApiKey && provider.keys.is_empty() {
-        let message = "`keys` is missing; only a provider with `auth` needs none";
+    if kind == AuthType::ApiKey
+        && provider.keys.is_empty()
+        && (provider.profile.is_none() || provider.server().is_none())
+    {
+        let message = "`keys` is missing; only a provider with `auth`, or a private server with a `profile`, needs none";
         checks.problem(at, message);
     } else if kind != AuthType::ApiKey && !provider.keys.is_empty() {
         let message = format!("cannot be combined with `auth.type: {}`", kind.as_str());

@@ -88,17 +88,35 @@ fn log_new(found: &[Dangling], known: &[Dangling]) {
 }
 
 impl Checks<'_> {
+    /// Like [`Self::missing`] for `provider` or `provider/model`, unless sites define that provider.
+    pub(super) fn missing_provider(
+        &mut self,
+        names: &super::EntityNames,
+        path: &FieldPath,
+        name: &str,
+        message: String,
+    ) {
+        let provider = name.split_once('/').map_or(name, |(provider, _)| provider);
+        if !names.local_providers.contains(provider) {
+            self.missing(path, name, message);
+        }
+    }
+
     /// Reports that the field at `path` refers to `name`, which does not exist. Returns true if that is
     /// tolerated: the caller must then plan the entity so that it gains no access.
     pub(super) fn missing(&mut self, path: &FieldPath, name: &str, message: String) -> bool {
+        if self.is_site && self.is_of_api(path) {
+            return true;
+        }
         let found = Dangling {
             name: name.to_owned(),
             problem: self.found(path, message),
         };
-        let is_tolerated = match self.tolerate {
-            Tolerate::Known(known) => found.is_among(known),
-            Tolerate::All => self.is_of_api(path),
-        };
+        let is_tolerated = self.is_site
+            || match self.tolerate {
+                Tolerate::Known(known) => found.is_among(known),
+                Tolerate::All => self.is_of_api(path),
+            };
         match is_tolerated {
             true => self.dangling.push(found),
             false => self.problems.push(found.problem),

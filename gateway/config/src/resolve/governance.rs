@@ -70,15 +70,19 @@ pub(super) fn governance(
     let at = FieldPath::root().key("governance");
     let governance = &file.governance;
     let global = &governance.global;
+    let mut global = scope(
+        checks,
+        &at.key("global"),
+        ScopeKind::Global,
+        EVERYTHING,
+        &global.rate_limits,
+        &global.budgets,
+    );
+    global
+        .limits
+        .extend(names.is_site.then(super::site::allowance));
     GovernancePlan {
-        global: scope(
-            checks,
-            &at.key("global"),
-            ScopeKind::Global,
-            EVERYTHING,
-            &global.rate_limits,
-            &global.budgets,
-        ),
+        global,
         models: models(checks, names, &at.key("models"), file),
         users: governance
             .users
@@ -103,7 +107,7 @@ fn models(
             &model.name,
             &at.key("name"),
         );
-        if !names.has_bare(&model.name) {
+        if !names.has_bare(&model.name) && !names.is_site {
             let message = match names.has_alias(&model.name) {
                 true => format!("'{}' is an alias: limit its models instead", model.name),
                 false => unknown("model", &model.name, names.bare_names()),
@@ -125,7 +129,7 @@ fn models(
 fn users(checks: &mut Checks<'_>, at: &FieldPath, users: &Users) -> UsersPlan {
     if users.trusted_from.is_empty() && users.jwt.is_none() {
         let message = "no client can identify a user: set `trusted_from` or `jwt`";
-        match users.required {
+        match users.required && !checks.is_site {
             true => checks.problem(at, message),
             false => checks.warning(at, message),
         }

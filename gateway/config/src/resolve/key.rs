@@ -247,7 +247,7 @@ fn grants(
         let models = allow_list(checks, names, &at.key("models"), &grant.name, &grant.models);
         if !names.has_provider(&grant.name) {
             let message = unknown("provider", &grant.name, names.provider_names());
-            checks.missing(&at.key("name"), &grant.name, message);
+            checks.missing_provider(names, &at.key("name"), &grant.name, message);
         }
         let entity = format!("{}/{}", key.name, grant.name);
         grants.push(GrantPlan {

@@ -3,12 +3,12 @@
 //! In the merged tree, an entity of the API is an item in line 0 of a file named
 //! `api: kind/name`, so problems refer to it in the same way as to a line.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::Document;
-use crate::entities::{EntityIndex, EntityKind};
-use crate::file::ConfigFile;
+use crate::entities::{EntityIndex, EntityKind, RecordKind};
+use crate::file::{ConfigFile, Governance};
 use crate::problem::{FieldPath, Problem, api_place};
 use crate::tree::{ConfigField, ConfigNode, Value};
 
@@ -50,12 +50,16 @@ pub(super) fn merge(document: &Document, api: &EntityIndex) -> Result<Document, 
         alerts: from.alerts.clone(),
         cluster: from.cluster.clone(),
         catalogue: from.catalogue.clone(),
+        hub: from.hub.clone(),
+        sites: from.sites.clone(),
+        site: from.site.clone(),
     };
     for kind in EntityKind::ALL {
         if kind.is_base() {
             merge.add(kind, &mut file);
         }
     }
+    merge.add_hub_governance(&mut file);
     if !merge.problems.is_empty() {
         return Err(merge.problems);
     }
@@ -74,23 +78,50 @@ struct Merge<'a> {
 }
 
 impl Merge<'_> {
+    fn add_hub_governance(&mut self, file: &mut ConfigFile) {
+        let Some((name, stored)) = self.api.all_stored(RecordKind::HubGovernance).next() else {
+            return;
+        };
+        let hub: Governance = match serde_json::from_str(&stored.body) {
+            Ok(hub) => hub,
+            Err(error) => {
+                return self
+                    .problems
+                    .push(unreadable(api_place("governance", name), &error));
+            }
+        };
+        let users = match (file.governance.users.take(), hub.users) {
+            (Some(own), Some(limits)) => Some(own.with_limits_of(limits)),
+            (own, of_hub) => own.or(of_hub),
+        };
+        file.governance = Governance { users, ..hub };
+    }
+
     /// Adds the entities of a kind to their list, both typed and in the tree.
     fn add(&mut self, kind: EntityKind, file: &mut ConfigFile) {
         for (name, stored) in self.api.all_stored(kind) {
+            // Otherwise a new name at the hub could keep a site from starting.
+            if file.site.is_some() && self.api.file_entity(kind, name).is_some() {
+                continue;
+            }
             let place = api_place(kind.path(), name);
             match kind.add_to(file, &stored.body) {
                 Ok(()) => {
                     let section = kind.section().unwrap_or_default();
                     append(&mut self.tree, section, placeholder(&place));
                 }
-                Err(error) => self.problems.push(Problem {
-                    file: place,
-                    line: 0,
-                    path: String::new(),
-                    message: format!("this version of Tyr cannot read the entity: {error}"),
-                }),
+                Err(error) => self.problems.push(unreadable(place, &error)),
             }
         }
+    }
+}
+
+fn unreadable(file: PathBuf, error: &serde_json::Error) -> Problem {
+    Problem {
+        file,
+        line: 0,
+        path: String::new(),
+        message: format!("this version of Tyr cannot read the entity: {error}"),
     }
 }
 

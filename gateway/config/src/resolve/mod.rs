@@ -38,6 +38,7 @@ mod retry;
 mod rule;
 mod served;
 mod server;
+mod site;
 mod store;
 mod telemetry;
 mod url;
@@ -63,6 +64,7 @@ pub(crate) use names::EntityNames;
 use policy::{CounterTable, Timestamp};
 pub(crate) use removed_names::keys_losing_a_reference;
 use served::ListInUse;
+pub use site::HubSettings;
 pub use store::{PostgresSettings, StoreSettings};
 pub(crate) use whole::{
     DryRun, base, base_tolerating, build_key, dry_run, plan_file_key, plan_stored_key,
@@ -149,6 +151,10 @@ pub struct StartupConfig {
     /// The cluster to join; `None` for a single node. Its secrets may change while
     /// the node runs.
     pub cluster: Option<ClusterSettings>,
+    /// The port for edge sites.
+    pub hub: Option<HubSettings>,
+    /// How this node reaches its hub, if it is an edge site.
+    pub site: Option<::cluster::site::HubAccess>,
 }
 
 impl StartupConfig {
@@ -190,6 +196,8 @@ impl StartupConfig {
                 "server.upgrade_socket",
                 self.upgrade_socket != other.upgrade_socket,
             ),
+            ("hub", self.hub != other.hub),
+            ("site", self.site != other.site),
             ("store", self.store != other.store),
             ("retention", self.retention != other.retention),
             ("telemetry.otlp", self.otlp != other.otlp),
@@ -287,6 +295,7 @@ struct BasePlan {
     bounds: RequestBounds,
     admin: AdminAccess,
     alerts: Vec<AlertChannel>,
+    sites: ::cluster::hub::Sites,
     mcp: McpConfig,
     tool_servers: Vec<mcp_access::ToolServerPlan>,
     tool_redaction: ToolRedaction,
@@ -315,6 +324,8 @@ fn plan(
     let mut startup = server::startup(&mut checks, file);
     let ring = store::encryption(&mut checks, file);
     let mut base = base_plan(&mut checks, file, None, in_use);
+    // The file of a site may refer to what its hub will send.
+    base.dangling.clear();
     // These checks began before the keys were read.
     base.admin.session_key = ring.session_key().cloned();
     let keys = key::keys(&mut checks, &base.names, file);
@@ -337,16 +348,19 @@ fn base_plan(
     api: Option<&EntityIndex>,
     in_use: &ListInUse,
 ) -> BasePlan {
+    checks.is_site = file.site.is_some();
     let vendors = provider::vendors(checks, file);
     let mut names = names::names(checks, file);
     let served = served::served(checks, &mut names, file, &vendors, in_use);
     let mut models = model::models(checks, &names, file, &vendors, in_use);
     models.extend(served);
+    served::limit_prompts(&mut models, file, in_use);
     let private = server::private_networks(checks, file);
     BasePlan {
         bounds: server::bounds(checks, file),
         admin: admin::admin(checks, &names, file),
         alerts: alerts::alerts(checks, file),
+        sites: site::sites(checks, &names, file),
         mcp: mcp::mcp(checks, &names, file, &private),
         tool_servers: mcp_access::servers(checks, file),
         tool_redaction: mcp_access::redaction(checks, file),
@@ -384,6 +398,8 @@ struct Checks<'a> {
     problems: Vec<Problem>,
     warnings: Vec<Problem>,
     tolerate: Tolerate<'a>,
+    /// True at an edge site, which has only a part of the names of its cluster.
+    is_site: bool,
     dangling: Vec<Dangling>,
 }
 
@@ -405,6 +421,7 @@ impl<'a> Checks<'a> {
             problems: Vec::new(),
             warnings: Vec::new(),
             tolerate: Tolerate::NONE,
+            is_site: false,
             dangling: Vec::new(),
         }
     }

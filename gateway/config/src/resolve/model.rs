@@ -65,6 +65,8 @@ pub(super) fn models(
         let policy = policy::Model {
             upstream_name: upstream_name.as_str().into(),
             base_model: base_model(entry).into(),
+            max_input_tokens: entry.max_input_tokens,
+            checks_prompt_length: entry.max_input_tokens.is_some(),
             max_output_tokens: entry.max_output_tokens,
             ..policy::Model::new(id, entry.name.as_str(), price)
         };
@@ -181,7 +183,7 @@ pub(super) fn aliases(
                     ids.push(id);
                 }
                 Err(message) => {
-                    checks.missing(&at, choice, message);
+                    checks.missing_provider(names, &at, choice, message);
                 }
             }
         }
@@ -196,6 +198,7 @@ fn refuse_model_fields(checks: &mut Checks<'_>, at: &FieldPath, entry: &ModelEnt
         ("base_model", entry.base_model.is_some()),
         ("catalogue_name", entry.catalogue_name.is_some()),
         ("price", entry.price.is_some()),
+        ("max_input_tokens", entry.max_input_tokens.is_some()),
         ("max_output_tokens", entry.max_output_tokens.is_some()),
         ("rate_limits", !entry.rate_limits.is_empty()),
         ("budgets", !entry.budgets.is_empty()),

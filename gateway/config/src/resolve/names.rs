@@ -20,6 +20,9 @@ pub(crate) struct EntityNames {
     /// By provider, including unknown ones.
     models: BTreeMap<Arc<str>, BTreeMap<Arc<str>, ModelId>>,
     aliases: BTreeSet<Arc<str>>,
+    /// `hub.local_providers`
+    pub(super) local_providers: BTreeSet<String>,
+    pub(super) is_site: bool,
     teams: BTreeSet<Arc<str>>,
     customers: BTreeSet<Arc<str>>,
     mcp_servers: BTreeSet<Arc<str>>,
@@ -203,6 +206,12 @@ pub(super) fn names(checks: &mut Checks<'_>, file: &ConfigFile) -> EntityNames {
             .iter()
             .map(|group| text(&group.name))
             .collect(),
+        local_providers: file
+            .hub
+            .iter()
+            .flat_map(|hub| hub.local_providers.clone())
+            .collect(),
+        is_site: file.site.is_some(),
         ..EntityNames::default()
     };
     add_teams(checks, &mut names, file);

@@ -160,7 +160,7 @@ pub(super) fn from_list(
         model.max_output_tokens = model.max_output_tokens.or(listed.max_output_tokens);
         model.is_max_output_listed = model.max_output_tokens == listed.max_output_tokens;
     }
-    model.max_input_tokens = listed.facts.max_input_tokens;
+    model.max_input_tokens = model.max_input_tokens.or(listed.facts.max_input_tokens);
     model.capabilities = listed.facts.capabilities;
     // At Bedrock, most models of this mode have chat completions, too.
     model.is_responses_only = vendor.has_listed_apis

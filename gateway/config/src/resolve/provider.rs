@@ -212,6 +212,18 @@ fn plan(
         });
         secrets.push(auth.placeholder());
     }
+    if credentials.is_empty() {
+        // A model server without authentication ignores the value.
+        credentials.push(CredentialRef {
+            name: file::ProviderKey::MAIN.into(),
+            weight: 1,
+            models: AllowList::all(),
+        });
+        secrets.push(gateway_net::upstream::Secret::new(
+            "no-key-is-configured".to_owned(),
+        ));
+    }
+    let server = provider.server().and_then(|it| it.server.as_ref());
     let vendor = Vendor::of(checks, provider);
     let upstream = UpstreamConfig {
         name: Arc::clone(&name),
@@ -225,6 +237,12 @@ fn plan(
         vendor: vendor.name.and_then(vendor::find),
         profile: profile(checks, at, provider),
         is_hosted: vendor.is_hosted(dialect),
+        is_self_hosted: server.is_some()
+            || provider.allow_private_addresses && !vendor.is_hosted(dialect),
+        server,
+        discovers_models: server
+            .is_some_and(|it| it.truncation.is_some() || !provider.models.is_empty()),
+        queue: queue(checks, &at.key("queue"), provider),
         timeouts: timeouts(checks, &at.key("timeouts"), &provider.timeouts),
         retries,
         responses_api: responses_api(checks, provider),
@@ -378,7 +396,10 @@ fn endpoints(
             checks.problem(at, "missing field `base_url`, or `endpoints` with several");
         }
         let at = at.key("base_url");
-        return vec![EndpointConfig::only(base_url(checks, &at, provider, url))];
+        return vec![EndpointConfig {
+            capacity: provider.capacity,
+            ..EndpointConfig::only(base_url(checks, &at, provider, url))
+        }];
     }
     if !provider.base_url.is_empty() {
         checks.problem(
@@ -407,6 +428,7 @@ fn endpoints(
             base_url: base_url(checks, &at.key("base_url"), provider, url),
             weight: endpoint.weight,
             priority: endpoint.priority,
+            capacity: endpoint.capacity.or(provider.capacity),
             nearness,
             is_in_zone: nearness == Nearness::Here && is_same_zone,
         }
@@ -429,15 +451,40 @@ fn health_check(
     at: &FieldPath,
     provider: &file::Provider,
 ) -> Option<HealthCheckConfig> {
-    let check = provider.health_check.as_ref()?;
+    let Some(check) = &provider.health_check else {
+        let path = provider.server()?.server.as_ref()?.health_path.to_owned();
+        // A server that is busy with a prompt responds late.
+        return Some(HealthCheckConfig {
+            path,
+            every: Duration::from_secs(2),
+            timeout: Duration::from_secs(5),
+            is_implied: true,
+        });
+    };
     let is_path = check.path.starts_with('/') && check.path.parse::<PathAndQuery>().is_ok();
     if !is_path {
         checks.problem(&at.key("path"), "is not a path that begins with /");
     }
     Some(HealthCheckConfig {
         path: check.path.clone(),
+        is_implied: false,
         every: checks.positive(&at.key("every"), &check.every),
         timeout: checks.positive(&at.key("timeout"), &check.timeout),
+    })
+}
+
+fn queue(
+    checks: &mut Checks<'_>,
+    at: &FieldPath,
+    provider: &file::Provider,
+) -> Option<policy::LimitQueue> {
+    let queue = provider.queue.as_ref()?;
+    if provider.capacity.is_none() && provider.endpoints.iter().all(|it| it.capacity.is_none()) {
+        checks.problem(at, "needs a `capacity`");
+    }
+    Some(policy::LimitQueue {
+        max: queue.max,
+        timeout: checks.positive(&at.key("timeout"), &queue.timeout),
     })
 }
 
@@ -525,7 +572,10 @@ fn responses_api(checks: &Checks<'_>, provider: &file::Provider) -> ResponsesApi
     let vendor = Vendor::of(checks, provider);
     let name = vendor.name.filter(|_| vendor.is_direct);
     let known = provider.profile.as_deref().or(name).and_then(vendor::find);
-    known.map_or(ResponsesApi::Passed, |known| known.responses_api)
+    provider
+        .server()
+        .or(known)
+        .map_or(ResponsesApi::Passed, |known| known.responses_api)
 }
 
 /// The protocol of a provider kind.

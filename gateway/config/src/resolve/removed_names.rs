@@ -32,7 +32,7 @@ pub(super) fn problems(
     names: &EntityNames,
     entries: &EntityIndex,
 ) -> Vec<Problem> {
-    let keys = previous.into_iter();
+    let keys = previous.into_iter().filter(|_| !names.is_site);
     let mut keys = keys.flat_map(|previous| keys_losing_a_reference(previous, names, entries));
     let mut problems: Vec<Problem> = keys
         .by_ref()

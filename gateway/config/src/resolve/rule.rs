@@ -46,7 +46,7 @@ pub(super) fn rules(
                     check_listed(checks, names, &at, provider, model);
                 }
                 Err(message) => {
-                    checks.missing(&at, fallback, message);
+                    checks.missing_provider(names, &at, fallback, message);
                 }
             }
         }
@@ -138,7 +138,7 @@ fn target(checks: &mut Checks<'_>, names: &EntityNames, at: &FieldPath, target: 
     };
     if !names.has_provider(provider) {
         let message = unknown("provider", provider, names.provider_names());
-        checks.missing(&at.key("provider"), provider, message);
+        checks.missing_provider(names, &at.key("provider"), provider, message);
         return;
     }
     if let Some(model) = model {

@@ -25,6 +25,7 @@ use crate::validate::nearest;
 #[derive(Clone, Debug)]
 pub(super) struct ListInUse {
     pub(super) list: Arc<PriceList>,
+    pub(super) discovered: Arc<crate::live::DiscoveredModels>,
     /// Today, as `2026-12-31`. Patterns leave out what is retired by then.
     pub(super) today: Box<str>,
     /// Models that retire by this day are warned of.
@@ -60,6 +61,7 @@ impl ListInUse {
     pub(super) fn new(list: Arc<PriceList>, file: &ConfigFile, now: Timestamp) -> Self {
         Self {
             list,
+            discovered: Arc::default(),
             is_of_binary: file.catalogue.is_none(),
             today: day(now),
             warn_until: None,
@@ -71,6 +73,7 @@ impl ListInUse {
     pub(super) fn for_check(file: &ConfigFile, now: Option<Timestamp>) -> Self {
         Self {
             list: builtin(),
+            discovered: Arc::default(),
             is_of_binary: file.catalogue.is_none(),
             today: now.map(day).unwrap_or_default(),
             warn_until: now.map(|now| day(now.plus(AHEAD))),
@@ -160,14 +163,28 @@ pub(super) fn served(
         let patterns = provider.models.iter().map(|name| name.as_str().into());
         let patterns = ModelPatterns {
             names: patterns.collect(),
-            is_judged: in_use.is_of_binary && !vendor.is_unread,
+            is_judged: in_use.is_of_binary && !vendor.is_unread && provider.server().is_none(),
         };
         names.cover(&provider.name, patterns);
-        let listed = in_use.models_of(provider, vendor);
+        let is_server = provider.server().is_some();
+        let discovered = in_use
+            .discovered
+            .get(provider.name.as_str())
+            .filter(|_| is_server);
+        let listed = if discovered.is_some() {
+            Listed::new()
+        } else {
+            in_use.models_of(provider, vendor)
+        };
         let mut add = |names: &mut EntityNames, name: &str| {
             let listed = listed.get(name).map(|(full, _)| (*full).to_owned());
             if let Some(name) = names.add(&provider.name, name, listed.is_some()) {
-                served.push(plan(id, name, listed));
+                let is_free = is_server && listed.is_none();
+                let mut plan = plan(id, name, listed);
+                if is_free {
+                    (plan.policy.price, plan.price) = (Price::FREE, PriceOrigin::Written);
+                }
+                served.push(plan);
             }
         };
         let has_sessions = dialect(provider) == policy::Dialect::OpenAi;
@@ -177,7 +194,15 @@ pub(super) fn served(
                 let is_session = has_sessions && mode == crate::prices::ModelMode::Realtime;
                 (mode.is_served() || is_session) && !listed.is_retired(&in_use.today)
             });
-            for (name, _) in current.filter(|(name, _)| policy::name_matches(pattern, name)) {
+            let discovered = discovered
+                .into_iter()
+                .flatten()
+                .map(|(name, _)| name.as_str());
+            for name in current
+                .map(|(name, _)| *name)
+                .chain(discovered)
+                .filter(|name| policy::name_matches(pattern, name))
+            {
                 add(names, name);
             }
         }
@@ -197,6 +222,32 @@ pub(super) fn served(
         warn(checks, file, vendors, in_use);
     }
     served
+}
+
+/// Gives the models of a server that cuts long prompts the length at which it does.
+pub(super) fn limit_prompts(models: &mut [ModelPlan], file: &ConfigFile, in_use: &ListInUse) {
+    let truncations: Vec<_> = file
+        .providers
+        .iter()
+        .map(|it| Some((it.name.as_str(), it.server()?.server.as_ref()?)))
+        .collect();
+    for model in models
+        .iter_mut()
+        .map(|it| &mut it.policy)
+        .filter(|it| !it.checks_prompt_length)
+    {
+        if let Some(Some((provider, server))) = truncations.get(usize::from(model.provider.0))
+            && let Some(truncation) = &server.truncation
+            && !server.is_remote(&model.upstream_name)
+        {
+            let known = in_use
+                .discovered
+                .get(*provider)
+                .and_then(|all| *all.get(&*model.upstream_name)?);
+            (model.max_input_tokens, model.checks_prompt_length) =
+                (known.or(Some(truncation.default_tokens)), true);
+        }
+    }
 }
 
 /// The models that other entities send requests to: provider and name.
@@ -238,7 +289,7 @@ fn plan(provider: ProviderId, name: Arc<str>, listed: Option<String>) -> ModelPl
 /// Warns of names that serve nothing with the list in use.
 fn warn(checks: &mut Checks<'_>, file: &ConfigFile, vendors: &[Vendor], in_use: &ListInUse) {
     for (index, (provider, vendor)) in file.providers.iter().zip(vendors).enumerate() {
-        if provider.models.is_empty() || vendor.is_unread {
+        if provider.models.is_empty() || vendor.is_unread || provider.server().is_some() {
             continue;
         }
         let at = FieldPath::root()

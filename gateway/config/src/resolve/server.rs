@@ -81,6 +81,8 @@ pub(super) fn startup(checks: &mut Checks<'_>, file: &ConfigFile) -> StartupConf
         otlp: telemetry::otlp(checks, file),
         // Resolved separately, by `cluster::cluster`.
         cluster: None,
+        hub: super::site::hub(checks, file),
+        site: super::site::hub_access(checks, file),
     }
 }
 
@@ -192,7 +194,7 @@ fn overlap(one: SocketAddr, other: SocketAddr) -> bool {
 }
 
 /// Parses `IP:port`. Returns a placeholder if it was not read or is invalid.
-fn address(checks: &mut Checks<'_>, at: &FieldPath, text: &AddressText) -> SocketAddr {
+pub(super) fn address(checks: &mut Checks<'_>, at: &FieldPath, text: &AddressText) -> SocketAddr {
     let stand_in = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
     let Some(text) = checks.read(at, &text.0) else {
         return stand_in;

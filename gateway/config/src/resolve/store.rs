@@ -211,8 +211,12 @@ pub(super) fn encryption(checks: &mut Checks<'_>, file: &ConfigFile) -> KeyRing 
     if !read || checks.problems.len() > before {
         return KeyRing::default();
     }
-    KeyRing::new(ring).unwrap_or_else(|error| {
+    let ring = KeyRing::new(ring).unwrap_or_else(|error| {
         checks.problem(&all, error.to_string());
         KeyRing::default()
-    })
+    });
+    match super::site::token(checks, file) {
+        Some(token) => ring.with_site_token(&token),
+        None => ring,
+    }
 }

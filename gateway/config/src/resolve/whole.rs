@@ -51,6 +51,7 @@ struct BaseRest {
     bounds: RequestBounds,
     admin: AdminAccess,
     alerts: Vec<AlertChannel>,
+    sites: cluster::hub::Sites,
     prompts: PromptLibrary,
     mcp: McpConfig,
     tool_redaction: ToolRedaction,
@@ -117,7 +118,9 @@ pub fn resolve(document: &Document, into: &ResolveContext<'_>) -> Result<Resolve
         pricing: built.pricing,
         admin: Arc::new(rest.admin),
         alerts: rest.alerts.into(),
+        discovered: in_use.discovered,
         prompts: Arc::new(rest.prompts),
+        sites: Arc::new(rest.sites),
         mcp: Arc::new(rest.mcp),
         tool_redaction: Arc::new(rest.tool_redaction),
         redacted: Arc::new(redacted),
@@ -152,7 +155,13 @@ pub(crate) fn dry_run(
     into: &ResolveContext<'_>,
 ) -> Result<DryRun, Vec<Problem>> {
     let (references, file) = (References::Skip, &document.file);
-    let in_use = &ListInUse::new(prices::list_in_use(file, Some(live)), file, into.now);
+    let in_use = &list_in_use(
+        file,
+        &ResolveContext {
+            previous: Some(live),
+            ..*into
+        },
+    );
     let (plan, warnings) = plan(document, references, in_use)?;
     let mut entries = live.entries.with_file(document);
     let sources = Sources {
@@ -270,9 +279,11 @@ pub(crate) fn base_tolerating(
         pricing: built.pricing,
         admin: Arc::new(rest.admin),
         prompts: Arc::new(rest.prompts),
+        sites: Arc::new(rest.sites),
         mcp: Arc::new(rest.mcp),
         tool_redaction: Arc::new(rest.tool_redaction),
         entries,
+        budget_status: merged.file.governance.budget_status,
         entity_conflict: None,
         ..previous.clone()
     };
@@ -282,7 +293,13 @@ pub(crate) fn base_tolerating(
 
 /// The price list that a configuration is resolved with.
 fn list_in_use(file: &ConfigFile, into: &ResolveContext<'_>) -> ListInUse {
-    ListInUse::new(prices::list_in_use(file, into.previous), file, into.now)
+    ListInUse {
+        discovered: into
+            .previous
+            .map(|live| Arc::clone(&live.discovered))
+            .unwrap_or_default(),
+        ..ListInUse::new(prices::list_in_use(file, into.previous), file, into.now)
+    }
 }
 
 /// Validates one key of the API.
@@ -344,6 +361,7 @@ fn check_key(
     let nothing = KeyRing::default();
     let mut checks = Checks::new(source, references, &nothing);
     checks.tolerate = tolerate;
+    checks.is_site = names.is_site;
     let plan = plan_one(&mut checks, names, at, key);
     checks.finish().map(|_| plan)
 }
@@ -394,6 +412,7 @@ fn build_base(
         names: std::mem::take(&mut base.names),
         bounds: base.bounds,
         admin: std::mem::take(&mut base.admin),
+        sites: std::mem::take(&mut base.sites),
         alerts: std::mem::take(&mut base.alerts),
         prompts: std::mem::take(&mut base.prompts),
         mcp: base.mcp.clone(),

@@ -27,7 +27,6 @@ const SILENT_ATTEMPTS: u32 = 3;
 
 /// How long a provider without a response is avoided. This doubles each time.
 const SILENT_FOR: Duration = Duration::from_secs(2);
-const SILENT_LONGEST: Duration = Duration::from_secs(30);
 
 /// How long others wait for the request that shows if a provider responds again.
 const PROBE: Duration = Duration::from_secs(10);
@@ -231,7 +230,7 @@ impl Cooldowns {
 
     /// An attempt that began at `began` has received no response. Returns true if
     /// requests avoid the provider from now on.
-    pub fn silent(&self, began: Instant, now: Instant) -> bool {
+    pub fn silent(&self, began: Instant, now: Instant, longest: Duration) -> bool {
         if self.silent.fetch_add(1, Ordering::Relaxed) + 1 < SILENT_ATTEMPTS {
             return false;
         }
@@ -244,7 +243,7 @@ impl Cooldowns {
             let length = match list.iter().find(|one| one.cause == cause) {
                 // Its failure is no news.
                 Some(one) if began < one.since => return Arc::clone(list),
-                Some(one) => (one.length * 2).min(SILENT_LONGEST),
+                Some(one) => (one.length * 2).min(longest),
                 None => SILENT_FOR,
             };
             with(list, &cause, false, length, now)

@@ -32,6 +32,8 @@ pub struct EndpointConfig {
     pub nearness: Nearness,
     /// It is in the node's zone, and so in its region.
     pub is_in_zone: bool,
+    /// Most requests that this node sends to it at a time.
+    pub capacity: Option<u32>,
 }
 
 /// What is known of an endpoint. It outlives a change of the configuration.
@@ -41,6 +43,9 @@ pub struct EndpointState {
     pub cooldowns: Cooldowns,
     /// How healthy it is.
     pub health: TargetHealth,
+    pub conversations: super::CachedConversations,
+    /// The used part of its capacity.
+    pub(super) slots: std::sync::atomic::AtomicU32,
 }
 
 /// The client of one endpoint. Created by `ClientPool`.
@@ -67,6 +72,7 @@ impl EndpointConfig {
             priority: 1,
             nearness: Nearness::Anywhere,
             is_in_zone: false,
+            capacity: None,
         }
     }
 }
@@ -202,7 +208,7 @@ impl Endpoint {
     }
 
     /// Returns the URI of `path` on the server, whatever the path of the base URL.
-    pub(super) fn server_uri(&self, path: &str) -> Uri {
+    pub fn server_uri(&self, path: &str) -> Uri {
         self.below("", path, None)
     }
 

@@ -40,6 +40,9 @@ pub struct TargetHealth {
     passes_checks: AtomicBool,
     /// Most requests of the last seconds have succeeded.
     works: AtomicBool,
+    /// True if it recovers and is idle. It then gets the next request, because its small part of
+    /// little traffic would take minutes to prove anything.
+    is_probe_due: AtomicBool,
     in_flight: AtomicU32,
     part: AtomicU16,
     kept_part: AtomicU16,
@@ -85,6 +88,8 @@ pub struct ActiveRequest {
     pub(super) expected: Arc<ExpectedLatency>,
     /// How long the response, or the first output of a stream, took.
     pub latency: Duration,
+    /// Its part of the endpoint's capacity, if there is one.
+    pub slot: Option<super::EndpointSlot>,
 }
 
 impl Default for TargetHealth {
@@ -100,6 +105,7 @@ impl Default for TargetHealth {
             passes_checks: AtomicBool::new(true),
             works: AtomicBool::new(false),
             in_flight: AtomicU32::new(0),
+            is_probe_due: AtomicBool::new(false),
             part: AtomicU16::new(FULL_LOAD),
             kept_part: AtomicU16::new(FULL_LOAD),
             evaluation: Mutex::default(),
@@ -121,6 +127,7 @@ impl TargetHealth {
     /// The part, or 0 while active health checks fail.
     fn while_passing(&self, part: &AtomicU16) -> u16 {
         match self.passes_checks.load(Ordering::Relaxed) {
+            true if self.is_probe_due.load(Ordering::Relaxed) => FULL_LOAD,
             true => part.load(Ordering::Relaxed),
             false => 0,
         }
@@ -180,8 +187,17 @@ impl TargetHealth {
         self.part.store(part, Ordering::Relaxed);
         let kept = evaluation.evaluator.kept_part();
         self.kept_part.store(kept, Ordering::Relaxed);
+        self.is_probe_due.store(
+            evaluation.evaluator.state() == HealthState::Recovering && self.in_flight() == 0,
+            Ordering::Relaxed,
+        );
         let has_failed = evaluation.evaluator.state() == HealthState::Failed;
         has_failed && before != HealthState::Failed
+    }
+
+    /// Ends the pause of a failed target at this monotonic time at the latest.
+    pub(super) fn resume_by(&self, latest: Duration) {
+        super::locked(&self.evaluation).evaluator.resume_by(latest);
     }
 
     /// The state at the last evaluation.
@@ -193,7 +209,11 @@ impl TargetHealth {
         let evaluator = &evaluation.evaluator;
         let passes_checks = self.passes_checks.load(Ordering::Relaxed);
         let left = self.rate_limit_left.load(Ordering::Relaxed);
-        let part = self.part();
+        let part = if passes_checks {
+            self.part.load(Ordering::Relaxed)
+        } else {
+            0
+        };
         let state = match evaluator.state() {
             _ if !passes_checks => HealthState::Failed,
             HealthState::Healthy if part < FULL_LOAD / 2 => HealthState::Degraded,
@@ -244,6 +264,7 @@ impl ActiveRequest {
     pub(super) fn begin(self) -> Self {
         for target in self.targets() {
             target.in_flight.fetch_add(1, Ordering::Relaxed);
+            target.is_probe_due.store(false, Ordering::Relaxed);
         }
         self
     }
@@ -313,6 +334,7 @@ mod tests {
 
     fn active(credential: &Arc<TargetHealth>) -> ActiveRequest {
         ActiveRequest {
+            slot: None,
             endpoint: Arc::default(),
             credential: Some(Arc::clone(credential)),
             expected: Arc::default(),

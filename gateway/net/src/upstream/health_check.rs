@@ -36,6 +36,8 @@ pub struct HealthCheckConfig {
     pub every: Duration,
     /// How long a response may take.
     pub timeout: Duration,
+    /// True if it comes from a profile. A proxy may then hide the path, so only a 5xx status fails.
+    pub is_implied: bool,
 }
 
 /// The checks of one provider's endpoints.
@@ -136,7 +138,7 @@ impl HealthCheck for EndpointCheck {
             let status = response.status();
             // Read to its end, so that the connection can be reused.
             let _ = Limited::new(response.into_body(), BODY_MAX).collect().await;
-            match status.is_success() {
+            match status.is_success() || self.config.is_implied && !status.is_server_error() {
                 true => Ok(()),
                 false => Error::e_explain(ErrorType::HTTPStatus(status.as_u16()), "health check"),
             }

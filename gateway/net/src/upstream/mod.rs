@@ -5,6 +5,7 @@
 //! response that arrives while the request is still being sent is delivered.
 
 mod base_path;
+mod capacity;
 mod client;
 pub mod cloud;
 mod cooldown;
@@ -28,6 +29,7 @@ use std::num::NonZeroU32;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+pub use capacity::{CachedConversations, EndpointSlot};
 pub use client::{ClientIdentity, ClientTls, ProxyChoice, trust_cas_in};
 use cloud::{CloudAuth, CloudCredential};
 pub use cooldown::{Availability, Cooldown, CooldownCause, CooldownReason, Cooldowns};
@@ -78,6 +80,14 @@ pub struct UpstreamConfig {
     pub profile: Option<&'static Vendor>,
     /// True if it is known to be a vendor's service, and not a server of the operator.
     pub is_hosted: bool,
+    /// True if it is no vendor's service and may have a private address.
+    pub is_self_hosted: bool,
+    /// The program behind it, if that is known.
+    pub server: Option<&'static gateway_protocol::vendor::ModelServer>,
+    /// True if its models depend on what that program reports.
+    pub discovers_models: bool,
+    /// How requests wait while all endpoints are at their capacity.
+    pub queue: Option<policy::LimitQueue>,
     /// Timeouts of an attempt.
     pub timeouts: Timeouts,
     /// Further attempts after a failure.
@@ -198,6 +208,12 @@ pub struct Upstream {
 }
 
 impl UpstreamConfig {
+    /// How long requests avoid it at most after failures. The operator's own server is tried again
+    /// soon, because its requests would otherwise leave the premises.
+    pub fn longest_pause(&self) -> Duration {
+        Duration::from_secs(if self.is_self_hosted { 3 } else { 30 })
+    }
+
     /// Resolves what a model accepts at this provider.
     pub fn resolve_profile(&self, base_model: &str, upstream_name: &str) -> Profile {
         let hosts = self.endpoints.iter().map(|it| it.base_url.host());
@@ -270,6 +286,7 @@ impl Upstream {
             credential: credential.cloned(),
             expected: Arc::clone(&self.latency),
             latency: Duration::ZERO,
+            slot: None,
         }
         .begin()
     }
@@ -299,6 +316,10 @@ impl Upstream {
             let is_valid = cloud.is_valid(clock::monotonic()) || !cloud.has_tried();
             let credentials = self.credentials.iter();
             credentials.for_each(|credential| credential.set_passes_checks(is_valid));
+        }
+        let endpoints = self.endpoints.iter().map(|it| &it.state.health);
+        for health in endpoints.chain(self.credentials.iter().map(|it| &**it)) {
+            health.resume_by(now + self.config.longest_pause());
         }
         let mut failed = Vec::new();
         for endpoint in self.endpoints.iter() {

@@ -37,6 +37,10 @@ fn trusting(ca: Arc<[u8]>) -> ClientTls {
 
 fn config(base_url: &str) -> UpstreamConfig {
     UpstreamConfig {
+        is_self_hosted: false,
+        server: None,
+        discovers_models: false,
+        queue: None,
         name: "test".into(),
         dialect: policy::Dialect::OpenAi,
         endpoints: vec![EndpointConfig::only(base_url.parse().unwrap())],

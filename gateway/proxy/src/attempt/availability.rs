@@ -126,6 +126,11 @@ pub(crate) fn record_attempt(
     cooldowns.responded(began);
     match error.category {
         ErrorCategory::Request => active.succeeded(),
+        // Model servers return 500 for many bad requests, so their health check decides.
+        ErrorCategory::Provider
+            if error.status == StatusCode::INTERNAL_SERVER_ERROR
+                && upstream.config.is_self_hosted
+                && upstream.config.health_check.is_some() => {}
         ErrorCategory::Provider => active.failed(),
         _ => {}
     }
@@ -166,7 +171,13 @@ pub(crate) fn record_disconnect(
 }
 
 fn record_silence(served: &AttemptTarget, endpoint: &Endpoint, began: Instant, now: Instant) {
-    if endpoint.state.cooldowns.silent(began, now) {
+    let longest = served
+        .live
+        .destination(served.model)
+        .upstream
+        .config
+        .longest_pause();
+    if endpoint.state.cooldowns.silent(began, now, longest) {
         warn(served, endpoint, None, CooldownReason::Unreachable);
     }
 }

@@ -32,6 +32,8 @@ pub(crate) enum AttemptError {
     Paused(Duration),
     /// The provider is likely to fail, and was not asked.
     Avoided,
+    /// All its endpoints are at their capacity.
+    Full,
     NoCredential,
     BadHeader,
     /// The request cannot be translated into the provider's protocol.
@@ -61,6 +63,7 @@ impl AttemptError {
             AttemptError::StreamLost(_) => "closed",
             AttemptError::Paused(_) => "paused",
             AttemptError::Avoided => "avoided",
+            AttemptError::Full => "full",
             AttemptError::NoCredential => "no_credential",
             AttemptError::BadHeader => "bad_header",
             AttemptError::Untranslatable(_) => "untranslatable",
@@ -106,11 +109,17 @@ impl AttemptError {
     /// What the retry policy says about the failure.
     pub(crate) fn action(&self, policy: &RetryPolicy) -> RetryAction {
         let fault = match self {
+            AttemptError::ErrorResponse(error) if error.exceeds_model => {
+                return policy
+                    .action_of_rule(&error.as_failed_attempt())
+                    .unwrap_or(RetryAction::NextChoice);
+            }
             AttemptError::ErrorResponse(error) => return policy.action(&error.as_failed_attempt()),
             // No time is left.
             AttemptError::TotalTimeout => return RetryAction::Stop,
             AttemptError::Paused(_)
             | AttemptError::Avoided
+            | AttemptError::Full
             | AttemptError::NoCredential
             | AttemptError::BadHeader
             | AttemptError::Untranslatable(_)
@@ -202,6 +211,7 @@ impl AttemptError {
                 "its rate limit is reached, and it asked for a pause".to_owned()
             }
             AttemptError::Avoided => "it is likely to fail, and was not asked".to_owned(),
+            AttemptError::Full => "all its endpoints are at their capacity".to_owned(),
             AttemptError::NoCredential => "no credential is allowed for this model".to_owned(),
             AttemptError::BadHeader => "the credential is not a valid header value".to_owned(),
             AttemptError::Untranslatable(error) => error.to_string(),
@@ -216,7 +226,7 @@ impl AttemptError {
             | AttemptError::TotalTimeout
             | AttemptError::Slow
             | AttemptError::Send(SendError::ConnectTimeout) => Some(ErrorReason::UpstreamTimeout),
-            AttemptError::Paused(_) => Some(ErrorReason::UpstreamRateLimited),
+            AttemptError::Paused(_) | AttemptError::Full => Some(ErrorReason::UpstreamRateLimited),
             AttemptError::ErrorResponse(error) if error.status == StatusCode::TOO_MANY_REQUESTS => {
                 Some(ErrorReason::UpstreamRateLimited)
             }

@@ -7,6 +7,7 @@
 
 mod amend;
 mod availability;
+mod capacity;
 mod choice_queue;
 pub(crate) mod error;
 mod final_error;
@@ -176,7 +177,28 @@ async fn try_choice(
     let mut last = AttemptError::NoCredential;
     let mut attempt = 0;
     while attempt <= upstream.config.retries.max {
-        let next = match targets.next(has_alternative) {
+        let (next, slot) = match upstream
+            .endpoints
+            .iter()
+            .any(|it| it.config.capacity.is_some())
+        {
+            true => {
+                let key = &account.request.caller.key.name;
+                until_disconnect(
+                    session,
+                    Box::pin(capacity::next_with_slot(
+                        &mut targets,
+                        upstream,
+                        &ctx.services,
+                        key,
+                        has_alternative,
+                    )),
+                )
+                .await?
+            }
+            false => (targets.next(has_alternative), None),
+        };
+        let next = match next {
             NextTarget::Attempt(next) => next,
             NextTarget::Paused(pause) if attempt == 0 => {
                 if pause > upstream.config.retries.backoff_max {
@@ -187,7 +209,8 @@ async fn try_choice(
                 continue;
             }
             NextTarget::Avoided if attempt == 0 => return Ok(Err(AttemptError::Avoided)),
-            NextTarget::Paused(_) | NextTarget::Avoided | NextTarget::None => break,
+            NextTarget::Full if attempt == 0 => return Ok(Err(AttemptError::Full)),
+            _ => break,
         };
         if attempt > 0 {
             let retries = &upstream.config.retries;
@@ -211,7 +234,12 @@ async fn try_choice(
         )
         .await?
         {
-            Ok(response) => return Ok(Ok(response)),
+            Ok(mut response) => {
+                if let Some(active) = &mut response.active {
+                    active.slot = slot;
+                }
+                return Ok(Ok(response));
+            }
             Err(AttemptError::BadHeader) => return Ok(Err(AttemptError::BadHeader)),
             // No client waits for another attempt.
             Err(_) if account.is_client_gone => {

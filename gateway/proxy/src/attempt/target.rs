@@ -6,10 +6,10 @@ use std::time::{Duration, Instant};
 use gateway_config::live::LiveConfig;
 use gateway_net::clock;
 use gateway_net::upstream::Upstream;
-use policy::{Choice, EndpointCandidate, Model, Provider};
+use policy::{Affinity, Choice, EndpointCandidate, Model, Provider};
 use rand::RngExt;
 
-use crate::affinity::conversation;
+use crate::affinity::{conversation, is_first_turn};
 use crate::attempt::availability::UsableCredentials;
 use crate::attempt::choice_queue::Priority;
 use crate::attempt::error::AttemptError;
@@ -44,6 +44,8 @@ pub(crate) enum NextTarget {
     Paused(Duration),
     /// The endpoints are likely to fail; another upstream choice comes first.
     Avoided,
+    /// All working endpoints are at their capacity.
+    Full,
     /// No credential may be used for the model.
     None,
 }
@@ -128,9 +130,13 @@ impl<'a> TargetSelector<'a> {
             if candidates.is_empty() && !self.failed_endpoints.is_empty() {
                 (candidates, resumes_at) = self.candidates(&[], now);
             }
+            if !self.remove_full(&mut candidates) {
+                return NextTarget::Full;
+            }
+            self.prefer_zone(&mut candidates);
             let affinity = match candidates.len() {
                 0 | 1 => None,
-                _ => self.conversation(),
+                _ => self.affinity(),
             };
             let random = rand::rng().random();
             let Some(place) = policy::endpoint(&candidates, affinity, random) else {
@@ -164,6 +170,7 @@ impl<'a> TargetSelector<'a> {
                 credential,
             };
             self.tried.push(target);
+            self.remember(place);
             return NextTarget::Attempt(NextAttempt {
                 target,
                 is_new: !tried.contains(&credential),
@@ -244,7 +251,6 @@ impl<'a> TargetSelector<'a> {
                 in_flight: endpoint.state.health.in_flight(),
             });
         }
-        self.prefer_zone(&mut candidates);
         (candidates, resumes_at)
     }
 
@@ -294,6 +300,48 @@ impl<'a> TargetSelector<'a> {
     fn have_credential(&self, place: usize) -> bool {
         let usable = self.credentials(place);
         usable.leave_any(self.provider, self.model, self.pinned)
+    }
+
+    /// Returns false if the request has to wait, because only failed endpoints or none have room.
+    fn remove_full(&self, candidates: &mut Vec<EndpointCandidate>) -> bool {
+        let works = |one: &EndpointCandidate| one.weight > 0 && one.health > 0;
+        let (before, any_works) = (candidates.len(), candidates.iter().any(works));
+        candidates.retain(|one| !self.upstream.endpoints[one.place].is_full());
+        candidates.len() == before || candidates.iter().any(|one| works(one) || !any_works)
+    }
+
+    /// Another request has taken the last slot of the endpoint that `next` returned.
+    pub(crate) fn note_not_sent(&mut self) {
+        self.tried.pop();
+    }
+
+    /// A hosted endpoint is never busy, so the hash alone decides there, which is the same on all nodes.
+    fn affinity(&self) -> Option<Affinity> {
+        let mut affinity = Affinity::from(self.conversation()?);
+        if self.upstream.config.is_self_hosted {
+            affinity.cached_at = self
+                .upstream
+                .endpoints
+                .iter()
+                .position(|it| it.state.conversations.contains(affinity.conversation));
+            affinity.is_new = is_first_turn(self.outgoing.body, &self.outgoing.facts.index);
+        }
+        Some(affinity)
+    }
+
+    fn remember(&self, chosen: usize) {
+        let endpoints = &self.upstream.endpoints;
+        if self.upstream.config.is_self_hosted
+            && endpoints.len() > 1
+            && let Some(conversation) = self.conversation()
+        {
+            for (place, endpoint) in endpoints.iter().enumerate() {
+                endpoint
+                    .state
+                    .conversations
+                    .set(conversation, place == chosen);
+            }
+        }
     }
 
     fn conversation(&self) -> Option<u64> {

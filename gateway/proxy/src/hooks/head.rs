@@ -31,12 +31,7 @@ pub(crate) fn read(session: &mut ServerSession, request: &mut ProxyRequest) {
         session.req_header_mut().set_uri(uri);
     }
     let services = &ctx.services;
-    let origin = Origin::from_session(
-        session,
-        &services.trusted_proxies,
-        services.exporter.as_ref(),
-        ctx.started_at,
-    );
+    let origin = Origin::from_session(session, services, ctx.started_at);
     ctx.origin = Arc::new(origin);
     let head = session.req_header();
     ctx.cross_origin = CrossOrigin::new(&head.headers, &ctx.live.cors);

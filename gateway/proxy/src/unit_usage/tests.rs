@@ -23,6 +23,7 @@ fn model(change: impl Fn(&mut Rates)) -> Model {
         base_model: "m".into(),
         price: Price::from(rates),
         max_input_tokens: None,
+        checks_prompt_length: false,
         max_output_tokens: None,
         is_max_output_listed: false,
         capabilities: Default::default(),

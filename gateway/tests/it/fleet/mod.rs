@@ -32,6 +32,7 @@ mod regions;
 mod restarts;
 mod seeds;
 mod separated;
+mod sites;
 mod strict;
 mod strict_crashes;
 mod strict_windows;

@@ -5,6 +5,7 @@
 
 pub mod api;
 pub mod balanced;
+pub mod cable;
 pub mod client;
 pub mod command;
 pub mod conf;

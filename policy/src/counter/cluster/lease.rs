@@ -96,7 +96,7 @@ impl Counter {
     pub(crate) fn is_leased(&self, bound: Bound) -> bool {
         let handle = self.tracker_handle.as_ref();
         bound.enforcement == Enforcement::Strict
-            && handle.is_some_and(|handle| handle.tracker.requires_leases())
+            && handle.is_some_and(|handle| handle.tracker.requires_leases(self.id.unit))
     }
 
     /// The highest own total that leases can allow. Reservations on other nodes do not lower it,

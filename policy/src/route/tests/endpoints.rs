@@ -34,7 +34,8 @@ fn shares(candidates: &[EndpointCandidate], affine: bool) -> BTreeMap<usize, usi
     let mut shares = BTreeMap::new();
     for index in 0..10_000 {
         let affinity = affine.then(|| random(index));
-        let place = endpoint(candidates, affinity, random(index)).expect("there are candidates");
+        let place = endpoint(candidates, affinity.map(Into::into), random(index))
+            .expect("there are candidates");
         *shares.entry(place).or_default() += 1;
     }
     shares
@@ -79,12 +80,15 @@ fn a_conversation_moves_only_if_its_endpoint_is_removed_crowded_or_unhealthy() {
     let (mut moved, mut own) = (0, 0);
     for conversation in 0..4_000 {
         let affinity = Some(random(conversation));
-        let place = endpoint(&all, affinity, conversation).expect("an endpoint");
+        let place = endpoint(&all, affinity.map(Into::into), conversation).expect("an endpoint");
         for other in 0..4 {
-            assert_eq!(endpoint(&all, affinity, random(other)), Some(place));
+            assert_eq!(
+                endpoint(&all, affinity.map(Into::into), random(other)),
+                Some(place)
+            );
         }
         let without: Vec<_> = all.iter().copied().filter(|one| one.place != 2).collect();
-        let next = endpoint(&without, affinity, 0);
+        let next = endpoint(&without, affinity.map(Into::into), 0);
         own += u32::from(place == 2);
         moved += u32::from(next != Some(place));
         for change in [
@@ -94,9 +98,9 @@ fn a_conversation_moves_only_if_its_endpoint_is_removed_crowded_or_unhealthy() {
             let mut changed = all.clone();
             change(&mut changed[place]);
             if changed[place].health < FULL_LOAD {
-                assert_ne!(endpoint(&changed, affinity, 0), Some(place));
+                assert_ne!(endpoint(&changed, affinity.map(Into::into), 0), Some(place));
             } else {
-                assert_eq!(endpoint(&changed, affinity, 0), Some(place));
+                assert_eq!(endpoint(&changed, affinity.map(Into::into), 0), Some(place));
             }
         }
     }
@@ -120,7 +124,7 @@ proptest! {
                 ..candidate(place)
             }
         }).collect();
-        let found = endpoint(&all, affinity, random);
+        let found = endpoint(&all, affinity.map(Into::into), random);
         let place = found.expect("there are candidates");
         let works = |one: &EndpointCandidate| one.weight > 0 && one.health > 0;
         prop_assert!(works(&all[place]) || !all.iter().any(works));

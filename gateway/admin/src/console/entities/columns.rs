@@ -30,6 +30,9 @@ pub(super) fn purpose(kind: EntityKind) -> &'static str {
         EntityKind::McpServer => "Servers whose tools the gateway offers at one address.",
         EntityKind::McpToolGroup => "Named selections of tools, to grant to keys and teams.",
         EntityKind::McpApproval => "An approval lets one key call a tool that needs one.",
+        EntityKind::Site => {
+            "Nodes outside the cluster that serve some teams, also offline. The cluster page shows their state."
+        }
         EntityKind::AdminToken => "Credentials for this console and the admin API.",
         EntityKind::Role => {
             "Roles besides admin, operator and viewer. A role with teams lets them manage themselves."
@@ -144,6 +147,15 @@ pub(super) fn of(api: &Api, kind: EntityKind, entity: &Value) -> Vec<(&'static s
             ("Key", link(api, "virtual-keys", &at("/virtual_key"))),
             ("Tool", plain("/tool")),
             until,
+        ],
+        EntityKind::Site => vec![
+            ("Teams", teams),
+            (
+                "Providers",
+                each("providers", &|it| link(api, "providers", &text(it))),
+            ),
+            ("Offline for", plain("/offline_for")),
+            ("#Allowance in USD", plain("/offline_allowance_usd")),
         ],
         EntityKind::AdminToken => vec![
             state,

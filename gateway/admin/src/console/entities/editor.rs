@@ -93,7 +93,7 @@ impl Editor<'_> {
     /// The entity as a part of a configuration file, with references in place of its secrets.
     pub(super) fn yaml(&self) -> String {
         let mut body = self.body.clone();
-        if let (EntityKind::VirtualKey | EntityKind::AdminToken, Some(fields)) =
+        if let (EntityKind::VirtualKey | EntityKind::AdminToken | EntityKind::Site, Some(fields)) =
             (self.kind, body.as_object_mut())
         {
             fields.retain(|name, _| name != "sha256" && name != "retiring");

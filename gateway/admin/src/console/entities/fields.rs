@@ -238,6 +238,22 @@ const TOKEN: &[Section] = &[section(
         EXPIRES,
     ],
 )];
+const SITE: &[Section] = &[section(
+    "Site",
+    "It receives the keys of these teams and the credentials of these providers.",
+    &[
+        NAME,
+        Field("/teams", "Teams", List("")),
+        Field("/providers", "Providers", List("")),
+        Field("/offline_for", "Offline for", Text("7d")),
+        Field("/offline_allowance_usd", "Allowance in USD", Text("")),
+        Field(
+            "/on_expiry",
+            "Afterwards it serves",
+            Choice(&[("local_models", "Free local models"), ("refuse", "Nothing")]),
+        ),
+    ],
+)];
 const ROLE: &[Section] = &[
     section(
         "Role",
@@ -280,6 +296,7 @@ pub(super) fn of(kind: EntityKind) -> &'static [Section] {
         EntityKind::Model => MODEL,
         EntityKind::AdminToken => TOKEN,
         EntityKind::Role => ROLE,
+        EntityKind::Site => SITE,
         _ => &[],
     }
 }

@@ -82,14 +82,14 @@ fn one_request_finds_out_if_a_silent_provider_responds_again() {
     let (cooldowns, start) = (Cooldowns::default(), Instant::now());
     let mut now = start;
     for _ in 1..SILENT_ATTEMPTS {
-        cooldowns.silent(start, now);
+        cooldowns.silent(start, now, SILENT_LONGEST);
         assert!(cooldowns.admits(now));
     }
-    cooldowns.silent(start, now);
+    cooldowns.silent(start, now, SILENT_LONGEST);
     assert!(!cooldowns.admits(now), "three in a row");
     for length in [2, 4, 8, 16, 30, 30] {
         // Requests that were sent before add nothing.
-        cooldowns.silent(start - seconds(1), now);
+        cooldowns.silent(start - seconds(1), now, SILENT_LONGEST);
         let end = now + seconds(length);
         assert!(
             !cooldowns.admits(end - Duration::from_millis(1)),
@@ -98,7 +98,7 @@ fn one_request_finds_out_if_a_silent_provider_responds_again() {
         assert!(cooldowns.admits(end), "{length}: the probe");
         assert!(!cooldowns.admits(end), "{length}: the others");
         now = end + seconds(1);
-        cooldowns.silent(end, now);
+        cooldowns.silent(end, now, SILENT_LONGEST);
     }
     assert!(cooldowns.admits(now + seconds(30)));
     cooldowns.responded(now + seconds(30));
@@ -109,8 +109,8 @@ fn one_request_finds_out_if_a_silent_provider_responds_again() {
 fn a_response_between_two_failures_starts_the_count_again() {
     let (cooldowns, now) = (Cooldowns::default(), Instant::now());
     for _ in 0..10 {
-        cooldowns.silent(now, now);
-        cooldowns.silent(now, now);
+        cooldowns.silent(now, now, SILENT_LONGEST);
+        cooldowns.silent(now, now, SILENT_LONGEST);
         cooldowns.responded(now);
     }
     assert!(cooldowns.admits(now));
@@ -144,3 +144,5 @@ fn a_provider_that_asks_for_a_pause_again_gets_it() {
     cooldowns.succeeded(KEY, "m", probe + seconds(3));
     assert!(cooldowns.current(now).is_empty());
 }
+
+const SILENT_LONGEST: Duration = Duration::from_secs(30);

@@ -178,6 +178,7 @@ async fn health_checks_steer_requests_away_from_one_address() {
         servers[failing].status.store(404, Ordering::SeqCst);
         let (endpoint, _) = plain(&servers.each_ref().map(|it| it.address));
         let config = HealthCheckConfig {
+            is_implied: false,
             path: "/health".to_owned(),
             every: PATIENCE,
             timeout: PATIENCE,

@@ -1,0 +1,122 @@
+//! The port of the hub. It may face the internet, so connections without a valid token end soon.
+
+use std::io;
+use std::net::Shutdown;
+use std::sync::Arc;
+use std::time::Duration;
+
+use proto::site::hub_server::HubServer;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::time::timeout;
+use tokio_rustls::TlsAcceptor;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::service::interceptor::InterceptedService;
+use tonic::transport::Server;
+
+use super::service::HubService;
+use super::{Hub, HubPort};
+use crate::site::REQUEST_BYTES;
+use crate::transport::connection_limiter::ConnectionLimiter;
+use crate::transport::network::{Connection, ServedConnection};
+
+const BACKLOG: i32 = 4_096;
+const CONNECTIONS: usize = 10_000;
+/// Most connections that have not shown a token yet, and how long each may take for that.
+const ANONYMOUS: usize = 2_048;
+const AUTHENTICATE_WITHIN: Duration = Duration::from_secs(10);
+/// A load balancer may carry many sites on one connection.
+const STREAMS: u32 = 1_024;
+const PING: Duration = Duration::from_secs(20);
+
+#[derive(Debug)]
+pub(super) struct Peer {
+    pub(super) authenticated: Notify,
+    _slot: OwnedSemaphorePermit,
+}
+
+type Accepted = mpsc::Sender<io::Result<ServedConnection<Arc<Peer>>>>;
+
+pub(super) async fn serve(hub: Arc<Hub>, port: HubPort) {
+    let service =
+        HubServer::new(HubService(Arc::clone(&hub))).max_decoding_message_size(REQUEST_BYTES);
+    let (_, health) = tonic_health::server::health_reporter();
+    let (accepted, connections) = mpsc::channel(1);
+    let serving = Server::builder().http2_keepalive_interval(Some(PING)).http2_keepalive_timeout(Some(PING)).max_concurrent_streams(STREAMS)
+        .add_service(health)
+        // Before any body is read.
+        .add_service(InterceptedService::new(service, move |request| hub.authenticate(request)))
+        .serve_with_incoming(ReceiverStream::new(connections));
+    let ended = tokio::select! {
+        result = serving => result.map_err(io::Error::other),
+        result = accept(port, accepted) => result,
+    };
+    if let Err(error) = ended {
+        tracing::error!(%error, "the port for sites has failed");
+    }
+}
+
+async fn accept(port: HubPort, accepted: Accepted) -> io::Result<()> {
+    socket2::SockRef::from(&port.listener).listen(BACKLOG)?;
+    port.listener.set_nonblocking(true)?;
+    let (listener, tls) = (
+        TcpListener::from_std(port.listener)?,
+        port.tls.map(TlsAcceptor::from),
+    );
+    let (mut anonymous, slots) = (
+        ConnectionLimiter::new(ANONYMOUS),
+        Arc::new(Semaphore::new(CONNECTIONS)),
+    );
+    loop {
+        let connection = tokio::select! {
+            connection = listener.accept() => connection,
+            Some(_) = anonymous.next() => continue,
+        };
+        match (connection, Arc::clone(&slots).try_acquire_owned()) {
+            (Ok((stream, from)), Ok(_slot)) if anonymous.has_capacity_for(from.ip()) => {
+                let peer = Arc::new(Peer {
+                    authenticated: Notify::new(),
+                    _slot,
+                });
+                anonymous.serve(
+                    from.ip(),
+                    await_token(stream, peer, tls.clone(), accepted.clone()),
+                );
+            }
+            (Ok((_, from)), _) => tracing::debug!(%from, "too many connections of sites"),
+            (Err(error), _) => {
+                tracing::warn!(%error, "cannot accept a connection");
+                tokio::time::sleep(Duration::from_millis(100)).await;
+            }
+        }
+    }
+}
+
+/// Hands a connection to the server, and closes it unless a call on it is authenticated in time.
+async fn await_token(
+    stream: TcpStream,
+    peer: Arc<Peer>,
+    tls: Option<TlsAcceptor>,
+    accepted: Accepted,
+) -> io::Result<()> {
+    stream.set_nodelay(true)?;
+    let socket = socket2::SockRef::from(&stream).try_clone()?;
+    let authenticated = async {
+        let stream: Box<dyn Connection> = match tls {
+            Some(tls) => Box::new(tls.accept(stream).await?),
+            None => Box::new(stream),
+        };
+        // Fails only if the server has stopped.
+        let _ = accepted
+            .send(Ok(ServedConnection {
+                stream,
+                peer: Arc::clone(&peer),
+            }))
+            .await;
+        peer.authenticated.notified().await;
+        Ok(())
+    };
+    timeout(AUTHENTICATE_WITHIN, authenticated)
+        .await
+        .unwrap_or_else(|_| socket.shutdown(Shutdown::Both))
+}

@@ -1,0 +1,249 @@
+//! The hub: the part of every cluster node that serves edge sites.
+//!
+//! It has no state of its own. The usage and the leases of sites are in Postgres, like those of nodes,
+//! and each node polls for their changes. Nothing that a site sends is trusted.
+
+mod listener;
+mod records;
+mod service;
+mod session;
+
+use arc_swap::ArcSwap;
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::fmt::Debug;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::net::TcpListener;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use cluster_core::message::WireCell;
+pub use cluster_core::site::{SiteScope, Sites};
+use policy::{KeyHash, Snapshot, Timestamp};
+use tokio::sync::{Semaphore, broadcast, watch};
+use tokio::task::spawn_blocking;
+use tokio::time::sleep;
+
+use crate::site::SiteEntities;
+use crate::store::{PostgresStore, Store};
+use crate::{ClusterHandle, Command, Node, Origin, StartError, StoreError, Worker};
+
+/// How soon a change of the configuration is noticed.
+const CONFIG_EVERY: Duration = Duration::from_millis(100);
+const POLL_EVERY: Duration = Duration::from_millis(500);
+/// Calls of sites that use the store at a time. The other connections stay free for the node itself.
+const STORE_CALLS: usize = 2;
+
+/// The entities of every site, by the hash of its token.
+pub type SiteExports = HashMap<KeyHash, Arc<SiteEntities>>;
+
+/// The running configuration of the node.
+pub trait HubSource: Send + Sync + Debug {
+    fn policy(&self) -> Snapshot;
+    fn sites(&self) -> Arc<Sites>;
+    /// Returns `None` if nothing has changed since the last call. May block.
+    fn export(&self) -> Option<SiteExports>;
+}
+
+/// The port that sites connect to.
+#[derive(Debug)]
+pub struct HubPort {
+    pub listener: TcpListener,
+    /// `None` if a load balancer terminates TLS.
+    pub tls: Option<Arc<rustls::ServerConfig>>,
+}
+
+/// What a site reported at its last contact.
+#[derive(Clone, Debug)]
+pub struct SiteStatus {
+    pub name: String,
+    pub last_contact: Timestamp,
+    pub is_connected: bool,
+    /// In nano-dollars.
+    pub allowance_left: u64,
+    pub version: String,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Contact {
+    pub(crate) site: Arc<SiteScope>,
+    pub(crate) origin: Origin,
+    /// Both are `None` if the call was no report.
+    pub(crate) allowance_left: Option<u64>,
+    pub(crate) version: Option<String>,
+}
+
+#[derive(Debug)]
+pub(crate) struct SiteChanges {
+    /// The time of the database.
+    pub(crate) until: Timestamp,
+    /// Changes whenever the store may have lost data.
+    pub(crate) store_id: u64,
+    pub(crate) cells: Vec<(Origin, WireCell)>,
+    /// The holders and counters of recalled leases.
+    pub(crate) recalls: Vec<(Origin, String)>,
+}
+
+#[derive(Debug)]
+pub struct Hub {
+    source: Box<dyn HubSource>,
+    cluster: ClusterHandle,
+    store: Arc<dyn Store>,
+    store_calls: Arc<Semaphore>,
+    sites: watch::Sender<Arc<Sites>>,
+    exports: watch::Sender<SiteExports>,
+    recalls: broadcast::Sender<Arc<[(Origin, String)]>>,
+    /// A hash of the store's identity and of all sites.
+    lease_generation: AtomicU64,
+    callers: Mutex<Callers>,
+    statuses: ArcSwap<Vec<SiteStatus>>,
+}
+
+#[derive(Debug, Default)]
+struct Callers {
+    /// Bounds the concurrent calls of each token.
+    calls: HashMap<KeyHash, Arc<Semaphore>>,
+    /// The installations that the store has accepted.
+    registered: HashSet<Origin>,
+    /// The contacts that the store has yet to get.
+    contacts: BTreeMap<Origin, Contact>,
+}
+
+impl Hub {
+    /// Starts the thread `tyr-hub`. A node without a port only counts the usage of sites.
+    pub fn start(
+        node: &Node,
+        cluster: ClusterHandle,
+        source: Box<dyn HubSource>,
+        port: Option<HubPort>,
+    ) -> Result<(Arc<Self>, Worker), StartError> {
+        let hub = Arc::new(Self {
+            sites: watch::Sender::new(source.sites()),
+            source,
+            cluster,
+            store: Arc::clone(&node.store),
+            store_calls: Arc::new(Semaphore::new(STORE_CALLS)),
+            exports: watch::Sender::default(),
+            recalls: broadcast::Sender::new(16),
+            lease_generation: AtomicU64::new(0),
+            callers: Mutex::default(),
+            statuses: ArcSwap::default(),
+        });
+        let running = Arc::clone(&hub);
+        let worker = Worker::start("tyr-hub", async move |stopped| {
+            if let Some(port) = port {
+                tokio::spawn(Arc::clone(&running).follow_sites());
+                tokio::spawn(Arc::clone(&running).follow_entities());
+                tokio::spawn(listener::serve(Arc::clone(&running), port));
+            }
+            tokio::spawn(running.follow_store());
+            // The sender is only ever dropped.
+            let _ = stopped.await;
+        })?;
+        Ok((hub, worker))
+    }
+
+    /// The last contacts of sites with any node, as the store had them when it was last read.
+    pub fn statuses(&self) -> Arc<Vec<SiteStatus>> {
+        self.statuses.load_full()
+    }
+
+    fn postgres(&self) -> Result<&PostgresStore, StoreError> {
+        self.store
+            .postgres()
+            .ok_or_else(|| StoreError::failed("serve sites", "this needs Postgres"))
+    }
+
+    fn callers(&self) -> MutexGuard<'_, Callers> {
+        self.callers.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn now(&self) -> Timestamp {
+        self.cluster.clock().now()
+    }
+
+    /// Separate from the entities, so that a slow export cannot prolong the access of a deleted site.
+    async fn follow_sites(self: Arc<Self>) {
+        loop {
+            let sites = self.source.sites();
+            if !Arc::ptr_eq(&sites, &self.sites.borrow()) {
+                self.callers()
+                    .calls
+                    .retain(|token, _| sites.0.contains_key(token));
+                self.sites.send_replace(sites);
+            }
+            sleep(CONFIG_EVERY).await;
+        }
+    }
+
+    async fn follow_entities(self: Arc<Self>) {
+        loop {
+            let hub = Arc::clone(&self);
+            if self.cluster.is_caught_up()
+                && let Ok(Some(exports)) = spawn_blocking(move || hub.source.export()).await
+            {
+                self.exports.send_replace(exports);
+            }
+            sleep(CONFIG_EVERY).await;
+        }
+    }
+
+    async fn follow_store(self: Arc<Self>) {
+        let (mut since, mut known) = (Timestamp(0), Arc::<Sites>::default());
+        loop {
+            sleep(POLL_EVERY).await;
+            let sites = self.source.sites();
+            if sites.0.is_empty() && known.0.is_empty() || !self.cluster.is_caught_up() {
+                continue;
+            }
+            let (hub, current, has_changed) =
+                (Arc::clone(&self), Arc::clone(&sites), sites != known);
+            match spawn_blocking(move || hub.poll_store(since, &current, has_changed)).await {
+                Ok(Ok(until)) => (since, known) = (until, sites),
+                // The node reports an unavailable store by itself.
+                Ok(Err(error)) => tracing::debug!(%error, "cannot read the usage of sites"),
+                Err(error) => tracing::error!(%error, "cannot read the usage of sites"),
+            }
+        }
+    }
+
+    fn poll_store(
+        &self,
+        since: Timestamp,
+        sites: &Sites,
+        has_changed: bool,
+    ) -> Result<Timestamp, StoreError> {
+        let store = self.postgres()?;
+        let contacts: Vec<_> = std::mem::take(&mut self.callers().contacts)
+            .into_values()
+            .collect();
+        if !contacts.is_empty() {
+            store.note_site_contacts(&contacts)?;
+        }
+        if has_changed {
+            store.retain_sites(&Vec::from_iter(
+                sites.0.values().map(|it| it.terms.name.clone()),
+            ))?;
+            self.callers().registered.clear();
+        }
+        self.statuses.store(Arc::new(store.site_statuses()?));
+        let changes = store.site_changes(since)?;
+        let hashes = sites
+            .0
+            .values()
+            .map(|site| BuildHasherDefault::<DefaultHasher>::default().hash_one(site));
+        self.lease_generation.store(
+            hashes.fold(changes.store_id, u64::wrapping_add),
+            Ordering::Relaxed,
+        );
+        if !changes.cells.is_empty() {
+            self.cluster
+                .send_command(Command::MergeSiteCells(changes.cells));
+        }
+        if !changes.recalls.is_empty() {
+            // Fails if no site is connected to this node.
+            let _ = self.recalls.send(changes.recalls.into());
+        }
+        Ok(changes.until)
+    }
+}

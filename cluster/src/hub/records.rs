@@ -1,0 +1,85 @@
+//! Confines the usage records of a site to its scope.
+//!
+//! A record outside the scope is not dropped, because the scope may have changed while the site was
+//! offline. It is booked on the site itself, and counts only against the limits that still apply there.
+
+use cluster_core::is_ahead;
+use policy::{Charge, CounterId, NanoUsd, ScopeKind, Snapshot, Timestamp};
+
+use super::SiteScope;
+use crate::UsageRecord;
+use crate::site::mark_record_id;
+
+/// Bounds that no real request reaches, so that the sums of reports cannot overflow.
+const COST_MAX: NanoUsd = NanoUsd(100_000_000_000_000);
+const COUNT_MAX: u64 = 100_000_000_000;
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum InvalidRecord {
+    #[error("a usage record is invalid: {0}")]
+    Json(#[from] serde_json::Error),
+    #[error("the id of a usage record is no UUID")]
+    Id,
+}
+
+pub(super) fn confine(
+    json: &str,
+    site: &SiteScope,
+    policy: &Snapshot,
+    now: Timestamp,
+) -> Result<UsageRecord, InvalidRecord> {
+    let mut record = serde_json::from_str::<UsageRecord>(json)?.bounded();
+    if !mark_record_id(&mut record.request_id, &site.terms.name) {
+        return Err(InvalidRecord::Id);
+    }
+    // A deleted key keeps its name, unless it is outside the scope by its team.
+    let is_foreign_key = policy
+        .seen_key(&record.key)
+        .is_some_and(|key| !site.has_team(key.team.as_deref()));
+    if !site.has_team(record.team.as_deref()) {
+        record.team = None;
+    }
+    if is_foreign_key || record.team.is_none() {
+        record.key = site.holder_name();
+    }
+    let team = record.team.as_deref().and_then(|name| policy.team(name));
+    record.customer = team
+        .and_then(|team| team.customer.as_deref())
+        .map(str::to_owned);
+    if record
+        .provider
+        .as_ref()
+        .is_some_and(|name| policy.provider_named(name).is_some() && !site.providers.contains(name))
+    {
+        (record.provider, record.credential) = (Some(site.holder_name()), None);
+    }
+    record
+        .tags
+        .insert("site".to_owned(), site.terms.name.clone());
+    // They would give a key access to any file or response of the provider's account.
+    record.objects.clear();
+    record.started_at = record.started_at.min(now);
+    record.cost = record.cost.min(COST_MAX);
+    record.usage = record
+        .usage
+        .with(&record.usage, |count, _| count.min(COUNT_MAX));
+    record.duration_ms = record.duration_ms.min(COUNT_MAX);
+    record.first_byte_ms = record.first_byte_ms.map(|time| time.min(COUNT_MAX));
+    let allowed = |charge: &Charge| {
+        let id: CounterId = charge.counter.parse().ok()?;
+        policy.limit(&id, now)?;
+        let is_own = site.covers(policy, id.scope, &id.entity)
+            && (id.scope != ScopeKind::User || record.user.is_some());
+        if !is_own || charge.epoch < 0 || is_ahead(&id, charge.epoch, now) {
+            return None;
+        }
+        Some(Charge {
+            counter: id.to_string().into(),
+            epoch: charge.epoch,
+            amount: charge.amount.min(COST_MAX.0),
+            expires_at: id.expires_at(charge.epoch)?,
+        })
+    };
+    record.charges = record.charges.iter().filter_map(allowed).collect();
+    Ok(record)
+}

@@ -1,0 +1,199 @@
+//! The I/O of a site's leases: waiting requests, the disk, and calls to the hub.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use cluster_core::Now;
+use cluster_core::lease::LeaseInput;
+use cluster_core::site::{LeaseKey, SavedLease, SiteLeases};
+use policy::CounterTable;
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tokio::time::{MissedTickBehavior, interval, timeout};
+
+use super::{Context, HubClient, wire};
+use crate::driver::Waker;
+use crate::log_throttle::LogThrottle;
+
+pub(super) const REQUEST_QUEUE: usize = 16_384;
+const TICK: Duration = Duration::from_millis(100);
+const CALL_TIMEOUT: Duration = Duration::from_secs(20);
+/// After a failed call, the site counts as offline for this long.
+const RETRY_AFTER: Duration = Duration::from_secs(2);
+
+/// What the link tells the leases.
+#[derive(Debug)]
+pub(super) enum LinkEvent {
+    /// The site has the hub's current configuration.
+    Connected(Box<HubClient>),
+    Disconnected,
+    Recalled(Vec<String>),
+    LeaseGeneration(u64),
+}
+
+pub(super) struct LeaseDriver {
+    context: Arc<Context>,
+    leases: SiteLeases,
+    started: Instant,
+    /// The revision of the configuration that the leases have.
+    revision: u64,
+    generation: u64,
+    wakers: HashMap<u64, Waker>,
+    client: Option<Box<HubClient>>,
+    /// At most one.
+    call: JoinSet<Option<Vec<wire::Grant>>>,
+    retry_at: Duration,
+    complaints: LogThrottle,
+}
+
+impl LeaseDriver {
+    pub(super) fn new(
+        context: Arc<Context>,
+        counters: Arc<CounterTable>,
+        saved: Vec<(LeaseKey, SavedLease)>,
+    ) -> Self {
+        let now = Now {
+            mono: Duration::ZERO,
+            wall: context.clock.now(),
+        };
+        Self {
+            revision: context.config.revision(),
+            leases: SiteLeases::new(
+                counters,
+                context.config.limits(),
+                context.site.contact.load().terms.clone(),
+                saved,
+                now,
+            ),
+            context,
+            started: Instant::now(),
+            generation: 0,
+            wakers: HashMap::new(),
+            client: None,
+            call: JoinSet::new(),
+            retry_at: Duration::ZERO,
+            complaints: LogThrottle::default(),
+        }
+    }
+
+    fn now(&self) -> Now {
+        Now {
+            mono: self.started.elapsed(),
+            wall: self.context.clock.now(),
+        }
+    }
+
+    pub(super) async fn run(
+        &mut self,
+        mut requests: mpsc::Receiver<(LeaseInput, Option<Waker>)>,
+        mut events: mpsc::Receiver<LinkEvent>,
+    ) {
+        let (mut ticks, mut batch) = (interval(TICK), Vec::new());
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            self.step(&mut batch);
+            tokio::select! {
+                // In a batch, so that requests share a write to the disk.
+                _ = requests.recv_many(&mut batch, REQUEST_QUEUE) => {}
+                Some(event) = events.recv() => self.on_event(event),
+                Some(grants) = self.call.join_next() => self.on_grants(grants.ok().flatten()),
+                _ = ticks.tick() => {
+                    let left = self.leases.allowance_left(self.now());
+                    self.context.site.allowance_left.store(left, Ordering::Relaxed);
+                }
+            }
+        }
+    }
+
+    pub(super) fn close(self) {
+        let now = self.now();
+        if let Err(error) = self.context.store.save_leases(self.leases.close(now)) {
+            tracing::warn!(%error, "cannot save the state of the site");
+        }
+    }
+
+    fn on_event(&mut self, event: LinkEvent) {
+        let now = self.now();
+        match event {
+            LinkEvent::Connected(client) => {
+                (self.client, self.retry_at) = (Some(client), now.mono);
+                // An operator may have released them meanwhile.
+                self.leases.claim_all_again();
+            }
+            LinkEvent::Disconnected => {
+                self.client = None;
+                self.call.abort_all();
+            }
+            LinkEvent::Recalled(counters) => {
+                counters.iter().for_each(|it| self.leases.recall(it, now))
+            }
+            LinkEvent::LeaseGeneration(new) => {
+                if ![0, new].contains(&std::mem::replace(&mut self.generation, new)) {
+                    self.leases.claim_all_again();
+                }
+            }
+        }
+    }
+
+    fn on_grants(&mut self, grants: Option<Vec<wire::Grant>>) {
+        let now = self.now();
+        if grants.is_none() {
+            self.retry_at = now.mono + RETRY_AFTER;
+        }
+        self.leases.finish_round(grants, now);
+    }
+
+    fn step(&mut self, requests: &mut Vec<(LeaseInput, Option<Waker>)>) {
+        let (now, revision) = (self.now(), self.context.config.revision());
+        if std::mem::replace(&mut self.revision, revision) != revision {
+            self.leases.set_limits(self.context.config.limits());
+        }
+        self.leases
+            .set_terms(self.context.site.contact.load().terms.clone());
+        for request in requests.drain(..) {
+            match request {
+                (LeaseInput::Wait { id, needs, timeout }, Some(waker)) => {
+                    self.wakers.insert(id, waker);
+                    self.leases.wait(id, &needs, timeout, now);
+                }
+                (LeaseInput::Done { id }, _) => {
+                    self.wakers.remove(&id);
+                    self.leases.done(id);
+                }
+                _ => {}
+            }
+        }
+        let client = self.client.as_ref().filter(|_| now.mono >= self.retry_at);
+        let step = self.leases.step(client.is_some(), now, |leases| {
+            let saved = self.context.store.save_leases(leases);
+            if let Err(error) = &saved
+                && self.complaints.allow(Instant::now()).is_some()
+            {
+                tracing::error!(%error, "cannot save the state of the site");
+            }
+            saved.is_ok()
+        });
+        for (id, result) in step.wakes {
+            // The client may have left.
+            let _ = self.wakers.remove(&id).map(|waker| waker.send(result));
+        }
+        if let Some((claims, client)) = step.claims.zip(client) {
+            let (mut client, request) = (
+                client.clone(),
+                wire::LeaseRequest {
+                    installation: self.context.installation,
+                    claims,
+                },
+            );
+            self.call.spawn(async move {
+                let response = timeout(CALL_TIMEOUT, client.lease(request)).await.ok()?;
+                let response = response.inspect_err(|status| {
+                    tracing::debug!(error = status.message(), "cannot get leases from the hub")
+                });
+                Some(response.ok()?.into_inner().grants)
+            });
+        }
+    }
+}

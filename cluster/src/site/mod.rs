@@ -1,0 +1,237 @@
+//! An edge site: a node with SQLite that gets its configuration and its leases from a hub.
+//!
+//! It serves from its own store, so it works the same with and without the hub. `link` keeps that
+//! store in step with the hub, and `lease_driver` does the I/O of the leases.
+
+mod client;
+mod entities;
+mod fleet_usage;
+mod lease_driver;
+mod link;
+
+use std::fmt::Debug;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+pub use cluster_core::site::{ALLOWANCE_LIMIT, SiteLimits, allowance_id};
+use policy::{Clock, CounterTable, KeyHash, Timestamp};
+pub use proto::site as wire;
+use tokio::sync::mpsc;
+
+pub use self::client::{BearerToken, HubAccess, HubClient};
+pub use self::entities::SiteEntities;
+use self::fleet_usage::FleetUsage;
+use self::lease_driver::LeaseDriver;
+use self::link::Link;
+use crate::hub::SiteStatus;
+use crate::store::site::{SiteRow, SiteStore};
+use crate::{LeaseClient, Node, StartError, Worker};
+
+/// How often each side tells the other that it is there.
+pub(crate) const HEARTBEAT: Duration = Duration::from_secs(10);
+/// Most usage records and bytes of one call.
+pub(crate) const RECORDS_MAX: usize = 500;
+pub(crate) const REQUEST_BYTES: usize = 4 << 20;
+/// Distinguishes the hub's own refusal from that of a proxy on the way.
+pub(crate) const UNKNOWN_TOKEN: &str = "the hub has no site with this token";
+/// How long a request waits for a lease.
+const LEASE_TIMEOUT: Duration = Duration::from_secs(3);
+/// A clock that is further behind the last contact cannot tell how long the site has been offline.
+const CLOCK_TOLERANCE: Duration = Duration::from_secs(3_600);
+
+/// The running configuration of the site.
+pub trait SiteConfig: Send + Sync + Debug {
+    /// Stores and applies entities of the hub. `is_complete`: all others are removed. Blocks.
+    fn apply(
+        &self,
+        entities: Vec<wire::Entity>,
+        is_complete: bool,
+    ) -> Result<(), Box<dyn std::error::Error + Send + Sync>>;
+    /// Changes whenever `limits` does.
+    fn revision(&self) -> u64;
+    fn limits(&self) -> SiteLimits;
+}
+
+/// What a site serves.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SiteMode {
+    Everything,
+    /// `offline_for` has passed. It serves the free models of its own file.
+    LocalModels,
+    /// `offline_for` has passed. It serves nothing.
+    Expired,
+    /// It has never reached its hub, or the hub has refused its token.
+    Unregistered,
+}
+
+#[derive(Clone, Debug, Default)]
+struct Contact {
+    /// The default while the site is not registered.
+    terms: wire::Terms,
+    at: Timestamp,
+    is_connected: bool,
+}
+
+/// The state of the site, for requests and reports. Nothing blocks.
+#[derive(Debug)]
+pub struct Site {
+    contact: ArcSwap<Contact>,
+    allowance_left: AtomicU64,
+    unsent_records: AtomicU64,
+    leases: LeaseClient,
+}
+
+/// What the tasks of the thread `tyr-site` share.
+#[derive(Debug)]
+struct Context {
+    site: Arc<Site>,
+    config: Arc<dyn SiteConfig>,
+    store: SiteStore,
+    clock: Arc<dyn Clock>,
+    installation: u64,
+}
+
+impl Site {
+    /// Starts the thread `tyr-site`. `counters` must have the usage of the store. Stop the thread after
+    /// the last request, and before the node.
+    pub fn start(
+        node: &Node,
+        access: HubAccess,
+        config: Arc<dyn SiteConfig>,
+        counters: Arc<CounterTable>,
+        clock: Arc<dyn Clock>,
+    ) -> Result<(Arc<Self>, Worker), StartError> {
+        let store = SiteStore(Arc::clone(&node.store));
+        let rows = store.load().map_err(StartError::Store)?;
+        if rows.is_empty() && node.entities().revision() > 0 {
+            return Err(StartError::SiteNeedsEmptyStore);
+        }
+        let (mut installation, mut contact, mut saved, mut usage) =
+            (rand::random(), Contact::default(), Vec::new(), Vec::new());
+        for row in rows {
+            match row {
+                SiteRow::Installation(number) => installation = number,
+                SiteRow::Contact { at_ms, terms } => {
+                    (contact.at, contact.terms) = (Timestamp(at_ms), terms)
+                }
+                SiteRow::Lease {
+                    counter,
+                    period,
+                    lease,
+                } => saved.push(((counter.into(), period), lease)),
+                SiteRow::Usage {
+                    counter,
+                    epoch,
+                    amount,
+                } => usage.push(wire::Usage {
+                    counter,
+                    epoch,
+                    amount,
+                }),
+            }
+        }
+        store
+            .save(&[SiteRow::Installation(installation)])
+            .map_err(StartError::Store)?;
+        let mut fleet_usage = FleetUsage::new(Arc::clone(&counters), store.clone());
+        fleet_usage.raise(usage, clock.now());
+        let (inputs, requests) = mpsc::channel(lease_driver::REQUEST_QUEUE);
+        let leases = LeaseClient {
+            inputs,
+            last_id: Arc::default(),
+            timeout: LEASE_TIMEOUT,
+            store: Arc::downgrade(&node.store),
+            clock: Arc::clone(&clock),
+        };
+        let site = Arc::new(Self {
+            contact: ArcSwap::from_pointee(contact),
+            allowance_left: AtomicU64::new(0),
+            unsent_records: AtomicU64::new(0),
+            leases,
+        });
+        let context = Arc::new(Context {
+            site: Arc::clone(&site),
+            config,
+            store,
+            clock,
+            installation,
+        });
+        let (events, received) = mpsc::channel(64);
+        let mut driver = LeaseDriver::new(Arc::clone(&context), counters, saved);
+        let link = Link {
+            context,
+            access,
+            events,
+            fleet_usage: fleet_usage.into(),
+        };
+        let worker = Worker::start("tyr-site", async move |stopped| {
+            tokio::select! {
+                _ = stopped => {}
+                () = link.run() => {}
+                () = driver.run(requests, received) => {}
+            }
+            link.save_contact();
+            driver.close();
+        })?;
+        Ok((site, worker))
+    }
+
+    #[must_use]
+    pub fn mode(&self, now: Timestamp) -> SiteMode {
+        let Contact {
+            terms,
+            at,
+            is_connected,
+        } = &**self.contact.load();
+        let is_recent = now.since(*at) < Duration::from_millis(terms.offline_for_ms)
+            && at.since(now) < CLOCK_TOLERANCE;
+        match terms.keeps_local_models {
+            _ if terms.name.is_empty() => SiteMode::Unregistered,
+            _ if *is_connected || is_recent => SiteMode::Everything,
+            true => SiteMode::LocalModels,
+            false => SiteMode::Expired,
+        }
+    }
+
+    #[must_use]
+    pub fn status(&self) -> SiteStatus {
+        let contact = self.contact.load();
+        SiteStatus {
+            name: contact.terms.name.clone(),
+            last_contact: contact.at,
+            is_connected: contact.is_connected,
+            allowance_left: self.allowance_left.load(Ordering::Relaxed),
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+        }
+    }
+
+    /// The number of usage records that the hub has not confirmed.
+    #[must_use]
+    pub fn unsent_records(&self) -> u64 {
+        self.unsent_records.load(Ordering::Relaxed)
+    }
+
+    #[must_use]
+    pub fn leases(&self) -> LeaseClient {
+        self.leases.clone()
+    }
+
+    /// Turns a UUID into the id that its record will have at the hub.
+    pub fn mark_record_id(&self, id: &mut String) {
+        mark_record_id(id, &self.contact.load().terms.name);
+    }
+}
+
+/// Ends the UUID in a record's id with a hash of the site's name. Otherwise a site could store the id of
+/// another node's request first, which would then not count. Returns false if there is no UUID.
+pub(crate) fn mark_record_id(id: &mut String, site: &str) -> bool {
+    let is_uuid = id
+        .get(..36)
+        .is_some_and(|uuid| uuid.bytes().all(|it| it.is_ascii_hexdigit() || it == b'-'));
+    if is_uuid {
+        id.replace_range(28..36, &hex::encode(&KeyHash::new(site.as_bytes()).0[..4]));
+    }
+    is_uuid
+}

@@ -1,0 +1,24 @@
+# An edge site with Ollama. Keys, teams and cloud providers come from the hub. docs/sites.md uses this file.
+# yaml-language-server: $schema=tyr.schema.json
+version: 1
+
+server:
+  listen: 127.0.0.1:8180
+  admin_listen: 127.0.0.1:9190
+  data_dir: data/site                 # must be on a persistent disk
+store: {path: data/site/tyr.db}
+
+site:
+  hub: https://127.0.0.1:10103
+  token: env.TYR_SITE_TOKEN           # from `tyr sites create`
+  ca: file.hub.crt                    # not needed for a certificate of a public CA
+
+providers:
+  - name: local
+    profile: ollama                   # or llama-cpp, vllm
+    base_url: http://127.0.0.1:11434/v1
+    allow_private_addresses: true
+    models: ["*"]
+
+models:
+  - {name: assistant, choices: [local/llama3.2, openai/gpt-6-luna]}

@@ -1,0 +1,92 @@
+//! `sites` and `hub` in a cluster, and `site` at an edge site.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::text::{IDENTIFIER, PROVIDER_NAME, SHA256};
+use super::{AddressText, DurationText, Money, SecretText};
+
+/// An edge site: one node outside the cluster that serves some teams, also while it is offline.
+#[serde_with::skip_serializing_none]
+#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Site {
+    /// Its name in the console, and in the tag `site` of its usage records.
+    #[schemars(regex(pattern = IDENTIFIER))]
+    pub name: String,
+    /// Its token: 16 or more printable characters. Set either this or `sha256`.
+    pub value: Option<SecretText>,
+    /// SHA-256 of its token, hexadecimal.
+    #[schemars(regex(pattern = SHA256))]
+    pub sha256: Option<String>,
+    /// The teams whose keys work at the site.
+    #[schemars(length(min = 1))]
+    pub teams: Vec<String>,
+    /// The providers that the site receives, with their credentials.
+    #[serde(default)]
+    pub providers: Vec<String>,
+    /// How long the site works after its last contact with the hub; at most `90d`.
+    #[serde(default = "one_day")]
+    pub offline_for: DurationText,
+    /// US dollars that the site may spend between two contacts; default: none.
+    pub offline_allowance_usd: Option<Money>,
+    /// What the site serves once `offline_for` has passed.
+    #[serde(default)]
+    pub on_expiry: OnExpiry,
+}
+
+fn one_day() -> DurationText {
+    DurationText::parse("1d").expect("a valid duration")
+}
+
+/// What a site serves once `offline_for` has passed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+#[schemars(inline)]
+pub enum OnExpiry {
+    /// The free models of the providers in its own file.
+    #[default]
+    LocalModels,
+    /// Nothing.
+    Refuse,
+}
+
+/// The port on which the nodes of a cluster serve edge sites.
+#[serde_with::skip_serializing_none]
+#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Hub {
+    /// `IP:port`, such as `0.0.0.0:10103`. Read at startup only.
+    pub listen: AddressText,
+    /// Its certificate. Leave it out only if a load balancer terminates TLS. Read at startup only.
+    pub tls: Option<HubTls>,
+    /// The names of providers that sites define in their own files. Keys, teams, aliases and rules
+    /// may refer to them.
+    #[serde(default)]
+    #[schemars(inner(regex(pattern = PROVIDER_NAME)))]
+    pub local_providers: Vec<String>,
+}
+
+/// A certificate and its key, PEM.
+#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct HubTls {
+    /// The certificate chain: `file.PATH` or a path.
+    pub cert: AddressText,
+    /// Its private key: `file.PATH` or a path.
+    pub key: AddressText,
+}
+
+/// How an edge site reaches its cluster. Read at startup only.
+#[serde_with::skip_serializing_none]
+#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct SiteLink {
+    /// The URL of `hub.listen` of any node, or of a load balancer: `https://hub.example:10103`.
+    pub hub: AddressText,
+    /// The token that `tyr sites create` has printed.
+    pub token: SecretText,
+    /// The CAs of the hub's certificate, PEM: `file.PATH`, `env.NAME` or the text itself; default: the
+    /// public ones.
+    pub ca: Option<AddressText>,
+}

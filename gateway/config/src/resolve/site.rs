@@ -1,0 +1,197 @@
+//! `sites` and `hub` in a cluster, and `site` at an edge site.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use cluster::hub::{SiteScope, Sites};
+use cluster::site::{ALLOWANCE_LIMIT, BearerToken, HubAccess, allowance_id, wire};
+use gateway_net::upstream::{Secret, is_loopback_host};
+use policy::{Enforcement, KeyHash, NanoUsd, OnTight};
+
+use super::access::check_teams;
+use super::limit::LimitPlan;
+use super::server::{LEAST_TOKEN, address, named_file};
+use super::url::parse_url;
+use super::{Checks, EntityNames, TlsFiles, key, unknown};
+use crate::file::{ConfigFile, OnExpiry, Site, StoreType};
+use crate::problem::FieldPath;
+
+const OFFLINE_MAX: Duration = Duration::from_secs(90 * 86_400);
+
+/// The port for edge sites.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HubSettings {
+    pub listen: SocketAddr,
+    pub tls: Option<TlsFiles>,
+}
+
+pub(super) fn hub(checks: &mut Checks<'_>, file: &ConfigFile) -> Option<HubSettings> {
+    let (hub, at) = (file.hub.as_ref()?, FieldPath::root().key("hub"));
+    if !file.cluster.enabled {
+        checks.problem(&at, "needs `cluster.enabled: true`, even for one node");
+    }
+    let listen = address(checks, &at.key("listen"), &hub.listen);
+    if hub.tls.is_none() && !listen.ip().is_loopback() {
+        checks.warning(
+            &at,
+            "sends credentials unencrypted: set `tls`, unless a load balancer terminates it",
+        );
+    }
+    let at = at.key("tls");
+    let tls = hub.tls.as_ref().map(|tls| TlsFiles {
+        cert: named_file(checks, &at.key("cert"), &tls.cert),
+        key: named_file(checks, &at.key("key"), &tls.key),
+        client_ca: None,
+    });
+    Some(HubSettings { listen, tls })
+}
+
+pub(super) fn sites(checks: &mut Checks<'_>, names: &EntityNames, file: &ConfigFile) -> Sites {
+    let (mut sites, mut seen) = (Sites::default(), BTreeMap::new());
+    for (index, site) in file.sites.iter().enumerate() {
+        let at = FieldPath::root().key("sites").index(index);
+        checks.once(&mut seen, "site", &site.name, &at.key("name"));
+        let scope = Arc::new(scope(checks, names, &at, site));
+        if let Some(twin) =
+            token_hash(checks, &at, site).and_then(|hash| sites.0.insert(hash, scope))
+        {
+            checks.problem(
+                &at,
+                format!("has the same token as site '{}'", twin.terms.name),
+            );
+        }
+    }
+    sites
+}
+
+fn token_hash(checks: &mut Checks<'_>, at: &FieldPath, site: &Site) -> Option<KeyHash> {
+    match (&site.value, &site.sha256) {
+        (Some(value), None) => return Some(KeyHash::new(checks.secret(&at.key("value"), &value.0, LEAST_TOKEN).expose().as_bytes())),
+        (None, Some(text)) => return key::from_hex(checks, &at.key("sha256"), text),
+        (Some(_), Some(_)) => checks.problem(at, "needs only one of `value`, `sha256`"),
+        (None, None) => checks.warning(at, "cannot connect without a token: set `value` or `sha256`, or use `tyr sites create` instead"),
+    }
+    None
+}
+
+fn scope(checks: &mut Checks<'_>, names: &EntityNames, at: &FieldPath, site: &Site) -> SiteScope {
+    check_teams(checks, names, at, Some(&site.teams));
+    for (index, name) in site
+        .providers
+        .iter()
+        .enumerate()
+        .filter(|(_, name)| !names.has_provider(name))
+    {
+        checks.missing_provider(
+            names,
+            &at.key("providers").index(index),
+            name,
+            unknown("provider", name, names.provider_names()),
+        );
+    }
+    let offline_for = checks.positive(&at.key("offline_for"), &site.offline_for);
+    if offline_for > OFFLINE_MAX {
+        checks.problem(&at.key("offline_for"), "must be at most `90d`");
+    }
+    let allowance = site
+        .offline_allowance_usd
+        .as_ref()
+        .map_or(Ok(NanoUsd(0)), |money| NanoUsd::from_decimal(&money.0));
+    let allowance = allowance.unwrap_or_else(|error| {
+        checks.problem(&at.key("offline_allowance_usd"), error.to_string());
+        NanoUsd(0)
+    });
+    SiteScope {
+        terms: wire::Terms {
+            name: site.name.clone(),
+            allowance_nano_usd: allowance.0,
+            offline_for_ms: u64::try_from(offline_for.as_millis()).unwrap_or(0),
+            keeps_local_models: site.on_expiry == OnExpiry::LocalModels,
+        },
+        teams: site.teams.iter().cloned().collect(),
+        providers: site.providers.iter().cloned().collect(),
+    }
+}
+
+pub(super) fn token(checks: &mut Checks<'_>, file: &ConfigFile) -> Option<Secret> {
+    Some(checks.secret(
+        &FieldPath::root().key("site").key("token"),
+        &file.site.as_ref()?.token.0,
+        LEAST_TOKEN,
+    ))
+}
+
+pub(super) fn hub_access(checks: &mut Checks<'_>, file: &ConfigFile) -> Option<HubAccess> {
+    let (site, at) = (file.site.as_ref()?, FieldPath::root().key("site"));
+    if file.cluster.enabled || file.store.kind != StoreType::Sqlite {
+        checks.problem(
+            &at,
+            "a site is one node with SQLite: remove `cluster.enabled` and `store.type`",
+        );
+    }
+    let governance = &file.governance;
+    let has_limits = !governance.global.budgets.is_empty()
+        || !governance.global.rate_limits.is_empty()
+        || !governance.models.is_empty()
+        || governance
+            .users
+            .as_ref()
+            .is_some_and(|it| !it.budgets.is_empty() || !it.rate_limits.is_empty());
+    for (section, what, is_set) in [
+        ("virtual_keys", "its keys", !file.virtual_keys.is_empty()),
+        ("teams", "its teams", !file.teams.is_empty()),
+        ("customers", "its customers", !file.customers.is_empty()),
+        ("governance", "these limits", has_limits),
+    ] {
+        if is_set {
+            checks.problem(
+                &FieldPath::root().key(section),
+                format!("a site gets {what} from the hub: define them there"),
+            );
+        }
+    }
+    let token = BearerToken::new(token(checks, file)?.expose())?;
+    let ca_pem = site
+        .ca
+        .as_ref()
+        .and_then(|ca| checks.read(&at.key("ca"), &ca.0));
+    if ca_pem
+        .as_ref()
+        .is_some_and(|pem| !pem.contains("-----BEGIN CERTIFICATE-----"))
+    {
+        checks.problem(
+            &at.key("ca"),
+            "contains no PEM certificate: name a file as `file.PATH`",
+        );
+    }
+    let at = at.key("hub");
+    let url = parse_url(&checks.read(&at, &site.hub.0)?, true)
+        .map_err(|message| checks.problem(&at, message))
+        .ok()?;
+    let host = url.host().unwrap_or_default();
+    let is_loopback = is_loopback_host(host)
+        || host
+            .trim_matches(['[', ']'])
+            .parse()
+            .is_ok_and(|ip: IpAddr| ip.is_loopback());
+    if url.path() != "/" || url.scheme_str() != Some("https") && !is_loopback {
+        checks.problem(
+            &at,
+            "must be `https://HOST[:PORT]`, because the hub sends credentials",
+        );
+    }
+    Some(HubAccess { url, token, ca_pem })
+}
+
+/// The budget whose lease is the offline allowance of a site.
+pub(super) fn allowance() -> LimitPlan {
+    LimitPlan {
+        id: allowance_id(),
+        amount: ALLOWANCE_LIMIT,
+        enforcement: Enforcement::Strict,
+        on_tight: OnTight::Refuse,
+        shadow: false,
+    }
+}

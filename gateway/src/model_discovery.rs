@@ -1,0 +1,149 @@
+//! Asks the operator's own model servers which models they have.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use futures_util::future::join_all;
+use gateway_config::Reloader;
+use gateway_config::live::{DiscoveredModels, LiveConfig};
+use gateway_net::upstream::{Endpoint, Secret, SendProgress, Upstream};
+use gateway_protocol::vendor::ModelServer;
+use http::{Request, header};
+use http_body_util::{BodyExt, Full, Limited};
+use serde_json::Value;
+
+const EVERY: Duration = Duration::from_secs(3);
+const TIMEOUT: Duration = Duration::from_secs(2);
+const RESPONSE_BYTES: usize = 4 << 20;
+/// Bounds of one server's list. The names become labels of metrics.
+const MODELS_MAX: usize = 1_000;
+const NAME_BYTES: usize = 200;
+
+/// Runs until it is dropped. Must not run on a thread that serves requests.
+pub(crate) async fn follow(live: Arc<ArcSwap<LiveConfig>>, reloader: Arc<Reloader>) {
+    loop {
+        let current = live.load_full();
+        let servers = current
+            .upstreams
+            .iter()
+            .filter(|it| it.config.discovers_models);
+        let found = join_all(servers.map(async |upstream| {
+            let name = &upstream.config.name;
+            let before = current.discovered.get(name);
+            // A server that is down keeps its models, so that its requests fail over.
+            Some((
+                Arc::clone(name),
+                models_of(upstream, before)
+                    .await
+                    .or_else(|| before.cloned())?,
+            ))
+        }));
+        let found: DiscoveredModels = found.await.into_iter().flatten().collect();
+        if found != *current.discovered {
+            match reloader.use_discovered(found) {
+                Ok(_) => tracing::info!("the models of a server have changed"),
+                Err(problems) => tracing::error!(
+                    problem = problems.first().map(ToString::to_string),
+                    "cannot apply the models of a server"
+                ),
+            }
+        }
+        drop(current);
+        tokio::time::sleep(EVERY).await;
+    }
+}
+
+/// Returns the models of all endpoints; `None` if none responds.
+async fn models_of(
+    upstream: &Upstream,
+    before: Option<&BTreeMap<String, Option<u64>>>,
+) -> Option<BTreeMap<String, Option<u64>>> {
+    let (server, key) = (upstream.config.server?, upstream.config.credentials.first());
+    let lists = join_all(upstream.endpoints.iter().map(async |endpoint| {
+        let listed = fetch(endpoint, None, "/models", key)
+            .await
+            .filter(|it| it.get("data").is_some())?;
+        let loaded = match &server.truncation {
+            Some(truncation) => fetch(endpoint, Some(""), truncation.path, key).await,
+            None => None,
+        };
+        Some((listed, loaded.unwrap_or_default()))
+    }));
+    let lists: Vec<_> = lists.await.into_iter().flatten().collect();
+    let loaded = lists
+        .iter()
+        .filter_map(|(_, loaded)| loaded["models"].as_array())
+        .flatten();
+    let mut models = BTreeMap::new();
+    for name in lists
+        .iter()
+        .flat_map(|(listed, _)| model_names(server, listed))
+    {
+        let lengths = loaded
+            .clone()
+            .filter(|it| it["name"] == name)
+            .filter_map(|it| it["context_length"].as_u64());
+        let length = lengths.min().or_else(|| *before?.get(name)?);
+        let short = server.default_tag.and_then(|tag| name.strip_suffix(tag));
+        models.extend(
+            short
+                .into_iter()
+                .chain([name])
+                .map(|name| (name.to_owned(), length)),
+        );
+    }
+    (!lists.is_empty()).then_some(models)
+}
+
+/// Returns the usable names in a response of `/v1/models`.
+pub(crate) fn model_names<'a>(
+    server: &'a ModelServer,
+    listed: &'a Value,
+) -> impl Iterator<Item = &'a str> {
+    let names = listed["data"]
+        .as_array()
+        .into_iter()
+        .flatten()
+        .filter_map(|model| model["id"].as_str());
+    names
+        .filter(|name| {
+            (1..=NAME_BYTES).contains(&name.len())
+                && !name.contains(|it: char| it.is_control() || it == '*')
+                && !server.is_remote(name)
+        })
+        .take(MODELS_MAX)
+}
+
+/// `prefix` replaces the path of the base URL.
+pub(crate) async fn fetch(
+    endpoint: &Endpoint,
+    prefix: Option<&str>,
+    path: &str,
+    key: Option<&Secret>,
+) -> Option<Value> {
+    let mut request = Request::new(Full::default());
+    if let Some(key) = key {
+        request.headers_mut().insert(
+            header::AUTHORIZATION,
+            format!("Bearer {}", key.expose()).parse().ok()?,
+        );
+    }
+    let fetching = async {
+        let response = endpoint
+            .send_to(request, prefix, path, None, &SendProgress::default())
+            .await
+            .ok()
+            .filter(|it| it.status().is_success())?;
+        serde_json::from_slice(
+            &Limited::new(response.into_body(), RESPONSE_BYTES)
+                .collect()
+                .await
+                .ok()?
+                .to_bytes(),
+        )
+        .ok()
+    };
+    tokio::time::timeout(TIMEOUT, fetching).await.ok()?
+}

@@ -1,0 +1,81 @@
+//! Starts the node's part in edge deployments: as a site, or as a node of their hub.
+
+use std::net::TcpListener;
+use std::sync::Arc;
+
+use anyhow::Context;
+use cluster::hub::{Hub, HubPort};
+use cluster::site::Site;
+use cluster::{LeaseClient, Node, Worker};
+use gateway_config::InitialConfig;
+use gateway_config::entities::SiteExporter;
+use policy::{Clock, CounterTable};
+
+use super::certificates::Certificates;
+
+#[derive(Default)]
+pub(super) struct SiteRole {
+    pub(super) site: Option<Arc<Site>>,
+    pub(super) hub: Option<Arc<Hub>>,
+    worker: Option<Worker>,
+}
+
+pub(super) fn start(
+    node: &Node,
+    started: &InitialConfig,
+    tls: &Certificates,
+    listener: Option<TcpListener>,
+    counters: &Arc<CounterTable>,
+    clock: &Arc<dyn Clock>,
+) -> anyhow::Result<SiteRole> {
+    if let Some(access) = started.startup.site.clone() {
+        let (site, worker) = Site::start(
+            node,
+            access,
+            started.entity_service.clone(),
+            counters.clone(),
+            clock.clone(),
+        )
+        .context("site")?;
+        return Ok(SiteRole {
+            site: Some(site),
+            hub: None,
+            worker: Some(worker),
+        });
+    }
+    let Some(cluster) = node.cluster() else {
+        return Ok(SiteRole::default());
+    };
+    let tls = tls
+        .hub
+        .as_ref()
+        .map(|it| it.server_config())
+        .transpose()
+        .context("hub.tls")?;
+    let port = listener.map(|listener| HubPort { listener, tls });
+    let (hub, worker) = Hub::start(
+        node,
+        cluster,
+        Box::new(SiteExporter::new(&started.entity_service)),
+        port,
+    )
+    .context("hub")?;
+    Ok(SiteRole {
+        site: None,
+        hub: Some(hub),
+        worker: Some(worker),
+    })
+}
+
+impl SiteRole {
+    pub(super) fn leases(&self, node: &Node) -> Option<LeaseClient> {
+        self.site
+            .as_deref()
+            .map(Site::leases)
+            .or_else(|| Some(node.cluster()?.leases()))
+    }
+
+    pub(super) fn stop(self) {
+        self.worker.into_iter().for_each(Worker::stop);
+    }
+}
