@@ -417,7 +417,24 @@ fn insert<'a>(
             fresh.push(record);
         }
     }
+    queue_for_hub(transaction, &fresh)
+        .map_err(|source| failed("queue usage records for the hub", source))?;
     Ok((fresh, additions))
+}
+
+/// Does nothing unless this is the store of an edge site.
+fn queue_for_hub(connection: &Connection, records: &[&UsageRecord]) -> rusqlite::Result<()> {
+    if connection
+        .prepare_cached("SELECT 1 FROM site_state")?
+        .exists([])?
+    {
+        let mut insert =
+            connection.prepare_cached("INSERT OR IGNORE INTO site_outbox VALUES (?1)")?;
+        for record in records {
+            insert.execute([&record.request_id])?;
+        }
+    }
+    Ok(())
 }
 
 fn insert_one(

@@ -12,8 +12,6 @@ use tokio::time::{Instant, sleep_until};
 #[derive(Clone, Copy, PartialEq)]
 pub enum State {
     Up,
-    /// Requests arrive, and responses are lost.
-    OneWay,
     /// Nothing arrives, and neither end is told.
     Cut,
 }
@@ -65,7 +63,7 @@ async fn connect(
         drop(watched.wait_for(|it| *it == State::Up).await);
     };
     tokio::select! {
-        () = carry(from_near, to_far, delay, || *state.borrow() != State::Cut) => {}
+        () = carry(from_near, to_far, delay, || *state.borrow() == State::Up) => {}
         () = carry(from_far, to_near, delay, || *state.borrow() == State::Up) => {}
         () = repaired => {}
     }

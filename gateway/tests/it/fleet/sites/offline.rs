@@ -11,15 +11,11 @@ fn the_allowance_is_usable_and_the_budget_holds_across_restarts() {
     let hub = Hub::start(1);
     let leaked = new_key(hub.node(), "leaked", "--allow openai --allow local");
     let mut site = hub.site(60, "--offline-for 7d");
-    hub.cable.set(State::OneWay);
+    hub.cable.set(State::Cut);
     let spend = |site: &Node| {
         (0..40).for_each(|_| assert_eq!(site.ask(&request(KEY, "cent", 25)).status(), 200))
     };
     spend(&site);
-    eventually("the hub has records that the site will send again", || {
-        (hub.fleet.database.usage().records > 0).then_some(())
-    });
-    hub.cable.set(State::Cut);
     stop(&mut site);
     site.start_again();
     spend(&site);
@@ -60,6 +56,24 @@ fn the_allowance_is_usable_and_the_budget_holds_across_restarts() {
     assert_ne!(ask(&site, &leaked, "small").status(), 200);
     eventually("all records are sent", || {
         (site.metric("tyr_site_unsent_records", "") < 1.0).then_some(())
+    });
+    // As if every confirmation had been lost.
+    stop(&mut site);
+    let store = rusqlite::Connection::open(site.folder().join("tyr.db")).unwrap();
+    store
+        .execute(
+            "INSERT OR IGNORE INTO site_outbox SELECT request_id FROM usage_record",
+            [],
+        )
+        .unwrap();
+    site.start_again();
+    eventually("they are sent again", || {
+        (!store
+            .prepare("SELECT 1 FROM site_outbox")
+            .unwrap()
+            .exists([])
+            .unwrap())
+        .then_some(())
     });
     assert_eq!(
         hub.rows("SELECT count(*) FROM usage_record WHERE boot = 2"),
