@@ -63,7 +63,7 @@ def start_postgres(
 
 def start_fleet(
         processes: harness.Processes, profile: str, upstream: int | str, count: int, limit: int = 50,
-        threads: int | None = None, seconds: float = 60) -> list[Node]:
+        threads: int | None = None, seconds: float = 60, more: str = "") -> list[Node]:
     """`count` nodes that are ready; with one there is no cluster, but its store is Postgres too."""
     base = pathlib.Path(processes.folder) / f"fleet-{count}"
     base.mkdir()
@@ -93,7 +93,7 @@ def start_fleet(
 """
         config = harness.tyr_config(
             folder, listen, admin, upstream, limit, threads, host=host, role="admin",
-            store="{type: postgres, url: env.TYR_LOADTEST_POSTGRES}", more=cluster if count > 1 else "")
+            store="{type: postgres, url: env.TYR_LOADTEST_POSTGRES}", more=more + (cluster if count > 1 else ""))
         process = harness.Process(f"n{number}", [harness.binary("tyr", profile), "serve", "--conf", config], base, {**processes.env, **env})
         processes.all.append(process)
         nodes.append(Node(process, host, listen, admin))

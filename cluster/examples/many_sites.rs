@@ -4,6 +4,8 @@
 //! Usage: `many_sites URL CA_FILE TOKEN_PREFIX COUNT BUDGET`. Prints a line whenever a site has its
 //! lease, and whenever one receives a revocation.
 
+#![expect(clippy::print_stdout, reason = "the benchmark reads these lines")]
+
 use std::error::Error;
 use std::time::Duration;
 

@@ -100,6 +100,7 @@ pub use record::{
 pub use refusal_log::RefusalLog;
 pub use retention::Retention;
 pub use status::{NodeStatus, StatusSnapshot};
+pub use store::content::{ContentBlob, ContentStore};
 pub use store::search::{LatencySample, RequestFilter};
 pub use store::{
     CounterFilter, CounterPeriod, CounterUsage, ObjectQuery, PasswordSource, PostgresConfig,

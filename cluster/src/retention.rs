@@ -1,4 +1,4 @@
-//! Retention of usage records and audit rows.
+//! Retention of usage records, audit rows and the content log.
 
 use std::time::{Duration, Instant};
 
@@ -23,6 +23,7 @@ const DAY: Duration = Duration::from_secs(24 * 3_600);
 pub struct Retention {
     pub usage: Option<Duration>,
     pub audit: Option<Duration>,
+    pub content: Option<Duration>,
     /// Keeps the removed rows.
     pub archive: Option<Archive>,
 }
@@ -96,6 +97,9 @@ impl Retention {
             if records > 0 {
                 tracing::info!(records, "old usage records were removed");
             }
+        }
+        if let (Some(kept), Some(store)) = (self.content, store.sql()) {
+            all(&|| crate::store::content::purge(store, kept))?;
         }
         all(&|| store.expire_objects())?;
         while store.maintain_summary()? && begun.elapsed() < SUMMARISE_FOR {}

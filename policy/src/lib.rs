@@ -85,5 +85,7 @@ pub use time_zone::{TimeZone, UnknownTimeZone};
 pub use token_ratio::TokenRatio;
 pub use tools::{ChatTools, ToolList, ToolPattern, ToolPatternError, ToolServer, admit_tool_call};
 pub use user_limits::{LimitTemplate, UserLimitAdjustment, UserLimits};
-pub use virtual_key::{AllowList, AllowListError, Grant, KeyHash, VirtualKey};
+pub use virtual_key::{
+    AllowList, AllowListError, ContentSettings, Grant, KeyHash, KeyOptions, VirtualKey,
+};
 pub use window::{CalendarUnit, Period, PeriodError, WindowKind};

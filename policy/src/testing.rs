@@ -275,6 +275,7 @@ pub(crate) fn key(name: &str) -> VirtualKey {
         tags: Default::default(),
         active: true,
         not_before: None,
+        options: None,
         expires_at: None,
     }
 }

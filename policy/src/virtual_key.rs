@@ -75,6 +75,8 @@ pub struct VirtualKey {
     pub tools: Option<Arc<ToolList>>,
     /// Its limits.
     pub scope: Option<Arc<Scope>>,
+    /// `None` if it has the defaults.
+    pub options: Option<Arc<KeyOptions>>,
     /// Labels of its requests, by name.
     pub tags: BTreeMap<String, String>,
     /// If false, the key is refused.
@@ -83,6 +85,23 @@ pub struct VirtualKey {
     pub not_before: Option<Timestamp>,
     /// Refused from this instant on.
     pub expires_at: Option<Timestamp>,
+}
+
+/// The settings that most keys do not have.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct KeyOptions {
+    /// Its grants, tools and limits include those of this profile.
+    pub access_profile: Option<Arc<str>>,
+    pub content: ContentSettings,
+}
+
+/// What a key, or a group of keys, requires of the content of requests.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ContentSettings {
+    pub guardrails: Vec<Arc<str>>,
+    /// How long responses are cached.
+    pub cache_ttl: Option<std::time::Duration>,
+    pub log_content: bool,
 }
 
 impl KeyHash {
@@ -115,6 +134,11 @@ impl fmt::Debug for KeyHash {
 }
 
 impl VirtualKey {
+    /// The name of its access profile.
+    pub fn access_profile(&self) -> Option<&str> {
+        self.options.as_ref()?.access_profile.as_deref()
+    }
+
     /// Its limits, then those for each provider.
     pub fn scopes(&self) -> impl Iterator<Item = &Arc<Scope>> {
         let of_grants = self.grants.iter().filter_map(|grant| grant.scope.as_ref());

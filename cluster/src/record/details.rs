@@ -17,6 +17,15 @@ const ATTEMPTS_MAX: usize = 16;
 /// What only some requests have.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct UsageDetails {
+    /// For a response from the cache: what the original has cost. Reports expect it as the first field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub saved_nano_usd: Option<u64>,
+    /// What guardrails have found, without the values.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub guardrails: Vec<String>,
+    /// The request was handed to the content log.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_content: bool,
     /// The service tier, if not the standard one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub service_tier: Option<String>,
@@ -134,7 +143,11 @@ impl UsageDetails {
             &mut self.inference_geo,
         ];
         let models = self.models.iter_mut().map(|part| &mut part.model);
-        terms.into_iter().flatten().chain(models)
+        terms
+            .into_iter()
+            .flatten()
+            .chain(models)
+            .chain(&mut self.guardrails)
     }
 }
 

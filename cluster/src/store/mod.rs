@@ -9,6 +9,8 @@
 //! The thread `tyr-store` writes usage, the admin API writes entities; startup and reports read.
 
 mod audit_log;
+pub(crate) mod content;
+mod erasure;
 mod fleet;
 #[cfg(test)]
 mod memory;

@@ -29,6 +29,12 @@ pub(crate) struct SqlDialect {
     pub(super) client_request_id: &'static str,
     /// The column `node` as 32 hexadecimal digits.
     pub(super) node_digits: &'static str,
+    /// The number `saved_nano_usd` in the column `details`.
+    pub(super) saved: &'static str,
+    /// The database's time in Unix milliseconds.
+    pub(super) now_ms: &'static str,
+    /// A further assignment for a row of sums whose group changes.
+    pub(super) regroup: &'static str,
 }
 
 #[derive(Clone, Debug)]

@@ -88,6 +88,9 @@ pub struct UsageTotals {
     /// Requests whose response began, and the time until then of all of them together.
     pub answered: u64,
     pub first_byte_ms: u64,
+    /// Responses from the gateway's cache, and what their originals have cost.
+    pub cache_hits: u64,
+    pub saved_nano_usd: u64,
 }
 
 /// A part of a period, and where its usage is read.
@@ -106,6 +109,8 @@ pub(super) const MOST_COST: u64 = MOST * 1_000;
 /// How long [`SummaryResolution::FiveMinutes`] is kept, in milliseconds.
 pub(super) const INTERVALS_KEPT_MS: i64 = 35 * 24 * 3_600_000;
 
+pub(super) const SUMMARY_TABLES: [&str; 2] = ["usage_summary", "cache_summary"];
+
 /// The values of the groups, and the sums.
 pub(super) type SummaryColumns = (Vec<String>, UsageTotals);
 
@@ -121,6 +126,8 @@ const SUMS: [&str; UsageTotals::COLUMNS] = [
     "duration_ms",
     "answered",
     "first_byte_ms",
+    "cache_hits",
+    "saved_nano_usd",
 ];
 
 impl SummaryResolution {
@@ -230,8 +237,12 @@ fn select_records(dialect: SqlDialect) -> String {
             {input} AS input_tokens, {cache_read} AS cache_read_tokens,
             {cache_write} AS cache_write_tokens, {output} AS output_tokens,
             {least}(cost_nano_usd, {MOST_COST}) AS cost_nano_usd, {duration} AS duration_ms,
-            CAST(first_byte_ms IS NOT NULL AS INTEGER) AS answered, {first_byte} AS first_byte_ms
+            CAST(first_byte_ms IS NOT NULL AS INTEGER) AS answered, {first_byte} AS first_byte_ms,
+            CASE WHEN {is_hit} THEN 1 ELSE 0 END AS cache_hits,
+            CASE WHEN {is_hit} THEN {saved} ELSE 0 END AS saved_nano_usd
         FROM usage_record",
+        is_hit = r#"details LIKE '{"saved_nano_usd":%'"#,
+        saved = dialect.saved,
         input = sum(&["input_tokens", "more_input_tokens"]),
         cache_read = sum(&["cache_read_tokens"]),
         cache_write = sum(&["cache_write_tokens", "cache_write_1h_tokens"]),
@@ -289,22 +300,41 @@ impl Statement {
     }
 
     fn push_segment(&mut self, segment: &Segment, dialect: SqlDialect) {
-        let (select, time) = match segment.sums {
-            None => (select_records(dialect) + " WHERE", "started_at_ms"),
-            Some(resolution) => {
-                let (sums, length) = (SUMS.join(", "), resolution.length_ms());
-                let select = format!(
-                    "SELECT virtual_key, team, customer, user_name, model, provider, tags, {sums}
-                    FROM usage_summary WHERE length_ms = {length} AND"
-                );
-                (select, "began_ms")
-            }
+        let Some(resolution) = segment.sums else {
+            self.text.push_str(&select_records(dialect));
+            return self
+                .push(" WHERE ")
+                .push_range("started_at_ms", &segment.millis);
         };
-        let number = |value: u64| SqlValue::Number(i64::try_from(value).unwrap_or(i64::MAX));
-        let _ = write!(self.text, "{select} {time} >= ");
-        self.push_value(number(segment.millis.start));
-        let _ = write!(self.text, " AND {time} < ");
-        self.push_value(number(segment.millis.end));
+        let (of_usage, of_cache) = SUMS.split_at(SUMS.len() - 2);
+        for (before, table, own) in [
+            ("", "usage_summary", of_usage),
+            (" UNION ALL ", "cache_summary", of_cache),
+        ] {
+            let sums = SUMS.map(|it| {
+                if own.contains(&it) {
+                    it.to_owned()
+                } else {
+                    format!("CAST(0 AS BIGINT) AS {it}")
+                }
+            });
+            let _ = write!(
+                self.text,
+                "{before}SELECT virtual_key, team, customer, user_name, model, provider, tags, {}
+                FROM {table} WHERE length_ms = {} AND ",
+                sums.join(", "),
+                resolution.length_ms()
+            );
+            self.push_range("began_ms", &segment.millis);
+        }
+    }
+
+    fn push_range(&mut self, column: &'static str, range: &Range<u64>) {
+        self.push(column).push(" >= ").push_number(range.start);
+        self.push(" AND ")
+            .push(column)
+            .push(" < ")
+            .push_number(range.end);
     }
 
     fn push_sums(&mut self, query: &SummaryQuery, period: &Range<Timestamp>, dialect: SqlDialect) {
@@ -341,7 +371,7 @@ impl Statement {
 }
 
 impl UsageTotals {
-    pub(super) const COLUMNS: usize = 10;
+    pub(super) const COLUMNS: usize = 12;
 
     pub(super) fn from_columns(columns: [u64; Self::COLUMNS]) -> Self {
         let [
@@ -355,6 +385,8 @@ impl UsageTotals {
             duration_ms,
             answered,
             first_byte_ms,
+            cache_hits,
+            saved_nano_usd,
         ] = columns;
         Self {
             requests,
@@ -367,6 +399,8 @@ impl UsageTotals {
             duration_ms,
             answered,
             first_byte_ms,
+            cache_hits,
+            saved_nano_usd,
         }
     }
 
@@ -386,6 +420,8 @@ impl UsageTotals {
             duration_ms: self.duration_ms.saturating_add(other.duration_ms),
             answered: self.answered.saturating_add(other.answered),
             first_byte_ms: self.first_byte_ms.saturating_add(other.first_byte_ms),
+            cache_hits: self.cache_hits.saturating_add(other.cache_hits),
+            saved_nano_usd: self.saved_nano_usd.saturating_add(other.saved_nano_usd),
         }
     }
 }

@@ -24,6 +24,7 @@ pub struct KeyChoices {
     pub teams: BTreeSet<String>,
     pub customers: BTreeSet<String>,
     pub providers: BTreeSet<String>,
+
     /// With `key`: the names that this key can request, aliases and configured models first.
     pub models: Vec<String>,
     /// Where clients send their requests.

@@ -18,6 +18,7 @@ pub mod client;
 mod cluster;
 mod configuration;
 mod console;
+mod content;
 pub mod display;
 mod entities;
 pub mod explain;

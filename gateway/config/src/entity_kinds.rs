@@ -153,6 +153,26 @@ macro_rules! entity_kinds {
                 effects: [],
                 example: r#"{"name": "new", "tools": ["files/read_file", "files/list_*"]}"#,
             }
+            /// Checks of content. An external one receives prompts.
+            Guardrail: file::Guardrail, Guardrails "guardrails" Admin {
+                store: "guardrail",
+                words: "guardrail",
+                name: "name",
+                file: [guardrails],
+                resolves: Base,
+                effects: [],
+                example: r#"{"name": "new", "type": "builtin", "detect": ["secret"], "action": "mask"}"#,
+            }
+            /// Settings that virtual keys share.
+            AccessProfile: file::AccessProfile, AccessProfiles "access-profiles" Operator {
+                store: "access_profile",
+                words: "access profile",
+                name: "name",
+                file: [access_profiles],
+                resolves: Base,
+                effects: [],
+                example: r#"{"name": "new", "budgets": [{"limit_usd": "50", "every": "1M"}]}"#,
+            }
             /// Edge sites.
             Site: file::Site, Sites "sites" Admin {
                 store: "site",

@@ -11,6 +11,7 @@
 
 mod active_config;
 pub mod cluster_events;
+pub mod content;
 mod de;
 pub mod difference;
 pub mod encoding;
@@ -46,8 +47,8 @@ pub use problem::Problem;
 pub use reference::{Environment, References, host_name, user_directory};
 pub use resolve::{
     ClusterSettings, ClusterTlsFiles, DanglingReferences, HubSettings, PostgresSettings,
-    ResolveContext, Resolved, StartupConfig, StoreSettings, TlsFiles, broker, check, check_at,
-    resolve, store_and_keys,
+    RESERVED_HEADERS, ResolveContext, Resolved, StartupConfig, StoreSettings, TlsFiles, broker,
+    check, check_at, resolve, store_and_keys,
 };
 pub use schema::{schema, schema_text};
 pub use watch::{

@@ -63,6 +63,8 @@ pub struct LiveConfig {
     pub sites: Arc<cluster::hub::Sites>,
     /// The MCP servers, and selections of their tools.
     pub mcp: Arc<McpConfig>,
+    /// Guardrails, and the changes to requests.
+    pub content: Arc<crate::content::ContentConfig>,
     /// What is removed from calls of their tools.
     pub tool_redaction: Arc<ToolRedaction>,
     /// The configuration file as `GET /api/config` shows it, secrets masked.
@@ -88,6 +90,7 @@ pub struct Destination<'a> {
     pub model: &'a Model,
     pub upstream: &'a Upstream,
     pub profile: &'a Profile,
+    pub changes: Option<&'a Arc<crate::content::RequestChanges>>,
 }
 
 impl LiveConfig {
@@ -97,6 +100,7 @@ impl LiveConfig {
             model,
             upstream: &self.upstreams[usize::from(model.provider.0)],
             profile: &self.profiles[id.0 as usize],
+            changes: self.content.changes(id),
         }
     }
 

@@ -7,6 +7,7 @@
 #[cfg(test)]
 mod tests;
 
+use std::array::from_fn;
 use std::fmt;
 
 use crate::entity_kinds;
@@ -42,11 +43,15 @@ macro_rules! resources {
             Explain,
             /// The other nodes.
             Cluster,
+            /// Purging the response cache.
+            Cache,
+            /// Stored prompts and responses, and their erasure.
+            Content,
         }
 
         impl AdminResource {
             /// All of them.
-            pub const ALL: [AdminResource; [$($path,)*].len() + 8] = [
+            pub const ALL: [AdminResource; [$($path,)*].len() + 10] = [
                 $(AdminResource::$resource,)*
                 AdminResource::Config,
                 AdminResource::Usage,
@@ -56,6 +61,8 @@ macro_rules! resources {
                 AdminResource::Reload,
                 AdminResource::Explain,
                 AdminResource::Cluster,
+                AdminResource::Cache,
+                AdminResource::Content,
             ];
 
             /// The word in paths and permissions.
@@ -70,6 +77,8 @@ macro_rules! resources {
                     AdminResource::Reload => "reload",
                     AdminResource::Explain => "explain",
                     AdminResource::Cluster => "cluster",
+                    AdminResource::Cache => "cache",
+                    AdminResource::Content => "content",
                 }
             }
 
@@ -77,6 +86,7 @@ macro_rules! resources {
             fn least_role(self) -> LeastRole {
                 match self {
                     $(AdminResource::$resource => LeastRole::$least_role,)*
+                    AdminResource::Content => LeastRole::Admin,
                     _ => LeastRole::Operator,
                 }
             }
@@ -103,7 +113,7 @@ pub enum AdminOperation {
 
 /// A set of pairs of a resource and an operation. Default: none.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash)]
-pub struct Permissions(u128);
+pub struct Permissions([u8; AdminResource::ALL.len()]);
 
 /// Permissions on the keys, usage and prompts of some teams and customers.
 #[derive(Clone, Debug)]
@@ -145,10 +155,9 @@ impl AdminOperation {
 
 impl Permissions {
     /// Nothing.
-    pub const NONE: Permissions = Permissions(0);
+    pub const NONE: Permissions = Permissions([0; _]);
     /// Everything: the role `admin`.
-    pub const ALL: Permissions =
-        Permissions(u128::MAX >> (128 - AdminResource::ALL.len() * AdminOperation::ALL.len()));
+    pub const ALL: Permissions = Permissions([(1 << AdminOperation::ALL.len()) - 1; _]);
 
     /// The permissions of a built-in role: `admin`, `operator` or `viewer`.
     pub fn built_in(role: &str) -> Option<Self> {
@@ -167,6 +176,7 @@ impl Permissions {
             "prompts:*",
             "prompt-deployments:*",
             "usage:read",
+            "content:read",
             "limits:read",
             "teams:read",
             "customers:read",
@@ -175,13 +185,9 @@ impl Permissions {
         Self::parse_all(all).unwrap_or_default()
     }
 
-    /// Every read, and `explain:run`.
+    /// Every read but that of content, and `explain:run`.
     fn viewer() -> Self {
-        let reads = AdminResource::ALL.map(|resource| Self::one(resource, AdminOperation::Read));
-        reads
-            .into_iter()
-            .fold(Self::NONE, Self::union)
-            .union(Self::one(AdminResource::Explain, AdminOperation::Run))
+        Self::parse_all(["*:read", "explain:run"]).unwrap_or_default()
     }
 
     /// Everything except changes that only admins make: of tokens and roles, which decide who
@@ -198,7 +204,9 @@ impl Permissions {
 
     /// A set of one right.
     pub fn one(resource: AdminResource, operation: AdminOperation) -> Self {
-        Permissions(1 << (resource as usize * AdminOperation::ALL.len() + operation as usize))
+        Permissions(from_fn(|at| {
+            u8::from(at == resource as usize) << operation as u8
+        }))
     }
 
     /// Parses `virtual-keys:read`, `models:*`, `*:read` or `*:*`.
@@ -217,6 +225,10 @@ impl Permissions {
             {
                 rights = rights.union(Self::one(one, two));
             }
+        }
+        // Whoever may read the configuration must not gain all prompts with it.
+        if text == "*:read" {
+            rights = rights.difference(Self::one(AdminResource::Content, AdminOperation::Read));
         }
         match rights {
             Self::NONE => Err(wrong()),
@@ -238,22 +250,22 @@ impl Permissions {
 
     /// Returns true if `other` has all permissions of this set.
     pub fn is_within(self, other: Self) -> bool {
-        self.0 & !other.0 == 0
+        self.difference(other) == Self::NONE
     }
 
     /// Those in both.
     pub fn intersection(self, other: Self) -> Self {
-        Permissions(self.0 & other.0)
+        Permissions(from_fn(|at| self.0[at] & other.0[at]))
     }
 
     /// Those in either.
     pub fn union(self, other: Self) -> Self {
-        Permissions(self.0 | other.0)
+        Permissions(from_fn(|at| self.0[at] | other.0[at]))
     }
 
     /// Permissions that `other` lacks.
     pub fn difference(self, other: Self) -> Self {
-        Permissions(self.0 & !other.0)
+        Permissions(from_fn(|at| self.0[at] & !other.0[at]))
     }
 
     /// The shortest list that `parse_all` reads back, in the order of resources.

@@ -10,6 +10,8 @@ pub(crate) struct Secrets {
     names: BTreeSet<String>,
     /// Variables for addresses that the source contains only in part.
     addresses: BTreeMap<String, String>,
+    /// References by the secret value of a header, which many entries may repeat.
+    headers: BTreeMap<String, String>,
 }
 
 impl Secrets {
@@ -46,6 +48,39 @@ impl Secrets {
         let entries = entries.iter();
         entries
             .map(|(name, node)| (name.clone(), self.reference(notes, node, &[owner, name])))
+            .collect()
+    }
+
+    /// Returns the headers for a provider. Those that Tyr would refuse stay unread.
+    pub(crate) fn headers(
+        &mut self,
+        notes: &mut Notes,
+        entries: &[(String, SourceNode)],
+        owner: &str,
+    ) -> Vec<(String, String)> {
+        let header = |(name, node): &(String, SourceNode)| {
+            let name = name.to_ascii_lowercase();
+            let is_name = !name.is_empty()
+                && name
+                    .bytes()
+                    .all(|it| it.is_ascii_alphanumeric() || b"-_.".contains(&it));
+            let text = node.peek_text().filter(|it| {
+                is_name && !it.is_empty() && !gateway_config::RESERVED_HEADERS.contains(&&*name)
+            })?;
+            let is_plain = text.trim() == text
+                && text.bytes().all(|it| matches!(it, b' '..=b'~'))
+                && !text.starts_with("file.");
+            node.mark_all_read();
+            if is_plain && !may_be_secret(&name, text) {
+                return Some((name, text.to_owned()));
+            }
+            let known = self.headers.get(text).cloned();
+            let reference = known.unwrap_or_else(|| self.reference(notes, node, &[owner, &name]));
+            self.headers.insert(text.to_owned(), reference.clone());
+            Some((name, reference))
+        };
+        BTreeMap::from_iter(entries.iter().filter_map(header))
+            .into_iter()
             .collect()
     }
 
@@ -129,6 +164,26 @@ pub(crate) fn variable(node: &SourceNode) -> Option<String> {
         .strip_prefix("env.")
         .or_else(|| text.strip_prefix("os.environ/"))?;
     is_name(name)
+}
+
+/// Returns true if a field must not be written into the result as it is.
+pub(crate) fn may_be_secret(name: &str, value: &str) -> bool {
+    let name = name.to_ascii_lowercase().replace("tokens", "");
+    [
+        "auth",
+        "cookie",
+        "credential",
+        "key",
+        "pass",
+        "secret",
+        "signature",
+        "token",
+    ]
+    .iter()
+    .any(|word| name.contains(word))
+        || value.starts_with("env.")
+        || value.contains("os.environ/")
+        || gateway_content::secret_detector::redact(value) != value
 }
 
 fn is_name(name: &str) -> Option<String> {

@@ -17,6 +17,10 @@ pub enum ErrorReason {
     Forbidden,
     /// A person has to approve the call of a tool first.
     ApprovalRequired,
+    /// A guardrail has refused the content.
+    GuardrailBlocked,
+    /// The service of a guardrail gave no verdict.
+    GuardrailUnavailable,
     /// The key refers to an entity that this node does not have.
     UnresolvedReference,
     /// No such model.
@@ -71,6 +75,8 @@ impl ErrorReason {
             ErrorReason::UnresolvedReference => "unresolved_reference",
             ErrorReason::Forbidden => "forbidden",
             ErrorReason::ApprovalRequired => "approval_required",
+            ErrorReason::GuardrailBlocked => "guardrail_blocked",
+            ErrorReason::GuardrailUnavailable => "guardrail_unavailable",
             ErrorReason::ModelNotFound => "model_not_found",
             ErrorReason::NotFound => "not_found",
             ErrorReason::MethodNotAllowed => "method_not_allowed",

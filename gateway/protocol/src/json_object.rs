@@ -105,7 +105,7 @@ impl<'a> JsonObject<'a> {
     }
 
     /// Sets a field to a JSON value.
-    pub(crate) fn set(&mut self, name: &'a str, value: impl Into<Cow<'a, str>>) {
+    pub fn set(&mut self, name: &'a str, value: impl Into<Cow<'a, str>>) {
         let value = value.into();
         self.is_changed = true;
         match self.fields.iter_mut().find(|(known, _)| known == name) {
@@ -122,7 +122,7 @@ impl<'a> JsonObject<'a> {
     }
 
     /// Removes the fields whose name `keep` refuses.
-    pub(crate) fn retain(&mut self, keep: impl Fn(&str) -> bool) {
+    pub fn retain(&mut self, keep: impl Fn(&str) -> bool) {
         let count = self.fields.len();
         self.fields.retain(|(name, _)| keep(name));
         self.is_changed |= self.fields.len() < count;
@@ -168,7 +168,7 @@ impl<'a> JsonObject<'a> {
     }
 
     /// Returns true if a field was set or removed.
-    pub(crate) fn is_changed(&self) -> bool {
+    pub fn is_changed(&self) -> bool {
         self.is_changed
     }
 

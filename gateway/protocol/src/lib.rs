@@ -32,7 +32,6 @@ mod prompt;
 pub mod provider_error;
 pub mod request;
 pub mod surrogates;
-mod text;
 pub mod translation;
 mod usage_accumulator;
 pub mod vendor;
@@ -54,7 +53,6 @@ pub use price_terms::PriceTerms;
 pub use prompt::{FieldTypeError, PromptMessage, PromptParameters, PromptRole, add_prompt};
 use serde_json::{Value, json};
 pub use surrogates::to_unicode;
-pub use text::{prompt_text, response_text};
 pub(crate) use usage_accumulator::UsageAccumulator;
 
 /// An API endpoint whose requests go to a provider.
@@ -506,6 +504,23 @@ pub fn stream_error(
         }
         Endpoint::GenerateContent => gemini::stream_error(&message),
         _ => openai::stream_error(&message),
+    }
+}
+
+/// Returns the event that ends a stream with the body of an error response. Unlike an interruption,
+/// it keeps the type and code, by which clients decide whether to retry.
+pub fn stream_refusal(
+    endpoint: Endpoint,
+    body: &[u8],
+    position: Option<StreamPosition<'_>>,
+) -> String {
+    let body: Value = serde_json::from_slice(body).unwrap_or_default();
+    match endpoint {
+        Endpoint::Messages => format!("event: error\ndata: {body}\n\n"),
+        Endpoint::Responses => {
+            openai::responses_error_event(&body["error"], position.unwrap_or_default().0)
+        }
+        _ => format!("data: {body}\n\n"),
     }
 }
 

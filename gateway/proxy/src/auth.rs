@@ -102,6 +102,8 @@ pub(crate) struct CallerIdentity {
     pub user_scope: Option<Arc<Scope>>,
     /// The labels of the request.
     pub tags: Tags,
+    /// `None` if the key has no guardrails, cache or content log.
+    pub content: Option<Arc<policy::ContentSettings>>,
 }
 
 impl CallerIdentity {
@@ -134,6 +136,7 @@ pub(crate) fn identify(
     })?;
     Ok(CallerIdentity {
         qualified_name: live.qualified_name(&key),
+        content: live.content_settings(&key).map(Arc::new),
         key,
         sent_hash,
         user,
@@ -178,6 +181,7 @@ pub(crate) fn renew(
     let key = find_key(live, &caller.sent_hash, now)?;
     Ok(CallerIdentity {
         qualified_name: live.qualified_name(&key),
+        content: live.content_settings(&key).map(Arc::new),
         key,
         user_scope: user.and_then(|user| live.policy.users()?.scope(user, now)),
         ..caller.clone()

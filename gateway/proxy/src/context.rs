@@ -31,6 +31,10 @@ pub(crate) struct RequestContext {
     pub(crate) caller: Option<CallerIdentity>,
     /// The version of the prompt that the request uses, as `greeting@3`.
     pub(crate) prompt: Option<Arc<str>>,
+    /// Those that were chosen for this request.
+    pub(crate) guardrails: Option<Arc<crate::guardrails::Guardrails>>,
+    /// The value of the header `Cache-Status`.
+    pub(crate) cache_status: Option<&'static str>,
     pub(crate) protocol: ClientProtocol,
     /// Whether a web page may read the response.
     pub(crate) cross_origin: CrossOrigin,
@@ -54,6 +58,8 @@ impl RequestContext {
             endpoint: None,
             caller: None,
             prompt: None,
+            guardrails: None,
+            cache_status: None,
             protocol: ClientProtocol::OpenAi,
             cross_origin: CrossOrigin::default(),
             held_bytes: HeldBytes::new(services),

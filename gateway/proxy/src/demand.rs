@@ -46,6 +46,8 @@ pub(crate) struct RequestProfile {
     pub vertex_terms: Option<Box<PriceTerms>>,
     /// The images, seconds, characters and searches asked for. Audio at an address has no seconds.
     pub units: Usage,
+    /// The profile at each choice, if the `parameters` of any change the request.
+    pub by_model: Vec<(ModelId, RequestProfile)>,
 }
 
 impl RequestProfile {
@@ -76,6 +78,25 @@ impl RequestProfile {
             terms: PriceTerms::default(),
             vertex_terms: None,
             units: Usage::default(),
+            by_model: Vec::new(),
+        }
+    }
+
+    /// Becomes the profile at one choice. What admission has found out stays.
+    pub(crate) fn select(&mut self, model: ModelId) {
+        if let Some((_, own)) = self.by_model.iter().find(|(id, _)| *id == model) {
+            let own = own.clone();
+            let added = own.prompt_bytes.saturating_sub(self.prompt_bytes);
+            let counted = self.counted.map(|it| PromptCount {
+                rest_bytes: it.rest_bytes + added,
+                ..it
+            });
+            *self = Self {
+                clamp: self.clamp,
+                counted,
+                by_model: std::mem::take(&mut self.by_model),
+                ..own
+            };
         }
     }
 
@@ -94,13 +115,21 @@ impl RequestProfile {
             return 0;
         }
         let model_max = model.max_output_tokens.unwrap_or(DEFAULT_MAX_OUTPUT);
-        let bound = self.clamp.of(model).or(self.max_output_tokens);
-        bound.map_or(model_max, |bound| bound.min(model_max))
+        let bound = self.clamp.of(model).unwrap_or(u64::MAX);
+        bound
+            .min(self.max_output_tokens.unwrap_or(u64::MAX))
+            .min(model_max)
     }
 
     /// Calls [`Clamp::lower`] with the bound of this request.
     pub(crate) fn lower_bound(&mut self, rejection: &Rejection, least: u64) -> bool {
-        let requested = self.max_output_tokens.unwrap_or(DEFAULT_MAX_OUTPUT);
+        let bound = |it: &Self| it.max_output_tokens.unwrap_or(DEFAULT_MAX_OUTPUT);
+        let requested = self
+            .by_model
+            .iter()
+            .map(|(_, it)| bound(it))
+            .max()
+            .unwrap_or(bound(self));
         self.clamp.lower(rejection, requested, least)
     }
 

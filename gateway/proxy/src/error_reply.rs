@@ -45,6 +45,7 @@ fn is_passing(reason: ErrorReason) -> bool {
         | ErrorReason::RateLimited
         | ErrorReason::UpstreamFailed
         | ErrorReason::UpstreamRateLimited
+        | ErrorReason::GuardrailUnavailable
         | ErrorReason::NotReady
         | ErrorReason::Overloaded => true,
         // After `UpstreamTimeout` the provider may still process the request, and would bill it

@@ -23,7 +23,7 @@ use crate::error_reply::ErrorReply;
 use crate::explanation::{
     ExplainRequest, ExplainResponse, ExplainedChoice, ExplainedDemand, ExplainedKey,
     ExplainedLimit, ExplainedRefusal, ExplainedRetries, ExplainedRetryRule, ExplainedRule,
-    ExplainedSkip,
+    ExplainedSkip, content,
 };
 use crate::limit_status::{amount, dollars};
 use crate::named_models::NamedModels;
@@ -78,6 +78,7 @@ fn decide(
         let unresolved = live.unresolved.get(question.key.as_str());
         key_error_reply(refusal, unresolved.map(|why| &**why))
     })?;
+    content::describe(live, key, explanation)?;
     // `peek` does not register the user, which could evict an active one.
     let user_scope = question
         .user
@@ -95,12 +96,13 @@ fn decide(
     let mut choices = routed
         .outcome
         .map_err(|refusal| route_error_reply(refusal, &question.model))?;
-    let profile = RequestProfile {
+    let mut profile = RequestProfile {
         max_output_tokens: question.max_tokens,
         answers: question.answers.max(1),
         ..RequestProfile::for_text(endpoint, question.prompt_bytes)
     }
     .with_units(question.prompt_bytes);
+    profile.by_model = content::changed_profiles(live, &profile, &choices);
     let judged = AdmissionDryRun {
         live,
         predictor,
@@ -112,6 +114,9 @@ fn decide(
     explanation.clamped_to = judged.clamp;
     explanation.limits = judged.foreseen.common.iter().map(of_limit).collect();
     explanation.choices = shown_choices(live, &choices, &judged);
+    for (shown, choice) in explanation.choices.iter_mut().zip(&choices) {
+        shown.changes = content::changes(live, choice.model, endpoint);
+    }
     explanation.retries = retries(live, &choices);
     match judged.foreseen.outcome {
         Ok(chosen) => {
@@ -211,9 +216,17 @@ impl AdmissionDryRun<'_> {
     ) -> DryRunResult {
         let policy = &self.live.policy;
         loop {
-            let models = choices.iter().map(|choice| choice.model);
-            let mut candidates =
-                demand::candidates(policy, self.predictor, &self.key.name, &profile, models);
+            let mut candidates = Vec::new();
+            for choice in choices.iter() {
+                profile.select(choice.model);
+                candidates.extend(demand::candidates(
+                    policy,
+                    self.predictor,
+                    &self.key.name,
+                    &profile,
+                    [choice.model],
+                ));
+            }
             let named = NamedModels {
                 named: &[],
                 terms: &NamedTerms::default(),
@@ -292,6 +305,7 @@ fn of_this_key(
         state: state.to_owned(),
         says,
         team: key.team.as_ref().map(owned),
+        access_profile: key.access_profile().map(str::to_owned),
         customer: live.policy.customer_of(key).map(owned),
     }
 }
@@ -335,6 +349,7 @@ fn of_choice(
             .map(str::to_owned),
         region: provider.region.as_deref().map(str::to_owned),
         nearness: live.policy.nearness(choice.model).as_str().to_owned(),
+        changes: Vec::new(),
         demand: ExplainedDemand {
             tokens: demand.tokens.0,
             cost_usd: dollars(demand.cost),

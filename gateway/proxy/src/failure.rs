@@ -40,6 +40,7 @@ async fn respond(
     error: RequestError,
 ) -> bool {
     request.model.body = Bytes::new();
+    request.model.cache_fill = None;
     match error {
         RequestError::Reply(reply) if reply.reason == ErrorReason::Overloaded => {
             // Reporting is much of the cost of a refusal, so it counts towards their budget.
@@ -113,6 +114,7 @@ fn note_refusal(request: &mut ProxyRequest, reply: &ErrorReply) {
             guard
         }),
     };
+    guard.outcome.guardrails.clone_from(&request.ctx.guardrails);
     guard.refuse(reply.reason, reply.limit.as_deref());
     guard
         .outcome
@@ -122,6 +124,7 @@ fn note_refusal(request: &mut ProxyRequest, reply: &ErrorReply) {
     guard.end = match reply.reason {
         ErrorReason::UpstreamTimeout => EndReason::Timeout,
         ErrorReason::Internal => EndReason::Panic,
+        ErrorReason::GuardrailBlocked => EndReason::Refused,
         _ if !guard.is_admitted() => EndReason::Refused,
         // It could not be translated.
         ErrorReason::InvalidRequest if !is_sent => EndReason::Refused,

@@ -24,6 +24,10 @@ pub(crate) async fn forward(
         ..
     } = request;
     let account = account.as_mut().ok_or_else(ErrorReply::internal)?;
+    account.guard.outcome.guardrails.clone_from(&ctx.guardrails);
+    if ctx.endpoint != Some(Endpoint::Realtime) {
+        account.begin_copy(&model.body, model.cache_fill.take());
+    }
     // Boxed, so that a stream does not keep the state of the attempts.
     let response = Box::pin(send(session, ctx, account, model)).await?;
     *model = ModelRequest::default();
@@ -51,9 +55,8 @@ async fn send(
     account.overhead = account.elapsed().saturating_sub(request.upload_time);
     account.shows_attempts = request.headers.contains_key(ATTEMPTS_HEADER);
     let mut query = request.query.clone();
-    // The handshake of a session has no prompt, and its query is filtered already.
+    // The handshake of a session has filtered its query already.
     if endpoint != Endpoint::Realtime {
-        account.keep_prompt(&request.body);
         query = query.as_deref().and_then(auth::upstream_query);
     }
     // The client may have given up while its request waited, and a provider would bill it.

@@ -9,6 +9,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use cluster::{Basis, EndReason, RefusingLimit, StoredObject, UsageDetails, UsageRecord};
 use gateway_config::live::LiveConfig;
 use gateway_protocol::{Endpoint, ErrorReason};
@@ -60,6 +61,9 @@ pub(crate) struct Outcome {
     /// The time spent in the gateway.
     pub overhead: Option<Duration>,
     pub trace: TraceDetails,
+    /// For the trace and the content log.
+    pub content: Option<Box<otlp::Content>>,
+    pub guardrails: Option<Arc<crate::guardrails::Guardrails>>,
 }
 
 /// The parts of an outcome that only traces show.
@@ -68,7 +72,6 @@ pub(crate) struct TraceDetails {
     pub attempts: Vec<otlp::Attempt>,
     pub finish_reason: Option<String>,
     pub response_model: Option<String>,
-    pub content: Option<otlp::Content>,
 }
 
 /// Owns the reservation of a request, and collects its outcome.
@@ -128,7 +131,10 @@ impl RequestGuard {
             is_admitted: false,
             status: 0,
             end: EndReason::Shutdown,
-            outcome: Outcome::default(),
+            outcome: Outcome {
+                guardrails: ctx.guardrails.clone(),
+                ..Outcome::default()
+            },
             duration: None,
             is_finished: false,
         }
@@ -161,6 +167,39 @@ impl RequestGuard {
                 .is_some_and(TraceContext::is_sampled)
     }
 
+    pub(crate) fn logs_content(&self) -> bool {
+        self.caller
+            .as_ref()
+            .and_then(|it| it.content.as_ref())
+            .is_some_and(|it| it.log_content)
+    }
+
+    /// Keeps the bodies if the trace or the content log needs them.
+    pub(crate) fn keep_content(&mut self, request: Bytes, response: Bytes) {
+        if self.exports_content() || self.logs_content() {
+            let tool_redaction = self.live.tool_redaction.clone();
+            self.outcome.content = Some(Box::new(otlp::Content {
+                request,
+                response,
+                tool_redaction,
+            }));
+        }
+    }
+
+    /// Returns true if the content log has taken the content.
+    fn log_content(&self) -> bool {
+        let (Some(content), Some(endpoint)) = (&self.outcome.content, self.endpoint) else {
+            return false;
+        };
+        self.logs_content()
+            && self.services.content_log.add(
+                &self.services,
+                self.record().bounded(),
+                endpoint,
+                content,
+            )
+    }
+
     /// Counts a refusal, or a provider's error that is passed on. The log shows the first one.
     pub(crate) fn refuse(&mut self, reason: ErrorReason, limit: Option<&str>) {
         self.services.metrics.refusal(reason.label());
@@ -185,7 +224,10 @@ impl RequestGuard {
         self.count();
         // Stored objects reach the store inside a usage record.
         if self.is_admitted || !self.outcome.objects.is_empty() {
-            let details = self.outcome.details.take();
+            let mut details = self.outcome.details.take();
+            if self.log_content() {
+                details.get_or_insert_default().has_content = true;
+            }
             self.services.recorder.record(UsageRecord {
                 details: self.with_diagnosis(details),
                 objects: std::mem::take(&mut self.outcome.objects),
@@ -207,6 +249,15 @@ impl RequestGuard {
         if self.origin.request_id != self.origin.record_id {
             details.get_or_insert_default().client_request_id =
                 Some(self.origin.request_id.clone());
+        }
+        if let Some(findings) = self
+            .outcome
+            .guardrails
+            .as_ref()
+            .map(|it| it.findings())
+            .filter(|it| !it.is_empty())
+        {
+            details.get_or_insert_default().guardrails = findings;
         }
         if let Some(reason) = self.outcome.reason {
             let details = details.get_or_insert_default();
@@ -362,7 +413,10 @@ impl RequestGuard {
             first_byte: outcome.first_byte,
             finish_reason: outcome.trace.finish_reason,
             response_model: outcome.trace.response_model,
-            content: outcome.trace.content,
+            content: outcome
+                .content
+                .filter(|_| self.exports_content())
+                .map(|it| *it),
         });
     }
 

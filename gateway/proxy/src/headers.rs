@@ -9,6 +9,7 @@ mod personal;
 use std::borrow::Cow;
 
 use gateway_config::users::UserResolver;
+use gateway_net::upstream::Secret;
 use gateway_protocol::anthropic;
 use http::Method;
 use http::header::{self, HeaderMap, HeaderName, HeaderValue};
@@ -153,6 +154,27 @@ pub(crate) fn towards_provider(
     );
     headers.insert(REQUEST_ID, HeaderValue::from_str(sender.request_id)?);
     Ok(headers)
+}
+
+/// Sets the `headers` of a provider or model. Beta features are added to those of the client.
+pub(crate) fn add_configured(
+    headers: &mut HeaderMap,
+    configured: &[(HeaderName, Secret)],
+) -> Result<(), header::InvalidHeaderValue> {
+    for (name, value) in configured {
+        let kept = headers
+            .get_all(name)
+            .iter()
+            .filter(|_| name == "anthropic-beta")
+            .map(HeaderValue::as_bytes);
+        let mut value = HeaderValue::from_bytes(
+            &Vec::from_iter(kept.chain([value.expose().as_bytes()])).join(&b','),
+        )?;
+        // The flag marks the header of Tyr's own credential.
+        value.set_sensitive(headers.get(name).is_some_and(HeaderValue::is_sensitive));
+        headers.insert(name, value);
+    }
+    Ok(())
 }
 
 /// Returns true for headers that belong to the protocol of the client or describe its SDK.

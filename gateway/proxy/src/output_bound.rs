@@ -12,6 +12,11 @@ use crate::demand::RequestProfile;
 use crate::provider_error::ProviderError;
 use crate::translate::ProviderRequest;
 
+/// Such a server may ignore `max_completion_tokens`, even if its provider is named `openai`.
+pub(crate) fn serves_open_model(to: Destination<'_>) -> bool {
+    !to.upstream.config.is_hosted && chat::serves_open_model(to.profile, &to.model.base_model)
+}
+
 /// Returns the bound for a request under a strict limit; `None` if the provider keeps to the
 /// reservation by itself.
 pub(crate) fn for_request(
@@ -20,8 +25,7 @@ pub(crate) fn for_request(
 ) -> Option<OutputBound> {
     let model = destination.model;
     let config = &destination.upstream.config;
-    let is_self_hosted =
-        !config.is_hosted && chat::serves_open_model(destination.profile, &model.base_model);
+    let is_self_hosted = serves_open_model(destination);
     let mut tokens = profile.most_output(model);
     if !is_self_hosted
         && profile

@@ -42,6 +42,8 @@ pub(crate) struct ModelRequest {
     pub holder: Option<ObjectHolder>,
     pub route: Option<RouteDecision>,
     pub plan: Option<UpstreamPlan>,
+    /// Set if the response may be cached.
+    pub cache_fill: Option<Box<crate::cache::CacheFill>>,
 }
 
 impl ProxyRequest {

@@ -133,7 +133,7 @@ fn frame(
     }
 }
 
-/// The ids of the request and its prompt.
+/// The ids of the request and its prompt, and what the cache did.
 fn request_ids(head: &mut HeaderMap, ctx: &RequestContext) -> Option<()> {
     let request = HeaderValue::from_str(&ctx.origin.request_id).ok()?;
     head.insert(headers::REQUEST_ID, request.clone());
@@ -141,6 +141,9 @@ fn request_ids(head: &mut HeaderMap, ctx: &RequestContext) -> Option<()> {
     if ctx.origin.record_id != ctx.origin.request_id {
         let record = HeaderValue::from_str(&ctx.origin.record_id).ok()?;
         head.insert("x-tyr-record-id", record);
+    }
+    if let Some(status) = ctx.cache_status {
+        head.insert(header::CACHE_STATUS, HeaderValue::from_static(status));
     }
     if let Some(prompt) = &ctx.prompt {
         head.insert(crate::headers::PROMPT, HeaderValue::from_str(prompt).ok()?);

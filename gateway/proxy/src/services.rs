@@ -55,6 +55,10 @@ pub struct Services {
     pub mcp: Arc<McpServerPool>,
     /// Writes their calls to the audit log.
     pub tool_audit: ToolCallAudit,
+    pub cache: crate::ResponseCache,
+    pub verdicts: crate::VerdictCache,
+    pub refused_parameters: crate::RefusedParameters,
+    pub content_log: crate::content_log::ContentLog,
     /// What shows an overload.
     pub overload: Overload,
     /// Proxies that may report the address of a client.

@@ -81,6 +81,8 @@ pub(crate) struct ProviderRequest {
     pub(crate) unbounded: Option<Box<UnboundedBody>>,
     /// The parameters that the provider has refused.
     pub(crate) omitted: Vec<Parameter>,
+    /// The fields that `parameters` have removed or replaced.
+    pub(crate) ignored: Vec<String>,
     /// The provider sends a usage chunk that the client did not ask for.
     pub(crate) hides_usage: bool,
     /// How to translate the response; `None` if it passes unmodified.
@@ -145,6 +147,7 @@ impl ProviderRequest {
             body,
             unbounded: None,
             omitted: Vec::new(),
+            ignored: Vec::new(),
             hides_usage: false,
             translation: None,
         }
@@ -183,6 +186,7 @@ pub(crate) fn provider_endpoint(
         model,
         upstream,
         profile,
+        ..
     } = destination;
     let base = &*model.base_model;
     if !caller.is_translated() {
@@ -208,7 +212,7 @@ impl OutgoingRequest<'_> {
         provider_endpoint(self.endpoint, self.body, destination)
     }
 
-    /// Writes the request for a provider that has the model. A translation leaves out `omitted`.
+    /// Writes the request for a provider that has the model. It leaves out `omitted`.
     pub(crate) async fn write_for(
         &self,
         ctx: &RequestContext,
@@ -220,6 +224,7 @@ impl OutgoingRequest<'_> {
             model,
             upstream,
             profile,
+            ..
         } = destination;
         let endpoint = self.provider_endpoint(destination);
         let name = &*model.upstream_name;
@@ -234,6 +239,7 @@ impl OutgoingRequest<'_> {
             let path = endpoint.upstream_path(name, self.facts.stream);
             ProviderRequest {
                 query: self.query.map(str::to_owned),
+                omitted,
                 hides_usage: self.facts.hides_usage(asks_for_usage(destination)),
                 ..ProviderRequest::new(endpoint, path, self.body_for(ctx, destination)?)
             }
@@ -241,6 +247,9 @@ impl OutgoingRequest<'_> {
             // Boxed, so that the futures of other requests stay small.
             Box::pin(self.translate(ctx, endpoint, destination, omitted)).await?
         };
+        if let Some(changes) = destination.changes {
+            request.apply(changes, self.endpoint)?;
+        }
         request.prefix = profile.path_prefix;
         if endpoint == Endpoint::GenerateContent {
             request.adapt_to_google(upstream, self.facts.stream);
@@ -260,6 +269,7 @@ impl OutgoingRequest<'_> {
             model,
             upstream,
             profile,
+            ..
         } = destination;
         let parsed = self.parsed().await?;
         let request = &parsed.request;
@@ -345,6 +355,7 @@ impl OutgoingRequest<'_> {
             model,
             upstream,
             profile,
+            ..
         } = destination;
         let name = &*model_name(upstream, model);
         let base = &*model.base_model;

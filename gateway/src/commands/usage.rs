@@ -140,7 +140,11 @@ pub(super) fn usage(
         table(
             heads,
             rows.chain([row(&report.from, "TOTAL".to_owned(), &report.total)]),
-        )
+        ) + &report
+            .total
+            .savings()
+            .map(|it| it + "\n")
+            .unwrap_or_default()
     })
 }
 

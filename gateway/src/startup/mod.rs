@@ -46,6 +46,7 @@ use gateway_mcp::McpServerPool;
 use gateway_net::clock::{NodeClock, ShiftedClock, SystemClock};
 use gateway_net::edge::TrustedProxies;
 use gateway_net::upstream::ClientPool;
+use gateway_proxy::content_log::ContentLog;
 use gateway_proxy::object_directory::ObjectDirectory;
 use gateway_proxy::{Overload, PendingJobs, Services, TokenCounter, WaitQueues, watch_jobs};
 use gateway_telemetry::metrics::OTHER;
@@ -235,6 +236,7 @@ fn run(conf: &Path, upgrade: bool) -> anyhow::Result<()> {
     admin.join();
     parts.services.mcp.stop();
     parts.services.tool_audit.stop();
+    parts.services.content_log.flush();
     if let Some(otlp) = parts.otlp {
         otlp.stop();
     }
@@ -373,6 +375,10 @@ fn build(conf: &Path, upgrade: bool) -> anyhow::Result<NodeComponents> {
         jobs: PendingJobs::default(),
         mcp: McpServerPool::new(Some(started.entity_service.clone())),
         tool_audit: tool_audit(&started.entity_service).context("audit of tools")?,
+        cache: gateway_proxy::ResponseCache::new(startup.cache_size),
+        verdicts: Default::default(),
+        refused_parameters: Default::default(),
+        content_log: ContentLog::start(node.usage_log(), metrics.clone()).context("content log")?,
         overload: Overload::default(),
         trusted_proxies: TrustedProxies::new(&startup.trusted_proxies),
         exporter,

@@ -30,6 +30,7 @@ use prometheus::{
 use crate::avoided::AvoidedMetrics;
 use crate::budgets::BudgetMetrics;
 use crate::cluster::ClusterMetrics;
+use crate::content::ContentMetrics;
 use crate::credentials::CredentialMetrics;
 use crate::factory::{MetricFactory, advance_to, saturating_i64};
 use crate::governance::GovernanceMetrics;
@@ -124,6 +125,7 @@ pub struct Metrics {
     prices: PriceListMetrics,
     sites: SiteMetrics,
     mcp: McpMetrics,
+    content: ContentMetrics,
     /// Set if the node is part of a cluster.
     cluster: OnceLock<ClusterMetrics>,
     in_flight: IntGauge,
@@ -169,7 +171,7 @@ struct ProcessMetrics {
 pub struct GaugeGuard(IntGauge);
 
 impl GaugeGuard {
-    fn new(gauge: &IntGauge) -> Self {
+    pub(crate) fn new(gauge: &IntGauge) -> Self {
         gauge.inc();
         GaugeGuard(gauge.clone())
     }
@@ -206,7 +208,8 @@ impl Metrics {
             credentials: CredentialMetrics::new(&make),
             prices: PriceListMetrics::new(&make),
             sites: SiteMetrics::new(&make),
-            mcp: McpMetrics::new(&make),
+content: ContentMetrics::new(&make),
+ mcp: McpMetrics::new(&make),
             cluster: OnceLock::new(),
             in_flight: make.gauge("tyr_in_flight_requests", "Requests being served."),
             queued: make.gauge(
@@ -403,6 +406,10 @@ impl Metrics {
         let _one_at_a_time = locked(&self.scrape);
         let make = || ClusterMetrics::new(&MetricFactory::new(self.registry.clone()));
         self.cluster.get_or_init(make).observe(view);
+    }
+
+    pub fn content(&self) -> &ContentMetrics {
+        &self.content
     }
 
     /// Updates the metrics of MCP servers. Call it before [`Metrics::render`].

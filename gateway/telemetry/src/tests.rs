@@ -40,6 +40,7 @@ fn usage() -> Usage {
 /// Touches every family once.
 fn exercised() -> Metrics {
     let metrics = Metrics::new();
+    exercise_content_and_sites(&metrics);
     metrics.configure([("openai", "gpt-4o-mini")]);
     let series = metrics.series("openai", "gpt-4o-mini");
     series.request(&finished(200, "success"));
@@ -194,6 +195,22 @@ fn a_member_that_left_leaves_the_metrics_and_counts_never_fall() {
     assert!(!all.contains_key(r#"tyr_cluster_peer_up{peer="n2"}"#));
     assert!(!all.contains_key(bound));
     assert_eq!(all.get(sent), Some(&100.0));
+}
+
+fn exercise_content_and_sites(metrics: &Metrics) {
+    metrics
+        .content()
+        .guardrail_checked("pii", "request", "masked");
+    metrics.content().cache_request("hit");
+    metrics.content().content_logged(true, 1);
+    let site = cluster::hub::SiteStatus {
+        name: "plant".to_owned(),
+        last_contact: policy::Timestamp(1),
+        is_connected: true,
+        allowance_left: 1,
+        version: String::new(),
+    };
+    metrics.sites().observe(&[site], Some(1));
 }
 
 /// Sample lines by "name{labels}"; panics on a line that is no sample.

@@ -18,7 +18,7 @@ const SECRET: &str = "wJalrXUtnFEMI/K7MDENG+bPxRfiCYEXAMPLEKEY";
 const SESSION: &str = "session-token-0001";
 
 /// No variable or file of the machine that runs the tests, and no metadata service.
-fn nothing() -> Vec<(&'static str, String)> {
+pub fn nothing() -> Vec<(&'static str, String)> {
     vec![
         ("HOME", "/nonexistent".to_owned()),
         ("AWS_EC2_METADATA_DISABLED", "true".to_owned()),

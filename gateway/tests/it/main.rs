@@ -33,6 +33,7 @@ mod clouds;
 mod cluster;
 mod commands;
 mod console;
+mod content;
 mod cooldown;
 mod cors;
 mod cost_header;

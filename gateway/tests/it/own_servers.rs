@@ -1,7 +1,7 @@
 //! Model servers of the operator, with a cloud as the second choice. `tests/own_servers` has the real programs.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, RwLock};
+use std::sync::{Arc, Mutex};
 
 use serde_json::{Value, json};
 
@@ -43,11 +43,11 @@ fn say(key: &str, turns: &[&str]) -> Ask {
 }
 
 /// Responds to the prompt `wait` only while `gate` is not locked.
-fn replica(gate: &Arc<RwLock<()>>) -> Upstream {
+fn replica(gate: &Arc<Mutex<()>>) -> Upstream {
     let gate = Arc::clone(gate);
     Upstream::start(move |exchange| {
         if exchange.seen.json()["messages"][0]["content"] == "wait" {
-            drop(gate.read());
+            drop(gate.lock());
         }
         exchange.json(200, &chat_completion("pong", 1, 1));
     })
@@ -68,7 +68,7 @@ fn new_conversations_take_the_idle_replica_and_stay_there() {
         "keys: [{value: none}], capacity: 2",
         &cloud,
     );
-    let (closed, mut long) = (gate.write(), begin(&node, &say(KEY, &["wait"])));
+    let (closed, mut long) = (gate.lock(), begin(&node, &say(KEY, &["wait"])));
     let busy = eventually("one is busy", || replicas.iter().find(|it| it.count() == 1));
     for number in 0..12 {
         node.ask(&say(KEY, &[&number.to_string()]));
@@ -96,7 +96,7 @@ fn requests_beyond_the_capacity_overflow_or_wait() {
             &format!("keys: [{{value: none}}], capacity: 1, {queue}"),
             &cloud,
         );
-        let closed = gate.write();
+        let closed = gate.lock();
         let mut open = [(); 3].map(|()| begin(&node, &say(waiting_key, &["wait"])));
         let counts = || [replicas[0].count(), replicas[1].count(), cloud.count()];
         eventually("the third waits", || {

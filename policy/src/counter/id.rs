@@ -40,6 +40,11 @@ pub struct CounterIdError(pub String);
 const LONG: Duration = Duration::from_secs(24 * 3_600);
 
 impl CounterId {
+    /// How the texts of all ids of an entity begin.
+    pub fn prefix(scope: ScopeKind, entity: &str) -> String {
+        format!("{scope}/{}/", escape(entity))
+    }
+
     /// The identity in generation 0, which is the limit's ID in the admin API.
     #[must_use]
     pub fn without_generation(&self) -> Self {

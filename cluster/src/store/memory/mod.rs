@@ -102,7 +102,10 @@ fn totals_of(record: &UsageRecord) -> UsageTotals {
         EndReason::UpstreamError | EndReason::Timeout | EndReason::Panic
     );
     let is_of_client = (400..500).contains(&record.status) && record.status != 429;
+    let saved = record.details.as_ref().and_then(|it| it.saved_nano_usd);
     UsageTotals {
+        cache_hits: saved.is_some().into(),
+        saved_nano_usd: saved.unwrap_or(0),
         requests: is_request.into(),
         failed: (is_request && is_error && !is_of_client).into(),
         input_tokens: usage.input + usage.media_input() + usage.image_cache_read,

@@ -22,7 +22,7 @@ struct Migration {
 }
 
 /// In order; the first is version 1.
-const MIGRATIONS: [Migration; 13] = [
+const MIGRATIONS: [Migration; 14] = [
     Migration {
         works_with: 1,
         sql: include_str!("../migrations/postgres/0001_usage_and_cells.sql"),
@@ -74,6 +74,10 @@ const MIGRATIONS: [Migration; 13] = [
     Migration {
         works_with: 1,
         sql: include_str!("../migrations/postgres/0013_sites.sql"),
+    },
+    Migration {
+        works_with: 1,
+        sql: include_str!("../migrations/postgres/0014_content.sql"),
     },
 ];
 

@@ -36,7 +36,7 @@ const CLEAR: &str = "
 
 /// The tables, in the order in which every transaction locks them. Heartbeats are not copied,
 /// because they are useless in another store.
-const TABLES: [(&str, &str); 13] = [
+const TABLES: [(&str, &str); 14] = [
     (
         "usage_record",
         "request_id, boot, virtual_key, team, customer, model_requested, model_served, provider, \
@@ -67,6 +67,10 @@ const TABLES: [(&str, &str); 13] = [
         "stored_object",
         "id, owner, kind, provider, credential, endpoint, created_at_ms, expires_at_ms, body, job, \
          job_node, job_until_ms",
+    ),
+    (
+        "content_blob",
+        "id, virtual_key, user_name, kept_from_ms, body",
     ),
 ];
 

@@ -15,6 +15,9 @@ pub(super) const DIALECT: SqlDialect = SqlDialect {
     least: "least",
     // Not as JSON: one escaped NUL in a record would fail its whole batch.
     client_request_id: r#"substring(details FROM '"client_request_id":"([^"]*)"')"#,
+    saved: r#"substring(details FROM '^{"saved_nano_usd":([0-9]{1,15})')::bigint"#,
+    now_ms: "(extract(epoch FROM now()) * 1000)::bigint",
+    regroup: ", group_hash = uuid_send(gen_random_uuid())",
     node_digits: "replace(node::text, '-', '')",
 };
 

@@ -5,7 +5,9 @@ use crate::store::statement::Statement;
 use tokio_postgres::{IsolationLevel, Row};
 
 use super::query::{Client, QueryResult, Transaction, unsigned};
-use crate::store::summary::{INTERVALS_KEPT_MS, SummaryColumns, SummaryResolution, UsageTotals};
+use crate::store::summary::{
+    INTERVALS_KEPT_MS, SUMMARY_TABLES, SummaryColumns, SummaryResolution, UsageTotals,
+};
 use crate::store::{SummaryQuery, UsageSummary};
 
 const PATIENCE: &str = "SET LOCAL statement_timeout = '30s'";
@@ -18,9 +20,8 @@ const HAS_EARLIER: &str = "SELECT EXISTS (SELECT 1 FROM usage_summary_backlog)";
 const ADD_EARLIER: &str = "SELECT summarise_earlier_usage($1)";
 
 // By the clock of the server, so that a node with a wrong clock removes nothing early.
-const EXPIRE: &str = "
-    DELETE FROM usage_summary
-    WHERE length_ms = $1 AND began_ms < (extract(epoch FROM now()) * 1000)::bigint - $2";
+const EXPIRED: &str =
+    "WHERE length_ms = $1 AND began_ms < (extract(epoch FROM now()) * 1000)::bigint - $2";
 
 pub(super) async fn read(client: &mut Client, query: &SummaryQuery) -> QueryResult<UsageSummary> {
     // One moment for all statements.
@@ -73,9 +74,14 @@ fn columns(row: &Row) -> QueryResult<SummaryColumns> {
 /// if there are more of these.
 pub(super) async fn maintain(client: &mut Client) -> QueryResult<bool> {
     let length = i64::try_from(SummaryResolution::FiveMinutes.length_ms()).unwrap_or(i64::MAX);
-    client
-        .execute(EXPIRE, &[&length, &INTERVALS_KEPT_MS])
-        .await?;
+    for table in SUMMARY_TABLES {
+        client
+            .execute(
+                &format!("DELETE FROM {table} {EXPIRED}"),
+                &[&length, &INTERVALS_KEPT_MS],
+            )
+            .await?;
+    }
     Ok(client
         .query_one(ADD_EARLIER, &[&EARLIER])
         .await?

@@ -61,7 +61,7 @@ use crate::yielding::yielding;
 ///
 /// During a takeover the old process continues with its own statements. If a migration makes them
 /// fail, its records stay in its usage files until the new process stores them.
-const MIGRATIONS: [&str; 12] = [
+const MIGRATIONS: [&str; 13] = [
     include_str!("../migrations/0001_usage_and_cells.sql"),
     include_str!("../migrations/0002_boots.sql"),
     include_str!("../migrations/0003_entities.sql"),
@@ -74,6 +74,7 @@ const MIGRATIONS: [&str; 12] = [
     include_str!("../migrations/0010_usage_by_start.sql"),
     include_str!("../migrations/0011_request_search.sql"),
     include_str!("../migrations/0012_site.sql"),
+    include_str!("../migrations/0013_content.sql"),
 ];
 
 /// Longest wait for another process that has locked the file: a successor, a backup, a shell.

@@ -12,6 +12,9 @@ pub(super) const DIALECT: SqlDialect = SqlDialect {
     json_cast: "",
     least: "min",
     client_request_id: "details ->> 'client_request_id'",
+    saved: "details ->> 'saved_nano_usd'",
+    now_ms: super::fleet::now!(),
+    regroup: "",
     node_digits: "lower(hex(node))",
 };
 

@@ -8,14 +8,12 @@ use rusqlite::{Connection, params_from_iter};
 
 use super::fleet::now;
 use super::{lock, unsigned};
-use crate::store::summary::{INTERVALS_KEPT_MS, SummaryColumns, SummaryResolution, UsageTotals};
+use crate::store::summary::{
+    INTERVALS_KEPT_MS, SUMMARY_TABLES, SummaryColumns, SummaryResolution, UsageTotals,
+};
 use crate::store::{SummaryQuery, UsageSummary};
 
-const EXPIRE: &str = concat!(
-    "DELETE FROM usage_summary WHERE length_ms = ?1 AND began_ms < ",
-    now!(),
-    " - ?2"
-);
+const EXPIRED: &str = concat!("WHERE length_ms = ?1 AND began_ms < ", now!(), " - ?2");
 
 /// Releases the connection after each period, because lookups of stored objects share it.
 pub(super) fn read(
@@ -54,6 +52,11 @@ fn rows(reader: &Connection, statement: &Statement) -> rusqlite::Result<Vec<Summ
 /// Removes sums of short periods.
 pub(super) fn expire(writer: &Connection) -> rusqlite::Result<()> {
     let length = SummaryResolution::FiveMinutes.length_ms() as i64;
-    writer.execute(EXPIRE, [length, INTERVALS_KEPT_MS])?;
+    for table in SUMMARY_TABLES {
+        writer.execute(
+            &format!("DELETE FROM {table} {EXPIRED}"),
+            [length, INTERVALS_KEPT_MS],
+        )?;
+    }
     Ok(())
 }

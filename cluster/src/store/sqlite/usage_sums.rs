@@ -27,6 +27,12 @@ const ADD: &str = "
         answered = answered + excluded.answered,
         first_byte_ms = first_byte_ms + excluded.first_byte_ms";
 
+const ADD_HITS: &str = "
+    INSERT INTO cache_summary VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)
+    ON CONFLICT DO UPDATE SET
+        cache_hits = cache_hits + excluded.cache_hits,
+        saved_nano_usd = saved_nano_usd + excluded.saved_nano_usd";
+
 /// What the records of one row have in common.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Group<'a> {
@@ -39,7 +45,7 @@ struct Group<'a> {
 }
 
 /// The sums, in the order of their columns.
-type Sums = [u64; 10];
+type Sums = [u64; 12];
 
 /// Adds records that were just inserted.
 pub(super) fn add<'a>(
@@ -60,7 +66,22 @@ pub(super) fn add<'a>(
     for (group, sums) in &groups {
         let [key, team, customer, user, tags] = &group.caller;
         let [requests, failed, input, cache_read, cache_write, output, ..] = sums.map(signed);
-        let [.., cost, duration, answered, first_byte] = sums.map(signed);
+        let [.., cost, duration, answered, first_byte, hits, saved] = sums.map(signed);
+        if hits > 0 {
+            transaction.prepare_cached(ADD_HITS)?.execute(params![
+                group.length_ms,
+                group.began_ms,
+                key,
+                team,
+                customer,
+                user,
+                group.model,
+                group.provider,
+                tags,
+                hits,
+                saved
+            ])?;
+        }
         statement.execute(params![
             group.length_ms,
             group.began_ms,
@@ -123,6 +144,7 @@ fn amounts(record: &UsageRecord) -> Sums {
     );
     let is_refusal = (400..=499).contains(&record.status) && record.status != 429;
     let usage = &record.usage;
+    let saved = record.details.as_ref().and_then(|it| it.saved_nano_usd);
     let [more_input, more_output] = record.more_tokens().map(Option::unwrap_or_default);
     let sum = |amounts: &[u64]| amounts.iter().map(|amount| (*amount).min(MOST)).sum();
     [
@@ -136,5 +158,7 @@ fn amounts(record: &UsageRecord) -> Sums {
         sum(&[record.duration_ms]),
         u64::from(record.first_byte_ms.is_some()),
         sum(&[record.first_byte_ms.unwrap_or_default()]),
+        u64::from(saved.is_some()),
+        saved.unwrap_or(0).min(MOST_COST),
     ]
 }

@@ -90,10 +90,45 @@ fn result(api: &Api, response: &ExplainResponse) -> Markup {
             p.fine role="status" { "The request would go to " strong { (chosen) } "." }
         }
         div #explanation {
+            (table("Content", &["Setting", "Effect"], content(api, response)))
             (table("Routing rules", &["Rule", "Outcome", "Reason"], rules))
             (table("Destinations, in order", &["Model", "Limits", "#Reserves tokens", "#Reserves"], choices))
             (table("Ruled out", &["Model", "Reason"], response.skipped.iter().map(|it| row![it.model, it.why])))
             (table("Limits", &["Applies to", "Limit", "Used", "#Reserves", "Result"], checked))
         }
     }
+}
+
+fn content(api: &Api, response: &ExplainResponse) -> Vec<Vec<Markup>> {
+    let mut rows = Vec::from_iter(
+        response
+            .key
+            .access_profile
+            .iter()
+            .map(|it| row!["Access profile", link(api, "access-profiles", it)]),
+    );
+    rows.extend(response.guardrails.iter().map(|it| {
+        row![
+            html! { "Guardrail " (link(api, "guardrails", &it.name)) },
+            it.says
+        ]
+    }));
+    rows.extend(
+        response
+            .cache_ttl_seconds
+            .map(|it| row!["Cache", format!("keeps responses for {it} s")]),
+    );
+    rows.extend(
+        response
+            .log_content
+            .then(|| row!["Content log", "stores prompts and responses"]),
+    );
+    rows.extend(
+        response
+            .choices
+            .iter()
+            .filter(|it| !it.changes.is_empty())
+            .map(|it| row![it.model, it.changes.join(", ")]),
+    );
+    rows
 }

@@ -23,6 +23,8 @@ const MENU: [(&str, &[&str]); 6] = [
             "/config/virtual-keys",
             "/config/teams",
             "/config/customers",
+            "/config/access-profiles",
+            "/config/guardrails",
             "/config/limit-overrides",
         ],
     ),

@@ -4,8 +4,10 @@ use axum::extract::Path;
 use axum::response::{IntoResponse, Redirect, Response};
 use cluster::UsageRecord;
 use gateway_protocol::percent_encoded;
+use gateway_proxy::content_log::LoggedContent;
 use http::StatusCode;
 use maud::{Markup, Render, html};
+use serde_json::Value;
 
 use super::api::{Api, ApiRefusal, Listed};
 use super::limits;
@@ -125,11 +127,48 @@ pub(super) async fn show(api: Api, Path(id): Path<String>) -> Result<Page, ApiRe
         .into_iter()
         .flatten()
         .filter(|(_, it)| **it != 0);
+    let said = said(&api, record).await;
     let content = html! {
         div #request { (summary(&api, record)) (timeline(&api, record)) }
+        (said)
         (table("Tokens and units", &["Kind", "#Number"], tokens.map(|(kind, it)| row![title(kind), count(it.as_u64().unwrap_or(0))])))
     };
     Ok(api.page(format!("Request {}", record.request_id), content))
+}
+
+/// The content is read only on request, because each read is audited.
+async fn said(api: &Api, record: &UsageRecord) -> Markup {
+    if !api.me.may("content:read") || !record.details.as_ref().is_some_and(|it| it.has_content) {
+        return html! {};
+    }
+    if api.parameter("content").is_empty() {
+        return html! { p { a.button href={ (page_url(record)) "?content=1#said" } { "Show the content" } " " small { "This is recorded in the audit log." } } };
+    }
+    let part = |part: &Value| {
+        let value = ["content", "arguments", "response"]
+            .iter()
+            .find_map(|field| part.get(field));
+        html! {
+            @if part["type"] != "text" {
+                small { (title(part["type"].as_str().unwrap_or_default())) " " (part["name"].as_str().unwrap_or_default()) }
+            }
+            @match value {
+                Some(Value::String(text)) => pre { (text) },
+                Some(other) => pre { (format!("{other:#}")) },
+                None => {},
+            }
+        }
+    };
+    let content = api
+        .get::<LoggedContent>(&format!("{}/content", page_url(record)))
+        .await;
+    or_problems(content.map(|content| html! {
+        div #said {
+            @for (heading, messages) in [("Request", &content.input), ("Response", &content.output)] {
+                (table(heading, &["Role", "Content"], messages.iter().map(|it| row![it.role, html! { @for one in &it.parts { (part(one)) } }])))
+            }
+        }
+    }))
 }
 
 fn summary(api: &Api, record: &UsageRecord) -> Markup {
@@ -145,6 +184,11 @@ fn summary(api: &Api, record: &UsageRecord) -> Markup {
         ),
         ("Cause", display::cause(record).render()),
         ("Refused by", limit),
+        ("Guardrails", details.guardrails.join("; ").render()),
+        (
+            "Saved by the cache",
+            text(&details.saved_nano_usd.map(money)),
+        ),
         (
             "Cost",
             html! { (money(record.cost.0)) @if is_estimate { " (estimated)" } },

@@ -101,6 +101,7 @@ async fn report(api: &Api, groups: &[String]) -> Result<Markup, ApiRefusal> {
         p {
             "From " (day_or_time(&report.from)) " until " (day_or_time(&report.to)) " (" (report.timezone) "): "
             strong { (money(report.total.cost_nano_usd)) } " for " (display::counted(report.total.requests, "request")) ". "
+            @if let Some(savings) = report.total.savings() { (savings) " " }
             a href={ "/api" (path(groups, every)) "&format=csv" } { "Download as CSV" }
         }
         @if report.data.is_empty() { (empty("There was no usage. Choose a longer time range, or remove a filter.")) }

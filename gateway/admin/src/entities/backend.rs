@@ -76,11 +76,29 @@ pub trait EntityBackend: Send + Sync {
     fn lift_lockout(&self, account: &str, actor: &Actor) -> Result<u64, EntityWriteError>;
     /// Sets the count of a limit to zero. Returns the revision of the change.
     fn reset_limit(&self, id: &str, actor: &Actor) -> Result<u64, EntityWriteError>;
+    /// Drops the cached responses of a key, or of all. Returns the revision of the change.
+    fn purge_cache(&self, key: Option<&str>, actor: &Actor) -> Result<u64, EntityWriteError>;
+    /// Records an access to the content log in the audit log.
+    fn note_content(&self, action: &str, name: &str, actor: &Actor)
+    -> Result<(), EntityWriteError>;
     /// Records an action on the node itself in the audit log.
     fn note(&self, action: &str, actor: &Actor) -> Result<(), EntityWriteError>;
 }
 
 impl EntityBackend for EntityService {
+    fn purge_cache(&self, key: Option<&str>, actor: &Actor) -> Result<u64, EntityWriteError> {
+        EntityService::purge_cache(self, key, actor)
+    }
+
+    fn note_content(
+        &self,
+        action: &str,
+        name: &str,
+        actor: &Actor,
+    ) -> Result<(), EntityWriteError> {
+        EntityService::note_content(self, action, name, actor)
+    }
+
     fn list(&self, kind: EntityKind, after: Option<&str>, limit: usize) -> Vec<EntityView> {
         EntityService::list(self, kind, after, limit)
     }

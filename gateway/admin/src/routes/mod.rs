@@ -20,9 +20,9 @@ use crate::auth::{MAX_BODY_BYTES, Requirement, authorise};
 use crate::entities::{self, EntityKind};
 use crate::response::ApiErrorResponse;
 use crate::{
-    AdminContext, audit, choices, cluster, configuration, explain, health, identity, limits,
-    lockouts, mcp_health, openapi, plan, playground, prices, provider_health, reconciliation,
-    reports, requests, status, usage,
+    AdminContext, audit, choices, cluster, configuration, content, explain, health, identity,
+    limits, lockouts, mcp_health, openapi, plan, playground, prices, provider_health,
+    reconciliation, reports, requests, status, usage,
 };
 
 /// Makes the schema of a body.
@@ -79,6 +79,7 @@ pub(crate) fn table() -> Vec<ApiRoute> {
     table.extend(limit_routes());
     table.extend(node_routes());
     table.extend(record_routes());
+    table.extend(content_routes());
     table.extend(cluster_routes());
     table.extend(console_routes());
     table.extend(trial_routes());
@@ -349,6 +350,28 @@ fn record_routes() -> impl IntoIterator<Item = ApiRoute> {
             .with_parameters(&[&LIMIT, &AFTER, &ORDER, &BEFORE])
             .with_response(200, schema_of::<audit::AuditPage>)
             .with_errors(&[400, 503]),
+    ]
+}
+
+fn content_routes() -> impl IntoIterator<Item = ApiRoute> {
+    [
+        ApiRoute::new(Method::GET, "/requests/{request_id}/content", content::show)
+            .scoped(AdminResource::Content, Read)
+            .with_summary("The stored messages of a request. Each read is audited.")
+            .with_response(200, schema_of::<gateway_proxy::content_log::LoggedContent>)
+            .with_errors(&[400, 404, 503]),
+        ApiRoute::new(Method::POST, "/content/erase", content::erase)
+            .needs(AdminResource::Content, Delete)
+            .with_summary("Erases the content and name of an end user, or the content of a key.")
+            .with_body(schema_of::<content::EraseRequest>)
+            .with_response(200, schema_of::<content::EraseResponse>)
+            .with_errors(&[400, 503]),
+        ApiRoute::new(Method::POST, "/cache/purge", content::purge)
+            .needs(AdminResource::Cache, Run)
+            .with_summary("Drops cached responses on all nodes.")
+            .with_body(schema_of::<content::PurgeRequest>)
+            .with_response(200, schema_of::<content::PurgeResponse>)
+            .with_errors(&[400, 404, 503]),
     ]
 }
 

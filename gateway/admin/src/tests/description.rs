@@ -13,7 +13,12 @@ use crate::routes::{ApiRoute, table};
 const NONE: &[(&str, &str)] = &[];
 
 /// The integration tests make the calls of these routes that succeed.
-const NEED_A_DATA_PLANE: [&str; 2] = ["/providers/{name}/test", "/virtual-keys/{name}/chat"];
+const NEED_A_DATA_PLANE: [&str; 4] = [
+    "/content/erase",
+    "/requests/{request_id}/content",
+    "/providers/{name}/test",
+    "/virtual-keys/{name}/chat",
+];
 
 /// The entity that the paths of a kind are called with.
 fn entity_of(path: &str) -> Option<(EntityKind, Value)> {
@@ -96,6 +101,7 @@ fn body_for(method: &Method, path: &str) -> Value {
     match (method.as_str(), path) {
         ("POST", "/limits/reset") => json!({"limit": "virtual_key/demo/requests/1m/sliding"}),
         ("POST", "/lockouts") => json!({"owner": "board"}),
+        ("POST", "/cache/purge" | "/content/erase") => json!({"key": "demo"}),
         ("POST", "/explain") => json!({"key": "demo", "model": "fast"}),
         ("POST", "/virtual-keys/{name}/rotate") => json!({"grace": "1h"}),
         ("POST", "/virtual-keys/{name}/chat") => {
@@ -165,7 +171,9 @@ async fn every_route_refuses_whoever_may_not() {
         let Some((resource, operation)) = route.requirement.permission else {
             continue;
         };
-        let may_view = operation == AdminOperation::Read || resource == AdminResource::Explain;
+        let is_private = (resource, operation) == (AdminResource::Content, AdminOperation::Read);
+        let may_view =
+            operation == AdminOperation::Read && !is_private || resource == AdminResource::Explain;
         let answer = call(VIEWER).await;
         assert_eq!(
             answer.status.as_u16() == 403,
@@ -176,6 +184,8 @@ async fn every_route_refuses_whoever_may_not() {
         );
         check(&document, &route.method, &route.path, &answer);
         let kept = [
+            AdminResource::Guardrails,
+            AdminResource::Sites,
             AdminResource::AdminTokens,
             AdminResource::Roles,
             AdminResource::Providers,
@@ -185,7 +195,7 @@ async fn every_route_refuses_whoever_may_not() {
         let answer = call(OPERATOR).await;
         assert_eq!(
             answer.status.as_u16() == 403,
-            !may_operate,
+            is_private || !may_operate,
             "{} {path}",
             route.method
         );
@@ -216,7 +226,7 @@ async fn every_body_refuses_unknown_fields() {
         check(&document, &route.method, &route.path, &answer);
         bodies += 1;
     }
-    assert_eq!(bodies, 2 * EntityKind::ALL.len() + 6);
+    assert_eq!(bodies, 2 * EntityKind::ALL.len() + 8);
 }
 
 #[tokio::test]

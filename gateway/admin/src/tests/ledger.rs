@@ -119,6 +119,14 @@ impl Ledger {
 }
 
 impl EntityBackend for Ledger {
+    fn purge_cache(&self, _: Option<&str>, actor: &Actor) -> Result<u64, EntityWriteError> {
+        self.note("purge", actor).map(|()| 0)
+    }
+
+    fn note_content(&self, action: &str, _: &str, actor: &Actor) -> Result<(), EntityWriteError> {
+        self.note(action, actor)
+    }
+
     fn list(&self, kind: EntityKind, after: Option<&str>, limit: usize) -> Vec<EntityView> {
         let rows = self.rows.lock().expect("no panic holds it");
         let of_kind = rows.values().filter(|row| row.kind == kind);

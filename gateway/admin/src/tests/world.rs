@@ -353,6 +353,7 @@ pub(super) fn token(name: &str, rights: Permissions, value: &str) -> AdminToken 
 fn live(admin_tokens: Vec<AdminToken>) -> LiveConfig {
     LiveConfig {
         discovered: Arc::default(),
+        content: Arc::default(),
         sites: Arc::default(),
         profiles: vec![gateway_protocol::vendor::Profile::DEFAULT; snapshot().models().len()]
             .into(),
@@ -510,6 +511,7 @@ fn key(name: &str, value: &str, models: AllowList, weight: u32) -> VirtualKey {
         tags: Tags::new(),
         active: name != "zeta",
         not_before: None,
+        options: None,
         expires_at: None,
     }
 }

@@ -69,6 +69,26 @@ pub struct ReportTotals {
     pub mean_duration_ms: Option<u64>,
     /// The mean time until the first byte of a response, in milliseconds.
     pub mean_first_byte_ms: Option<u64>,
+    /// The requests that Tyr answered from its own cache.
+    #[serde(default)]
+    pub cache_hits: u64,
+    /// What they would have cost, in nano-dollars.
+    #[serde(default)]
+    pub saved_nano_usd: u64,
+}
+
+impl ReportTotals {
+    /// A sentence about the cache, if it had hits.
+    pub fn savings(&self) -> Option<String> {
+        use crate::display::{counted, money};
+        (self.cache_hits > 0).then(|| {
+            format!(
+                "The cache answered {} and saved {}.",
+                counted(self.cache_hits, "request"),
+                money(self.saved_nano_usd)
+            )
+        })
+    }
 }
 
 impl From<UsageTotals> for ReportTotals {
@@ -76,6 +96,8 @@ impl From<UsageTotals> for ReportTotals {
         ReportTotals {
             requests: totals.requests,
             failed: totals.failed,
+            cache_hits: totals.cache_hits,
+            saved_nano_usd: totals.saved_nano_usd,
             input_tokens: totals.input_tokens,
             cache_read_tokens: totals.cache_read_tokens,
             cache_write_tokens: totals.cache_write_tokens,
@@ -112,7 +134,7 @@ impl Report {
 
     /// The rows as CSV, with a header.
     pub fn to_csv(&self) -> Result<Vec<u8>, csv::Error> {
-        const SUMS: [&str; 10] = [
+        const SUMS: [&str; 12] = [
             "requests",
             "failed",
             "input_tokens",
@@ -123,6 +145,8 @@ impl Report {
             "cost_nano_usd",
             "mean_duration_ms",
             "mean_first_byte_ms",
+            "cache_hits",
+            "saved_usd",
         ];
         let mut writer = csv::Writer::from_writer(Vec::new());
         let groups = self.group_by.iter().map(String::as_str);
@@ -145,6 +169,8 @@ impl Report {
                 totals.cost_nano_usd.to_string(),
                 mean(totals.mean_duration_ms),
                 mean(totals.mean_first_byte_ms),
+                totals.cache_hits.to_string(),
+                NanoUsd(totals.saved_nano_usd).to_decimal(),
             ]);
             writer.write_record(&fields)?;
         }
@@ -194,7 +220,7 @@ mod tests {
         };
         let text = String::from_utf8(report.to_csv().expect("CSV")).expect("text");
         let teams: Vec<&str> = text.lines().skip(1).map(|line| &line[42..]).collect();
-        let rest = ",2,0,0,0,0,0,1.500000001,1500000001,,";
+        let rest = ",2,0,0,0,0,0,1.500000001,1500000001,,,0,0.00";
         assert_eq!(teams[0], format!("'=1+1{rest}"));
         assert_eq!(teams[1], format!("\"a,\"\"b\"\"\"{rest}"));
         assert_eq!(teams[2], format!("größe 5-2{rest}"));

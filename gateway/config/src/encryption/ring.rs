@@ -16,6 +16,7 @@ const LEAST_SECRET: usize = 32;
 const STORED_SECRETS: &[u8] = b"tyr stored secrets v1";
 const AUDIT_LOG: &[u8] = b"tyr audit log v1";
 const SITE_KEY_ID: &[u8] = b"tyr site key id v1";
+const CONTENT_IDS: &[u8] = b"tyr content ids v1";
 const SESSIONS: &[u8] = b"tyr console sessions v1";
 
 /// `encryption.keys` is invalid. No key of it is used.
@@ -140,6 +141,16 @@ impl KeyRing {
     /// All keys that can verify rows of the audit log.
     pub fn audit_keys(&self) -> &[DerivedKey] {
         &self.auditing
+    }
+
+    /// The key that names the messages of the content log; `None` without keys.
+    pub fn content_id_key(&self) -> Option<DerivedKey> {
+        let key = self.sealing()?;
+        Some(DerivedKey::derive(
+            key.id(),
+            &Secret::new(hex::encode(key.expose())),
+            CONTENT_IDS,
+        ))
     }
 
     /// The key that encrypts.

@@ -97,11 +97,16 @@ impl KeyRing {
     /// Encrypts `plain` for this context with the first key. The nonce is random, so
     /// results differ each time.
     pub fn seal(&self, plain: &str, place: &SecretContext<'_>) -> Result<String, SealError> {
+        self.seal_bytes(plain.as_bytes(), place)
+    }
+
+    /// The same for any bytes.
+    pub fn seal_bytes(&self, plain: &[u8], place: &SecretContext<'_>) -> Result<String, SealError> {
         let key = self.sealing().ok_or(SealError::NoKey)?;
         // 24 random bytes do not repeat within the lifetime of a key.
         let nonce: [u8; NONCE] = rand::rng().random();
         let payload = Payload {
-            msg: plain.as_bytes(),
+            msg: plain,
             aad: &associated(key.id(), place),
         };
         let ciphertext = cipher(key)
@@ -115,6 +120,20 @@ impl KeyRing {
 
     /// Decrypts a value that was encrypted for this context, with the key it names.
     pub fn open(&self, text: &str, place: &SecretContext<'_>) -> Result<Secret, OpenError> {
+        let plain = self.open_bytes(text, place)?;
+        Ok(Secret::new(
+            std::str::from_utf8(&plain)
+                .map_err(|_| OpenError::Malformed)?
+                .to_owned(),
+        ))
+    }
+
+    /// The same for any bytes.
+    pub fn open_bytes(
+        &self,
+        text: &str,
+        place: &SecretContext<'_>,
+    ) -> Result<Zeroizing<Vec<u8>>, OpenError> {
         let (id, payload) = split(text).ok_or(OpenError::Malformed)?;
         let bytes = URL_SAFE_NO_PAD
             .decode(payload)
@@ -133,12 +152,9 @@ impl KeyRing {
             msg: ciphertext,
             aad: &associated(key.id(), place),
         };
-        let plain = cipher(key)
+        cipher(key)
             .decrypt(nonce.into(), payload)
             .map(Zeroizing::new)
-            .map_err(|_| OpenError::Tampered { id: id() })?;
-        // Only UTF-8 text is encrypted, so this cannot fail.
-        let plain = std::str::from_utf8(&plain).map_err(|_| OpenError::Malformed)?;
-        Ok(Secret::new(plain.to_owned()))
+            .map_err(|_| OpenError::Tampered { id: id() })
     }
 }

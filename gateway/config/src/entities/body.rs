@@ -152,6 +152,7 @@ fn money_as_text(value: &mut Value) {
                     ("price" | "tool_prices", Value::Object(prices)) => {
                         prices.values_mut().for_each(as_text);
                     }
+                    ("parameters", _) => {}
                     (_, value) => money_as_text(value),
                 }
             }
@@ -308,12 +309,7 @@ fn told(problem: Problem) -> PointerProblem {
 
 /// Reports references where the file might have them.
 fn references(kind: EntityKind, body: &Value, problems: &mut Vec<PointerProblem>) {
-    let pointers = match kind {
-        EntityKind::Provider => provider_texts(body),
-        EntityKind::McpServer => mcp_server_texts(body),
-        _ => return,
-    };
-    for pointer in pointers {
+    for pointer in reference_fields(kind, body) {
         let text = body.pointer(&pointer).and_then(Value::as_str);
         if text.is_some_and(is_reference) {
             problems.push(PointerProblem {
@@ -324,14 +320,25 @@ fn references(kind: EntityKind, body: &Value, problems: &mut Vec<PointerProblem>
     }
 }
 
-pub(super) fn provider_texts(body: &Value) -> Vec<String> {
+/// JSON pointers to the fields that may be references in a file.
+pub(super) fn reference_fields(kind: EntityKind, body: &Value) -> Vec<String> {
+    match kind {
+        EntityKind::Provider => provider_texts(body),
+        EntityKind::Model => fields_below(body, "headers").collect(),
+        EntityKind::McpServer => mcp_server_texts(body),
+        EntityKind::Guardrail => ["/url", "/api_key", "/id"].map(String::from).into(),
+        _ => Vec::new(),
+    }
+}
+
+fn provider_texts(body: &Value) -> Vec<String> {
     let mut pointers = vec!["/base_url".to_owned(), "/proxy".to_owned()];
     pointers.extend(fields_below(body, "tls"));
     let endpoints = body["endpoints"].as_array().map_or(0, Vec::len);
     pointers.extend((0..endpoints).map(|index| format!("/endpoints/{index}/base_url")));
     let keys = body["keys"].as_array().map_or(0, Vec::len);
     pointers.extend((0..keys).map(|index| format!("/keys/{index}/value")));
-    pointers.extend(fields_below(body, "auth"));
+    pointers.extend(fields_below(body, "auth").chain(fields_below(body, "headers")));
     pointers
 }
 

@@ -39,6 +39,7 @@ fn changed_destination(kind: EntityKind, found: &Value, body: &Value) -> Option<
         EntityKind::Provider if keeps_addresses(found, body) => &["tls.ca", "proxy", "auth.region"],
         EntityKind::Provider => &["tls.ca", "base_url", "endpoints"],
         EntityKind::McpServer => &["tls.ca", "url", "auth.issuer", "auth.token_url"],
+        EntityKind::Guardrail => &["url"],
         _ => &[],
     };
     let is_changed = |field: &&str| {

@@ -159,7 +159,7 @@ fn to_json(entity: &impl Serialize) -> Value {
 }
 
 /// What callers never see, by position after the kinds.
-static HIDDEN: [(RecordKind, StorageDescriptor); 8] = [
+static HIDDEN: [(RecordKind, StorageDescriptor); 9] = [
     (
         RecordKind::LimitReset,
         hidden("limit_reset", RebuildScope::Limit),
@@ -191,6 +191,10 @@ static HIDDEN: [(RecordKind, StorageDescriptor); 8] = [
     (
         RecordKind::HubGovernance,
         hidden("hub_governance", RebuildScope::Base),
+    ),
+    (
+        RecordKind::CachePurge,
+        hidden("cache_purge", RebuildScope::Nothing),
     ),
 ];
 
@@ -343,6 +347,8 @@ pub(crate) enum RecordKind {
     McpGrant,
     /// At a site: the limits in the section `governance` of its hub.
     HubGovernance,
+    /// The last purge of the response cache, for a virtual key or for all.
+    CachePurge,
 }
 
 impl RecordKind {
@@ -384,6 +390,7 @@ impl RecordKind {
             RecordKind::KeyGenerations => EntityKind::ALL.len() + 5,
             RecordKind::McpGrant => EntityKind::ALL.len() + 6,
             RecordKind::HubGovernance => EntityKind::ALL.len() + 7,
+            RecordKind::CachePurge => EntityKind::ALL.len() + 8,
         }
     }
 }

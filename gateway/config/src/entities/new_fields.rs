@@ -38,17 +38,37 @@ pub(super) const RELEASES: [Release; 2] = [
 
 fn added_in_0_3(kind: EntityKind) -> &'static [&'static str] {
     match kind {
-        EntityKind::Customer | EntityKind::Team => {
-            &["budgets/every=never", "budgets/timezone", "providers"]
-        }
-        EntityKind::Role => &["customers", "permissions/resource=sites", "teams"],
+        EntityKind::Customer => &[
+            "budgets/every=never",
+            "budgets/timezone",
+            "guardrails",
+            "providers",
+        ],
+        EntityKind::Team => &[
+            "budgets/every=never",
+            "budgets/timezone",
+            "guardrails",
+            "log_content",
+            "providers",
+        ],
+        EntityKind::Role => &[
+            "customers",
+            "permissions/resource=access-profiles",
+            "permissions/resource=cache",
+            "permissions/resource=content",
+            "permissions/resource=guardrails",
+            "permissions/resource=sites",
+            "teams",
+        ],
         EntityKind::Prompt => &["teams"],
-        // Earlier nodes would ignore its leases.
-        EntityKind::Site => &["name"],
+        // Earlier nodes would ignore these.
+        EntityKind::AccessProfile | EntityKind::Guardrail | EntityKind::Site => &["name"],
         EntityKind::Model => &[
             "budgets/every=never",
             "budgets/timezone",
+            "headers",
             "max_input_tokens",
+            "parameters",
         ],
         EntityKind::McpServer => &[
             "budgets/every=never",
@@ -57,8 +77,12 @@ fn added_in_0_3(kind: EntityKind) -> &'static [&'static str] {
             "tls/key",
         ],
         EntityKind::VirtualKey => &[
+            "access_profile",
             "budgets/every=never",
             "budgets/timezone",
+            "cache",
+            "guardrails",
+            "log_content",
             "providers/budgets/every=never",
             "providers/budgets/timezone",
         ],
@@ -68,6 +92,8 @@ fn added_in_0_3(kind: EntityKind) -> &'static [&'static str] {
             "capacity",
             "endpoints/capacity",
             "forward_identity_headers",
+            "headers",
+            "parameters",
             "profile",
             "proxy",
             "queue",
@@ -218,6 +244,10 @@ mod tests {
                     let (parent, _) = path.rsplit_once(['/', '=']).expect("it has a section");
                     since(path) == release.version && since(parent) != release.version
                 });
+                // A new kind is recognized by the field that each of its entities has.
+                if since(&section) == release.version && release.version != "0.2" {
+                    added.insert(format!("{section}/name"));
+                }
                 let listed = (release.paths)(kind).iter();
                 let listed: BTreeSet<_> = listed.map(|it| format!("{section}/{it}")).collect();
                 assert_eq!(listed, added, "{section} in {}", release.version);

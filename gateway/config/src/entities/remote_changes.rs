@@ -193,6 +193,21 @@ impl EntityService {
         })
     }
 
+    /// Keeps an audit row of an access to the content log.
+    pub fn note_content(
+        &self,
+        action: &str,
+        name: &str,
+        actor: &Actor,
+    ) -> Result<(), EntityWriteError> {
+        let change = Change {
+            kind: "content".to_owned(),
+            ..self.audit_row(actor, action, RecordKind::CachePurge, name)
+        };
+        self.record(&change)
+            .map_err(|error| EntityWriteError::Store(error.to_string()))
+    }
+
     /// Keeps an audit row of something that changed no entity. May block.
     ///
     /// # Errors
@@ -426,6 +441,7 @@ fn refuse_key(live: &mut LiveConfig, name: &Arc<str>, revision: u64, problems: &
         tags: Tags::new(),
         active: false,
         not_before: None,
+        options: None,
         expires_at: None,
     };
     live.policy.put_key(revision, key);

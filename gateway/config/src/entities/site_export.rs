@@ -10,13 +10,15 @@ use cluster::site::SiteEntities;
 use policy::{CounterId, ScopeKind, Snapshot};
 use serde_json::{Value, json};
 
-use super::body::provider_texts;
+use super::body::reference_fields;
 use super::{EntityKind, EntityService, RecordKind, keys};
 use crate::active_config::{ActiveConfig, ActiveConfigState};
 use crate::live::LiveConfig;
 use crate::tree::{ConfigNode, Value as Tree};
 
-const BASE_KINDS: [EntityKind; 5] = [
+const BASE_KINDS: [EntityKind; 7] = [
+    EntityKind::AccessProfile,
+    EntityKind::Guardrail,
     EntityKind::Customer,
     EntityKind::Team,
     EntityKind::Provider,
@@ -63,13 +65,7 @@ impl SiteExporter {
                 .bodies(&document.file)
                 .into_iter()
                 .zip(document.items(kind.section().unwrap_or_default()));
-            let of_file = of_file.map(|(body, node)| {
-                if kind == EntityKind::Provider {
-                    self.with_secrets(body, node)
-                } else {
-                    Ok(body)
-                }
-            });
+            let of_file = of_file.map(|(body, node)| self.with_secrets(kind, body, node));
             let stored = live.entries.all_stored(kind).map(|(name, stored)| {
                 let mut body = stored.value();
                 state
@@ -86,7 +82,7 @@ impl SiteExporter {
                         text: body.to_string().into(),
                         body,
                     }),
-                    Err(error) => tracing::error!(error, "cannot read a provider for sites"),
+                    Err(error) => tracing::error!(error, "cannot read an entity for sites"),
                 }
             }
         }
@@ -122,9 +118,14 @@ impl SiteExporter {
         catalog
     }
 
-    /// Replaces the masks and references in a provider of the file by their values.
-    fn with_secrets(&self, mut body: Value, node: &ConfigNode) -> Result<Value, String> {
-        for pointer in provider_texts(&body) {
+    /// Replaces the masks and references in an entity of the file by their values.
+    fn with_secrets(
+        &self,
+        kind: EntityKind,
+        mut body: Value,
+        node: &ConfigNode,
+    ) -> Result<Value, String> {
+        for pointer in reference_fields(kind, &body) {
             let written =
                 pointer
                     .split('/')
@@ -231,7 +232,36 @@ impl Catalog {
             &"limits".into(),
             Arc::clone(&self.governance),
         );
-        for entity in self.base.iter().filter(|it| it.is_for(site, &live.policy)) {
+        let keys = site
+            .teams
+            .iter()
+            .filter_map(|team| self.keys.get(team))
+            .flat_map(BTreeMap::keys);
+        let mut used = BTreeSet::new();
+        for key in keys.clone().filter_map(|name| live.policy.seen_key(name)) {
+            used.extend(
+                key.access_profile()
+                    .map(|name| (EntityKind::AccessProfile, name.into())),
+            );
+            let guardrails = live.content_settings(&key).unwrap_or_default().guardrails;
+            used.extend(
+                guardrails
+                    .into_iter()
+                    .map(|name| (EntityKind::Guardrail, name)),
+            );
+        }
+        for name in keys
+            .map(|key| Some(&**key))
+            .chain([None])
+            .map(super::records::purge_name)
+        {
+            if let Some(stored) = live.entries.stored(RecordKind::CachePurge, &name) {
+                add(RecordKind::CachePurge, &name.into(), (*stored.body).into());
+            }
+        }
+        for entity in self.base.iter().filter(|it| {
+            it.is_for(site, &live.policy) || used.contains(&(it.kind, it.name.clone()))
+        }) {
             add(entity.kind.into(), &entity.name, Arc::clone(&entity.text));
         }
         for (name, body) in site

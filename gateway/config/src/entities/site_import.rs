@@ -14,7 +14,10 @@ use crate::encryption::{KeyRing, key_ids};
 use crate::live::LiveConfig;
 
 /// The kinds that only the hub changes. It also sends revocations, to which a site may add its own.
-pub(super) const OF_HUB: [RecordKind; 10] = [
+pub(super) const OF_HUB: [RecordKind; 13] = [
+    RecordKind::Entity(EntityKind::AccessProfile),
+    RecordKind::Entity(EntityKind::Guardrail),
+    RecordKind::CachePurge,
     RecordKind::Entity(EntityKind::Customer),
     RecordKind::Entity(EntityKind::Team),
     RecordKind::Entity(EntityKind::Provider),

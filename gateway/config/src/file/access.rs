@@ -30,6 +30,9 @@ pub struct Customer {
     /// Limits on spending.
     #[serde(default)]
     pub budgets: Vec<Budget>,
+    /// The guardrails of its requests.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub guardrails: Vec<String>,
 }
 
 /// A team. Its limits apply to all its keys together.
@@ -54,6 +57,12 @@ pub struct Team {
     /// Limits on spending.
     #[serde(default)]
     pub budgets: Vec<Budget>,
+    /// The guardrails of its requests.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub guardrails: Vec<String>,
+    /// If true, its prompts and responses are stored. Needs `encryption.keys`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub log_content: bool,
 }
 
 /// A provider that the keys of a team or customer may use.
@@ -110,6 +119,45 @@ pub struct VirtualKey {
     /// Limits on spending.
     #[serde(default)]
     pub budgets: Vec<Budget>,
+    /// The access profile whose settings it has in addition to its own.
+    pub access_profile: Option<String>,
+    /// The guardrails of its requests.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub guardrails: Vec<String>,
+    /// Answers identical requests from memory; default: off.
+    pub cache: Option<super::Cache>,
+    /// If true, its prompts and responses are stored. Needs `encryption.keys`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub log_content: bool,
+}
+
+/// Settings for all keys that name this profile. Each key has its own count of the limits.
+#[serde_with::skip_serializing_none]
+#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct AccessProfile {
+    /// Its name in virtual keys.
+    #[schemars(regex(pattern = NAME))]
+    pub name: String,
+    /// The providers that its keys may use.
+    #[serde(default)]
+    pub providers: Vec<Grant>,
+    /// The tools of MCP servers that its keys may use.
+    pub mcp: Option<McpAccess>,
+    /// Limits on requests, tokens or concurrency of each key.
+    #[serde(default)]
+    pub rate_limits: Vec<RateLimit>,
+    /// Limits on spending of each key.
+    #[serde(default)]
+    pub budgets: Vec<Budget>,
+    /// The guardrails of its requests.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub guardrails: Vec<String>,
+    /// Answers identical requests from memory; default: off.
+    pub cache: Option<super::Cache>,
+    /// If true, its prompts and responses are stored. Needs `encryption.keys`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub log_content: bool,
 }
 
 /// A former value of a virtual key.

@@ -11,6 +11,7 @@ mod alerts;
 mod auth;
 mod catalogue;
 mod cluster;
+mod content;
 mod governance;
 mod mcp;
 mod mcp_access;
@@ -26,8 +27,8 @@ mod telemetry;
 pub mod text;
 
 pub use access::{
-    AllowedProvider, Budget, Customer, Enforcement, Grant, KeyMaterial, OnTight, Queue, RateLimit,
-    Retiring, Team, VirtualKey, Window,
+    AccessProfile, AllowedProvider, Budget, Customer, Enforcement, Grant, KeyMaterial, OnTight,
+    Queue, RateLimit, Retiring, Team, VirtualKey, Window,
 };
 pub use adjustment::LimitOverride;
 pub use admin::{
@@ -41,6 +42,7 @@ pub use cluster::{
     Broker, Cluster, ClusterTls, ClusterType, Discovery, DiscoveryType, Gossip, GossipTiming, Grpc,
     Partition, StrictFallback,
 };
+pub use content::{Cache, Guardrail, GuardrailAction, GuardrailPattern, GuardrailType, Parameters};
 pub use governance::{Governance, Jwt, Limits, ModelLimits, Users};
 pub use mcp::{Mcp, McpAuth, McpAuthType, McpServer, McpToolGroup, McpTransport};
 pub use mcp_access::{McpAccess, McpApproval, McpChat, McpRedact};
@@ -113,6 +115,12 @@ pub struct ConfigFile {
     /// Teams, which group keys under common limits.
     #[serde(default)]
     pub teams: Vec<Team>,
+    /// Checks of what requests and responses contain.
+    #[serde(default)]
+    pub guardrails: Vec<Guardrail>,
+    /// Settings that many virtual keys share.
+    #[serde(default)]
+    pub access_profiles: Vec<AccessProfile>,
     /// The keys that clients authenticate with.
     #[serde(default)]
     pub virtual_keys: Vec<VirtualKey>,

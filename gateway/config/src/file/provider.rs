@@ -1,6 +1,7 @@
 //! `providers` and `models`.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::fmt;
 use std::num::NonZeroU32;
 
@@ -116,6 +117,11 @@ pub struct Provider {
     /// Limits on spending of all keys at this provider.
     #[serde(default)]
     pub budgets: Vec<Budget>,
+    /// Headers to add to its requests. Their values are secrets.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub headers: BTreeMap<String, SecretText>,
+    /// Changes to the parameters of its requests.
+    pub parameters: Option<super::Parameters>,
 }
 
 impl Provider {
@@ -428,6 +434,11 @@ pub struct ModelEntry {
     /// Model: limits on spending of all keys at this provider.
     #[serde(default)]
     pub budgets: Vec<Budget>,
+    /// Model: headers to add to its requests. Their values are secrets.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub headers: BTreeMap<String, SecretText>,
+    /// Model: changes to the parameters of its requests.
+    pub parameters: Option<super::Parameters>,
 }
 
 impl ModelEntry {

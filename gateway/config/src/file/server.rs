@@ -68,6 +68,8 @@ pub struct Server {
     pub max_connections_per_address: Option<u32>,
     /// Maximum total size of the request bodies in memory.
     pub max_held_bodies: ByteSize,
+    /// Maximum total size of the cached responses. Read at startup only.
+    pub cache_size: ByteSize,
     /// Maximum number of requests that run at a time. Further ones are refused.
     #[schemars(range(min = 1, max = 10_000_000))]
     pub max_requests: u32,
@@ -114,6 +116,7 @@ impl Default for Server {
             idle_timeout: DurationText::seconds(60),
             max_connections: 10_000,
             max_connections_per_address: None,
+            cache_size: ByteSize::kib(256 * 1024),
             max_held_bodies: ByteSize::kib(1024 * 1024),
             max_requests: 10_000,
             max_thread_delay: DurationText::millis(500),

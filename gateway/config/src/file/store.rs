@@ -118,6 +118,8 @@ pub struct Retention {
     pub audit: Option<DurationText>,
     /// A directory for what is removed, as JSON Lines; default: nothing is kept.
     pub archive: Option<AddressText>,
+    /// Prompts and responses in the content log; default: `7d`. They are never archived.
+    pub content: Option<DurationText>,
 }
 
 /// Keys that encrypt secrets at rest.

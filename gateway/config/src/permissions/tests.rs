@@ -3,7 +3,8 @@ use proptest::prelude::*;
 use crate::permissions::*;
 
 fn any_permissions() -> impl Strategy<Value = Permissions> {
-    any::<u128>().prop_map(|bits| Permissions(bits).intersection(Permissions::ALL))
+    any::<[u8; AdminResource::ALL.len()]>()
+        .prop_map(|bits| Permissions(bits).intersection(Permissions::ALL))
 }
 
 #[test]
@@ -23,7 +24,8 @@ fn texts_name_rights() {
             .expect("a right")
             .to_strings()
             .len(),
-        AdminResource::ALL.len()
+        AdminResource::ALL.len() - 1,
+        "all but the content log"
     );
     for wrong in [
         "",
@@ -46,7 +48,12 @@ fn roles_that_every_node_knows() {
     assert!(viewer.is_within(operator) && operator.is_within(admin));
     assert_eq!(admin.to_strings().len(), AdminResource::ALL.len() * 5);
     for resource in AdminResource::ALL {
-        assert!(viewer.contains(resource, AdminOperation::Read));
+        for role in [viewer, operator] {
+            assert_eq!(
+                role.contains(resource, AdminOperation::Read),
+                resource != AdminResource::Content
+            );
+        }
         for operation in [
             AdminOperation::Create,
             AdminOperation::Update,

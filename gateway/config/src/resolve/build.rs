@@ -194,6 +194,7 @@ pub(super) fn key(plan: KeyPlan, into: &ResolveContext<'_>, entries: &EntityInde
         team: plan.team,
         customer: plan.customer,
         tags: plan.tags,
+        options: plan.options,
         active: plan.active,
         not_before: plan.not_before,
         expires_at: plan.expires_at,

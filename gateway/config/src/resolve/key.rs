@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use gateway_telemetry::tags::{TagError, Tags};
-use policy::{AllowList, KeyHash, ScopeKind, Timestamp, ToolList};
+use policy::{AllowList, KeyHash, KeyOptions, ScopeKind, Timestamp, ToolList};
 
+use super::content::{ContentFields, settings};
 use super::limit::{ScopePlan, scope};
 use super::mcp_access::tool_list;
 use super::names::EntityNames;
@@ -26,6 +27,7 @@ pub(crate) struct KeyPlan {
     pub(super) grants: Vec<GrantPlan>,
     pub(super) tools: Option<Arc<ToolList>>,
     pub(super) scope: ScopePlan,
+    pub(super) options: Option<Arc<KeyOptions>>,
     pub(super) tags: Tags,
     pub(super) active: bool,
     pub(super) not_before: Option<Timestamp>,
@@ -111,13 +113,32 @@ pub(crate) fn plan(
     {
         checks.problem(&at.key("expires_at"), "must be later than `not_before`");
     }
-    KeyPlan {
+    if key.providers.is_empty() && key.active && key.mcp.is_none() && key.access_profile.is_none() {
+        checks.warning(
+            at,
+            format!(
+                "virtual key '{}' has no `providers`, so it cannot use any model",
+                key.name
+            ),
+        );
+    }
+    let options = KeyOptions {
+        access_profile: key.access_profile.as_deref().map(Arc::from),
+        content: settings(
+            checks,
+            names,
+            at,
+            ContentFields(&key.guardrails, key.cache.as_ref(), key.log_content),
+        ),
+    };
+    let mut plan = KeyPlan {
+        options: (options != KeyOptions::default()).then(|| options.into()),
         name: key.name.as_str().into(),
         hash: hash.unwrap_or(KeyHash([0; 32])),
         retiring: retiring(checks, at, key),
         team: key.team.as_deref().map(Arc::from),
         customer: key.customer.as_deref().map(Arc::from),
-        grants: grants(checks, names, at, key),
+        grants: grants(checks, names, at, &key.name, &key.providers),
         tools: tool_list(checks, names, at, key.mcp.as_ref()).map(Arc::new),
         scope,
         tags: tags(checks, at, key),
@@ -125,7 +146,11 @@ pub(crate) fn plan(
         not_before,
         expires_at,
         dangling: std::mem::take(&mut checks.dangling),
+    };
+    if let Some(profile) = &key.access_profile {
+        super::access_profile::inherit(checks, names, at, profile, &mut plan);
     }
+    plan
 }
 
 fn hash(checks: &mut Checks<'_>, at: &FieldPath, key: &VirtualKey) -> Option<KeyHash> {
@@ -225,23 +250,17 @@ fn check_owner(checks: &mut Checks<'_>, names: &EntityNames, at: &FieldPath, key
     }
 }
 
-fn grants(
+pub(super) fn grants(
     checks: &mut Checks<'_>,
     names: &EntityNames,
     at: &FieldPath,
-    key: &VirtualKey,
+    key: &str,
+    providers: &[crate::file::Grant],
 ) -> Vec<GrantPlan> {
     let all = at.key("providers");
-    if key.providers.is_empty() && key.active && key.mcp.is_none() {
-        let message = format!(
-            "virtual key '{}' has no `providers`, so it cannot use any model",
-            key.name
-        );
-        checks.warning(at, message);
-    }
     let mut seen = BTreeMap::new();
-    let mut grants = Vec::with_capacity(key.providers.len());
-    for (index, grant) in key.providers.iter().enumerate() {
+    let mut grants = Vec::with_capacity(providers.len());
+    for (index, grant) in providers.iter().enumerate() {
         let at = all.index(index);
         checks.once(&mut seen, "provider", &grant.name, &at.key("name"));
         let models = allow_list(checks, names, &at.key("models"), &grant.name, &grant.models);
@@ -249,7 +268,7 @@ fn grants(
             let message = unknown("provider", &grant.name, names.provider_names());
             checks.missing_provider(names, &at.key("name"), &grant.name, message);
         }
-        let entity = format!("{}/{}", key.name, grant.name);
+        let entity = format!("{key}/{}", grant.name);
         grants.push(GrantPlan {
             provider: grant.name.as_str().into(),
             models,

@@ -51,6 +51,8 @@ pub(super) fn merge(document: &Document, api: &EntityIndex) -> Result<Document, 
         cluster: from.cluster.clone(),
         catalogue: from.catalogue.clone(),
         hub: from.hub.clone(),
+        guardrails: from.guardrails.clone(),
+        access_profiles: from.access_profiles.clone(),
         sites: from.sites.clone(),
         site: from.site.clone(),
     };

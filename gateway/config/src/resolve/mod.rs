@@ -10,6 +10,7 @@
 //! Virtual keys are resolved one at a time, against the names of the base.
 
 mod access;
+mod access_profile;
 mod adjust;
 mod admin;
 mod alerts;
@@ -17,9 +18,11 @@ mod auth;
 mod broker;
 mod build;
 mod cluster;
+mod content;
 mod dangling;
 mod discovery;
 mod governance;
+mod guardrail;
 mod key;
 mod limit;
 mod lint;
@@ -52,6 +55,7 @@ use std::time::Duration;
 
 pub use broker::broker;
 pub use cluster::{ClusterSettings, ClusterTlsFiles};
+pub use content::RESERVED_HEADERS;
 use dangling::Dangling;
 pub use dangling::DanglingReferences;
 pub(crate) use dangling::Tolerate;
@@ -142,6 +146,8 @@ pub struct StartupConfig {
     pub max_connections: usize,
     /// Maximum number of concurrent connections from one IP address.
     pub max_connections_per_address: usize,
+    /// Maximum total size of the cached responses, in bytes.
+    pub cache_size: u64,
     /// The OpenTelemetry collector.
     pub otlp: Option<OtlpSettings>,
     /// True if there are webhooks. A cluster registers its leader tasks at the start.
@@ -196,6 +202,7 @@ impl StartupConfig {
                 "server.upgrade_socket",
                 self.upgrade_socket != other.upgrade_socket,
             ),
+            ("server.cache_size", self.cache_size != other.cache_size),
             ("hub", self.hub != other.hub),
             ("site", self.site != other.site),
             ("store", self.store != other.store),
@@ -297,6 +304,7 @@ struct BasePlan {
     alerts: Vec<AlertChannel>,
     sites: ::cluster::hub::Sites,
     mcp: McpConfig,
+    content: crate::content::ContentConfig,
     tool_servers: Vec<mcp_access::ToolServerPlan>,
     tool_redaction: ToolRedaction,
     providers: Vec<provider::ProviderPlan>,
@@ -328,6 +336,7 @@ fn plan(
     base.dangling.clear();
     // These checks began before the keys were read.
     base.admin.session_key = ring.session_key().cloned();
+    base.content.ring = ring.clone();
     let keys = key::keys(&mut checks, &base.names, file);
     startup.cluster = cluster::cluster(&mut checks, document, &startup.node_id);
     lint::lint(&mut checks, document, &startup);
@@ -356,7 +365,9 @@ fn base_plan(
     models.extend(served);
     served::limit_prompts(&mut models, file, in_use);
     let private = server::private_networks(checks, file);
+    access_profile::check_all(checks, &names, file);
     BasePlan {
+        content: content::content(checks, &names, file, &models, &private),
         bounds: server::bounds(checks, file),
         admin: admin::admin(checks, &names, file),
         alerts: alerts::alerts(checks, file),

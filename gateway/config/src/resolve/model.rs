@@ -197,6 +197,8 @@ fn refuse_model_fields(checks: &mut Checks<'_>, at: &FieldPath, entry: &ModelEnt
         ("upstream_name", entry.upstream_name.is_some()),
         ("base_model", entry.base_model.is_some()),
         ("catalogue_name", entry.catalogue_name.is_some()),
+        ("headers", !entry.headers.is_empty()),
+        ("parameters", entry.parameters.is_some()),
         ("price", entry.price.is_some()),
         ("max_input_tokens", entry.max_input_tokens.is_some()),
         ("max_output_tokens", entry.max_output_tokens.is_some()),

@@ -23,6 +23,9 @@ pub(crate) struct EntityNames {
     /// `hub.local_providers`
     pub(super) local_providers: BTreeSet<String>,
     pub(super) is_site: bool,
+    pub(super) can_encrypt: bool,
+    pub(super) guardrails: BTreeSet<Arc<str>>,
+    pub(super) access_profiles: BTreeMap<Arc<str>, crate::file::AccessProfile>,
     teams: BTreeSet<Arc<str>>,
     customers: BTreeSet<Arc<str>>,
     mcp_servers: BTreeSet<Arc<str>>,
@@ -212,6 +215,13 @@ pub(super) fn names(checks: &mut Checks<'_>, file: &ConfigFile) -> EntityNames {
             .flat_map(|hub| hub.local_providers.clone())
             .collect(),
         is_site: file.site.is_some(),
+        can_encrypt: file.site.is_some() || !file.encryption.keys.is_empty(),
+        guardrails: file.guardrails.iter().map(|it| text(&it.name)).collect(),
+        access_profiles: file
+            .access_profiles
+            .iter()
+            .map(|it| (text(&it.name), it.clone()))
+            .collect(),
         ..EntityNames::default()
     };
     add_teams(checks, &mut names, file);

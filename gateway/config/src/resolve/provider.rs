@@ -250,6 +250,7 @@ fn plan(
         complete_on_disconnect: (provider.on_disconnect).map(|it| it == OnDisconnect::Complete),
         pass_client_credential: provider.client_credential == ClientCredential::Pass,
         forward_identity_headers: provider.forward_identity_headers,
+        headers: super::content::headers(checks, at, "provider", &name, &provider.headers),
         tls: client_tls(
             checks,
             at,

@@ -22,6 +22,8 @@ struct RemovedNames {
     providers: Vec<Arc<str>>,
     /// (provider, model) pairs of providers that remain.
     models: Vec<(Arc<str>, Arc<str>)>,
+    guardrails: BTreeSet<Arc<str>>,
+    access_profiles: BTreeSet<Arc<str>>,
     mcp_servers: BTreeSet<Arc<str>>,
     mcp_tool_groups: BTreeSet<Arc<str>>,
 }
@@ -58,8 +60,19 @@ pub(crate) fn keys_losing_a_reference<'a>(
     let lost = RemovedNames::between(previous.entries.names(), names);
     let keys = (!lost.is_nothing()).then(|| previous.policy.keys());
     keys.into_iter().flatten().filter_map(move |key| {
-        let (pointer, message) = lost.named_by(&key)?;
-        entries.stored(EntityKind::VirtualKey, &key.name)?;
+        lost.named_by(&key)?;
+        // What the key has from its access profile is checked there.
+        let body = &entries.stored(EntityKind::VirtualKey, &key.name)?.body;
+        let written: crate::file::VirtualKey = serde_json::from_str(body).ok()?;
+        let mut own = policy::VirtualKey::clone(&key);
+        own.grants.retain(|grant| {
+            written
+                .providers
+                .iter()
+                .any(|it| *it.name == *grant.provider)
+        });
+        own.tools.take_if(|_| written.mcp.is_none());
+        let (pointer, message) = lost.named_by(&own)?;
         let problem = Problem {
             file: api_place(EntityKind::VirtualKey.path(), &key.name),
             line: 0,
@@ -90,6 +103,13 @@ impl RemovedNames {
                 .map(own)
                 .collect(),
             models: Vec::new(),
+            guardrails: &before.guardrails - &after.guardrails,
+            access_profiles: before
+                .access_profiles
+                .keys()
+                .filter(|name| !after.access_profiles.contains_key(*name))
+                .cloned()
+                .collect(),
             mcp_servers: before.mcp_servers() - after.mcp_servers(),
             mcp_tool_groups: before.mcp_tool_groups() - after.mcp_tool_groups(),
         };
@@ -106,6 +126,8 @@ impl RemovedNames {
             && self.customers.is_empty()
             && self.providers.is_empty()
             && self.models.is_empty()
+            && self.guardrails.is_empty()
+            && self.access_profiles.is_empty()
             && self.mcp_servers.is_empty()
             && self.mcp_tool_groups.is_empty()
     }
@@ -118,6 +140,19 @@ impl RemovedNames {
         let customer = key.customer.as_ref();
         if let Some(name) = customer.filter(|name| self.customers.contains(name)) {
             return Some(("/customer", format!("would lose its customer '{name}'")));
+        }
+        if let Some(name) = key
+            .access_profile()
+            .filter(|name| self.access_profiles.contains(*name))
+        {
+            return Some((
+                "/access_profile",
+                format!("would lose its access profile '{name}'"),
+            ));
+        }
+        let mut guardrails = key.options.iter().flat_map(|it| &it.content.guardrails);
+        if let Some(name) = guardrails.find(|name| self.guardrails.contains(*name)) {
+            return Some(("/guardrails", format!("would lose its guardrail '{name}'")));
         }
         for grant in &key.grants {
             if self.providers.contains(&grant.provider) {

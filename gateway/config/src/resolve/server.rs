@@ -74,6 +74,7 @@ pub(super) fn startup(checks: &mut Checks<'_>, file: &ConfigFile) -> StartupConf
         threads: server.threads.map(usize::from),
         header_timeout: checks.positive(&at.key("header_timeout"), &server.header_timeout),
         idle_timeout: checks.positive(&at.key("idle_timeout"), &server.idle_timeout),
+        cache_size: server.cache_size.bytes(),
         max_connections: server.max_connections as usize,
         max_connections_per_address: server
             .max_connections_per_address

@@ -81,6 +81,8 @@ pub(super) fn store(checks: &mut Checks<'_>, file: &ConfigFile) -> StoreSettings
 /// by the stored ones, which must therefore still exist.
 const LEAST_KEPT: Duration = Duration::from_secs(24 * 3_600);
 
+const CONTENT_KEPT: Duration = Duration::from_secs(7 * 24 * 3_600);
+
 /// `node` is a part of the names of archived files.
 pub(super) fn retention(checks: &mut Checks<'_>, file: &ConfigFile, node: &str) -> Retention {
     let at = FieldPath::root().key("retention");
@@ -96,6 +98,7 @@ pub(super) fn retention(checks: &mut Checks<'_>, file: &ConfigFile, node: &str) 
     Retention {
         usage: kept("usage", &file.retention.usage),
         audit: kept("audit", &file.retention.audit),
+        content: kept("content", &file.retention.content).or(Some(CONTENT_KEPT)),
         archive: archive.map(|directory| Archive::new(Path::new(&directory), node)),
     }
 }

@@ -54,6 +54,7 @@ struct BaseRest {
     sites: cluster::hub::Sites,
     prompts: PromptLibrary,
     mcp: McpConfig,
+    content: crate::content::ContentConfig,
     tool_redaction: ToolRedaction,
     dangling: Vec<Dangling>,
 }
@@ -122,6 +123,7 @@ pub fn resolve(document: &Document, into: &ResolveContext<'_>) -> Result<Resolve
         prompts: Arc::new(rest.prompts),
         sites: Arc::new(rest.sites),
         mcp: Arc::new(rest.mcp),
+        content: Arc::new(rest.content),
         tool_redaction: Arc::new(rest.tool_redaction),
         redacted: Arc::new(redacted),
         entries,
@@ -281,6 +283,7 @@ pub(crate) fn base_tolerating(
         prompts: Arc::new(rest.prompts),
         sites: Arc::new(rest.sites),
         mcp: Arc::new(rest.mcp),
+        content: Arc::new(rest.content),
         tool_redaction: Arc::new(rest.tool_redaction),
         entries,
         budget_status: merged.file.governance.budget_status,
@@ -416,6 +419,7 @@ fn build_base(
         alerts: std::mem::take(&mut base.alerts),
         prompts: std::mem::take(&mut base.prompts),
         mcp: base.mcp.clone(),
+        content: std::mem::take(&mut base.content),
         tool_redaction: std::mem::take(&mut base.tool_redaction),
         dangling: std::mem::take(&mut base.dangling),
     };
@@ -472,11 +476,18 @@ fn removed_keys(previous: Option<&LiveConfig>, entries: &EntityIndex) -> Vec<Arc
         .collect()
 }
 
-/// Records the dangling references of a new base, and resolves the keys again that lacked something.
+/// Records the dangling references of a new base, and resolves the keys again that lacked something
+/// or whose access profile has changed.
 fn settle_references(live: &mut LiveConfig, in_base: Vec<Dangling>, into: &ResolveContext<'_>) {
     live.dangling.set_base(in_base);
     let waiting = live.unresolved.keys().chain(live.dangling.key_names());
-    let waiting: Vec<Arc<str>> = waiting.cloned().collect();
+    let mut waiting: Vec<Arc<str>> = waiting.cloned().collect();
+    if let Some(previous) = into.previous {
+        waiting.extend(super::access_profile::outdated_keys(
+            previous.entries.names(),
+            live,
+        ));
+    }
     for name in waiting {
         let Some(stored) = live.entries.stored(EntityKind::VirtualKey, &name) else {
             live.unresolved.remove_mut(&name);

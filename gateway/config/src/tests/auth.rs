@@ -55,7 +55,7 @@ const WRONG: &[(&str, &str, &str)] = &[
     (
         OWN,
         "region: eu",
-        ": `keys` is missing; only a provider with `auth` needs none",
+        ": `keys` is missing; only a provider with `auth`, or a private server with a `profile`, needs none",
     ),
     (
         OWN,

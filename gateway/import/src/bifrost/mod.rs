@@ -8,6 +8,7 @@
 mod admin;
 mod cloud;
 mod cluster;
+mod content;
 mod governance;
 mod limits;
 mod mcp;
@@ -101,6 +102,7 @@ pub(crate) fn plan(root: &SourceNode, notes: &mut Notes) -> ImportPlan {
     for (name, provider) in providers {
         import.provider(name, provider);
     }
+    import.access_profiles(root);
     if let Some(governance) = governance {
         import.governance(governance);
     }
@@ -117,6 +119,7 @@ pub(crate) fn plan(root: &SourceNode, notes: &mut Notes) -> ImportPlan {
         import.plan.keys.push(key);
     }
     import.tools_in_chats(root);
+    import.content(root);
     import.plan
 }
 

@@ -70,6 +70,11 @@ impl BifrostImport<'_> {
     /// Applies the settings of `node` to one of the providers that it has become.
     pub(super) fn provider_options(&mut self, node: &SourceNode, index: usize) {
         let provider = &mut self.plan.providers[index];
+        if let Some(headers) = node.find("network_config.extra_headers") {
+            provider.network.headers =
+                self.secrets
+                    .headers(self.notes, headers.as_entries(), &provider.name);
+        }
         let options = &mut provider.network.options;
         if node
             .field("network_config")

@@ -6,7 +6,8 @@ const COUNTS: &str = "not imported: usage is counted from zero";
 const ADMIN: &str = "not imported: the admin API accepts only bearer tokens";
 const OWN_KEY: &str = "not imported: every request needs a virtual key";
 const SHAPE: &str = "not imported: Tyr forwards requests and responses unchanged";
-const LOGS: &str = "not imported: Tyr stores usage records but no contents; see `store`";
+const LOGS: &str =
+    "not imported: Tyr always stores usage records, and contents for keys with `log_content`";
 
 /// Notes by the path of the section.
 const SECTIONS: Reasons = &[
@@ -20,11 +21,11 @@ const SECTIONS: Reasons = &[
     ),
     (
         "plugins",
-        "not imported: Tyr has no plugins; of `otel`, it takes the collector, protocol and headers",
+        "not imported: only `otel` and the `ttl` of `semantic_cache` are converted; a guardrail of type `generic` can run code of your own",
     ),
     (
         "vector_store",
-        "not imported: Tyr has no semantic cache; every request goes to a provider",
+        "not imported: Tyr has no semantic cache; see `cache` of a virtual key",
     ),
     (
         "config_store",
@@ -41,11 +42,11 @@ const SECTIONS: Reasons = &[
     ),
     (
         "access_profiles",
-        "not imported: set these limits on teams, customers and virtual keys",
+        "not imported: only the providers, models and limits of a profile are converted",
     ),
     (
         "guardrails_config",
-        "not imported: Tyr has no guardrails; requests and responses are not checked",
+        "not imported: guardrails have no such setting, or no enabled rule uses it",
     ),
     (
         "scim_config",
@@ -128,7 +129,7 @@ const FIELDS: Reasons = &[
     ),
     (
         "extra_headers",
-        "not imported: Tyr does not add headers to requests",
+        "not imported: Tyr sets this header itself, or it is not valid",
     ),
     (
         "insecure_skip_verify",
@@ -159,7 +160,7 @@ const FIELDS: Reasons = &[
     ),
     (
         "access_profile",
-        "not imported: set the limits of the profile on this entity",
+        "not imported: only virtual keys have an access profile",
     ),
     (
         "query",

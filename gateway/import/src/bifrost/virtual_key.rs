@@ -50,6 +50,7 @@ impl<'a> BifrostImport<'a> {
                 active: node.flag("is_active").unwrap_or(true),
                 team: self.owner(node, "team", "team_id"),
                 customer: self.owner(node, "customer", "customer_id"),
+                access_profile: self.owner(node, "access profile", "access_profile"),
                 limits: self.limits(owner),
                 ..VirtualKey::default()
             };
@@ -121,7 +122,13 @@ impl<'a> BifrostImport<'a> {
                 self.notes.at(&field.at, why);
             }
         }
-        if drafts.is_empty() {
+        if drafts.is_empty()
+            && self
+                .plan
+                .keys
+                .last()
+                .is_none_or(|it| it.access_profile.is_none())
+        {
             self.notes.at(
                 &key.at,
                 "the virtual key has no provider: all its requests are refused",

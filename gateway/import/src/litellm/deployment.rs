@@ -81,7 +81,9 @@ impl<'a> LiteLlmImport<'a> {
         target: &Target<'a>,
         wanted: Option<&str>,
     ) -> usize {
-        let network = self.network_of(entry);
+        let mut network = self.network_of(entry);
+        self.add_request_changes(entry, &target.source, &mut network);
+        let parameters = super::content::parameters(entry, None);
         let name = entry.name;
         let clash = |place: usize| {
             let provider = &self.plan.providers[place].name;
@@ -89,6 +91,7 @@ impl<'a> LiteLlmImport<'a> {
             let model = self.plan.models.iter().find(known);
             let upstream = model.map(|model| model.upstream.as_deref().unwrap_or(name));
             upstream.is_some_and(|upstream| upstream != target.upstream)
+                || model.is_some_and(|model| model.parameters != parameters)
                 || self.is_taken(provider, name)
         };
         let origin = ProviderOrigin::new(target, network.clone());
@@ -271,6 +274,7 @@ impl<'a> LiteLlmImport<'a> {
                 name: name.to_owned(),
                 provider,
                 upstream: (target.upstream != name).then(|| target.upstream.clone()),
+                parameters: super::content::parameters(entry, None),
                 ..Model::default()
             });
             self.plan.models.len() - 1

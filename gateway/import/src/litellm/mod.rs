@@ -10,6 +10,7 @@
 //! models of a provider, `group` distributes requests among entries with one name, and `fallback` and `settings` convert settings of several models.
 
 mod cloud;
+mod content;
 mod deployment;
 mod entry;
 mod fallback;
@@ -158,6 +159,7 @@ pub(crate) fn plan(root: &SourceNode, notes: &mut Notes) -> ImportPlan {
         rule.name = names.fit(&rule.name, Alphabet::Any, |_| true);
     }
     import.default_key(root);
+    import.content(root);
     import.plan
 }
 

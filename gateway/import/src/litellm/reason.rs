@@ -4,10 +4,12 @@ use crate::price::{PART, is_price};
 use crate::reasons::{Reasons, of_field, of_section};
 
 const USAGE: &str = "not imported: Tyr has no callbacks; use its metrics and usage records";
-const BODIES: &str = "not imported: Tyr forwards request bodies unchanged; set it in the client";
+const BODIES: &str =
+    "not imported: `parameters` cannot set this field, and takes no secret or variable";
 const REFUSALS: &str = "not imported: no entry of `model_list` has this name";
 const REDIS: &str = "not imported: Tyr's clusters do not need Redis";
-const CACHE: &str = "not imported: Tyr has no cache; every request goes to a provider";
+const CACHE: &str =
+    "not imported: Tyr caches only identical requests, in memory; see `cache` of a virtual key";
 const TOOLS: &str = "not imported: add these servers to `mcp_servers`";
 const COOLDOWN: &str =
     "not imported: Tyr decides by itself how long it avoids a failed key or provider";
@@ -66,11 +68,11 @@ const SECTIONS: Reasons = &[
     ),
     (
         "guardrails",
-        "not imported: Tyr has no guardrails; requests and responses are not checked",
+        "not imported: guardrails have no such setting, or take it from their provider",
     ),
     (
         "policies",
-        "not imported: policies select guardrails, which Tyr does not have",
+        "not imported: name the guardrails in keys, teams or access profiles",
     ),
     ("mcp_tools", TOOLS),
     (
@@ -157,7 +159,10 @@ const SECTIONS: Reasons = &[
     ("litellm_settings.service_callback", USAGE),
     ("litellm_settings.service_callbacks", USAGE),
     ("litellm_settings.drop_params", BODIES),
-    ("litellm_settings.modify_params", BODIES),
+    (
+        "litellm_settings.modify_params",
+        "not imported: Tyr repairs messages only when it translates them",
+    ),
     ("litellm_settings.context_window_fallbacks", REFUSALS),
     ("litellm_settings.content_policy_fallbacks", REFUSALS),
     ("router_settings.context_window_fallbacks", REFUSALS),
@@ -226,11 +231,11 @@ const FIELDS: Reasons = &[
     ),
     (
         "extra_headers",
-        "not imported: Tyr does not add headers to requests",
+        "not imported: Tyr sets this header itself, or it is not valid",
     ),
     (
         "headers",
-        "not imported: Tyr does not add headers to requests",
+        "not imported: Tyr sets this header itself, or it is not valid",
     ),
     ("allowed_fails", COOLDOWN),
     ("allowed_fails_policy", COOLDOWN),

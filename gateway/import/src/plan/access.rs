@@ -41,7 +41,11 @@ impl ImportPlan {
     /// Returns why no request for a model or a tool can succeed.
     pub(crate) fn unusable(&self) -> Option<Unusable> {
         let mut keys = self.keys.iter().filter(|key| key.active);
-        if keys.any(|key| !key.tools.is_empty() || key.grants.iter().any(|it| self.serves(it))) {
+        if keys.any(|key| {
+            !key.tools.is_empty()
+                || key.access_profile.is_some()
+                || key.grants.iter().any(|it| self.serves(it))
+        }) {
             None
         } else if self.models.is_empty() && self.providers.iter().all(|it| it.models.is_empty()) {
             Some(Unusable::NoModel)

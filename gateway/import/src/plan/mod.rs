@@ -2,6 +2,7 @@
 //! file, `limits` converts rate limits and budgets, `price_lookup` finds prices.
 
 mod access;
+mod content;
 mod limits;
 mod price_lookup;
 mod write;
@@ -42,6 +43,8 @@ pub(crate) struct ImportPlan {
     pub(crate) aliases: Vec<(String, Vec<String>)>,
     pub(crate) customers: Vec<Owner>,
     pub(crate) teams: Vec<Owner>,
+    pub(crate) guardrails: Vec<YamlValue>,
+    pub(crate) access_profiles: Vec<YamlValue>,
     pub(crate) keys: Vec<VirtualKey>,
     pub(crate) rules: Vec<(SourcePosition, Rule)>,
     pub(crate) global: Limits,
@@ -98,6 +101,8 @@ pub(crate) struct Network {
     /// A reference to a client certificate with its key.
     pub(crate) identity: Option<String>,
     pub(crate) proxy: Option<String>,
+    pub(crate) headers: Vec<(String, String)>,
+    pub(crate) parameters: Block,
     pub(crate) retry_rules: Vec<YamlValue>,
     /// Further fields of the provider whose values are words, such as `http2`.
     pub(crate) options: Vec<(&'static str, &'static str)>,
@@ -143,6 +148,7 @@ pub(crate) struct Model {
     /// Why it has this price, if the source does not say it.
     pub(crate) comment: &'static str,
     pub(crate) max_output_tokens: Option<u64>,
+    pub(crate) parameters: Block,
     pub(crate) limits: Limits,
 }
 
@@ -184,6 +190,9 @@ pub(crate) struct VirtualKey {
     pub(crate) tools: Vec<String>,
     /// Set if Tyr runs the tools in requests to models.
     pub(crate) tool_rounds: Option<u64>,
+    pub(crate) access_profile: Option<String>,
+    pub(crate) cache_ttl: Option<String>,
+    pub(crate) log_content: bool,
     pub(crate) limits: Limits,
 }
 

@@ -79,6 +79,8 @@ impl ImportPlan {
             self.customers.iter().map(Owner::write).collect(),
         );
         root.put_items("teams", self.teams.iter().map(Owner::write).collect());
+        root.put_items("guardrails", self.guardrails.clone())
+            .put_items("access_profiles", self.access_profiles.clone());
         let keys = self.keys.iter().map(VirtualKey::write).collect();
         root.put_items("virtual_keys", keys);
         let rules = self.rules.iter().map(|(_, rule)| rule.write()).collect();
@@ -275,6 +277,9 @@ impl Network {
         let tls: Vec<_> = tls.collect();
         block.put_some("tls", (!tls.is_empty()).then_some(YamlValue::Pairs(tls)));
         block.put_some("proxy", self.proxy.as_ref().map(text));
+        block
+            .put_map("headers", &self.headers)
+            .put_block("parameters", &self.parameters);
         for (name, word) in &self.options {
             block.put(name, plain(word));
         }
@@ -313,6 +318,7 @@ impl Model {
             block.beside(self.comment);
         }
         block.put_some("max_output_tokens", self.max_output_tokens.map(plain));
+        block.put_block("parameters", &self.parameters);
         self.limits.write(&mut block);
         YamlValue::Block(block)
     }
@@ -339,6 +345,14 @@ impl VirtualKey {
             block.put("active", plain(false));
         }
         block.put_some("expires_at", self.expires_at.as_ref().map(text));
+        block.put_some("access_profile", self.access_profile.as_ref().map(text));
+        block.put_some(
+            "cache",
+            self.cache_ttl
+                .as_ref()
+                .map(|ttl| YamlValue::Pairs(vec![("ttl", plain(ttl))])),
+        );
+        block.put_some("log_content", self.log_content.then(|| plain(true)));
         block.put_items("providers", self.grants.iter().map(Grant::write).collect());
         if !self.tools.is_empty() {
             let chat = |rounds| {
@@ -357,7 +371,7 @@ impl VirtualKey {
 }
 
 impl Grant {
-    fn write(&self) -> YamlValue {
+    pub(crate) fn write(&self) -> YamlValue {
         let mut block = Block::default();
         block.put("name", text(&self.provider));
         let all = ["*".to_owned()];

@@ -245,6 +245,25 @@ impl SourceNode {
         )
     }
 
+    /// Returns the value as JSON without marking it as read.
+    pub(crate) fn peek_json(&self) -> serde_json::Value {
+        match &self.value {
+            Value::Null => serde_json::Value::Null,
+            Value::Bool(flag) => (*flag).into(),
+            Value::Number(text) => text
+                .parse()
+                .ok()
+                .or_else(|| text.parse::<f64>().ok().map(Into::into))
+                .unwrap_or_else(|| text.as_str().into()),
+            Value::Text(text) => text.as_str().into(),
+            Value::List(items) => items.iter().map(Self::peek_json).collect(),
+            Value::Map(entries) => entries
+                .iter()
+                .map(|(name, node)| (name, node.peek_json()))
+                .collect(),
+        }
+    }
+
     /// Marks the value and everything below it as read.
     pub(crate) fn mark_all_read(&self) {
         self.seen.set(true);

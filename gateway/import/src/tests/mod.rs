@@ -31,6 +31,8 @@ const FILES: &[(Format, &str)] = &[
     (Format::LiteLlm, "litellm_budgets.yaml"),
     (Format::LiteLlm, "litellm_settings.yaml"),
     (Format::Bifrost, "bifrost_settings.json"),
+    (Format::LiteLlm, "litellm_content.yaml"),
+    (Format::Bifrost, "bifrost_content.json"),
 ];
 
 fn golden(name: &str) -> PathBuf {

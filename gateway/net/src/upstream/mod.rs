@@ -102,6 +102,8 @@ pub struct UpstreamConfig {
     pub pass_client_credential: bool,
     /// Forwards the headers that identify the end user.
     pub forward_identity_headers: bool,
+    /// Added to every request.
+    pub headers: Vec<(HeaderName, Secret)>,
     /// Additional CAs, and a client certificate.
     pub tls: ClientTls,
     /// The outbound proxy.
@@ -265,6 +267,7 @@ impl Upstream {
         self.config
             .credentials
             .iter()
+            .chain(self.config.headers.iter().map(|(_, value)| value))
             .cloned()
             .chain(issued)
             .collect()

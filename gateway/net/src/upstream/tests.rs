@@ -70,6 +70,7 @@ fn config(base_url: &str) -> UpstreamConfig {
         is_hosted: false,
         pass_client_credential: false,
         forward_identity_headers: false,
+        headers: Vec::new(),
         tls: ClientTls::default(),
         proxy: ProxyChoice::Direct,
         http2: Http2::Auto,

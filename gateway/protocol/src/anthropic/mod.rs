@@ -5,14 +5,12 @@ mod events;
 pub(crate) mod messages;
 pub(crate) mod model;
 mod refusals;
-mod text;
 mod usage;
 
 use http::header::{HeaderName, HeaderValue, InvalidHeaderValue};
 use policy::{Capabilities, Capability, Timestamp, VisibleModel};
 pub(crate) use refusals::Refusals;
 use serde_json::{Value, json};
-pub(crate) use text::{prompt, response};
 pub(crate) use usage::AnthropicUsage;
 
 use crate::{ErrorBody, ErrorReason, JsonObject, LimitLevel, LimitUnit};
@@ -57,6 +55,8 @@ pub(crate) fn error(reason: ErrorReason) -> (u16, &'static str) {
         ErrorReason::UpstreamFailed => (500, "api_error"),
         ErrorReason::UpstreamRateLimited => (429, "rate_limit_error"),
         ErrorReason::UpstreamTimeout => (504, "timeout_error"),
+        ErrorReason::GuardrailBlocked => (400, BAD),
+        ErrorReason::GuardrailUnavailable => (503, "api_error"),
         ErrorReason::NotReady => (529, "overloaded_error"),
         ErrorReason::Overloaded => (529, "overloaded_error"),
         ErrorReason::Internal => (500, "api_error"),

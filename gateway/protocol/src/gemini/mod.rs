@@ -15,7 +15,6 @@ mod read_request;
 mod read_response;
 mod schema;
 mod searches;
-mod text;
 mod tier;
 mod usage;
 mod write_contents;
@@ -40,7 +39,6 @@ pub(crate) use read_response::Reader;
 pub use read_response::read_response;
 pub(crate) use searches::{SearchCounter, has_billed_results};
 use serde_json::{Value, json};
-pub(crate) use text::{prompt, response};
 pub use tier::{VERTEX_TIER, take_tier};
 pub(crate) use tier::{asks_for_priority, served_tier};
 pub(crate) use usage::usage;
@@ -90,6 +88,8 @@ pub(crate) fn error(reason: ErrorReason) -> (u16, &'static str) {
         ErrorReason::UpstreamFailed => (502, "UNAVAILABLE"),
         ErrorReason::UpstreamRateLimited => (429, "RESOURCE_EXHAUSTED"),
         ErrorReason::UpstreamTimeout => (504, "DEADLINE_EXCEEDED"),
+        ErrorReason::GuardrailBlocked => (400, BAD),
+        ErrorReason::GuardrailUnavailable => (503, "UNAVAILABLE"),
         ErrorReason::NotReady => (503, "UNAVAILABLE"),
         ErrorReason::Overloaded => (503, "UNAVAILABLE"),
         ErrorReason::Internal => (500, "INTERNAL"),

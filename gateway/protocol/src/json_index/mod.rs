@@ -108,7 +108,7 @@ impl<'a> RawJson<'a> {
     }
 
     /// Its place in the document.
-    pub(crate) fn range(self) -> Range<usize> {
+    pub fn range(self) -> Range<usize> {
         self.start..self.start + self.text.len()
     }
 

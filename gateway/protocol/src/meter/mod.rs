@@ -60,14 +60,9 @@ pub struct Meter {
     began: bool,
     /// Bytes of a response that is no stream.
     body_bytes: u64,
-    /// The response so far, if it is exported.
-    copy: Option<Vec<u8>>,
     /// The model that has written a transcript for the requested one.
     transcriber: Option<String>,
 }
-
-/// Most bytes of a response that are kept for a trace.
-const COPY_MAX: usize = 256 * 1024;
 
 /// What `on_chunk` reads.
 #[derive(Debug)]
@@ -94,7 +89,6 @@ impl Meter {
             hidden_cr: false,
             began: false,
             body_bytes: 0,
-            copy: None,
             transcriber: None,
         }
     }
@@ -112,23 +106,6 @@ impl Meter {
     /// Reads what the headers of the response say about its price.
     pub fn on_headers(&mut self, headers: &http::HeaderMap) {
         self.tally.terms.read_response_headers(headers);
-    }
-
-    /// Keeps the beginning of the response.
-    pub fn keep_copy(&mut self) {
-        self.copy = Some(Vec::new());
-    }
-
-    /// Returns what was kept of the response.
-    pub fn copy(&self) -> Option<&[u8]> {
-        self.copy.as_deref()
-    }
-
-    fn copy_part(&mut self, part: &[u8]) {
-        if let Some(copy) = &mut self.copy {
-            let room = COPY_MAX - copy.len().min(COPY_MAX);
-            copy.extend_from_slice(&part[..part.len().min(room)]);
-        }
     }
 
     /// For a response that is one JSON document.
@@ -157,7 +134,6 @@ impl Meter {
         match batch {
             Batch::Events(events) => self.on_events(events),
             Batch::Part { bytes, last } => {
-                self.copy_part(&bytes);
                 self.pattern.forget();
                 self.large.get_or_insert_default().push(&bytes);
                 if last {
@@ -194,7 +170,6 @@ impl Meter {
     /// ended) is read like a whole one.
     pub fn on_events(&mut self, whole_events: Bytes) -> Bytes {
         let mut batch = whole_events;
-        self.copy_part(&batch);
         if self.hidden_cr && !batch.is_empty() {
             self.hidden_cr = false;
             if batch[0] == b'\n' {
@@ -296,12 +271,10 @@ impl Meter {
 
     /// Reads an event of a realtime session, which is a message of its own.
     pub fn on_message(&mut self, event: &[u8]) {
-        self.copy_part(event);
         self.tally.realtime(event);
     }
 
     fn on_json(&mut self, chunk: &[u8]) {
-        self.copy_part(chunk);
         let MeterInput::Json(json) = &mut self.source else {
             return;
         };

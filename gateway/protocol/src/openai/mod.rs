@@ -14,7 +14,6 @@ pub mod responses;
 mod schema;
 mod strict;
 pub(crate) mod svg;
-mod text;
 mod usage;
 
 use std::time::Duration;
@@ -30,7 +29,6 @@ pub(crate) use schema::adapt_schemas;
 pub use schema::remove_foreign_patterns;
 use serde_json::{Value, json};
 pub(crate) use strict::{prompt_for_other_schemas, relax_schemas};
-pub(crate) use text::{prompt, response};
 pub(crate) use usage::{embeddings, image_tool, missing_counts, openai as usage};
 
 use crate::{ErrorBody, ErrorReason, LimitLevel, LimitUnit, StreamPosition};
@@ -69,6 +67,8 @@ pub(crate) fn error(reason: ErrorReason) -> (u16, &'static str, Option<&'static 
         ErrorReason::UpstreamFailed => (502, "server_error", Some("upstream_failed")),
         ErrorReason::UpstreamRateLimited => (429, "rate_limit_exceeded", Some("upstream_rate_limited")),
         ErrorReason::UpstreamTimeout => (504, "server_error", Some("upstream_timeout")),
+        ErrorReason::GuardrailBlocked => (400, BAD, Some("guardrail_blocked")),
+        ErrorReason::GuardrailUnavailable => (503, "server_error", Some("guardrail_unavailable")),
         ErrorReason::NotReady => (503, "server_error", Some("not_ready")),
         ErrorReason::Overloaded => (503, "server_error", Some("overloaded")),
         ErrorReason::Internal => (500, "server_error", Some("internal_error")),
@@ -231,16 +231,21 @@ pub(crate) fn responses_stream_error(
             "output": [],
         },
     });
-    // The documented fields, and the nested object that OpenAI sends.
-    let error = json!({
+    let error = responses_error_event(&lost(message), number.saturating_add(1));
+    format!("event: response.failed\ndata: {data}\n\n{error}")
+}
+
+/// Has the documented fields, and the nested object that OpenAI sends.
+pub(crate) fn responses_error_event(error: &Value, number: u64) -> String {
+    let data = json!({
         "type": "error",
-        "sequence_number": number.saturating_add(1),
-        "code": LOST,
-        "message": message,
+        "sequence_number": number,
+        "code": error["code"],
+        "message": error["message"],
         "param": null,
-        "error": lost(message),
+        "error": error,
     });
-    format!("event: response.failed\ndata: {data}\n\nevent: error\ndata: {error}\n\n")
+    format!("event: error\ndata: {data}\n\n")
 }
 
 fn lost(message: &str) -> Value {

@@ -257,6 +257,36 @@ impl BatchRequests {
         Ok(self.groups.len() - 1)
     }
 
+    /// Lets `change` rewrite each request, and returns the new batch with its body.
+    pub fn changed(
+        &self,
+        body: &[u8],
+        max_depth: usize,
+        change: impl Fn(&BatchItem, &str) -> serde_json::Result<String>,
+    ) -> Result<(Self, Bytes), RequestBodyError> {
+        let mut batch = Self {
+            mark: self.mark.clone(),
+            ..Self::default()
+        };
+        let (mut out, mut copied) = (Vec::with_capacity(body.len()), 0);
+        for item in &self.items {
+            let request = change(item, &String::from_utf8_lossy(&body[item.body.clone()]));
+            out.extend_from_slice(&body[copied..item.body.start]);
+            let start = out.len();
+            out.extend(
+                request
+                    .map_err(|error| crate::request::not_json(&error))?
+                    .into_bytes(),
+            );
+            let request =
+                std::str::from_utf8(&out[start..]).map_err(|_| RequestBodyError::NotUtf8)?;
+            batch.add(&out, request, self.groups[item.group].endpoint, max_depth)?;
+            copied = item.body.end;
+        }
+        out.extend_from_slice(&body[copied..]);
+        Ok((batch, out.into()))
+    }
+
     /// Returns the body with the provider's names of the models and without a byte order mark.
     /// `names`: one for each group. Without a change they are the same `Bytes`. `bound_of` returns
     /// the output bound for a request, if it needs one.

@@ -80,6 +80,16 @@ impl Separator {
             .filter(|text| !text.trim().is_empty())
     }
 
+    /// Returns where the value of each field but `model` is.
+    pub fn values(&self, body: &[u8]) -> Result<Vec<Range<usize>>, RequestBodyError> {
+        Ok(self
+            .fields(body)?
+            .into_iter()
+            .filter(|it| it.name != "model")
+            .map(|it| it.value)
+            .collect())
+    }
+
     /// Returns the fields in their order.
     pub(super) fn fields<'a>(
         &self,

@@ -14,7 +14,7 @@ use super::RequestAccount;
 impl RequestAccount {
     /// Returns true if the response must be read to its end although the client has disconnected.
     pub(crate) fn must_complete(&self) -> bool {
-        if !self.should_complete() {
+        if !self.should_complete() && !self.is_awaited() {
             return false;
         }
         let Some(permit) = self

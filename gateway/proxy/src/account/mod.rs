@@ -7,7 +7,6 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use bytes::Bytes;
 use cluster::{Basis, EndReason, UsageDetails};
 use policy::{ActualUsage, Candidate, Model, ModelId, NanoUsd, Reservation, Tokens, Usage};
 
@@ -15,6 +14,7 @@ use crate::context::CallContext;
 use crate::guard::RequestGuard;
 
 mod abandoned;
+mod copy;
 mod disconnect;
 mod media;
 mod request_cost;
@@ -97,8 +97,7 @@ pub(crate) struct RequestAccount {
     pub served: Option<AttemptTarget>,
     /// Reads the response that is being relayed.
     pub meter: Option<Meter>,
-    /// The body of the request, if it is exported.
-    prompt: Option<Bytes>,
+    copy: Option<Box<copy::BodyCopy>>,
     attempts: u32,
     trail: AttemptTrail,
     /// The client wants to see the attempts.
@@ -118,7 +117,7 @@ pub(crate) struct RequestAccount {
     top_up_at: u64,
     pub first_byte: Option<Duration>,
     pub overhead: Duration,
-    /// The fields of the request that the provider's protocol does not have.
+    /// The fields of the request that did not reach the provider as they were sent.
     pub ignored: Option<String>,
     /// The response is translated: the client does not see the provider's.
     pub is_translated: bool,
@@ -152,7 +151,7 @@ impl RequestAccount {
             request,
             served: None,
             meter: None,
-            prompt: None,
+            copy: None,
             attempts: 0,
             trail: AttemptTrail::default(),
             shows_attempts: false,
@@ -301,6 +300,7 @@ impl RequestAccount {
         outcome.cost = cost;
         outcome.basis = Some(basis);
         outcome.objects.extend(stored);
+        self.hand_over_copy();
         self.guard.reservation = Some(reservation);
         self.guard.settle();
     }
@@ -359,6 +359,15 @@ impl RequestAccount {
         let left = matches!(end, EndReason::ClientGone | EndReason::Shutdown);
         let free = self.request.profile.endpoint.counts_tokens();
         !free && (answered || (left && self.in_attempt))
+    }
+
+    /// Adds fields to the header `x-tyr-ignored`.
+    pub(crate) fn note_ignored(&mut self, fields: &[String]) {
+        let plain = fields
+            .iter()
+            .filter(|it| it.bytes().all(|byte| matches!(byte, b' '..=b'~')));
+        let all = Vec::from_iter(self.ignored.iter().chain(plain).map(String::as_str)).join(", ");
+        self.ignored = Some(all).filter(|it| !it.is_empty());
     }
 
     /// Time since the request began.

@@ -13,6 +13,7 @@ impl RequestAccount {
         let Some(candidate) = self.request.candidates.get(self.choice) else {
             return;
         };
+        self.request.profile.select(candidate.model);
         let model = self.guard.live.policy.model(candidate.model);
         let profile = &self.request.profile;
         self.prompt_estimate = model.estimate.estimate(profile.prompt_bytes);

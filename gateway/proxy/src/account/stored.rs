@@ -87,6 +87,7 @@ impl RequestAccount {
         response.job = details.to_text();
         self.guard.services.objects.note(response.clone());
         self.guard.outcome.objects.push(response.clone());
+        self.hand_over_copy();
         self.guard.settle();
         let job = Job {
             object: Arc::new(response),

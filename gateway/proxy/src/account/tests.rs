@@ -100,6 +100,14 @@ fn world_with(conf: &str, clock: Arc<dyn Clock>) -> World {
         jobs: PendingJobs::default(),
         mcp: McpServerPool::new(None),
         tool_audit: ToolCallAudit::start(|_| Ok(())).unwrap(),
+        cache: crate::ResponseCache::new(0),
+        verdicts: Default::default(),
+        refused_parameters: Default::default(),
+        content_log: crate::content_log::ContentLog::start(
+            node.usage_log(),
+            Arc::new(Metrics::new()),
+        )
+        .unwrap(),
         overload: Overload::default(),
         exporter: None,
         trusted_proxies: TrustedProxies::default(),
@@ -133,6 +141,7 @@ impl World {
         let request = AdmittedRequest {
             profile,
             caller: CallerIdentity {
+                content: None,
                 qualified_name: None,
                 key: key.clone(),
                 sent_hash: key.hash,

@@ -29,7 +29,9 @@ impl OutgoingRequest<'_> {
             return true;
         }
         // A client with the provider's protocol has chosen these parameters for this model.
-        if written.endpoint == self.endpoint {
+        if written.endpoint == self.endpoint
+            && !destination.changes.is_some_and(|it| it.drops_refused)
+        {
             return false;
         }
         for parameter in Parameter::ALL {

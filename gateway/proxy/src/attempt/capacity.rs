@@ -4,9 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gateway_net::upstream::{EndpointSlot, Upstream};
+use pingora_core::protocols::http::ServerSession;
 use policy::LimitQueue;
 
+use super::ChoiceTarget;
 use super::target::{NextTarget, TargetSelector};
+use crate::account::RequestAccount;
+use crate::request_error::{RequestError, until_disconnect};
 use crate::services::Services;
 use crate::wait_queue::Waiter;
 
@@ -22,7 +26,31 @@ const AT_LAST_CHOICE: LimitQueue = LimitQueue {
 };
 
 /// Returns the next target with a slot of it, or `Full` if none becomes free in time.
-pub(super) async fn next_with_slot(
+pub(super) async fn next(
+    session: &mut ServerSession,
+    targets: &mut TargetSelector<'_>,
+    choice: &ChoiceTarget<'_>,
+    account: &RequestAccount,
+) -> Result<(NextTarget, Option<EndpointSlot>), RequestError> {
+    if choice
+        .upstream
+        .endpoints
+        .iter()
+        .all(|it| it.config.capacity.is_none())
+    {
+        return Ok((targets.next(choice.has_alternative), None));
+    }
+    let waiting = next_with_slot(
+        targets,
+        choice.upstream,
+        &account.guard.services,
+        &account.request.caller.key.name,
+        choice.has_alternative,
+    );
+    until_disconnect(session, Box::pin(waiting)).await
+}
+
+async fn next_with_slot(
     targets: &mut TargetSelector<'_>,
     upstream: &Upstream,
     services: &Arc<Services>,

@@ -8,6 +8,7 @@
 mod amend;
 mod availability;
 mod capacity;
+mod changed;
 mod choice_queue;
 pub(crate) mod error;
 mod final_error;
@@ -22,6 +23,7 @@ use bytes::Bytes;
 use gateway_config::live::LiveConfig;
 use gateway_net::clock;
 use gateway_net::upstream::{ResponseBody, SendError, SendProgress, Upstream};
+use gateway_protocol::conversation::Parameter;
 use gateway_protocol::{Endpoint, PriceTerms};
 use gateway_telemetry::otlp::TRACEPARENT;
 use http::header::CONTENT_LENGTH;
@@ -107,7 +109,11 @@ pub(crate) async fn send_with_failover(
             has_alternative: !queue.is_empty(),
             progress: SendProgress::default(),
         };
-        let failure = match try_choice(session, ctx, account, outgoing, target).await? {
+        let result = match live.content.changes(choice.model) {
+            None => try_choice(session, ctx, account, outgoing, target, &mut Vec::new()).await,
+            Some(_) => Box::pin(changed::try_choice(session, ctx, account, outgoing, target)).await,
+        };
+        let failure = match result? {
             Ok(response) => return Ok(response),
             Err(AttemptError::Avoided) if !is_last_resort => {
                 queue.defer(index, Priority::LastResort);
@@ -140,13 +146,14 @@ pub(crate) async fn send_with_failover(
     }
 }
 
-/// Makes all attempts at one choice.
+/// Makes all attempts at one choice. After a success, `omitted` has the parameters that were left out.
 async fn try_choice(
     session: &mut ServerSession,
     ctx: &mut RequestContext,
     account: &mut RequestAccount,
     outgoing: &OutgoingRequest<'_>,
     target: ChoiceTarget<'_>,
+    omitted: &mut Vec<Parameter>,
 ) -> Result<AttemptResult, RequestError> {
     let ChoiceTarget {
         choice,
@@ -163,7 +170,7 @@ async fn try_choice(
         return Ok(Err(AttemptError::Untranslatable(error)));
     }
     let mut written = match outgoing
-        .write_for(ctx, account, destination, Vec::new())
+        .write_for(ctx, account, destination, omitted.clone())
         .await
     {
         Ok(written) => written,
@@ -177,27 +184,7 @@ async fn try_choice(
     let mut last = AttemptError::NoCredential;
     let mut attempt = 0;
     while attempt <= upstream.config.retries.max {
-        let (next, slot) = match upstream
-            .endpoints
-            .iter()
-            .any(|it| it.config.capacity.is_some())
-        {
-            true => {
-                let key = &account.request.caller.key.name;
-                until_disconnect(
-                    session,
-                    Box::pin(capacity::next_with_slot(
-                        &mut targets,
-                        upstream,
-                        &ctx.services,
-                        key,
-                        has_alternative,
-                    )),
-                )
-                .await?
-            }
-            false => (targets.next(has_alternative), None),
-        };
+        let (next, slot) = capacity::next(session, &mut targets, &target, account).await?;
         let next = match next {
             NextTarget::Attempt(next) => next,
             NextTarget::Paused(pause) if attempt == 0 => {
@@ -238,6 +225,10 @@ async fn try_choice(
                 if let Some(active) = &mut response.active {
                     active.slot = slot;
                 }
+                if !written.ignored.is_empty() {
+                    account.note_ignored(&written.ignored);
+                }
+                *omitted = written.omitted;
                 return Ok(Ok(response));
             }
             Err(AttemptError::BadHeader) => return Ok(Err(AttemptError::BadHeader)),
@@ -320,7 +311,7 @@ async fn send_once(
 ) -> Result<AttemptResult, RequestError> {
     let upstream = choice.upstream;
     let deadline = choice.deadline;
-    let Some(request) = prepare(ctx, account, outgoing, upstream, target, written) else {
+    let Some(request) = prepare(ctx, account, outgoing, choice, target, written) else {
         return Ok(Err(AttemptError::BadHeader));
     };
     let now = clock::monotonic();
@@ -527,10 +518,11 @@ fn prepare(
     ctx: &RequestContext,
     account: &RequestAccount,
     outgoing: &OutgoingRequest<'_>,
-    upstream: &Upstream,
+    choice: &ChoiceTarget<'_>,
     target: Target,
     written: &ProviderRequest,
 ) -> Option<Request<Full<Bytes>>> {
+    let upstream = choice.upstream;
     let secret = upstream.config.credentials.get(target.credential)?;
     let sender = UpstreamHeaderOptions {
         dialect: upstream.config.dialect,
@@ -542,6 +534,10 @@ fn prepare(
         users: &ctx.live.users,
     };
     let mut headers = headers::towards_provider(outgoing.client_headers, sender).ok()?;
+    headers::add_configured(&mut headers, &upstream.config.headers).ok()?;
+    if let Some(changes) = ctx.live.content.changes(choice.choice.model) {
+        headers::add_configured(&mut headers, &changes.headers).ok()?;
+    }
     if let Some(tier) = written.vertex_tier.map(HeaderValue::from_static) {
         headers
             .entry(gateway_protocol::gemini::VERTEX_TIER)

@@ -15,7 +15,6 @@ use super::plan::{PlannedBatch, Planner, READERS};
 use super::read::{id_of, listed, result_files, shown_batch};
 use crate::admission::{Admission, Refusal};
 use crate::auth::CallerIdentity;
-use crate::body;
 use crate::context::{CallContext, RequestContext};
 use crate::error_reply::{ErrorReason, ErrorReply, invalid_body};
 use crate::guard::RequestGuard;
@@ -39,7 +38,7 @@ pub(super) async fn serve(
     caller: &CallerIdentity,
 ) -> Result<(), RequestError> {
     let client = ClientHead::of(session);
-    let body = body::read(session, ctx).await?;
+    let body = crate::guardrails::objects::read_body(session, ctx).await?;
     let planned = match request.kind {
         ObjectKind::MessageBatch => {
             let planner = Planner::new(session, ctx.call()?);

@@ -7,6 +7,7 @@ use pingora_core::protocols::http::ServerSession;
 use crate::context::RequestContext;
 use crate::encoding::Coding;
 use crate::error_reply::{ErrorReason, ErrorReply};
+use crate::held_bytes::{self, HeldBytes};
 use crate::objects::{self, ClientHead, ObjectAccount};
 use crate::request_error::RequestError;
 use crate::route::ObjectRequest;
@@ -24,6 +25,17 @@ pub(super) async fn exchange(
     body: Bytes,
 ) -> Result<Response<Bytes>, ErrorReply> {
     let response = objects::send(ctx, account, client, request, body).await?;
+    read_whole(ctx, account, response, DOCUMENT_MAX).await
+}
+
+/// Reads and decodes a response of at most `most` bytes.
+pub(crate) async fn read_whole(
+    ctx: &RequestContext,
+    account: &ObjectAccount,
+    response: Response<Body>,
+    most: usize,
+) -> Result<Response<Bytes>, ErrorReply> {
+    let mut held = HeldBytes::new(&ctx.services);
     let lost = |why: &str| {
         let provider = &account.upstream.config.name;
         let message = format!("provider '{provider}': {why}");
@@ -38,14 +50,19 @@ pub(super) async fn exchange(
             break;
         };
         let frame = frame.map_err(|_| lost("the response broke off"))?;
-        document.extend_from_slice(&frame.into_data().unwrap_or_default());
-        if document.len() > DOCUMENT_MAX {
+        let data = frame.into_data().unwrap_or_default();
+        document.extend_from_slice(&data);
+        // A short response is always read: it may be the only record of a new batch.
+        if document.len() > DOCUMENT_MAX && !held.add(data.len()) {
+            return Err(held_bytes::refusal());
+        }
+        if document.len() > most {
             return Err(lost("the response is too long"));
         }
     }
     let coding = parts.headers.remove(header::CONTENT_ENCODING);
     let coding = Coding::parse(coding.as_ref().map(HeaderValue::as_bytes));
-    let decoded = coding.map(|coding| coding.decode(&document.freeze(), DOCUMENT_MAX as u64));
+    let decoded = coding.map(|coding| coding.decode(&document.freeze(), most as u64));
     match decoded {
         Some(Ok(document)) => Ok(Response::from_parts(parts, document)),
         _ => Err(lost("the response cannot be decoded")),

@@ -16,6 +16,7 @@ mod read;
 mod upload;
 
 use cluster::EndReason;
+pub(crate) use exchange::read_whole;
 pub(crate) use files::described_file;
 use gateway_protocol::ClientProtocol;
 use pingora_core::protocols::http::ServerSession;

@@ -1,6 +1,9 @@
 //! Chooses the account for a batch and estimates what it will cost.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
+use gateway_content::parameters::Stage;
 use gateway_protocol::request::batch::{BatchGroup, BatchItem, BatchRequests};
 use http::HeaderMap;
 use pingora_core::protocols::http::ServerSession;
@@ -73,7 +76,35 @@ impl Planner {
             let message = "no provider serves all models of this batch; send a batch for each";
             ErrorReply::new(ErrorReason::UnsupportedEndpoint, message).param(Some("model"))
         })?;
-        let policy = &self.call.live.policy;
+        let live = &self.call.live;
+        let changed;
+        let (requests, body, models) =
+            if models.iter().any(|id| live.content.changes(*id).is_some()) {
+                let change = |item: &BatchItem, text: &str| {
+                    let (to, endpoint) = (
+                        live.destination(models[item.group]),
+                        requests.groups[item.group].endpoint(),
+                    );
+                    Ok(crate::parameters::change_body(to, Stage::All, endpoint, text)?.body)
+                };
+                changed = requests
+                    .changed(body, live.bounds.max_json_depth, change)
+                    .map_err(invalid_body)?;
+                let of_groups = changed
+                    .0
+                    .items
+                    .iter()
+                    .zip(&requests.items)
+                    .map(|(new, old)| (new.group, models[old.group]));
+                (
+                    &changed.0,
+                    &changed.1,
+                    BTreeMap::from_iter(of_groups).into_values().collect(),
+                )
+            } else {
+                (requests, body, models)
+            };
+        let policy = &live.policy;
         let names = models.iter().map(|id| &*policy.model(*id).upstream_name);
         let names: Vec<&str> = names.collect();
         let estimate = self.estimate(requests, &models);

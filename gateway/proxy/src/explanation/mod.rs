@@ -1,12 +1,14 @@
 //! What `POST /api/explain` asks and answers: where a request would go, and which limits apply.
 
+pub(crate) mod content;
 mod response;
 
 use std::collections::BTreeMap;
 
 pub use response::{
-    ExplainResponse, ExplainedChoice, ExplainedDemand, ExplainedKey, ExplainedLimit,
-    ExplainedRefusal, ExplainedRetries, ExplainedRetryRule, ExplainedRule, ExplainedSkip,
+    ExplainResponse, ExplainedChoice, ExplainedDemand, ExplainedGuardrail, ExplainedKey,
+    ExplainedLimit, ExplainedRefusal, ExplainedRetries, ExplainedRetryRule, ExplainedRule,
+    ExplainedSkip,
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

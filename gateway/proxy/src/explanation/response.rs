@@ -21,6 +21,14 @@ pub struct ExplainResponse {
     pub endpoint: String,
     /// The requested model.
     pub model: String,
+    /// The guardrails, in the order in which they run.
+    #[serde(default)]
+    pub guardrails: Vec<ExplainedGuardrail>,
+    /// For how many seconds responses are cached; null without a cache.
+    pub cache_ttl_seconds: Option<u64>,
+    /// True if prompts and responses are stored.
+    #[serde(default)]
+    pub log_content: bool,
     /// The routing rules that were evaluated, in order.
     pub rules: Vec<ExplainedRule>,
     /// The rule that chose the destination; null if none did.
@@ -61,6 +69,16 @@ pub struct ExplainedKey {
     pub team: Option<String>,
     /// The customer that it or its team belongs to.
     pub customer: Option<String>,
+    /// Its access profile.
+    pub access_profile: Option<String>,
+}
+
+/// A guardrail that applies.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct ExplainedGuardrail {
+    pub name: String,
+    /// What it does, such as `masks findings in requests`.
+    pub says: String,
 }
 
 /// A routing rule that was evaluated.
@@ -93,6 +111,9 @@ pub struct ExplainedChoice {
     /// has no region; `elsewhere`.
     #[serde(default)]
     pub nearness: String,
+    /// How its `parameters` and `headers` change the request.
+    #[serde(default)]
+    pub changes: Vec<String>,
     /// What the request would reserve there.
     pub demand: ExplainedDemand,
     /// Limits that apply only to this destination.

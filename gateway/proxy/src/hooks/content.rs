@@ -23,7 +23,7 @@ pub(super) async fn read_body(
 }
 
 /// Validates the body, and finds the model, the size of the prompt and the output bound. Hooks that
-/// change the body must run earlier, because the result has offsets into it.
+/// change the body must run earlier or call this again, because the result has offsets into it.
 pub(super) async fn parse(session: &mut ServerSession, request: &mut ProxyRequest) -> HookResult {
     let head = session.req_header();
     let live = &request.ctx.live;

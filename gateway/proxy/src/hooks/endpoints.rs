@@ -18,6 +18,7 @@ pub(super) async fn serve(session: &mut ServerSession, request: &mut ProxyReques
     let now = ctx.services.clock.now();
     match &request.target {
         RequestTarget::Object(object) => {
+            ctx.guardrails = crate::guardrails::Guardrails::choose(&ctx.call()?, "")?;
             let guard = request
                 .guard
                 .insert(Box::new(RequestGuard::for_request(ctx)));

@@ -9,11 +9,13 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use gateway_content::parameters::Stage;
 use gateway_protocol::request::{RESPONSES_LEAST, RequestFacts};
 use gateway_protocol::{Endpoint, request};
 use pingora_core::protocols::http::ServerSession;
 use policy::{
-    AdmissionDecision, Admitted, Candidate, Choice, Dialect, LeaseDenials, OnTight, RouteDecision,
+    AdmissionDecision, Admitted, Candidate, Choice, Dialect, LeaseDenials, ModelId, OnTight,
+    Reservation, RouteDecision,
 };
 
 use super::routing;
@@ -25,9 +27,9 @@ use crate::error_reply::ErrorReply;
 use crate::hooks::{Flow, HookResult};
 use crate::named_models::NamedModels;
 use crate::request::{ModelRequest, ProxyRequest};
-use crate::request_error::until_disconnect;
+use crate::request_error::{RequestError, until_disconnect};
 use crate::translate::{UpstreamPlan, provider_endpoint};
-use crate::{clamp, demand, limit_headers, message_thread, named_models};
+use crate::{clamp, demand, limit_headers, message_thread, named_models, parameters};
 
 /// Admits the request and opens its account.
 pub(super) async fn reserve(session: &mut ServerSession, request: &mut ProxyRequest) -> HookResult {
@@ -78,6 +80,62 @@ pub(super) async fn reserve(session: &mut ServerSession, request: &mut ProxyRequ
     Ok(Flow::Continue)
 }
 
+/// Admits the request without opening its account.
+pub(super) async fn try_reserve(
+    session: &mut ServerSession,
+    request: &ProxyRequest,
+) -> Result<Reservation, RequestError> {
+    let route = request
+        .model
+        .route
+        .clone()
+        .ok_or_else(ErrorReply::internal)?;
+    let admitting = admit(request.ctx.call()?, &request.model, route);
+    Ok(until_disconnect(session, pin!(admitting))
+        .await??
+        .1
+        .reservation)
+}
+
+fn profile_of(call: &CallContext, request: &ModelRequest, facts: &RequestFacts) -> RequestProfile {
+    RequestProfile {
+        vertex_terms: facts.terms.at_vertex(&request.headers).map(Box::new),
+        ..RequestProfile::from_body(call.endpoint, facts)
+    }
+}
+
+/// Returns the profile of the request with the `parameters` of each choice.
+async fn changed_profiles(
+    call: &CallContext,
+    request: &ModelRequest,
+    choices: &[Choice],
+) -> Result<Vec<(ModelId, RequestProfile)>, ErrorReply> {
+    let (facts, mut profiles) = (request.facts()?, Vec::new());
+    for choice in choices {
+        let changed = parameters::change_request(
+            &call.live,
+            choice.model,
+            Stage::All,
+            call.endpoint,
+            &request.body,
+            facts,
+        )
+        .await;
+        let changed = changed.map_err(|error| ErrorReply::invalid(error.to_string()))?;
+        let (body, facts) = changed
+            .as_ref()
+            .map_or((&request.body, facts), |it| (&it.body, &it.facts));
+        let mut profile = profile_of(call, request, facts);
+        if provider_endpoint(call.endpoint, body, call.live.destination(choice.model))
+            == Endpoint::Responses
+        {
+            profile.max_output_tokens = profile.max_output_tokens.map(|it| it.max(RESPONSES_LEAST));
+        }
+        profiles.push((choice.model, profile));
+    }
+    Ok(profiles)
+}
+
 async fn admit(
     call: CallContext,
     request: &ModelRequest,
@@ -118,10 +176,14 @@ impl<'a> Estimate<'a> {
         route: RouteDecision,
     ) -> Result<Self, ErrorReply> {
         let facts = request.facts()?;
-        let profile = RequestProfile {
-            vertex_terms: facts.terms.at_vertex(&request.headers).map(Box::new),
-            ..RequestProfile::from_body(call.endpoint, facts)
-        };
+        let mut profile = profile_of(&call, request, facts);
+        if route
+            .choices
+            .iter()
+            .any(|it| call.live.content.changes(it.model).is_some())
+        {
+            profile.by_model = Box::pin(changed_profiles(&call, request, &route.choices)).await?;
+        }
         if facts.stored.continues_thread {
             let now = call.services.clock.now();
             message_thread::check_room(
@@ -147,14 +209,13 @@ impl<'a> Estimate<'a> {
     }
 
     fn estimate_demand(&self) -> Vec<Candidate> {
-        if self.profile.vertex_terms.is_none() {
+        if self.profile.vertex_terms.is_none() && self.profile.by_model.is_empty() {
             return self.estimate(&self.profile, &self.route.choices);
         }
         let on_its_terms = |choice: &Choice| {
-            let profile = RequestProfile {
-                terms: self.profile.terms_at(&self.call.live, choice.model).clone(),
-                ..self.profile.clone()
-            };
+            let mut profile = self.profile.clone();
+            profile.select(choice.model);
+            profile.terms = profile.terms_at(&self.call.live, choice.model).clone();
             self.estimate(&profile, std::slice::from_ref(choice))
         };
         self.route.choices.iter().flat_map(on_its_terms).collect()

@@ -11,9 +11,11 @@ use pingora_core::protocols::http::ServerSession;
 use crate::request::ProxyRequest;
 use crate::request_error::{Flow, RequestError};
 use crate::route::RequestTarget;
+mod cache;
 mod content;
 mod end_user;
 mod endpoints;
+mod guardrails;
 pub(crate) mod head;
 mod limits;
 mod prompt;
@@ -45,6 +47,8 @@ const HOOKS: &[Hook] = &[
     hook!(ModelBody, content::parse),
     hook!(ModelBody, routing::find_stored_objects),
     hook!(Model, routing::apply_rules),
+    hook!(Content, guardrails::check_request),
+    hook!(Content, cache::look_up),
     hook!(Model, limits::reserve),
 ];
 
@@ -65,6 +69,8 @@ enum AppliesTo {
     ModelBody,
     /// The handshake of a realtime session.
     Realtime,
+    /// A request to a model whose key has guardrails, a cache or a content log.
+    Content,
 }
 
 /// Runs the hooks. `Flow::Continue` means that the request is admitted and goes to a provider.
@@ -78,6 +84,14 @@ pub(crate) async fn run(session: &mut ServerSession, request: &mut ProxyRequest)
             AppliesTo::Model => has_model,
             AppliesTo::ModelBody => has_model && !is_realtime,
             AppliesTo::Realtime => is_realtime,
+            AppliesTo::Content => {
+                has_model
+                    && request
+                        .ctx
+                        .caller
+                        .as_ref()
+                        .is_some_and(|it| it.content.is_some())
+            }
         };
         if applies && (hook.run)(session, request).await? == Flow::Responded {
             return Ok(Flow::Responded);

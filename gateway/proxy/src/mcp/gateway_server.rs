@@ -215,10 +215,12 @@ impl GatewayServer {
         };
         let authorize = |call: &CallContext| authorize_tool(call, &server, &tool, &params);
         let mut call = ServerCall::admit(&self.call, &server, &tool, authorize).await?;
+        params = call.check_params(params).await?;
         call.keep_arguments(&params.arguments);
         params.name = tool.into();
         let pool = &self.call.services.mcp;
         let result = pool.call_tool(&self.caller(&server), &server, params).await;
+        let result = call.check_result(result).await?;
         call.finish_tool(result)
     }
 
@@ -227,10 +229,12 @@ impl GatewayServer {
         mut params: GetPromptRequestParams,
     ) -> Result<GetPromptResponse, ErrorData> {
         let (server, prompt) = self.find_prompt(&params.name).await?;
-        let call = self.admit(&server, "prompts/get").await?;
+        let mut call = self.admit(&server, "prompts/get").await?;
+        params = call.check_params(params).await?;
         params.name = prompt;
         let pool = &self.call.services.mcp;
         let result = pool.prompt(&self.caller(&server), &server, params).await;
+        let result = call.check_result(result).await?;
         call.finish(result)
     }
 
@@ -248,14 +252,16 @@ impl GatewayServer {
 
     async fn read(
         &self,
-        params: ReadResourceRequestParams,
+        mut params: ReadResourceRequestParams,
     ) -> Result<ReadResourceResponse, ErrorData> {
         let server = self.server_of(&params.uri).await?;
-        let call = self.admit(&server, "resources/read").await?;
+        let mut call = self.admit(&server, "resources/read").await?;
+        params = call.check_params(params).await?;
         let pool = &self.call.services.mcp;
         let result = pool
             .read_resource(&self.caller(&server), &server, params)
             .await;
+        let result = call.check_result(result).await?;
         call.finish(result)
     }
 
@@ -272,9 +278,11 @@ impl GatewayServer {
             }
             _ => return Err(ErrorData::invalid_params("unknown kind of reference", None)),
         };
-        let call = self.admit(&server, "completion/complete").await?;
+        let mut call = self.admit(&server, "completion/complete").await?;
+        params = call.check_params(params).await?;
         let pool = &self.call.services.mcp;
         let result = pool.complete(&self.caller(&server), &server, params).await;
+        let result = call.check_result(result).await?;
         call.finish(result)
     }
 

@@ -8,19 +8,23 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cluster::{Basis, EndReason};
+use gateway_content::checker::Direction;
 use gateway_mcp::{McpError, ToolRedaction};
-use gateway_telemetry::otlp::{self, Content};
+use gateway_telemetry::otlp;
 use gateway_telemetry::tool_audit::{AuditedCall, CallDetails};
 use policy::NanoUsd;
 use rmcp::ErrorData;
 use rmcp::model::{CallToolResponse, CallToolResult};
 use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 use super::call_error;
+use super::checked_result::CheckedResult;
 use crate::admission::{Admission, Reserved};
 use crate::context::CallContext;
 use crate::error_reply::{ErrorReason, ErrorReply, truncated_name};
 use crate::guard::RequestGuard;
+use crate::guardrails::Guardrails;
 
 /// The largest arguments and the largest result that are exported.
 const CONTENT_MAX: usize = 256 * 1024;
@@ -93,6 +97,8 @@ impl ServerCall {
         let mut call = arrived.clone();
         call.reauthenticate()
             .map_err(|reply| refuse(arrived, &full_name, &reply))?;
+        let guardrails = Guardrails::choose(&call, &full_name)
+            .map_err(|reply| refuse(&call, &full_name, &reply))?;
         let mut admission = Admission::new(&arrived.services);
         let (price, admitted) = loop {
             let price = authorize(&call)?;
@@ -104,6 +110,7 @@ impl ServerCall {
         };
         let owner = call.caller.owner().clone();
         let mut guard = open_guard(call, full_name);
+        guard.outcome.guardrails = guardrails;
         guard.admit(admitted.reservation);
         Ok(ServerCall {
             began: guard.started.elapsed(),
@@ -116,9 +123,57 @@ impl ServerCall {
         })
     }
 
-    /// Keeps the arguments for the trace, if these are exported.
+    /// Returns the parameters of the call as its guardrails let them pass.
+    pub(super) async fn check_params<T: Serialize + DeserializeOwned>(
+        &mut self,
+        params: T,
+    ) -> Result<T, ErrorData> {
+        self.check(Direction::Request, params).await
+    }
+
+    /// The same for what the server has returned, including its errors.
+    pub(super) async fn check_result<T: CheckedResult>(
+        &mut self,
+        result: Result<T, McpError>,
+    ) -> Result<Result<T, McpError>, ErrorData> {
+        Ok(match result {
+            result if self.guard.outcome.guardrails.is_none() => result,
+            Ok(value) => Ok(value.checked(self).await?),
+            Err(McpError::Refused(error)) => Err(McpError::Refused(
+                self.check(Direction::Response, error).await?,
+            )),
+            failure => failure,
+        })
+    }
+
+    pub(super) async fn check<T: Serialize + DeserializeOwned>(
+        &mut self,
+        direction: Direction,
+        value: T,
+    ) -> Result<T, ErrorData> {
+        let Some(guardrails) = &self.guard.outcome.guardrails else {
+            return Ok(value);
+        };
+        let checked = Box::pin(guardrails.check_value(direction, value)).await;
+        checked.map_err(|reply| {
+            let is_sent = direction == Direction::Response;
+            self.guard.refuse(reply.reason, None);
+            self.settle(
+                CallEnd {
+                    end: EndReason::Refused,
+                    reason: Some(reply.reason.label()),
+                    is_sent,
+                    is_charged: is_sent,
+                },
+                None,
+            );
+            call_error::of_reply(&reply)
+        })
+    }
+
+    /// Keeps the arguments for the trace and the content log.
     pub(super) fn keep_arguments(&mut self, arguments: &impl Serialize) {
-        if self.guard.exports_content() {
+        if self.guard.exports_content() || self.guard.logs_content() {
             self.arguments = self.exported(arguments);
         }
     }
@@ -186,7 +241,7 @@ impl ServerCall {
         outcome.provider = Some(self.server.clone());
         outcome.reason = ended.reason;
         outcome.attempts = u32::from(ended.is_sent);
-        outcome.charge.requests = u64::from(ended.is_sent);
+        outcome.charge.requests = u64::from(ended.is_sent || ended.end == EndReason::Refused);
         if ended.is_charged && self.price != NanoUsd::ZERO {
             outcome.charge.cost = self.price;
             outcome.cost = self.price;
@@ -201,11 +256,9 @@ impl ServerCall {
             duration: None,
             outcome: ended.reason.unwrap_or("answered"),
         });
-        outcome.trace.content = self.arguments.take().map(|request| Content {
-            request,
-            response: result.unwrap_or_default().to_vec(),
-            tool_redaction: guard.live.tool_redaction.clone(),
-        });
+        if let Some(arguments) = self.arguments.take() {
+            guard.keep_content(arguments, result.unwrap_or_default());
+        }
         guard.finish();
         guard.services.tool_audit.add(AuditedCall {
             virtual_key: self.owner.clone(),

@@ -174,7 +174,8 @@ impl ObjectAccount {
             request_id,
             users,
         };
-        let headers = headers::towards_provider(client, sender);
+        let headers = headers::towards_provider(client, sender)
+            .and_then(|mut all| headers::add_configured(&mut all, &config.headers).map(|()| all));
         let headers = headers.map_err(|_| AttemptError::BadHeader.reply(&config.name))?;
         let mut request = Request::new(Full::new(body));
         *request.method_mut() = method;

@@ -36,12 +36,12 @@ use crate::auth::{CallerIdentity, upstream_query};
 use crate::context::RequestContext;
 use crate::error_reply::{ErrorReason, ErrorReply, invalid_body};
 use crate::guard::RequestGuard;
+use crate::jobs;
 use crate::object_directory::{FoundObject, LookupError};
 use crate::provider_error::ProviderError;
 use crate::request_error::{RequestError, until_disconnect};
 use crate::route::{ObjectEffect, ObjectKind, ObjectRequest};
 use crate::upstream_response::Body;
-use crate::{body, jobs};
 
 /// Retry delay while the store does not answer.
 const STORE_RETRY: Duration = Duration::from_secs(1);
@@ -72,7 +72,7 @@ pub(crate) async fn serve(
     request: &ObjectRequest,
     caller: &CallerIdentity,
 ) -> Result<(), RequestError> {
-    let body = body::read(session, ctx).await?;
+    let body = crate::guardrails::objects::read_body(session, ctx).await?;
     let object = match &request.id {
         Some(id) => Some(find(ctx, caller.owner(), request.kind, id).await?),
         None => None,
@@ -102,6 +102,10 @@ pub(crate) async fn serve(
         };
         store(guard, vec![gone]);
     }
+    let checking = Box::pin(crate::guardrails::objects::check_response(
+        ctx, &account, response,
+    ));
+    let response = until_disconnect(session, checking).await??;
     let is_new = request.effect == ObjectEffect::Create;
     let is_response = request.kind == ObjectKind::Response && pending.is_some();
     let meter = (is_new || is_response).then(|| relay::meter(&response));

@@ -9,6 +9,7 @@
 //! discarded. If the provider fails during a stream, the stream ends with an
 //! error event or a closed connection, never as if it were complete.
 
+mod guarded;
 mod translated;
 mod wait;
 mod write;
@@ -34,6 +35,7 @@ use translated::EventTranslator;
 pub(crate) use wait::cut_off;
 use wait::{EARLY_END, Progress, RelayEvent, UpstreamLost};
 
+use self::guarded::StreamFilter;
 use crate::account::RequestAccount;
 use crate::context::RequestContext;
 use crate::encoding::{Coding, ResponseDecoder};
@@ -66,6 +68,8 @@ struct ResponseRelay<'a> {
     ahead: VecDeque<RelayEvent>,
     /// Translates the events if the client has another protocol.
     translator: Option<EventTranslator>,
+    /// The guardrails of a stream.
+    filter: StreamFilter,
     request_id: &'a str,
     progress: Progress,
     /// Why the connection to the provider failed. Only the log shows it.
@@ -112,6 +116,7 @@ pub(crate) async fn relay(
         body,
         ahead: VecDeque::new(),
         translator: None,
+        filter: StreamFilter::None,
         request_id: &ctx.origin.request_id,
         progress: Progress::new(from.head_at),
         cause: None,
@@ -136,6 +141,10 @@ pub(crate) async fn relay(
             .translate(translation, &mut parts, events, coding)
             .await?;
         events = relay.account.request.stream;
+        ours_since = clock::monotonic();
+    }
+    if let Some(guardrails) = &ctx.guardrails {
+        document = Box::pin(relay.guard(guardrails, &mut parts, events, document)).await?;
         ours_since = clock::monotonic();
     }
     let metered = relay.meter_ahead(coding, events);
@@ -258,7 +267,6 @@ impl ResponseRelay<'_> {
                 false => Meter::for_json(endpoint),
             });
             meter.on_headers(&parts.headers);
-            account.keep_response();
         }
     }
 
@@ -285,6 +293,9 @@ impl ResponseRelay<'_> {
                     while let Some(batch) = splitter.next_batch() {
                         self.forward(batch).await?;
                         self.account.top_up();
+                    }
+                    if self.filter.has_blocked() && !self.account.must_complete() {
+                        return self.finish(EndReason::Refused).await;
                     }
                     self.expect_translated_end();
                 }
@@ -396,7 +407,19 @@ impl ResponseRelay<'_> {
             true => self.whole_end(),
             false => EndReason::ClientGone,
         };
-        self.account.settle(end);
+        if end == EndReason::Success && self.has_ended() && !self.filter.has_blocked() {
+            self.account.complete_copy();
+        }
+        self.settle(end);
+    }
+
+    /// Returns true if the last event of a stream has been read and translated.
+    fn has_ended(&self) -> bool {
+        self.account.meter.as_ref().is_some_and(Meter::saw_terminal)
+            && self
+                .translator
+                .as_ref()
+                .is_none_or(EventTranslator::has_ended)
     }
 
     async fn read_usage(&mut self, splitter: &mut EventSplitter) {
@@ -434,10 +457,15 @@ impl ResponseRelay<'_> {
     }
 
     fn meter_chunk(&mut self, tap: &mut Option<ResponseDecoder>, chunk: &[u8]) {
-        match (&mut self.account.meter, tap) {
-            (Some(meter), Some(tap)) => tap.push(chunk, |piece| meter.on_chunk(piece)),
-            (Some(meter), None) => meter.on_chunk(chunk),
-            (None, _) => {}
+        let mut take = |piece: &[u8]| {
+            if let Some(meter) = &mut self.account.meter {
+                meter.on_chunk(piece);
+            }
+            self.account.copy_response(piece);
+        };
+        match tap {
+            Some(tap) => tap.push(chunk, take),
+            None => take(chunk),
         }
     }
 
@@ -465,7 +493,7 @@ impl ResponseRelay<'_> {
                     }
                     self.account.note_response();
                     self.first_byte();
-                    self.write(chunk).await?;
+                    self.send(chunk).await?;
                 }
                 RelayEvent::Quiet => {}
                 RelayEvent::UpstreamLost(lost) => return Err(self.cut(lost)),
@@ -475,6 +503,9 @@ impl ResponseRelay<'_> {
                     // complete one; only its content shows the difference.
                     if judged && is_intact(&tap) && !self.is_whole() {
                         return Err(self.cut(EARLY_END));
+                    }
+                    if !judged || !is_intact(&tap) {
+                        self.account.cut_copy();
                     }
                     return self.finish_whole().await;
                 }

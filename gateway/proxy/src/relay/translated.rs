@@ -119,7 +119,8 @@ impl ResponseRelay<'_> {
     ) -> Result<Option<Bytes>, RequestError> {
         let stream = self.account.request.stream;
         self.account.is_translated = true;
-        self.account.ignored = translation.notes.header();
+        self.account
+            .note_ignored(translation.notes.header().as_slice());
         if events && stream && coding == Some(Coding::Identity) {
             self.translator = Some(EventTranslator::new(translation));
             describe(&mut parts.headers, None);
@@ -143,21 +144,18 @@ impl ResponseRelay<'_> {
         }
     }
 
-    /// Sends a translated response.
+    /// Sends a response that was translated or checked as a whole.
     pub(super) async fn send_whole(mut self, document: Bytes) -> Result<(), RequestError> {
         self.first_byte();
         self.write(document).await?;
         self.finish_whole().await
     }
 
-    /// Reads a whole response and translates it. Nothing was sent yet, so that a failure leads to
-    /// an ordinary error reply.
-    async fn translated_document(
+    /// Reads, decodes and meters a whole response.
+    pub(super) async fn read_whole(
         &mut self,
-        translation: &ResponseTranslation,
-        events: bool,
         coding: Option<Coding>,
-    ) -> Result<Bytes, RequestError> {
+    ) -> Result<Vec<u8>, RequestError> {
         let Some(coding) = coding else {
             return Err(self.refuse(INVALID));
         };
@@ -183,8 +181,20 @@ impl ResponseRelay<'_> {
                 meter.on_chunk(&document[before..]);
             }
         }
-        let received_at = clock::monotonic();
         self.end_meter();
+        Ok(document)
+    }
+
+    /// Reads a whole response and translates it. Nothing was sent yet, so that a failure leads to
+    /// an ordinary error reply.
+    async fn translated_document(
+        &mut self,
+        translation: &ResponseTranslation,
+        events: bool,
+        coding: Option<Coding>,
+    ) -> Result<Bytes, RequestError> {
+        let document = self.read_whole(coding).await?;
+        let received_at = clock::monotonic();
         let text = match self.account.request.stream {
             stream if events => {
                 let mut events: Vec<_> = Events::new(&document, true).collect();

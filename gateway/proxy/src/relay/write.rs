@@ -9,6 +9,7 @@ use gateway_net::clock;
 use gateway_protocol::Endpoint;
 use pingora::http::ResponseHeader;
 
+use super::guarded::StreamFilter;
 use super::{KEEP_ALIVE, ResponseRelay};
 use crate::request_error::RequestError;
 use crate::response;
@@ -45,10 +46,19 @@ impl ResponseRelay<'_> {
             true => KEEP_ALIVE_AFTER_CR,
             false => KEEP_ALIVE,
         };
-        self.write(comment).await
+        self.send(comment).await
     }
 
-    pub(super) async fn write(&mut self, bytes: Bytes) -> Result<(), RequestError> {
+    /// Sends what the guardrails let pass, and keeps a copy if one is needed.
+    pub(super) async fn write(&mut self, mut bytes: Bytes) -> Result<(), RequestError> {
+        if !matches!(self.filter, StreamFilter::None) {
+            bytes = Box::pin(self.filtered(bytes, self.has_ended())).await;
+        }
+        self.account.copy_response(&bytes);
+        self.send(bytes).await
+    }
+
+    pub(super) async fn send(&mut self, bytes: Bytes) -> Result<(), RequestError> {
         let Some(last) = bytes.last().filter(|_| !self.account.is_client_gone) else {
             return Ok(());
         };
@@ -76,9 +86,15 @@ impl ResponseRelay<'_> {
     }
 
     pub(super) async fn finish(&mut self, end: EndReason) -> Result<(), RequestError> {
+        if !matches!(self.filter, StreamFilter::None) {
+            Box::pin(self.flush()).await?;
+        }
+        if end == EndReason::Success && !self.filter.has_blocked() {
+            self.account.complete_copy();
+        }
         if self.account.is_client_gone {
             let is_success = end == EndReason::Success;
-            self.account.settle(if is_success {
+            self.settle(if is_success {
                 EndReason::ClientGone
             } else {
                 end
@@ -88,7 +104,7 @@ impl ResponseRelay<'_> {
         self.account.guard.end = end;
         // Once the last event is relayed the request has succeeded, even if the
         // client disconnects before the end of the framing.
-        self.account.settle(end);
+        self.settle(end);
         response::write_body(self.session, Bytes::new(), true).await
     }
 }

@@ -28,7 +28,11 @@ fn write(text: &mut String, explanation: &ExplainResponse) -> std::fmt::Result {
     if let Some(says) = &key.says {
         write!(text, " ({says})")?;
     }
-    for (word, name) in [("team", &key.team), ("customer", &key.customer)] {
+    for (word, name) in [
+        ("team", &key.team),
+        ("customer", &key.customer),
+        ("access profile", &key.access_profile),
+    ] {
         if let Some(name) = name {
             write!(text, ", {word} '{name}'")?;
         }
@@ -36,6 +40,19 @@ fn write(text: &mut String, explanation: &ExplainResponse) -> std::fmt::Result {
     writeln!(text)?;
     if let Some(user) = &explanation.user {
         writeln!(text, "user     '{user}'")?;
+    }
+    for guardrail in &explanation.guardrails {
+        writeln!(
+            text,
+            "content  guardrail '{}' {}",
+            guardrail.name, guardrail.says
+        )?;
+    }
+    if let Some(seconds) = explanation.cache_ttl_seconds {
+        writeln!(text, "content  responses are cached for {seconds} s")?;
+    }
+    if explanation.log_content {
+        writeln!(text, "content  prompts and responses are stored")?;
     }
     rules(text, explanation)?;
     if let Some(region) = &explanation.region {
@@ -112,6 +129,9 @@ fn write_choice(text: &mut String, choice: &ExplainedChoice) -> std::fmt::Result
     )?;
     if let Some(profile) = &choice.profile {
         writeln!(text, "  profile {profile}")?;
+    }
+    for change in &choice.changes {
+        writeln!(text, "  {change}")?;
     }
     write_limits(text, &choice.limits)
 }

@@ -84,6 +84,7 @@ fn of_many_keys_those_that_spend_are_seen() {
         tags: BTreeMap::new(),
         active: true,
         not_before: None,
+        options: None,
         expires_at: None,
     };
     let keys = ["a", "b", "c", "d"].map(key);

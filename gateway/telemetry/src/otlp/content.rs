@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use gateway_protocol::surrogates::to_unicode;
-use gateway_protocol::{Endpoint, prompt_text, response_text};
+use gateway_content::transcript::{self, Message};
+use gateway_protocol::Endpoint;
 use opentelemetry::KeyValue;
 use regex::Regex;
 use serde_json::{Value, json};
@@ -17,6 +17,9 @@ const ALWAYS: [&str; 2] = [r"[\w.+-]+@[\w-]+\.[\w.-]+", r"\b\d(?:[ -]?\d){12,18}
 
 /// Maximum length of one text, in bytes.
 const TEXT_MAX: usize = 16 * 1024;
+
+/// Older messages beyond this size are left out, because collectors limit the size of a span.
+const MESSAGES_MAX: usize = 256 * 1024;
 
 /// What is removed from prompts and responses.
 #[derive(Clone, Debug, Default)]
@@ -37,6 +40,18 @@ impl Redaction {
         // Not before, or half of a secret could remain at the end.
         text.truncate(text.floor_char_boundary(TEXT_MAX));
         text
+    }
+
+    fn apply_within(&self, value: &mut Value) {
+        match value {
+            Value::String(text) => *text = self.apply(text),
+            Value::Null => {}
+            // As one text, so that names and numbers are covered.
+            other => {
+                let text = self.apply(&other.to_string());
+                *other = serde_json::from_str(&text).unwrap_or(Value::String(text));
+            }
+        }
     }
 
     fn replace(&self, text: &str) -> String {
@@ -75,19 +90,34 @@ impl PartialEq for Redaction {
 }
 
 /// The bodies of a request and of its response.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Content {
-    /// As the client sent it.
+    /// After guardrails have masked it.
     pub request: Bytes,
-    /// The beginning of the response, decoded.
-    pub response: Vec<u8>,
+    /// The beginning of what the client has received, decoded.
+    pub response: Bytes,
     /// Applies to messages too, because these repeat the results of tools.
     pub tool_redaction: Arc<ToolRedaction>,
 }
 
 impl Content {
-    pub(super) fn size(&self) -> usize {
+    pub fn size(&self) -> usize {
         self.request.len() + self.response.len()
+    }
+
+    /// The messages of the request and of the response.
+    pub fn messages(&self, endpoint: Endpoint) -> [Vec<Message>; 2] {
+        let mut both = [
+            transcript::input(endpoint, &self.request),
+            transcript::output(endpoint, &self.response),
+        ];
+        if !self.tool_redaction.is_empty() {
+            both.iter_mut()
+                .flatten()
+                .flat_map(values)
+                .for_each(|it| self.tool_redaction.apply(it));
+        }
+        both
     }
 
     /// The texts as attributes of the conventions.
@@ -100,33 +130,34 @@ impl Content {
         if endpoint == Endpoint::Mcp {
             return self.tool_attributes(redaction);
         }
-        let part = |text: &str| {
-            let text = redaction.apply(&self.tool_redaction.redacted(text));
-            json!([{"type": "text", "content": text}])
+        let attribute = |name, messages: Vec<Message>, finish_reason: Option<&str>| {
+            let (mut kept, mut size) = (Vec::new(), 0);
+            for mut message in messages.into_iter().rev() {
+                values(&mut message).for_each(|value| redaction.apply_within(value));
+                let mut message = json!(message);
+                if let Some(reason) = finish_reason {
+                    message["finish_reason"] = reason.into();
+                }
+                let message = message.to_string();
+                size += message.len();
+                if size > MESSAGES_MAX {
+                    break;
+                }
+                kept.push(message);
+            }
+            kept.reverse();
+            (!kept.is_empty()).then(|| KeyValue::new(name, format!("[{}]", kept.join(","))))
         };
-        let request: Value = serde_json::from_slice(&to_unicode(&self.request)).unwrap_or_default();
-        let input: Vec<Value> = prompt_text(endpoint, &request)
-            .iter()
-            .map(|(role, text)| json!({"role": role, "parts": part(text)}))
-            .collect();
-        let mut output = String::new();
-        for event in events(&to_unicode(&self.response)) {
-            output.push_str(&response_text(endpoint, &event));
-        }
-        let mut attributes = Vec::new();
-        if !input.is_empty() {
-            let input = Value::from(input).to_string();
-            attributes.push(KeyValue::new("gen_ai.input.messages", input));
-        }
-        if !output.is_empty() {
-            let output = json!([{
-                "role": "assistant",
-                "parts": part(&output),
-                "finish_reason": finish_reason.unwrap_or("error"),
-            }]);
-            attributes.push(KeyValue::new("gen_ai.output.messages", output.to_string()));
-        }
-        attributes
+        let [input, output] = self.messages(endpoint);
+        let output = attribute(
+            "gen_ai.output.messages",
+            output,
+            finish_reason.or(Some("error")),
+        );
+        attribute("gen_ai.input.messages", input, None)
+            .into_iter()
+            .chain(output)
+            .collect()
     }
 
     /// The arguments and the result of a tool.
@@ -144,15 +175,13 @@ impl Content {
     }
 }
 
-/// The JSON documents of a response: one, or those of its events.
-fn events(response: &[u8]) -> Vec<Value> {
-    if let Ok(document) = serde_json::from_slice(response) {
-        return vec![document];
-    }
-    let lines = response.split(|byte| matches!(byte, b'\n' | b'\r'));
-    let data = lines.filter_map(|line| line.strip_prefix(b"data:"));
-    data.filter_map(|data| serde_json::from_slice(data).ok())
-        .collect()
+/// The values of the fields of all parts.
+fn values(message: &mut Message) -> impl Iterator<Item = &mut Value> {
+    message
+        .parts
+        .iter_mut()
+        .filter_map(Value::as_object_mut)
+        .flat_map(|part| part.values_mut())
 }
 
 #[cfg(test)]

@@ -64,7 +64,7 @@ fn prompts_in_the_queue_have_a_maximum_size() {
     let large = || {
         Some(Content {
             request: vec![0; MAX_CONTENT / 2].into(),
-            response: Vec::new(),
+            response: Default::default(),
             tool_redaction: Default::default(),
         })
     };
@@ -103,7 +103,7 @@ fn a_message_has_no_more_content_than_collectors_accept() {
     for (size, expected) in [(1_000, 30), (200_000, 10), (3_000_000, 1)] {
         let content = || Content {
             request: vec![0; size].into(),
-            response: Vec::new(),
+            response: Default::default(),
             tool_redaction: Arc::default(),
         };
         assert_eq!(

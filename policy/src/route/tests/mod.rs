@@ -93,6 +93,7 @@ fn key(grants: &[(u16, &[&str], u32)]) -> VirtualKey {
         tags: Default::default(),
         active: true,
         not_before: None,
+        options: None,
         expires_at: None,
     }
 }

@@ -33,6 +33,12 @@ pub(super) fn purpose(kind: EntityKind) -> &'static str {
         EntityKind::Site => {
             "Nodes outside the cluster that serve some teams, also offline. The cluster page shows their state."
         }
+        EntityKind::Guardrail => {
+            "A guardrail blocks, masks or logs what it finds in requests and responses."
+        }
+        EntityKind::AccessProfile => {
+            "Settings that many keys share. Each key has its own count of the limits."
+        }
         EntityKind::AdminToken => "Credentials for this console and the admin API.",
         EntityKind::Role => {
             "Roles besides admin, operator and viewer. A role with teams lets them manage themselves."
@@ -83,7 +89,10 @@ pub(super) fn of(api: &Api, kind: EntityKind, entity: &Value) -> Vec<(&'static s
                 "Belongs to",
                 html! { (link(api, "teams", &at("/team"))) (customer) },
             ),
-            providers,
+            (
+                "Providers",
+                html! { (providers.1) @if let Some(name) = entity["access_profile"].as_str() { " profile " (link(api, "access-profiles", name)) } },
+            ),
             limit,
             expires,
         ],
@@ -156,6 +165,35 @@ pub(super) fn of(api: &Api, kind: EntityKind, entity: &Value) -> Vec<(&'static s
             ),
             ("Offline for", plain("/offline_for")),
             ("#Allowance in USD", plain("/offline_allowance_usd")),
+        ],
+        EntityKind::Guardrail => vec![
+            ("Type", plain("/type")),
+            (
+                "Detects",
+                html! { (at("/detect")) " " (each("patterns", &|it| text(&it["name"]).render())) },
+            ),
+            ("Checks", plain("/check")),
+            ("Action", plain("/action")),
+            (
+                "Applies to",
+                if entity["global"] == true {
+                    "all keys"
+                } else {
+                    "those that name it"
+                }
+                .render(),
+            ),
+        ],
+        EntityKind::AccessProfile => vec![
+            providers,
+            (
+                "Budgets",
+                each("budgets", &|it| pair(it, "limit_usd", " USD per ", "every")),
+            ),
+            (
+                "Guardrails",
+                each("guardrails", &|it| link(api, "guardrails", &text(it))),
+            ),
         ],
         EntityKind::AdminToken => vec![
             state,

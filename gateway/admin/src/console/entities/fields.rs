@@ -123,6 +123,106 @@ const ALLOWED: Section = section(
 )
 .repeated("providers", "provider", "{}");
 
+const GUARDRAILS: Field = Field("/guardrails", "Guardrails", List(""));
+const LOG_CONTENT: Field = Field("/log_content", "Store prompts and responses", Flag);
+const CONTENT: Section = section(
+    "Content",
+    "",
+    &[
+        GUARDRAILS,
+        Field("/cache/ttl", "Cache responses for", Text("off")),
+        LOG_CONTENT,
+    ],
+);
+const PARAMETERS: Section = section(
+    "Parameters",
+    "The JSON tab has all other parameters, and headers.",
+    &[
+        Field(
+            "/parameters/defaults/max_tokens",
+            "Default max_tokens",
+            Number,
+        ),
+        Field("/parameters/remove", "Parameters to remove", List("")),
+        Field("/parameters/drop_refused", "Drop refused parameters", Flag),
+    ],
+);
+
+const ACCESS_PROFILE: &[Section] = &[
+    section(
+        "Access profile",
+        "",
+        &[
+            NAME,
+            Field("/mcp/tools", "MCP tools", List("server/tool, …")),
+        ],
+    ),
+    section("Providers", "", GRANT).repeated("providers", "provider", "{}"),
+    BUDGETS,
+    RATE_LIMITS,
+    CONTENT,
+];
+
+const GUARDRAIL: &[Section] = &[
+    section(
+        "Guardrail",
+        "",
+        &[
+            NAME,
+            Field(
+                "/type",
+                "Type",
+                Choice(&[
+                    ("builtin", "Built in"),
+                    ("generic", "Generic guardrail API"),
+                    ("openai_moderation", "OpenAI moderation"),
+                    ("bedrock", "Bedrock"),
+                ]),
+            ),
+            Field(
+                "/action",
+                "Action",
+                Choice(&[("block", "Block"), ("mask", "Mask"), ("log", "Log")]),
+            ),
+            Field("/check", "Checks", List("request, response")),
+            Field(
+                "/allow_unchecked",
+                "Allows unchecked",
+                List("media, tokens, realtime"),
+            ),
+            Field("/global", "Applies to all keys", Flag),
+        ],
+    ),
+    section(
+        "Built in",
+        "The kinds are secret, email, card, iban, ssn and ip.",
+        &[Field("/detect", "Detects", List(""))],
+    ),
+    section(
+        "Own patterns",
+        "",
+        &[
+            Field("/name", "Label", Text("")),
+            Field("/regex", "Regular expression", Text("")),
+        ],
+    )
+    .repeated("patterns", "pattern", "{}"),
+    section(
+        "External service",
+        "The generic API needs a URL. Moderation and Bedrock need a provider.",
+        &[
+            Field("/url", "URL", Text("")),
+            Field("/api_key", "API key", Secret),
+            Field("/provider", "Provider", PROVIDER),
+            Field("/id", "Id at Bedrock", Text("")),
+            Field("/version", "Version at Bedrock", Text("DRAFT")),
+            Field("/timeout", "Timeout", Text("5s")),
+            Field("/allow_private_addresses", "In a private network", Flag),
+            Field("/fail_open", "Let content pass while it fails", Flag),
+        ],
+    ),
+];
+
 const KEY: &[Section] = &[
     section(
         "Key",
@@ -135,26 +235,29 @@ const KEY: &[Section] = &[
                 Offered(|it| it.teams.iter().map(|it| &**it).collect()),
             ),
             CUSTOMER,
+            Field("/access_profile", "Access profile", Text("")),
             EXPIRES,
             Field("/active", "Active", Flag),
         ],
     ),
-    section("Providers", "The key can use only these.", GRANT).repeated(
-        "providers",
-        "provider",
-        "{}",
-    ),
+    section(
+        "Providers",
+        "The key can use only these, and those of its access profile.",
+        GRANT,
+    )
+    .repeated("providers", "provider", "{}"),
     BUDGETS,
     RATE_LIMITS,
+    CONTENT,
 ];
 const TEAM: &[Section] = &[
-    section("Team", "", &[NAME, CUSTOMER]),
+    section("Team", "", &[NAME, CUSTOMER, GUARDRAILS, LOG_CONTENT]),
     BUDGETS,
     RATE_LIMITS,
     ALLOWED,
 ];
 const CUSTOMER_FORM: &[Section] = &[
-    section("Customer", "", &[NAME]),
+    section("Customer", "", &[NAME, GUARDRAILS]),
     BUDGETS,
     RATE_LIMITS,
     ALLOWED,
@@ -192,6 +295,7 @@ const PROVIDER_FORM: &[Section] = &[
     .repeated("keys", "credential", "{}"),
     BUDGETS,
     RATE_LIMITS,
+    PARAMETERS,
 ];
 const MODEL: &[Section] = &[
     section(
@@ -228,6 +332,7 @@ const MODEL: &[Section] = &[
     ),
     BUDGETS,
     RATE_LIMITS,
+    PARAMETERS,
 ];
 const TOKEN: &[Section] = &[section(
     "Admin token",
@@ -296,6 +401,8 @@ pub(super) fn of(kind: EntityKind) -> &'static [Section] {
         EntityKind::Model => MODEL,
         EntityKind::AdminToken => TOKEN,
         EntityKind::Role => ROLE,
+        EntityKind::Guardrail => GUARDRAIL,
+        EntityKind::AccessProfile => ACCESS_PROFILE,
         EntityKind::Site => SITE,
         _ => &[],
     }

@@ -149,7 +149,8 @@ fn set(parent: &mut Value, path: &str, value: Option<Value>) {
     };
     match (path.split_once('/'), value) {
         (Some((field, rest)), value) => {
-            set(fields.entry(field).or_insert(Value::Null), rest, value)
+            set(fields.entry(field).or_insert(Value::Null), rest, value);
+            fields.retain(|name, inner| name != field || *inner != json!({}));
         }
         (None, Some(value)) => drop(fields.insert(path.to_owned(), value)),
         (None, None) => drop(fields.remove(path)),

@@ -5,6 +5,7 @@
 //! unknown field. A deleted record leaves a tombstone, so each is named after something lasting,
 //! such as an account, and never after an event.
 
+mod cache_purges;
 mod file_keys;
 mod holders;
 mod key_generations;
@@ -12,6 +13,7 @@ mod lockouts;
 mod mcp_grants;
 mod sessions;
 
+pub(super) use cache_purges::purge_name;
 use cluster::{Change, EntityWrite, Expect, WriteError};
 pub(crate) use file_keys::{FileKeys, UnsavedKeyEvents};
 pub use holders::Holdings;

@@ -68,6 +68,16 @@ fn cases() -> Vec<Case> {
         ], |live| live.mcp.servers.contains_key("s")),
         of(RecordKind::Entity(EntityKind::McpToolGroup), "g", [r#"{"name":"g","tools":[]}"#, r#"{"name":"g","tools":["files/*"]}"#],
             |live| live.mcp.tool_groups.contains_key("g")),
+        of(RecordKind::Entity(EntityKind::Guardrail), "g", [
+            r#"{"name":"g","type":"builtin","detect":["ip"]}"#,
+            r#"{"name":"g","type":"builtin","detect":["card"]}"#,
+        ], |live| live.content.guardrail("g").is_some()),
+        of(RecordKind::Entity(EntityKind::AccessProfile), "p", [r#"{"name":"p","cache":{"ttl":"1m"}}"#, r#"{"name":"p","cache":{"ttl":"1h"}}"#],
+            |live| live.content.profiles.contains_key("p")),
+        of(RecordKind::Entity(EntityKind::Site), "s", [
+            r#"{"name":"s","teams":["search"],"sha256":"1111111111111111111111111111111111111111111111111111111111111114"}"#,
+            r#"{"name":"s","teams":["search"],"sha256":"1111111111111111111111111111111111111111111111111111111111111115"}"#,
+        ], |live| live.entries.stored(EntityKind::Site, "s").is_some()),
         of(RecordKind::Entity(EntityKind::AdminToken), "a", [
             r#"{"name":"a","role":"viewer","sha256":"1111111111111111111111111111111111111111111111111111111111111113"}"#,
             r#"{"name":"a","role":"admin","sha256":"1111111111111111111111111111111111111111111111111111111111111113"}"#,
@@ -98,6 +108,11 @@ fn cases() -> Vec<Case> {
             |live| live.qualified_name(live.policy.key_named("filed").expect("a key")).is_some()),
         of(RecordKind::McpGrant, "g", [r#"{"serial":1}"#, r#"{"serial":2}"#],
             |live| live.entries.stored(RecordKind::McpGrant, "g").is_some()),
+        of(RecordKind::HubGovernance, "limits", [
+            r#"{"global":{"budgets":[{"limit_usd":"1","every":"1d"}]}}"#,
+            r#"{"global":{"budgets":[{"limit_usd":"2","every":"1d"}]}}"#,
+        ], |live| live.policy.global().is_some()),
+        of(RecordKind::CachePurge, "all", [r#"{"at_ms":1}"#, r#"{"at_ms":2}"#], |live| live.cache_generation(None) > 0),
     ]
 }
 

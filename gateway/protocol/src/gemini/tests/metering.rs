@@ -132,24 +132,6 @@ fn errors_models_and_credentials() {
 }
 
 #[test]
-fn traces_show_the_text() {
-    let body = json!({
-        "system_instruction": {"parts": [{"text": "Be brief."}]},
-        "contents": [{"parts": [{"text": "hi"}]}, {"role": "model", "parts": [{"functionCall": {}}]}],
-    });
-    let messages = gemini::prompt(&body);
-    let expected = [("system", "Be brief."), ("user", "hi")];
-    assert_eq!(
-        messages,
-        expected.map(|(role, text)| (role.to_owned(), text.to_owned()))
-    );
-    let event = json!({"candidates": [{"content": {"parts": [
-        {"text": "Hm.", "thought": true}, {"text": "a"}, {"text": "b"},
-    ]}}]});
-    assert_eq!(gemini::response(&event), "ab");
-}
-
-#[test]
 fn the_second_generation_bills_one_search_for_a_prompt() {
     for (model, searches, billed) in [
         ("gemini-2.5-flash", 3, 1),

@@ -81,6 +81,17 @@ pub fn with_known_bound(profile: &Profile, body: Bytes) -> Result<Bytes, Transla
     })
 }
 
+/// Renames `max_tokens` for a provider whose reasoning models refuse it; `None` if nothing changes.
+pub fn with_newer_bound(profile: &Profile, body: &str) -> Option<String> {
+    if profile.max_tokens_field != MaxTokensField::MaxCompletionTokens {
+        return None;
+    }
+    JsonObject::edited(body, |object| {
+        let bound = object.take("max_tokens");
+        object.set_default("max_completion_tokens", bound);
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

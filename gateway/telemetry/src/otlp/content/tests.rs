@@ -3,7 +3,7 @@ use super::*;
 fn texts(endpoint: Endpoint, request: &str, response: &str) -> Vec<(String, String)> {
     let content = Content {
         request: Bytes::copy_from_slice(request.as_bytes()),
-        response: response.as_bytes().to_vec(),
+        response: response.to_owned().into(),
         tool_redaction: ToolRedaction::new(&["pin".into()], &[], false)
             .expect("a field")
             .into(),
@@ -133,9 +133,14 @@ fn half_a_surrogate_pair_loses_no_text() {
 
 #[test]
 fn results_of_tools_in_a_prompt_are_redacted() {
+    let part =
+        json!({"type": "tool_call_response", "id": null, "response": r#"{"pin":"[redacted]"}"#});
     let request = r#"{"messages": [{"role": "tool", "content": "{\"pin\": 1234}"}]}"#;
     assert_eq!(
         texts(Endpoint::ChatCompletions, request, ""),
-        [input("tool", r#"{"pin":"[redacted]"}"#)]
+        [(
+            "gen_ai.input.messages".into(),
+            json!([{"role": "tool", "parts": [part]}]).to_string()
+        )]
     );
 }

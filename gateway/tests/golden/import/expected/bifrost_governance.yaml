@@ -31,6 +31,7 @@ providers:
     models: ["*"]
     timeouts: {first_byte: 900s, idle: 120s}
     retries: {max: 3, backoff_min: 500ms, backoff_max: 5000ms}
+    headers: {x-tenant: acme}
     rate_limits:
       - {concurrent: 1000, queue: {max: 5000, timeout: 60s}}
       - {requests: 100000, every: 720h}
@@ -66,6 +67,7 @@ providers:
     models: ["*"]
     timeouts: {first_byte: 900s, idle: 120s}
     retries: {max: 3, backoff_min: 500ms, backoff_max: 5000ms}
+    headers: {x-tenant: acme}
 models:
   - name: gpt-4o-mini
     provider: openai
@@ -128,6 +130,7 @@ virtual_keys:
     value: env.TYR_KEY_ASSISTANT
     team: search
     expires_at: "2027-06-30T00:00:00Z"
+    cache: {ttl: 5m}
     providers:
       - name: openai
         models: ["*"]
@@ -148,11 +151,13 @@ virtual_keys:
     value: env.TYR_KEY_BATCH
     customer: acme
     active: false
+    cache: {ttl: 5m}
     providers:
       - name: house
         models: ["*"]
   - name: everything
     value: env.TYR_KEY_EVERYTHING
+    cache: {ttl: 5m}
     providers:
       - name: openai-openai-main
         models: [text-embedding-3-small, chat-latest, daybreak-blue-latest, daybreak-red-latest, gpt-3.5-turbo-instruct-0914, gpt-4.1, gpt-4.1-2025-04-14, gpt-4.1-mini, gpt-4.1-mini-2025-04-14, gpt-5-search-api, gpt-5-search-api-2025-10-14, gpt-5.1, gpt-5.1-2025-11-13, gpt-5.2, gpt-5.2-2025-12-11, gpt-5.2-pro, gpt-5.2-pro-2025-12-11, gpt-5.3-codex, gpt-5.4, gpt-5.4-2026-03-05, gpt-5.4-mini, gpt-5.4-mini-2026-03-17, gpt-5.4-nano, gpt-5.4-nano-2026-03-17, gpt-5.4-pro, gpt-5.4-pro-2026-03-05, gpt-5.5, gpt-5.5-2026-04-23, gpt-5.5-cyber, gpt-5.5-cyber-preview, gpt-5.5-pro, gpt-5.5-pro-2026-04-23, gpt-5.6, gpt-5.6-cyber, gpt-5.6-luna, gpt-5.6-sol, gpt-5.6-terra, gpt-6-astra, gpt-6-astra-healthcare, gpt-6-astra-law, gpt-6-cyber, gpt-6-luna, gpt-6-rosalind, gpt-6-sol, gpt-6.1-sol, gpt-6.1-sol-healthcare, gpt-6.1-terra, gpt-6.2-astra, gpt-6.2-astra-healthcare, gpt-6.2-astra-law, gpt-6.2-sol, gpt-6.2-sol-healthcare, gpt-6.3-astra, gpt-audio, gpt-audio-1.5, gpt-audio-2025-08-28, gpt-audio-mini, gpt-audio-mini-2025-12-15, gpt-daybreak-blue-latest, gpt-daybreak-red-latest, gpt-image-2, gpt-image-2-2026-04-21, gpt-image-2.5-flare, gpt-image-2.5-flare-2026-09-08, gpt-image-2.5-sunburst, gpt-image-2.5-sunburst-2026-09-08, gpt-image-2.6-flare, gpt-image-2.6-sunburst, gpt-live-transcribe, gpt-realtime-whisper, gpt-rosalind-discovery, gpt-rosalind-research, gpt-transcribe, omni-moderation-2024-09-26, omni-moderation-csam-latest, omni-moderation-latest, text-embedding-3-large, text-embedding-ada-002, text-embedding-ada-002-v2, tts-1, tts-1-1106, tts-1-hd, tts-1-hd-1106, whisper-1]

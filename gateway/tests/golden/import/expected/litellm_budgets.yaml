@@ -21,6 +21,7 @@ providers:
     keys:
       - name: main
         value: env.OPENROUTER_API_KEY
+    headers: {x-title: reports}
   - name: openai
     kind: openai
     base_url: https://models.contoso.example/v1
@@ -53,6 +54,7 @@ virtual_keys:
   # Shared by all clients. Replace it by one key for each client.
   - name: default
     value: env.TYR_DEFAULT_KEY
+    cache: {ttl: 600s}
     providers:
       - name: mistral
         models: ["*"]

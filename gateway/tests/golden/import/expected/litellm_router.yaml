@@ -19,6 +19,8 @@ providers:
       max: 2
       rules:
         - {code: context_length_exceeded, action: next_choice}
+    parameters:
+      drop_refused: true
   - name: openai
     keys:
       - name: main
@@ -30,6 +32,8 @@ providers:
       max: 2
       rules:
         - {code: context_length_exceeded, action: next_choice}
+    parameters:
+      drop_refused: true
   - name: azure
     kind: openai
     base_url: https://eu.openai.azure.com/openai/v1
@@ -41,6 +45,8 @@ providers:
       max: 2
       rules:
         - {code: context_length_exceeded, action: next_choice}
+    parameters:
+      drop_refused: true
   - name: openai-2
     kind: openai
     base_url: https://api.openai.com/v1
@@ -52,6 +58,8 @@ providers:
       max: 2
       rules:
         - {code: context_length_exceeded, action: next_choice}
+    parameters:
+      drop_refused: true
   - name: openai-3
     kind: openai
     base_url: https://api.openai.com/v1
@@ -63,6 +71,8 @@ providers:
       max: 2
       rules:
         - {code: context_length_exceeded, action: next_choice}
+    parameters:
+      drop_refused: true
   - name: hosted_vllm
     kind: openai
     base_url: http://10.0.0.7:8000/v1
@@ -75,6 +85,8 @@ providers:
       max: 1
       rules:
         - {code: context_length_exceeded, action: next_choice}
+    parameters:
+      drop_refused: true
   - name: openai-4
     kind: openai
     base_url: http://gpu.internal:8000/v1
@@ -87,6 +99,8 @@ providers:
       max: 2
       rules:
         - {code: context_length_exceeded, action: next_choice}
+    parameters:
+      drop_refused: true
   - name: hosted_vllm-2
     kind: openai
     base_url: http://10.0.0.7:8000/v1
@@ -99,6 +113,8 @@ providers:
       max: 1
       rules:
         - {code: context_length_exceeded, action: next_choice}
+    parameters:
+      drop_refused: true
   # the OpenAI-compatible endpoint of groq
   - name: groq
     keys:
@@ -109,6 +125,8 @@ providers:
       max: 2
       rules:
         - {code: context_length_exceeded, action: next_choice}
+    parameters:
+      drop_refused: true
   # the OpenAI-compatible endpoint of cohere
   - name: cohere
     keys:
@@ -119,6 +137,8 @@ providers:
       max: 2
       rules:
         - {code: context_length_exceeded, action: next_choice}
+    parameters:
+      drop_refused: true
 models:
   - name: gpt-4o
     provider: openai
@@ -136,6 +156,8 @@ models:
     provider: openai-2
     upstream_name: gpt-4o-mini
     price: catalogue
+    parameters:
+      defaults: {"temperature":0.2}
     rate_limits:
       - {concurrent: 50}
   - name: mini
@@ -172,6 +194,7 @@ virtual_keys:
   # Shared by all clients. Replace it by one key for each client.
   - name: default
     value: env.TYR_DEFAULT_KEY
+    cache: {ttl: 600s}
     providers:
       - name: anthropic
         models: ["*"]

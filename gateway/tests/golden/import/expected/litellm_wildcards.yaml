@@ -10,11 +10,15 @@ providers:
       - name: main
         value: env.OPENAI_API_KEY
     models: ["*"]
+    parameters:
+      drop_refused: true
   - name: anthropic
     keys:
       - name: main
         value: env.ANTHROPIC_API_KEY
     models: ["*"]
+    parameters:
+      drop_refused: true
     budgets:
       - {limit_usd: 50, every: 1w}
   # the OpenAI-compatible endpoint of gemini
@@ -23,6 +27,8 @@ providers:
       - name: main
         value: env.GEMINI_API_KEY
     models: ["gemini-*"]
+    parameters:
+      drop_refused: true
 models:
   - name: gpt-4o
     provider: openai

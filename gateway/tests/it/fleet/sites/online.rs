@@ -108,3 +108,27 @@ fn the_hub_can_spend_what_a_connected_site_has_leased() {
     assert_eq!(ask(&site, KEY, "cent").status(), 429);
     assert_eq!(hub.node().shown("/api/cluster")["stranded"], json!([]));
 }
+
+#[test]
+fn a_site_applies_access_profiles_and_guardrails() {
+    let hub = Hub::start(1);
+    let site = hub.site(20, "");
+    hub.node().made(
+        "guardrails",
+        &json!({"name": "pii", "type": "builtin", "detect": ["email"]}),
+    );
+    hub.node().made(
+        "access-profiles",
+        &json!({"name": "staff", "providers": [{"name": "openai"}], "guardrails": ["pii"]}),
+    );
+    let key = hub
+        .node()
+        .made_key(&json!({"name": "new", "team": "factory", "access_profile": "staff"}));
+    eventually("the site has the key", || {
+        (ask(&site, &key, "gift").status() == 200).then_some(())
+    });
+    let mut body = chat("gift", 1);
+    body["messages"][0]["content"] = "anna@example.com".into();
+    let refused = site.ask(&Ask::post("/v1/chat/completions", &body).bearer(&key));
+    assert_contains(&refused.text(), &["guardrail_blocked"]);
+}

@@ -1,4 +1,5 @@
 //! Finds API keys and tokens in text that Tyr writes to logs, traces and the audit of tools.
+//! Guardrails use the same expressions.
 //!
 //! A secret is recognized by its format (`secret_formats.txt`) or by a label in front of it. The keys of
 //! some providers look like any hash or id, so only their label reveals them.
@@ -9,33 +10,38 @@ use std::sync::LazyLock;
 use regex::{Captures, Regex};
 
 /// Stands for what was removed.
-pub(crate) const REDACTED: &str = "[redacted]";
+pub const REDACTED: &str = "[redacted]";
 
 /// The start of a word. In JSON and URLs, the character before it may be written as an escape.
 const WORD_START: &str = r"\b|\\[nrt]|\\u[[:xdigit:]]{4}|%[[:xdigit:]]{2}";
 
 /// The name of a field, header or environment variable that holds a secret. `key` and `token` alone are
 /// not enough: Tyr's own log has the names of virtual keys and admin tokens in such fields.
-const LABEL: &str = concat!(
+pub(crate) const LABEL: &str = concat!(
     r"(?i:(?:api|secret|access|subscription)[-_ ]?key|(?:api|access|auth|refresh|session)[-_]?token",
     r"|client[-_]?secret|password)|_(?:KEY|TOKEN|SECRET)",
 );
 
 /// A private key in PEM, whose line breaks may be escaped. Its last line may be cut off.
-const PRIVATE_KEY: &str =
+pub(crate) const PRIVATE_KEY: &str =
     r"-----BEGIN [A-Z ]*PRIVATE KEY-----(?:[[:alnum:]+/= ]|\\+[nr]|\s+[[:alnum:]+/=])+";
+
+/// The expression for all known formats.
+pub(crate) fn formats() -> String {
+    let lines = include_str!("secret_formats.txt")
+        .lines()
+        .filter(|line| !line.starts_with('#'));
+    Vec::from_iter(lines.filter_map(|line| line.split_whitespace().nth(1))).join("|")
+}
+
+/// The expression for a label and its secret, which is the only group.
+pub(crate) fn labelled() -> String {
+    format!(r#"(?:(?:{LABEL})(?:\\*["'])? *[:=] *(?:\\*["'])?|[Bb]earer +)([\w.~+/=|-]{{20,}})"#)
+}
 
 /// Each alternative has one group, which is the secret.
 static SECRETS: LazyLock<Regex> = LazyLock::new(|| {
-    let lines = include_str!("secret_formats.txt").lines();
-    let formats: Vec<&str> = lines
-        .filter(|line| !line.starts_with('#'))
-        .filter_map(|line| line.split_whitespace().nth(1))
-        .collect();
-    let by_format = format!("(?:{WORD_START})({})", formats.join("|"));
-    let by_label = format!(
-        r#"(?:(?:{LABEL})(?:\\*["'])? *[:=] *(?:\\*["'])?|[Bb]earer +)([\w.~+/=|-]{{20,}})"#
-    );
+    let (by_format, by_label) = (format!("(?:{WORD_START})({})", formats()), labelled());
     Regex::new(&format!("(?-u){by_format}|{by_label}|({PRIVATE_KEY})"))
         .expect("the expressions are constants, and a test compiles them")
 });

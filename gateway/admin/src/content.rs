@@ -1,0 +1,163 @@
+//! Reads and erases the content log, and purges the response cache.
+
+use std::sync::Arc;
+
+use axum::body::Bytes;
+use axum::extract::rejection::PathRejection;
+use axum::extract::{Path, State};
+use axum::response::{IntoResponse, Response};
+use axum::{Extension, Json};
+use gateway_proxy::Services;
+use gateway_proxy::content_log::{self, ContentError, LoggedContent};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::auth::AdminCaller;
+use crate::cluster::{AppliedCount, PropagatedChange};
+use crate::entities::{parse, problem, unknown};
+use crate::response::ApiError;
+use crate::scope::AccessScope;
+use crate::{AdminContext, usage};
+
+/// Whose cached responses to drop.
+#[derive(Debug, Default, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct PurgeRequest {
+    /// The name of a virtual key; default: all keys.
+    key: Option<String>,
+}
+
+/// The result of a purge.
+#[derive(Debug, Serialize, JsonSchema)]
+pub(crate) struct PurgeResponse {
+    /// How many of the live nodes have applied it, such as `2/3`. The others follow.
+    applied_on: AppliedCount,
+}
+
+/// What to erase: exactly one of both.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct EraseRequest {
+    /// An end user, whose content and name are erased.
+    user: Option<String>,
+    /// A virtual key, whose content is erased.
+    key: Option<String>,
+}
+
+/// The result of an erasure.
+#[derive(Debug, Serialize, JsonSchema)]
+pub(crate) struct EraseResponse {
+    /// The random name that the user's usage has now.
+    pseudonym: Option<String>,
+    /// The number of usage records that had the user's name.
+    records: u64,
+}
+
+pub(crate) async fn show(
+    State(shared): State<AdminContext>,
+    Extension(caller): Extension<AdminCaller>,
+    Extension(scope): Extension<AccessScope>,
+    id: Result<Path<String>, PathRejection>,
+) -> Result<Json<LoggedContent>, ApiError> {
+    let Path(id) = id.map_err(|rejection| ApiError::invalid(rejection.body_text()))?;
+    let (id, missing) = (Arc::<str>::from(id), || {
+        ApiError::not_found(ContentError::NotFound.to_string())
+    });
+    if !scope.is_all {
+        let id = id.clone();
+        let record = usage::read(&shared, move |reader| reader.record(&id)).await?;
+        record
+            .filter(|it| scope.has_record(it))
+            .ok_or_else(missing)?;
+    }
+    let (services, live, wanted) = (
+        services(&shared)?,
+        shared.state.live.load_full(),
+        id.clone(),
+    );
+    let content = shared
+        .read(move || content_log::read(&services.content_log.store, &live.content.ring, &wanted));
+    let content = content.await?.map_err(|error| match error {
+        ContentError::NotFound => missing(),
+        error => ApiError::unavailable(format!("cannot read the content: {error}")),
+    })?;
+    // Without its row in the audit log, nothing is shown.
+    shared
+        .change(move |entities| entities.note_content("read", &id, &caller.actor()))
+        .await??;
+    Ok(Json(content))
+}
+
+pub(crate) async fn erase(
+    State(shared): State<AdminContext>,
+    Extension(caller): Extension<AdminCaller>,
+    body: Bytes,
+) -> Result<Json<EraseResponse>, ApiError> {
+    let EraseRequest { user, key } = parse(&body)?;
+    let name = user
+        .as_ref()
+        .xor(key.as_ref())
+        .filter(|it| !it.is_empty())
+        .cloned();
+    let name = name.ok_or_else(|| problem("", "needs exactly one of `user`, `key`"))?;
+    let services = services(&shared)?;
+    let pseudonym = user.map(|_| format!("erased-{:016x}", rand::random::<u64>()));
+    // The audit log cannot be changed later, so it must not get the user's name.
+    let subject = pseudonym
+        .as_ref()
+        .map_or_else(|| format!("key/{name}"), |it| format!("user/{it}"));
+    let purged = shared.change(move |entities| {
+        entities.note_content("erase", &subject, &caller.actor())?;
+        entities.purge_cache(key.as_deref(), &caller.actor())
+    });
+    shared
+        .wait_applied(PropagatedChange::Revision(purged.await??))
+        .await;
+    let erased = shared.read(move || {
+        let log = &services.content_log;
+        log.flush();
+        let records = match &pseudonym {
+            Some(pseudonym) => log.store.erase_user(&name, pseudonym),
+            None => log.store.erase_key(&name).map(|()| 0),
+        };
+        records.map(|records| Json(EraseResponse { pseudonym, records }))
+    });
+    erased.await?.map_err(|error| {
+        ApiError::unavailable(format!(
+            "the erasure is incomplete; repeat this call: {error}"
+        ))
+    })
+}
+
+pub(crate) async fn purge(
+    State(shared): State<AdminContext>,
+    Extension(caller): Extension<AdminCaller>,
+    body: Bytes,
+) -> Result<Response, ApiError> {
+    let PurgeRequest { key } = if body.is_empty() {
+        PurgeRequest::default()
+    } else {
+        parse(&body)?
+    };
+    if key
+        .as_ref()
+        .is_some_and(|name| shared.state.live.load().policy.seen_key(name).is_none())
+    {
+        return Err(unknown());
+    }
+    let revision = shared
+        .change(move |entities| entities.purge_cache(key.as_deref(), &caller.actor()))
+        .await??;
+    let applied_on = shared
+        .wait_applied(PropagatedChange::Revision(revision))
+        .await;
+    Ok((applied_on.header(), Json(PurgeResponse { applied_on })).into_response())
+}
+
+fn services(shared: &AdminContext) -> Result<Arc<Services>, ApiError> {
+    shared
+        .state
+        .services
+        .clone()
+        .ok_or_else(|| ApiError::unavailable("this node has no content log"))
+}

@@ -1,0 +1,140 @@
+//! The guardrails, parameters and content settings that the request path reads.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use gateway_content::body::Unchecked;
+use gateway_content::checker::{CheckerApi, Direction};
+use gateway_content::detector::Detector;
+use gateway_content::parameters::ParameterRules;
+use gateway_net::upstream::{self, Secret};
+use gateway_protocol::Endpoint;
+use http::HeaderName;
+use policy::{ContentSettings, ModelId, VirtualKey};
+
+use crate::encryption::KeyRing;
+use crate::file::GuardrailAction;
+use crate::live::LiveConfig;
+
+#[derive(Debug, Default)]
+pub struct ContentConfig {
+    pub(crate) guardrails: HashMap<Arc<str>, Arc<Guardrail>>,
+    /// These four have only settings that differ from the defaults.
+    pub(crate) global: Option<ContentSettings>,
+    pub(crate) customers: HashMap<String, ContentSettings>,
+    pub(crate) teams: HashMap<String, ContentSettings>,
+    pub(crate) profiles: HashMap<String, ContentSettings>,
+    /// By `ModelId`.
+    pub(crate) changes: Vec<Option<Arc<RequestChanges>>>,
+    /// Encrypts the content log.
+    pub ring: KeyRing,
+}
+
+#[derive(Debug)]
+pub struct Guardrail {
+    pub name: Arc<str>,
+    /// A hash of its definition. Verdicts and cached responses are valid for one version.
+    pub version: [u8; 32],
+    pub check: Vec<Direction>,
+    pub action: GuardrailAction,
+    pub sample: f64,
+    pub allow_unchecked: Vec<Unchecked>,
+    pub checker: Checker,
+}
+
+#[derive(Debug)]
+pub enum Checker {
+    Builtin(Box<Detector>),
+    External(ExternalChecker),
+}
+
+#[derive(Debug)]
+pub struct ExternalChecker {
+    pub api: CheckerApi,
+    pub address: CheckerAddress,
+    pub timeout: Duration,
+    pub fail_open: bool,
+}
+
+#[derive(Debug)]
+pub enum CheckerAddress {
+    Provider(String),
+    Url {
+        endpoint: Box<upstream::Endpoint>,
+        base_path: String,
+        api_key: Option<Secret>,
+    },
+}
+
+/// What is changed in the requests for one model.
+#[derive(Debug, Default)]
+pub struct RequestChanges {
+    /// The rules of the model and its provider.
+    pub(crate) all: ParameterRules,
+    /// Those of the model alone.
+    pub(crate) own: ParameterRules,
+    pub drops_refused: bool,
+    /// Besides those of its provider.
+    pub headers: Vec<(HeaderName, Secret)>,
+}
+
+impl RequestChanges {
+    /// A provider's rules are meant for text generation; its other endpoints would refuse them.
+    pub fn rules(&self, endpoint: Endpoint) -> Option<&ParameterRules> {
+        let rules = match endpoint {
+            _ if endpoint.is_translated() || endpoint == Endpoint::Completions => &self.all,
+            _ if endpoint.counts_tokens() || endpoint.takes_forms() => return None,
+            Endpoint::Realtime | Endpoint::Compact => return None,
+            _ => &self.own,
+        };
+        (!rules.is_empty()).then_some(rules)
+    }
+}
+
+impl ContentConfig {
+    pub fn guardrail(&self, name: &str) -> Option<&Arc<Guardrail>> {
+        self.guardrails.get(name)
+    }
+
+    pub fn changes(&self, model: ModelId) -> Option<&Arc<RequestChanges>> {
+        self.changes.get(model.0 as usize)?.as_ref()
+    }
+}
+
+impl LiveConfig {
+    /// Returns what applies to a key; `None` if nothing does. A key can add to the guardrails and the
+    /// logging of its owners, but cannot turn them off.
+    pub fn content_settings(&self, key: &VirtualKey) -> Option<ContentSettings> {
+        let ContentConfig {
+            global,
+            customers,
+            teams,
+            profiles,
+            ..
+        } = &*self.content;
+        if key.options.is_none() && global.is_none() && customers.is_empty() && teams.is_empty() {
+            return None;
+        }
+        let levels = [
+            global.as_ref(),
+            self.policy
+                .customer_of(key)
+                .and_then(|name| customers.get(&**name)),
+            key.team.as_deref().and_then(|name| teams.get(name)),
+            key.access_profile().and_then(|name| profiles.get(name)),
+            key.options.as_ref().map(|it| &it.content),
+        ];
+        let mut all = ContentSettings::default();
+        for level in levels.into_iter().flatten() {
+            for name in &level.guardrails {
+                if !all.guardrails.contains(name) {
+                    all.guardrails.push(name.clone());
+                }
+            }
+            all.cache_ttl = level.cache_ttl.or(all.cache_ttl).filter(|it| !it.is_zero());
+            all.log_content |= level.log_content;
+        }
+        (all != ContentSettings::default()).then_some(all)
+    }
+}

@@ -1,0 +1,89 @@
+//! `access_profiles`.
+//!
+//! A key is built with its profile's providers, tools and limits as if they were its own, so requests
+//! pay nothing for a profile. In return, a change of the profile builds its keys again.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use policy::ScopeKind;
+use serde_json::json;
+
+use super::key::{KeyPlan, grants};
+use super::limit::scope;
+use super::mcp_access::tool_list;
+use super::{Checks, EntityNames, unknown};
+use crate::file::ConfigFile;
+use crate::live::LiveConfig;
+use crate::problem::FieldPath;
+
+pub(super) fn check_all(checks: &mut Checks<'_>, names: &EntityNames, file: &ConfigFile) {
+    let mut seen = BTreeMap::new();
+    for (index, profile) in file.access_profiles.iter().enumerate() {
+        let at = FieldPath::root().key("access_profiles").index(index);
+        checks.once(&mut seen, "access profile", &profile.name, &at.key("name"));
+        grants(checks, names, &at, &profile.name, &profile.providers);
+        tool_list(checks, names, &at, profile.mcp.as_ref());
+        scope(
+            checks,
+            &at,
+            ScopeKind::VirtualKey,
+            &profile.name,
+            &profile.rate_limits,
+            &profile.budgets,
+        );
+    }
+}
+
+/// Adds the providers, tools and limits of a profile that the key does not have itself.
+pub(super) fn inherit(
+    checks: &mut Checks<'_>,
+    names: &EntityNames,
+    at: &FieldPath,
+    profile: &str,
+    key: &mut KeyPlan,
+) {
+    let Some(profile) = names.access_profiles.get(profile) else {
+        // Never tolerated, because the key would escape the limits.
+        return checks.problem(
+            &at.key("access_profile"),
+            unknown("access profile", profile, names.access_profiles.keys()),
+        );
+    };
+    // The problems of a profile are reported once, at the profile.
+    let quiet = &mut Checks::new(checks.source, checks.references, checks.ring);
+    let mut inherited = grants(quiet, names, at, &key.name, &profile.providers);
+    inherited.retain(|grant| key.grants.iter().all(|own| own.provider != grant.provider));
+    key.grants.extend(inherited);
+    let mut limits = scope(
+        quiet,
+        at,
+        ScopeKind::VirtualKey,
+        &key.name,
+        &profile.rate_limits,
+        &profile.budgets,
+    )
+    .limits;
+    limits.retain(|limit| key.scope.limits.iter().all(|own| own.id != limit.id));
+    key.scope.limits.extend(limits);
+    if key.tools.is_none() {
+        key.tools = tool_list(quiet, names, at, profile.mcp.as_ref()).map(Arc::new);
+    }
+}
+
+/// Returns the keys whose profile has changed. It visits the keys only if one has.
+pub(super) fn outdated_keys(before: &EntityNames, live: &LiveConfig) -> Vec<Arc<str>> {
+    let now = &live.entries.names().access_profiles;
+    let changed = before
+        .access_profiles
+        .iter()
+        .filter(|(name, old)| json!(now.get(*name)) != json!(old));
+    let changed = BTreeSet::from_iter(changed.map(|(name, _)| &**name));
+    let keys = (!changed.is_empty())
+        .then(|| live.policy.keys())
+        .into_iter()
+        .flatten();
+    keys.filter(|key| key.access_profile().is_some_and(|it| changed.contains(it)))
+        .map(|key| key.name.clone())
+        .collect()
+}

@@ -1,0 +1,311 @@
+//! Sets and removes parameters of requests.
+//!
+//! A parameter that several protocols have is changed in the client's body, so that it is translated
+//! like the client's own. Any other field belongs to one vendor, and is changed in the provider's body.
+
+mod names;
+#[cfg(test)]
+mod tests;
+
+use std::fmt;
+
+use gateway_protocol::conversation::Parameter;
+use gateway_protocol::{Endpoint, JsonObject};
+use names::{Common, RESERVED, is_same};
+use serde_json::{Map, Value};
+
+/// The changes for one provider or model, in the order in which they apply.
+#[derive(Clone, Debug, Default)]
+pub struct ParameterRules(Vec<Rule>);
+
+#[derive(Clone, Debug)]
+struct Rule {
+    path: Vec<String>,
+    common: Option<&'static Common>,
+    change: Change,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+enum Change {
+    Remove,
+    /// With the JSON of the value.
+    Default(String),
+    Override(String),
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum ParameterError {
+    #[error("`{0}` cannot be changed: routing, metering or guardrails depend on it")]
+    Reserved(String),
+    #[error("`{0}` must be a positive whole number")]
+    NotACount(String),
+}
+
+/// Which rules apply to a body.
+#[derive(Clone, Copy, Debug)]
+pub enum Stage {
+    /// Those for the client's body.
+    Client,
+    /// The others, after a translation from this endpoint or without one.
+    Provider(Endpoint),
+    /// Both, for a body that is not translated.
+    All,
+}
+
+/// A changed request.
+#[derive(Debug)]
+pub struct Changed {
+    pub body: String,
+    /// The client's fields that were removed or replaced.
+    pub ignored: Vec<String>,
+}
+
+impl ParameterRules {
+    pub fn new(
+        defaults: &Map<String, Value>,
+        overrides: &Map<String, Value>,
+        remove: &[String],
+    ) -> Result<Self, ParameterError> {
+        let mut rules = Self::default();
+        for path in remove {
+            rules.add(path.split('.').map(str::to_owned).collect(), Change::Remove)?;
+        }
+        rules.add_values(&[], defaults, Change::Default)?;
+        rules.add_values(&[], overrides, Change::Override)?;
+        Ok(rules)
+    }
+
+    /// Adds a rule for each leaf. An object with a `type` is one value: its fields depend on that.
+    fn add_values(
+        &mut self,
+        parent: &[String],
+        values: &Map<String, Value>,
+        change: fn(String) -> Change,
+    ) -> Result<(), ParameterError> {
+        for (name, value) in values {
+            let path = [parent, std::slice::from_ref(name)].concat();
+            match (value, Common::find(&path.join(".")).map(Common::name)) {
+                (_, Some("max_tokens" | "n")) if value.as_u64().unwrap_or(0) == 0 => {
+                    return Err(ParameterError::NotACount(name.clone()));
+                }
+                (Value::Object(inner), _) if !inner.is_empty() && !inner.contains_key("type") => {
+                    self.add_values(&path, inner, change)?
+                }
+                (Value::String(_), Some("stop")) => self.add(path, change(format!("[{value}]")))?,
+                _ => self.add(path, change(value.to_string()))?,
+            }
+        }
+        Ok(())
+    }
+
+    fn add(&mut self, path: Vec<String>, change: Change) -> Result<(), ParameterError> {
+        if let Some(name) = path
+            .first()
+            .filter(|name| RESERVED.iter().any(|it| is_same(it, name)))
+        {
+            return Err(ParameterError::Reserved(name.clone()));
+        }
+        self.0.push(Rule {
+            common: Common::find(&path.join(".")),
+            path,
+            change,
+        });
+        Ok(())
+    }
+
+    /// Adds a provider's rules to those of its model, for the parameters that the model does not name.
+    pub fn over(&self, provider: &Self) -> Self {
+        let is_named = |rule: &Rule| {
+            self.0.iter().any(|own| {
+                own.path == rule.path || own.common.is_some() && own.common == rule.common
+            })
+        };
+        Self(
+            provider
+                .0
+                .iter()
+                .filter(|it| !is_named(it))
+                .chain(&self.0)
+                .cloned()
+                .collect(),
+        )
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Changes a body in the protocol of `endpoint`. Fails if a field is given twice, or if a rule
+    /// needs an object where the body has another value.
+    pub fn apply(
+        &self,
+        stage: Stage,
+        endpoint: Endpoint,
+        body: &str,
+    ) -> serde_json::Result<Changed> {
+        let mut object = JsonObject::parse(body)?;
+        let mut ignored = Vec::new();
+        for rule in &self.0 {
+            let is_known_at = |endpoint| {
+                rule.common
+                    .is_some_and(|it| it.paths(endpoint).next().is_some())
+            };
+            let applies = match stage {
+                Stage::Client => is_known_at(endpoint),
+                Stage::Provider(client) => !is_known_at(client),
+                Stage::All => true,
+            };
+            if applies {
+                rule.apply(&mut object, endpoint, &mut ignored)?;
+            }
+        }
+        Ok(Changed {
+            body: object.to_string(),
+            ignored,
+        })
+    }
+}
+
+impl Rule {
+    fn apply<'a>(
+        &'a self,
+        object: &mut JsonObject<'a>,
+        endpoint: Endpoint,
+        ignored: &mut Vec<String>,
+    ) -> serde_json::Result<()> {
+        let paths: Vec<Vec<&str>> = match self.common {
+            Some(common) => common
+                .paths(endpoint)
+                .map(|it| it.split('.').collect())
+                .collect(),
+            None => vec![self.path.iter().map(String::as_str).collect()],
+        };
+        let mut is_absent = true;
+        for path in &paths {
+            let Some(old) = read(object, path)? else {
+                continue;
+            };
+            is_absent = false;
+            let new = match &self.change {
+                Change::Default(_) => continue,
+                Change::Remove => None,
+                Change::Override(value) => Some(&**value),
+            };
+            write(object, path, new)?;
+            if new != Some(&old) {
+                ignored.push(path.join("."));
+            }
+        }
+        match (&self.change, paths.first()) {
+            (Change::Default(value) | Change::Override(value), Some(path)) if is_absent => {
+                write(object, path, Some(value))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Returns a body without parameters that its provider has refused; `None` if it has none of them.
+pub fn without(
+    parameters: &[Parameter],
+    endpoint: Endpoint,
+    body: &str,
+) -> serde_json::Result<Option<Changed>> {
+    let mut object = JsonObject::parse(body)?;
+    let mut ignored = Vec::new();
+    for name in parameters
+        .iter()
+        .flat_map(|it| names::paths_of(*it, endpoint))
+    {
+        let path = Vec::from_iter(name.split('.'));
+        if read(&object, &path)?.is_some() {
+            write(&mut object, &path, None)?;
+            ignored.push(name.to_owned());
+        }
+    }
+    Ok(object.is_changed().then(|| Changed {
+        body: object.to_string(),
+        ignored,
+    }))
+}
+
+/// Describes all that decides which parameters a model refuses. Often only a value or a combination
+/// is refused, and one client's mistake must not remove a parameter for all.
+pub fn combination(endpoint: Endpoint, body: &str) -> serde_json::Result<String> {
+    let object = JsonObject::parse(body)?;
+    let mut text = String::from(if object.value("tools").is_some() {
+        "tools,"
+    } else {
+        ""
+    });
+    for parameter in Parameter::ALL {
+        for name in names::paths_of(parameter, endpoint) {
+            if let Some(value) = read(&object, &Vec::from_iter(name.split('.')))? {
+                let is_any = parameter == Parameter::Seed && value.parse::<u32>().is_ok();
+                text.extend([name, "=", if is_any { "" } else { &value }, ","]);
+            }
+        }
+    }
+    Ok(text)
+}
+
+/// Fails if a field has two spellings, because a provider may read either.
+fn field<'a>(object: &'a JsonObject<'_>, name: &str) -> serde_json::Result<Option<&'a str>> {
+    let mut values = object
+        .iter()
+        .filter(|(known, value)| is_same(known, name) && *value != "null");
+    match (values.next(), values.next()) {
+        (only, None) => Ok(only.map(|(_, value)| value)),
+        _ => Err(serde::de::Error::custom(format!(
+            "duplicate field `{name}`"
+        ))),
+    }
+}
+
+fn read(object: &JsonObject<'_>, path: &[&str]) -> serde_json::Result<Option<String>> {
+    let [name, rest @ ..] = path else {
+        return Ok(None);
+    };
+    match field(object, name)? {
+        value if rest.is_empty() => Ok(value.map(str::to_owned)),
+        Some(inner) if inner.starts_with('{') => read(&JsonObject::parse(inner)?, rest),
+        _ => Ok(None),
+    }
+}
+
+/// Sets or removes a value, in every spelling.
+fn write<'a>(
+    object: &mut JsonObject<'a>,
+    path: &[&'a str],
+    value: Option<&str>,
+) -> serde_json::Result<()> {
+    let [name, rest @ ..] = path else {
+        return Ok(());
+    };
+    let value = if rest.is_empty() {
+        value.map(str::to_owned)
+    } else {
+        let mut inner = JsonObject::parse(field(object, name)?.unwrap_or("{}"))?;
+        write(&mut inner, rest, value)?;
+        Some(inner.to_string())
+    };
+    object.retain(|known| !is_same(known, name));
+    if let Some(value) = value {
+        object.set(name, value);
+    }
+    Ok(())
+}
+
+impl fmt::Display for ParameterRules {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let rules = self
+            .0
+            .iter()
+            .map(|rule| match (&rule.change, rule.path.join(".")) {
+                (Change::Remove, path) => format!("remove {path}"),
+                (Change::Default(value), path) => format!("default {path}={value}"),
+                (Change::Override(value), path) => format!("override {path}={value}"),
+            });
+        f.write_str(&Vec::from_iter(rules).join(", "))
+    }
+}

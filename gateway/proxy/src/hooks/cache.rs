@@ -1,0 +1,274 @@
+//! Answers a request from the cache, or arranges that its response is stored (RFC 9111 and 9211).
+
+use std::fmt::Write;
+use std::time::Duration;
+
+use bytes::Bytes;
+use cluster::EndReason;
+use gateway_protocol::{Endpoint, JsonObject, event_stream};
+use http::{HeaderMap, HeaderValue, header};
+use pingora_core::protocols::http::ServerSession;
+use policy::{BillingUnit, NanoUsd, Reservation};
+
+use super::{Flow, HookResult, content};
+use crate::admission::Admission;
+use crate::cache::{CacheFill, CachedResponse, Digest, digest};
+use crate::context::CallContext;
+use crate::error_reply::ErrorReply;
+use crate::guard::RequestGuard;
+use crate::request::{ModelRequest, ProxyRequest};
+use crate::request_error::{RequestError, until_disconnect};
+use crate::{auth, response};
+
+/// LiteLLM's clients have their directives in this field of the body.
+const FIELD: &str = "cache";
+
+/// What a client allows. It can only shorten the key's `ttl`.
+struct Directives {
+    /// Zero skips the lookup.
+    max_age: Duration,
+    /// Zero stores nothing.
+    ttl: Duration,
+}
+
+impl Directives {
+    fn new(ttl: Duration, headers: &HeaderMap) -> Self {
+        let mut directives = Self { max_age: ttl, ttl };
+        let lists = headers
+            .get_all(header::CACHE_CONTROL)
+            .iter()
+            .filter_map(|it| it.to_str().ok());
+        for directive in lists.flat_map(|list| list.split(',')) {
+            let (name, value) = directive.split_once('=').unwrap_or((directive, ""));
+            directives.add(name, value);
+        }
+        directives
+    }
+
+    fn add(&mut self, name: &str, value: &str) {
+        let seconds = Duration::from_secs(value.trim_matches([' ', '"']).parse().unwrap_or(0));
+        match &*name.trim().to_ascii_lowercase() {
+            _ if matches!(value, "false" | "null") => {}
+            "no-cache" => self.max_age = Duration::ZERO,
+            "no-store" => (self.max_age, self.ttl) = Default::default(),
+            "max-age" | "s-maxage" => self.max_age = self.max_age.min(seconds),
+            "ttl" => self.ttl = self.ttl.min(seconds),
+            _ => {}
+        }
+    }
+
+    /// Reads the field of a body, and returns the body without it.
+    fn take_from(&mut self, request: &ModelRequest) -> Option<Bytes> {
+        let root = request.facts.as_ref()?.index.root(&request.body)?;
+        for (name, value) in root.field(FIELD)?.fields() {
+            self.add(&name.string().ok()?, value.get());
+        }
+        let mut body = JsonObject::parse(root.get()).ok()?;
+        body.take(FIELD);
+        Some(body.to_string().into())
+    }
+}
+
+pub(super) async fn look_up(session: &mut ServerSession, request: &mut ProxyRequest) -> HookResult {
+    let Some(ttl) = request
+        .ctx
+        .caller()?
+        .content
+        .as_ref()
+        .and_then(|it| it.cache_ttl)
+    else {
+        return Ok(Flow::Continue);
+    };
+    let call = request.ctx.call()?;
+    let mut directives = Directives::new(ttl, &request.model.headers);
+    if let Some(body) = directives.take_from(&request.model) {
+        request.model.body = body;
+        content::parse(session, request).await?;
+    }
+    let (outcome, status, found) =
+        match !directives.ttl.is_zero() && is_cacheable(request, call.endpoint) {
+            true => find(session, &call, &mut request.model, &directives).await?,
+            false => ("bypass", "tyr; fwd=bypass", None),
+        };
+    call.services.metrics.content().cache_request(outcome);
+    let Some(found) = found else {
+        request.ctx.cache_status = Some(status);
+        return Ok(Flow::Continue);
+    };
+    let reservation = until_disconnect(session, admit(call)).await??;
+    request.ctx.cache_status = Some(status);
+    replay(session, request, reservation, found).await
+}
+
+/// Returns the outcome for the metric, the status for the header, and the response if there is one.
+async fn find(
+    session: &mut ServerSession,
+    call: &CallContext,
+    request: &mut ModelRequest,
+    directives: &Directives,
+) -> Result<(&'static str, &'static str, Option<CachedResponse>), RequestError> {
+    let (cache, key) = (&call.services.cache, key(call, request)?);
+    cache.advance_to(call.live.cache_generation(None));
+    // Before the lookup, so that a response which is stored just now is not missed.
+    let (fill, first) = CacheFill::begin(&call.services, key, directives.ttl);
+    if let found @ Some(_) = cache.find(&key, directives.max_age) {
+        return Ok(("hit", "tyr; hit", found));
+    }
+    if let Some(mut first) = first.filter(|_| !directives.max_age.is_zero()) {
+        let waiting = call.services.metrics.content().cache_wait();
+        let _closed = until_disconnect(session, first.changed()).await?;
+        drop(waiting);
+        if let found @ Some(_) = cache.find(&key, directives.max_age) {
+            return Ok(("collapsed", "tyr; fwd=miss; collapsed", found));
+        }
+    }
+    request.cache_fill = Some(fill.into());
+    Ok((
+        "miss",
+        if directives.max_age.is_zero() {
+            "tyr; fwd=request"
+        } else {
+            "tyr; fwd=miss"
+        },
+        None,
+    ))
+}
+
+/// The response must depend on nothing but the request.
+fn is_cacheable(request: &ProxyRequest, endpoint: Endpoint) -> bool {
+    let is_stateless = request
+        .model
+        .facts
+        .as_ref()
+        .map(|it| &it.stored)
+        .is_some_and(|it| {
+            it.previous_response.is_none()
+                && it.conversation.is_none()
+                && !it.continues_thread
+                && !it.is_background
+        });
+    is_stateless
+        && !request.ctx.is_round
+        && endpoint != Endpoint::Realtime
+        && matches!(endpoint.unit(), BillingUnit::Token | BillingUnit::Rerank)
+}
+
+/// Hashes the whole body, the caller, and all settings that shape the response.
+fn key(call: &CallContext, request: &ModelRequest) -> Result<Digest, ErrorReply> {
+    let (live, caller, facts) = (&call.live, &call.caller, request.facts()?);
+    let mut choices = Vec::from_iter(request.route.iter().flat_map(|it| &it.choices).map(
+        |choice| {
+            let to = live.destination(choice.model);
+            let mut text = format!("{}/{}", to.upstream.config.name, to.model.upstream_name);
+            if let Some(rules) = to.changes.and_then(|it| it.rules(call.endpoint)) {
+                let _ = write!(text, " {rules}");
+            }
+            text
+        },
+    ));
+    // Weights shuffle them.
+    choices.sort_unstable();
+    let guardrails = caller
+        .content
+        .iter()
+        .flat_map(|it| &it.guardrails)
+        .filter_map(|name| live.content.guardrail(name));
+    // A client may pass its own credential for the provider.
+    let headers = request.headers.iter().filter(|(name, _)| {
+        name.as_str().ends_with("-beta")
+            || *name == "anthropic-version"
+            || auth::is_key_header(name.as_str())
+    });
+    let generations =
+        [None, Some(&*caller.key.name)].map(|key| live.cache_generation(key).to_le_bytes());
+    Ok(digest([
+        caller.owner().as_bytes(),
+        caller.user.as_deref().unwrap_or_default().as_bytes(),
+        call.endpoint.as_str().as_bytes(),
+        facts.model.as_bytes(),
+        &[u8::from(facts.stream)],
+        request.query.as_deref().unwrap_or_default().as_bytes(),
+        generations.as_flattened(),
+        &digest(choices.iter().map(String::as_bytes)),
+        &digest(guardrails.map(|it| &it.version[..])),
+        &digest(headers.flat_map(|(name, value)| [name.as_str().as_bytes(), value.as_bytes()])),
+        &request.body,
+    ]))
+}
+
+/// Like a free tool, a hit counts as a request on the caller's limits, and on no provider's.
+async fn admit(mut call: CallContext) -> Result<Reservation, ErrorReply> {
+    call.reauthenticate()?;
+    let services = call.services.clone();
+    let mut admission = Admission::new(&services);
+    loop {
+        let (key, user) = (&call.caller.key, call.caller.user_scope.as_ref());
+        let reserved = policy::admit_tool_call(
+            &call.live.policy,
+            key,
+            user,
+            None,
+            NanoUsd::ZERO,
+            services.clock.now(),
+        );
+        if let Some(admitted) = admission
+            .decide(&mut call, reserved.into_result())
+            .await
+            .map_err(|it| it.reply)?
+        {
+            return Ok(admitted.reservation);
+        }
+    }
+}
+
+async fn replay(
+    session: &mut ServerSession,
+    request: &mut ProxyRequest,
+    reservation: Reservation,
+    found: CachedResponse,
+) -> HookResult {
+    let (ctx, facts) = (&request.ctx, request.model.facts()?);
+    let (mut parts, ()) = http::Response::new(()).into_parts();
+    parts.headers.insert(
+        header::CONTENT_TYPE,
+        HeaderValue::from_static("application/json"),
+    );
+    parts
+        .headers
+        .insert(header::CONTENT_LENGTH, found.body.len().into());
+    let events = event_stream::begins_with(&found.body) == Some(true);
+    let head = response::relayed_head(session, None, &parts, events, ctx, ctx.started_at).and_then(
+        |head| {
+            let mut head = http::response::Parts::from(head);
+            head.headers
+                .insert(header::AGE, found.stored_at.elapsed().as_secs().into());
+            head.headers
+                .insert(response::COST, HeaderValue::from_static("0"));
+            crate::limit_headers::insert(
+                &mut head.headers,
+                &reservation,
+                ctx.protocol,
+                ctx.started_at,
+            )?;
+            ctx.cross_origin.insert(&mut head.headers)?;
+            Some(head.into())
+        },
+    );
+
+    let guard = request
+        .guard
+        .insert(Box::new(RequestGuard::for_request(ctx)));
+    guard.admit(reservation);
+    (guard.status, guard.end) = (200, EndReason::Success);
+    guard.keep_content(request.model.body.clone(), found.body.clone());
+    let outcome = &mut guard.outcome;
+    (outcome.model, outcome.served_model) = (Some(facts.model.clone()), found.model);
+    outcome.stream = facts.stream;
+    outcome.charge.requests = 1;
+    outcome.first_byte = Some(ctx.started.elapsed());
+    outcome.details.get_or_insert_default().saved_nano_usd = Some(found.cost.0);
+    guard.settle();
+    response::write_head(session, head).await?;
+    response::write_body(session, found.body, true).await?;
+    Ok(Flow::Responded)
+}

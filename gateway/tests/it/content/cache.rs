@@ -1,0 +1,221 @@
+//! The exact response cache.
+
+use std::sync::{Arc, Barrier};
+
+use super::*;
+use crate::harness::Connection;
+use crate::harness::upstream::{chat_chunk, chat_end};
+
+const HIT: &str = "tyr; hit";
+const MISS: &str = "tyr; fwd=miss";
+
+fn caching(upstream: SocketAddr, lines: &str) -> Conf {
+    let mut conf = Conf::for_upstream(upstream);
+    let lines = format!("cache: {{ttl: 1h}}\n{lines}");
+    conf.keys = conf::key("demo", KEY, &lines) + &conf::key("other", OTHER_KEY, &lines);
+    conf.more = USERS.to_owned();
+    conf
+}
+
+/// A request that follows at once may arrive before the previous one is settled, and wait for it.
+fn status_of(answer: &Answer) -> String {
+    answer
+        .header("cache-status")
+        .unwrap_or_default()
+        .replace("fwd=miss; collapsed", "hit")
+}
+
+fn status(node: &Node, request: &Ask) -> String {
+    status_of(&node.ask(request))
+}
+
+#[test]
+fn a_hit_has_the_same_bytes_and_is_reported_as_a_saving() {
+    for store in [Store::Sqlite, Store::Postgres] {
+        let mock = Mock::start();
+        let node = Node::start(&store.under(caching(
+            mock.address,
+            "rate_limits: [{requests: 8, every: 1h}]",
+        )));
+        let body = |stream| with(chat("hi"), &json!({"stream": stream, "max_tokens": 99}));
+        for (path, stream) in [
+            (CHAT, false),
+            (CHAT, true),
+            ("/v1/messages", false),
+            ("/v1/messages", true),
+        ] {
+            let [first, second] = [(); 2].map(|()| served(node.post(path, &body(stream))));
+            assert_eq!(first.text(), second.text());
+            assert_eq!(first.header("cache-status"), Some(MISS));
+            assert_eq!(status_of(&second), HIT);
+            assert!(second.header("age").is_some());
+            assert_eq!(
+                second
+                    .header("content-type")
+                    .unwrap()
+                    .contains("event-stream"),
+                stream
+            );
+        }
+        assert_eq!(
+            (mock.requests(), node.post(CHAT, &body(false)).status()),
+            (4, 429)
+        );
+        for path in [
+            "/api/usage/summary",
+            "/api/usage/summary?group_by=key&every=1d",
+        ] {
+            let totals = eventually("the report has all requests", || {
+                Some(node.shown(path)["data"][0].clone()).filter(|it| it["requests"] == 8)
+            });
+            assert_eq!(
+                (&totals["cache_hits"], &totals["saved_nano_usd"]),
+                (&json!(4), &totals["cost_nano_usd"]),
+                "{totals}"
+            );
+        }
+    }
+}
+
+#[test]
+fn entries_are_separate_and_clients_can_skip_them() {
+    let upstream = Upstream::chat();
+    let node = Node::start(&caching(upstream.address, ""));
+    let plain = || Ask::post(CHAT, &chat("hi"));
+    for (index, (request, expected)) in [
+        (
+            plain().header("cache-control", "no-store"),
+            "tyr; fwd=bypass",
+        ),
+        (plain(), MISS),
+        (plain(), HIT),
+        (plain().bearer(OTHER_KEY), MISS),
+        (plain().header("x-tyr-user", "ann"), MISS),
+        (plain().header("x-tyr-user", "bob"), MISS),
+        (plain().header("x-tyr-user", "ann"), HIT),
+        (plain().header("openai-beta", "x"), MISS),
+        (
+            Ask::post(CHAT, &with(chat("hi"), &json!({"unknown": 1}))),
+            MISS,
+        ),
+        (plain().header("cache-control", "max-age=600"), HIT),
+        (
+            plain().header("cache-control", "No-Cache"),
+            "tyr; fwd=request",
+        ),
+        (
+            Ask::post(
+                CHAT,
+                &with(chat("hi"), &json!({"cache": {"no-cache": true}})),
+            ),
+            "tyr; fwd=request",
+        ),
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        assert_eq!(status(&node, &request), expected, "{index}");
+    }
+    assert!(!last_body(&upstream).contains("cache"));
+    for (purge, other) in [(json!({"key": "demo"}), HIT), (json!({}), MISS)] {
+        served(node.call("POST", "/api/cache/purge", &purge));
+        assert_eq!(status(&node, &plain()), MISS);
+        assert_eq!(status(&node, &plain().bearer(OTHER_KEY)), other);
+    }
+    node.made("guardrails", &json!({"name": "new", "type": "builtin", "detect": ["ip"], "check": ["response"], "global": true}));
+    assert_eq!(
+        status(&node, &plain()),
+        MISS,
+        "the new guardrail has not seen the entry"
+    );
+}
+
+#[test]
+fn errors_broken_streams_and_tool_calls_are_not_stored() {
+    let mock = Mock::start();
+    let node = Node::start(&caching(mock.address, ""));
+    for directive in [
+        "status=400",
+        "tool=f",
+        "close_clean_after=3",
+        "error_after=3",
+    ] {
+        let body = with(
+            chat(&format!("[[mock {directive}]]")),
+            &json!({"stream": true}),
+        );
+        node.post(CHAT, &body);
+        let before = mock.requests();
+        node.post(CHAT, &body);
+        assert_eq!(mock.requests(), before + 1, "{directive}");
+    }
+}
+
+#[test]
+fn entries_leave_by_age_and_by_size() {
+    let mock = Mock::start();
+    let node = Node::start(&caching(mock.address, "").server("cache_size: 1MiB"));
+    let brief = Ask::post(CHAT, &with(chat("hi"), &json!({"cache": {"ttl": 1}})));
+    node.ask(&brief);
+    eventually("it expires", || {
+        (status(&node, &brief) == MISS).then_some(())
+    });
+    let large = |index| Ask::post(CHAT, &chat(&format!("{index} [[mock big=50000]]")));
+    (0..200).for_each(|index| _ = served(node.ask(&large(index))));
+    assert_eq!(
+        [199, 0].map(|index| status(&node, &large(index))),
+        [HIT, MISS]
+    );
+}
+
+#[test]
+fn identical_requests_share_one_call_even_if_the_first_client_leaves() {
+    for stream in [false, true] {
+        let gate = Arc::new(Barrier::new(2));
+        let upstream = Upstream::start({
+            let gate = gate.clone();
+            move |exchange| {
+                if stream {
+                    exchange.stream();
+                    exchange.event(&chat_chunk("shared"));
+                }
+                gate.wait();
+                exchange.left_within(std::time::Duration::from_millis(300));
+                if !stream {
+                    return exchange.json(200, &chat_completion("shared", 1, 1));
+                }
+                for event in chat_end(1, 1) {
+                    exchange.event(&event);
+                }
+                exchange.event("[DONE]");
+                exchange.end();
+            }
+        });
+        let node = Node::start(&caching(upstream.address, ""));
+        let open = |()| {
+            let mut connection = Connection::open(node.data);
+            connection.ask(&Ask::post(
+                CHAT,
+                &with(chat("hi"), &json!({"stream": stream})),
+            ));
+            connection
+        };
+        let first = open(());
+        eventually("it is sent", || (upstream.count() == 1).then_some(()));
+        let others = [(); 5].map(open);
+        eventually("they wait", || {
+            (node.metric("tyr_cache_waiting_requests", "") >= 5.0).then_some(())
+        });
+        first.leave();
+        gate.wait();
+        for mut other in others {
+            let answer = other.answer();
+            assert_eq!(
+                answer.header("cache-status"),
+                Some("tyr; fwd=miss; collapsed")
+            );
+            assert_contains(&answer.text(), &["shared"]);
+        }
+        assert_eq!(upstream.count(), 1);
+    }
+}
