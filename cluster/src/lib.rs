@@ -53,6 +53,7 @@ mod refusal_log;
 mod retention;
 mod root_certificates;
 pub mod site;
+mod site_contact;
 mod status;
 mod store;
 mod stored_objects;

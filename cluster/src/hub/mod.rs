@@ -17,7 +17,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use cluster_core::message::WireCell;
 pub use cluster_core::site::{SiteScope, Sites};
 use policy::{KeyHash, Snapshot, Timestamp};
 use tokio::sync::{Semaphore, broadcast, watch};
@@ -25,6 +24,8 @@ use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use crate::site::SiteEntities;
+use crate::site_contact::Contact;
+pub use crate::site_contact::SiteStatus;
 use crate::store::{PostgresStore, Store};
 use crate::{ClusterHandle, Command, Node, Origin, StartError, StoreError, Worker};
 
@@ -51,37 +52,6 @@ pub struct HubPort {
     pub listener: TcpListener,
     /// `None` if a load balancer terminates TLS.
     pub tls: Option<Arc<rustls::ServerConfig>>,
-}
-
-/// What a site reported at its last contact.
-#[derive(Clone, Debug)]
-pub struct SiteStatus {
-    pub name: String,
-    pub last_contact: Timestamp,
-    pub is_connected: bool,
-    /// In nano-dollars.
-    pub allowance_left: u64,
-    pub version: String,
-}
-
-#[derive(Clone, Debug)]
-pub(crate) struct Contact {
-    pub(crate) site: Arc<SiteScope>,
-    pub(crate) origin: Origin,
-    /// Both are `None` if the call was no report.
-    pub(crate) allowance_left: Option<u64>,
-    pub(crate) version: Option<String>,
-}
-
-#[derive(Debug)]
-pub(crate) struct SiteChanges {
-    /// The time of the database.
-    pub(crate) until: Timestamp,
-    /// Changes whenever the store may have lost data.
-    pub(crate) store_id: u64,
-    pub(crate) cells: Vec<(Origin, WireCell)>,
-    /// The holders and counters of recalled leases.
-    pub(crate) recalls: Vec<(Origin, String)>,
 }
 
 #[derive(Debug)]

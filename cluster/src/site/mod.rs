@@ -25,7 +25,7 @@ pub use self::entities::SiteEntities;
 use self::fleet_usage::FleetUsage;
 use self::lease_driver::LeaseDriver;
 use self::link::Link;
-use crate::hub::SiteStatus;
+use crate::site_contact::SiteStatus;
 use crate::store::site::{SiteRow, SiteStore};
 use crate::{LeaseClient, Node, StartError, Worker};
 

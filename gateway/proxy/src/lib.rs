@@ -30,6 +30,7 @@ mod guardrails;
 mod headers;
 mod held_bytes;
 mod hooks;
+mod inspection;
 mod jobs;
 mod limit_headers;
 pub mod limit_status;
@@ -68,7 +69,7 @@ mod websocket;
 
 pub use cache::ResponseCache;
 pub use explain::{explain, key_state};
-pub use guardrails::VerdictCache;
+pub use inspection::VerdictCache;
 pub use jobs::watch_jobs;
 pub use overload::{Overload, delays_accept};
 pub use parameters::RefusedParameters;

@@ -302,6 +302,11 @@ fn load_config(conf: &Path) -> anyhow::Result<LoadedConfig> {
         on_reload: on_reload(metrics.clone(), readiness.clone(), clock.clone()),
     });
     let started = started.map_err(|problems| anyhow::anyhow!(lines(&problems)))?;
+    // Huge pages save a busy node CPU time, but would double the memory of an idle site.
+    #[cfg(target_os = "linux")]
+    if started.startup.site.is_some() {
+        let _ = rustix::thread::disable_transparent_huge_pages(true);
+    }
     upstreams::install_proxy(started.startup.outbound_proxy.clone());
     for warning in &started.warnings {
         tracing::warn!(problem = %warning, "configuration warning");

@@ -219,7 +219,8 @@ fn an_endpoint_whose_health_check_fails_gets_no_requests() {
     eventually("a passed check", || {
         (state(&node, &sick) == "healthy").then_some(())
     });
-    for conversation in 0..20 {
+    // The earlier conversations stay where their prompts are cached.
+    for conversation in 20..40 {
         assert_eq!(node.post(CHAT, &turn(conversation, 0)).status(), 200);
     }
     assert!(used(&sick) > 0);

@@ -144,7 +144,7 @@ fn the_original_body_of_any_size_goes_to_each_attempt() {
 #[test]
 fn errors_of_the_request_pass_on_byte_for_byte() {
     for status in [400, 404, 409, 413, 422] {
-        let body: &'static [u8] = b"{ \"error\": {\"message\":\"context too long\",\"type\":\"invalid_request_error\",\"param\":\"messages\",\"code\":\"context_length_exceeded\"} }";
+        let body: &'static [u8] = b"{ \"error\": {\"message\":\"unknown role\",\"type\":\"invalid_request_error\",\"param\":\"messages\",\"code\":\"invalid_value\"} }";
         let bad = Upstream::start(move |exchange| {
             exchange.reply(status, &[("content-type", "application/json")], body);
         });

@@ -25,7 +25,9 @@ const MAKE_KEY: May = [true, true, false, true, false];
 const ADMINS: May = [true, false, false, false, false];
 
 /// Kinds of entities, and who may read, create and change them.
-const ENTITIES: [(&str, May, May, May); 15] = [
+const ENTITIES: [(&str, May, May, May); 17] = [
+    ("access-profiles", READ, CHANGE, CHANGE),
+    ("guardrails", READ, ADMINS, ADMINS),
     ("customers", READ, CHANGE, CHANGE),
     ("teams", READ, CHANGE, CHANGE),
     ("virtual-keys", KEYS, MAKE_KEY, CHANGE),
@@ -44,7 +46,7 @@ const ENTITIES: [(&str, May, May, May); 15] = [
 ];
 
 /// The other routes, and who may call them.
-const ROUTES: [(&str, &str, May); 30] = [
+const ROUTES: [(&str, &str, May); 33] = [
     ("GET", "/api/me", [true; 5]),
     ("GET", "/api/status", [true; 5]),
     ("GET", "/api/key-choices", KEYS),
@@ -52,6 +54,9 @@ const ROUTES: [(&str, &str, May); 30] = [
     ("GET", "/api/requests", READ),
     ("GET", "/api/providers/x/test", READ),
     ("POST", "/api/virtual-keys/x/chat", CHANGE),
+    ("GET", "/api/requests/x/content", ADMINS),
+    ("POST", "/api/content/erase", ADMINS),
+    ("POST", "/api/cache/purge", CHANGE),
     ("POST", "/api/plan", CHANGE),
     ("GET", "/api/lockouts", READ),
     ("POST", "/api/lockouts", ADMINS),

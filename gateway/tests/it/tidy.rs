@@ -240,6 +240,7 @@ fn environment_is_read_in_few_places() {
         ("gateway/telemetry/src/lib.rs", "the filter of the log"),
         ("loadtest/", "a tool of its own"),
         ("cluster/examples/", "tools of the load tests"),
+        ("gateway/content/examples/", "a benchmark"),
     ];
     none(
         "std::env is read in configuration and at the start only",
@@ -300,6 +301,8 @@ fn libraries_do_not_print() {
         ),
         ("gateway/src/startup/", "says why the node does not start"),
         ("loadtest/", "a command line tool"),
+        ("cluster/examples/", "tools of the load tests"),
+        ("gateway/content/examples/", "a benchmark"),
     ];
     none(
         "libraries log through tracing",

@@ -391,8 +391,7 @@ fn connected_sites_give_up_what_another_one_needs() {
 
 #[test]
 fn no_fault_lets_sites_exceed_a_budget() {
-    let seeds = std::env::var("SEEDS").map_or(20, |text| text.parse().unwrap());
-    for seed in 0..seeds {
+    for seed in 0..20 {
         let mut world = World::new(seed, &[(DAILY, 20), (MONTHLY, 60)], &[seed % 30, 5, 0]);
         world.faults = 0.1;
         let mut spent = 0;

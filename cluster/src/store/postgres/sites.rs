@@ -12,7 +12,7 @@ use super::PostgresStore;
 use super::cells::counter_name;
 use super::query::{Client, QueryError, QueryResult, clean, node_of, signed, unsigned};
 use crate::StoreError;
-use crate::hub::{Contact, SiteChanges, SiteStatus};
+use crate::site_contact::{Contact, SiteChanges, SiteStatus};
 use crate::store::origin_id;
 
 /// A site reports at least every 10 seconds.

@@ -184,6 +184,7 @@ async fn every_route_refuses_whoever_may_not() {
         );
         check(&document, &route.method, &route.path, &answer);
         let kept = [
+            AdminResource::Content,
             AdminResource::Guardrails,
             AdminResource::Sites,
             AdminResource::AdminTokens,

@@ -22,7 +22,7 @@ async fn an_admitted_request_shows_its_whole_way() {
     let told = explain(&world, &question).await;
     assert_eq!(told["verdict"], "admit");
     let key = json!({
-        "name": "demo", "state": "active", "says": null, "team": "search", "customer": "acme",
+        "name": "demo", "state": "active", "says": null, "team": "search", "access_profile": null, "customer": "acme",
     });
     assert_eq!(told["key"], key);
     let rules = json!([{"rule": "spare", "outcome": "matched", "says": null}]);

@@ -60,7 +60,7 @@ const WRONG: &[(&str, &str, &str)] = &[
     (
         OWN,
         "auth: {type: api_key}",
-        ": `keys` is missing; only a provider with `auth` needs none",
+        ": `keys` is missing; only a provider with `auth`, or a private server with a `profile`, needs none",
     ),
     (
         BEDROCK,

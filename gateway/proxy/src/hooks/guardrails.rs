@@ -9,7 +9,7 @@ use policy::BillingUnit;
 
 use super::{Flow, HookResult, content, limits};
 use crate::guard::RequestGuard;
-use crate::guardrails::{self, Guardrails};
+use crate::guardrails::Guardrails;
 use crate::request::ProxyRequest;
 use crate::request_error::until_disconnect;
 
@@ -43,7 +43,7 @@ pub(super) async fn check_request(
         true => Some(limits::try_reserve(session, request).await?),
         false => None,
     };
-    let format = guardrails::format_of(&request.model.headers)?;
+    let format = crate::inspection::format_of(&request.model.headers)?;
     let checking = guardrails.check(Direction::Request, &format, request.model.body.clone());
     let checked = until_disconnect(session, checking)
         .await

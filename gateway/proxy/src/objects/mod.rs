@@ -72,7 +72,7 @@ pub(crate) async fn serve(
     request: &ObjectRequest,
     caller: &CallerIdentity,
 ) -> Result<(), RequestError> {
-    let body = crate::guardrails::objects::read_body(session, ctx).await?;
+    let body = crate::inspection::objects::read_body(session, ctx).await?;
     let object = match &request.id {
         Some(id) => Some(find(ctx, caller.owner(), request.kind, id).await?),
         None => None,
@@ -102,7 +102,7 @@ pub(crate) async fn serve(
         };
         store(guard, vec![gone]);
     }
-    let checking = Box::pin(crate::guardrails::objects::check_response(
+    let checking = Box::pin(crate::inspection::objects::check_response(
         ctx, &account, response,
     ));
     let response = until_disconnect(session, checking).await??;

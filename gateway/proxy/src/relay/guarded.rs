@@ -15,7 +15,8 @@ use http::response::Parts;
 
 use super::ResponseRelay;
 use crate::encoding::Coding;
-use crate::guardrails::{Guardrails, Inspection};
+use crate::guardrails::Guardrails;
+use crate::inspection::Inspection;
 use crate::request_error::RequestError;
 
 pub(super) enum StreamFilter {

@@ -150,7 +150,10 @@ fn a_refused_parameter_is_dropped_on_request_and_remembered() {
 
 #[test]
 fn rules_for_what_metering_needs_are_refused() {
-    let node = Node::start(&Conf::for_upstream(Upstream::chat().address));
+    let node = Node::start(&Conf {
+        more: ENCRYPTION.to_owned(),
+        ..Conf::for_upstream(Upstream::chat().address)
+    });
     for (fields, named) in [
         (
             json!({"parameters": {"overrides": {"stream": true}}}),
