@@ -211,6 +211,27 @@ await press("Revoke");
 assert.match(await text(), /State\s+revoked/);
 assert.equal(await status(second), 401);
 
+// A key gets a guardrail from its access profile.
+await create("Guardrail", { Name: "greetings", Type: "Built in", Detects: "secret, email" });
+await press("Add a pattern");
+await fill({ Label: "greeting", "Regular expression": "\\bhi\\b" });
+await check("guardrail");
+await press("Save");
+await create("Access profile", { Name: "staff" });
+await press("Add a provider");
+await fill({ Provider: "local" });
+await press("Save");
+await create("Virtual key", { Name: "ann", "Access profile": "staff" });
+await press("Save");
+const profiled = await page.locator("#secret pre").innerText();
+assert.equal(await status(profiled), 200);
+await go("Access profiles");
+await follow("staff");
+await follow("Edit");
+await fill({ Guardrails: "greetings" });
+await press("Save");
+assert.equal(await status(profiled), 400);
+
 // A node dies and returns, while the focus is in the live part.
 await go("Cluster");
 const node = (state) => page.locator(`li.node[data-state="${state}"]`, { hasText: "n3" });
