@@ -221,10 +221,17 @@ pub(super) fn headers(
             Ok(header) if RESERVED_HEADERS.contains(&header.as_str()) => {
                 checks.problem(&at, "cannot be set: framing or metering depends on it")
             }
-            Ok(header) => headers.push((
-                header,
-                checks.credential(&at, &value.0, &SecretContext { kind, name, field }),
-            )),
+            Ok(header) => {
+                let secret = checks.credential(&at, &value.0, &SecretContext { kind, name, field });
+                // `credential` checks only the values of files.
+                if checks.is_of_api(&at) && secret.expose().contains(char::is_control) {
+                    checks.problem(
+                        &at,
+                        "must not contain a line break or another control character",
+                    );
+                }
+                headers.push((header, secret));
+            }
         }
     }
     headers

@@ -184,7 +184,7 @@ const GUARDRAIL: &[Section] = &[
                 "Action",
                 Choice(&[("block", "Block"), ("mask", "Mask"), ("log", "Log")]),
             ),
-            Field("/check", "Checks", List("request, response")),
+            Field("/check", "Checks", List("request")),
             Field(
                 "/allow_unchecked",
                 "Allows unchecked",

@@ -85,7 +85,7 @@ impl Hub {
 
     fn create(&self, options: &str) -> String {
         self.node()
-            .printed(&format!("{PLANT} {options}"))
+            .printed(format!("{PLANT} {options}").trim_end())
             .trim()
             .to_owned()
     }
