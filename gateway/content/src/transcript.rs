@@ -22,6 +22,7 @@ const VALUES_MAX: usize = 500_000;
 pub struct Message {
     pub role: String,
     /// Each has a `type`, such as `text`, `reasoning`, `tool_call` or `tool_call_response`.
+    #[schemars(with = "Vec<serde_json::Map<String, Value>>")]
     pub parts: Vec<Value>,
 }
 
