@@ -74,7 +74,8 @@ impl WaitQueues {
         let queue = queues.entry(limit.clone()).or_default();
         queue.forget_gone();
         let max = usize::try_from(max).unwrap_or(usize::MAX);
-        if before.is_none() && queue.len() >= max {
+        // The request that has its turn may come back.
+        if before.is_none() && queue.len() + usize::from(queue.has_turn) >= max {
             return None;
         }
         let (sender, turn) = oneshot::channel();
