@@ -135,6 +135,15 @@ impl<'a> LiteLlmImport<'a> {
             }
             _ => return None,
         };
+        if modes
+            .iter()
+            .any(|it| !it.ends_with("_call") && *it != "logging_only")
+        {
+            self.notes.at(
+                &node.at,
+                "its `mode` is unknown: review `check` and `action`",
+            );
+        }
         let check = match modes.iter().filter(|it| it.starts_with("post_")).count() {
             0 => &["request"][..],
             all if all == modes.len() => &["response"],
