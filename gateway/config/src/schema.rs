@@ -68,12 +68,10 @@ fn is_marked(schema: &Value, path: &[PathSegment]) -> bool {
 
 /// The compiled schema of one entity, as the API takes it.
 pub(crate) fn entity_validator(kind: EntityKind) -> &'static Compiled {
-    static COMPILED: OnceLock<BTreeMap<EntityKind, Compiled>> = OnceLock::new();
-    let compiled = COMPILED.get_or_init(|| {
-        let kinds = EntityKind::ALL.into_iter();
-        kinds.map(|kind| (kind, of_entity(kind))).collect()
-    });
-    &compiled[&kind]
+    // One kind at a time, because a node's first write may be an urgent revocation.
+    static COMPILED: OnceLock<BTreeMap<EntityKind, OnceLock<Compiled>>> = OnceLock::new();
+    let all = COMPILED.get_or_init(|| EntityKind::ALL.map(|it| (it, OnceLock::new())).into());
+    all[&kind].get_or_init(|| of_entity(kind))
 }
 
 fn of_entity(kind: EntityKind) -> Compiled {
