@@ -23,7 +23,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(20);
 /// After a failed call, the site counts as offline for this long.
 const RETRY_AFTER: Duration = Duration::from_secs(2);
 
-/// What the link tells the leases.
+/// What the link reports to the leases.
 #[derive(Debug)]
 pub(super) enum LinkEvent {
     /// The site has the hub's current configuration.

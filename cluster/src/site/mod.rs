@@ -29,7 +29,7 @@ use crate::site_contact::SiteStatus;
 use crate::store::site::{SiteRow, SiteStore};
 use crate::{LeaseClient, Node, StartError, Worker};
 
-/// How often each side tells the other that it is there.
+/// How often each side sends a heartbeat.
 pub(crate) const HEARTBEAT: Duration = Duration::from_secs(10);
 /// Most usage records and bytes of one call.
 pub(crate) const RECORDS_MAX: usize = 500;

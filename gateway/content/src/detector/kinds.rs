@@ -262,7 +262,7 @@ fn ssn(it: Candidate<'_>) -> Option<usize> {
     it.whole_if(!is_unassigned && !it.is_joined_by(b'-'))
 }
 
-/// Loopback addresses, multicast addresses and netmasks identify nobody.
+/// Loopback addresses, multicast addresses and netmasks identify no host.
 fn ipv4(it: Candidate<'_>) -> Option<usize> {
     let [first, ..] = it.value.parse::<Ipv4Addr>().ok()?.octets();
     it.whole_if(!matches!(first, 0 | 127 | 224..) && !it.is_joined_by(b'.'))

@@ -30,7 +30,7 @@ const STEPS_PER_BYTE: usize = 64;
 #[derive(Debug)]
 pub struct Detector {
     patterns: Vec<Pattern>,
-    /// Has all patterns, and tells if a text is the beginning of a match.
+    /// Has all patterns, and recognizes the beginning of a match.
     prefixes: DFA,
     caches: Pool<Option<Cache>>,
 }

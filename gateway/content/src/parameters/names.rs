@@ -4,7 +4,7 @@ use gateway_protocol::Endpoint;
 use gateway_protocol::conversation::Parameter;
 
 /// The paths of one parameter in chat completions, Responses, Messages, Gemini and Converse. `|`
-/// separates alternatives, of which the first is written.
+/// separates alternatives; Tyr writes the first.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Common([&'static str; 5]);
 

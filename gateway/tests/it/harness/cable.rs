@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep_until};
 #[derive(Clone, Copy, PartialEq)]
 pub enum State {
     Up,
-    /// Nothing arrives, and neither end is told.
+    /// Nothing arrives, and the connection stays open.
     Cut,
 }
 
