@@ -14,6 +14,7 @@ mod catch_up;
 mod certificates;
 mod cluster;
 mod data_port;
+mod huge_pages;
 mod listening;
 mod mcp;
 mod open_files;
@@ -287,6 +288,7 @@ struct LoadedConfig {
 }
 
 fn load_config(conf: &Path) -> anyhow::Result<LoadedConfig> {
+    let huge_pages = huge_pages::disable();
     let time = Arc::new(NodeClock::new(wall_clock()?));
     let clock: Arc<dyn Clock> = time.clone();
     let metrics = Arc::new(Metrics::new());
@@ -302,10 +304,8 @@ fn load_config(conf: &Path) -> anyhow::Result<LoadedConfig> {
         on_reload: on_reload(metrics.clone(), readiness.clone(), clock.clone()),
     });
     let started = started.map_err(|problems| anyhow::anyhow!(lines(&problems)))?;
-    // Huge pages save a busy node CPU time, but would double the memory of an idle site.
-    #[cfg(target_os = "linux")]
-    if started.startup.site.is_some() {
-        let _ = rustix::thread::disable_transparent_huge_pages(true);
+    if started.startup.site.is_none() {
+        huge_pages.restore();
     }
     upstreams::install_proxy(started.startup.outbound_proxy.clone());
     for warning in &started.warnings {
