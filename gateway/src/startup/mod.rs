@@ -185,7 +185,8 @@ impl NodeComponents {
 }
 
 fn run(conf: &Path, upgrade: bool) -> anyhow::Result<()> {
-    // First, because a container's first process ignores signals until then.
+    let huge_pages = huge_pages::disable();
+    // Early, because a container's first process ignores signals until then.
     let starting = crate::shutdown::exit_while_starting().context("signals")?;
     // Dropped last, because that writes the queued lines.
     let _lines = gateway_telemetry::init(None, LogFormat::of_stdout()).context("logging")?;
@@ -193,7 +194,7 @@ fn run(conf: &Path, upgrade: bool) -> anyhow::Result<()> {
     open_files::raise_limit();
     // All TLS of the process uses one provider; a second call changes nothing.
     let _ = rustls::crypto::ring::default_provider().install_default();
-    let mut parts = build(conf, upgrade)?;
+    let mut parts = build(conf, upgrade, huge_pages)?;
     let (stop, stopped) = watch::channel(false);
     let (close_admin, admin_closed) = watch::channel(false);
     let (background_tasks, tasks) = parts.background_tasks();
@@ -287,8 +288,7 @@ struct LoadedConfig {
     readiness: Arc<Readiness>,
 }
 
-fn load_config(conf: &Path) -> anyhow::Result<LoadedConfig> {
-    let huge_pages = huge_pages::disable();
+fn load_config(conf: &Path, huge_pages: huge_pages::Disabled) -> anyhow::Result<LoadedConfig> {
     let time = Arc::new(NodeClock::new(wall_clock()?));
     let clock: Arc<dyn Clock> = time.clone();
     let metrics = Arc::new(Metrics::new());
@@ -330,14 +330,18 @@ fn predecessor_usage(node: &mut Node, counters: &Arc<CounterTable>) -> Option<Pr
     })
 }
 
-fn build(conf: &Path, upgrade: bool) -> anyhow::Result<NodeComponents> {
+fn build(
+    conf: &Path,
+    upgrade: bool,
+    huge_pages: huge_pages::Disabled,
+) -> anyhow::Result<NodeComponents> {
     let LoadedConfig {
         started,
         time,
         metrics,
         counters,
         readiness,
-    } = load_config(conf)?;
+    } = load_config(conf, huge_pages)?;
     let mut ports = BoundPorts::bind(&started.startup, upgrade)?;
     let mut node = start_node(&started, upgrade, &counters, &time)?;
     let clock: Arc<dyn Clock> = time;
