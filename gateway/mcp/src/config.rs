@@ -27,8 +27,8 @@ pub struct McpServerConfig {
     pub connection: McpConnection,
     /// The tools that are offered, by the server's own names, with `*`.
     pub tools: Vec<Box<str>>,
-    /// True if only the names in its list of tools may be called.
-    pub is_listed_only: bool,
+    /// The entries of `approval`, each as it was written and in its other spellings.
+    pub approval: Vec<Vec<Box<str>>>,
     /// Timeout of a request.
     pub timeout: Duration,
     /// The largest result in bytes.

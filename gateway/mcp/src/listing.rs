@@ -55,6 +55,7 @@ pub(crate) async fn read(
     let mut lists = ServerLists::default();
     if has_tools {
         let mut tools: Vec<Tool> = reader.list().await?;
+        warn_of_unused_approvals(config, &tools, &mut reader.warnings);
         tools.retain(|tool| config.offers(&tool.name));
         lists.tools = tools.into();
     }
@@ -67,6 +68,19 @@ pub(crate) async fn read(
     }
     let warnings = reader.warnings.into_texts();
     Ok(Listing { lists, warnings })
+}
+
+/// A misspelt or renamed tool would otherwise run without approval, unnoticed.
+fn warn_of_unused_approvals(config: &McpServerConfig, tools: &[Tool], warnings: &mut Warnings) {
+    let names = Vec::from_iter(tools.iter().map(|tool| tool.name.to_lowercase()));
+    let is_used = |pattern: String| names.iter().any(|it| policy::name_matches(&pattern, it));
+    for spellings in &config.approval {
+        if let Some(written) = spellings.first()
+            && !spellings.iter().map(|it| it.to_lowercase()).any(is_used)
+        {
+            warnings.add(format!("'{written}' in `approval` matches no tool"));
+        }
+    }
 }
 
 /// Many servers lack methods that they claim to have. Their tools can be used anyway.

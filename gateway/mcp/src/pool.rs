@@ -225,7 +225,8 @@ impl McpServerPool {
             return Ok(false);
         }
         let has_tool = |lists: Arc<ServerLists>| lists.tools.iter().any(|it| it.name == tool);
-        if !config.is_listed_only || has_tool(server.lists()) {
+        // A hidden alias of a tool would bypass its approval.
+        if config.approval.is_empty() || has_tool(server.lists()) {
             return Ok(true);
         }
         // The common list may not be read yet, or lack what the server offers to one caller.

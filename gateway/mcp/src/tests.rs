@@ -48,7 +48,7 @@ fn at(address: SocketAddr) -> McpServerConfig {
             tls: Default::default(),
         },
         tools: vec!["*".into()],
-        is_listed_only: false,
+        approval: Vec::new(),
         timeout: Duration::from_secs(10),
         max_result: 64 * 1024,
     }

@@ -277,6 +277,19 @@ fn approvals_and_prices_may_name_a_tool_with_its_server() {
 }
 
 #[test]
+fn an_approval_that_matches_no_tool_is_reported() {
+    let server = files();
+    let node = node(
+        &server,
+        "    approval: [files/Write_File, 'read_*', wirte_file]\n",
+        "mcp: {tools: ['*']}",
+    );
+    let health = node.admin("GET", "/api/health/mcp-servers").text();
+    assert!(health.contains("'wirte_file' in `approval`"), "{health}");
+    assert_eq!(health.matches("matches no tool").count(), 1, "{health}");
+}
+
+#[test]
 fn a_hidden_alias_does_not_bypass_an_approval() {
     let (server, all) = (files(), "mcp: {tools: ['*']}");
     let node_with = |lines| node(&server, lines, all);

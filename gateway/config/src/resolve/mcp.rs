@@ -13,7 +13,7 @@ use http::{HeaderName, Uri};
 use policy::ToolPattern;
 
 use super::Checks;
-use super::mcp_access::patterns;
+use super::mcp_access::{own_names, patterns};
 use super::names::EntityNames;
 use super::outbound::client_tls;
 use super::url::{PrivateNetworks, parse_url, parse_url_with_query};
@@ -102,8 +102,11 @@ fn resolve_server(
             .iter()
             .map(|tool| tool.as_str().into())
             .collect(),
-        // A hidden alias of a tool would bypass its approval.
-        is_listed_only: !server.approval.is_empty(),
+        approval: server
+            .approval
+            .iter()
+            .map(|it| own_names(&server.name, it).map(Into::into).collect())
+            .collect(),
         timeout: checks.positive(&at.key("timeout"), &server.timeout),
         max_result: usize::try_from(max_result).unwrap_or(usize::MAX),
     })

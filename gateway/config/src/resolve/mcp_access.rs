@@ -147,7 +147,7 @@ fn server(checks: &mut Checks<'_>, at: &FieldPath, server: &file::McpServer) -> 
 
 /// Returns the names at a server that `written` can mean. Permissions and clients put the server's name
 /// before a tool's, and an approval that is written that way must not silently match nothing.
-fn own_names<'a>(server: &str, written: &'a str) -> impl Iterator<Item = &'a str> {
+pub(super) fn own_names<'a>(server: &str, written: &'a str) -> impl Iterator<Item = &'a str> {
     let rest = written.strip_prefix(server);
     let bare = rest.and_then(|rest| rest.strip_prefix('/').or(rest.strip_prefix("__")));
     std::iter::once(written).chain(bare.or(written.strip_prefix("*/")))
