@@ -46,8 +46,15 @@ pub struct NewKey {
     /// The customer that it belongs to.
     #[arg(long, conflicts_with = "team")]
     customer: Option<String>,
+    /// The access profile that gives it models, limits, tools and guardrails.
+    #[arg(long, value_name = "NAME")]
+    access_profile: Option<String>,
     /// Allow all models of a provider, or one of them; may be repeated.
-    #[arg(long = "allow", value_name = "PROVIDER[/MODEL]", required = true)]
+    #[arg(
+        long = "allow",
+        value_name = "PROVIDER[/MODEL]",
+        required_unless_present = "access_profile"
+    )]
     allowed: Vec<String>,
     /// A budget in dollars, such as 100/month; may be repeated.
     #[arg(long, value_name = "AMOUNT/PERIOD", value_parser = |text: &str| limit("limit_usd", text))]
@@ -110,6 +117,7 @@ impl NewKey {
         for (field, value) in [
             ("team", &self.team),
             ("customer", &self.customer),
+            ("access_profile", &self.access_profile),
             ("expires_at", &self.expires),
         ] {
             if value.is_some() {
@@ -165,7 +173,9 @@ pub(super) fn run(
         KeysCommand::Rotate { name, grace } => node.format(
             post(name, "rotate", json!({"grace": grace}))?,
             |key: Key| {
-                print_error(&format!("The old value stays valid for {grace}."));
+                print_error(&format!(
+                    "Unless it was revoked, the old value stays valid for {grace}."
+                ));
                 key.value.unwrap_or_default() + "\n"
             },
         ),

@@ -151,3 +151,19 @@ fn a_connection_test_finds_a_wrong_credential_and_a_closed_port() {
         "{all:?}"
     );
 }
+
+#[test]
+fn a_new_key_gets_the_models_of_its_access_profile() {
+    let mock = Mock::start();
+    let node = Node::start(&Conf {
+        more: "access_profiles: [{name: developer, providers: [{name: openai}]}]\n".to_owned(),
+        ..Conf::for_upstream(mock.address)
+    });
+    let key = node.printed("keys create ann --access-profile developer");
+    let statuses = ["gpt-4o-mini", "claude-haiku-4-5"].map(|model| {
+        node.ask(&Ask::post("/v1/chat/completions", &chat(model, 5)).bearer(key.trim()))
+            .status()
+    });
+    assert_eq!(statuses, [200, 403]);
+    assert_contains(&node.command("keys create bob").stderr, &["--allow"]);
+}

@@ -92,18 +92,18 @@ fn write_limits(text: &mut String, shown: &ClusterResponse) -> std::fmt::Result 
         let mut rights: Vec<_> = limit.rights.iter().collect();
         rights.sort_by_key(|rights| &rights.node);
         for rights in rights {
-            writeln!(text, "  rights {}", permissions_of(rights))?;
+            writeln!(text, "  lease {}", lease_of(rights))?;
         }
     }
     Ok(())
 }
 
 /// Formats what a node may still use of a strict limit, and how long that lasts.
-fn permissions_of(rights: &LimitRightsResponse) -> String {
+fn lease_of(rights: &LimitRightsResponse) -> String {
     let (node, free) = (&rights.node, &rights.free);
     let lasts = match rights.runway_s {
         None => "not in use".to_owned(),
-        Some(seconds) if seconds < 1.0 => "used up".to_owned(),
+        Some(seconds) if seconds < 1.0 => "refilled on demand".to_owned(),
         // No window is longer, and the rate of an idle limit tends to zero.
         Some(seconds) if seconds > 366.0 * 86_400.0 => "hardly in use".to_owned(),
         Some(seconds) => format!("lasts {}", duration(seconds)),
@@ -236,10 +236,10 @@ leads    seal of cluster, term 4
 lag      80.0ms between nodes, 1.5s to the store
 degraded streams_blocked: node-2: no link
 limit    team/a/usd/1d/calendar: $9.5 of $10, live, maximum overshoot $0.01
-  rights n1: $0.3 free, lasts 119s
-  rights n2: $0 free, used up
-  rights n3: $1 free, not in use
-  rights node-2: $0.2 free, lasts 2h, unreachable
+  lease n1: $0.3 free, lasts 119s
+  lease n2: $0 free, refilled on demand
+  lease n3: $1 free, not in use
+  lease node-2: $0.2 free, lasts 2h, unreachable
 ";
         assert_eq!(format_cluster(&shown), expected);
     }

@@ -226,7 +226,7 @@ fn warnings(kind: EntityKind, entity: &Value) -> Markup {
             && own.any(|it| display::number(it.limit()) > display::number(other.limit()))
     };
     html! {
-        @if kind == EntityKind::VirtualKey && entity["providers"][0].is_null() && entity["mcp"].is_null() {
+        @if kind == EntityKind::VirtualKey && entity["providers"][0].is_null() && entity["mcp"].is_null() && entity["access_profile"].is_null() {
             p.problems { "This key has no provider, so all its requests are refused." }
         }
         @for limit in limits.iter().filter(is_capped_by) {
