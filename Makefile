@@ -5,7 +5,7 @@ SHELL := bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := list
 
-.PHONY: fuzz list run package cluster test test-system check lint doc fmt deny bench k6 soak setup prove-limits
+.PHONY: fuzz list run package cluster test test-system check lint doc fmt deny bench k6 soak setup prove-limits reference
 
 list: ## lists the targets
 	@grep -E '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 16
@@ -46,6 +46,11 @@ doc: setup ## documentation with warnings as errors
 	@# features that clippy has checked.
 	RUSTDOCFLAGS="-D warnings" cargo doc --workspace --lib --examples --no-deps --locked --quiet
 
+reference: setup ## regenerates conf/tyr.schema.json and the generated pages in docs/reference
+	scripts/setup-python
+	UPDATE_EXPECT=1 cargo test --workspace --tests --locked -- the_schema_is_committed the_reference_is_current
+	.cache/venv/bin/python scripts/reference
+
 deny: ## licences, sources, duplicates and advisories of the dependencies (installs cargo-deny when missing)
 	@exec scripts/deny
 
@@ -58,10 +63,10 @@ k6: ## installs k6 and runs all its scenarios against three local nodes (docs/lo
 fuzz: ## fuzzes the parsers, each target for FUZZ_SECONDS (default: 60); installs cargo-fuzz when missing
 	@exec scripts/fuzz
 
-prove-limits: ## proves with real nodes and faults that strict limits hold, in five minutes (docs/strict-limits-proof.md)
+prove-limits: ## proves with real nodes and faults that strict limits hold, in five minutes (loadtest/README.md)
 	@exec scripts/prove-limits
 
-soak: ## the tests of outages and fleets at full length, hours (result: loadtest/results/soak.md)
+soak: ## the tests of outages and fleets at full length, hours (result: target/soak.md)
 	@exec scripts/soak
 
 setup: ## installs what a build needs and a Rust toolchain lacks

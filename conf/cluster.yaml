@@ -12,7 +12,7 @@
 # - list all nodes in peers: each ignores its own address;
 # - set a secret: it is required beyond loopback.
 #
-# docs/cluster.md describes clusters, docs/configuration.md every field.
+# docs/cluster.md describes clusters, docs/reference/configuration.md every field.
 # yaml-language-server: $schema=tyr.schema.json
 version: 1
 revision: 1                           # raise it with each edit: if files differ, the larger one is the newer

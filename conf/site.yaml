@@ -8,6 +8,9 @@ server:
   data_dir: data/site                 # must be on a persistent disk
 store: {path: data/site/tyr.db}
 
+admin:                                # to revoke a key while offline; never reuse a token of the hub
+  tokens: [{name: local, role: admin, value: env.TYR_SITE_ADMIN_TOKEN}]
+
 site:
   hub: https://127.0.0.1:10103
   token: env.TYR_SITE_TOKEN           # from `tyr sites create`

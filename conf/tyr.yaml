@@ -1,6 +1,6 @@
 # The main sections. `tyr serve` reads conf/tyr.yaml if no --conf is
 # given; `tyr check --conf conf/tyr.yaml` reports its problems.
-# docs/configuration.md and conf/tyr.schema.json describe every field.
+# docs/reference/configuration.md and conf/tyr.schema.json describe every field.
 #
 # References: `env.NAME` is the value of an environment variable, `file.PATH` the
 #   content of a file. They are allowed for secrets, addresses and paths.

@@ -1,4 +1,4 @@
-# The configuration of all three nodes of docker/compose.yaml. docs/configuration.md describes every field.
+# The configuration of all three nodes of docker/compose.yaml. docs/reference/configuration.md describes every field.
 version: 1
 
 server:

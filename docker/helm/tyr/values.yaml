@@ -1,4 +1,4 @@
-# docs/kubernetes.md describes these values. `helm install` refuses unknown names and wrong types.
+# docs/reference/helm-values.md describes these values. `helm install` refuses unknown names and wrong types.
 
 kind: StatefulSet                     # or Deployment: no volumes; needs tyr.cluster.enabled
 replicaCount: 1                       # more than one needs tyr.cluster.enabled

@@ -17,13 +17,15 @@ pub(crate) struct AvoidedMetrics {
 impl AvoidedMetrics {
     pub(crate) fn new(make: &MetricFactory) -> Self {
         let labels = ["provider", "credential", "reason"];
-        let help =
-            "1 while requests avoid a credential, or all of a provider, because of its failures.";
+        let help = "1 while requests avoid a credential, or the whole provider if `credential` is empty. \
+             `reason` is `rate_limited`, `credential_refused`, `overloaded`, `unreachable` or, as \
+             reported by another node, `errors`.";
         AvoidedMetrics {
             avoided: make.gauges("tyr_upstream_avoided", help, &labels),
             load: make.real_gauges(
                 "tyr_upstream_load",
-                "The part of its usual requests that an endpoint or a credential gets.",
+                "The share of its usual requests that an endpoint or a credential gets because \
+                 of its health, from 0 to 1. One of the two labels is empty.",
                 &["provider", "endpoint", "credential"],
             ),
         }

@@ -25,7 +25,8 @@ pub(crate) struct BudgetMetrics {
 
 impl BudgetMetrics {
     pub(crate) fn new(make: &MetricFactory) -> Self {
-        let help = "Used and reserved fraction of a budget; 1 when nothing is left.";
+        let help = "Used and reserved fraction of each of the 1,000 fullest budgets; 1 when \
+                    nothing is left. `limit` is the id in `GET /api/limits`.";
         BudgetMetrics {
             used: make.real_gauges("tyr_budget_used_ratio", help, &["limit"]),
         }

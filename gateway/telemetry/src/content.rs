@@ -18,12 +18,12 @@ impl ContentMetrics {
         Self {
             checks: make.counters(
                 "tyr_guardrail_checks_total",
-                "Requests and responses that a guardrail has checked.",
+                "Checks of guardrails: `passed`, `masked`, `logged`, `blocked` or `failed`.",
                 &["guardrail", "check", "outcome"],
             ),
             lookups: make.counters(
                 "tyr_cache_requests_total",
-                "Requests of keys that have a cache.",
+                "Requests of keys with a cache: `hit`, `collapsed`, `miss` or `bypass`.",
                 &["outcome"],
             ),
             waiting: make.gauge(

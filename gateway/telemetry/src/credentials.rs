@@ -25,7 +25,8 @@ pub struct CredentialMetrics {
 impl CredentialMetrics {
     pub(crate) fn new(make: &MetricFactory) -> Self {
         let labels = ["provider", "credential", "outcome"];
-        let help = "Attempts for which the provider refused or rate-limited the credential.";
+        let help = "Attempts for which the provider refused (`credential_refused`) or \
+                    rate-limited (`rate_limited`) the credential.";
         CredentialMetrics {
             failures: make.counters("tyr_upstream_credential_failures_total", help, &labels),
             known: Mutex::default(),

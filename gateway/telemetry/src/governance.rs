@@ -48,12 +48,12 @@ impl GovernanceMetrics {
     #[rustfmt::skip] // one metric a line: this is the table of names
     pub(crate) fn new(make: &MetricFactory) -> Self {
         let new = GovernanceMetrics {
-            limit_refusals: make.counters("tyr_limit_refusals_total", "Requests refused by a limit.", &["scope", "unit"]),
-            shadow_refusals: make.counters("tyr_shadow_refusals_total", "Requests that a shadow limit would have refused.", &["scope", "unit"]),
-            rule_matches: make.counters("tyr_rule_matches_total", "Requests that a routing rule matched.", &["rule", "outcome"]),
-            rule_errors: make.counters("tyr_rule_errors_total", "Evaluations of a routing rule that failed and counted as no match.", &["rule"]),
-            prompt_counts: make.counters("tyr_prompt_counts_total", "Prompts to be counted exactly because a strict limit is nearly used up.", &["outcome"]),
-            clamped: make.counter("tyr_clamped_requests_total", "Requests whose maximum output was lowered to fit a limit."),
+            limit_refusals: make.counters("tyr_limit_refusals_total", "Requests refused by a limit. `scope` is whose limit it is (`virtual_key`, `team`, `customer`, `user`, `global`, `virtual_key_provider`, `provider`, `model`, `mcp_server`), `unit` what it counts (`requests`, `tokens`, `concurrent`, `usd`).", &["scope", "unit"]),
+            shadow_refusals: make.counters("tyr_shadow_refusals_total", "Requests that a limit with `shadow: true` would have refused.", &["scope", "unit"]),
+            rule_matches: make.counters("tyr_rule_matches_total", "Requests that a routing rule matched. `outcome` is `matched`, or `shadowed` for a rule with `shadow: true`. Similar requests of a batch count as one.", &["rule", "outcome"]),
+            rule_errors: make.counters("tyr_rule_errors_total", "Evaluations of a routing rule that failed and so counted as no match; the log says why, once a minute at most.", &["rule"]),
+            prompt_counts: make.counters("tyr_prompt_counts_total", "Prompts to be counted exactly because a strict limit is nearly used up. `exact`: counted; `full`, `late`, `unreadable`: estimated by their bytes instead.", &["outcome"]),
+            clamped: make.counter("tyr_clamped_requests_total", "Requests whose maximum output was lowered to fit a limit with `on_tight: clamp`."),
             rules: ArcSwap::default(),
         };
         new.configure_rules([OTHER]);

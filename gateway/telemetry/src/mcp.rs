@@ -32,7 +32,8 @@ impl McpMetrics {
         McpMetrics {
             up: gauges(
                 "tyr_mcp_server_up",
-                "1 while this node is connected to the MCP server, else 0.",
+                "1 while this node is connected to the MCP server, else 0. Always 0 with \
+                 `auth.type: caller`.",
             ),
             tools: gauges("tyr_mcp_server_tools", "Tools that the MCP server offers."),
             sessions: gauges(

@@ -1,4 +1,4 @@
-//! The metrics of Tyr: names, help texts, labels and buckets. `docs/metrics.md`
+//! The metrics of Tyr: names, help texts, labels and buckets. `docs/reference/metrics.md`
 //! has the same list; a test compares names and types.
 //!
 //! The name of a metric contains its unit: seconds, bytes, tokens or nano-dollars
@@ -208,7 +208,7 @@ impl Metrics {
             credentials: CredentialMetrics::new(&make),
             prices: PriceListMetrics::new(&make),
             sites: SiteMetrics::new(&make),
-content: ContentMetrics::new(&make),
+            content: ContentMetrics::new(&make),
  mcp: McpMetrics::new(&make),
             cluster: OnceLock::new(),
             in_flight: make.gauge("tyr_in_flight_requests", "Requests being served."),
@@ -219,23 +219,23 @@ content: ContentMetrics::new(&make),
             streams: make.gauge("tyr_streams", "Streamed responses being relayed."),
             connections: make.gauge("tyr_connections", "Client connections open on the data port."),
             open_connections: OnceLock::new(),
-            connections_refused: make.counters("tyr_connections_refused_total", "Client connections refused, or closed because of an invalid request head.", &["reason"]),
-            reload_successful: make.gauge("tyr_config_last_reload_successful", "1 when the last load of the configuration was accepted, else 0."),
+            connections_refused: make.counters("tyr_connections_refused_total", "Client connections refused, or closed because of an invalid request head or a flood of HTTP/2 frames (`http2_flood`).", &["reason"]),
+            reload_successful: make.gauge("tyr_config_last_reload_successful", "1 when the last load of the configuration was accepted, else 0: the old one stays in use."),
             reload_at: make.real_gauge("tyr_config_last_reload_timestamp_seconds", "Unix time of the last load of the configuration, accepted or not."),
             reload_success_at: make.real_gauge("tyr_config_last_reload_success_timestamp_seconds", "Unix time of the last accepted load of the configuration."),
             revision: make.gauge("tyr_config_revision", "Revision of the configuration in use."),
             usage_written: make.counter("tyr_usage_records_written_total", "Usage records made durable in the usage file."),
-            usage_stored: make.counter("tyr_usage_records_stored_total", "Usage records written to the store."),
-            usage_overflowed: make.counter("tyr_usage_records_overflowed_total", "Usage records written directly because the queue was full. None is lost."),
+            usage_stored: make.counter("tyr_usage_records_stored_total", "Usage records written to the store, including those of earlier runs."),
+            usage_overflowed: make.counter("tyr_usage_records_overflowed_total", "Usage records that were written directly because the queue was full. None is lost."),
             usage_lost: make.counter("tyr_usage_records_lost_total", "Usage records lost because disk, store and memory were all full or unreachable."),
             usage_queue_depth: make.gauge("tyr_usage_queue_depth", "Usage records waiting for the usage file."),
             usage_waiting: make.gauge("tyr_usage_waiting_bytes", "Bytes of usage files that are not in the store yet."),
             store_up: make.gauge("tyr_store_up", "1 when the last request to the store succeeded, else 0."),
             journal_up: make.gauge("tyr_usage_file_up", "1 when the last write to the usage file succeeded, else 0."),
             ready: make.gauge("tyr_ready", "1 when /readyz returns 200, else 0."),
-            degraded: make.gauges("tyr_degraded", "1 while the node is degraded for this reason, else 0.", &["reason"]),
+            degraded: make.gauges("tyr_degraded", "1 while the node is degraded for this reason, else 0; the reasons are those of `/readyz`.", &["reason"]),
             admin_auth_failures: make.counter("tyr_admin_auth_failures_total", "Requests to the admin API with an invalid token."),
-            certificates: make.real_gauges("tyr_certificate_expiry_timestamp_seconds", "Unix time at which a certificate of this node expires.", &["file"]),
+            certificates: make.real_gauges("tyr_certificate_expiry_timestamp_seconds", "Unix time at which a certificate of `server.tls`, `server.admin_tls` or `cluster.tls` expires.", &["file"]),
             panics: make.counter("tyr_panics_total", "Panics caught; each ended one request at most."),
             log_lines_dropped: make.counter("tyr_log_lines_dropped_total", "Log lines dropped because the reader of standard output stalled."),
             traces: make.counters("tyr_traces_total", "Traces for the OpenTelemetry collector, by result: sent, failed or dropped.", &["result"]),
@@ -501,14 +501,14 @@ impl fmt::Debug for Metrics {
 impl Families {
     #[rustfmt::skip] // one metric a line: this is the table of names
     fn new(make: &MetricFactory) -> Self {
-        let overhead = make.histograms("tyr_overhead_seconds", "Time a request spent in Tyr itself, without waiting for the client or the provider.", &["endpoint"], &OVERHEAD_BUCKETS);
+        let overhead = make.histograms("tyr_overhead_seconds", "Time a request spent in Tyr itself, without waiting for the client or the provider. Buckets from 50 µs to 1 s.", &["endpoint"], &OVERHEAD_BUCKETS);
         Families {
-            requests: make.counters("tyr_requests_total", "Completed requests.", &["endpoint", "provider", "model", "status", "end"]),
-            durations: make.histograms("tyr_request_duration_seconds", "Time from the first byte of the request to the last byte of the response.", &["endpoint", "provider", "model", "status", "end"], &DURATION_BUCKETS),
-            first_byte: make.histograms("tyr_time_to_first_byte_seconds", "Time from the first byte of the request to the first byte of the response.", &["endpoint", "provider", "model"], &FIRST_BYTE_BUCKETS),
+            requests: make.counters("tyr_requests_total", "Completed requests. `status` is the code sent to the client (`other`: none was sent), `end` the reason, as in the usage record: `success`, `upstream_error`, `client_gone`, `timeout`, `refused`, `shutdown`, `panic`.", &["endpoint", "provider", "model", "status", "end"]),
+            durations: make.histograms("tyr_request_duration_seconds", "Time from the first byte of the request to the last byte of the response. `status` is the class: `2xx`, `4xx`, … Buckets from 25 ms to 10 min.", &["endpoint", "provider", "model", "status", "end"], &DURATION_BUCKETS),
+            first_byte: make.histograms("tyr_time_to_first_byte_seconds", "Time from the first byte of the request to the first byte of the response. Buckets from 5 ms to 60 s.", &["endpoint", "provider", "model"], &FIRST_BYTE_BUCKETS),
             overhead: Endpoint::ALL.map(|endpoint| overhead.with_label_values(&[endpoint.as_str()])),
-            tokens: make.counters("tyr_tokens_total", "Tokens reported or estimated; the kinds are disjoint.", &["provider", "model", "kind"]),
-            cost: make.counters("tyr_cost_nano_usd_total", "Cost in nano-dollars (1e-9 USD).", &["provider", "model"]),
+            tokens: make.counters("tyr_tokens_total", "Tokens, reported or estimated. `kind` is `input`, `cache_read`, `cache_write`, `cache_write_1h`, `output`, `reasoning`, `audio_input`, `image_input`, `image_cache_read`, `audio_output`, `image_output`, `video_input` or `video_output`; the kinds are disjoint.", &["provider", "model", "kind"]),
+            cost: make.counters("tyr_cost_nano_usd_total", "Cost in nano-dollars; divide by 1e9 for dollars.", &["provider", "model"]),
             attempts: make.counters("tyr_upstream_attempts_total", "Attempts to send a request to a provider, retries included.", &["provider", "outcome"]),
         }
     }

@@ -19,11 +19,11 @@ impl PriceListMetrics {
     #[rustfmt::skip] // one metric a line: this is the table of names
     pub(crate) fn new(make: &MetricFactory) -> Self {
         let new = PriceListMetrics {
-            fetches: make.counters("tyr_catalogue_fetches_total", "Fetches of the price list.", &["outcome"]),
-            fetched_at: make.real_gauge("tyr_catalogue_fetched_timestamp_seconds", "Unix time at which the price list in use was last confirmed by its source."),
-            models: make.gauge("tyr_catalogue_models", "Models with a price in the price list in use."),
+            fetches: make.counters("tyr_catalogue_fetches_total", "Fetches of the price list. `outcome` is `fetched`, `unchanged` or `failed`. In a cluster one node fetches it for all; `failed` then also counts a list that this node cannot read.", &["outcome"]),
+            fetched_at: make.real_gauge("tyr_catalogue_fetched_timestamp_seconds", "Unix time at which the price list in use was last confirmed by its source; 0 without a `catalogue` section."),
+            models: make.gauge("tyr_catalogue_models", "Models with a price in the fetched price list; 0 without a `catalogue` section."),
             unpriced: make.gauge("tyr_catalogue_unpriced_models", "Configured models that are not served because their price is unknown."),
-            retirements: make.real_gauges("tyr_model_retirement_timestamp_seconds", "Unix time at which the vendor of a model in use retires it.", &["provider", "model"]),
+            retirements: make.real_gauges("tyr_model_retirement_timestamp_seconds", "Unix time at which the vendor of a model retires it, by the price list. Only for models with an entry in the configuration, and others that had requests since the node started.", &["provider", "model"]),
         };
         for outcome in ["fetched", "unchanged", "failed"] {
             new.fetches.with_label_values(&[outcome]);

@@ -206,7 +206,7 @@ mod tests {
         let runbook = include_str!("../../../docs/runbook.md");
         let parts = Degraded::ALL.map(Degraded::as_str);
         for reason in parts.iter().chain(&["starting", "catching_up", "draining"]) {
-            let entry = |line: &str| line.starts_with('|') && line.contains(&format!("`{reason}`"));
+            let entry = |line: &str| line.starts_with('#') && line.contains(&format!("`{reason}`"));
             assert!(runbook.lines().any(entry), "{reason}");
         }
     }

@@ -16,7 +16,7 @@ impl SiteMetrics {
     #[rustfmt::skip] // one metric a line: this is the table of names
     pub(crate) fn new(make: &MetricFactory) -> Self {
         SiteMetrics {
-            last_contact: make.real_gauges("tyr_site_last_contact_timestamp_seconds", "Unix time of the last contact between a site and its hub.", &["site"]),
+            last_contact: make.real_gauges("tyr_site_last_contact_timestamp_seconds", "Unix time of the last contact between an edge site and its hub; reported by both.", &["site"]),
             allowance_left: make.real_gauges("tyr_site_allowance_left_usd", "What a site can still spend offline.", &["site"]),
             unsent: make.real_gauges("tyr_site_unsent_records", "Usage records that this site has yet to send to its hub.", &["site"]),
         }

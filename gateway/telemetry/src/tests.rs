@@ -1,6 +1,7 @@
 //! The registry as a scrape sees it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Write;
 use std::time::Duration;
 
 use cluster::view::{ClusterStats, MemberState, TermView};
@@ -11,8 +12,6 @@ use policy::{CounterTable, LimitMode, NanoUsd, ScopeKind, Timestamp, Unit, Usage
 use super::McpServerSample;
 use super::metrics::{Metrics, NONE, OTHER, RequestLabels, UsageStatus};
 use super::series::FinishedRequest;
-
-const DOCUMENTED: &str = include_str!("../../../docs/metrics.md");
 
 fn finished(status: u16, end: &'static str) -> FinishedRequest {
     FinishedRequest {
@@ -227,27 +226,38 @@ fn samples(text: &str) -> BTreeMap<String, f64> {
         .collect()
 }
 
-fn families(text: &str) -> BTreeMap<String, String> {
-    let types = text.lines().filter_map(|line| line.strip_prefix("# TYPE "));
-    types
-        .map(|line| line.split_once(' ').expect("a name and a type"))
-        .map(|(name, kind)| (name.to_owned(), kind.to_owned()))
-        .collect()
+/// Returns a Markdown table of the metrics in a scrape.
+fn reference_table(scrape: &str) -> String {
+    let mut table = "| metric | type | labels | description |\n|---|---|---|---|\n".to_owned();
+    for family in scrape.split("# HELP ").skip(1) {
+        let lines: Vec<_> = family.lines().collect();
+        let (name, help) = lines[0].split_once(' ').unwrap();
+        let (_, kind) = lines[1].rsplit_once(' ').unwrap();
+        let pairs = lines[2]
+            .split(['{', ','])
+            .filter_map(|it| it.split_once('='));
+        let labels: Vec<_> = pairs.map(|it| it.0).filter(|it| *it != "le").collect();
+        let labels = labels.join(", ");
+        writeln!(table, "| `{name}` | {kind} | {labels} | {help} |").unwrap();
+    }
+    table
 }
 
+/// `UPDATE_EXPECT=1` replaces the table at the end of the page.
 #[test]
-fn the_operators_table_lists_every_metric_with_its_type() {
-    let documented: BTreeMap<String, String> = DOCUMENTED
-        .lines()
-        .filter_map(|line| line.strip_prefix("| `tyr_"))
-        .map(|row| {
-            let mut cells = row.split('|').map(str::trim);
-            let name = cells.next().expect("a name").trim_end_matches('`');
-            let kind = cells.next().expect("a type");
-            (format!("tyr_{name}"), kind.to_owned())
-        })
-        .collect();
-    assert_eq!(documented, families(&exercised().render()));
+fn the_reference_is_current() {
+    let path = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../../docs/reference/metrics.md"
+    );
+    let page = std::fs::read_to_string(path).unwrap();
+    let (introduction, committed) = page.split_at(page.find("| metric |").unwrap());
+    let table = reference_table(&exercised().render());
+    if std::env::var_os("UPDATE_EXPECT").is_some() {
+        std::fs::write(path, [introduction, &table].concat()).unwrap();
+    } else {
+        assert_eq!(committed, table, "run `make reference`");
+    }
 }
 
 #[test]

@@ -17,6 +17,7 @@ import os
 import re
 import shutil
 import subprocess
+import sys
 import textwrap
 import tomllib
 from collections.abc import Iterable, Iterator
@@ -30,7 +31,7 @@ HERE = Path(__file__).resolve().parent
 ROOT = HERE.parents[2]
 PAGES = [
     "README.md",
-    *sorted(str(page.relative_to(ROOT)) for page in (ROOT / "docs").glob("*.md")),
+    *sorted(str(page.relative_to(ROOT)) for page in (ROOT / "docs").rglob("*.md")),
     "conf/README.md",
     "loadtest/README.md",
 ]
@@ -277,6 +278,8 @@ def parse(block: Block, folder: Path) -> None:
                     statement.strip().replace("CONCURRENTLY", "IF NOT EXISTS")
                     in migrations
                 )
+        case "mermaid":
+            assert block.text.startswith("flowchart ")
         case "haproxy":
             (folder / "haproxy.cfg").write_text(block.text)
             subprocess.run(
@@ -329,7 +332,11 @@ FOLDERS = "cluster|conf|docs|gateway|loadtest|policy|proto|scripts"
 SCHEMA: dict[str, Any] = json.loads((ROOT / "conf/tyr.schema.json").read_text())
 TARGETS = set(re.findall(r"^([\w-]+):", (ROOT / "Makefile").read_text(), re.MULTILINE))
 METRICS = set(
-    re.findall(r"^\| `(tyr_\w+)`", (ROOT / "docs/metrics.md").read_text(), re.MULTILINE)
+    re.findall(
+        r"^\| `(tyr_\w+)`",
+        (ROOT / "docs/reference/metrics.md").read_text(),
+        re.MULTILINE,
+    )
 )
 
 
@@ -458,3 +465,30 @@ def test_links_lead_somewhere(page: str) -> None:
 def test_every_page_is_listed() -> None:
     text = (ROOT / "README.md").read_text()
     none(page for page in PAGES[1:] if f"({page})" not in text)
+
+
+def test_other_files_name_existing_pages() -> None:
+    command = ["git", "grep", "-IoE", r"(^|[ (`/])docs/[a-z/-]+\.md(#[a-z0-9_-]+)?"]
+    found = subprocess.check_output([*command, "--", ":!*.json"], cwd=ROOT, text=True)
+    for line in set(found.splitlines()):
+        path, _, anchor = line[line.rindex("docs/") :].partition("#")
+        assert (ROOT / path).exists(), line
+        assert not anchor or anchor in anchors(ROOT / path), line
+
+
+# Generated pages
+
+
+def test_the_reference_is_current(tmp_path: Path) -> None:
+    subprocess.run([sys.executable, ROOT / "scripts/reference", tmp_path], check=True)
+    generated = {page.name: page.read_text() for page in tmp_path.iterdir()}
+    assert len(generated) == 4
+    for name, text in generated.items():
+        committed = (ROOT / "docs/reference" / name).read_text()
+        assert committed == text, f"{name}: run `make reference`"
+
+
+def test_the_reference_has_every_field() -> None:
+    page = (ROOT / "docs/reference/configuration.md").read_text()
+    for node in [SCHEMA, *SCHEMA["$defs"].values()]:
+        none(name for name in node.get("properties", {}) if f"| `{name}` |" not in page)

@@ -34,6 +34,15 @@ def test_prometheus_accepts_the_alerts() -> None:
     check(ALERTS)
 
 
+def test_every_alert_links_to_its_entry_in_the_runbook() -> None:
+    entries = (ROOT / "docs/runbook.md").read_text().split("\n#")
+    for rule in ALERTS.read_text().split("- alert: ")[1:]:
+        name = rule.split()[0]
+        [heading] = [it.splitlines()[0] for it in entries if f"`{name}`" in it]
+        anchor = re.sub(r"[^\w\- ]", "", heading.lower()).strip().replace(" ", "-")
+        assert f"/runbook.md#{anchor}\n" in rule, name
+
+
 def test_alerts_for_provider_overload_and_disk_fire(tmp_path: Path) -> None:
     attempts = 'tyr_upstream_attempts_total{provider="%s", outcome="%s"}'
     answers = 'tyr_requests_total{provider="%s", status="200", end="%s"}'
@@ -83,7 +92,7 @@ def test_prometheus_accepts_the_queries_of_the_dashboard(tmp_path: Path) -> None
 
 
 def test_all_metrics_exist() -> None:
-    documented = (ROOT / "docs/metrics.md").read_text()
+    documented = (ROOT / "docs/reference/metrics.md").read_text()
     text = ALERTS.read_text() + " ".join(expressions())
     names = set(re.findall(r"tyr_[a-z_]+", text))
     unknown = {

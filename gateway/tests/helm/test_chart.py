@@ -444,8 +444,7 @@ def test_every_value_is_tested() -> None:
 
 
 def test_every_value_is_documented() -> None:
-    _, _, values = PAGE.read_text().partition("## Values")
-    table, _, _ = values.partition("## ")
+    table = (ROOT / "docs/reference/helm-values.md").read_text()
     rows = re.findall(r"^\| (`[^|]+`) \|", table, re.MULTILINE)
     names = [name for row in rows for name in re.findall(r"`([\w.]+)`", row)]
     assert uncovered(names) == []

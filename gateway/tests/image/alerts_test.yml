@@ -73,5 +73,7 @@ tests:
         alertname: TyrPricesOld
         exp_alerts:
           - exp_labels: {severity: ticket}
-            exp_annotations: {summary: "The price list of  is 3d 6h 59m 59s old"}
+            exp_annotations:
+              summary: "The price list of  is 3d 6h 59m 59s old"
+              runbook_url: https://github.com/tyr-gateway/tyr/blob/main/docs/runbook.md#a-model-has-no-price-or-is-being-retired
       - {alertname: TyrPricesOld, eval_time: 81h, exp_alerts: []}

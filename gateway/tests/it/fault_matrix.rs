@@ -1,4 +1,4 @@
-//! What the client sees after each fault of a provider: the table in docs/providers.md.
+//! What the client sees after each fault of a provider: the table in docs/failover.md.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -139,7 +139,7 @@ const ROWS: [Row; 19] = [
         "end without the last event",
         Fault::Output(|exchange, _| exchange.end()),
     ),
-    ("a slow rest", Fault::Output(drip)),
+    ("the remaining body arrives slowly", Fault::Output(drip)),
 ];
 
 fn stall(exchange: &mut Exchange) {
@@ -310,7 +310,7 @@ fn conf(cases: &[Case], full: SocketAddr, fine: SocketAddr) -> Conf {
 }
 
 fn page() -> PathBuf {
-    PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../docs/providers.md")
+    PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../docs/failover.md")
 }
 
 /// `UPDATE_EXPECT=1` writes the table anew.

@@ -59,7 +59,7 @@ async fn wait_for_comments(mut stream: TcpStream) -> (TcpStream, [Duration; 2]) 
 #[test]
 fn idle_streams_get_their_comments_in_time_and_need_little_memory() {
     const MEMORY_MIB: u64 = 600;
-    let check = Check::begin("R15");
+    let check = Check::begin("idle streams");
     let (streams, keep_alive) = (scale().idle_streams, scale().keep_alive);
     let mock = Mock::with(&["--no-record"]);
     let mut conf = Conf::for_upstream(mock.address)
@@ -108,7 +108,7 @@ async fn drip(mut stream: TcpStream) -> Duration {
 
 #[test]
 fn slow_heads_that_fill_the_node_end_in_time_and_fail_no_other_connection() {
-    let check = Check::begin("R17");
+    let check = Check::begin("slow clients");
     let (clients, deadline) = (scale().slow_clients, scale().header_timeout);
     let mock = Mock::with(&["--no-record"]);
     let conf = Conf::for_upstream(mock.address)

@@ -196,7 +196,7 @@ fn with_new_keys(upstream: &Upstream, round: usize, is_invalid: bool) -> Conf {
 
 #[test]
 fn reloads_under_load_fail_no_request() {
-    let check = Check::begin("R26");
+    let check = Check::begin("reloads");
     let upstream = Upstream::chat();
     let node = Arc::new(Node::start(&Conf::for_upstream(upstream.address)));
     let (stop, sent) = (

@@ -214,7 +214,7 @@ fn a_hand_over_under_load_fails_nothing_and_counts_everything_once() {
 
 #[test]
 fn clients_that_keep_their_connections_move_to_the_new_process() {
-    let check = Check::begin("R9");
+    let check = Check::begin("hot upgrade");
     let mock = Mock::with(&["--no-record"]);
     let limit = "rate_limits: [{requests: 100000000, every: 1d}]";
     let mut node = Node::start(&Conf::for_upstream(mock.address).limited(limit));

@@ -1,4 +1,4 @@
-"""systemd_nodes.py FOLDER: upgrades three machines as docs/operations.md says. FOLDER has old.deb and the new package."""
+"""systemd_nodes.py FOLDER: upgrades three machines as docs/upgrades.md says. FOLDER has old.deb and the new package."""
 
 import json
 import os
@@ -44,8 +44,8 @@ TYR_CLUSTER_SECRET=a-secret-of-32-or-more-characters-0001
 
 def recipe() -> str:
     """The commands of the manual for one node."""
-    page = (ROOT / "docs/operations.md").read_text()
-    _, _, section = page.partition("\n### With systemd\n")
+    page = (ROOT / "docs/upgrades.md").read_text()
+    _, _, section = page.partition("\n## With systemd\n")
     found = re.search(r"^( *)```sh\n(.*?)^\1```", section, re.DOTALL | re.MULTILINE)
     assert found
     return textwrap.dedent(found[2])

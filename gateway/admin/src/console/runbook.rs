@@ -11,15 +11,16 @@ use super::page::Page;
 const TEXT: &str = include_str!("../../../../docs/runbook.md");
 
 pub(super) async fn show(api: Api) -> Page {
-    let (mut anchors, mut is_entry) = (HashSet::new(), false);
+    let (mut anchors, mut in_heading) = (HashSet::new(), false);
     let events = Parser::new_ext(TEXT.trim_start_matches("# Runbook"), Options::ENABLE_TABLES)
         .filter_map(|event| {
             match &event {
                 // Their targets are not in the binary.
                 Event::Start(Tag::Link { .. }) | Event::End(TagEnd::Link) => return None,
-                Event::Start(Tag::TableRow | Tag::Heading { .. }) => is_entry = true,
-                Event::End(TagEnd::TableCell | TagEnd::Heading(_)) => is_entry = false,
-                Event::Code(reason) if is_entry && anchors.insert(reason.clone()) => {
+                Event::Start(Tag::Heading { .. }) => in_heading = true,
+                Event::End(TagEnd::Heading(_)) => in_heading = false,
+                // The banner links to the heading that names its reason.
+                Event::Code(reason) if in_heading && anchors.insert(reason.clone()) => {
                     return Some(Event::InlineHtml(
                         html! { code id=(reason) { (reason) } }.into_string().into(),
                     ));

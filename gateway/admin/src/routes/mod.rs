@@ -121,7 +121,7 @@ fn entity_routes(kind: EntityKind) -> impl IntoIterator<Item = ApiRoute> {
             .with_errors(&[400, 404]),
         ApiRoute::new(Method::PUT, &one, entities::replace)
             .scoped(resource, Update)
-            .with_summary("Replaces an entity as a whole, or creates it.")
+            .with_summary("Replaces an entity as a whole. Creating one also needs `create`.")
             .with_parameters(&[&IF_MATCH, &IF_NONE_MATCH])
             .with_body(shapes.written)
             .with_response(200, shapes.created)
@@ -425,7 +425,9 @@ fn trial_routes() -> impl IntoIterator<Item = ApiRoute> {
             .with_errors(&[400, 404, 503]),
         ApiRoute::new(Method::POST, "/plan", plan::run)
             .needs(AdminResource::Config, Run)
-            .with_summary("Compares configuration files with those in use; streams lines of JSON.")
+            .with_summary(
+                "Previews a change of the files as lines of JSON. Also needs `config:read`.",
+            )
             .with_max_body(plan::MAX_BODY_BYTES)
             .with_body(schema_of::<plan::PlanRequest>)
             .with_response(200, schema_of::<plan::PlanLine>)

@@ -419,17 +419,4 @@ mod tests {
             assert_eq!(EntityKind::from_path(kind.path()), Some(kind));
         }
     }
-
-    #[test]
-    fn the_documentation_lists_every_kind() {
-        let page = include_str!("../../../../docs/configuration.md");
-        let section = page
-            .split("## Entities of the admin API")
-            .nth(1)
-            .expect("its heading");
-        for kind in EntityKind::ALL {
-            let row = format!("\n| `{}` |", kind.path());
-            assert_eq!(section.matches(&row).count(), 1, "{row}");
-        }
-    }
 }

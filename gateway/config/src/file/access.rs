@@ -101,12 +101,12 @@ pub struct VirtualKey {
     /// same name that a client sends.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub tags: BTreeMap<String, String>,
-    /// If false, requests with this key are refused.
+    /// If false, requests with this key get 403.
     #[serde(default = "yes")]
     pub active: bool,
-    /// Start of validity, RFC 3339; default: immediately.
+    /// Before this time, requests with this key get 403; default: immediately.
     pub not_before: Option<TimestampText>,
-    /// End of validity, RFC 3339; default: never.
+    /// From this time on, requests with this key get 401; default: never.
     pub expires_at: Option<TimestampText>,
     /// The providers that this key may use; none if absent or `[]`.
     #[serde(default)]
@@ -124,7 +124,7 @@ pub struct VirtualKey {
     /// The guardrails of its requests.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub guardrails: Vec<String>,
-    /// Answers identical requests from memory; default: off.
+    /// Serves identical requests from memory; default: off.
     pub cache: Option<super::Cache>,
     /// If true, its prompts and responses are stored. Needs `encryption.keys`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -153,7 +153,7 @@ pub struct AccessProfile {
     /// The guardrails of its requests.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub guardrails: Vec<String>,
-    /// Answers identical requests from memory; default: off.
+    /// Serves identical requests from memory; default: off.
     pub cache: Option<super::Cache>,
     /// If true, its prompts and responses are stored. Needs `encryption.keys`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -227,7 +227,7 @@ pub struct RateLimit {
     /// Concurrent requests; without `every`.
     #[schemars(range(min = 1, max = 1_000_000_000_000_000_u64))]
     pub concurrent: Option<u64>,
-    /// Length of the window: a number with `s`, `m`, `h`, `d` or `w`.
+    /// Length of the window: a number with `s`, `m`, `h`, `d` or `w`, at most 366 days.
     pub every: Option<LimitPeriod>,
     /// The kind of window; default: `sliding`.
     pub window: Option<Window>,
@@ -251,10 +251,11 @@ pub struct RateLimit {
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Queue {
-    /// Most requests that wait on one node.
+    /// Maximum number of waiting requests on one node. Further ones get 429.
     #[schemars(range(min = 1, max = 1_000_000))]
     pub max: u32,
-    /// How long each may wait.
+    /// How long a request may wait before it gets 429. If it passes several queues, the timeout of
+    /// the first one covers all of them.
     pub timeout: DurationText,
 }
 
@@ -279,7 +280,7 @@ pub enum Enforcement {
     /// A request reserves its predicted usage.
     #[default]
     Eventual,
-    /// A request reserves the most it can use, so the limit is never exceeded.
+    /// A request reserves the most it can use, so the limit is a hard cap.
     Strict,
 }
 
@@ -302,12 +303,12 @@ pub enum OnTight {
 pub struct Budget {
     /// US dollars per `every`.
     pub limit_usd: Money,
-    /// `1d`, `1w`, `1M`, `1Q`, `1Y` are calendar periods; a number with
-    /// `s`, `m` or `h` is a fixed period, aligned to the Unix epoch;
-    /// `never` is for prepaid credit, which does not reset.
+    /// `1d`, `1w` (from Monday), `1M`, `1Q` and `1Y` are calendar periods. A number with `s`, `m`
+    /// or `h` is a fixed period, aligned to the Unix epoch. `never` is for prepaid credit, which
+    /// does not reset.
     pub every: LimitPeriod,
-    /// With a calendar period: the IANA time zone in which days begin, such as
-    /// `Europe/Berlin`; default: UTC.
+    /// With a calendar period: the IANA time zone in which days begin, such as `Europe/Berlin`.
+    /// Periods follow daylight saving time, from a database that is built into Tyr. Default: UTC.
     pub timezone: Option<String>,
     /// With `1Q` and `1Y`: the month in which the year starts; default: 1.
     #[schemars(range(min = 1, max = 12))]

@@ -14,16 +14,15 @@ use crate::permissions::AdminResource;
 #[derive(Clone, Debug, Default, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct Admin {
-    /// Bearer tokens. Without any, only health and metrics are served.
+    /// Bearer tokens. Without any, and without `oidc`, only health and metrics are served.
     pub tokens: Vec<AdminTokenEntry>,
-    /// Roles in addition to the built-in ones: `admin` (full access), `operator`
-    /// (full access, but read-only for tokens, roles and providers) and `viewer`
-    /// (read-only).
+    /// Roles in addition to the built-in `admin`, `operator` and `viewer`. Also accepted at the top
+    /// level of the file.
     pub roles: Vec<RoleEntry>,
     /// OpenID Connect issuers with whose accounts people sign in.
     pub oidc: Vec<OidcIssuer>,
-    /// URL of the admin port for browsers, behind a load balancer; default: the address of the
-    /// request.
+    /// URL of the admin port for browsers, behind a load balancer. It may have a path. Default: the
+    /// address of the request.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub public_url: Option<AddressText>,
     /// URL of the data port in the examples for new keys; default: the host of the request with the
@@ -55,7 +54,8 @@ pub struct OidcIssuer {
     /// The role on the admin API, by group. A person has the permissions of all their groups.
     #[serde(default)]
     pub roles: BTreeMap<String, String>,
-    /// The team of personal virtual keys, by group.
+    /// The team of personal virtual keys, by group. If several match, the first in alphabetical
+    /// order applies.
     #[serde(default)]
     pub teams: BTreeMap<String, String>,
     /// The customer of personal virtual keys of people without a team, by group.
@@ -89,13 +89,14 @@ pub struct AdminTokenEntry {
     /// SHA-256 of the token, hexadecimal. Set either this or `value`.
     #[schemars(regex(pattern = SHA256))]
     pub sha256: Option<String>,
-    /// The token's maximum permissions, such as `virtual-keys:read`, even if its
-    /// role allows more; default: those of its role.
+    /// The token's maximum permissions, such as `virtual-keys:read`, even if its role allows more.
+    /// A token of the admin API never exceeds its creator. Default: those of its role.
     pub ceiling: Option<Vec<String>>,
-    /// Whose lock-out ends the token, such as `corp/ann@example.com`; default: its creator, and in the
-    /// file none.
+    /// The person whose lock-out ends the token, such as `corp/ann@example.com`; at most 320 bytes.
+    /// Default: its creator, and in the file none.
     pub owner: Option<String>,
-    /// End of validity, RFC 3339; default: that of the token that creates it, or never.
+    /// When the token and its sessions end. It cannot create a token that expires later. Default:
+    /// that of the token that creates it, or never.
     pub expires_at: Option<TimestampText>,
 }
 
@@ -126,7 +127,7 @@ pub struct RoleEntry {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1))]
     pub teams: Option<Vec<String>>,
-    /// The same for customers and all their teams.
+    /// Limits the role to these customers and all their teams; default: no limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1))]
     pub customers: Option<Vec<String>>,

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use super::text::{NAME, SecretText};
 
-/// A webhook that receives alerts.
+/// A webhook that receives alerts. The first one in a cluster needs a restart of the nodes.
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct AlertWebhook {
@@ -14,7 +14,9 @@ pub struct AlertWebhook {
     pub name: String,
     /// Its URL, which often contains a secret. Slack and compatible chats work.
     pub webhook: SecretText,
-    /// Signs the messages, as the Standard Webhooks specification says.
+    /// Signs the messages according to the Standard Webhooks specification; 16 or more characters.
+    /// For its libraries, write `whsec_` followed by a key in base64. `webhook-signature` then has
+    /// two signatures: one with the text of the secret as the key, and one with the decoded key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secret: Option<SecretText>,
     /// The alerts that it receives.

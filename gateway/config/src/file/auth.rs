@@ -21,11 +21,13 @@ pub struct ProviderAuth {
     pub service: Option<String>,
     /// AWS: the access key.
     pub access_key_id: Option<SecretText>,
-    /// AWS: its secret.
+    /// AWS: the secret of the access key.
     pub secret_access_key: Option<SecretText>,
-    /// AWS: its session token, if it is temporary.
+    /// AWS: the session token of a temporary access key.
     pub session_token: Option<SecretText>,
-    /// AWS: the only profile of the shared files to use.
+    /// AWS: the only profile of the shared files to use. It may have keys, SSO, `source_profile`,
+    /// `credential_source`, `web_identity_token_file` or `credential_process`. Such a process runs
+    /// without a shell, for at most 10 s. Default: `AWS_PROFILE`, else `default`.
     pub profile: Option<AddressText>,
     /// AWS: a role to assume with these credentials.
     pub role_arn: Option<AddressText>,
@@ -35,15 +37,18 @@ pub struct ProviderAuth {
     pub role_session_name: Option<String>,
     /// Azure: a key of the resource.
     pub api_key: Option<SecretText>,
-    /// Azure: the directory in Entra ID.
+    /// Azure: the directory of the application in Entra ID; default: `AZURE_TENANT_ID`.
     pub tenant_id: Option<AddressText>,
-    /// Azure: the application in Entra ID.
+    /// Azure: the application in Entra ID. Without other fields, it selects a managed identity;
+    /// Azure Arc is not supported. Default: `AZURE_CLIENT_ID`.
     pub client_id: Option<AddressText>,
-    /// Azure: the application's password.
+    /// Azure: the application's password; default: `AZURE_CLIENT_SECRET`.
     pub client_secret: Option<SecretText>,
-    /// Azure: a file with a token that the application trusts, for workload identity.
+    /// Azure: a file with a token that the application trusts, for workload identity. Default:
+    /// `AZURE_FEDERATED_TOKEN_FILE`.
     pub federated_token_file: Option<AddressText>,
-    /// Azure: the address of Entra ID; default: `https://login.microsoftonline.com`.
+    /// Azure: the address of Entra ID; default: `AZURE_AUTHORITY_HOST`, else
+    /// `https://login.microsoftonline.com`.
     pub authority_host: Option<AddressText>,
     /// Azure: what the token is for; default: `https://ai.azure.com/.default` for
     /// `services.ai.azure.com`, else `https://cognitiveservices.azure.com/.default`.

@@ -5,15 +5,19 @@ use serde::{Deserialize, Serialize};
 
 use super::text::{AddressText, DurationText};
 
-/// A price list for models with `price: catalogue`, used instead of the
-/// built-in one.
+/// A price list for models with `price: catalogue`, used instead of the built-in one. A list that
+/// cannot be fetched or read changes nothing, and the last good one is kept in `server.data_dir`.
+/// In a cluster, adding or removing this section needs a restart.
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct PriceCatalogue {
     /// URL or file path of the list, in the format of LiteLLM's
-    /// `model_prices_and_context_window.json`.
+    /// `model_prices_and_context_window.json`. At most 16 MiB; redirects are not followed. In a
+    /// cluster, a change takes effect with the next fetch, and a path is read on the node that
+    /// fetches.
     pub source: AddressText,
-    /// How often the list is fetched. In a cluster, one node fetches it for all.
+    /// How often the list is fetched. In a cluster, one node fetches it for all, and a change needs
+    /// a restart.
     #[serde(default = "a_day")]
     pub every: DurationText,
     /// If true, the URL may have a loopback or private address.

@@ -6,7 +6,8 @@ use serde::{Deserialize, Serialize};
 use super::server::Listen;
 use super::text::{ASCII_NAME, AddressText, DurationText, SecretText};
 
-/// A cluster of nodes that share their limits.
+/// A cluster of nodes that share their limits. Read at startup only, except for the secrets and the
+/// effect of `region` on routing.
 #[serde_with::skip_serializing_none]
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
@@ -32,29 +33,26 @@ pub struct Cluster {
     /// and the certificates between nodes are derived from it. Optional if every
     /// address is a loopback address.
     pub secret: Option<SecretText>,
-    /// Secrets that are accepted but never used to encrypt, for rotation: add the
-    /// new secret here on all nodes, then swap it with `secret` on all nodes, then
-    /// remove the old one.
+    /// Up to three further secrets that are accepted but never used to encrypt, for rotation.
     #[schemars(length(max = 3))]
     pub additional_secrets: Vec<SecretText>,
-    /// Gossip addresses (`host:port`) of nodes to join through. The node's own
-    /// address is ignored.
+    /// Gossip addresses (`host:port`) of nodes to join through. The node's own address is ignored.
+    /// Names are looked up every 10 s.
     pub peers: Vec<AddressText>,
     /// Membership and failure detection.
     pub gossip: Gossip,
     /// Connections that exchange counters and configuration between nodes.
     pub grpc: Grpc,
-    /// How often counters are exchanged.
+    /// How often counters are exchanged, from `10ms` to `10s`.
     pub sync_interval: DurationText,
     /// How much `eventual` limits allow while nodes are unreachable.
     pub partition: Partition,
-    /// How long a request may wait for the leases of its `strict` limits.
+    /// How long a request may wait for the leases of its `strict` limits, from `100ms` to `30s`.
     pub lease_timeout: DurationText,
     /// What `strict` limits do on a node that cannot get leases.
     pub strict_fallback: StrictFallback,
-    /// A node that is unreachable for this long is declared dead, and its quota
-    /// goes to the others. This happens sooner if the store shows that the node
-    /// has gone.
+    /// A node that is unreachable for this long is declared dead, and its quota goes to the others.
+    /// This happens sooner if the store shows that the node has gone. At least `10s`.
     pub forget_after: DurationText,
     /// The highest protocol version to use with other nodes; default: the highest
     /// supported one. Pins the old version during a rolling upgrade.
@@ -207,20 +205,22 @@ impl Default for Grpc {
     }
 }
 
-/// Certificates for connections between nodes, PEM.
+/// Certificates for connections between nodes, PEM. Renewed files are used within 10 s.
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ClusterTls {
     /// The CA that signs node certificates: `file.PATH` or a path.
     pub ca: AddressText,
-    /// This node's certificate: `file.PATH` or a path.
+    /// This node's certificate chain: `file.PATH` or a path. It needs the URI
+    /// `spiffe://NAME/node/NODE_ID` in `subjectAltName`. An `extendedKeyUsage` must include both
+    /// `serverAuth` and `clientAuth`, or nodes report `streams_blocked`.
     pub cert: AddressText,
     /// Its private key: `file.PATH` or a path.
     pub key: AddressText,
 }
 
-/// Discovery of further nodes, in addition to `peers`. It never removes a node from
-/// the cluster.
+/// Discovery of up to 1,000 addresses in addition to `peers`. It never removes a node from the
+/// cluster.
 #[serde_with::skip_serializing_none]
 #[derive(Clone, Debug, Default, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
@@ -247,11 +247,13 @@ pub struct Discovery {
     pub k8s_label_selector: Option<String>,
     /// DNS: names with A or AAAA records, or with SRV records if they begin with `_`.
     pub dns_names: Vec<AddressText>,
-    /// Consul: the agent's address; default: `localhost:8500`.
+    /// Consul: the agent's address. Write `https://HOST:PORT` for TLS; `HOST:PORT` is unencrypted.
+    /// Default: `localhost:8500`.
     pub consul_address: Option<AddressText>,
     /// Consul: the ACL token. It needs `service:write` and `node:read`.
     pub consul_token: Option<SecretText>,
-    /// etcd: the addresses.
+    /// etcd: the addresses, tried in turn. Write `https://HOST:PORT` for TLS; `HOST:PORT` is
+    /// unencrypted.
     pub etcd_endpoints: Vec<AddressText>,
     /// etcd: the user name.
     pub etcd_username: Option<String>,
@@ -263,7 +265,8 @@ pub struct Discovery {
     /// UDP: the broadcast port.
     #[schemars(range(min = 1, max = 65_535))]
     pub udp_broadcast_port: Option<u16>,
-    /// Multicast DNS: the service type; default: `_<service_name>._tcp`.
+    /// Multicast DNS: the service type, with a name of at most 15 characters; default:
+    /// `_<service_name>._tcp`.
     pub mdns_service: Option<String>,
 }
 
@@ -296,7 +299,7 @@ pub struct Broker {
     pub address: Listen,
     /// If true, nodes connect to the brokers with TLS.
     pub tls: bool,
-    /// The CA for this TLS as PEM, `file.PATH`; default: public ones.
+    /// The CA of the brokers' certificates as PEM, `file.PATH`; default: the public ones.
     pub ca: Option<AddressText>,
     /// The token that nodes authenticate with: 32 or more characters.
     pub auth_token: Option<SecretText>,
@@ -305,8 +308,7 @@ pub struct Broker {
     /// For `tyr broker`: the port to listen on.
     #[schemars(range(min = 1, max = 65_535))]
     pub listen_port: u16,
-    /// For `tyr broker`: its certificate as PEM; default: no TLS, because the platform
-    /// ends it.
+    /// For `tyr broker`: its certificate as PEM; default: no TLS, for platforms that terminate it.
     pub cert: Option<AddressText>,
     /// For `tyr broker`: the private key of `cert`.
     pub key: Option<AddressText>,

@@ -26,7 +26,7 @@ pub struct Parameters {
     pub drop_refused: Option<bool>,
 }
 
-/// Answers identical requests from memory.
+/// Serves identical requests from memory.
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Cache {
@@ -42,7 +42,7 @@ pub struct Guardrail {
     /// Its name in keys, logs and metrics.
     #[schemars(regex(pattern = NAME))]
     pub name: String,
-    /// Who checks.
+    /// The kind of check.
     #[serde(rename = "type")]
     pub kind: GuardrailType,
     /// If true, it applies to all keys. Otherwise keys, access profiles, teams and customers name it.
@@ -101,7 +101,7 @@ pub struct GuardrailPattern {
     pub regex: String,
 }
 
-/// Who checks.
+/// The kind of check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 #[schemars(inline)]

@@ -52,23 +52,27 @@ pub struct ModelLimits {
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct Users {
-    /// The header that names the user.
+    /// The header that names the user, in UTF-8 or ISO 8859-1.
     #[schemars(regex(pattern = HEADER))]
     pub header: String,
     /// Further headers, which are read in this order if `header` is absent.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16), inner(regex(pattern = HEADER)))]
     pub additional_headers: Vec<String>,
-    /// If true, the body of a request to a model may name the user, in a field such as `user`.
+    /// If true, the body of a request to a model may name the user: in `user`,
+    /// `litellm_metadata.user`, `metadata.user_id` or `safety_identifier`, in this order. The field
+    /// stays in the body. A name of more than 128 characters is shortened and ends in a hash.
+    /// Batches, realtime sessions and `/mcp` still need a header or token.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub from_body: bool,
     /// Networks in CIDR form whose clients may name the user: `["*"]` is all, `[]`
     /// none.
     pub trusted_from: Vec<String>,
-    /// If true, requests without a user are refused.
+    /// If true, requests without a user get 401. With `from_body`, lists of models, `/v1/usage`,
+    /// files and stored objects are exempt.
     pub required: bool,
-    /// Maximum number of users that are counted individually. All further users
-    /// share one counter.
+    /// Maximum number of users that are counted individually. All further users share the counter
+    /// `user/(others)`.
     #[schemars(range(min = 1, max = 10_000_000))]
     pub max_tracked: u32,
     /// JSON Web Tokens that name the user.
@@ -108,11 +112,13 @@ impl Default for Users {
     }
 }
 
-/// JSON Web Tokens that name the user.
+/// JSON Web Tokens that name the user. RSA, `ES256`, `ES384` and `EdDSA` are supported. An invalid
+/// token gets 401.
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Jwt {
-    /// The keys that verify tokens: the URL of a JWKS, or `file.PATH` of one.
+    /// The keys that verify tokens: the URL of a JWKS, or `file.PATH` of one. A URL is fetched
+    /// every five minutes.
     pub jwks: AddressText,
     /// If true, the URL may have a loopback or private address.
     #[serde(default)]

@@ -29,13 +29,14 @@ pub struct Mcp {
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct McpServer {
-    /// Its name in tool groups, keys and metrics.
+    /// Its name in tool groups, keys and metrics: up to 32 letters, digits, `_` and `-`.
     #[schemars(regex(pattern = MCP_NAME))]
     pub name: String,
-    /// How Tyr connects to it.
+    /// How Tyr connects to it; default: `http`.
     #[serde(default, skip_serializing_if = "McpTransport::is_default")]
     pub transport: McpTransport,
-    /// The URL of its endpoint: `https://mcp.example.com/mcp`.
+    /// The URL of its endpoint: `https://mcp.example.com/mcp`. The admin API shows it to viewers
+    /// and in the audit log, so put secrets in `headers`.
     #[serde(default, skip_serializing_if = "AddressText::is_empty")]
     pub url: AddressText,
     /// The program that is started for `transport: stdio`. It must be in
@@ -48,7 +49,8 @@ pub struct McpServer {
     /// `HOME` and `LANG`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub env: BTreeMap<String, SecretText>,
-    /// Headers of each request to the server, by name.
+    /// Headers of each request to the server, by name. A `cookie` here replaces the cookies that
+    /// Tyr otherwise returns to the server, up to 8 kB.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub headers: BTreeMap<String, SecretText>,
     /// How Tyr signs in to the server.
@@ -71,7 +73,8 @@ pub struct McpServer {
     pub tls: Option<ProviderTls>,
     /// What a call of a tool costs, in US dollars; default: nothing.
     pub price_usd_per_call: Option<Money>,
-    /// The tools with another price, by the server's own names.
+    /// Prices of single tools, by the server's own names in any letter case. `*` stands for any
+    /// text; an exact name wins over the longest pattern.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub tool_prices: BTreeMap<String, Money>,
     /// Limits on calls of its tools, by all keys together.
@@ -141,7 +144,9 @@ pub struct McpAuth {
     pub issuer: Option<AddressText>,
     /// `oauth`: the URL that issues tokens, for servers without metadata.
     pub token_url: Option<AddressText>,
-    /// `oauth`: the scopes to request.
+    /// `oauth`: the scopes to request. The token request names the MCP server as its `resource`
+    /// (RFC 8707), unless a scope begins with `api://` or ends with `/.default`, as at Microsoft
+    /// Entra.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub scopes: Vec<String>,
 }

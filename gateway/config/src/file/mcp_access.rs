@@ -28,8 +28,8 @@ pub struct McpAccess {
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct McpChat {
-    /// Most rounds in which Tyr runs the calls of the model and continues with their results. With 0,
-    /// the client runs the calls.
+    /// Maximum number of rounds in which Tyr runs the model's tool calls and sends it the results.
+    /// With 0, the client runs the calls.
     #[serde(default = "rounds")]
     #[schemars(range(max = 100))]
     pub max_rounds: u32,
@@ -57,13 +57,14 @@ pub struct McpApproval {
     pub until: TimestampText,
 }
 
-/// What is removed from arguments and results of tools.
+/// What is removed from the arguments and results of tools in traces. Resources are not redacted.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct McpRedact {
-    /// The names of fields whose values are removed.
+    /// The names of fields whose values are removed, also from JSON inside a text.
     pub fields: Vec<String>,
-    /// Regular expressions for texts that are removed.
+    /// Regular expressions for texts that are removed. In JSON, they are matched against each
+    /// string value.
     pub patterns: Vec<String>,
     /// If true, they are also removed from the results that clients get.
     pub results: bool,

@@ -145,7 +145,7 @@ pub struct ConfigFile {
     /// Limits on all requests, on models and on end users.
     #[serde(default)]
     pub governance: Governance,
-    /// What Tyr reports of requests.
+    /// The access log and the export to OpenTelemetry.
     #[serde(default)]
     pub telemetry: Telemetry,
     /// Webhooks that receive alerts.

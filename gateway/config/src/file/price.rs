@@ -44,25 +44,32 @@ pub struct PriceTable {
     pub web_search: Option<Money>,
     /// US dollars per image, where the provider reports no tokens.
     pub image: Option<Money>,
-    /// US dollars per image by quality, size or both, such as `high/1024x1024`.
+    /// US dollars per image by quality, size or both, such as `high/1024x1024`. Other images cost
+    /// `image`, or else the highest of these prices. xAI's `resolution` counts as the size, as in
+    /// `low/1k`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub images: BTreeMap<String, Money>,
-    /// US dollars per minute of audio that is transcribed.
+    /// US dollars per minute of audio that is transcribed or translated, rounded up to seconds.
     pub audio_minute: Option<Money>,
     /// US dollars per million characters that are spoken.
     pub characters: Option<Money>,
-    /// US dollars per 1,000 searches of a rerank model.
+    /// US dollars per 1,000 searches of a rerank model. Unless the provider reports a number, each
+    /// 100 documents are one search.
     pub rerank: Option<Money>,
     /// Prices of requests with long prompts. They apply to the whole request.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub above: Vec<LongPromptPrice>,
-    /// Prices by service tier: `priority`, `flex`, `batch`, `ultrafast`, …
+    /// Prices by service tier, such as `priority` (or `fast`), `flex`, `batch` and `ultrafast`.
+    /// Without an entry, `batch` costs half, `priority` twice and `ultrafast` six times the
+    /// standard price. At OpenAI, `background_2h` costs 30 % less and `background_8h` 40 % less.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub tiers: BTreeMap<String, TierPrice>,
-    /// Price multipliers by `speed`, such as `{fast: 2}`.
+    /// Price multipliers by `speed`, such as `{fast: 2}`. Without an entry, `fast` doubles the
+    /// price.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub speed: BTreeMap<String, Money>,
-    /// Price multipliers by the region of the inference, such as `{us: 1.1}`.
+    /// Price multipliers by the region of the inference, such as `{us: 1.1}`. Without an entry,
+    /// `us` costs 10 % more.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub inference_geo: BTreeMap<String, Money>,
 }
@@ -117,16 +124,18 @@ macro_rules! partial_price {
 }
 
 partial_price! {
-    /// Prices of a service tier, with the same fields as the table around it.
+    /// Prices of a service tier, with the same fields as the table around it. If they are left out,
+    /// `reasoning` keeps its ratio to `output`, and `cache_write_1h` its ratio to `cache_write`.
     pub struct TierPrice {
-        /// Prices of this tier for long prompts.
+        /// Prices of this tier for long prompts. Without them, it costs the same at every length.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         pub above: Vec<LongPromptPrice>,
     }
 }
 
 partial_price! {
-    /// Prices of requests with a long prompt. They apply to the whole request.
+    /// Prices of requests with a long prompt, with the same fields as the table around it. They
+    /// apply to the whole request.
     pub struct LongPromptPrice {
         /// The prices apply to prompts with more tokens than this, including
         /// cached ones.

@@ -26,10 +26,10 @@ pub struct Prompt {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1))]
     pub teams: Option<Vec<String>>,
-    /// The messages before those of the request.
+    /// The messages before those of the request. At most 512 KiB.
     #[schemars(length(min = 1))]
     pub messages: Vec<PromptMessage>,
-    /// The variables of the messages, by name.
+    /// The variables of the messages, by name. At most 100.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub variables: BTreeMap<String, PromptVariable>,
     /// The model or alias of requests that name none.
@@ -44,7 +44,7 @@ pub struct Prompt {
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct PromptMessage {
-    /// Who says it.
+    /// The role of the message.
     pub role: PromptRole,
     /// The text. `{{name}}` stands for the value of a variable.
     #[schemars(length(min = 1))]

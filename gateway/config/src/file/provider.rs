@@ -25,11 +25,12 @@ use super::{everything, one};
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Provider {
-    /// Its name in models, keys and metrics; without `/`.
+    /// Its name in models, keys and metrics: up to 63 letters, digits, spaces, parentheses, `.`,
+    /// `_` and `-`.
     #[schemars(regex(pattern = PROVIDER_NAME))]
     pub name: String,
-    /// The protocol of its API; use `openai` for any OpenAI-compatible server. Default:
-    /// `anthropic` for a provider of that name, else `openai`.
+    /// The protocol of its API; use `openai` for any OpenAI-compatible server. Default: that of the
+    /// known vendor with this name, else `openai`.
     pub kind: Option<ProviderKind>,
     /// The known provider whose API this one has, such as `mistral` for a proxy to Mistral, or `vllm`
     /// for any server of open models. Default: by the address, or by a word in the name.
@@ -48,16 +49,17 @@ pub struct Provider {
     /// Regular checks of the endpoints, for servers of your own; default: none, except with the profiles
     /// `ollama`, `llama-cpp` and `vllm`.
     pub health_check: Option<HealthCheck>,
-    /// Most requests that a node sends to each endpoint at a time; default: no limit.
+    /// Maximum number of concurrent requests from one node to each endpoint; default: no limit.
     #[schemars(range(min = 1, max = 1_000_000))]
     pub capacity: Option<u32>,
     /// How requests wait while all endpoints are at their capacity, before they go to the next choice.
     /// Default: they wait only at their last choice, for `60s`.
     pub queue: Option<super::Queue>,
-    /// Which endpoint a request goes to.
+    /// How requests are spread over the endpoints; default: `cache_affinity`.
     #[serde(default, skip_serializing_if = "Balancing::is_default")]
     pub balancing: Balancing,
-    /// The header that identifies a conversation, for `cache_affinity`.
+    /// The header that identifies a conversation, for `cache_affinity`; default:
+    /// `x-claude-code-session-id`.
     #[serde(default = "session_header", skip_serializing_if = "is_session_header")]
     pub session_header: String,
     /// If true, the provider may have a loopback or private address.
@@ -66,7 +68,7 @@ pub struct Provider {
     /// The provider's region. Nodes in the same region prefer this provider.
     #[schemars(regex(pattern = ASCII_NAME))]
     pub region: Option<String>,
-    /// Tyr's credentials for the provider.
+    /// Tyr's credentials for the provider. Not needed with `auth`, or for a self-hosted profile.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(min = 1))]
     pub keys: Vec<ProviderKey>,
@@ -80,9 +82,11 @@ pub struct Provider {
     pub retries: Retries,
     /// Whether a provider of kind `openai` serves the Responses API. If not, requests to it are
     /// translated to chat completions. If so, requests in other protocols are translated to it.
-    /// Default: known for known providers, else requests are only passed on.
+    /// Default: that of a known vendor, else requests are only passed on.
     pub responses_api: Option<bool>,
-    /// Whether Tyr requests usage data in streams if the client does not.
+    /// Whether Tyr requests usage data in streams if the client does not. Set `never` if the
+    /// provider refuses `stream_options`, as some models at Databricks and Azure do. Streams
+    /// without usage are charged an estimate.
     #[serde(default)]
     pub usage_in_stream: UsageInStream,
     /// What happens to a request whose client disconnects. Default: `cancel`, unless a strict
@@ -92,8 +96,9 @@ pub struct Provider {
     /// key was sent in `x-tyr-key`.
     #[serde(default)]
     pub client_credential: ClientCredential,
-    /// If true, the provider receives the headers in which chat front ends and auth proxies
-    /// identify the end user.
+    /// If true, the provider receives the headers that identify the end user: `x-openwebui-*`,
+    /// `remote-user`, `x-auth-request-*`, `cf-access-*`, and any `x-` header with a word such as
+    /// `user`, `email` or `groups` in its name.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub forward_identity_headers: bool,
     /// Additional CAs, and a client certificate.
@@ -101,12 +106,13 @@ pub struct Provider {
     /// The HTTP proxy for this provider, `http://[USER:PASSWORD@]HOST:PORT`; default:
     /// `server.outbound_proxy`.
     pub proxy: Option<SecretText>,
-    /// The HTTP version to use; `auto` negotiates it through TLS.
+    /// The HTTP version to use. Set `never` if a distant server with a small flow-control window
+    /// receives large requests slowly.
     #[serde(default)]
     pub http2: Http2,
     /// Models of the price list that the provider serves without an entry in `models`;
-    /// `*` stands for any text. `["*"]` is all that serve chats, responses, completions
-    /// or embeddings and are not retired. With the profiles `ollama`, `llama-cpp` and `vllm`, they
+    /// `*` stands for any text. `["*"]` is all that Tyr has an endpoint for and that are not retired.
+    /// With the profiles `ollama`, `llama-cpp` and `vllm`, they
     /// are the models that the server lists, and are free.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 1_000), inner(regex(pattern = MODEL_NAME)))]
@@ -167,7 +173,7 @@ pub struct ProviderEndpoint {
     #[serde(default = "one")]
     #[schemars(range(min = 0, max = 1_000_000))]
     pub priority: u32,
-    /// Most requests that a node sends to it at a time; default: the provider's `capacity`.
+    /// Maximum number of concurrent requests from one node; default: the provider's `capacity`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 1_000_000))]
     pub capacity: Option<u32>,
@@ -277,7 +283,8 @@ pub struct ProviderKey {
     pub name: String,
     /// The credential itself.
     pub value: SecretText,
-    /// Relative share of requests among the provider's keys.
+    /// Relative share of requests among the provider's keys. A key with weight 0 is used only after
+    /// the others have failed.
     #[serde(default = "one")]
     #[schemars(range(min = 0, max = 1_000_000))]
     pub weight: u32,
@@ -305,10 +312,11 @@ pub struct Timeouts {
     /// From sending the request to receiving the response headers; default: `60s`
     /// for streams, `600s` for other responses.
     pub first_byte: Option<DurationText>,
-    /// The same for responses that are not streamed: providers send their headers
-    /// when the response is complete. Default: `first_byte`, else `600s`.
+    /// Replaces `first_byte` for responses that are not streamed, whose headers arrive only when
+    /// they are complete. Default: `first_byte`, else `600s`.
     pub first_byte_unary: Option<DurationText>,
-    /// Longest pause between two parts of a response.
+    /// Longest pause between two parts of a response. A keep-alive of the provider counts as a part
+    /// while the client is connected.
     pub idle: DurationText,
     /// The whole request with all its attempts; default: none for streams, `600s`
     /// for other responses, or their `first_byte` timeout if that is longer.
@@ -375,7 +383,7 @@ pub struct ProviderTls {
     pub ca: Option<AddressText>,
     /// The certificate chain that Tyr presents to the server.
     pub cert: Option<AddressText>,
-    /// Its private key.
+    /// The unencrypted private key of `cert`. Reload the configuration after a renewal.
     pub key: Option<SecretText>,
 }
 
@@ -410,22 +418,23 @@ pub struct ModelEntry {
     /// requests are translated; default: `upstream_name`.
     #[schemars(regex(pattern = MODEL_NAME))]
     pub base_model: Option<String>,
-    /// Model: its name in the price list; default: found by provider
-    /// and `base_model`.
+    /// Model: its name in the price list. Without it, Tyr looks for `base_model` among the vendor's
+    /// models, then without the date at its end, and as `ft:BASE` for a fine-tuned model. A name
+    /// that begins with `azure/` or `azure_ai/`, or that belongs to a Bedrock ARN, also serves as
+    /// `base_model`.
     #[schemars(regex(pattern = MODEL_NAME))]
     pub catalogue_name: Option<String>,
-    /// Model: `free`, `catalogue` (the price in the price list), or a table of US
-    /// dollars per million tokens.
+    /// Model, required: `free`, `catalogue` (the price in the price list), or a table of US dollars
+    /// per million tokens.
     pub price: Option<Price>,
-    /// Model: maximum tokens of one response; default with `price: catalogue`: the
-    /// value in the price list. Strict limits reserve it, or 131072 if it is
-    /// unknown, for requests that set no maximum.
+    /// Model: the longest response, in tokens. Strict limits reserve and enforce it. Default: the
+    /// value in the price list with `price: catalogue`, else 131072.
     #[schemars(range(min = 1, max = 1_000_000_000))]
     pub max_output_tokens: Option<u64>,
     /// Model: a prompt that is estimated to have more tokens goes to the next choice, if there is one.
     #[schemars(range(min = 1, max = 1_000_000_000))]
     pub max_input_tokens: Option<u64>,
-    /// Alias: `provider/model` names, tried in order.
+    /// Alias: `provider/model` names, tried in order. A choice cannot be another alias.
     #[schemars(length(min = 1))]
     pub choices: Option<Vec<String>>,
     /// Model: limits on requests, tokens or concurrency of all keys at this provider.

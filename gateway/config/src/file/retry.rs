@@ -15,9 +15,9 @@ pub struct Retries {
     /// Attempts after the first.
     #[schemars(range(min = 0, max = 10))]
     pub max: u32,
-    /// Delay before the first retry.
+    /// Delay before the first retry. It doubles with each further one.
     pub backoff_min: DurationText,
-    /// Longest delay between two attempts.
+    /// Longest delay between two attempts. A provider whose `retry-after` is longer is not retried.
     pub backoff_max: DurationText,
     /// If true, a request that was sent but got no response in time is retried. The
     /// provider may bill each attempt.

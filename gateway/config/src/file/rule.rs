@@ -34,7 +34,7 @@ pub struct RoutingRule {
     /// `provider/model` names to try after the targets, in order.
     #[serde(default)]
     pub fallbacks: Vec<String>,
-    /// If true, rules are evaluated again with the new provider and model.
+    /// If true, rules are evaluated again with the new provider and model, ten times at most.
     #[serde(default)]
     pub chain: bool,
     /// If false, the rule is ignored.

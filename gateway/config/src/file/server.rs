@@ -10,7 +10,8 @@ use super::text::{AddressText, ByteSize, DurationText, SecretText};
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct Server {
-    /// Address for clients: `IP:port`, or a list of them. Read at startup only.
+    /// Address for clients: `IP:port`, or a list of them. `[::]` also serves IPv4, unless the list
+    /// has an IPv4 address with the same port. Read at startup only.
     pub listen: Listen,
     /// Address for health, metrics and the admin API. Read at startup only.
     pub admin_listen: AddressText,
@@ -39,8 +40,9 @@ pub struct Server {
     /// If true, connections from `trusted_proxies` begin with a header of the
     /// PROXY protocol, version 1 or 2. Read at startup only.
     pub proxy_protocol: bool,
-    /// The addresses or networks that `allow_private_addresses` of a provider or MCP
-    /// server allows; default: all private ones.
+    /// The only private addresses and networks that `allow_private_addresses` of a provider or MCP
+    /// server allows. `tyr check` warns of other IP addresses, but does not look up names. Default:
+    /// all private ones.
     pub private_networks: Option<Vec<String>>,
     /// The HTTP proxy for outbound calls. Read at startup only.
     pub outbound_proxy: Option<OutboundProxy>,
@@ -66,24 +68,28 @@ pub struct Server {
     /// only.
     #[schemars(range(min = 1, max = 10_000_000))]
     pub max_connections_per_address: Option<u32>,
-    /// Maximum total size of the request bodies in memory.
+    /// Maximum total size of the request bodies in memory, at least `max_body`. A body is held
+    /// until its response begins. Beyond this size, new requests get 503 (Anthropic: 529).
     pub max_held_bodies: ByteSize,
     /// Maximum total size of the cached responses. Read at startup only.
     pub cache_size: ByteSize,
-    /// Maximum number of requests that run at a time. Further ones are refused.
+    /// Maximum number of concurrent requests. Further ones get 503 (Anthropic: 529).
     #[schemars(range(min = 1, max = 10_000_000))]
     pub max_requests: u32,
-    /// A thread is overloaded once new requests have waited this long for it, for a second.
+    /// A thread starts to shed load once new requests have waited this long for it during a whole
+    /// second.
     pub max_thread_delay: DurationText,
-    /// New requests are refused while the process has more memory than this; default: no
-    /// limit.
+    /// New requests get 503 (Anthropic: 529) while the process uses more memory than this; default:
+    /// no limit.
     pub max_memory: Option<ByteSize>,
     /// Minimum upload rate of a request body, per second.
     pub body_min_rate: ByteSize,
     /// Maximum nesting depth of a JSON body.
     #[schemars(range(min = 1, max = 10_000))]
     pub max_json_depth: u32,
-    /// Maximum number of values in a JSON body that is translated or gets MCP tools.
+    /// Maximum number of values in a JSON body that is translated or gets MCP tools. A larger
+    /// request goes to its next choice or gets 400 if it needs translation, and 413 if it needs MCP
+    /// tools.
     #[schemars(range(min = 1, max = 100_000_000))]
     pub max_json_values: u32,
     /// A client that reads nothing for this long is disconnected.
@@ -135,7 +141,7 @@ impl Default for Server {
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Cors {
-    /// Origins of web pages, such as `https://app.example`.
+    /// Origins of web pages, such as `https://app.example`. Wildcards and paths are not allowed.
     #[schemars(length(min = 1))]
     pub origins: Vec<String>,
 }
@@ -168,13 +174,14 @@ super::text::inline_schema!(Listen, {
     "items": {"type": "string", "minLength": 1},
 });
 
-/// A certificate and its key, PEM.
+/// A certificate and its key, PEM. Renewed files are used within seconds.
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ServerTls {
     /// The certificate chain: `file.PATH` or a path.
     pub cert: AddressText,
-    /// Its private key: `file.PATH` or a path.
+    /// Its private key: `file.PATH` or a path. RSA, P-256, P-384 and Ed25519 work, without a
+    /// passphrase.
     pub key: AddressText,
     /// CAs of clients: `file.PATH` or a path. With it, a connection
     /// needs a certificate that one of them has issued. Read at startup only.
@@ -187,9 +194,11 @@ pub struct ServerTls {
 #[derive(Clone, Debug, Default, Deserialize, Serialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct OutboundProxy {
-    /// `http://[USER:PASSWORD@]HOST:PORT`.
+    /// `http://[USER:PASSWORD@]HOST:PORT`, with percent-encoded credentials. SOCKS and TLS to the
+    /// proxy are not supported.
     pub url: Option<SecretText>,
-    /// Domains, addresses and networks that Tyr connects to directly.
+    /// Hosts that Tyr connects to directly: domains with their subdomains, addresses and networks,
+    /// each with an optional port, or `*`. Loopback addresses are exempt only if they are listed.
     pub no_proxy: Vec<String>,
     /// If true, `HTTPS_PROXY`, `HTTP_PROXY` and `ALL_PROXY` apply unless `url` is set, and
     /// `NO_PROXY` extends `no_proxy`.

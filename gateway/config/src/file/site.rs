@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use super::text::{IDENTIFIER, PROVIDER_NAME, SHA256};
 use super::{AddressText, DurationText, Money, SecretText};
 
-/// An edge site: one node outside the cluster that serves some teams, also while it is offline.
+/// An edge site: one node outside the cluster that serves some teams, even while it is offline.
 #[serde_with::skip_serializing_none]
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -19,7 +19,8 @@ pub struct Site {
     /// SHA-256 of its token, hexadecimal.
     #[schemars(regex(pattern = SHA256))]
     pub sha256: Option<String>,
-    /// The teams whose keys work at the site.
+    /// The teams whose keys work at the site. If a team is removed while the site is offline, the
+    /// hub books its usage on the key `site/NAME`.
     #[schemars(length(min = 1))]
     pub teams: Vec<String>,
     /// The providers that the site receives, with their credentials.

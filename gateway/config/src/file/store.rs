@@ -14,13 +14,15 @@ pub struct Store {
     /// The kind of store.
     #[serde(rename = "type")]
     pub kind: StoreType,
-    /// SQLite: the database file, relative to the working directory; default:
-    /// `data/tyr.db`.
+    /// SQLite: the database file, relative to the working directory. It does not move with
+    /// `server.data_dir`. Default: `data/tyr.db`.
     pub path: Option<AddressText>,
-    /// Postgres: `postgres://user:password@host:5432/database`. Set either this or
-    /// `host`.
+    /// Postgres: `postgres://user:password@host:5432/database`, with one host. Percent-encode `/`,
+    /// `?` and `%` in the password. Set either this or `host`. Other fields take precedence over
+    /// the URL.
     pub url: Option<SecretText>,
-    /// Postgres: the server's name or address. Set either this or `url`.
+    /// Postgres: the server's name or address, or the directory of its socket. Set either this or
+    /// `url`.
     pub host: Option<AddressText>,
     /// Postgres: the server's port; default: 5432.
     #[schemars(range(min = 1, max = 65_535))]
@@ -38,7 +40,8 @@ pub struct Store {
     /// Postgres: encryption of the connection; default: the mode in `url`, else
     /// `disable` for a server on the same machine and `verify-full` for others.
     pub tls: Option<StoreTls>,
-    /// Postgres: maximum number of connections; default: 4.
+    /// Postgres: maximum number of connections. In a cluster, one of them waits for notifications.
+    /// Default: 4.
     #[schemars(range(min = 1, max = 1_000))]
     pub pool: Option<u16>,
     /// If true, the node migrates an older database schema at startup. If false, it
@@ -112,13 +115,17 @@ pub enum StoreTlsMode {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct Retention {
-    /// Usage records; default: forever. Counters of limits are not affected.
+    /// How long usage records are kept, at least `1d`. Counters of limits are not affected.
+    /// Default: forever.
     pub usage: Option<DurationText>,
-    /// Rows of the audit log; default: forever. The remaining rows stay verifiable.
+    /// How long rows of the audit log are kept, at least `1d`. The remaining rows stay verifiable.
+    /// Default: forever.
     pub audit: Option<DurationText>,
-    /// A directory for what is removed, as JSON Lines; default: nothing is kept.
+    /// A directory that receives the removed rows as JSON Lines, in files such as
+    /// `usage-2026-12-NODE.jsonl`. While it is not writable, rows stay in the store; after a
+    /// failure it can contain a row twice. Default: nothing is kept.
     pub archive: Option<AddressText>,
-    /// Prompts and responses in the content log; default: `7d`. They are never archived.
+    /// How long the content log is kept. It is never archived. Default: `7d`.
     pub content: Option<DurationText>,
 }
 
@@ -126,8 +133,8 @@ pub struct Retention {
 #[derive(Clone, Debug, Default, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct Encryption {
-    /// The first key encrypts; all keys decrypt. Without any, the admin API cannot
-    /// create providers.
+    /// The first key encrypts; all keys decrypt. Without any, the admin API cannot create providers
+    /// and the audit log is not signed.
     pub keys: Vec<EncryptionKey>,
 }
 

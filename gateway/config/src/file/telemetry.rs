@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::text::{AddressText, SecretText};
 
-/// What Tyr reports of requests.
+/// The access log and the export to OpenTelemetry.
 #[derive(Clone, Debug, Default, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct Telemetry {
@@ -18,7 +18,7 @@ pub struct Telemetry {
     pub otlp: Option<Otlp>,
 }
 
-/// An OpenTelemetry collector that gets traces and metrics.
+/// An OpenTelemetry collector that gets traces and metrics. Read at startup only.
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Otlp {
@@ -30,12 +30,14 @@ pub struct Otlp {
     /// Headers of each message, for authentication.
     #[serde(default)]
     pub headers: BTreeMap<String, SecretText>,
-    /// The part of the traces that is exported, from 0 to 1. A client that sends `traceparent`
-    /// decides about its own.
+    /// The share of traces that is exported, from 0 to 1. If a client sends `traceparent`, its
+    /// sampling decision applies.
     #[serde(default = "all")]
     #[schemars(range(min = 0, max = 1))]
     pub sample: f64,
-    /// If true, prompts and responses are exported too.
+    /// If true, prompts, responses and tool calls are exported: the first 16 KiB of each text, and
+    /// the newest 256 KiB of a conversation. Secrets, e-mail addresses and card numbers are
+    /// redacted.
     #[serde(default)]
     pub content: bool,
     /// Regular expressions for what is removed from prompts and responses.
@@ -63,7 +65,7 @@ fn all() -> f64 {
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct AccessLog {
-    /// The part of the successful requests that is logged, from 0 to 1. All others are logged.
+    /// The share of successful requests that is logged, from 0 to 1. All others are logged.
     #[schemars(range(min = 0, max = 1))]
     pub sample: f64,
 }

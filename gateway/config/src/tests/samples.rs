@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use super::{lines, variables};
-use crate::{References, check, load, schema, schema_text};
+use crate::{References, check, load, schema_text};
 
 fn conf(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
@@ -61,35 +61,4 @@ fn the_samples_are_right() {
 fn the_quickstart_needs_no_environment() {
     let document = load(&conf("quickstart.yaml")).expect("it is right");
     check(&document, References::Resolve(&variables(&[]))).expect("it refers to nothing");
-}
-
-/// Each field of the schema is in the reference, by its own name.
-#[test]
-fn the_reference_is_complete() {
-    let reference = conf("../docs/configuration.md");
-    let reference = std::fs::read_to_string(reference).expect("the reference is there");
-    let words: std::collections::BTreeSet<&str> = reference
-        .split(|c: char| !c.is_ascii_alphanumeric() && c != '_')
-        .collect();
-    let mut fields = Vec::new();
-    names_of_fields(&schema(), &mut fields);
-    assert!(fields.len() > 100, "{}", fields.len());
-    for field in fields {
-        assert!(words.contains(field.as_str()), "{field}");
-    }
-}
-
-fn names_of_fields(schema: &serde_json::Value, names: &mut Vec<String>) {
-    if let Some(fields) = schema["properties"].as_object() {
-        names.extend(fields.keys().cloned());
-    }
-    match schema {
-        serde_json::Value::Object(parts) => {
-            parts.values().for_each(|part| names_of_fields(part, names));
-        }
-        serde_json::Value::Array(parts) => {
-            parts.iter().for_each(|part| names_of_fields(part, names));
-        }
-        _ => {}
-    }
 }

@@ -53,7 +53,10 @@ pub enum ContentError {
     Open(#[from] OpenError),
     #[error("a blob cannot be encoded or decoded")]
     Format,
-    #[error("no content is stored for this request")]
+    #[error(
+        "no content is stored under this record id; for a request with its own `x-request-id`, \
+         use `x-tyr-record-id`"
+    )]
     NotFound,
 }
 

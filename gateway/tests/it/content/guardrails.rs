@@ -234,11 +234,11 @@ fn what_cannot_be_checked_is_refused_unless_it_is_allowed() {
     let upstream = Upstream::start(|it| it.json(422, &json!({"error": {"message": "seen"}})));
     let [strict, lenient] = ["", "allow_unchecked: [media, tokens, realtime]"]
         .map(|it| Node::start(&guarded(upstream.address, it)));
-    let mut picture = chat("");
-    picture["messages"][0]["content"] =
+    let mut image = chat("");
+    image["messages"][0]["content"] =
         json!([{"type": "image_url", "image_url": {"url": "data:image/png;base64,AAAA"}}]);
     for request in [
-        Ask::post(CHAT, &picture),
+        Ask::post(CHAT, &image),
         Ask::post(
             "/v1/embeddings",
             &json!({"model": "text-embedding-3-small", "input": [[1, 2]]}),

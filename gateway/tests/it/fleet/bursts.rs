@@ -67,7 +67,7 @@ fn burst(fleet: &Fleet, mut meanwhile: impl FnMut()) -> u64 {
 /// What the burst leaves can be used afterwards.
 #[test]
 fn a_burst_does_not_exceed_a_strict_budget() {
-    let check = Check::begin("R4");
+    let check = Check::begin("budget in a burst");
     let (fleet, limit) = (fleet("strict"), limit());
     let at_once = burst(&fleet, || ());
     eventually("the budget is used up", || {
@@ -89,7 +89,7 @@ fn a_burst_does_not_exceed_a_strict_budget() {
 
 #[test]
 fn a_burst_exceeds_an_eventual_budget_by_the_reported_bound_at_most() {
-    let check = Check::begin("R4");
+    let check = Check::begin("budget in a burst");
     let (fleet, limit) = (fleet("eventual"), limit());
     let mut bound = 0;
     let spent = burst(&fleet, || {

@@ -16,7 +16,7 @@ const BY_STORE: Duration = Duration::from_secs(10);
 
 #[test]
 fn a_change_on_one_node_is_in_force_on_all() {
-    let check = Check::begin("R7");
+    let check = Check::begin("key changes");
     let fleet = Fleet::start(3, Plan::limited(""));
     let targets = [0, 1, 2].map(|node| fleet.nodes[node].data);
     let pressure = Pressure::start(&targets, &chat(2), Duration::from_millis(20));
@@ -76,7 +76,7 @@ fn a_change_on_one_node_is_in_force_on_all() {
 /// Nodes that cannot speak to each other learn of it from the store.
 #[test]
 fn what_no_stream_tells_the_store_does() {
-    let check = Check::begin("R7");
+    let check = Check::begin("key changes");
     let fleet = Fleet::start(3, Plan::limited(""));
     let body = json!({"name": "leaked", "team": TEAM, "providers": [{"name": "openai"}]});
     let value = fleet.nodes[0].made_key(&body);
@@ -108,7 +108,7 @@ fn what_no_stream_tells_the_store_does() {
 
 #[test]
 fn different_files_are_told_and_not_merged() {
-    let check = Check::begin("R28");
+    let check = Check::begin("misconfiguration");
     let fleet = Fleet::start(
         3,
         Plan::limited("rate_limits: [{requests: 1000000, every: 1d}]"),

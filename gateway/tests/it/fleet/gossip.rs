@@ -18,7 +18,7 @@ const EVICTED: Duration = Duration::from_secs(10);
 
 #[test]
 fn lost_and_late_datagrams_evict_nobody() {
-    let check = Check::begin("R10");
+    let check = Check::begin("packet loss");
     let mut plan = Plan::limited("");
     plan.weather = true;
     plan.seed = 7;
@@ -166,7 +166,7 @@ fn with_secret(fleet: &Fleet, node: usize, secret: &str, also: Option<&str>) -> 
 
 #[test]
 fn the_secret_changes_without_a_restart() {
-    let check = Check::begin("R12");
+    let check = Check::begin("secret rotation");
     const NEW: &str = "another-secret-of-the-cluster-in-tests-02";
     let mut fleet = Fleet::start(3, Plan::limited(""));
     let loads: Vec<Load> = fleet.nodes[..2]

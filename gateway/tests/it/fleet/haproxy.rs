@@ -47,7 +47,7 @@ fn client(balancer: SocketAddr, stop: &AtomicBool, served: &AtomicU64) -> Vec<St
 
 #[test]
 fn a_rolling_restart_behind_haproxy_loses_no_request() {
-    let check = Check::begin("R8");
+    let check = Check::begin("rolling restart");
     let mut plan = Plan::limited("");
     plan.conf = Box::new(|provider| Conf::for_upstream(provider).server("shutdown_delay: 10s"));
     let mut fleet = Fleet::start(3, plan);

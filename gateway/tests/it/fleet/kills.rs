@@ -23,7 +23,7 @@ const OVER: Duration = Duration::from_secs(75);
 
 #[test]
 fn a_kill_costs_the_others_no_request_and_no_count() {
-    let check = Check::begin("R1");
+    let check = Check::begin("node killed");
     let mut fleet = Fleet::start(3, Plan::limited(""));
     let of = |node: usize| Load::start(fleet.nodes[node].data, vec![chat(3), chat(4)]);
     let (doomed, others) = (of(0), [of(1), of(2)]);
@@ -125,7 +125,7 @@ fn lives_on(fleet: &Fleet, served: u64, at_risk: u64) {
     });
     let lost = served.saturating_sub(same.requests);
     println!(
-        "check: R2 | the others lack {lost} of {served} | at most {at_risk}, what was done in its last {AT_RISK:?} | {} s",
+        "check: usage lost at a kill | the others lack {lost} of {served} | at most {at_risk}, what was done in its last {AT_RISK:?} | {} s",
         begun.elapsed().as_secs()
     );
     assert!(

@@ -119,7 +119,7 @@ fn one_node_fetches_prices_for_all_and_another_takes_over() {
 /// A leader that stood still for longer than its lease does nothing with its old term.
 #[test]
 fn a_leader_that_was_stopped_does_nothing_twice() {
-    let check = Check::begin("R11");
+    let check = Check::begin("node paused");
     let (web, fleet) = priced();
     let first = eventually("the leader has a term", || {
         Some(term(&fleet.nodes[0])).filter(|term| *term > 0)

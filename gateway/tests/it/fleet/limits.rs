@@ -70,18 +70,28 @@ fn press(check: &Check, name: &str, clients: &[usize], clocks: Vec<i64>) -> Flee
 
 #[test]
 fn three_nodes_share_one_limit() {
-    press(&Check::begin("R3"), "even", &[0, 1, 2, 0, 1, 2], Vec::new());
+    press(
+        &Check::begin("rate limit"),
+        "even",
+        &[0, 1, 2, 0, 1, 2],
+        Vec::new(),
+    );
 }
 
 #[test]
 fn one_node_may_use_all_of_it() {
-    press(&Check::begin("R3"), "one node", &[1, 1, 1], Vec::new());
+    press(
+        &Check::begin("rate limit"),
+        "one node",
+        &[1, 1, 1],
+        Vec::new(),
+    );
 }
 
 /// Presses with the second node's clock this far ahead.
 #[track_caller]
 fn press_with_clock(name: &str, ahead_ms: i64) {
-    let check = Check::begin("R6");
+    let check = Check::begin("wrong clocks");
     let fleet = press(&check, name, &[0, 1, 2, 0, 1, 2], vec![0, ahead_ms, 0]);
     let members = members(&fleet.nodes[0]);
     let skewed = members.iter().find(|member| member["node"] == "n2");

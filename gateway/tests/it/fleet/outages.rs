@@ -18,7 +18,7 @@ const REVOKED: Duration = Duration::from_secs(1);
 
 #[test]
 fn postgres_may_go_and_a_node_may_join_meanwhile() {
-    let check = Check::begin("R13");
+    let check = Check::begin("Postgres outage");
     let mut fleet = Fleet::start(3, Plan::limited(""));
     let body = json!({"name": "made", "team": TEAM, "providers": [{"name": "openai"}]});
     let made = fleet.nodes[0].made_key(&body);

@@ -20,7 +20,7 @@ const AGREED: Duration = Duration::from_secs(5);
 /// same totals everywhere.
 #[track_caller]
 fn part(name: &str, cut: impl Fn(&Network)) {
-    let check = Check::begin("R5");
+    let check = Check::begin("partition");
     let scale = scale();
     let mut plan = Plan::limited(&limits());
     plan.cluster = vec!["partition: share".to_owned()];
@@ -93,7 +93,7 @@ fn a_node_that_is_heard_and_hears_nothing_keeps_to_its_quota() {
 /// all count the same.
 #[test]
 fn totals_agree_soon_after_a_partition() {
-    let check = Check::begin("R5");
+    let check = Check::begin("partition");
     let fleet = Fleet::start(3, Plan::limited(""));
     let targets: Vec<SocketAddr> = fleet.nodes.iter().map(|node| node.data).collect();
     fleet.network.cut(&[2]);

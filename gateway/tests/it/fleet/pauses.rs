@@ -16,7 +16,7 @@ const BACK: Duration = Duration::from_secs(10);
 
 #[test]
 fn a_stopped_node_is_left_and_comes_back() {
-    let check = Check::begin("R11");
+    let check = Check::begin("node paused");
     let fleet = Fleet::start(3, Plan::limited(""));
     let pressure = Pressure::start(
         &[fleet.nodes[0].data, fleet.nodes[1].data],

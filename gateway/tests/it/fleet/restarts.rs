@@ -100,14 +100,14 @@ fn roll_under_load(check: &Check, name: &str, fleet: &mut Fleet) {
 
 #[test]
 fn a_rolling_restart_hands_out_no_fresh_budget_and_fails_no_request() {
-    let check = Check::begin("R8");
+    let check = Check::begin("rolling restart");
     let mut fleet = Fleet::start(3, plan());
     roll_under_load(&check, "rolling restart", &mut fleet);
 }
 
 #[test]
 fn nodes_of_an_older_version_are_replaced_one_by_one() {
-    let check = Check::begin("R8");
+    let check = Check::begin("rolling restart");
     let mut plan = plan();
     plan.program = previous_binary();
     let name = match &plan.program {

@@ -49,7 +49,7 @@ fn two_pairs(limit: u64) -> Fleet {
 /// Each node has its quota while they do not know each other, and one node that lists all heals it.
 #[test]
 fn seed_lists_that_do_not_meet_are_told_and_one_node_heals_them() {
-    let check = Check::begin("R28");
+    let check = Check::begin("misconfiguration");
     const LIMIT: u64 = 120;
     let mut fleet = two_pairs(LIMIT);
     let begun = Instant::now();

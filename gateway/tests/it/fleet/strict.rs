@@ -60,7 +60,7 @@ fn ask_once(fleet: &Fleet, node: usize) -> u64 {
 /// A partition does not let the nodes exceed the limit, and both sides lease from Postgres.
 #[test]
 fn a_strict_limit_is_never_passed() {
-    let check = Check::begin("R5");
+    let check = Check::begin("partition");
     const LIMIT: u64 = 90;
     let limit = format!("rate_limits: [{{requests: {LIMIT}, every: 1d, enforcement: strict}}]");
     let fleet = Fleet::start(3, Plan::limited(&limit));
@@ -96,7 +96,7 @@ fn a_strict_limit_is_never_passed() {
 /// The same for money, judged by what the provider served: requests of three prices, all at once.
 #[test]
 fn a_strict_budget_is_never_passed() {
-    let check = Check::begin("R4");
+    let check = Check::begin("budget in a burst");
     const LIMIT: u64 = 3_000_000;
     let fleet = Fleet::start(
         3,

@@ -11,7 +11,7 @@ use crate::harness::pressure::{Pressure, count};
 /// Offers five times the limit to these nodes. The provider counts what each window admitted.
 #[track_caller]
 fn press(name: &str, clients: &[usize]) {
-    let check = Check::begin("R3");
+    let check = Check::begin("rate limit");
     let scale = scale();
     let Scale { limit, window, .. } = *scale;
     let limits = format!(

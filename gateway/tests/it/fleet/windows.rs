@@ -71,7 +71,7 @@ pub(super) fn timed_fleet(
 
 /// Presses for some windows; the provider is the judge of what each let through.
 fn press(case: Case) {
-    let check = Check::begin("R6");
+    let check = Check::begin("wrong clocks");
     let scale = scale();
     let (arrived, _web, fleet) = timed_fleet(case.limits, &CLOCKS);
     let length = u64::try_from(scale.window_length.as_millis()).expect("a short time");
