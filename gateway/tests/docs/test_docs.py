@@ -488,7 +488,18 @@ def test_the_reference_is_current(tmp_path: Path) -> None:
         assert committed == text, f"{name}: run `make reference`"
 
 
+def field_names(node: object) -> Iterator[str]:
+    """Yields the fields of a schema at any depth."""
+    if isinstance(node, dict):
+        yield from node.get("properties", {})
+        node = list(node.values())
+    if isinstance(node, list):
+        for child in node:
+            yield from field_names(child)
+
+
 def test_the_reference_has_every_field() -> None:
     page = (ROOT / "docs/reference/configuration.md").read_text()
-    for node in [SCHEMA, *SCHEMA["$defs"].values()]:
-        none(name for name in node.get("properties", {}) if f"| `{name}` |" not in page)
+    names = set(field_names(SCHEMA))
+    assert len(names) > 100
+    none(name for name in names if f"| `{name}` |" not in page)

@@ -419,4 +419,17 @@ mod tests {
             assert_eq!(EntityKind::from_path(kind.path()), Some(kind));
         }
     }
+
+    #[test]
+    fn the_documentation_lists_every_kind() {
+        let page = include_str!("../../../../docs/reference/admin-endpoints.md");
+        let list = page
+            .lines()
+            .find(|line| line.starts_with("`{kind}` is one of"))
+            .expect("the list of kinds");
+        for kind in EntityKind::ALL {
+            let name = format!("`{}`", kind.path());
+            assert_eq!(list.matches(&name).count(), 1, "{name}");
+        }
+    }
 }
