@@ -75,8 +75,7 @@ impl Clock for NodeClock {
             None => {
                 // In the other order, a pause of the thread would move the time ahead.
                 let wall = self.wall.now();
-                let passed = i64::try_from(self.started.elapsed().as_millis());
-                self.steady.at(passed.unwrap_or(i64::MAX), wall)
+                self.steady.at(self.started.elapsed(), wall)
             }
         }
     }
@@ -85,9 +84,12 @@ impl Clock for NodeClock {
 /// A clock that never stands still. Windows do not go back, so when a wall clock
 /// is set back, they and their used limits would stay until it has caught up.
 /// This clock goes on instead, slightly slower, until both agree.
+///
+/// It computes in nanoseconds. If the monotonic clock were rounded to milliseconds too, the two
+/// would tick at different moments, and this clock would be a millisecond ahead in between.
 #[derive(Debug)]
 struct SlewedClock {
-    /// This time less the monotonic one, in milliseconds; `i64::MIN`: unknown.
+    /// This time less the monotonic one; `i64::MIN`: unknown.
     anchor: AtomicI64,
     /// When it was last slowed down, on the monotonic clock.
     slowed_at: AtomicI64,
@@ -103,21 +105,24 @@ impl Default for SlewedClock {
 }
 
 impl SlewedClock {
-    /// How often time is slowed down, in milliseconds, and by which part.
-    const SLOW_EVERY: i64 = 100;
+    const MILLISECOND: i64 = 1_000_000;
+    /// How often time is slowed down, and by which part.
+    const SLOW_EVERY: i64 = 100 * Self::MILLISECOND;
     const SLOW_PARTS: i64 = 10;
 
     /// Returns the time at `passed` on the monotonic clock and `wall` on the wall clock.
-    fn at(&self, passed: i64, wall: Timestamp) -> Timestamp {
+    fn at(&self, passed: Duration, wall: Timestamp) -> Timestamp {
+        let passed = i64::try_from(passed.as_nanos()).unwrap_or(i64::MAX);
         let anchor = self.anchor.load(Ordering::Relaxed);
-        let wall_ms = i64::try_from(wall.0).unwrap_or(i64::MAX);
-        let ahead = anchor.saturating_add(passed).saturating_sub(wall_ms);
+        let wall_ns =
+            i64::try_from(wall.0).map_or(i64::MAX, |ms| ms.saturating_mul(Self::MILLISECOND));
+        let ahead = anchor.saturating_add(passed).saturating_sub(wall_ns);
         let slowed_at = self.slowed_at.load(Ordering::Relaxed);
         let since = passed.saturating_sub(slowed_at);
-        if ahead <= 0 {
+        if ahead < Self::MILLISECOND {
             // Written rarely: a write is expensive while many threads read.
             if ahead < 0 {
-                let anchor = wall_ms.saturating_sub(passed);
+                let anchor = wall_ns.saturating_sub(passed);
                 self.anchor.store(anchor, Ordering::Relaxed);
             }
             if since >= Self::SLOW_EVERY {
@@ -137,8 +142,10 @@ impl SlewedClock {
                 self.anchor.fetch_sub(slower, Ordering::Relaxed);
             }
         }
-        let now = wall_ms.saturating_add(ahead - slower);
-        Timestamp(u64::try_from(now).unwrap_or(0))
+        Timestamp(
+            wall.0
+                .saturating_add_signed((ahead - slower) / Self::MILLISECOND),
+        )
     }
 }
 
@@ -210,10 +217,7 @@ mod tests {
         const HOUR: u64 = 3_600_000;
         const WALL: u64 = 1_800_000_000_000;
         let steady = SlewedClock::default();
-        let at = |passed: u64, wall: u64| {
-            let passed = i64::try_from(passed).expect("a small number");
-            steady.at(passed, Timestamp(wall)).0
-        };
+        let at = |passed, wall| steady.at(Duration::from_millis(passed), Timestamp(wall)).0;
         assert_eq!(at(0, WALL + HOUR), WALL + HOUR);
         assert_eq!(at(1_000, WALL + HOUR + 1_000), WALL + HOUR + 1_000);
         // It is set right. Ten seconds later at least nine have passed.
@@ -228,6 +232,18 @@ mod tests {
         // In the end both agree, and a clock that is set ahead is believed at once.
         assert_eq!(at(11 * HOUR, WALL + 11 * HOUR), WALL + 11 * HOUR);
         assert_eq!(at(12 * HOUR, WALL + 20 * HOUR), WALL + 20 * HOUR);
+    }
+
+    #[test]
+    fn time_equals_a_wall_clock_that_is_never_set() {
+        for phase_us in [0, 1, 500, 999] {
+            let steady = SlewedClock::default();
+            for passed_us in (0..300_000).step_by(37) {
+                let wall = Timestamp(1_800_000_000_000 + (passed_us + phase_us) / 1_000);
+                let now = steady.at(Duration::from_micros(passed_us), wall);
+                assert_eq!(now, wall, "phase {phase_us} µs, after {passed_us} µs");
+            }
+        }
     }
 
     /// A wall clock that is read only after 20 ms, the first time.
@@ -248,7 +264,6 @@ mod tests {
         let wall = Arc::new(PausedReader(Instant::now()));
         let clock = NodeClock::new(wall.clone());
         let _ = clock.now();
-        // Both clocks are rounded down to milliseconds.
-        assert!(clock.now().0 <= wall.now().0 + 1);
+        assert!(clock.now() <= wall.now());
     }
 }
