@@ -38,6 +38,7 @@ mod mcp;
 mod message_thread;
 mod models;
 mod named_models;
+mod object_account;
 pub mod object_directory;
 mod objects;
 mod offload;

@@ -269,6 +269,25 @@ impl ProviderError {
         }
     }
 
+    /// Returns the body, unless the client gets none of its text.
+    pub(crate) fn visible_body(&self) -> Option<Bytes> {
+        self.body.clone().filter(|_| self.replacement("").is_none())
+    }
+
+    pub(crate) fn replace_body(&mut self, body: Bytes) {
+        self.said = ProviderErrorBody::read(&body);
+        self.body = Some(body);
+    }
+
+    /// Makes `reason` the only text that the client gets.
+    pub(crate) fn withhold_body(&mut self, reason: String) {
+        // The decision may depend on the provider's message.
+        self.should_retry = Some(self.is_retryable());
+        self.body = Some(reason.clone().into());
+        self.said.is_readable = false;
+        self.said.message = reason;
+    }
+
     /// What the client receives after the last attempt: the provider's error as
     /// it is, or an error reply instead. `again`: whether the client may retry.
     pub(crate) fn into_response(

@@ -10,6 +10,7 @@ use policy::ModelId;
 use crate::account::RequestAccount;
 use crate::attempt::error::AttemptError;
 use crate::context::RequestContext;
+use crate::inspection;
 use crate::request_error::RequestError;
 use crate::translate::OutgoingRequest;
 use crate::upstream_response::{Body, UpstreamResponse};
@@ -42,7 +43,7 @@ fn error_reply(
 
 /// What the client receives after the last attempt: the provider's own error if
 /// it may be shown, else an error reply.
-pub(crate) fn final_response(
+pub(crate) async fn final_response(
     ctx: &RequestContext,
     account: &mut RequestAccount,
     outgoing: &OutgoingRequest<'_>,
@@ -50,12 +51,19 @@ pub(crate) fn final_response(
 ) -> Result<UpstreamResponse, RequestError> {
     let FailedChoice {
         model,
-        failure,
+        mut failure,
         upstream,
         deadline,
     } = last;
     let endpoint = outgoing.endpoint;
-    if outgoing.provider_endpoint(ctx.live.destination(model)) != endpoint {
+    let is_translated = outgoing.provider_endpoint(ctx.live.destination(model)) != endpoint;
+    // The relay checks a stream that is passed on.
+    if let AttemptError::ErrorResponse(error) = &mut failure
+        && (is_translated || error.stream.is_none())
+    {
+        inspection::errors::check(ctx, error).await;
+    }
+    if is_translated {
         return Err(error_reply(account, failure, &upstream));
     }
     // A provider may still run a timed-out attempt, and would bill a retry too.

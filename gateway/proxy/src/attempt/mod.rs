@@ -139,7 +139,7 @@ pub(crate) async fn send_with_failover(
         }
     }
     match last {
-        Some(last) => final_response(ctx, account, outgoing, last),
+        Some(last) => Box::pin(final_response(ctx, account, outgoing, last)).await,
         None => Err(RequestError::Reply(Box::new(
             AttemptError::NoCredential.reply(""),
         ))),

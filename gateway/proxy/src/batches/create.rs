@@ -38,7 +38,7 @@ pub(super) async fn serve(
     caller: &CallerIdentity,
 ) -> Result<(), RequestError> {
     let client = ClientHead::of(session);
-    let body = crate::inspection::objects::read_body(session, ctx).await?;
+    let body = objects::guarded::read_body(session, ctx).await?;
     let planned = match request.kind {
         ObjectKind::MessageBatch => {
             let planner = Planner::new(session, ctx.call()?);

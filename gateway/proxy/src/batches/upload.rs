@@ -40,7 +40,7 @@ pub(super) async fn serve(
         return Err(ErrorReply::new(ErrorReason::UnsupportedMediaType, message).into());
     }
     let form = Separator::read(&client.headers).map_err(invalid_body)?;
-    let body = crate::inspection::objects::read_body(session, ctx).await?;
+    let body = objects::guarded::read_body(session, ctx).await?;
     let received = body.as_ptr() as usize;
     let max_depth = ctx.live.bounds.max_json_depth;
     let reading = READERS.run_if_large(body.len(), {

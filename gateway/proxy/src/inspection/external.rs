@@ -17,7 +17,7 @@ use moka::sync::Cache;
 
 use super::Guardrails;
 use crate::cache::{Digest, digest};
-use crate::objects::ObjectAccount;
+use crate::object_account::ObjectAccount;
 
 const CACHE_BYTES: u64 = 64 * 1024 * 1024;
 /// A change of the service's own rules applies after this time at the latest.

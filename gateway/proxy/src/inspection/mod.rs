@@ -3,8 +3,8 @@
 //! Each guardrail is a stage that gets what the previous one lets through. Built-in ones come first, so
 //! that no service receives a value that they mask.
 
+pub(crate) mod errors;
 mod external;
-pub(crate) mod objects;
 mod stage;
 
 use std::sync::Arc;

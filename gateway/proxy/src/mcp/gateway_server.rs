@@ -18,11 +18,13 @@ use rmcp::model::{
 };
 use rmcp::service::{RequestContext, SubscriptionContext};
 use rmcp::{ErrorData, RoleServer, ServerHandler};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 use super::changes::ListChanges;
 use super::page::MergedList;
 use super::server_call::{ServerCall, forbidden, not_approved, refuse};
-use super::{call_error, names};
+use super::{call_error, checked_list, names};
 use crate::context::CallContext;
 use crate::error_reply::{ErrorReason, ErrorReply, truncated_name};
 
@@ -149,6 +151,21 @@ impl GatewayServer {
             }
         }
         all
+    }
+
+    /// Returns the requested page as the guardrails let it pass, and the next cursor.
+    async fn page<T: Clone + Serialize + DeserializeOwned>(
+        &self,
+        method: &str,
+        all: MergedList<T>,
+        params: Option<PaginatedRequestParams>,
+    ) -> Result<(Vec<T>, Option<String>), ErrorData> {
+        let (entries, next) = all.page(params.and_then(|it| it.cursor));
+        let checked = Box::pin(checked_list::check(&self.call, method, entries)).await;
+        Ok((
+            checked.map_err(|reply| refuse(&self.call, method, &reply))?,
+            next,
+        ))
     }
 
     /// Finds the server and its own name for a tool or prompt. `list`: the names in the lists of a
@@ -336,10 +353,6 @@ fn has_scheme(lists: &ServerLists, uri: &str) -> bool {
     known.any(|known| known.split(':').next() == uri.split(':').next())
 }
 
-fn cursor(params: Option<PaginatedRequestParams>) -> Option<String> {
-    params?.cursor
-}
-
 impl ServerHandler for GatewayServer {
     fn get_info(&self) -> ServerConfig {
         let capabilities = ServerCapabilities::builder()
@@ -368,7 +381,7 @@ impl ServerHandler for GatewayServer {
         context: RequestContext<RoleServer>,
     ) -> Result<ListToolsResult, ErrorData> {
         let answer = async {
-            let (tools, next_cursor) = self.tools().await.page(cursor(params));
+            let (tools, next_cursor) = self.page("tools/list", self.tools().await, params).await?;
             Ok(ListToolsResult {
                 next_cursor,
                 ..ListToolsResult::with_all_items(tools)
@@ -396,7 +409,7 @@ impl ServerHandler for GatewayServer {
                 let resources = lists.resources.iter();
                 resources.for_each(|it| all.add(it.uri.clone(), it.clone()));
             }
-            let (resources, next_cursor) = all.page(cursor(params));
+            let (resources, next_cursor) = self.page("resources/list", all, params).await?;
             Ok(ListResourcesResult {
                 next_cursor,
                 ..ListResourcesResult::with_all_items(resources)
@@ -416,7 +429,8 @@ impl ServerHandler for GatewayServer {
                 let templates = lists.resource_templates.iter();
                 templates.for_each(|it| all.add(it.uri_template.clone(), it.clone()));
             }
-            let (templates, next_cursor) = all.page(cursor(params));
+            let (templates, next_cursor) =
+                self.page("resources/templates/list", all, params).await?;
             Ok(ListResourceTemplatesResult {
                 next_cursor,
                 ..ListResourceTemplatesResult::with_all_items(templates)
@@ -447,7 +461,7 @@ impl ServerHandler for GatewayServer {
                     all.add(prompt.name.clone(), prompt);
                 }
             }
-            let (prompts, next_cursor) = all.page(cursor(params));
+            let (prompts, next_cursor) = self.page("prompts/list", all, params).await?;
             Ok(ListPromptsResult {
                 next_cursor,
                 ..ListPromptsResult::with_all_items(prompts)

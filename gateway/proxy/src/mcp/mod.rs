@@ -7,6 +7,7 @@
 
 mod call_error;
 mod changes;
+mod checked_list;
 mod checked_result;
 mod gateway_server;
 mod key_tools;

@@ -15,7 +15,7 @@
 //! - *Delete:* `ObjectEffect::Delete`, or a record with the object and `deleted: true`.
 //! - *Settle later:* give it a `job` (`crate::jobs`).
 
-mod account;
+pub(crate) mod guarded;
 mod reference;
 mod relay;
 
@@ -29,7 +29,6 @@ use gateway_protocol::request::StoredState;
 use http::{HeaderMap, Method, Response, StatusCode};
 use pingora_core::protocols::http::ServerSession;
 
-pub(crate) use self::account::ObjectAccount;
 pub(crate) use self::reference::{ObjectHolder, holder};
 pub(crate) use self::relay::relay;
 use crate::auth::{CallerIdentity, upstream_query};
@@ -37,6 +36,7 @@ use crate::context::RequestContext;
 use crate::error_reply::{ErrorReason, ErrorReply, invalid_body};
 use crate::guard::RequestGuard;
 use crate::jobs;
+pub(crate) use crate::object_account::ObjectAccount;
 use crate::object_directory::{FoundObject, LookupError};
 use crate::provider_error::ProviderError;
 use crate::request_error::{RequestError, until_disconnect};
@@ -72,7 +72,7 @@ pub(crate) async fn serve(
     request: &ObjectRequest,
     caller: &CallerIdentity,
 ) -> Result<(), RequestError> {
-    let body = crate::inspection::objects::read_body(session, ctx).await?;
+    let body = guarded::read_body(session, ctx).await?;
     let object = match &request.id {
         Some(id) => Some(find(ctx, caller.owner(), request.kind, id).await?),
         None => None,
@@ -102,9 +102,7 @@ pub(crate) async fn serve(
         };
         store(guard, vec![gone]);
     }
-    let checking = Box::pin(crate::inspection::objects::check_response(
-        ctx, &account, response,
-    ));
+    let checking = Box::pin(guarded::check_response(ctx, &account, response));
     let response = until_disconnect(session, checking).await??;
     let is_new = request.effect == ObjectEffect::Create;
     let is_response = request.kind == ObjectKind::Response && pending.is_some();
@@ -173,7 +171,8 @@ pub(crate) async fn send(
         return Ok(response.map(Body::Flowing));
     }
     let now = ctx.services.clock.now();
-    let error = ProviderError::read(response, &account.upstream, true, now).await;
+    let mut error = ProviderError::read(response, &account.upstream, true, now).await;
+    crate::inspection::errors::check(ctx, &mut error).await;
     // The provider's error as it came, unless it is about our account.
     let provider = &account.upstream.config.name;
     match error.into_response(provider, true) {

@@ -100,6 +100,20 @@ fn requests_with(value: &str) -> Vec<Ask> {
     all
 }
 
+/// Starts a node whose key may use this MCP server, as `files`.
+fn with_tools(conf: Conf, server: &Upstream) -> Node {
+    let mut conf = conf.limited("mcp: {tools: ['*']}");
+    conf.more += &format!(
+        "mcp_servers: [{{name: files, url: 'http://{}/mcp', allow_private_addresses: true}}]\n",
+        server.address
+    );
+    let node = Node::start(&conf);
+    eventually("the tools are known", || {
+        (node.metric("tyr_mcp_server_tools", "files") > 0.0).then_some(())
+    });
+    node
+}
+
 #[test]
 fn each_kind_of_request_is_masked_or_blocked() {
     let upstream = Upstream::start(|it| it.json(422, &json!({"error": {"message": "seen"}})));
@@ -147,6 +161,69 @@ fn each_kind_of_response_is_masked_or_blocked() {
     );
     for request in all_conversations(["s", "hi", "a", "plain"]) {
         assert!(!served(blocking.ask(&request)).text().contains("guardrail"));
+    }
+}
+
+#[test]
+fn the_error_of_a_provider_is_checked_and_keeps_its_status() {
+    let quote = format!("cannot parse the output: {EMAIL}");
+    let document = json!({"error": {"message": quote, "failed_generation": EMAIL}}).to_string();
+    for body in [document, quote] {
+        let is_json = body.starts_with('{');
+        let upstream = Upstream::start(move |it| it.reply(422, &[], body.as_bytes()));
+        let [masking, blocking, logging] = ["mask", "block", "log"].map(|it| {
+            Node::start(&guarded(
+                upstream.address,
+                &format!("check: [response], action: {it}"),
+            ))
+        });
+        let mut requests = all_conversations(["s", "hi", "a", "plain"]);
+        requests.extend([
+            batch_file(&chat("hi")),
+            message_batch(chat("hi")),
+            Ask::post("/v1/conversations", &json!({})),
+        ]);
+        // A translation passes on only the message of a JSON error.
+        requests.truncate(if is_json { usize::MAX } else { 1 });
+        for request in &requests {
+            let [masked, blocked, logged] = [&masking, &blocking, &logging].map(|node| {
+                let answer = node.ask(request);
+                assert_eq!(answer.status(), 422, "{}", answer.text());
+                answer.json().to_string()
+            });
+            assert_masked(&masked);
+            assert!(
+                blocked.contains("guardrail") && !blocked.contains("anna"),
+                "{blocked}"
+            );
+            assert_contains(&logged, &[EMAIL]);
+        }
+    }
+}
+
+#[test]
+fn the_lists_of_mcp_servers_are_masked_or_lose_their_blocked_entries() {
+    let tools = mcp::server(&["echo", "payroll"], |_, _, _| None);
+    for (action, entries) in [("mask", [2, 1, 1]), ("block", [1, 0, 0])] {
+        let patterns = "[{name: hidden, regex: 'payroll|greet|one'}]";
+        let fields = format!("check: [response], action: {action}, patterns: {patterns}");
+        let node = with_tools(guarded(tools.address, &fields), &tools);
+        let lists = ["tools", "resources", "prompts"].map(|kind| {
+            let request = mcp::request("2025-11-25", &format!("{kind}/list"), json!({}));
+            served(node.ask(&request)).json()["result"][kind].take()
+        });
+        assert_eq!(
+            lists.each_ref().map(|it| it.as_array().unwrap().len()),
+            entries
+        );
+        assert_eq!(lists[0][0]["name"], "files__echo");
+        let text = json!(lists).to_string();
+        assert!(
+            !["payroll", "greet", "one"]
+                .iter()
+                .any(|it| text.contains(it)),
+            "{text}"
+        );
     }
 }
 
@@ -201,16 +278,8 @@ fn websockets_and_mcp_are_checked_in_both_directions() {
         ("request", "block"),
         ("response", "block"),
     ] {
-        let mut conf = guarded(mock.address, &format!("check: [{check}], action: {action}"))
-            .limited("mcp: {tools: ['*']}");
-        conf.more += &format!(
-            "mcp_servers: [{{name: files, url: 'http://{}/mcp', allow_private_addresses: true}}]\n",
-            tools.address
-        );
-        let node = Node::start(&conf);
-        eventually("the tools are known", || {
-            (node.metric("tyr_mcp_server_tools", "files") > 0.0).then_some(())
-        });
+        let fields = format!("check: [{check}], action: {action}");
+        let node = with_tools(guarded(mock.address, &fields), &tools);
         let call = json!({"name": "files__echo", "arguments": {"to": EMAIL}});
         let result = node
             .ask(&mcp::request("2025-11-25", "tools/call", call))

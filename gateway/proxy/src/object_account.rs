@@ -23,7 +23,7 @@ use crate::route::ObjectKind;
 #[derive(Debug)]
 pub(crate) struct ObjectAccount {
     pub(crate) upstream: Arc<Upstream>,
-    pub(super) credential: Arc<str>,
+    pub(crate) credential: Arc<str>,
     target: Target,
 }
 

@@ -24,7 +24,7 @@ pub(crate) async fn read_body(
     let Some(guardrails) = ctx.guardrails.as_ref().filter(|_| !body.is_empty()) else {
         return Ok(body);
     };
-    let format = super::format_of(&session.req_header().headers)?;
+    let format = crate::inspection::format_of(&session.req_header().headers)?;
     Ok(until_disconnect(
         session,
         Box::pin(guardrails.check(Direction::Request, &format, body)),
