@@ -12,6 +12,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 use tonic::{Code, Status, Streaming};
 
+use super::erasures::ReceivedErasures;
 use super::fleet_usage::FleetUsage;
 use super::lease_driver::LinkEvent;
 use super::{Contact, Context, HEARTBEAT, HubAccess, HubClient, RECORDS_MAX, UNKNOWN_TOKEN, wire};
@@ -31,6 +32,7 @@ pub(super) struct Link {
     pub(super) access: HubAccess,
     pub(super) events: mpsc::Sender<LinkEvent>,
     pub(super) fleet_usage: RefCell<FleetUsage>,
+    pub(super) erasures: RefCell<ReceivedErasures>,
 }
 
 impl Link {
@@ -105,7 +107,7 @@ impl Link {
         updates: &mut Streaming<wire::Update>,
         is_first: bool,
     ) -> Result<(), Status> {
-        let update = in_time(updates.message())
+        let mut update = in_time(updates.message())
             .await?
             .ok_or_else(|| Status::unavailable("the hub has closed the connection"))?;
         let (before, now, has_changed) = (
@@ -114,6 +116,7 @@ impl Link {
             update.terms.is_some(),
         );
         if has_changed {
+            self.erasures.borrow_mut().take_from(&mut update.entities);
             self.apply(update.entities, is_first).await?;
         }
         let terms = update.terms.unwrap_or_else(|| before.terms.clone());
@@ -147,8 +150,13 @@ impl Link {
     async fn keep_reporting(&self, mut client: HubClient) -> Result<Infallible, Status> {
         let (mut reported_at, mut reported_left) = (Instant::now(), None);
         loop {
+            let erasures = self.erasures.take();
             let unsent = self
-                .blocking(|context| context.store.unsent(RECORDS_MAX))
+                .blocking(|context| {
+                    // First, so that no record brings an erased name back to the hub.
+                    erasures.apply(&context.store, &context.content)?;
+                    context.store.unsent(RECORDS_MAX)
+                })
                 .await?;
             let (waiting, mut bytes) = (unsent.len(), 0);
             let records = unsent

@@ -5,6 +5,7 @@
 
 mod client;
 mod entities;
+mod erasures;
 mod fleet_usage;
 mod lease_driver;
 mod link;
@@ -22,12 +23,13 @@ use tokio::sync::mpsc;
 
 pub use self::client::{BearerToken, HubAccess, HubClient};
 pub use self::entities::SiteEntities;
+pub use self::erasures::UserErasure;
 use self::fleet_usage::FleetUsage;
 use self::lease_driver::LeaseDriver;
 use self::link::Link;
 use crate::site_contact::SiteStatus;
 use crate::store::site::{SiteRow, SiteStore};
-use crate::{LeaseClient, Node, StartError, Worker};
+use crate::{ContentStore, LeaseClient, Node, StartError, Worker};
 
 /// How often each side sends a heartbeat.
 pub(crate) const HEARTBEAT: Duration = Duration::from_secs(10);
@@ -89,6 +91,7 @@ struct Context {
     site: Arc<Site>,
     config: Arc<dyn SiteConfig>,
     store: SiteStore,
+    content: ContentStore,
     clock: Arc<dyn Clock>,
     installation: u64,
 }
@@ -121,6 +124,7 @@ impl Site {
                     period,
                     lease,
                 } => saved.push(((counter.into(), period), lease)),
+                SiteRow::Erasure { .. } => {}
                 SiteRow::Usage {
                     counter,
                     epoch,
@@ -155,6 +159,7 @@ impl Site {
             site: Arc::clone(&site),
             config,
             store,
+            content: ContentStore::new(node.usage_log()),
             clock,
             installation,
         });
@@ -165,6 +170,7 @@ impl Site {
             access,
             events,
             fleet_usage: fleet_usage.into(),
+            erasures: Default::default(),
         };
         let worker = Worker::start("tyr-site", async move |stopped| {
             tokio::select! {

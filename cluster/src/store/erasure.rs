@@ -1,5 +1,7 @@
 //! Erases an end user. A pseudonym takes over the usage, so that all totals stay.
 
+use std::collections::BTreeSet;
+
 use policy::{CounterId, ScopeKind};
 use serde_json::Value;
 
@@ -8,7 +10,44 @@ use super::statement::Statement;
 use super::summary::SUMMARY_TABLES;
 use crate::StoreError;
 
+/// Returns a random name that takes the place of an erased one.
+#[must_use]
+pub fn new_pseudonym() -> String {
+    format!("erased-{:016x}", rand::random::<u64>())
+}
+
 impl ContentStore {
+    /// Returns the stored names of end users that pass a test.
+    pub(crate) fn users(
+        &self,
+        is_wanted: impl Fn(&str) -> bool,
+    ) -> Result<BTreeSet<String>, StoreError> {
+        let mut found = BTreeSet::new();
+        // Each has a retention of its own.
+        for table in [
+            "content_blob",
+            "refused_request",
+            "usage_record",
+            "usage_summary",
+        ] {
+            let mut after = Some(String::new());
+            while let Some(last) = after {
+                let mut select = Statement::new("SELECT DISTINCT user_name FROM ");
+                select
+                    .push(table)
+                    .push(" WHERE user_name > ")
+                    .push_text(&last);
+                let names = self
+                    .0
+                    .sql()?
+                    .texts(select.push(" ORDER BY 1 LIMIT 10000"))?;
+                after = names.last().cloned();
+                found.extend(names.into_iter().filter(|name| is_wanted(name)));
+            }
+        }
+        Ok(found)
+    }
+
     /// Returns the number of usage records that were changed. It takes many short transactions; after
     /// a failure, another call does the rest. The pseudonym must be new.
     pub fn erase_user(&self, user: &str, pseudonym: &str) -> Result<u64, StoreError> {
@@ -29,8 +68,7 @@ impl ContentStore {
         select.push_text(user).push(" LIMIT 1000");
         let mut records = 0;
         while let ids @ [_, ..] = &store.texts(&select)?[..] {
-            let mut update = Statement::new("UPDATE usage_record SET user_name = ");
-            update.push_text(pseudonym);
+            let mut update = rename("usage_record", user, pseudonym);
             for column in [
                 ", charges = replace(charges, ",
                 ", details = replace(details, ",
@@ -50,12 +88,8 @@ impl ContentStore {
             records += ids.len() as u64;
         }
         for table in SUMMARY_TABLES {
-            let mut update = Statement::new("UPDATE ");
-            update
-                .push(table)
-                .push(" SET user_name = ")
-                .push_text(pseudonym)
-                .push(store.dialect().regroup);
+            let mut update = rename(table, user, pseudonym);
+            update.push(store.dialect().regroup);
             store.execute(update.push(" WHERE user_name = ").push_text(user))?;
         }
         for table in ["counter_cells", "usage_sealed", "usage_late"] {
@@ -76,4 +110,24 @@ impl ContentStore {
         }
         Ok(records)
     }
+}
+
+/// Begins an update that replaces the name of the user, including in tags that have it as their value.
+fn rename(table: &'static str, user: &str, pseudonym: &str) -> Statement {
+    let mut update = Statement::new("UPDATE ");
+    update
+        .push(table)
+        .push(" SET user_name = ")
+        .push_text(pseudonym);
+    // A name such as a comma could match the JSON between two strings.
+    if user.contains(char::is_alphanumeric) {
+        let [old, new] = [user, pseudonym].map(|name| format!(":{}", Value::from(name)));
+        update
+            .push(", tags = replace(tags, ")
+            .push_text(&old)
+            .push(", ")
+            .push_text(&new)
+            .push(")");
+    }
+    update
 }

@@ -10,7 +10,7 @@
 
 mod audit_log;
 pub(crate) mod content;
-mod erasure;
+pub(crate) mod erasure;
 mod fleet;
 #[cfg(test)]
 mod memory;

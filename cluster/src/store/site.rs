@@ -32,6 +32,11 @@ pub(crate) enum SiteRow {
         epoch: i64,
         amount: u64,
     },
+    /// The last erasure of an end user that was done for this slot of the hub.
+    Erasure {
+        slot: String,
+        at_ms: u64,
+    },
 }
 
 #[derive(Deserialize, Serialize)]
@@ -61,6 +66,7 @@ impl SiteRow {
             Self::Lease {
                 counter, period, ..
             } => format!("lease/{period}/{counter}"),
+            Self::Erasure { slot, .. } => format!("erasure/{slot}"),
             Self::Usage { counter, epoch, .. } => format!("usage/{epoch}/{counter}"),
         }
     }

@@ -101,13 +101,16 @@ pub(crate) async fn erase(
         .cloned();
     let name = name.ok_or_else(|| problem("", "needs exactly one of `user`, `key`"))?;
     let services = services(&shared)?;
-    let pseudonym = user.map(|_| format!("erased-{:016x}", rand::random::<u64>()));
+    let pseudonym = user.is_some().then(cluster::new_pseudonym);
     // The audit log cannot be changed later, so it must not get the user's name.
     let subject = pseudonym
         .as_ref()
         .map_or_else(|| format!("key/{name}"), |it| format!("user/{it}"));
     let purged = shared.change(move |entities| {
         entities.note_content("erase", &subject, &caller.actor())?;
+        if let Some(user) = &user {
+            entities.erase_at_sites(user, &caller.actor())?;
+        }
         entities.purge_cache(key.as_deref(), &caller.actor())
     });
     shared

@@ -78,6 +78,8 @@ pub trait EntityBackend: Send + Sync {
     fn reset_limit(&self, id: &str, actor: &Actor) -> Result<u64, EntityWriteError>;
     /// Drops the cached responses of a key, or of all. Returns the revision of the change.
     fn purge_cache(&self, key: Option<&str>, actor: &Actor) -> Result<u64, EntityWriteError>;
+    /// Makes each edge site erase an end user at its next contact.
+    fn erase_at_sites(&self, user: &str, actor: &Actor) -> Result<(), EntityWriteError>;
     /// Records an access to the content log in the audit log.
     fn note_content(&self, action: &str, name: &str, actor: &Actor)
     -> Result<(), EntityWriteError>;
@@ -86,6 +88,10 @@ pub trait EntityBackend: Send + Sync {
 }
 
 impl EntityBackend for EntityService {
+    fn erase_at_sites(&self, user: &str, actor: &Actor) -> Result<(), EntityWriteError> {
+        EntityService::erase_at_sites(self, user, actor)
+    }
+
     fn purge_cache(&self, key: Option<&str>, actor: &Actor) -> Result<u64, EntityWriteError> {
         EntityService::purge_cache(self, key, actor)
     }

@@ -119,6 +119,10 @@ impl Ledger {
 }
 
 impl EntityBackend for Ledger {
+    fn erase_at_sites(&self, _: &str, _: &Actor) -> Result<(), EntityWriteError> {
+        Ok(())
+    }
+
     fn purge_cache(&self, _: Option<&str>, actor: &Actor) -> Result<u64, EntityWriteError> {
         self.note("purge", actor).map(|()| 0)
     }

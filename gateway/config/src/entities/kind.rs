@@ -159,7 +159,7 @@ fn to_json(entity: &impl Serialize) -> Value {
 }
 
 /// What callers never see, by position after the kinds.
-static HIDDEN: [(RecordKind, StorageDescriptor); 9] = [
+static HIDDEN: [(RecordKind, StorageDescriptor); 10] = [
     (
         RecordKind::LimitReset,
         hidden("limit_reset", RebuildScope::Limit),
@@ -195,6 +195,10 @@ static HIDDEN: [(RecordKind, StorageDescriptor); 9] = [
     (
         RecordKind::CachePurge,
         hidden("cache_purge", RebuildScope::Nothing),
+    ),
+    (
+        RecordKind::UserErasure,
+        hidden(cluster::site::UserErasure::KIND, RebuildScope::Nothing),
     ),
 ];
 
@@ -349,6 +353,8 @@ pub(crate) enum RecordKind {
     HubGovernance,
     /// The last purge of the response cache, for a virtual key or for all.
     CachePurge,
+    /// The erasure of an end user, which edge sites repeat.
+    UserErasure,
 }
 
 impl RecordKind {
@@ -391,6 +397,7 @@ impl RecordKind {
             RecordKind::McpGrant => EntityKind::ALL.len() + 6,
             RecordKind::HubGovernance => EntityKind::ALL.len() + 7,
             RecordKind::CachePurge => EntityKind::ALL.len() + 8,
+            RecordKind::UserErasure => EntityKind::ALL.len() + 9,
         }
     }
 }

@@ -38,6 +38,8 @@ struct Catalog {
     of: Option<Arc<LiveConfig>>,
     base: Vec<BaseEntity>,
     governance: Arc<str>,
+    /// The slot and body of each erasure of an end user.
+    erasures: Vec<(Arc<str>, Arc<str>)>,
     /// The bodies of the keys that belong to the team of any site, by team and name.
     keys: BTreeMap<String, BTreeMap<Arc<str>, Arc<str>>>,
 }
@@ -168,6 +170,10 @@ impl HubSource for SiteExporter {
             }
         }
         catalog.update_keys(&live);
+        let erasures = live.entries.all_stored(RecordKind::UserErasure);
+        catalog.erasures = erasures
+            .map(|(slot, it)| (Arc::clone(slot), (*it.body).into()))
+            .collect();
         // Many sites usually have the same scope.
         let mut by_scope = BTreeMap::new();
         let exports = live.sites.0.iter().map(|(token, site)| {
@@ -232,6 +238,9 @@ impl Catalog {
             &"limits".into(),
             Arc::clone(&self.governance),
         );
+        for (slot, body) in &self.erasures {
+            add(RecordKind::UserErasure, slot, Arc::clone(body));
+        }
         let keys = site
             .teams
             .iter()

@@ -133,7 +133,9 @@ fn erasure_removes_the_content_and_the_name_but_not_the_totals() {
         let [greta, bob] = ["greta", "bob"].map(|user| {
             logged(
                 &node,
-                &Ask::post(CHAT, &chat("same \0 text")).header("x-tyr-user", user),
+                &Ask::post(CHAT, &chat("same \0 text"))
+                    .header("x-tyr-user", user)
+                    .header("x-tyr-tags", &format!("owner={user},env=prod")),
             )
         });
         let totals = || node.shown("/api/usage/summary")["data"].clone();
@@ -151,6 +153,7 @@ fn erasure_removes_the_content_and_the_name_but_not_the_totals() {
             "/api/usage",
             "/api/requests",
             "/api/usage/summary?group_by=user",
+            "/api/usage/summary?group_by=tag:owner",
             "/api/audit",
         ] {
             let text = node.shown(path).to_string();
@@ -159,6 +162,10 @@ fn erasure_removes_the_content_and_the_name_but_not_the_totals() {
                 "{path}: {text}"
             );
         }
+        assert_eq!(
+            node.shown("/api/usage/summary?group_by=tag:env")["data"][0]["requests"],
+            2
+        );
         served(node.call("POST", "/api/content/erase", &json!({"key": "demo"})));
         assert_eq!(node.admin("GET", &path(&bob)).status(), 404);
     }

@@ -12,6 +12,7 @@ mod key_generations;
 mod lockouts;
 mod mcp_grants;
 mod sessions;
+mod user_erasures;
 
 pub(super) use cache_purges::purge_name;
 use cluster::{Change, EntityWrite, Expect, WriteError};

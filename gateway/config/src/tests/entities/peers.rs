@@ -113,6 +113,7 @@ fn cases() -> Vec<Case> {
             r#"{"global":{"budgets":[{"limit_usd":"2","every":"1d"}]}}"#,
         ], |live| live.policy.global().is_some()),
         of(RecordKind::CachePurge, "all", [r#"{"at_ms":1}"#, r#"{"at_ms":2}"#], |live| live.cache_generation(None) > 0),
+        of(RecordKind::UserErasure, "0", [r#"{"at_ms":1}"#, r#"{"at_ms":2}"#], |live| live.entries.stored(RecordKind::UserErasure, "0").is_some()),
     ]
 }
 

@@ -1,5 +1,6 @@
 //! Edge sites: real processes that reach a cluster over TLS and a slow link.
 
+mod erasure;
 mod guards;
 mod offline;
 mod online;
@@ -9,7 +10,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::harness::api::chat;
+use crate::harness::api::{ENCRYPTION, chat};
 use crate::harness::cable::Cable;
 use crate::harness::conf::{KEY, OTHER_KEY, model};
 use crate::harness::fleet::{Plan, WHOLE};
@@ -52,6 +53,7 @@ impl Hub {
                 "hub: {{listen: '0.0.0.0:{PORT}', tls: {{cert: {at}/tls.crt, key: {at}/tls.key}}, local_providers: [local]}}\n"
             );
             conf.more += "governance: {global: {budgets: [{limit_usd: 1000, every: never}]}}\n";
+            conf.more += ENCRYPTION;
             conf
         };
         let fleet = Fleet::start(

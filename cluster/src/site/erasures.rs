@@ -1,0 +1,83 @@
+//! Repeats the hub's erasures of end users in the database of a site.
+//!
+//! The hub keeps its latest erasures in a fixed number of slots, and sends them like entities. All sites
+//! get all of them, because the hub does not know which users an offline site has served.
+
+use std::collections::BTreeMap;
+
+use policy::{KeyHash, Timestamp};
+use proto::site as wire;
+use serde::{Deserialize, Serialize};
+
+use crate::store::site::{SiteRow, SiteStore};
+use crate::{ContentStore, StoreError, new_pseudonym};
+
+/// Identifies an erased user to those who know the name.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+pub struct UserErasure {
+    /// Also the salt of the hash.
+    at_ms: u64,
+    sha256: String,
+}
+
+impl UserErasure {
+    /// The kind of its entity.
+    pub const KIND: &str = "user_erasure";
+
+    #[must_use]
+    pub fn new(user: &str, at: Timestamp) -> Self {
+        Self {
+            at_ms: at.0,
+            sha256: hex::encode(KeyHash::new(format!("{}/{user}", at.0).as_bytes()).0),
+        }
+    }
+
+    fn is_of(&self, user: &str) -> bool {
+        Self::new(user, Timestamp(self.at_ms)).sha256 == self.sha256
+    }
+}
+
+/// The erasures that a site has received, by slot. Each connection begins with all of them, so one that
+/// fails is tried again.
+#[derive(Debug, Default)]
+pub(super) struct ReceivedErasures(BTreeMap<String, UserErasure>);
+
+impl ReceivedErasures {
+    /// Moves the erasures out of an update.
+    pub(super) fn take_from(&mut self, entities: &mut Vec<wire::Entity>) {
+        let erasures = entities.extract_if(.., |it| it.kind == UserErasure::KIND);
+        self.0.extend(
+            erasures.filter_map(|it| Some((it.name, serde_json::from_str(&it.body?).ok()?))),
+        );
+    }
+
+    /// Runs each erasure only once, because the user may have returned since. Blocks.
+    pub(super) fn apply(
+        mut self,
+        state: &SiteStore,
+        content: &ContentStore,
+    ) -> Result<(), StoreError> {
+        if self.0.is_empty() {
+            return Ok(());
+        }
+        for row in state.load()? {
+            if let SiteRow::Erasure { slot, at_ms } = row
+                && self.0.get(&slot).is_some_and(|it| it.at_ms == at_ms)
+            {
+                self.0.remove(&slot);
+            }
+        }
+        if self.0.is_empty() {
+            return Ok(());
+        }
+        for user in content.users(|user| self.0.values().any(|it| it.is_of(user)))? {
+            let records = content.erase_user(&user, &new_pseudonym())?;
+            tracing::info!(records, "erased an end user at the request of the hub");
+        }
+        let done = self
+            .0
+            .into_iter()
+            .map(|(slot, UserErasure { at_ms, .. })| SiteRow::Erasure { slot, at_ms });
+        state.save(&Vec::from_iter(done))
+    }
+}
