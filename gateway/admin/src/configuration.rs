@@ -15,7 +15,7 @@ use crate::AdminContext;
 use crate::auth::AdminCaller;
 use crate::response::{ApiError, ApiErrorDetail, entity_tag, is_unchanged};
 
-/// One reason why a configuration was refused.
+/// An error or a warning about one field of the configuration.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct ReloadProblem {
     /// The file, as given on the command line.
@@ -41,9 +41,11 @@ pub(crate) struct ConfigurationResponse {
 /// A successful reload.
 #[derive(Debug, Serialize, JsonSchema)]
 #[schemars(rename = "ReloadDone")]
-pub(crate) struct ReloadResponse {
+pub struct ReloadResponse {
     /// The revision that is in use now.
-    revision: u64,
+    pub revision: u64,
+    /// Changes that need a restart, and settings that are probably not intended.
+    pub warnings: Vec<ReloadProblem>,
 }
 
 /// A refused reload; the previous configuration stays in use.
@@ -87,9 +89,9 @@ pub(crate) async fn reload(
     let readiness = &shared.state.readiness;
     readiness.set_degraded(Degraded::Configuration, outcome.is_err());
     match outcome {
-        Ok(revision) => {
+        Ok(reloaded) => {
             shared.note("reload", &caller).await;
-            Ok(Json(ReloadResponse { revision }).into_response())
+            Ok(Json(reloaded).into_response())
         }
         Err(errors) => {
             let message = "the configuration is invalid; the previous one stays in use";

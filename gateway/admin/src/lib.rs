@@ -68,7 +68,7 @@ pub use cluster::{
     ClusterBackend, ClusterResponse, DegradedResponse, DiagnosisLine, Finding, ForgetResponse,
     LimitRightsResponse, MemberResponse, SiteResponse,
 };
-pub use configuration::ReloadProblem;
+pub use configuration::{ReloadProblem, ReloadResponse};
 pub use entities::EntityBackend;
 use gateway_config::live::LiveConfig;
 use gateway_config::prices::PriceStatusPublisher;
@@ -93,7 +93,7 @@ const STORE_READS: usize = 2;
 /// Reloads the configuration. Returns the new revision, or the problems for which
 /// the previous configuration stays in use. Runs on a thread that may block, one
 /// call at a time.
-pub type Reload = Arc<dyn Fn() -> Result<u64, Vec<ReloadProblem>> + Send + Sync>;
+pub type Reload = Arc<dyn Fn() -> Result<ReloadResponse, Vec<ReloadProblem>> + Send + Sync>;
 
 /// Returns the state of the store of usage records. Must not block.
 pub type StoreStatus = Arc<dyn Fn() -> UsageStatus + Send + Sync>;

@@ -64,7 +64,10 @@ pub(super) fn serve(
             let reloaded = reloader.reload();
             crate::config_watcher::reload_tls(&certificates);
             match reloaded {
-                Ok(reloaded) => Ok(reloaded.revision),
+                Ok(reloaded) => Ok(gateway_admin::ReloadResponse {
+                    revision: reloaded.revision,
+                    warnings: reloaded.warnings.iter().map(reload_problem).collect(),
+                }),
                 Err(problems) => Err(problems.iter().map(reload_problem).collect()),
             }
         }),

@@ -366,3 +366,19 @@ fn the_schema_is_json_and_names_the_sections() {
         file.display()
     );
 }
+
+#[test]
+fn the_response_names_a_change_that_needs_a_restart() {
+    let (upstream, node) = start();
+    let needs_restart = || {
+        let warnings = node.admin("POST", "/api/reload").json()["warnings"].take();
+        let mut all = warnings.as_array().unwrap().iter();
+        all.find(|it| it["message"].to_string().contains("restart Tyr"))
+            .map(|it| it["path"].clone())
+    };
+    assert_eq!(needs_restart(), None);
+    let mut conf = Conf::for_upstream(upstream.address);
+    conf.more += "retention: {usage: 400d}\n";
+    node.write_conf(&conf);
+    assert_eq!(needs_restart(), Some(json!("retention")));
+}

@@ -219,7 +219,7 @@ async fn a_refused_reload_lists_every_problem_and_shows_as_degraded() {
 
     world.problems.lock().expect("no panic holds it").clear();
     let answer = world.call(Method::POST, "/api/reload", OPERATOR).await;
-    assert_eq!(answer.json(), json!({"revision": 8}));
+    assert_eq!(answer.json(), json!({"revision": 8, "warnings": []}));
     let readyz = world.call(Method::GET, "/readyz", "").await;
     assert_eq!(readyz.json()["degraded"], json!([]));
 }

@@ -234,7 +234,10 @@ impl World {
             reload: Arc::new(move || {
                 let problems = refused.lock().expect("no panic holds it").clone();
                 match problems.is_empty() {
-                    true => Ok(counted.fetch_add(1, Ordering::Relaxed) + 1),
+                    true => Ok(crate::ReloadResponse {
+                        revision: counted.fetch_add(1, Ordering::Relaxed) + 1,
+                        warnings: Vec::new(),
+                    }),
                     false => Err(problems),
                 }
             }),
