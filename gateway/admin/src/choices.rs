@@ -24,9 +24,15 @@ pub struct KeyChoices {
     pub teams: BTreeSet<String>,
     pub customers: BTreeSet<String>,
     pub providers: BTreeSet<String>,
+    /// Whether a key can take its providers from an access profile instead.
+    #[serde(default)]
+    pub has_access_profiles: bool,
 
     /// With `key`: the names that this key can request, aliases and configured models first.
     pub models: Vec<String>,
+    /// With `key`: one message for each of its providers that its team or customer does not allow.
+    #[serde(default)]
+    pub warnings: Vec<String>,
     /// Where clients send their requests.
     pub gateway_url: String,
 }
@@ -74,12 +80,13 @@ pub(crate) async fn for_keys(
                     .all(|it| it.allows(provider, |_| true))
             })
     };
-    let mut models = Vec::new();
+    let (mut models, mut warnings) = (Vec::new(), Vec::new());
     if let Some(name) = query?.0.key {
         let key = policy
             .seen_key(&name)
             .filter(|key| scope.has_key(key))
             .ok_or_else(unknown)?;
+        warnings = forbidden_providers(policy, &key);
         let mut visible = policy::visible_models(policy, &key);
         // The first one serves as the example, so it should be able to chat.
         visible.sort_by_cached_key(|it| {
@@ -111,9 +118,20 @@ pub(crate) async fn for_keys(
             .map(|it| it.name.to_string())
             .filter(is_offered)
             .collect(),
+        has_access_profiles: live.has_access_profiles(),
         models,
+        warnings,
         gateway_url: gateway_url(&live.redacted, &headers),
     }))
+}
+
+fn forbidden_providers(policy: &policy::Snapshot, key: &policy::VirtualKey) -> Vec<String> {
+    let restrictions = || policy.restrictions(key.team.as_deref(), key.customer.as_deref());
+    let providers = key.grants.iter().map(|grant| &grant.provider);
+    providers
+        .filter(|name| !restrictions().all(|it| it.allows(name, |_| true)))
+        .map(|name| format!("The key cannot use '{name}', because its team or customer does not allow this provider."))
+        .collect()
 }
 
 fn gateway_url(config: &Value, headers: &HeaderMap) -> String {

@@ -162,6 +162,7 @@ pub(super) fn run(
                 if let Ok(choices) =
                     client.get::<KeyChoices>(&url("/api/key-choices", [("key", &*key.name)]))
                 {
+                    choices.warnings.iter().for_each(|it| print_error(it));
                     print_error(&format!(
                         "The value is not shown again. To try it:\n{}",
                         choices.curl("VALUE")

@@ -167,3 +167,14 @@ fn a_new_key_gets_the_models_of_its_access_profile() {
     assert_eq!(statuses, [200, 403]);
     assert_contains(&node.command("keys create bob").stderr, &["--allow"]);
 }
+
+#[test]
+fn a_new_key_is_warned_of_a_provider_that_its_team_does_not_allow() {
+    let mock = Mock::start();
+    let mut conf = Conf::for_upstream(mock.address);
+    conf.teams = "  - {name: search, providers: [{name: openai}]}\n".to_owned();
+    let created =
+        Node::start(&conf).command("keys create ci --team search --allow openai --allow anthropic");
+    assert_contains(&created.stderr, &["cannot use 'anthropic'"]);
+    assert!(!created.stderr.contains("cannot use 'openai'"));
+}

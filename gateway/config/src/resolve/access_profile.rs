@@ -71,6 +71,12 @@ pub(super) fn inherit(
     }
 }
 
+impl LiveConfig {
+    pub fn has_access_profiles(&self) -> bool {
+        !self.entries.names().access_profiles.is_empty()
+    }
+}
+
 /// Returns the keys whose profile has changed. It visits the keys only if one has.
 pub(super) fn outdated_keys(before: &EntityNames, live: &LiveConfig) -> Vec<Arc<str>> {
     let now = &live.entries.names().access_profiles;

@@ -60,3 +60,22 @@ fn one_edit_changes_all_keys_and_each_has_its_own_limits() {
         400
     );
 }
+
+#[test]
+fn the_form_of_a_key_preselects_no_provider_once_there_are_profiles() {
+    let upstream = Upstream::chat();
+    let node = Node::start(&Conf::for_upstream(upstream.address));
+    let form =
+        Ask::get("/config/virtual-keys/one").header("cookie", &crate::console::sign_in(&node));
+    let has_provider = || {
+        served(crate::harness::client::ask(node.admin, &form))
+            .text()
+            .contains("/providers/0/name")
+    };
+    assert!(has_provider());
+    node.made(
+        "access-profiles",
+        &json!({"name": "staff", "providers": [{"name": "openai"}]}),
+    );
+    assert!(!has_provider());
+}

@@ -127,6 +127,7 @@ async fn written(api: &Api, kind: EntityKind, entity: &Value) -> Response {
         section #secret .card { h2 { "Copy the value now. It is not shown again." } (copyable("Copy", secret)) }
         @if kind == EntityKind::VirtualKey {
             @if let Ok(choices) = api.get::<KeyChoices>(&url("/key-choices", [("key", &*name)])).await {
+                @for warning in &choices.warnings { p.problems { (warning) } }
                 section #example .card { h2 { "A first request" } (copyable("Copy the command", &choices.curl(secret))) }
             }
         }

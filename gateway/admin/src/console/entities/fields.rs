@@ -413,8 +413,11 @@ pub(super) async fn initial(api: &Api, kind: EntityKind) -> Value {
     match kind {
         EntityKind::VirtualKey => {
             let choices: KeyChoices = api.get("/key-choices").await.unwrap_or_default();
-            let mut key =
-                json!({"active": true, "providers": [{"name": choices.providers.first()}]});
+            let mut key = json!({"active": true});
+            // A provider that nobody has chosen would add to what the key's access profile allows.
+            if !choices.has_access_profiles {
+                key["providers"] = json!([{"name": choices.providers.first()}]);
+            }
             if let Some(team) = choices
                 .teams
                 .first()
