@@ -57,7 +57,8 @@ pub(super) fn find(
     limit: u32,
 ) -> Result<Vec<UsageRecord>, StoreError> {
     let has_end = filter.ends.is_empty() || filter.ends.contains(&EndReason::Refused);
-    if !filter.has_refusals || !has_end || filter.min_duration_ms > Some(0) {
+    if !filter.has_refusals || !has_end || filter.min_duration_ms.max(filter.min_attempts) > Some(0)
+    {
         return Ok(Vec::new());
     }
     let mut select = Statement::new("SELECT record FROM refused_request");

@@ -33,6 +33,7 @@ pub struct RequestFilter {
     /// The model that was requested or served.
     pub model: Option<String>,
     pub min_duration_ms: Option<u64>,
+    pub min_attempts: Option<u64>,
     /// At least one of these keys, teams and customers.
     pub any_of: Option<Vec<(UsageGroup, String)>>,
     /// Requests that were not admitted are found too.
@@ -171,6 +172,9 @@ impl Search<'_> {
                 .push(" AND ")
                 .push_text(model)
                 .push(" IN (model_requested, model_served, provider || '/' || model_served)");
+        }
+        if let Some(least) = filter.min_attempts {
+            select.push(" AND attempts >= ").push_number(least);
         }
         if let Some(least) = filter.min_duration_ms {
             select.push(" AND duration_ms >= ").push_number(least);

@@ -28,6 +28,7 @@ pub(crate) struct RequestQuery {
     user: Option<String>,
     model: Option<String>,
     min_duration_ms: Option<u64>,
+    min_attempts: Option<u64>,
 }
 
 /// How a request has ended, in a word for people.
@@ -89,6 +90,7 @@ async fn search(
         user: query.user,
         model: query.model,
         min_duration_ms: query.min_duration_ms,
+        min_attempts: query.min_attempts,
         any_of: scope.usage_filter(),
         has_refusals,
         older_than: query.after,

@@ -78,6 +78,9 @@ pub struct RequestsArgs {
     /// Only requests that took at least so many milliseconds.
     #[arg(long, value_name = "MS")]
     slower_than: Option<String>,
+    /// Only requests with at least this many attempts; 2 finds retries and failovers.
+    #[arg(long, value_name = "N")]
+    min_attempts: Option<String>,
     #[command(flatten)]
     filters: Filters,
     /// The number of requests.
@@ -157,6 +160,7 @@ pub(super) fn requests(
         id,
         outcome,
         slower_than,
+        min_attempts,
         filters,
         limit,
     } = arguments;
@@ -164,6 +168,7 @@ pub(super) fn requests(
         ("id", id),
         ("outcome", outcome),
         ("min_duration_ms", slower_than),
+        ("min_attempts", min_attempts),
     ]);
     let found = list(
         client,

@@ -71,6 +71,8 @@ fn each_filter_finds_its_requests() {
             ("user=ann&model=claude-haiku-4-5", "anns"),
             ("min_duration_ms=300&key=demo&model=gpt-4o-mini", "slow"),
             ("min_duration_ms=300000", ""),
+            ("min_attempts=1", "anns failed slow"),
+            ("min_attempts=2", ""),
             ("to=1h", ""),
             ("id=%25", ""),
             ("key=x'%20OR%20''='", ""),
@@ -102,4 +104,19 @@ fn each_filter_finds_its_requests() {
             "a refusal is no usage"
         );
     }
+}
+
+#[test]
+fn a_request_that_was_retried_is_found_by_its_attempts() {
+    let mock = Mock::start();
+    let node = Node::start(&Conf::for_upstream(mock.address));
+    let request = || Ask::post("/v1/chat/completions", &chat("gpt-4o-mini", 5));
+    let [once, retried] = [request(), request().header("x-mock", "status=500")]
+        .map(|it| node.ask(&it).header("x-request-id").unwrap().to_owned());
+    node.requests_exactly(2);
+    let listed = node.printed("requests --min-attempts 2");
+    assert!(
+        listed.contains(&retried) && !listed.contains(&once),
+        "{listed}"
+    );
 }

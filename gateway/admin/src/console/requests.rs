@@ -16,7 +16,7 @@ use super::widgets::{badge, empty, facts, filter, link, or_problems, select, tab
 use crate::client::url;
 use crate::display::{self, count, duration, money, outcome};
 
-const FILTERS: [&str; 7] = [
+const FILTERS: [&str; 8] = [
     "id",
     "outcome",
     "key",
@@ -24,6 +24,7 @@ const FILTERS: [&str; 7] = [
     "user",
     "model",
     "min_duration_ms",
+    "min_attempts",
 ];
 const OUTCOMES: [(&str, &str); 5] = [
     ("", "Any"),
@@ -66,6 +67,7 @@ pub(super) async fn list(api: Api) -> Result<Response, ApiRefusal> {
             (filter(&api, "From (UTC)", "from", "datetime-local")) (filter(&api, "Before (UTC)", "to", "datetime-local"))
             @for name in ["key", "team", "user", "model"] { (filter(&api, &title(name), name, "text")) }
             (filter(&api, "Slower than (ms)", "min_duration_ms", "number"))
+            (filter(&api, "Attempts (at least)", "min_attempts", "number"))
             button.primary { "Find" }
         }
         (or_problems(result))

@@ -51,7 +51,7 @@ pub(crate) struct ApiRoute {
     serve: MethodRouter<AdminContext>,
 }
 
-const REQUEST_FILTERS: [&Parameter; 11] = [
+const REQUEST_FILTERS: [&Parameter; 12] = [
     &LIMIT,
     &AFTER,
     &REQUEST_ID,
@@ -63,6 +63,7 @@ const REQUEST_FILTERS: [&Parameter; 11] = [
     &ONLY_USER,
     &ONLY_MODEL,
     &MIN_DURATION,
+    &MIN_ATTEMPTS,
 ];
 
 /// Errors that any call may return.

@@ -85,6 +85,10 @@ pub(super) const MIN_DURATION: Parameter = integer(
     "min_duration_ms",
     "Only requests that took at least this long.",
 );
+pub(super) const MIN_ATTEMPTS: Parameter = integer(
+    "min_attempts",
+    "Only requests with at least this many attempts; 2 finds retries and failovers.",
+);
 pub(super) const MODELS_OF_KEY: Parameter =
     text("key", "Only the models that this virtual key may request.");
 
