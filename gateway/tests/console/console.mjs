@@ -275,7 +275,9 @@ for (const link of await menu.getByRole("link").allInnerTexts()) {
   assert.equal(await page.getByRole("heading", { level: 1 }).innerText(), link);
   assert.doesNotMatch(await page.content(), /demo|role="alert"/, link);
 }
-await create("Virtual key", { Name: "of the lead", Provider: "local" });
+await create("Virtual key", { Name: "of the lead" });
+await press("Add a provider");
+await fill({ Provider: "local" });
 await press("Save");
 assert.equal(await status(await page.locator("#secret pre").innerText()), 200);
 
