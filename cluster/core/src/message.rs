@@ -34,6 +34,9 @@ pub const CAP_ENTITIES_0_3: u64 = 4;
 /// The node leases strict limits.
 pub const CAP_LEASES: u64 = 8;
 
+/// The node reads the entity fields that version 0.4 added.
+pub const CAP_ENTITIES_0_4: u64 = 16;
+
 /// Most cells in one batch.
 pub const BATCH_CELLS: usize = 2_000;
 
