@@ -70,10 +70,9 @@ fn on_panic(session: &ServerSession, request: &mut ProxyRequest) -> RequestError
     }
 }
 
-/// The log must agree with a usage record that is already written.
 fn set_end(request: &mut ProxyRequest, end: EndReason) {
-    if let Some(guard) = request.guard().filter(|guard| !guard.is_settled()) {
-        guard.end = end;
+    if let Some(guard) = request.guard() {
+        guard.set_end(end);
     }
 }
 
@@ -91,7 +90,13 @@ async fn refuse(
     if !session.is_body_done() {
         session.set_keepalive(None);
     }
-    let sent = response::send_error(session, &request.ctx, request.account.as_ref(), reply).await;
+    if reply.close {
+        session.set_keepalive(None);
+    }
+    // The head shows the reservation, which must be gone before the client can retry.
+    let (head, error) = response::error_parts(&request.ctx, request.account.as_ref(), reply);
+    request.settle();
+    let sent = response::send_whole(session, head, error).await;
     if sent.is_ok() && !session.is_body_done() {
         // This may take seconds, which are not part of the request.
         request.finish();

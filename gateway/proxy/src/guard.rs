@@ -154,6 +154,13 @@ impl RequestGuard {
         self.duration.is_some()
     }
 
+    /// Has no effect after the settlement, because the log must agree with the usage record.
+    pub(crate) fn set_end(&mut self, end: EndReason) {
+        if !self.is_settled() {
+            self.end = end;
+        }
+    }
+
     /// Returns true if the trace of this request includes prompts and responses.
     pub(crate) fn exports_content(&self) -> bool {
         self.services

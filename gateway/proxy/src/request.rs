@@ -67,11 +67,19 @@ impl ProxyRequest {
         admitted.or(self.guard.as_deref_mut())
     }
 
-    /// Settles the request if it is still open, and reports it.
-    pub(crate) fn finish(&mut self) {
+    /// Settles the request if it is still open.
+    pub(crate) fn settle(&mut self) {
         if let Some(account) = &mut self.account {
             account.settle(account.guard.end);
         }
+        if let Some(guard) = self.guard() {
+            guard.settle();
+        }
+    }
+
+    /// Settles the request, and reports it.
+    pub(crate) fn finish(&mut self) {
+        self.settle();
         if let Some(guard) = self.guard() {
             guard.finish();
         }

@@ -210,7 +210,7 @@ pub(crate) async fn send_json(
     .await
 }
 
-async fn send_whole(
+pub(crate) async fn send_whole(
     session: &mut ServerSession,
     head: Option<ResponseHeader>,
     body: Bytes,
@@ -248,13 +248,12 @@ fn own_head(
     Some(with_status(status, head))
 }
 
-/// Sends an error reply in the client's protocol.
-pub(crate) async fn send_error(
-    session: &mut ServerSession,
+/// Returns the head and body of an error reply in the client's protocol.
+pub(crate) fn error_parts(
     ctx: &RequestContext,
     account: Option<&RequestAccount>,
     reply: &ErrorReply,
-) -> Result<(), RequestError> {
+) -> (Option<ResponseHeader>, Bytes) {
     let mut extra = reply.headers();
 
     if reply.reason == crate::error_reply::ErrorReason::Unauthenticated
@@ -262,12 +261,9 @@ pub(crate) async fn send_error(
     {
         extra.push((header::WWW_AUTHENTICATE, "Bearer".to_owned()));
     }
-    if reply.close {
-        session.set_keepalive(None);
-    }
     let body = reply.body(ctx.protocol, &ctx.origin.request_id);
     let head = own_head(ctx, account, reply.status(ctx.protocol), &extra, &body);
-    send_whole(session, head, body).await
+    (head, body)
 }
 
 #[cfg(test)]

@@ -101,6 +101,7 @@ mod restart;
 mod roles;
 mod rules;
 mod scopes;
+mod sequential;
 mod shared_database;
 mod sso;
 mod stale_connections;

@@ -112,16 +112,15 @@ impl ResponseRelay<'_> {
             })
     }
 
-    /// Sends the events that still wait.
-    pub(super) async fn flush(&mut self) -> Result<(), RequestError> {
-        let rest = self.filtered(Bytes::new(), true).await;
-        self.account.copy_response(&rest);
-        self.send(rest).await
-    }
-
-    /// Ends the checks first, so that the usage record has their findings.
+    /// Ends the checks first, so that the usage record has their findings. A provider may send more
+    /// after its closing event, so new checks take their place.
     pub(super) fn settle(&mut self, end: EndReason) {
-        let has_blocked = std::mem::replace(&mut self.filter, StreamFilter::None).has_blocked();
+        if let StreamFilter::Checking(inspection, _) = &mut self.filter
+            && let Some(guardrails) = &self.account.guard.outcome.guardrails
+        {
+            *inspection = guardrails.inspect(Direction::Response, &Format::Events);
+        }
+        let has_blocked = self.filter.has_blocked();
         self.account
             .settle(if has_blocked { EndReason::Refused } else { end });
     }

@@ -70,6 +70,8 @@ struct ResponseRelay<'a> {
     translator: Option<EventTranslator>,
     /// The guardrails of a stream.
     filter: StreamFilter,
+    /// The output of the latest read, until it is sent.
+    queued: Bytes,
     request_id: &'a str,
     progress: Progress,
     /// Why the connection to the provider failed. Only the log shows it.
@@ -91,7 +93,7 @@ struct ResponseRelay<'a> {
 /// A document that was metered before it is relayed.
 #[derive(Clone, Copy)]
 struct MeteredBody {
-    /// It could be decoded.
+    /// True if the body was decompressed without errors.
     is_intact: bool,
 }
 
@@ -117,6 +119,7 @@ pub(crate) async fn relay(
         ahead: VecDeque::new(),
         translator: None,
         filter: StreamFilter::None,
+        queued: Bytes::new(),
         request_id: &ctx.origin.request_id,
         progress: Progress::new(from.head_at),
         cause: None,
@@ -152,6 +155,7 @@ pub(crate) async fn relay(
     let account = Some(&*relay.account);
     let head = response::relayed_head(relay.session, account, &parts, events, ctx, now);
     let has_end = events || is_json(&parts.headers);
+    let length = content_length(&parts.headers);
     drop(parts);
     if ctx.services.readiness.is_draining() {
         relay.session.set_keepalive(None);
@@ -163,12 +167,21 @@ pub(crate) async fn relay(
     if events && coding == Some(Coding::Identity) {
         return relay.events(keep_alive).await;
     }
-    relay.chunks(coding, has_end, metered).await
+    relay.chunks(coding, has_end, length, metered).await
 }
 
 /// Returns true if the decoded copy is complete so far.
 fn is_intact(tap: &Option<ResponseDecoder>) -> bool {
     tap.as_ref().is_none_or(ResponseDecoder::is_intact)
+}
+
+fn content_length(headers: &http::HeaderMap) -> Option<usize> {
+    headers
+        .get(header::CONTENT_LENGTH)?
+        .to_str()
+        .ok()?
+        .parse()
+        .ok()
 }
 
 fn is_json(headers: &http::HeaderMap) -> bool {
@@ -291,12 +304,17 @@ impl ResponseRelay<'_> {
                 RelayEvent::Data(chunk) => {
                     splitter.push(chunk);
                     while let Some(batch) = splitter.next_batch() {
-                        self.forward(batch).await?;
+                        self.forward(batch).await;
                         self.account.top_up();
                     }
                     if self.filter.has_blocked() && !self.account.must_complete() {
                         return self.finish(EndReason::Refused).await;
                     }
+                    if self.has_closing_event() {
+                        let end = self.whole_end();
+                        self.conclude(end).await;
+                    }
+                    self.send_queued().await?;
                     self.expect_translated_end();
                 }
                 RelayEvent::Quiet if splitter.is_between_events() || self.translator.is_some() => {
@@ -312,13 +330,13 @@ impl ResponseRelay<'_> {
                     let rest = rest.map(|rest| self.read(Batch::Events(rest)));
                     self.end_meter();
                     if self.is_whole() {
-                        self.write(rest.unwrap_or_default()).await?;
+                        self.queue(rest.unwrap_or_default()).await;
                         if let Some(translator) = &mut self.translator {
                             let last = translator.end();
                             if !translator.has_ended() {
                                 break EARLY_END;
                             }
-                            self.write(last).await?;
+                            self.queue(last).await;
                         }
                         return self.finish_whole().await;
                     }
@@ -328,7 +346,7 @@ impl ResponseRelay<'_> {
         };
         if self.account.meter.as_ref().is_some_and(Meter::saw_terminal) {
             let last = self.translator.as_mut().map(EventTranslator::end);
-            self.write(last.unwrap_or_default()).await?;
+            self.queue(last.unwrap_or_default()).await;
             // The client has everything; only the end of the connection failed.
             if self
                 .translator
@@ -354,10 +372,10 @@ impl ResponseRelay<'_> {
             detail = self.cause,
             "an upstream stream was lost"
         );
-        self.account.guard.end = lost.end;
+        self.account.guard.set_end(lost.end);
         if let Some(translator) = &mut self.translator {
             let error = translator.fail(lost.why);
-            self.write(error).await?;
+            self.queue(error).await;
             return self.finish(lost.end).await;
         }
         // Half an event cannot be taken back. Closing the connection drops it
@@ -378,9 +396,9 @@ impl ResponseRelay<'_> {
             position,
         ));
         if !between_events {
-            self.write(Bytes::from_static(b"\n\n")).await?;
+            self.queue(Bytes::from_static(b"\n\n")).await;
         }
-        self.write(event).await?;
+        self.queue(event).await;
         self.finish(lost.end).await
     }
 
@@ -420,6 +438,27 @@ impl ResponseRelay<'_> {
                 .translator
                 .as_ref()
                 .is_none_or(EventTranslator::has_ended)
+    }
+
+    /// Returns true if the output has the event at which the client stops reading. Gemini and the
+    /// media endpoints have no such event: more may follow until the body ends.
+    fn has_closing_event(&self) -> bool {
+        use Endpoint::{ChatCompletions, Completions, Messages, Responses};
+        let Some(meter) = &self.account.meter else {
+            return false;
+        };
+        let has_ended = match &self.translator {
+            Some(translator) => {
+                translator.has_ended() && (meter.saw_terminal() || meter.reported().is_some())
+            }
+            None => meter.saw_terminal(),
+        };
+        let endpoint = self.account.request.profile.endpoint;
+        has_ended
+            && matches!(
+                endpoint,
+                ChatCompletions | Completions | Messages | Responses
+            )
     }
 
     async fn read_usage(&mut self, splitter: &mut EventSplitter) {
@@ -475,6 +514,7 @@ impl ResponseRelay<'_> {
         mut self,
         coding: Option<Coding>,
         has_end: bool,
+        mut bytes_left: Option<usize>,
         metered: Option<MeteredBody>,
     ) -> Result<(), RequestError> {
         // Only a body that can be decoded can be checked for completeness.
@@ -493,24 +533,30 @@ impl ResponseRelay<'_> {
                     }
                     self.account.note_response();
                     self.first_byte();
+                    bytes_left = bytes_left.map(|left| left.saturating_sub(chunk.len()));
+                    // A client that knows the length takes this chunk for the end.
+                    if bytes_left == Some(0) {
+                        self.queued = chunk;
+                        break;
+                    }
                     self.send(chunk).await?;
                 }
                 RelayEvent::Quiet => {}
                 RelayEvent::UpstreamLost(lost) => return Err(self.cut(lost)),
-                RelayEvent::End => {
-                    self.end_meter();
-                    // Without a length, a truncated response ends like a
-                    // complete one; only its content shows the difference.
-                    if judged && is_intact(&tap) && !self.is_whole() {
-                        return Err(self.cut(EARLY_END));
-                    }
-                    if !judged || !is_intact(&tap) {
-                        self.account.cut_copy();
-                    }
-                    return self.finish_whole().await;
-                }
+                RelayEvent::End => break,
             }
         }
+        self.end_meter();
+        if !judged || !is_intact(&tap) {
+            self.account.cut_copy();
+        } else if !self.is_whole() {
+            // Without a length, only the content shows that a response is truncated.
+            let error = self.cut(EARLY_END);
+            self.settle(EARLY_END.end);
+            self.send_queued().await?;
+            return Err(error);
+        }
+        self.finish_whole().await
     }
 
     fn cut(&mut self, lost: UpstreamLost) -> RequestError {
@@ -521,7 +567,7 @@ impl ResponseRelay<'_> {
             detail = self.cause,
             "an upstream response was lost"
         );
-        self.account.guard.end = lost.end;
+        self.account.guard.set_end(lost.end);
         RequestError::Abort
     }
 
@@ -533,8 +579,8 @@ impl ResponseRelay<'_> {
         }
     }
 
-    /// Sends a batch without the usage chunk that the client did not ask for.
-    async fn forward(&mut self, batch: Batch) -> Result<(), RequestError> {
+    /// Queues a batch without the usage chunk that the client did not ask for.
+    async fn forward(&mut self, batch: Batch) {
         let mut bytes = self.read(batch);
         // After a comment, a byte order mark would become part of the first
         // field name.
@@ -542,7 +588,7 @@ impl ResponseRelay<'_> {
             bytes = bytes.slice(MARK.len()..);
         }
         self.first_byte();
-        self.write(bytes).await
+        self.queue(bytes).await;
     }
 
     /// Meters a part of the stream and returns the bytes for the client.

@@ -147,7 +147,7 @@ impl ResponseRelay<'_> {
     /// Sends a response that was translated or checked as a whole.
     pub(super) async fn send_whole(mut self, document: Bytes) -> Result<(), RequestError> {
         self.first_byte();
-        self.write(document).await?;
+        self.queue(document).await;
         self.finish_whole().await
     }
 

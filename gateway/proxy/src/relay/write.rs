@@ -1,4 +1,7 @@
 //! Writes a relayed response to the client.
+//!
+//! A client may send its next request as soon as it has the end of this response, so the request is
+//! settled first. For that, output is queued, and sent once the relay knows whether it is the last.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -49,13 +52,27 @@ impl ResponseRelay<'_> {
         self.send(comment).await
     }
 
-    /// Sends what the guardrails let pass, and keeps a copy if one is needed.
-    pub(super) async fn write(&mut self, mut bytes: Bytes) -> Result<(), RequestError> {
+    /// Queues what the guardrails let pass, and keeps a copy if one is needed.
+    pub(super) async fn queue(&mut self, mut bytes: Bytes) {
         if !matches!(self.filter, StreamFilter::None) {
-            bytes = Box::pin(self.filtered(bytes, self.has_ended())).await;
+            let is_last = self.has_ended() || self.account.guard.is_settled();
+            bytes = Box::pin(self.filtered(bytes, is_last)).await;
         }
+        self.queue_checked(bytes);
+    }
+
+    fn queue_checked(&mut self, bytes: Bytes) {
         self.account.copy_response(&bytes);
-        self.send(bytes).await
+        if self.queued.is_empty() {
+            self.queued = bytes;
+        } else if !bytes.is_empty() {
+            self.queued = [&self.queued[..], &bytes].concat().into();
+        }
+    }
+
+    pub(super) fn send_queued(&mut self) -> impl Future<Output = Result<(), RequestError>> {
+        let bytes = std::mem::take(&mut self.queued);
+        self.send(bytes)
     }
 
     pub(super) async fn send(&mut self, bytes: Bytes) -> Result<(), RequestError> {
@@ -74,7 +91,7 @@ impl ResponseRelay<'_> {
         match sent {
             Ok(sent) => sent.or_else(|_| self.on_disconnect()),
             Err(_) => {
-                self.account.guard.end = EndReason::Timeout;
+                self.account.guard.set_end(EndReason::Timeout);
                 Err(RequestError::Abort)
             }
         }
@@ -85,26 +102,31 @@ impl ResponseRelay<'_> {
         self.finish(end).await
     }
 
+    /// Settles the request, and sends the rest of the response.
     pub(super) async fn finish(&mut self, end: EndReason) -> Result<(), RequestError> {
+        self.conclude(end).await;
+        self.send_queued().await?;
+        if self.account.is_client_gone {
+            return Err(RequestError::ClientGone);
+        }
+        response::write_body(self.session, Bytes::new(), true).await
+    }
+
+    /// Queues what the guardrails still hold and settles the request, unless that is done.
+    pub(super) async fn conclude(&mut self, mut end: EndReason) {
+        if self.account.guard.is_settled() {
+            return;
+        }
         if !matches!(self.filter, StreamFilter::None) {
-            Box::pin(self.flush()).await?;
+            let rest = Box::pin(self.filtered(Bytes::new(), true)).await;
+            self.queue_checked(rest);
         }
         if end == EndReason::Success && !self.filter.has_blocked() {
             self.account.complete_copy();
         }
-        if self.account.is_client_gone {
-            let is_success = end == EndReason::Success;
-            self.settle(if is_success {
-                EndReason::ClientGone
-            } else {
-                end
-            });
-            return Err(RequestError::ClientGone);
+        if end == EndReason::Success && self.account.is_client_gone {
+            end = EndReason::ClientGone;
         }
-        self.account.guard.end = end;
-        // Once the last event is relayed the request has succeeded, even if the
-        // client disconnects before the end of the framing.
         self.settle(end);
-        response::write_body(self.session, Bytes::new(), true).await
     }
 }

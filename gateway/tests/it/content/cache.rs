@@ -17,12 +17,8 @@ fn caching(upstream: SocketAddr, lines: &str) -> Conf {
     conf
 }
 
-/// A request that follows at once may arrive before the previous one is settled, and wait for it.
 fn status_of(answer: &Answer) -> String {
-    answer
-        .header("cache-status")
-        .unwrap_or_default()
-        .replace("fwd=miss; collapsed", "hit")
+    answer.header("cache-status").unwrap_or_default().to_owned()
 }
 
 fn status(node: &Node, request: &Ask) -> String {

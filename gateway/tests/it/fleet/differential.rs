@@ -95,10 +95,6 @@ fn conf(mock: SocketAddr) -> Conf {
 fn send(ask: &Ask, bursts: &[usize], nodes: &[Node]) -> Vec<Vec<(u16, Option<u64>)>> {
     let mut balancer = nodes.iter().map(|node| node.data).cycle();
     let burst = |size: &usize| {
-        // A node settles a request just after it has written the response.
-        if let [node] = nodes {
-            node.limits_at_rest();
-        }
         std::thread::scope(|scope| {
             let targets = balancer.by_ref().take(*size);
             let clients: Vec<_> = targets
