@@ -87,6 +87,8 @@ pub struct Rejection {
     pub used: u64,
     /// Amount reserved by requests in flight.
     pub reserved: u64,
+    /// This node's part of `used` and `reserved` together.
+    pub local: u64,
     /// What this request needs.
     pub requested: u64,
     /// Time until this request fits, if no other request arrives.
@@ -137,6 +139,15 @@ impl Rejection {
             generation: 0,
         }
         .to_string()
+    }
+
+    /// Returns true if an eventual `concurrent` limit is full only because of requests on other
+    /// nodes. One of them may have ended already.
+    #[must_use]
+    pub fn is_due_to_remote_slots(&self) -> bool {
+        self.unit == Unit::Concurrent
+            && self.enforcement == Enforcement::Eventual
+            && self.local < self.used.min(self.limit)
     }
 
     /// Returns false for a budget with `every: never`.

@@ -226,4 +226,4 @@ pub(crate) fn invalid_body(problem: RequestBodyError) -> ErrorReply {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

@@ -217,6 +217,7 @@ fn refusal(limit: &Limit, requested: u64, kind: RejectionKind, now: Timestamp) -
         remaining: limit.left(limit.counter(), &level, now),
         used: level.used,
         reserved: level.reserved,
+        local: level.own,
         requested,
         retry_after,
         resets_at: level.resets_at,

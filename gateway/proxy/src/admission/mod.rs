@@ -5,6 +5,7 @@
 //! the key after a wait, and the metrics.
 
 mod lease;
+mod remote_slot;
 
 use std::sync::Arc;
 
@@ -12,6 +13,7 @@ use policy::{Admitted, LeaseDenials, Rejection};
 
 use self::lease::LeaseWait;
 pub(crate) use self::lease::with_leases;
+use self::remote_slot::RemoteSlotWait;
 use crate::context::CallContext;
 use crate::error_reply::ErrorReply;
 use crate::services::Services;
@@ -24,6 +26,7 @@ pub(crate) type Reserved = Result<Admitted, Box<Rejection>>;
 /// queue, and leases that other nodes may need.
 pub(crate) struct Admission<'a> {
     leases: LeaseWait<'a>,
+    remote_slot: RemoteSlotWait,
     waiter: Waiter<'a>,
 }
 
@@ -39,6 +42,7 @@ impl<'a> Admission<'a> {
     pub(crate) fn new(services: &'a Services) -> Self {
         Admission {
             leases: LeaseWait::new(services),
+            remote_slot: RemoteSlotWait::default(),
             waiter: Waiter::new(&services.queues, &services.metrics),
         }
     }
@@ -59,6 +63,7 @@ impl<'a> Admission<'a> {
             return conclude(call, reserved).map(Some);
         };
         if !self.leases.wait(rejection).await
+            && !self.remote_slot.wait(rejection).await
             && let Err(error) = self.waiter.wait(&call.caller.key.name, rejection).await
         {
             return conclude(call, reserved).map(Some).map_err(|mut refusal| {

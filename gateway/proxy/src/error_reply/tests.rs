@@ -85,7 +85,12 @@ fn every_refusal_says_whether_to_retry() {
 }
 
 /// A request needs 10 of 100, and all that is not used is reserved.
-fn rejection(enforcement: Enforcement, unit: Unit, used: u64, resets_in: u64) -> Rejection {
+pub(crate) fn rejection(
+    enforcement: Enforcement,
+    unit: Unit,
+    used: u64,
+    resets_in: u64,
+) -> Rejection {
     Rejection {
         kind: match unit {
             Unit::Usd => RejectionKind::Budget,
@@ -100,6 +105,7 @@ fn rejection(enforcement: Enforcement, unit: Unit, used: u64, resets_in: u64) ->
         enforcement,
         on_tight: policy::OnTight::Refuse,
         max_tokens_left: None,
+        local: 0,
         node_refusal: None,
         shortfall: None,
         limit: 100,
