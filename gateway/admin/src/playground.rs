@@ -1,13 +1,13 @@
 //! `POST /api/virtual-keys/{name}/chat`: a request through the whole data plane, without the key's value.
 //!
-//! The body is built here from plain text, so the caller cannot reach the key's files or tools.
+//! The body is built here from plain text, so the caller cannot reach the key's stored objects.
 
 use axum::Extension;
 use axum::body::{Body, Bytes};
 use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, State};
 use axum::response::Response;
-use http::{Request, header};
+use http::{HeaderMap, Request, header};
 use hyper::client::conn::http1::handshake;
 use hyper_util::rt::TokioIo;
 use schemars::JsonSchema;
@@ -20,6 +20,8 @@ use crate::response::ApiError;
 use crate::scope::AccessScope;
 
 const BUFFER: usize = 64 * 1024;
+/// The only headers of the caller that the request gets.
+const CORRELATION_HEADERS: [&str; 3] = ["x-request-id", "traceparent", "tracestate"];
 
 /// A message for a model.
 #[derive(Debug, Deserialize, JsonSchema)]
@@ -37,6 +39,7 @@ pub(crate) async fn chat(
     State(shared): State<AdminContext>,
     Extension(scope): Extension<AccessScope>,
     name: Result<Path<String>, PathRejection>,
+    headers: HeaderMap,
     body: Bytes,
 ) -> Result<Response, ApiError> {
     let key = shared.state.live.load().policy.seen_key(&named(name)?);
@@ -54,12 +57,17 @@ pub(crate) async fn chat(
         .map(|(role, text)| json!({"role": role, "content": text}))
         .collect();
     let body = json!({"model": model, "messages": messages, "max_completion_tokens": max_tokens, "stream": true});
-    let request = Request::post("/v1/chat/completions")
+    let mut request = Request::post("/v1/chat/completions")
         .header(header::HOST, "localhost")
         .header(header::CONTENT_TYPE, "application/json")
         .header(gateway_telemetry::tags::HEADER, "source=playground")
         .body(Body::from(body.to_string()))
         .map_err(|_| ApiError::internal())?;
+    for name in CORRELATION_HEADERS {
+        if let Some(value) = headers.get(name) {
+            request.headers_mut().insert(name, value.clone());
+        }
+    }
 
     let services = shared
         .state

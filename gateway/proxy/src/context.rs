@@ -14,7 +14,7 @@ use crate::auth::CallerIdentity;
 use crate::cors::CrossOrigin;
 use crate::error_reply::ErrorReply;
 use crate::held_bytes::{self, HeldBytes};
-use crate::origin::{Origin, new_record_id};
+use crate::origin::Origin;
 use crate::services::Services;
 
 /// One request, from its head to its end.
@@ -42,7 +42,9 @@ pub(crate) struct RequestContext {
     held_bytes: HeldBytes,
     /// Counts the request as in flight until its account is settled.
     in_flight: Option<GaugeGuard>,
-    /// The request belongs to another one, whose client gets no tools of the gateway a second time.
+    /// True for a subrequest, which has its origin from its parent.
+    pub(crate) is_child: bool,
+    /// True for a round of a tool loop, which must not get the tools a second time.
     pub(crate) is_round: bool,
     /// The key of a request of the playground, which has no credential.
     pub(crate) on_behalf_of: Option<Box<policy::KeyHash>>,
@@ -64,10 +66,38 @@ impl RequestContext {
             cross_origin: CrossOrigin::default(),
             held_bytes: HeldBytes::new(services),
             in_flight: Some(services.metrics.in_flight()),
+            is_child: false,
             is_round: false,
             on_behalf_of: None,
             services: services.clone(),
         }
+    }
+
+    /// The context of a subrequest, with the request id, client and trace of its parent. It presents
+    /// the parent's headers again, because a WebSocket may outlast the token of its end user.
+    pub(crate) fn child(services: &Arc<Services>, parent: &Origin) -> Self {
+        RequestContext {
+            origin: Arc::new(Origin {
+                method: http::Method::POST,
+                ..parent.next(services)
+            }),
+            is_child: true,
+            ..Self::new(services)
+        }
+    }
+
+    /// The context of a round of a tool loop. It also inherits the caller, whose key is checked again.
+    pub(crate) fn round(&self, is_first: bool) -> Self {
+        let mut round = Self::child(&self.services, &self.origin);
+        round.is_round = true;
+        round.caller.clone_from(&self.caller);
+        if is_first {
+            // The loop has no usage record of its own, and its id must lead to one.
+            Arc::make_mut(&mut round.origin)
+                .record_id
+                .clone_from(&self.origin.record_id);
+        }
+        round
     }
 
     /// The authenticated caller.
@@ -136,10 +166,7 @@ impl CallContext {
     pub(crate) fn next(&self) -> Self {
         let now = self.services.clock.now();
         CallContext {
-            origin: Arc::new(Origin {
-                record_id: new_record_id(&self.services, now),
-                ..Origin::clone(&self.origin)
-            }),
+            origin: Arc::new(self.origin.next(&self.services)),
             started: clock::monotonic(),
             started_at: now,
             ..self.clone()

@@ -54,9 +54,18 @@ impl Origin {
                 .map(|exporter| exporter.trace(headers)),
         }
     }
+
+    /// The origin of a further call of this request, which has its own usage record and span.
+    pub(crate) fn next(&self, services: &Services) -> Self {
+        Origin {
+            record_id: new_record_id(services, services.clock.now()),
+            trace: self.trace.as_ref().map(TraceContext::sibling),
+            ..self.clone()
+        }
+    }
 }
 
-pub(crate) fn new_record_id(services: &Services, now: Timestamp) -> String {
+fn new_record_id(services: &Services, now: Timestamp) -> String {
     let mut id = ascending_uuid(now);
     if let Some(site) = &services.site {
         site.mark_record_id(&mut id);

@@ -9,14 +9,12 @@ use pingora_core::protocols::http::subrequest::server::{HttpSession, SubrequestH
 
 use crate::request_error::RequestError;
 
-/// Headers that describe the client's own request. Each subrequest gets an id of its own.
-const OF_CLIENT: [HeaderName; 6] = [
+/// Headers that describe the client's own connection and body.
+const OF_CLIENT: [HeaderName; 4] = [
     header::CONNECTION,
     header::CONTENT_ENCODING,
     header::EXPECT,
     header::TRANSFER_ENCODING,
-    HeaderName::from_static("x-request-id"),
-    HeaderName::from_static("request-id"),
 ];
 
 /// A subrequest in the pipeline.

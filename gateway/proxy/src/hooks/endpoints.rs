@@ -35,7 +35,7 @@ pub(super) async fn serve(session: &mut ServerSession, request: &mut ProxyReques
             let socket = websocket::accept(session, &ctx.origin.request_id, None).await?;
             // Each message is a request of its own.
             ctx.stop_counting();
-            websocket::serve(socket, &ctx.services).await;
+            websocket::serve(socket, ctx).await;
         }
         RequestTarget::Model(id) => {
             let model = models::one(policy, &caller.key, ctx.protocol, now, id)?;

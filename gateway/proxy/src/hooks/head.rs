@@ -30,9 +30,9 @@ pub(crate) fn read(session: &mut ServerSession, request: &mut ProxyRequest) {
     if let Some(uri) = azure::standard_uri(&session.req_header().uri) {
         session.req_header_mut().set_uri(uri);
     }
-    let services = &ctx.services;
-    let origin = Origin::from_session(session, services, ctx.started_at);
-    ctx.origin = Arc::new(origin);
+    if !ctx.is_child {
+        ctx.origin = Arc::new(Origin::from_session(session, &ctx.services, ctx.started_at));
+    }
     let head = session.req_header();
     ctx.cross_origin = CrossOrigin::new(&head.headers, &ctx.live.cors);
     let found = route(&head.method, head.uri.path(), &head.headers);

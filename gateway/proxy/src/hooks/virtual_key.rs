@@ -25,13 +25,17 @@ pub(super) async fn authenticate(
     // Whether to trust headers that name a user depends on the peer, not on a forwarded address.
     let peer = origin::peer_address(session);
     let headers = &session.req_header().headers;
-    ctx.caller = Some(auth::identify(
-        &ctx.live,
-        ctx.on_behalf_of.as_deref().copied(),
-        headers,
-        peer,
-        ctx.services.clock.now(),
-    )?);
+    let now = ctx.services.clock.now();
+    ctx.caller = Some(match &ctx.caller {
+        Some(inherited) => auth::renew(&ctx.live, inherited, now)?,
+        None => auth::identify(
+            &ctx.live,
+            ctx.on_behalf_of.as_deref().copied(),
+            headers,
+            peer,
+            now,
+        )?,
+    });
     end_user::check_head(ctx)?;
     Ok(Flow::Continue)
 }

@@ -57,7 +57,7 @@ impl Reply {
         let request = translation::read_request(endpoint, body, &mut Notes::default());
         Reply {
             endpoint,
-            request_id: ctx.origin.record_id.clone(),
+            request_id: ctx.origin.request_id.clone(),
             merger: translation::response_merger(endpoint, hidden.clone()),
             hidden,
             wants_json: request.is_ok_and(|it| !matches!(it.format, OutputFormat::Text)),

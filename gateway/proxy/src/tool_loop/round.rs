@@ -30,7 +30,8 @@ pub(super) async fn run(
     conversation: &Conversation,
 ) -> Result<Option<Response>, RequestError> {
     let body = Bytes::copy_from_slice(conversation.body().as_bytes());
-    let (request, handle) = begin(session, ctx, reply.prompt(), body.len()).await?;
+    let round = ctx.round(!reply.has_run_tools());
+    let (request, handle) = begin(session, round, reply.prompt(), body.len()).await?;
     let ((), response) = tokio::join!(request, receive(session, handle, body, reply));
     response
 }
@@ -41,7 +42,7 @@ pub(super) async fn pass(
     ctx: &RequestContext,
     body: Bytes,
 ) -> Result<(), RequestError> {
-    let (request, handle) = begin(session, ctx, None, body.len()).await?;
+    let (request, handle) = begin(session, ctx.round(true), None, body.len()).await?;
     let ((), passed) = tokio::join!(request, pass_response(session, handle, body));
     passed
 }
@@ -50,7 +51,7 @@ pub(super) async fn pass(
 /// that the first round used.
 async fn begin(
     session: &ServerSession,
-    ctx: &RequestContext,
+    round: RequestContext,
     prompt: Option<&HeaderValue>,
     length: usize,
 ) -> Result<(RunningRequest, SubrequestHandle), RequestError> {
@@ -62,8 +63,6 @@ async fn begin(
         let inserted = head.insert_header(crate::headers::PROMPT, prompt.clone());
         inserted.map_err(|_| RequestError::Abort)?;
     }
-    let mut round = RequestContext::new(&ctx.services);
-    round.is_round = true;
     Ok((crate::service::run_subrequest(request, round), handle))
 }
 

@@ -41,8 +41,10 @@ use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Role, WebSocketConfig
 use tokio_tungstenite::tungstenite::{Error, Message};
 use uuid::Uuid;
 
+use crate::context::RequestContext;
 use crate::error_reply::{ErrorReason, ErrorReply};
 use crate::held_bytes::HeldBytes;
+use crate::origin::Origin;
 use crate::services::Services;
 
 /// Most responses that run at the same time on a connection, as at OpenAI.
@@ -89,7 +91,8 @@ async fn open<S: AsyncRead + AsyncWrite + Unpin>(
 }
 
 /// Serves a WebSocket to its end.
-pub(crate) async fn serve(socket: Socket, services: &Arc<Services>) {
+pub(crate) async fn serve(socket: Socket, ctx: &RequestContext) {
+    let services = &ctx.services;
     let bounds = services.live.load().bounds;
     let (stream, traffic) = open(socket.stream, Role::Server, services).await;
     let (sink, stream) = stream.split();
@@ -97,6 +100,7 @@ pub(crate) async fn serve(socket: Socket, services: &Arc<Services>) {
     let connection = Connection {
         history: Arc::new(Mutex::new(History::new(services.clone()))),
         services: services.clone(),
+        origin: ctx.origin.clone(),
         opening: socket.opening,
         outbox,
         traffic: traffic.clone(),
@@ -167,6 +171,7 @@ type RunningResponse = Pin<Box<dyn Future<Output = Option<Box<str>>> + Send>>;
 
 struct Connection {
     services: Arc<Services>,
+    origin: Arc<Origin>,
     opening: ServerSession,
     outbox: mpsc::Sender<Message>,
     traffic: Arc<Traffic>,
@@ -338,7 +343,7 @@ impl Connection {
             let reply = ErrorReply::new(ErrorReason::Internal, "internal error of the gateway");
             return self.refuse(&reply, stream_id.as_deref()).await;
         };
-        let services = self.services.clone();
+        let ctx = RequestContext::child(&self.services, &self.origin);
         let recipient = Recipient {
             stream_id: stream_id.clone(),
             outbox: self.outbox.clone(),
@@ -347,7 +352,7 @@ impl Connection {
         self.busy.push(stream_id.clone());
         self.running.push(Box::pin(async move {
             let (session, handle) = session;
-            response::respond(services, session, handle, request, &recipient).await;
+            response::respond(ctx, session, handle, request, &recipient).await;
             recipient.stream_id
         }));
     }

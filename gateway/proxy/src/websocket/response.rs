@@ -22,7 +22,6 @@ use super::history::History;
 use crate::context::RequestContext;
 use crate::held_bytes::HeldBytes;
 use crate::request_error::RequestError;
-use crate::services::Services;
 use crate::subrequest;
 
 /// For how long a provider may keep its stream open after the last event.
@@ -74,21 +73,21 @@ pub(super) struct Recipient {
 
 /// Runs a request, and keeps its response if the client may continue it.
 pub(super) async fn respond(
-    services: Arc<Services>,
+    ctx: RequestContext,
     session: ServerSession,
     handle: SubrequestHandle,
     request: MessageRequest,
     recipient: &Recipient,
 ) {
-    let run = crate::service::run_subrequest(session, RequestContext::new(&services));
     let messages = ResponseMessages {
         recipient,
         input: Some(request.input),
         input_memory: request.body.len(),
-        held: HeldBytes::new(&services),
+        held: HeldBytes::new(&ctx.services),
         body: ResponseBody::None,
         has_ended: false,
     };
+    let run = crate::service::run_subrequest(session, ctx);
     // An error means that the client has disconnected, which the request notices, too.
     let _ = tokio::join!(run, messages.relay(handle, request.body));
 }

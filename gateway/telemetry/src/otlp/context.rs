@@ -58,6 +58,14 @@ impl TraceContext {
         }
     }
 
+    /// Returns another span with the same trace and parent.
+    pub fn sibling(&self) -> Self {
+        TraceContext {
+            own: self.span(rand::random()),
+            parent: self.parent,
+        }
+    }
+
     /// Returns true if the trace is exported.
     pub fn is_sampled(&self) -> bool {
         self.own.is_sampled()
@@ -75,10 +83,13 @@ impl TraceContext {
     pub(super) fn of_attempt(&self, number: usize) -> SpanContext {
         let own = u64::from_be_bytes(self.own.span_id().to_bytes());
         // The id of the request is random, so those that follow are too.
-        let id = own.wrapping_add(number as u64).max(1);
+        self.span(own.wrapping_add(number as u64))
+    }
+
+    fn span(&self, id: u64) -> SpanContext {
         SpanContext::new(
             self.own.trace_id(),
-            SpanId::from(id),
+            SpanId::from(id.max(1)),
             self.own.trace_flags(),
             false,
             self.own.trace_state().clone(),
