@@ -1,4 +1,4 @@
-//! The exact response cache of a node. `hooks::cache` decides which requests are the same.
+//! The exact response cache of a node. `hooks::cache_key` decides which requests are the same.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;

@@ -1,12 +1,14 @@
 //! The guardrails of a request, and their findings. `inspection` runs them.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use gateway_config::content::{Checker, Guardrail};
+use gateway_config::file::GuardrailAction;
 use gateway_config::live::LiveConfig;
 use gateway_content::checker::Direction;
 
-use crate::context::CallContext;
+use crate::context::{CallContext, RequestContext};
 use crate::error_reply::{ErrorReason, ErrorReply};
 
 /// The most findings in a usage record.
@@ -20,6 +22,7 @@ pub(crate) struct Guardrails {
     pub(crate) model: String,
     chosen: Vec<Arc<Guardrail>>,
     findings: Mutex<Vec<String>>,
+    has_passed_unchecked: AtomicBool,
 }
 
 /// Returns the guardrails with these names in the order in which they run. Fails if this node lacks one.
@@ -41,6 +44,21 @@ pub(crate) fn resolve(
     Ok(all)
 }
 
+/// Returns true if sampling has left out a guardrail that may block or mask the response.
+pub(crate) fn skips_response_check(ctx: &RequestContext) -> bool {
+    let chosen = ctx
+        .guardrails
+        .as_ref()
+        .map_or(&[][..], |guardrails| &guardrails.chosen);
+    let settings = ctx.caller.iter().flat_map(|caller| &caller.content);
+    settings
+        .flat_map(|settings| &settings.guardrails)
+        .filter_map(|name| ctx.live.content.guardrail(name))
+        .filter(|guardrail| guardrail.action != GuardrailAction::Log)
+        .filter(|guardrail| guardrail.check.contains(&Direction::Response))
+        .any(|guardrail| chosen.iter().all(|other| other.name != guardrail.name))
+}
+
 impl Guardrails {
     pub(crate) fn choose(call: &CallContext, model: &str) -> Result<Option<Arc<Self>>, ErrorReply> {
         let Some(settings) = &call.caller.content else {
@@ -54,6 +72,7 @@ impl Guardrails {
                 model: model.to_owned(),
                 chosen,
                 findings: Mutex::default(),
+                has_passed_unchecked: AtomicBool::new(false),
             })
         }))
     }
@@ -71,6 +90,15 @@ impl Guardrails {
     pub(crate) fn calls_a_service(&self, direction: Direction) -> bool {
         self.of(direction)
             .any(|it| matches!(it.checker, Checker::External(_)))
+    }
+
+    /// Records that content has passed a guardrail that could not check it.
+    pub(crate) fn note_unchecked(&self) {
+        self.has_passed_unchecked.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn has_passed_unchecked(&self) -> bool {
+        self.has_passed_unchecked.load(Ordering::Relaxed)
     }
 
     /// What the finished checks have found, for the usage record.

@@ -1,7 +1,7 @@
 //! Gets the upstream choices for a model from `policy::route`, and reports what the rules did.
 
 use gateway_protocol::Endpoint;
-use policy::{RouteDecision, RouteRefusal, RuleOutcome, RuleStep, Timestamp};
+use policy::{Choice, RouteDecision, RouteRefusal, RuleOutcome, RuleStep};
 use rand::RngExt;
 
 use crate::context::CallContext;
@@ -16,7 +16,39 @@ pub(crate) fn find_route(
     endpoint: Endpoint,
     is_translated: bool,
 ) -> Result<RouteDecision, ErrorReply> {
-    let now = call.services.clock.now();
+    let mut routed = route(
+        call,
+        input,
+        model,
+        endpoint,
+        is_translated,
+        rand::rng().random(),
+    )
+    .map_err(|refusal| route_error_reply(refusal, model))?;
+    record_rule_matches(call, &routed.trace);
+    crate::site::keep_usable(call, &mut routed.choices)?;
+    Ok(routed)
+}
+
+/// Returns the choices of a request with a fixed draw of the weights. It reports nothing.
+pub(crate) fn configured_order(
+    call: &CallContext,
+    input: &RuleInput<'_>,
+    model: &str,
+) -> Vec<Choice> {
+    let endpoint = call.endpoint;
+    let routed = route(call, input, model, endpoint, endpoint.is_translated(), 0);
+    routed.map(|routed| routed.choices).unwrap_or_default()
+}
+
+fn route(
+    call: &CallContext,
+    input: &RuleInput<'_>,
+    model: &str,
+    endpoint: Endpoint,
+    is_translated: bool,
+    random: u64,
+) -> Result<RouteDecision, RouteRefusal> {
     let rule_fields = input.rule_fields(&call.live.policy);
     let request = policy::RouteRequest {
         model,
@@ -28,18 +60,14 @@ pub(crate) fn find_route(
         params: &rule_fields.params(),
         user: call.caller.user.as_deref(),
         user_scope: call.caller.user_scope.as_ref(),
-        random: rand::rng().random(),
-        now,
+        random,
+        now: call.services.clock.now(),
     };
-    let mut routed = policy::route(&call.live.policy, &call.caller.key, &request)
-        .map_err(|refusal| route_error_reply(refusal, model))?;
-    record_rule_matches(call, &routed.trace, now);
-    crate::site::keep_usable(call, &mut routed.choices)?;
-    Ok(routed)
+    policy::route(&call.live.policy, &call.caller.key, &request)
 }
 
 /// Counts the matches of rules. Failures of a rule are logged once a minute.
-fn record_rule_matches(call: &CallContext, trace: &[RuleStep], now: Timestamp) {
+fn record_rule_matches(call: &CallContext, trace: &[RuleStep]) {
     let governance = call.services.metrics.governance();
     for step in trace {
         let why = match &step.outcome {
@@ -55,7 +83,7 @@ fn record_rule_matches(call: &CallContext, trace: &[RuleStep], now: Timestamp) {
             RuleOutcome::Failed(why) => why,
             RuleOutcome::DepthExceeded => "the chain of rules is too long",
         };
-        if governance.rule_failed(&step.rule, now) {
+        if governance.rule_failed(&step.rule, call.services.clock.now()) {
             tracing::warn!(rule = %step.rule, %why, request_id = %call.origin.request_id,
                     "a routing rule failed and counts as no match");
         }

@@ -1,6 +1,7 @@
 //! Keeps a request and what its client receives, for the trace, the content log and the cache.
 
 use bytes::Bytes;
+use gateway_protocol::meter::Meter;
 
 use super::RequestAccount;
 use crate::cache::CacheFill;
@@ -10,6 +11,21 @@ use crate::held_bytes::{self, HeldBytes};
 const RESPONSE_MAX: usize = 16 * 1024 * 1024;
 /// Copies are made only within this share of `server.max_held_bodies`, so that they never cause a refusal.
 const HELD_PERCENT: u64 = 50;
+/// Providers also report failures as finish reasons of a response with status 200, each in its own words.
+const REGULAR_FINISH_REASONS: &[&str] = &[
+    "",
+    "complete",
+    "completed",
+    "end_turn",
+    "eos",
+    "eos_token",
+    "incomplete",
+    "length",
+    "max_output_tokens",
+    "max_tokens",
+    "stop",
+    "stop_sequence",
+];
 
 #[derive(Debug)]
 pub(super) struct BodyCopy {
@@ -84,14 +100,22 @@ impl RequestAccount {
             .is_some_and(|it| it.has_waiters())
     }
 
+    /// Returns false for a response that shows a passing condition, which the cache would prolong: a
+    /// limit that has shortened it, a failure of the model, or a guardrail that could not check it.
+    fn is_reusable(&self) -> bool {
+        let guardrails = self.guard.outcome.guardrails.as_ref();
+        let reason = self.meter.as_ref().and_then(Meter::finish_reason);
+        self.clamp().is_none()
+            && reason.is_none_or(|reason| {
+                REGULAR_FINISH_REASONS.contains(&&*reason.to_ascii_lowercase())
+            })
+            && !guardrails.is_some_and(|guardrails| guardrails.has_passed_unchecked())
+    }
+
     /// Call it once the cost is known.
     pub(super) fn hand_over_copy(&mut self) {
         let Some(copy) = self.copy.take() else { return };
-        // A response that a limit has shortened would outlast the shortage.
-        if let Some(fill) = copy
-            .fill
-            .filter(|_| copy.is_complete && self.clamp().is_none())
-        {
+        if let Some(fill) = copy.fill.filter(|_| copy.is_complete && self.is_reusable()) {
             fill.store(
                 &copy.response,
                 self.guard.outcome.served_model.clone(),

@@ -1,6 +1,5 @@
 //! Answers a request from the cache, or arranges that its response is stored (RFC 9111 and 9211).
 
-use std::fmt::Write;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -10,15 +9,15 @@ use http::{HeaderMap, HeaderValue, header};
 use pingora_core::protocols::http::ServerSession;
 use policy::{BillingUnit, NanoUsd, Reservation};
 
-use super::{Flow, HookResult, content};
+use super::{Flow, HookResult, cache_key, content};
 use crate::admission::Admission;
-use crate::cache::{CacheFill, CachedResponse, Digest, digest};
+use crate::cache::{CacheFill, CachedResponse};
 use crate::context::CallContext;
 use crate::error_reply::ErrorReply;
 use crate::guard::RequestGuard;
 use crate::request::{ModelRequest, ProxyRequest};
 use crate::request_error::{RequestError, until_disconnect};
-use crate::{auth, response};
+use crate::{guardrails, response};
 
 /// LiteLLM's clients have their directives in this field of the body.
 const FIELD: &str = "cache";
@@ -92,6 +91,10 @@ pub(super) async fn look_up(session: &mut ServerSession, request: &mut ProxyRequ
         };
     call.services.metrics.content().cache_request(outcome);
     let Some(found) = found else {
+        // A hit is not checked again, so it would also escape the requests that are sampled.
+        if guardrails::skips_response_check(&request.ctx) {
+            request.model.cache_fill = None;
+        }
         request.ctx.cache_status = Some(status);
         return Ok(Flow::Continue);
     };
@@ -107,7 +110,8 @@ async fn find(
     request: &mut ModelRequest,
     directives: &Directives,
 ) -> Result<(&'static str, &'static str, Option<CachedResponse>), RequestError> {
-    let (cache, key) = (&call.services.cache, key(call, request)?);
+    let cache = &call.services.cache;
+    let key = cache_key::of_request(call, request)?;
     cache.advance_to(call.live.cache_generation(None));
     // Before the lookup, so that a response which is stored just now is not missed.
     let (fill, first) = CacheFill::begin(&call.services, key, directives.ttl);
@@ -151,49 +155,6 @@ fn is_cacheable(request: &ProxyRequest, endpoint: Endpoint) -> bool {
         && !request.ctx.is_round
         && endpoint != Endpoint::Realtime
         && matches!(endpoint.unit(), BillingUnit::Token | BillingUnit::Rerank)
-}
-
-/// Hashes the whole body, the caller, and all settings that shape the response.
-fn key(call: &CallContext, request: &ModelRequest) -> Result<Digest, ErrorReply> {
-    let (live, caller, facts) = (&call.live, &call.caller, request.facts()?);
-    let mut choices = Vec::from_iter(request.route.iter().flat_map(|it| &it.choices).map(
-        |choice| {
-            let to = live.destination(choice.model);
-            let mut text = format!("{}/{}", to.upstream.config.name, to.model.upstream_name);
-            if let Some(rules) = to.changes.and_then(|it| it.rules(call.endpoint)) {
-                let _ = write!(text, " {rules}");
-            }
-            text
-        },
-    ));
-    // Weights shuffle them.
-    choices.sort_unstable();
-    let guardrails = caller
-        .content
-        .iter()
-        .flat_map(|it| &it.guardrails)
-        .filter_map(|name| live.content.guardrail(name));
-    // A client may pass its own credential for the provider.
-    let headers = request.headers.iter().filter(|(name, _)| {
-        name.as_str().ends_with("-beta")
-            || *name == "anthropic-version"
-            || auth::is_key_header(name.as_str())
-    });
-    let generations =
-        [None, Some(&*caller.key.name)].map(|key| live.cache_generation(key).to_le_bytes());
-    Ok(digest([
-        caller.owner().as_bytes(),
-        caller.user.as_deref().unwrap_or_default().as_bytes(),
-        call.endpoint.as_str().as_bytes(),
-        facts.model.as_bytes(),
-        &[u8::from(facts.stream)],
-        request.query.as_deref().unwrap_or_default().as_bytes(),
-        generations.as_flattened(),
-        &digest(choices.iter().map(String::as_bytes)),
-        &digest(guardrails.map(|it| &it.version[..])),
-        &digest(headers.flat_map(|(name, value)| [name.as_str().as_bytes(), value.as_bytes()])),
-        &request.body,
-    ]))
 }
 
 /// Like a free tool, a hit counts as a request on the caller's limits, and on no provider's.

@@ -12,6 +12,7 @@ use crate::request::ProxyRequest;
 use crate::request_error::{Flow, RequestError};
 use crate::route::RequestTarget;
 mod cache;
+mod cache_key;
 mod content;
 mod end_user;
 mod endpoints;

@@ -86,6 +86,9 @@ impl Stage {
         body.unchecked
             .iter()
             .try_for_each(|kind| allow(&self.guardrail, *kind))?;
+        if self.direction == Direction::Response && !body.unchecked.is_empty() {
+            self.owner.note_unchecked();
+        }
         for (kind, is_masked) in found {
             self.on_finding(kind, is_masked)?;
         }
@@ -125,6 +128,7 @@ impl Stage {
             Err(error) => {
                 tracing::warn!(request_id = %self.owner.call.origin.request_id, guardrail = %name, %error, "a guardrail is unavailable");
                 self.outcome = Some("failed");
+                self.owner.note_unchecked();
                 match checker.fail_open {
                     true => Ok(()),
                     false => Err(ErrorReply::new(

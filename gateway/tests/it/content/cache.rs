@@ -91,6 +91,23 @@ fn entries_are_separate_and_clients_can_skip_them() {
         (plain().header("x-tyr-user", "ann"), HIT),
         (plain().header("openai-beta", "x"), MISS),
         (
+            plain().header("x-tenant", "north").header("x-site", "1"),
+            MISS,
+        ),
+        (
+            plain().header("x-tenant", "south").header("x-site", "1"),
+            MISS,
+        ),
+        (
+            plain().header("x-site", "1").header("x-tenant", "north"),
+            HIT,
+        ),
+        // The provider does not get the first, and the others differ for each transmission.
+        (plain().header("x-openwebui-user-id", "7"), HIT),
+        (plain().header("x-request-id", "order-1"), HIT),
+        (plain().header("x-stainless-retry-count", "1"), HIT),
+        (plain().header("traceparent", "00-1-2-01"), HIT),
+        (
             Ask::post(CHAT, &with(chat("hi"), &json!({"unknown": 1}))),
             MISS,
         ),
@@ -213,5 +230,84 @@ fn identical_requests_share_one_call_even_if_the_first_client_leaves() {
             assert_contains(&answer.text(), &["shared"]);
         }
         assert_eq!(upstream.count(), 1);
+    }
+}
+
+#[test]
+fn rules_and_the_order_of_choices_separate_entries_but_weights_do_not() {
+    let upstream = Upstream::chat();
+    let with_order = |choices: &str| {
+        let mut conf = caching(upstream.address, "");
+        for name in ["small", "large"] {
+            conf.models += &conf::model(name, "openai", "free", 100);
+        }
+        conf.models += &format!("  - {{name: writer, choices: [{choices}]}}\n");
+        conf.more += "routing_rules: [{name: split, when: \"'x-tyr-split' in headers\", targets: \
+                      [{provider: openai, model: small}, {provider: openai, model: large}]}]\n";
+        conf
+    };
+    let node = Node::start(&with_order("openai/small, openai/large"));
+    let plain = || Ask::post(CHAT, &with(chat("hi"), &json!({"model": "writer"})));
+    for request in [plain(), plain().header("x-tyr-split", "1")] {
+        assert_eq!(status(&node, &request), MISS);
+        (0..20).for_each(|_| assert_eq!(status(&node, &request), HIT));
+    }
+    node.write_conf(&with_order("openai/large, openai/small"));
+    served(node.admin("POST", "/api/reload"));
+    assert_eq!(status(&node, &plain()), MISS);
+}
+
+#[test]
+fn a_failure_with_status_200_is_not_stored() {
+    let upstream = Upstream::start(|exchange| {
+        let request = exchange.seen.json();
+        let reason = format!("\"{}\"", exchange.seen.header("x-reason").unwrap());
+        if request["stream"] != true {
+            let body = chat_completion("half", 1, 1)
+                .to_string()
+                .replace("\"stop\"", &reason);
+            return exchange.json(200, &body.parse().unwrap());
+        }
+        exchange.stream();
+        exchange.event(&chat_chunk("half"));
+        for event in chat_end(1, 1) {
+            exchange.event(&event.replace("\"stop\"", &reason));
+        }
+        exchange.event("[DONE]");
+        exchange.end();
+    });
+    let node = Node::start(&caching(upstream.address, ""));
+    for (reason, calls) in [("length", 1), ("error", 2), ("abort", 2)] {
+        for (path, stream) in [(CHAT, false), (CHAT, true), ("/v1/messages", true)] {
+            let body = with(chat("hi"), &json!({"stream": stream, "max_tokens": 9}));
+            let request = Ask::post(path, &body).header("x-reason", reason);
+            let before = upstream.count();
+            node.ask(&request);
+            node.ask(&request);
+            assert_eq!(upstream.count() - before, calls, "{reason} {path} {stream}");
+        }
+    }
+}
+
+#[test]
+fn a_response_that_passed_unchecked_is_not_stored() {
+    let upstream = Upstream::chat();
+    let working = Upstream::start(|exchange| exchange.json(200, &json!({"action": "NONE"})));
+    let failing = Upstream::start(|exchange| exchange.fail(500, &[]));
+    for (service, fields, expected) in [
+        (&working, "fail_open: true", HIT),
+        (&failing, "fail_open: true", MISS),
+        (&working, "sample: 0.000000001", MISS),
+        (&working, "sample: 0.000000001, action: log", HIT),
+    ] {
+        let mut conf = caching(upstream.address, "");
+        conf.more = format!(
+            "guardrails: [{{name: names, type: generic, url: 'http://{}', check: [response], \
+             allow_private_addresses: true, global: true, {fields}}}]\n",
+            service.address
+        );
+        let node = Node::start(&conf);
+        let statuses = [(); 2].map(|()| status_of(&served(node.post(CHAT, &chat("hi")))));
+        assert_eq!(statuses, [MISS, expected], "{fields}");
     }
 }
