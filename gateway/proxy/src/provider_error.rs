@@ -128,11 +128,12 @@ impl ProviderError {
     /// The status and the codes, as in `400 invalid_request_error context_length_exceeded`. Some
     /// servers put a sentence there, which may quote the prompt and is left out.
     pub(crate) fn codes(&self) -> String {
+        let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"_-.".contains(&byte);
         let codes = self
             .said
             .codes
             .iter()
-            .filter(|code| code.len() <= 64 && code.bytes().all(|it| it.is_ascii_graphic()));
+            .filter(|code| code.len() <= 64 && code.bytes().all(is_plain));
         let mut words: Vec<&str> = [self.status.as_str()]
             .into_iter()
             .chain(codes.map(String::as_str))
@@ -247,25 +248,17 @@ impl ProviderError {
         }
     }
 
-    /// A description for the log: status and message, or the target of a
-    /// redirect. Text about a credential is left out, because it may quote a
-    /// part of it.
+    /// A description for the log: the status with the codes or the target of a redirect. The message
+    /// is left out, because it may quote the prompt, the model's output or a part of the credential.
     pub(crate) fn text(&self) -> String {
         let status = self.status.as_u16();
-        let said = match self.category {
-            ErrorCategory::Credential => String::new(),
-            ErrorCategory::Address => match self.headers.get(header::LOCATION) {
-                Some(to) => format!(
-                    "redirect to {}",
-                    short(to.as_bytes().split(|b| *b == b'?').next())
-                ),
-                None => String::new(),
-            },
-            _ => self.said.message.clone(),
-        };
-        match said.is_empty() {
-            true => format!("status {status}"),
-            false => format!("status {status}: {said}"),
+        match (self.category, self.headers.get(header::LOCATION)) {
+            (ErrorCategory::Credential, _) => format!("status {status}"),
+            (ErrorCategory::Address, Some(location)) => {
+                let target = short(location.as_bytes().split(|byte| *byte == b'?').next());
+                format!("status {status}: redirect to {target}")
+            }
+            _ => format!("status {}", self.codes()),
         }
     }
 

@@ -206,7 +206,7 @@ fn google_has_errors_in_arrays_and_delays_in_their_details() {
     let body = r#"[{"error":{"message":"slow down","details":[{},{"retryDelay":"41.5s"}]}}]"#;
     let error = error(429, &[], body);
     assert_eq!(error.retry_after, Some(Duration::from_millis(41_500)));
-    assert_eq!(error.text(), "status 429: slow down");
+    assert_eq!(error.said.message, "slow down");
 }
 
 #[test]

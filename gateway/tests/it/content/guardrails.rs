@@ -377,3 +377,16 @@ fn the_guardrails_of_a_key_its_team_and_its_customer_all_apply() {
     }
     served(node.ask(&Ask::post(CHAT, &chat("grey")).bearer(&key)));
 }
+
+#[test]
+fn the_log_has_the_codes_of_a_provider_error_but_not_its_text() {
+    let upstream = Upstream::start(|exchange| {
+        let error =
+            json!({"type": "parse_error", "code": EMAIL, "message": format!("raw='{EMAIL}'")});
+        exchange.json(500, &json!({"error": error}));
+    });
+    let node = Node::start(&Conf::for_upstream(upstream.address));
+    assert_contains(&node.post(CHAT, &chat("hi")).text(), &[EMAIL]);
+    node.await_log(&["an upstream attempt failed", "status 500 parse_error"]);
+    assert!(!node.process.log().contains(EMAIL));
+}
