@@ -123,14 +123,16 @@ fn nodes_share_the_tokens_and_use_none_twice() {
         servers.renew(&nodes);
     }
     servers.renew(&nodes[..1]);
-    // It may have received the token before that one, and must learn that there is a newer one.
-    await_call(&nodes[1]);
+    servers.renew(&nodes[1..2]);
 
-    // Only the node that received the token may use it without the store.
+    // The first node may not know yet that the second has replaced its token.
     database.server.crash();
-    servers.renew(&nodes[..1]);
-    assert!(!call(&nodes[1]));
+    assert!(call(&nodes[1]), "the access token is still valid");
+    servers.issued.lock().unwrap().is_expired = true;
+    assert!(!nodes.iter().any(call));
+    assert_eq!(servers.issued.lock().unwrap().replays, 0);
     database.server.resume();
+    await_call(&nodes[0]);
     let stored = "SELECT body FROM entity WHERE kind = 'mcp_grant'";
     let serial = format!("\"serial\":{}", servers.issued.lock().unwrap().number);
     eventually("the store has the token", || {

@@ -4,6 +4,9 @@
 //! grant if an old one is used again (RFC 9700, 4.14). So a node takes a lease before it uses the
 //! token, and stores the new tokens with the end of the lease. Other nodes use the stored access
 //! token. The record is named after the configured token: a new one starts without a record.
+//!
+//! Taking the lease is a conditional write, which proves that the node has the newest token. While the
+//! store is unavailable, no node has that proof, not even the one that refreshed last.
 
 use std::collections::HashMap;
 use std::fmt::Debug;
@@ -21,7 +24,7 @@ use crate::OauthClient;
 
 /// Longer than two requests for a token and a write to the store.
 const LEASE_TIME: Duration = Duration::from_secs(40);
-/// After an outage of the store, the time in which a node stores the token that it got meanwhile.
+/// The time in which the holder of an expired lease stores its token, once the store is back.
 const RECOVERY_TIME: Duration = Duration::from_secs(10);
 /// Time between two looks at the lease of another node.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
@@ -86,6 +89,14 @@ pub(super) enum Turn {
     Refresh(Secret),
 }
 
+/// The result of one attempt to take the lease.
+enum LeaseAttempt {
+    Ready(Turn),
+    HeldByAnother,
+    /// The lease had expired. Its holder may have a new token that it could not store.
+    TakenOver,
+}
+
 /// The grants in use on this node. A grant outlasts changes of its server's configuration.
 #[derive(Debug, Default)]
 pub(crate) struct Grants {
@@ -110,12 +121,8 @@ pub(crate) struct Grant {
 struct LocalState {
     /// The newest state that this node knows, without a lease.
     newest: GrantRecord,
-    /// True if that state is the result of a refresh by this process.
-    is_own: bool,
     /// True if the store may lack that state, or still have the lease.
     is_unsaved: bool,
-    /// True if the store was unavailable when this process last needed the lease.
-    missed_lease: bool,
 }
 
 impl Debug for GrantRecord {
@@ -176,33 +183,38 @@ impl Grant {
                 .await
                 .map_err(|error| GrantStoreError::Unavailable(error.to_string()))??
             {
-                Some(Turn::Refresh(_)) if self.take_missed_lease() => {
+                LeaseAttempt::TakenOver => {
                     tokio::time::sleep(RECOVERY_TIME).await;
                     self.finish().await;
                 }
-                Some(turn) => return Ok(turn),
-                None => tokio::time::sleep(LOOK_EVERY).await,
+                LeaseAttempt::Ready(turn) => return Ok(turn),
+                LeaseAttempt::HeldByAnother => tokio::time::sleep(LOOK_EVERY).await,
             }
         }
     }
 
-    /// Returns `None` while another node has the lease.
     fn try_turn(
         &self,
         is_usable: impl Fn(&AccessToken) -> bool,
         is_overdue: bool,
-    ) -> Result<Option<Turn>, GrantStoreError> {
-        let mut turn = None;
+    ) -> Result<LeaseAttempt, GrantStoreError> {
+        let refresh = || LeaseAttempt::Ready(Turn::Refresh(self.refresh_token()));
+        let mut attempt = LeaseAttempt::HeldByAnother;
         let updated = self.update(|stored| {
-            let (now, mut next) = (SystemClock.now(), self.merge(&stored));
-            turn = next.access.clone().filter(&is_usable).map(Turn::Use);
-            let is_taken = stored
-                .lease
-                .is_some_and(|it| it.holder != self.holder && now.0 < it.until);
-            if turn.is_some() || is_taken && !is_overdue {
+            let now = SystemClock.now();
+            let mut next = self.merge(&stored);
+            if let Some(access) = next.access.clone().filter(&is_usable) {
+                attempt = LeaseAttempt::Ready(Turn::Use(access));
                 return None;
             }
-            turn = Some(Turn::Refresh(self.refresh_token()));
+            attempt = match stored.lease.filter(|lease| lease.holder != self.holder) {
+                Some(lease) if now.0 < lease.until && !is_overdue => {
+                    attempt = LeaseAttempt::HeldByAnother;
+                    return None;
+                }
+                Some(_) => LeaseAttempt::TakenOver,
+                None => refresh(),
+            };
             next.lease = Some(Lease {
                 holder: self.holder,
                 until: now.plus(LEASE_TIME).0,
@@ -210,29 +222,21 @@ impl Grant {
             Some(next)
         });
         match updated {
-            Ok(()) => Ok(turn),
-            Err(error @ GrantStoreError::Unavailable(_)) if self.needs_lease() => {
-                self.local().missed_lease = true;
-                Err(error)
-            }
-            Err(_) => Ok(Some(Turn::Refresh(self.refresh_token()))),
+            Ok(()) => Ok(attempt),
+            Err(error @ GrantStoreError::Unavailable(_)) if self.may_rotate() => Err(error),
+            Err(_) => Ok(refresh()),
         }
     }
 
-    fn take_missed_lease(&self) -> bool {
-        std::mem::take(&mut self.local().missed_lease)
-    }
-
-    /// Without the store, only the process that received a replaced token may use it.
-    fn needs_lease(&self) -> bool {
-        let local = self.local();
-        local.newest.refresh_token.is_some() && !local.is_own
+    /// Returns false once a refresh has shown that the issuer keeps the configured token.
+    fn may_rotate(&self) -> bool {
+        let newest = &self.local().newest;
+        newest.serial == 0 || newest.refresh_token.is_some()
     }
 
     /// Keeps the result of a refresh in memory.
     pub(super) fn refreshed(&self, access: AccessToken, refresh_token: Option<String>) {
         let mut local = self.local();
-        local.is_own = true;
         local.newest.serial += 1;
         local.newest.access = Some(access);
         if let Some(next) = refresh_token.filter(|it| !it.is_empty()) {
@@ -280,8 +284,6 @@ impl Grant {
                 lease: None,
                 ..stored.clone()
             };
-            local.is_own = false;
-            local.missed_lease = false;
         }
         local.newest.clone()
     }
