@@ -102,7 +102,7 @@ pub use refusal_log::RefusalLog;
 pub use retention::Retention;
 pub use status::{NodeStatus, StatusSnapshot};
 pub use store::content::{ContentBlob, ContentStore};
-pub use store::erasure::new_pseudonym;
+pub use store::erasure::{ErasedUser, ErasureScope, new_pseudonym};
 pub use store::search::{LatencySample, RequestFilter};
 pub use store::{
     CounterFilter, CounterPeriod, CounterUsage, ObjectQuery, PasswordSource, PostgresConfig,

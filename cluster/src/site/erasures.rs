@@ -10,7 +10,7 @@ use proto::site as wire;
 use serde::{Deserialize, Serialize};
 
 use crate::store::site::{SiteRow, SiteStore};
-use crate::{ContentStore, StoreError, new_pseudonym};
+use crate::{ContentStore, ErasedUser, ErasureScope, StoreError, new_pseudonym};
 
 /// Identifies an erased user to those who know the name.
 #[derive(Clone, Debug, Deserialize, Serialize)]
@@ -18,6 +18,8 @@ pub struct UserErasure {
     /// Also the salt of the hash.
     at_ms: u64,
     sha256: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    scope: Option<ErasureScope>,
 }
 
 impl UserErasure {
@@ -25,15 +27,24 @@ impl UserErasure {
     pub const KIND: &str = "user_erasure";
 
     #[must_use]
-    pub fn new(user: &str, at: Timestamp) -> Self {
+    pub fn new(user: ErasedUser<'_>, at: Timestamp) -> Self {
+        // Sites of 0.3.0 ignore the scope. With another hash, they erase nobody instead of too many.
+        let separator = if user.scope.is_some() { ':' } else { '/' };
+        let salted = format!("{}{separator}{}", at.0, user.name);
         Self {
             at_ms: at.0,
-            sha256: hex::encode(KeyHash::new(format!("{}/{user}", at.0).as_bytes()).0),
+            sha256: hex::encode(KeyHash::new(salted.as_bytes()).0),
+            scope: user.scope.cloned(),
         }
     }
 
-    fn is_of(&self, user: &str) -> bool {
-        Self::new(user, Timestamp(self.at_ms)).sha256 == self.sha256
+    /// Returns the user to erase, if it has this name.
+    fn user_named<'a>(&'a self, name: &'a str) -> Option<ErasedUser<'a>> {
+        let user = ErasedUser {
+            name,
+            scope: self.scope.as_ref(),
+        };
+        (Self::new(user, Timestamp(self.at_ms)).sha256 == self.sha256).then_some(user)
     }
 }
 
@@ -70,9 +81,14 @@ impl ReceivedErasures {
         if self.0.is_empty() {
             return Ok(());
         }
-        for user in content.users(|user| self.0.values().any(|it| it.is_of(user)))? {
-            let records = content.erase_user(&user, &new_pseudonym())?;
-            tracing::info!(records, "erased an end user at the request of the hub");
+        let erasures = || self.0.values();
+        for name in
+            content.users(|name| erasures().any(|erasure| erasure.user_named(name).is_some()))?
+        {
+            for user in erasures().filter_map(|erasure| erasure.user_named(&name)) {
+                let records = content.erase_user(user, &new_pseudonym())?;
+                tracing::info!(records, "erased an end user at the request of the hub");
+            }
         }
         let done = self
             .0

@@ -72,11 +72,14 @@ impl ContentStore {
 
     /// Deletes the content of a virtual key.
     pub fn erase_key(&self, key: &str) -> Result<(), StoreError> {
-        self.erase("virtual_key = ", key)
+        self.erase(|select| select.push("virtual_key = ").push_text(key))
     }
 
-    pub(super) fn erase(&self, condition: &'static str, value: &str) -> Result<(), StoreError> {
-        while delete_some(self.0.sql()?, |it| it.push(condition).push_text(value))? > 0 {}
+    pub(super) fn erase(
+        &self,
+        condition: impl Fn(&mut Statement) -> &mut Statement,
+    ) -> Result<(), StoreError> {
+        while delete_some(self.0.sql()?, &condition)? > 0 {}
         Ok(())
     }
 

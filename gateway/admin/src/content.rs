@@ -7,6 +7,7 @@ use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, State};
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
+use cluster::{ErasedUser, ErasureScope};
 use gateway_proxy::Services;
 use gateway_proxy::content_log::{self, ContentError, LoggedContent};
 use schemars::JsonSchema;
@@ -34,7 +35,7 @@ pub(crate) struct PurgeResponse {
     applied_on: AppliedCount,
 }
 
-/// What to erase: exactly one of both.
+/// What to erase: either `user` or `key`.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct EraseRequest {
@@ -42,6 +43,28 @@ pub(crate) struct EraseRequest {
     user: Option<String>,
     /// A virtual key, whose content is erased.
     key: Option<String>,
+    /// Erases the user only in the requests of this team.
+    team: Option<String>,
+    /// Erases the user only in the requests of this customer, including those of its teams.
+    customer: Option<String>,
+}
+
+impl EraseRequest {
+    fn scope(&self) -> Result<Option<ErasureScope>, ApiError> {
+        let (field, name, scope) = match (&self.team, &self.customer) {
+            (None, None) => return Ok(None),
+            (Some(_), Some(_)) => return Err(problem("", "takes only one of `team`, `customer`")),
+            (Some(name), None) => ("/team", name, ErasureScope::Team(name.clone())),
+            (None, Some(name)) => ("/customer", name, ErasureScope::Customer(name.clone())),
+        };
+        if name.is_empty() {
+            return Err(problem(field, "must not be empty"));
+        }
+        if self.user.is_none() {
+            return Err(problem(field, "needs `user`"));
+        }
+        Ok(Some(scope))
+    }
 }
 
 /// The result of an erasure.
@@ -93,7 +116,9 @@ pub(crate) async fn erase(
     Extension(caller): Extension<AdminCaller>,
     body: Bytes,
 ) -> Result<Json<EraseResponse>, ApiError> {
-    let EraseRequest { user, key } = parse(&body)?;
+    let request: EraseRequest = parse(&body)?;
+    let scope = request.scope()?;
+    let EraseRequest { user, key, .. } = request;
     let name = user
         .as_ref()
         .xor(key.as_ref())
@@ -106,10 +131,12 @@ pub(crate) async fn erase(
     let subject = pseudonym
         .as_ref()
         .map_or_else(|| format!("key/{name}"), |it| format!("user/{it}"));
+    let scope_at_sites = scope.clone();
     let purged = shared.change(move |entities| {
         entities.note_content("erase", &subject, &caller.actor())?;
-        if let Some(user) = &user {
-            entities.erase_at_sites(user, &caller.actor())?;
+        if let Some(name) = &user {
+            let scope = scope_at_sites.as_ref();
+            entities.erase_at_sites(ErasedUser { name, scope }, &caller.actor())?;
         }
         entities.purge_cache(key.as_deref(), &caller.actor())
     });
@@ -119,8 +146,12 @@ pub(crate) async fn erase(
     let erased = shared.read(move || {
         let log = &services.content_log;
         log.flush();
+        let user = ErasedUser {
+            name: &name,
+            scope: scope.as_ref(),
+        };
         let records = match &pseudonym {
-            Some(pseudonym) => log.store.erase_user(&name, pseudonym),
+            Some(pseudonym) => log.store.erase_user(user, pseudonym),
             None => log.store.erase_key(&name).map(|()| 0),
         };
         records.map(|records| Json(EraseResponse { pseudonym, records }))

@@ -79,7 +79,11 @@ pub trait EntityBackend: Send + Sync {
     /// Drops the cached responses of a key, or of all. Returns the revision of the change.
     fn purge_cache(&self, key: Option<&str>, actor: &Actor) -> Result<u64, EntityWriteError>;
     /// Makes each edge site erase an end user at its next contact.
-    fn erase_at_sites(&self, user: &str, actor: &Actor) -> Result<(), EntityWriteError>;
+    fn erase_at_sites(
+        &self,
+        user: cluster::ErasedUser<'_>,
+        actor: &Actor,
+    ) -> Result<(), EntityWriteError>;
     /// Records an access to the content log in the audit log.
     fn note_content(&self, action: &str, name: &str, actor: &Actor)
     -> Result<(), EntityWriteError>;
@@ -88,7 +92,11 @@ pub trait EntityBackend: Send + Sync {
 }
 
 impl EntityBackend for EntityService {
-    fn erase_at_sites(&self, user: &str, actor: &Actor) -> Result<(), EntityWriteError> {
+    fn erase_at_sites(
+        &self,
+        user: cluster::ErasedUser<'_>,
+        actor: &Actor,
+    ) -> Result<(), EntityWriteError> {
         EntityService::erase_at_sites(self, user, actor)
     }
 

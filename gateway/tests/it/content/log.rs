@@ -207,3 +207,56 @@ fn content_expires_before_usage() {
     assert_contains(&node.shown(&path(&new)).to_string(), &["new"]);
     node.records_exactly(2);
 }
+
+#[test]
+fn a_confined_erasure_spares_namesakes() {
+    for store in [Store::Sqlite, Store::Postgres] {
+        let upstream = Upstream::chat();
+        let node = Node::start(&store.under(logging(upstream.address)));
+        let ids = ["north", "south", "west"].map(|name| {
+            node.made("customers", &json!({"name": format!("{name}-inc")}));
+            node.made(
+                "teams",
+                &json!({"name": name, "customer": format!("{name}-inc"), "log_content": true}),
+            );
+            let key = node
+                .made_key(&json!({"name": name, "team": name, "providers": [{"name": "openai"}]}));
+            logged(
+                &node,
+                &Ask::post(CHAT, &chat("hi"))
+                    .bearer(&key)
+                    .header("x-tyr-user", "greta"),
+            )
+        });
+        let requests = || node.shown("/api/usage/summary?user=greta")["total"]["requests"].clone();
+        eventually("all are counted", || (requests() == 3).then_some(()));
+        let erase = |body| node.call("POST", "/api/content/erase", &body);
+        for invalid in [
+            json!({"user": "greta", "team": ""}),
+            json!({"user": "greta", "team": "north", "customer": "north-inc"}),
+            json!({"key": "north", "team": "north"}),
+        ] {
+            assert_eq!(erase(invalid).status(), 400);
+        }
+        for (body, statuses, left) in [
+            (
+                json!({"user": "greta", "team": "north"}),
+                [404, 200, 200],
+                2,
+            ),
+            (
+                json!({"user": "greta", "customer": "west-inc"}),
+                [404, 200, 404],
+                1,
+            ),
+        ] {
+            assert_eq!(served(erase(body)).json()["records"], 1);
+            assert_eq!(
+                ids.each_ref()
+                    .map(|id| node.admin("GET", &path(id)).status()),
+                statuses
+            );
+            assert_eq!(requests(), left);
+        }
+    }
+}

@@ -1,5 +1,6 @@
 //! The latest erasures of end users. Edge sites repeat them, even if they connect days later.
 
+use cluster::ErasedUser;
 use cluster::site::UserErasure;
 
 use super::RecordWrite;
@@ -11,7 +12,11 @@ const SLOTS: usize = 1_000;
 
 impl EntityService {
     /// Stores nothing if there are no sites.
-    pub fn erase_at_sites(&self, user: &str, actor: &Actor) -> Result<(), EntityWriteError> {
+    pub fn erase_at_sites(
+        &self,
+        user: ErasedUser<'_>,
+        actor: &Actor,
+    ) -> Result<(), EntityWriteError> {
         let change = self.audit_row(actor, "create", RecordKind::UserErasure, "sites");
         let erasure = UserErasure::new(user, change.at);
         self.update_records(&change, |_, live| {

@@ -23,10 +23,8 @@ fn a_site_erases_a_user_once_and_before_it_sends_its_records() {
         eventually("it is logged", || has_content(site, &id).then_some(()));
         id
     };
-    let erase = |user| {
-        let erased = hub
-            .node()
-            .call("POST", "/api/content/erase", &json!({"user": user}));
+    let erase = |body: Value| {
+        let erased = hub.node().call("POST", "/api/content/erase", &body);
         assert_eq!(erased.status(), 200, "{}", erased.text());
     };
     let users_at_hub = |records| {
@@ -39,7 +37,7 @@ fn a_site_erases_a_user_once_and_before_it_sends_its_records() {
     hub.cable.set(State::Cut);
     let [greta, bob] = ["greta", "bob"].map(|user| chat_as(&site, user));
     site.records_exactly(2);
-    erase("greta");
+    erase(json!({"user": "greta"}));
     stop(&mut site);
     hub.cable.set(State::Up);
     site.start_again();
@@ -56,7 +54,8 @@ fn a_site_erases_a_user_once_and_before_it_sends_its_records() {
     site.start_again();
     chat_as(&site, "ann");
     assert_eq!(users_at_hub(4), "ann bob erased greta");
-    erase("bob");
+    erase(json!({"user": "greta", "team": "office"}));
+    erase(json!({"user": "bob", "team": "factory"}));
     eventually("a connected site erases too", || {
         (!has_content(&site, &bob)).then_some(())
     });
