@@ -383,3 +383,26 @@ fn rounds_and_calls_count_for_the_user_in_the_body() {
         assert_eq!(record.user.as_deref(), Some("ann"), "{record:?}");
     }
 }
+
+#[test]
+fn the_playground_runs_the_tools_and_every_step_has_its_id() {
+    let world = world("max_rounds: 3");
+    let message = json!({"model": "gpt-4o-mini", "message": "hi", "max_tokens": 99});
+    let response = world
+        .node
+        .call("POST", "/api/virtual-keys/demo/chat", &message);
+    assert!(
+        response.text().contains("read_file of"),
+        "{}",
+        response.text()
+    );
+    let id = response.header("x-request-id").unwrap();
+    world.node.records_exactly(3);
+    assert_eq!(
+        world.node.shown(&format!("/api/usage/{id}"))["request_id"],
+        id
+    );
+    for record in world.node.shown("/api/usage")["data"].as_array().unwrap() {
+        assert!(record.to_string().contains(id), "{record}");
+    }
+}
