@@ -1,0 +1,111 @@
+"""The dimensions, and the rows that combine them. A new feature is one more entry of FEATURES."""
+
+import itertools
+from collections.abc import Callable
+from dataclasses import dataclass, field
+
+from clients import REQUEST_TYPES
+
+# A call costs a little over $1, so this budget pays for four.
+BUDGET = {"limit_usd": 4.25, "every": "never", "enforcement": "strict"}
+CALLS_IN_BUDGET = 4
+
+
+@dataclass(frozen=True)
+class Feature:
+    # Reads from a trial whether the feature has taken effect.
+    is_applied: Callable
+    # Fields of the row's virtual key and model.
+    key: dict = field(default_factory=dict)
+    model: dict = field(default_factory=dict)
+    # If true, the key gets its fields through an access profile.
+    in_profile: bool = False
+    # Who has BUDGET: "key", or each "user".
+    budget_of: str | None = None
+    # The request types that it leaves out, according to the manual. They must work as without it.
+    skips: tuple = ()
+
+
+def refuses_the_last_call(trial):
+    return trial.calls[-1].status in (402, 429)
+
+
+FEATURES = {
+    "cache": Feature(
+        lambda trial: len(trial.provider.bills) < len(trial.calls),
+        key={"cache": {"ttl": "1h"}},
+        skips=("batch", "tool loop"),
+    ),
+    "guardrail": Feature(
+        lambda trial: all("[EMAIL_" in call.text for call in trial.served),
+        key={"guardrails": ["mail"]},
+    ),
+    "content log": Feature(
+        lambda trial: all(call.expected_text in trial.content for call in trial.served),
+        key={"log_content": True},
+        skips=("batch",),
+    ),
+    "access profile": Feature(
+        refuses_the_last_call,
+        key={"budgets": [BUDGET]},
+        in_profile=True,
+        budget_of="key",
+    ),
+    "parameters": Feature(
+        lambda trial: all(
+            bill.body.get("temperature") == 0.25 for bill in trial.provider.bills
+        ),
+        model={"parameters": {"overrides": {"temperature": 0.25}}},
+    ),
+    "end user": Feature(
+        lambda trial: all(record.get("user") for record in trial.records),
+        budget_of="user",
+        skips=("playground",),
+    ),
+    "strict limit": Feature(
+        refuses_the_last_call, key={"budgets": [BUDGET]}, budget_of="key"
+    ),
+}
+DEPLOYMENTS = ["one node", "cluster", "edge site"]
+FAULTS = ["refused credential", "dead endpoint", "disconnect", "reload"]
+DIMENSIONS = [DEPLOYMENTS, list(REQUEST_TYPES), list(FEATURES), FAULTS]
+
+
+@dataclass(frozen=True)
+class Row:
+    deployment: str
+    request_type: str
+    feature: str
+    fault: str
+
+    @property
+    def values(self):
+        return (self.deployment, self.request_type, self.feature, self.fault)
+
+    @property
+    def name(self):
+        """Also the name of its key, provider and alias, so that rows share nodes but no state."""
+        return "-".join(value.replace(" ", "_").lower() for value in self.values)
+
+    @property
+    def settings(self):
+        return FEATURES[self.feature]
+
+    @property
+    def has_feature(self):
+        return self.request_type not in self.settings.skips
+
+    @property
+    def budget_of(self):
+        return self.settings.budget_of if self.has_feature else None
+
+
+def generate(rotation=0):
+    """Combines the first three dimensions in every way, and lets the faults take turns.
+
+    Each pair of values thus occurs in several rows, and an expected failure hides no other pair. The
+    rotations from 0 to 3 together are all combinations.
+    """
+    for entries in itertools.product(*map(enumerate, DIMENSIONS[:-1])):
+        positions, values = zip(*entries)
+        yield Row(*values, FAULTS[(sum(positions) + rotation) % len(FAULTS)])
