@@ -1,0 +1,188 @@
+"""Sends the same calls for every row, applies its fault, and collects what each party has seen."""
+
+import asyncio
+import json
+import os
+import tempfile
+import time
+from dataclasses import dataclass, field
+
+import aiohttp
+import harness
+from clients import REQUEST_TYPES, Call, Refused, key_value
+from deployments import Deployment
+from provider import FORBIDDEN, Account, Provider
+from rows import Row
+
+# Person and question. The first call meets the fault. Both nodes of a cluster see a repetition.
+SCRIPT = [
+    ("ann", "pay"),
+    ("ann", "pay"),
+    ("ann", "pay"),
+    ("bob", "pay"),
+    ("ann", "leave"),
+    ("ann", "hours"),
+]
+PARALLEL_ROWS = 4
+PATIENCE_SECONDS = float(os.environ.get("COMBINATIONS_PATIENCE", "60"))
+
+
+@dataclass
+class Trial:
+    row: Row
+    provider: Account
+    forbidden: Account
+    calls: list = field(default_factory=list)
+    records: list = field(default_factory=list)
+    content: str = ""
+    logs: str = ""
+
+    @property
+    def served(self):
+        return [call for call in self.calls if call.status == 200 and not call.has_left]
+
+    @property
+    def billed(self):
+        return sorted(bill.nano_usd for bill in self.provider.bills)
+
+    @property
+    def booked(self):
+        return sorted(
+            record["cost_nano_usd"]
+            for record in self.records
+            if record["cost_nano_usd"]
+        )
+
+    def is_recorded(self, call):
+        return any(call.request_id in json.dumps(record) for record in self.records)
+
+
+async def run(kind, rows):
+    """Returns the trials of rows that have the same deployment."""
+    provider = Provider()
+    trials = [
+        Trial(row, provider.accounts[row.name], provider.accounts[FORBIDDEN])
+        for row in rows
+    ]
+    # On one connection, Tyr would not read a request before the last one is settled.
+    connector = aiohttp.TCPConnector(force_close=True)
+    async with (
+        provider.serving() as url,
+        aiohttp.ClientSession(connector=connector) as http,
+    ):
+        with (
+            tempfile.TemporaryDirectory() as folder,
+            harness.Processes(folder) as processes,
+        ):
+            deployment = await asyncio.to_thread(Deployment, processes, kind, rows, url)
+            runner = Runner(http, deployment)
+            assert await until(runner.is_serving, rows[0], seconds=120), (
+                deployment.nodes[-1].process.tail()
+            )
+            await asyncio.gather(*map(runner.play, trials))
+            for trial in trials:
+                await until(runner.read_records, trial, deployment.nodes[0])
+                if trial.row.settings.key.get("log_content"):
+                    await until(runner.read_content, trial)
+            # Once more, because a duplicate may follow its original.
+            for trial in trials:
+                await runner.read_records(trial, deployment.nodes[0])
+            logs = "".join(node.process.log.read_text() for node in deployment.nodes)
+            for node in deployment.nodes:
+                node.process.child.kill()
+    for trial in trials:
+        trial.logs = logs
+    return trials
+
+
+async def until(condition, *arguments, seconds=PATIENCE_SECONDS):
+    """Gives up without an error, so that the checks can name what is missing."""
+    deadline = time.monotonic() + seconds
+    while not await condition(*arguments):
+        if time.monotonic() > deadline:
+            return False
+        await asyncio.sleep(0.1)
+    return True
+
+
+class Runner:
+    def __init__(self, http, deployment):
+        self.http = http
+        self.deployment = deployment
+        self.slots = asyncio.Semaphore(PARALLEL_ROWS)
+
+    async def is_serving(self, row):
+        headers = {"authorization": f"Bearer {key_value(row.name)}"}
+        for node in self.deployment.gateways:
+            async with self.http.get(
+                f"{node.url}/v1/models", headers=headers
+            ) as response:
+                if (
+                    not response.ok
+                    or "connected to an MCP server" not in node.process.log.read_text()
+                ):
+                    return False
+        return True
+
+    async def play(self, trial):
+        row = trial.row
+        gateways = self.deployment.gateways
+        async with self.slots:
+            for number, (person, question) in enumerate(SCRIPT):
+                call = Call(
+                    row.name,
+                    f"{row.name}.{number}",
+                    person,
+                    question,
+                    row.budget_of == "user",
+                )
+                trial.calls.append(call)
+                node = gateways[number % len(gateways)]
+                sending = asyncio.create_task(until(self.send, row, node, call))
+                if number == 0:
+                    await self.apply_fault(trial, call, sending)
+                if call.has_left:
+                    await until(self.read_records, trial, node)
+                else:
+                    await sending
+
+    async def send(self, row, node, call):
+        """Returns false if a strict budget lacks a lease, which clients retry."""
+        try:
+            async with asyncio.timeout(120):
+                await REQUEST_TYPES[row.request_type](self.http, node, call)
+        except Refused as refusal:
+            call.raw += str(refusal)
+        return not (
+            call.status == 503 and row.budget_of and row.deployment != "one node"
+        )
+
+    async def apply_fault(self, trial, call, sending):
+        """Acts while the provider is responding. The other faults are part of the configuration."""
+        paused = asyncio.create_task(trial.provider.is_paused.wait())
+        await asyncio.wait([paused, sending], return_when=asyncio.FIRST_COMPLETED)
+        paused.cancel()
+        if trial.row.fault == "reload":
+            await self.deployment.reload(self.http)
+        if trial.row.fault == "disconnect":
+            call.has_left = sending.cancel()
+            await asyncio.wait([sending])
+        trial.provider.may_resume.set()
+
+    async def read_records(self, trial, node):
+        """Returns true if none is missing."""
+        page = await node.api(self.http, f"/api/usage?key={trial.row.name}&limit=100")
+        trial.records = page["data"]
+        return len(trial.booked) >= len(trial.billed) and all(
+            map(trial.is_recorded, trial.served)
+        )
+
+    async def read_content(self, trial):
+        node = self.deployment.gateways[0]
+        logged = [record for record in trial.records if record["cost_nano_usd"]]
+        contents = [
+            await node.api(self.http, f"/api/requests/{record['request_id']}/content")
+            for record in logged
+        ]
+        trial.content = json.dumps(contents)
+        return all(contents) or not trial.row.has_feature
