@@ -17,7 +17,6 @@ RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,targe
 FROM scratch AS tyr
 LABEL org.opencontainers.image.title="Tyr" \
       org.opencontainers.image.description="Gateway for LLM traffic" \
-      org.opencontainers.image.source="https://github.com/tyr-gateway/tyr" \
       org.opencontainers.image.licenses="Apache-2.0"
 COPY --from=build /tyr /
 USER 65532:65532

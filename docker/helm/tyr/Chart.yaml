@@ -5,5 +5,3 @@ type: application
 version: 0.3.0
 appVersion: 0.3.0
 kubeVersion: ">=1.27.0-0"
-home: https://github.com/tyr-gateway/tyr
-sources: [https://github.com/tyr-gateway/tyr]

@@ -75,5 +75,5 @@ tests:
           - exp_labels: {severity: ticket}
             exp_annotations:
               summary: "The price list of  is 3d 6h 59m 59s old"
-              runbook_url: https://github.com/tyr-gateway/tyr/blob/main/docs/runbook.md#a-model-has-no-price-or-is-being-retired
+              runbook_url: docs/runbook.md#a-model-has-no-price-or-is-being-retired
       - {alertname: TyrPricesOld, eval_time: 81h, exp_alerts: []}
