@@ -48,7 +48,7 @@ pub(super) fn announce_when_listening(
                 }
             }
             readiness.set_ready(true);
-            tracing::info!("ready");
+            tracing::info!(pid = std::process::id(), "ready");
             // Without systemd this does nothing.
             if let Err(error) = sd_notify::notify(&[NotifyState::Ready]) {
                 tracing::warn!(%error, "cannot notify systemd that the node is ready");

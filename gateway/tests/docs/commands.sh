@@ -59,7 +59,6 @@ stop() {
     local pid
     pid=$(cat "$state/$1.pid" 2>/dev/null) || return 0
     kill -INT "$pid" 2>/dev/null || return 0
-    while kill -0 "$pid" 2>/dev/null; do sleep 0.01; done
 }
 
 tyr() {
@@ -70,7 +69,9 @@ tyr() {
     case " $* " in *" conf/site.yaml "*) start site 'connected to the hub' "$TYR_BIN" "$@" && return ;; esac
     case " $* " in *" --upgrade "*) mv "$state/tyr.pid" "$state/replaced.pid" ;; esac # both run for a while
     with_mock "$(sed -E 's/.*--conf ([^ ]+).*/\1/' <<<"$*")"
-    start tyr '"message":"ready"' "$TYR_BIN" "$@"
+    start tyr '"message":"ready"' "$TYR_BIN" "$@" || return
+    TYR_PID=$(sed -nE '/"message":"ready"/s/.*"pid":([0-9]+).*/\1/p' "$state/tyr.log")
+    export TYR_PID
 }
 
 # with_mock FILE: puts the mock provider in place of every provider of a configuration.
@@ -83,8 +84,11 @@ with_mock() {
     fi
 }
 
-# Stops the node that `tyr serve` has started.
-pkill() { stop tyr; }
+# A reader is slow enough for the node to have stopped before the next command.
+kill() {
+    builtin kill "$@" || return
+    [ "$1" != -INT ] || while builtin kill -0 "$2" 2>/dev/null; do sleep 0.01; done
+}
 
 mock-llm() { start mock-llm 'listening on' "$MOCK_BIN" "$@"; }
 
