@@ -5,7 +5,7 @@ SHELL := bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := list
 
-.PHONY: fuzz list run package cluster test test-system check lint doc fmt deny bench k6 soak setup prove-limits reference
+.PHONY: fuzz list run package cluster test test-fast test-system check lint doc fmt deny bench k6 soak setup prove-limits reference
 
 list: ## lists the targets
 	@grep -E '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 16
@@ -21,6 +21,9 @@ cluster: ## starts Postgres, three nodes on 127.0.0.1 to 127.0.0.3 and mock-llm;
 
 test: ## installs what is missing and runs the tests
 	@exec scripts/test
+
+test-fast: setup ## the unit tests that need neither root nor Postgres
+	cargo test --workspace --lib --locked --quiet -- --skip postgres --skip node::tests::cluster --skip node::tests::degraded --skip simulation_
 
 test-system: ## tests packages, images, releases, Kubernetes, Consul, k6, upgrades, load balancers, browsers and coding agents (needs root)
 	@exec scripts/test-system
