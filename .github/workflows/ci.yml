@@ -24,4 +24,5 @@ jobs:
       # The checkout belongs to the user of the runner, and the container runs as root.
       - run: git config --global --add safe.directory "$PWD"
       - run: rustup component add clippy rustfmt
+      - uses: Swatinem/rust-cache@v2
       - run: .ci/run

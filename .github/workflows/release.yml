@@ -11,6 +11,9 @@ jobs:
   test:
     uses: ./.github/workflows/ci.yml
 
+  system:
+    uses: ./.github/workflows/system.yml
+
   build:
     strategy:
       matrix:
@@ -36,7 +39,7 @@ jobs:
           if-no-files-found: error
 
   publish:
-    needs: [test, build]
+    needs: [test, system, build]
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     permissions:
