@@ -2,7 +2,7 @@
 //! change more permissions than it has.
 //!
 //! Enforced twice: a write beyond the caller's permissions is refused, and a token
-//! stores the permissions of its creator as a ceiling. The ceiling limits the permissions
+//! stores at most the permissions of its creator as a ceiling. The ceiling limits the permissions
 //! of its role at each use, so a role that grows later cannot raise the token
 //! above its creator.
 
@@ -17,7 +17,7 @@ use crate::AdminContext;
 use crate::auth::AdminCaller;
 use crate::response::ApiError;
 
-/// The field of a token that holds the permissions of its creator.
+/// The field of a token that holds its maximum permissions.
 const CEILING: &str = "ceiling";
 
 /// Checks a write of `body` over `found`, and stores the ceiling in a token.
@@ -52,7 +52,7 @@ pub(super) fn check_privilege_escalation(
             _ => of_token(entities, body)?,
         });
         if kind == EntityKind::AdminToken {
-            body[CEILING] = json!(caller.rights.to_short_strings());
+            limit_ceiling(caller, found, body)?;
             limit_expiry(caller, found, body)?;
         }
     }
@@ -67,6 +67,21 @@ pub(super) fn check_privilege_escalation(
     let message =
         format!("this token or role has permissions that the caller's token lacks: {beyond}");
     Err(ApiError::forbidden(message))
+}
+
+/// Intersects the requested ceiling with the caller's permissions. A write without one keeps the
+/// stored ceiling, so that a forgotten field does not lift it.
+fn limit_ceiling(
+    caller: &AdminCaller,
+    found: Option<&EntityView>,
+    body: &mut Value,
+) -> Result<(), ApiError> {
+    let requested = match found {
+        Some(found) if body.get(CEILING).is_none() => ceiling(&found.body)?,
+        _ => ceiling(body)?,
+    };
+    body[CEILING] = json!(requested.intersection(caller.rights).to_short_strings());
+    Ok(())
 }
 
 /// A token that expires cannot prolong its access, by itself or by another token.
@@ -123,11 +138,14 @@ fn of_token(entities: &dyn EntityBackend, body: &Value) -> Result<Permissions, A
     }
 }
 
-/// The stored ceiling of a token; all permissions if it has none.
+/// The ceiling of a token; all permissions if it has none.
 fn ceiling(body: &Value) -> Result<Permissions, ApiError> {
-    let Some(texts) = body.get(CEILING).and_then(Value::as_array) else {
+    let Some(texts) = body.get(CEILING) else {
         return Ok(Permissions::ALL);
     };
+    let texts = texts
+        .as_array()
+        .ok_or_else(|| problem("/ceiling", "expected a list of permissions"))?;
     let texts = texts.iter().map(|text| text.as_str().unwrap_or_default());
     Permissions::parse_all(texts).map_err(|error| problem("/ceiling", &error.to_string()))
 }

@@ -90,7 +90,8 @@ pub struct AdminTokenEntry {
     #[schemars(regex(pattern = SHA256))]
     pub sha256: Option<String>,
     /// The token's maximum permissions, such as `virtual-keys:read`, even if its role allows more.
-    /// A token of the admin API never exceeds its creator. Default: those of its role.
+    /// A token of the admin API never exceeds its creator, and keeps its ceiling if a write omits it.
+    /// Default: those of its role.
     pub ceiling: Option<Vec<String>>,
     /// The person whose lock-out ends the token, such as `corp/ann@example.com`; at most 320 bytes.
     /// Default: its creator, and in the file none.
