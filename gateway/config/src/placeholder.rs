@@ -70,24 +70,77 @@ const SYNTAXES: [(&str, &str); 15] = [
     ),
 ];
 
+/// Texts that are ordinary in other fields, but that nobody chooses as a secret.
+const SYNTAXES_IN_SECRETS: [(&str, &str); 5] = [
+    (FILE, r"^(?i-u:!?(?:file|path|include)[:.=/( ])"),
+    // Base64 may begin with a slash too.
+    (
+        FILE,
+        r"^(?:[@<] ?|cat )?(?:\.{1,2}|~|/(?:run|etc|var|mnt|opt|srv|tmp|home|root|app|data|config|secrets?|vault))/|^[A-Z]:\\",
+    ),
+    (
+        VARIABLE,
+        r"^(?i-u:[!$]?(?:env|environ|environment|getenv)[:.=/(\[ ])",
+    ),
+    (
+        VARIABLE,
+        r"^\$[A-Za-z_]+$|^(?:[A-Z][A-Z0-9]*_)+(?:KEY|TOKEN|SECRET|PASSWORD)$",
+    ),
+    (SECRET_MANAGER, r"^(?i-u:!secret |secrets?[:./])"),
+];
+
+const FILE: &str = "a reference to a file";
 const TEMPLATE: &str = "a template placeholder";
 const VARIABLE: &str = "an environment variable";
 const SECRET_MANAGER: &str = "a reference to a secret manager";
 
 static MATCHER: LazyLock<RegexSet> = LazyLock::new(|| {
-    RegexSet::new(SYNTAXES.map(|(_, expression)| expression))
+    RegexSet::new(all_syntaxes().map(|(_, expression)| expression))
         .expect("the expressions are constants, and a test compiles them")
 });
+
+fn all_syntaxes() -> impl Iterator<Item = (&'static str, &'static str)> {
+    SYNTAXES.into_iter().chain(SYNTAXES_IN_SECRETS)
+}
 
 /// Describes the placeholder in a text without quoting it, because the rest may be a secret.
 pub(crate) fn find(text: &str) -> Option<&'static str> {
     let first = MATCHER.matches(text).into_iter().next()?;
-    Some(SYNTAXES[first].0)
+    Some(SYNTAXES.get(first)?.0)
+}
+
+/// The same for a secret, in which a path or the name of a variable is a mistake too.
+pub(crate) fn find_in_secret(text: &str) -> Option<&'static str> {
+    let first = MATCHER.matches(text).into_iter().next()?;
+    Some(all_syntaxes().nth(first)?.0)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::find;
+    use super::{find, find_in_secret};
+
+    #[test]
+    fn paths_and_names_are_placeholders_only_in_secrets() {
+        for text in [
+            "file:/run/key",
+            "file:///run/key",
+            "FILE.key",
+            "/run/secrets/key",
+            "@./key",
+            "env:key",
+            "Env.KEY",
+            "SHOP_KEY",
+            "secrets.SHOP",
+        ] {
+            assert!(
+                find(text).is_none() && find_in_secret(text).is_some(),
+                "{text}"
+            );
+        }
+        for text in ["/K7MDENG/bPxRfiCY+a=", "secret-of-the-shop", "AKIA0123"] {
+            assert_eq!(find_in_secret(text), None, "{text}");
+        }
+    }
 
     #[test]
     fn placeholders_are_found_alone_and_within_a_text() {

@@ -19,6 +19,7 @@ use crate::de::whole_float;
 use crate::encryption::{BodyError, KeyRing, MASK, SealError, restore_masked};
 use crate::entity_kinds::READ_ONLY_FIELDS;
 use crate::file::{AdminTokenEntry, ProviderKey, ProviderKind};
+use crate::placeholder;
 use crate::problem::{Problem, api_place};
 use crate::reference::is_reference;
 use crate::tree::{ConfigField, ConfigNode, Value as Tree};
@@ -251,6 +252,11 @@ fn judged_value(text: &str) -> Result<(), String> {
     }
     if is_reference(text) {
         return Err(NO_REFERENCE.to_owned());
+    }
+    if let Some(found) = placeholder::find_in_secret(text) {
+        return Err(format!(
+            "looks like {found}: give the value itself, or its `sha256` if this is the value"
+        ));
     }
     let printable = text.chars().all(|c| c.is_ascii_graphic() || c == ' ');
     if !printable || text.trim() != text {

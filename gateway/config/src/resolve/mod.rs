@@ -53,6 +53,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+pub(crate) use adjust::adjusted_limit;
 pub use broker::broker;
 pub use cluster::{ClusterSettings, ClusterTlsFiles};
 pub use content::RESERVED_HEADERS;
@@ -528,6 +529,15 @@ impl<'a> Checks<'a> {
             true => format!("the value of `{text}`"),
             false => "the value".to_owned(),
         };
+        // `read` and the lint report the placeholders that any field can have.
+        if let Some(found) = placeholder::find_in_secret(&secret)
+            && placeholder::find(&secret).is_none()
+        {
+            let message = format!(
+                "{whence} looks like {found}, but is used literally: write `env.NAME` or `file.PATH` in the configuration"
+            );
+            self.warning(path, message);
+        }
         let printable = |c: char| c.is_ascii_graphic() || c == ' ';
         if !secret.chars().all(printable) {
             self.problem(path, format!("{whence} must be printable ASCII characters"));
