@@ -82,6 +82,7 @@ impl AdminCaller {
             name: self.name.as_ref().to_owned(),
             peer: self.peer.to_string(),
             accounts: self.accounts.clone(),
+            is_lead: false,
         }
     }
 }

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use cluster::UsageGroup;
+use gateway_config::entities::Actor;
 use gateway_config::live::LiveConfig;
 use gateway_config::permissions::{AdminOperation, AdminResource};
 use gateway_config::sso::personal_key;
@@ -34,6 +35,14 @@ pub(crate) struct AccessScope {
 }
 
 impl AdminCaller {
+    /// Returns the author of a change for which the caller has this scope.
+    pub(crate) fn actor_in(&self, scope: &AccessScope) -> Actor {
+        Actor {
+            is_lead: !scope.is_all,
+            ..self.actor()
+        }
+    }
+
     /// Returns where the caller has a permission, or an error if it has it nowhere.
     pub(crate) fn scope(
         &self,

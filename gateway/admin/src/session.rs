@@ -105,6 +105,7 @@ impl Session {
             name,
             peer: peer.to_string(),
             accounts,
+            is_lead: false,
         }
     }
 }

@@ -68,6 +68,9 @@ pub struct NewKey {
     /// When it expires: a day, a time, or a duration such as 30d.
     #[arg(long, value_parser = super::limits::future_time)]
     expires: Option<String>,
+    /// A field that the team's lead cannot change, such as budgets; may be repeated.
+    #[arg(long = "lock", value_name = "FIELD")]
+    locked: Vec<String>,
 }
 
 #[derive(Deserialize)]
@@ -123,6 +126,9 @@ impl NewKey {
             if value.is_some() {
                 key[field] = json!(value);
             }
+        }
+        if !self.locked.is_empty() {
+            key["locked"] = json!(self.locked);
         }
         key
     }

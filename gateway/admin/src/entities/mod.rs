@@ -166,7 +166,7 @@ pub(crate) async fn create(
     let mut body = body::entity(&body)?;
     scope.check_write(&shared.state.live.load(), kind, &body)?;
     access::check_privilege_escalation(&shared, kind, &caller, None, Some(&mut body))?;
-    let actor = caller.actor();
+    let actor = caller.actor_in(&scope);
     let written = shared
         .change(move |entities| entities.create(kind, body, &actor))
         .await?
@@ -199,7 +199,7 @@ pub(crate) async fn replace(
     body::name(kind, &mut body, &name)?;
     scope.check_write(&shared.state.live.load(), kind, &body)?;
     access::check_privilege_escalation(&shared, kind, &caller, found.as_ref(), Some(&mut body))?;
-    let actor = caller.actor();
+    let actor = caller.actor_in(&scope);
     let expected = expected(kind, &scope, &condition, found.as_ref());
     let written = shared
         .change(move |entities| match found {
@@ -236,7 +236,7 @@ pub(crate) async fn delete(
     }
     access::check_privilege_escalation(&shared, kind, &caller, found.as_ref(), None)?;
     let expected = expected(kind, &scope, &condition, found.as_ref());
-    let actor = caller.actor();
+    let actor = caller.actor_in(&scope);
     let revision = shared
         .change(move |entities| entities.delete(kind, &name, expected, &actor))
         .await?

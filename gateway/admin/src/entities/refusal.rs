@@ -32,6 +32,7 @@ impl From<EntityWriteError> for ApiError {
                 conflict("in_use", message)
             }
             EntityWriteError::Deployed { .. } => conflict("in_use", refusal.to_string()),
+            EntityWriteError::Restricted(_) => ApiError::forbidden(refusal.to_string()),
             EntityWriteError::NoEncryptionKey => {
                 let message = "a secret can be stored only with a key: set encryption.keys";
                 conflict("no_encryption_key", message.to_owned())

@@ -56,6 +56,10 @@ pub(super) fn validate(
     if kind == EntityKind::Provider {
         complete_provider(&mut fields);
     }
+    // Version 0.3 refuses a key with this field, even an empty one.
+    if kind == EntityKind::VirtualKey && fields.get("locked") == Some(&Value::Array(Vec::new())) {
+        fields.remove("locked");
+    }
     let value = match kind {
         EntityKind::VirtualKey | EntityKind::AdminToken | EntityKind::Site => {
             credential(kind, &mut fields, stored, &mut problems)

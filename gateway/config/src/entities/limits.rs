@@ -61,6 +61,15 @@ fn find(live: &LiveConfig, id: &str, now: Timestamp) -> Option<Limit> {
     found.next().cloned()
 }
 
+/// Returns the limits of a key, including those at its providers and from its access profile.
+pub(super) fn limits_of_key(live: &LiveConfig, name: &str) -> Vec<Limit> {
+    let key = live.policy.seen_key(name);
+    let scopes = key.iter().flat_map(|key| key.scopes());
+    scopes
+        .flat_map(|scope| scope.limits.iter().cloned())
+        .collect()
+}
+
 /// Validates an override of a limit and converts `periods` to `until`.
 pub(super) fn validate_override(
     live: &LiveConfig,

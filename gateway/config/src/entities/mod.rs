@@ -22,6 +22,7 @@ mod entity_index;
 mod kept_secrets;
 mod keys;
 mod kind;
+mod lead_edits;
 mod limits;
 mod many_keys;
 mod new_fields;
@@ -45,6 +46,7 @@ pub(crate) use entity_index::StoredEntity;
 use gateway_net::upstream::Secret;
 pub use kind::EntityKind;
 pub(crate) use kind::{RecordKind, SideEffect};
+pub use lead_edits::KeyRestriction;
 pub use notifier::ClusterNotifier;
 pub(crate) use records::FileKeys;
 pub use records::{Holdings, Lockout};
@@ -95,6 +97,8 @@ pub struct Actor {
     pub peer: String,
     /// The accounts of the person, or the holders of the token, its owner first.
     pub accounts: Vec<String>,
+    /// True if the permission for this change is limited to some teams or customers.
+    pub is_lead: bool,
 }
 
 impl Actor {
@@ -104,6 +108,7 @@ impl Actor {
             name: name.to_owned(),
             peer: String::new(),
             accounts: Vec::new(),
+            is_lead: false,
         }
     }
 }
@@ -180,6 +185,9 @@ pub enum EntityWriteError {
         /// The name of the next version.
         next: String,
     },
+    /// The change would undo a restriction that an administrator has set.
+    #[error("{0}: ask an administrator")]
+    Restricted(#[from] KeyRestriction),
     /// It holds a secret, and the node has no key to seal it with.
     #[error("cannot store a secret without a key; configure `encryption.keys`")]
     NoEncryptionKey,

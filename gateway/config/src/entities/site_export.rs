@@ -193,7 +193,7 @@ impl Catalog {
             .seen_key(name)
             .and_then(|key| self.keys.get_mut(key.team.as_deref()?))
         {
-            keys.insert(Arc::clone(name), body.into());
+            keys.insert(Arc::clone(name), without_locks(body));
         }
     }
 
@@ -306,6 +306,17 @@ impl Catalog {
         }
         selected
     }
+}
+
+/// Nobody edits keys at a site, and one of version 0.3 would refuse a key with `locked`.
+fn without_locks(key: &str) -> Arc<str> {
+    if key.contains(r#""locked""#)
+        && let Ok(Value::Object(mut fields)) = serde_json::from_str(key)
+    {
+        fields.remove("locked");
+        return Value::Object(fields).to_string().into();
+    }
+    key.into()
 }
 
 impl BaseEntity {

@@ -242,6 +242,9 @@ impl EntityService {
                 place: "the hub".to_owned(),
             });
         }
+        if step.actor.is_lead && step.class == EntityKind::VirtualKey.into() {
+            super::lead_edits::check(live, &next, step.name, self.running.parts.clock.now())?;
+        }
         let records = self.records_of(state, live, &next, &step)?;
         // The audit row shows the owner, which is in a record.
         for record in &records {

@@ -129,6 +129,31 @@ pub struct VirtualKey {
     /// If true, its prompts and responses are stored. Needs `encryption.keys`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub log_content: bool,
+    /// The fields that roles of teams or customers cannot change. These roles also cannot change this
+    /// list, or delete a key that has one.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub locked: Vec<LockedField>,
+}
+
+/// A field of a virtual key.
+#[derive(Clone, Copy, Debug, Deserialize, Serialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+#[schemars(inline)]
+pub enum LockedField {
+    Team,
+    Customer,
+    Tags,
+    Active,
+    NotBefore,
+    ExpiresAt,
+    Providers,
+    Mcp,
+    RateLimits,
+    Budgets,
+    AccessProfile,
+    Guardrails,
+    Cache,
+    LogContent,
 }
 
 /// Settings for all keys that name this profile. Each key has its own count of the limits.

@@ -27,8 +27,8 @@ mod telemetry;
 pub mod text;
 
 pub use access::{
-    AccessProfile, AllowedProvider, Budget, Customer, Enforcement, Grant, KeyMaterial, OnTight,
-    Queue, RateLimit, Retiring, Team, VirtualKey, Window,
+    AccessProfile, AllowedProvider, Budget, Customer, Enforcement, Grant, KeyMaterial, LockedField,
+    OnTight, Queue, RateLimit, Retiring, Team, VirtualKey, Window,
 };
 pub use adjustment::LimitOverride;
 pub use admin::{

@@ -298,6 +298,7 @@ impl World {
 pub(super) fn actor() -> Actor {
     Actor {
         accounts: Vec::new(),
+        is_lead: false,
         name: "ops".to_owned(),
         peer: "127.0.0.1".to_owned(),
     }
