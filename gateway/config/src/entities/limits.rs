@@ -42,7 +42,7 @@ impl EntityService {
 
 /// Returns the time in seconds since 1970, if that is larger than the current generation. A sequence
 /// number would repeat after a restore of the database, while nodes still know its usage.
-fn next_generation(current: u32, now: Timestamp) -> u32 {
+pub(super) fn next_generation(current: u32, now: Timestamp) -> u32 {
     let seconds = u32::try_from(now.millis() / 1_000).unwrap_or(0);
     seconds.max(current.saturating_add(1))
 }

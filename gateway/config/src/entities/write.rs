@@ -68,6 +68,8 @@ impl EntityService {
         actor: &Actor,
     ) -> Result<WriteOutcome, EntityWriteError> {
         let mut state = self.running.lock();
+        // A removal that is stored later would end an override that this call writes.
+        self.store_key_events(&mut state);
         let live = self.running.live.load_full();
         let there = writable(&live, kind, name);
         let stored = match (&there, if_match) {
@@ -234,7 +236,7 @@ impl EntityService {
         &self,
         state: &mut ActiveConfigState,
         live: &LiveConfig,
-        mut next: LiveConfig,
+        next: LiveConfig,
         step: PendingChange<'_>,
     ) -> Result<u64, EntityWriteError> {
         if state.startup.site.is_some() && super::site_import::OF_HUB.contains(&step.class) {
@@ -247,9 +249,7 @@ impl EntityService {
         }
         let records = self.records_of(state, live, &next, &step)?;
         // The audit row shows the owner, which is in a record.
-        for record in &records {
-            record.apply(&mut next.entries, 0);
-        }
+        let next = self.with_records(state, next, step.name, &records)?;
         let change = Change {
             before: told(live, step.class, step.name),
             after: told(&next, step.class, step.name),
@@ -404,7 +404,7 @@ fn rules_of_key(live: &LiveConfig, name: &str) -> Vec<String> {
 }
 
 /// Problems of this entity by their pointers; others in full.
-fn refused(class: RecordKind, name: &str, problems: Vec<Problem>) -> EntityWriteError {
+pub(super) fn refused(class: RecordKind, name: &str, problems: Vec<Problem>) -> EntityWriteError {
     let own = match class {
         RecordKind::Entity(kind) => format!("{}/{name}", kind.path()),
         _ => String::new(),

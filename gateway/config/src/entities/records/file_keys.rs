@@ -14,6 +14,7 @@ use policy::VirtualKey;
 use serde::{Deserialize, Serialize};
 
 use super::key_generations::{self, Fingerprint, KeyEvent};
+use super::key_limits::KeyCounters;
 use crate::active_config::{ActiveConfig, ActiveConfigState};
 use crate::entities::kind::{EntityKind, RecordKind};
 use crate::entities::{Actor, EntityService};
@@ -32,13 +33,16 @@ pub(crate) type UnsavedKeyEvents = BTreeMap<Arc<str>, Vec<KeyEvent>>;
 pub(crate) struct FileKeys {
     keys: BTreeMap<Arc<str>, FileKey>,
     unsaved: UnsavedKeyEvents,
+    /// The keys whose removal is in `unsaved`.
+    #[serde(default)]
+    removed: BTreeMap<Arc<str>, KeyCounters>,
 }
 
 #[derive(Debug, PartialEq, Deserialize, Serialize)]
 struct FileKey {
     value: Fingerprint,
-    team: Option<Arc<str>>,
-    customer: Option<Arc<str>>,
+    #[serde(flatten)]
+    counters: KeyCounters,
 }
 
 impl FileKey {
@@ -46,7 +50,7 @@ impl FileKey {
     fn lives_on_as(&self, key: &VirtualKey) -> bool {
         let mut values = key.retiring.iter().map(|(hash, _)| hash).chain([&key.hash]);
         values.any(|hash| Fingerprint::of(hash) == self.value)
-            || self.team == key.team && self.customer == key.customer
+            || self.counters.team == key.team && self.counters.customer == key.customer
     }
 }
 
@@ -57,14 +61,14 @@ impl FileKeys {
             let key = live.policy.seen_key(name)?;
             let key = FileKey {
                 value: Fingerprint::of(&key.hash),
-                team: key.team.clone(),
-                customer: key.customer.clone(),
+                counters: KeyCounters::of(&key),
             };
             Some((Arc::clone(name), key))
         });
         FileKeys {
             keys: keys.collect(),
             unsaved: UnsavedKeyEvents::new(),
+            removed: BTreeMap::new(),
         }
     }
 
@@ -94,11 +98,15 @@ impl ActiveConfig {
         };
         let mut now = FileKeys::of(next);
         now.unsaved = before.unsaved.clone();
+        now.removed = before.removed.clone();
         for (name, old) in &before.keys {
             let key = next.policy.seen_key(name);
             // If the API has the name by now, another node has reported the removal.
             let is_reported = next.entries.stored(EntityKind::VirtualKey, name).is_some();
             if !is_reported && key.is_none_or(|key| !old.lives_on_as(&key)) {
+                now.removed
+                    .entry(Arc::clone(name))
+                    .or_insert_with(|| old.counters.clone());
                 let events = now.unsaved.entry(Arc::clone(name)).or_default();
                 events.push(KeyEvent::Removed(old.value));
                 events.extend(now.keys.get(name).map(|new| KeyEvent::Added(new.value)));
@@ -152,15 +160,19 @@ impl EntityService {
                 break;
             };
             let live = self.running.live.load_full();
-            let writes = key_generations::after(&live.entries, name, events);
+            let removed = file_keys.removed.get(name).cloned();
+            let now = self.running.parts.clock.now();
+            let writes = key_generations::after(&live, name, events, removed, now);
             let change = self.audit_row(&actor, "replace", RecordKind::KeyGenerations, name);
             if !writes.is_empty()
-                && let Err(error) =
-                    self.store(state, &live, LiveConfig::clone(&live), &writes, &change)
+                && let Err(error) = self
+                    .with_records(state, LiveConfig::clone(&live), name, &writes)
+                    .and_then(|next| self.store(state, &live, next, &writes, &change))
             {
                 tracing::debug!(key = %name, %error, "cannot store the generation of a virtual key");
                 break;
             }
+            file_keys.removed.remove(name);
             file_keys.unsaved.pop_first();
         }
         file_keys.save(&state.startup.data_dir);

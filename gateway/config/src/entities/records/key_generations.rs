@@ -7,10 +7,11 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use policy::{KeyHash, VirtualKey};
+use policy::{KeyHash, Timestamp, VirtualKey};
 use serde::{Deserialize, Serialize};
 
 use super::RecordWrite;
+use super::key_limits::{KeyCounters, end_overrides};
 use crate::active_config::{ActiveConfig, ActiveConfigState};
 use crate::entities::entity_index::EntityIndex;
 use crate::entities::kind::{EntityKind, RecordKind};
@@ -39,6 +40,9 @@ struct Generations {
     highest: u64,
     /// Removed keys with their generations, oldest first. Nodes with an older file still serve them.
     removed: VecDeque<(Fingerprint, u64)>,
+    /// The last removed key, until the name is used again. Version 0.3 does not record it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    predecessor: Option<KeyCounters>,
 }
 
 impl Fingerprint {
@@ -155,20 +159,38 @@ fn has_history(entries: &EntityIndex, name: &str) -> bool {
         || !entries.unsaved_key_events(name).is_empty()
 }
 
-/// Returns the writes for events of a name. The MCP approvals of a key are removed with it.
-pub(super) fn after(entries: &EntityIndex, name: &str, events: &[KeyEvent]) -> Vec<RecordWrite> {
+/// Returns the writes for the events of a name that have led to `config`. `removed` is the key that
+/// had the name before them. The MCP approvals and overrides of a key are removed with it.
+pub(super) fn after(
+    config: &LiveConfig,
+    name: &str,
+    events: &[KeyEvent],
+    removed: Option<KeyCounters>,
+    now: Timestamp,
+) -> Vec<RecordWrite> {
+    let entries = &config.entries;
     let stored = Generations::stored(entries, name);
-    let next = stored.clone().after(events);
+    let mut next = stored.clone().after(events);
     let mut writes = Vec::new();
-    if next != stored {
-        writes.push(RecordWrite::put(RecordKind::KeyGenerations, name, &next));
-    }
     if next.highest > stored.highest {
         let kind = EntityKind::McpApproval;
         let of_key = entries
             .all_stored(kind)
-            .filter(|(_, it)| it.value()["virtual_key"] == name);
+            .filter(|(_, approval)| approval.value()["virtual_key"] == name);
         writes.extend(of_key.map(|(approval, _)| RecordWrite::delete(kind.into(), approval)));
+        writes.extend(end_overrides(entries, name, u64::MAX));
+        next.predecessor = removed;
+    } else if let Some(record) = entries.stored(RecordKind::KeyGenerations, name) {
+        // Version 0.3 leaves the overrides when it records a removal.
+        writes.extend(end_overrides(entries, name, record.revision));
+    }
+    if let Some(successor) = config.policy.seen_key(name)
+        && let Some(predecessor) = next.predecessor.take()
+    {
+        writes.extend(predecessor.resets_for(&successor, entries, now));
+    }
+    if next != stored {
+        writes.push(RecordWrite::put(RecordKind::KeyGenerations, name, &next));
     }
     writes
 }

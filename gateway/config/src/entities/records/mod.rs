@@ -9,6 +9,7 @@ mod cache_purges;
 mod file_keys;
 mod holders;
 mod key_generations;
+mod key_limits;
 mod lockouts;
 mod mcp_grants;
 mod sessions;
@@ -19,14 +20,16 @@ use cluster::{Change, EntityWrite, Expect, WriteError};
 pub(crate) use file_keys::{FileKeys, UnsavedKeyEvents};
 pub use holders::Holdings;
 pub(super) use key_generations::KeyEvent;
+use key_limits::KeyCounters;
 pub use lockouts::Lockout;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;
 
 use super::entity_index::{EntityIndex, StoredEntity};
-use super::kind::{EntityKind, RecordKind};
-use super::write::PendingChange;
+use super::kind::{EntityKind, RebuildScope, RecordKind};
+use super::limits::rebuild_key;
+use super::write::{PendingChange, refused};
 use super::{Actor, EntityService, EntityWriteError};
 use crate::active_config::ActiveConfigState;
 use crate::live::LiveConfig;
@@ -96,18 +99,45 @@ impl EntityService {
     ) -> Result<Vec<RecordWrite>, EntityWriteError> {
         let mut writes = Vec::from_iter(holders::after(live, next, step)?);
         if step.class == EntityKind::VirtualKey.into() {
-            let event = self.running.key_event(state, live, next, step.name);
-            writes.extend(key_generations::after(
-                &live.entries,
-                step.name,
-                event.as_slice(),
-            ));
+            let now = self.running.parts.clock.now();
+            if let Some(event) = self.running.key_event(state, live, next, step.name) {
+                let removed = live
+                    .policy
+                    .seen_key(step.name)
+                    .map(|key| KeyCounters::of(&key));
+                writes.extend(key_generations::after(
+                    next,
+                    step.name,
+                    &[event],
+                    removed,
+                    now,
+                ));
+            }
             if step.body.is_none() {
-                let now = self.running.parts.clock.now();
                 writes.extend(sessions::after_key(live, step.name, now));
             }
         }
         Ok(writes)
+    }
+
+    /// Returns `next` with the records of the entity `name`. Those of a key may adjust its limits.
+    pub(super) fn with_records(
+        &self,
+        state: &ActiveConfigState,
+        mut next: LiveConfig,
+        name: &str,
+        records: &[RecordWrite],
+    ) -> Result<LiveConfig, EntityWriteError> {
+        for record in records {
+            record.apply(&mut next.entries, 0);
+        }
+        let adjusts_limit =
+            |record: &RecordWrite| record.class.storage().rebuilds == RebuildScope::Limit;
+        if !records.iter().any(adjusts_limit) {
+            return Ok(next);
+        }
+        rebuild_key(&self.running, state, &next, next.entries.clone(), name)
+            .map_err(|problems| refused(EntityKind::VirtualKey.into(), name, problems))
     }
 
     /// Stores `writes` over `live` with their audit row, activates `next` with them, and notifies
