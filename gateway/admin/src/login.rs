@@ -9,8 +9,7 @@ use axum::extract::State;
 use axum::extract::rejection::{FormRejection, JsonRejection};
 use axum::response::{IntoResponse, Redirect, Response};
 use axum::{Extension, Form, Json};
-use gateway_config::entities::{Actor, EntityKind, EntityWriteError, WriteOutcome};
-use gateway_config::file::TimestampText;
+use gateway_config::entities::{Actor, KeyOffer};
 use gateway_config::sso::{Person, challenge, personal_key};
 use http::{HeaderMap, Method, StatusCode};
 use policy::Timestamp;
@@ -20,7 +19,6 @@ use serde_json::{Value, json};
 use crate::AdminContext;
 use crate::auth::ClientIp;
 use crate::cluster::PropagatedChange;
-use crate::entities::EntityBackend;
 use crate::response::ApiError;
 use crate::session::{self, Session};
 
@@ -152,26 +150,22 @@ pub(crate) async fn key(
             all.map(|provider| provider.name.to_string()).collect()
         }
     };
-    let name = personal_key::name(&issuer.name, &grant.person, &grant.device);
-    let expires_at = TimestampText::from_timestamp(now.plus(KEY_LIFE)).0;
-    let grants: Vec<_> = providers.iter().map(|name| json!({"name": name})).collect();
-    let entity =
-        json!({"name": name, owner: owner_name, "providers": grants, "expires_at": expires_at});
-    if live.policy.seen_key(&name).is_some_and(|key| !key.active) {
-        return Err(ApiError::forbidden(
-            "your key for this machine is not active: ask an administrator",
-        ));
-    }
+    let offer = KeyOffer {
+        name: personal_key::name(&issuer.name, &grant.person, &grant.device),
+        owner: (owner, owner_name.to_owned()),
+        providers,
+        expires_at: now.plus(KEY_LIFE),
+    };
     let session = grant.session();
     let actor = session.actor(&shared, peer);
-    let written = shared.change(move |entities| write_key(entities, &name, entity, &actor));
+    let written = shared.change(move |entities| entities.issue_personal_key(&offer, &actor));
     let written = written.await??;
     let revision = PropagatedChange::Revision(written.shown.revision);
     let in_force = shared.wait_applied(revision).await;
     let body = json!({
         "name": written.shown.name,
         "value": written.value.as_ref().map(|value| value.expose()),
-        "expires_at": expires_at,
+        "expires_at": written.shown.body["expires_at"],
         "session": session::bearer(&shared, &session, Timestamp(grant.session_ends)),
     });
     Ok((in_force.header(), Json(body)).into_response())
@@ -207,40 +201,4 @@ pub(crate) async fn logout(
         crate::entities::revoke_as(&shared, key.name.to_string(), actor).await?;
     }
     Ok(Json(json!({})))
-}
-
-/// Creates the key, or renews it.
-fn write_key(
-    entities: &dyn EntityBackend,
-    name: &str,
-    entity: Value,
-    actor: &Actor,
-) -> Result<WriteOutcome, EntityWriteError> {
-    let kind = EntityKind::VirtualKey;
-    // The new value comes first, so that the old one is never prolonged.
-    let rotated = match entities.rotate(name, Duration::ZERO, actor) {
-        Err(EntityWriteError::NotFound) => return entities.create(kind, entity, actor),
-        rotated => rotated?,
-    };
-    let body = renewed(rotated.shown.body, entity);
-    let mut written = entities.replace(kind, name, body, Some(rotated.shown.revision), actor)?;
-    written.value = rotated.value;
-    Ok(written)
-}
-
-/// Returns the `new` definition of a key with what administrators have added to the `old` one.
-fn renewed(old: Value, mut new: Value) -> Value {
-    for grant in new["providers"].as_array_mut().into_iter().flatten() {
-        let mut known = old["providers"].as_array().into_iter().flatten();
-        if let Some(known) = known.find(|it| it["name"] == grant["name"]) {
-            grant.clone_from(known);
-        }
-    }
-    if let (Value::Object(old), Some(fields)) = (old, new.as_object_mut()) {
-        let is_owner = |field: &str| matches!(field, "team" | "customer");
-        for (field, value) in old.into_iter().filter(|(field, _)| !is_owner(field)) {
-            fields.entry(field).or_insert(value);
-        }
-    }
-    new
 }

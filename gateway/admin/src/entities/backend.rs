@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use gateway_config::EntityService;
 use gateway_config::entities::{
-    Actor, EntityKind, EntityView, EntityWriteError, Holdings, Revoked, WriteOutcome,
+    Actor, EntityKind, EntityView, EntityWriteError, Holdings, KeyOffer, Revoked, WriteOutcome,
 };
 use policy::Timestamp;
 use serde_json::Value;
@@ -46,6 +46,12 @@ pub trait EntityBackend: Send + Sync {
         &self,
         name: &str,
         grace: Duration,
+        actor: &Actor,
+    ) -> Result<WriteOutcome, EntityWriteError>;
+    /// Creates or renews the key of a login.
+    fn issue_personal_key(
+        &self,
+        offer: &KeyOffer,
         actor: &Actor,
     ) -> Result<WriteOutcome, EntityWriteError>;
     /// Refuses a virtual key in memory, here and on all reachable nodes. Returns
@@ -158,6 +164,14 @@ impl EntityBackend for EntityService {
         actor: &Actor,
     ) -> Result<WriteOutcome, EntityWriteError> {
         EntityService::rotate(self, name, grace, actor)
+    }
+
+    fn issue_personal_key(
+        &self,
+        offer: &KeyOffer,
+        actor: &Actor,
+    ) -> Result<WriteOutcome, EntityWriteError> {
+        EntityService::issue_personal_key(self, offer, actor)
     }
 
     fn refuse(&self, name: &str, actor: &Actor) -> Vec<String> {

@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use gateway_config::entities::{
-    Actor, EntityKind, EntitySource, EntityView, EntityWriteError, Holdings, PointerProblem,
-    Revoked, WriteOutcome,
+    Actor, EntityKind, EntitySource, EntityView, EntityWriteError, Holdings, KeyOffer,
+    PointerProblem, Revoked, WriteOutcome,
 };
 use gateway_net::upstream::Secret;
 use policy::Timestamp;
@@ -198,6 +198,14 @@ impl EntityBackend for Ledger {
         let found = self.owned(EntityKind::VirtualKey, name, None)?;
         assert!(grace.is_zero() || grace == Duration::from_secs(3_600));
         self.write("rotate", EntityKind::VirtualKey, found.body, actor)
+    }
+
+    fn issue_personal_key(
+        &self,
+        _: &KeyOffer,
+        _: &Actor,
+    ) -> Result<WriteOutcome, EntityWriteError> {
+        Err(EntityWriteError::NotFound)
     }
 
     fn refuse(&self, name: &str, _actor: &Actor) -> Vec<String> {

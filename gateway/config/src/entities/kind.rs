@@ -159,7 +159,7 @@ fn to_json(entity: &impl Serialize) -> Value {
 }
 
 /// What callers never see, by position after the kinds.
-static HIDDEN: [(RecordKind, StorageDescriptor); 10] = [
+static HIDDEN: [(RecordKind, StorageDescriptor); 11] = [
     (
         RecordKind::LimitReset,
         hidden("limit_reset", RebuildScope::Limit),
@@ -200,6 +200,7 @@ static HIDDEN: [(RecordKind, StorageDescriptor); 10] = [
         RecordKind::UserErasure,
         hidden(cluster::site::UserErasure::KIND, RebuildScope::Nothing),
     ),
+    (RecordKind::Login, hidden("login", RebuildScope::Nothing)),
 ];
 
 const fn hidden(store_word: &'static str, rebuilds: RebuildScope) -> StorageDescriptor {
@@ -355,6 +356,8 @@ pub(crate) enum RecordKind {
     CachePurge,
     /// The erasure of an end user, which edge sites repeat.
     UserErasure,
+    /// The edits of a personal key that the next login keeps.
+    Login,
 }
 
 impl RecordKind {
@@ -398,6 +401,7 @@ impl RecordKind {
             RecordKind::HubGovernance => EntityKind::ALL.len() + 7,
             RecordKind::CachePurge => EntityKind::ALL.len() + 8,
             RecordKind::UserErasure => EntityKind::ALL.len() + 9,
+            RecordKind::Login => EntityKind::ALL.len() + 10,
         }
     }
 }

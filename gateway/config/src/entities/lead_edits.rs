@@ -23,6 +23,10 @@ pub enum KeyRestriction {
     LockedKey,
     #[error("this change would end or weaken the override of the limit {0}")]
     Override(String),
+    #[error("your key for this machine is not active")]
+    Inactive,
+    #[error("your key for this machine has reached the `expires_at` that was set for it")]
+    Expired,
 }
 
 /// Checks a lead's change of the key `name`.

@@ -49,7 +49,7 @@ pub(crate) use kind::{RecordKind, SideEffect};
 pub use lead_edits::KeyRestriction;
 pub use notifier::ClusterNotifier;
 pub(crate) use records::FileKeys;
-pub use records::{Holdings, Lockout};
+pub use records::{Holdings, KeyOffer, Lockout};
 use serde_json::Value;
 pub use site_export::SiteExporter;
 pub use store::{EntityStore, audit_key};

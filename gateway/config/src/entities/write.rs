@@ -135,10 +135,10 @@ impl EntityService {
                 .into_iter()
                 .collect(),
         })?;
-        self.commit(&mut state, &live, next, step)
+        self.commit(&mut state, &live, next, step, None)
     }
 
-    fn draft(
+    pub(super) fn draft(
         &self,
         state: &ActiveConfigState,
         live: &LiveConfig,
@@ -223,11 +223,22 @@ impl EntityService {
         live: &LiveConfig,
         step: PendingChange<'_>,
     ) -> Result<u64, EntityWriteError> {
+        self.write_with_record(state, live, step, None)
+    }
+
+    /// The same with a record that is stored in the same transaction.
+    pub(super) fn write_with_record(
+        &self,
+        state: &mut ActiveConfigState,
+        live: &LiveConfig,
+        step: PendingChange<'_>,
+        record: Option<RecordWrite>,
+    ) -> Result<u64, EntityWriteError> {
         let text = step.body.as_deref().unwrap_or_default();
         let entries = with(live, step.class, step.name, text);
         let next = next(&self.running, state, live, entries, step.class, step.name)
             .map_err(|problems| refused(step.class, step.name, problems))?;
-        self.commit(state, live, next, step)
+        self.commit(state, live, next, step, record)
     }
 
     /// Stores and activates a resolved change and notifies the other nodes.
@@ -238,6 +249,7 @@ impl EntityService {
         live: &LiveConfig,
         next: LiveConfig,
         step: PendingChange<'_>,
+        record: Option<RecordWrite>,
     ) -> Result<u64, EntityWriteError> {
         if state.startup.site.is_some() && super::site_import::OF_HUB.contains(&step.class) {
             return Err(EntityWriteError::FileOwned {
@@ -247,7 +259,8 @@ impl EntityService {
         if step.actor.is_lead && step.class == EntityKind::VirtualKey.into() {
             super::lead_edits::check(live, &next, step.name, self.running.parts.clock.now())?;
         }
-        let records = self.records_of(state, live, &next, &step)?;
+        let mut records = self.records_of(state, live, &next, &step)?;
+        records.extend(record);
         // The audit row shows the owner, which is in a record.
         let next = self.with_records(state, next, step.name, &records)?;
         let change = Change {

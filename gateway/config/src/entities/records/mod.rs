@@ -11,6 +11,7 @@ mod holders;
 mod key_generations;
 mod key_limits;
 mod lockouts;
+mod logins;
 mod mcp_grants;
 mod sessions;
 mod user_erasures;
@@ -22,6 +23,7 @@ pub use holders::Holdings;
 pub(super) use key_generations::KeyEvent;
 use key_limits::KeyCounters;
 pub use lockouts::Lockout;
+pub use logins::KeyOffer;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;
@@ -112,6 +114,9 @@ impl EntityService {
                     removed,
                     now,
                 ));
+            }
+            if matches!(step.action, "replace" | "delete") {
+                writes.extend(logins::after_edit(live, next, step.name));
             }
             if step.body.is_none() {
                 writes.extend(sessions::after_key(live, step.name, now));
