@@ -100,10 +100,18 @@ impl AccessScope {
     }
 
     pub(crate) fn has_limit(&self, policy: &Snapshot, id: &CounterId) -> bool {
-        match (id.scope, id.virtual_key()) {
-            (_, Some(key)) => self.has_key_named(policy, key),
-            (ScopeKind::Team, _) => self.has_owner(Some(&id.entity), None),
-            (ScopeKind::Customer, _) => self.has_owner(None, Some(&id.entity)),
+        self.has_subject(policy, id.scope, &id.entity)
+    }
+
+    /// Returns true if the subject of a limit or routing rule lies within the scope.
+    pub(crate) fn has_subject(&self, policy: &Snapshot, kind: ScopeKind, name: &str) -> bool {
+        match kind {
+            ScopeKind::VirtualKey => self.has_key_named(policy, name),
+            ScopeKind::VirtualKeyProvider => name
+                .rsplit_once('/')
+                .is_some_and(|(key, _)| self.has_key_named(policy, key)),
+            ScopeKind::Team => self.has_owner(Some(name), None),
+            ScopeKind::Customer => self.has_owner(None, Some(name)),
             _ => self.is_all,
         }
     }

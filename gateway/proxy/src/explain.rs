@@ -12,8 +12,8 @@ use gateway_protocol::request::{NamedTerms, min_output_tokens};
 use gateway_protocol::{ClientProtocol, Endpoint};
 use policy::{
     AdmissionPreview, Candidate, Choice, Fault, KeyRefusal, LimitCheck, ModelId,
-    OutputLengthPredictor, RetryAction, RouteExplanation, RuleOutcome, Scope, Snapshot, Timestamp,
-    VirtualKey,
+    OutputLengthPredictor, Rejection, RetryAction, RouteExplanation, RuleOutcome, Scope, ScopeKind,
+    Snapshot, Timestamp, VirtualKey,
 };
 use rand::RngExt;
 
@@ -31,11 +31,17 @@ use crate::route::{client_protocol, endpoint_at_path};
 use crate::route_lookup::route_error_reply;
 use crate::{clamp, named_models};
 
+/// Returns true if the reader may see the limits of the entity with this kind and name.
+type LimitVisibility<'a> = &'a dyn Fn(ScopeKind, &str) -> bool;
+
+const HIDDEN_LIMIT: &str = "a limit outside your teams has no room for this request";
+
 /// Returns the whole decision, or what is wrong with `question`.
 pub fn explain(
     live: &LiveConfig,
     predictor: &OutputLengthPredictor,
     question: &ExplainRequest,
+    is_visible: LimitVisibility<'_>,
     now: Timestamp,
 ) -> Result<ExplainResponse, String> {
     let endpoint = endpoint(question.endpoint.as_deref())?;
@@ -50,7 +56,15 @@ pub fn explain(
         model: question.model.clone(),
         ..ExplainResponse::default()
     };
-    let outcome = decide(live, predictor, question, endpoint, now, &mut explanation);
+    let outcome = decide(
+        live,
+        predictor,
+        question,
+        endpoint,
+        is_visible,
+        now,
+        &mut explanation,
+    );
     match outcome {
         Ok(()) => explanation.verdict = "admit".to_owned(),
         Err(refusal) => explanation.refusal = Some(shown(&refusal, client_protocol(endpoint))),
@@ -64,6 +78,7 @@ fn decide(
     predictor: &OutputLengthPredictor,
     question: &ExplainRequest,
     endpoint: Endpoint,
+    is_visible: LimitVisibility<'_>,
     now: Timestamp,
     explanation: &mut ExplainResponse,
 ) -> Result<(), ErrorReply> {
@@ -108,12 +123,13 @@ fn decide(
         predictor,
         key,
         user: user_scope.as_ref(),
+        is_visible,
         now,
     }
     .evaluate(profile, &mut choices, &mut explanation.skipped);
     explanation.clamped_to = judged.clamp;
-    explanation.limits = judged.foreseen.common.iter().map(of_limit).collect();
-    explanation.choices = shown_choices(live, &choices, &judged);
+    explanation.limits = shown_limits(&judged.foreseen.common, is_visible);
+    explanation.choices = shown_choices(live, &choices, &judged, is_visible);
     for (shown, choice) in explanation.choices.iter_mut().zip(&choices) {
         shown.changes = content::changes(live, choice.model, endpoint);
     }
@@ -126,9 +142,16 @@ fn decide(
         Err(rejection) => {
             let status = live.budget_status;
             let protocol = client_protocol(endpoint);
-            Err(ErrorReply::from_rejection(
-                &rejection, status, protocol, now,
-            ))
+            let reply = ErrorReply::from_rejection(&rejection, status, protocol, now);
+            if is_visible(rejection.scope, &rejection.entity) {
+                return Err(reply);
+            }
+            // The message and the headers have the name and the amounts of the limit.
+            Err(ErrorReply {
+                status: reply.status,
+                should_retry: reply.should_retry,
+                ..ErrorReply::new(reply.reason, HIDDEN_LIMIT)
+            })
         }
     }
 }
@@ -137,12 +160,13 @@ fn shown_choices(
     live: &LiveConfig,
     choices: &[Choice],
     judged: &DryRunResult,
+    is_visible: LimitVisibility<'_>,
 ) -> Vec<ExplainedChoice> {
     choices
         .iter()
         .zip(&judged.candidates)
         .zip(&judged.foreseen.choices)
-        .map(|((choice, candidate), limits)| of_choice(live, choice, candidate, limits))
+        .map(|((choice, candidate), limits)| of_choice(live, choice, candidate, limits, is_visible))
         .collect()
 }
 
@@ -196,6 +220,7 @@ struct AdmissionDryRun<'a> {
     predictor: &'a OutputLengthPredictor,
     key: &'a VirtualKey,
     user: Option<&'a Arc<Scope>>,
+    is_visible: LimitVisibility<'a>,
     now: Timestamp,
 }
 
@@ -206,6 +231,14 @@ struct DryRunResult {
 }
 
 impl AdmissionDryRun<'_> {
+    fn describe(&self, rejection: &Rejection) -> String {
+        if (self.is_visible)(rejection.scope, &rejection.entity) {
+            rejection.to_string()
+        } else {
+            HIDDEN_LIMIT.to_owned()
+        }
+    }
+
     /// Checks the request against its limits, and narrows it as admission does. Choices that a
     /// budget removes move to `skipped`.
     fn evaluate(
@@ -241,7 +274,7 @@ impl AdmissionDryRun<'_> {
                 let paid = clamp::remove_paid(choices, &candidates, rejection);
                 skipped.extend(paid.iter().map(|choice| ExplainedSkip {
                     model: full_name(self.live, choice.model),
-                    why: rejection.to_string(),
+                    why: self.describe(rejection),
                 }));
                 if !paid.is_empty() {
                     continue;
@@ -337,6 +370,7 @@ fn of_choice(
     choice: &Choice,
     candidate: &Candidate,
     limits: &[LimitCheck],
+    is_visible: LimitVisibility<'_>,
 ) -> ExplainedChoice {
     let demand = &candidate.demand;
     let provider = live.policy.model(choice.model).provider;
@@ -357,7 +391,7 @@ fn of_choice(
             strict_cost_usd: dollars(demand.strict_cost),
         },
         fits: limits.iter().all(|limit| limit.fits || limit.shadow),
-        limits: limits.iter().map(of_limit).collect(),
+        limits: shown_limits(limits, is_visible),
     }
 }
 
@@ -396,6 +430,14 @@ fn retries(live: &LiveConfig, choices: &[Choice]) -> Vec<ExplainedRetries> {
         });
     }
     shown
+}
+
+fn shown_limits(limits: &[LimitCheck], is_visible: LimitVisibility<'_>) -> Vec<ExplainedLimit> {
+    limits
+        .iter()
+        .filter(|limit| is_visible(limit.standing.scope, &limit.standing.name))
+        .map(of_limit)
+        .collect()
 }
 
 fn of_limit(judged: &LimitCheck) -> ExplainedLimit {

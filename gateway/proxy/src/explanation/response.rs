@@ -13,6 +13,10 @@ use crate::limit_status::{Amount, LimitStanding};
 pub struct ExplainResponse {
     /// `admit` or `refuse`.
     pub verdict: String,
+    /// True if limits, rules and provider settings outside the caller's teams are left out. They
+    /// still count for the verdict.
+    #[serde(default)]
+    pub partial: bool,
     /// The virtual key.
     pub key: ExplainedKey,
     /// The end user, if one is named.
@@ -31,7 +35,7 @@ pub struct ExplainResponse {
     pub log_content: bool,
     /// The routing rules that were evaluated, in order.
     pub rules: Vec<ExplainedRule>,
-    /// The rule that chose the destination; null if none did.
+    /// The rule that chose the destination; null if none did, or if it is left out.
     pub decided_by: Option<String>,
     /// The region of this node, if it and the providers have one. Choices in this
     /// region come first.

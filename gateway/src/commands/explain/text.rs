@@ -54,6 +54,12 @@ fn write(text: &mut String, explanation: &ExplainResponse) -> std::fmt::Result {
     if explanation.log_content {
         writeln!(text, "content  prompts and responses are stored")?;
     }
+    if explanation.partial {
+        writeln!(
+            text,
+            "hidden   limits, rules and provider settings outside your teams"
+        )?;
+    }
     rules(text, explanation)?;
     if let Some(region) = &explanation.region {
         writeln!(
@@ -105,6 +111,7 @@ fn rules(text: &mut String, explanation: &ExplainResponse) -> std::fmt::Result {
     }
     match &explanation.decided_by {
         Some(rule) => writeln!(text, "decided  by rule '{rule}'"),
+        None if explanation.partial => Ok(()),
         None => writeln!(text, "decided  by no rule: the configured order applies"),
     }
 }
