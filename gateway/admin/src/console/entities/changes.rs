@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::editor::{Editor, Tab};
 use super::form::{self, Submitted};
-use super::{api_path, fields, kind_at, may, warnings};
+use super::{api_path, fields, kind_at, may, warnings, writable};
 use crate::client::url;
 use crate::console::api::{Api, ApiRefusal};
 use crate::console::page::Page;
@@ -97,6 +97,7 @@ async fn edit(api: &Api, mut editor: Editor<'_>, form: &Submitted) -> Response {
     };
     if editor.tab == Tab::Form {
         form::merge(fields::of(editor.kind), &mut editor.body, form);
+        form::remove_unused_lists(editor.kind, &mut editor.body);
     }
     editor.tab = form
         .get("switch")
@@ -109,6 +110,15 @@ async fn edit(api: &Api, mut editor: Editor<'_>, form: &Submitted) -> Response {
         "" => (Method::POST, format!("/{}", editor.kind.path())),
         name => (Method::PUT, api_path(editor.kind.path(), name)),
     };
+    // Even a write of the same body would store its defaults, and lower a token's ceiling to the reader's.
+    if method == Method::PUT
+        && api
+            .get(&path)
+            .await
+            .is_ok_and(|stored| writable(stored) == editor.body)
+    {
+        return Redirect::to(&entity_url(editor.kind.path(), editor.name)).into_response();
+    }
     match api.call(method, &path, Some(&editor.body)).await {
         Ok(saved) => written(api, editor.kind, &saved).await,
         Err(refusal) => editor.page(api, &refusal.messages).await.into_response(),

@@ -44,6 +44,8 @@ pub(super) struct Repeated {
     pub(super) noun: &'static str,
     /// The JSON of a new item.
     pub(super) item: &'static str,
+    /// If true, the form says whether no rows mean all or none, and has a button to allow all.
+    pub(super) absent_means_all: bool,
 }
 
 const fn section(title: &'static str, hint: &'static str, fields: &'static [Field]) -> Section {
@@ -58,7 +60,12 @@ const fn section(title: &'static str, hint: &'static str, fields: &'static [Fiel
 impl Section {
     const fn repeated(self, field: &'static str, noun: &'static str, item: &'static str) -> Self {
         Section {
-            list: Some(Repeated { field, noun, item }),
+            list: Some(Repeated {
+                field,
+                noun,
+                item,
+                absent_means_all: false,
+            }),
             ..self
         }
     }
@@ -116,12 +123,19 @@ const RATE_LIMITS: Section = section(
     "rate limit",
     r#"{"every": "1m", "enforcement": "eventual"}"#,
 );
-const ALLOWED: Section = section(
-    "Allowed models",
-    "Without an entry, its keys may be given any provider.",
-    GRANT,
-)
-.repeated("providers", "provider", "{}");
+const ALLOWED: Section = Section {
+    list: Some(Repeated {
+        field: "providers",
+        noun: "provider",
+        item: "{}",
+        absent_means_all: true,
+    }),
+    ..section(
+        "Allowed models",
+        "Its keys can use at most these. * stands for all models.",
+        GRANT,
+    )
+};
 
 const GUARDRAILS: Field = Field("/guardrails", "Guardrails", List(""));
 const LOG_CONTENT: Field = Field("/log_content", "Store prompts and responses", Flag);
@@ -242,13 +256,18 @@ const KEY: &[Section] = &[
     ),
     section(
         "Providers",
-        "The key can use only these, and those of its access profile.",
+        "The key can use only these, and those of its access profile. * stands for all models.",
         GRANT,
     )
     .repeated("providers", "provider", "{}"),
     BUDGETS,
     RATE_LIMITS,
     CONTENT,
+    section(
+        "Locks",
+        "The team's lead cannot change these fields, for example: guardrails, access_profile, log_content, budgets.",
+        &[Field("/locked", "Locked fields", List(""))],
+    ),
 ];
 const TEAM: &[Section] = &[
     section("Team", "", &[NAME, CUSTOMER, GUARDRAILS, LOG_CONTENT]),
@@ -340,6 +359,7 @@ const TOKEN: &[Section] = &[section(
     &[
         NAME,
         Field("/role", "Role", Text("viewer, operator, admin, …")),
+        Field("/ceiling", "Maximum permissions", List("those of its role")),
         EXPIRES,
     ],
 )];
@@ -362,7 +382,7 @@ const SITE: &[Section] = &[section(
 const ROLE: &[Section] = &[
     section(
         "Role",
-        "With teams or customers, it applies only to their keys, usage and prompts.",
+        "With teams or customers, it applies only to their keys, usage and prompts. To lift that limit, remove the field in the JSON tab.",
         &[
             NAME,
             Field("/teams", "Teams", List("")),

@@ -1,14 +1,16 @@
 //! Shows the JSON of an entity as a form, and merges the form back into it.
 //!
 //! Only the fields that the reader has changed are written. So a form never loses or rewrites what it
-//! cannot show.
+//! cannot show. An emptied list is written as `[]`, because an absent one often means "all".
 
 use std::collections::HashMap;
 
+use gateway_config::entities::EntityKind;
 use maud::{Markup, html};
 use serde_json::{Value, json};
 
 use super::fields::{Field, Input, Section};
+use super::list_text;
 use crate::console::widgets::{select, text};
 use crate::{KeyChoices, display};
 
@@ -31,8 +33,18 @@ fn shown(body: &Value, pointer: &str, input: Input) -> String {
         (Input::Time, Some(time)) => policy::Timestamp::from_rfc3339(&text(time))
             .map(|it| it.to_rfc3339().chars().take(16).collect())
             .unwrap_or_default(),
-        (_, Some(value)) => text(value),
+        (_, Some(Value::Array(items))) => list_text::format(items),
+        (Input::Text(_), Some(value)) => normalized(&text(value)),
+        // These controls have one line.
+        (_, Some(value)) => normalized(&text(value)).replace('\n', ""),
     }
+}
+
+/// Browsers send every line break as CRLF, and replace NUL.
+fn normalized(text: &str) -> String {
+    text.replace("\r\n", "\n")
+        .replace('\r', "\n")
+        .replace('\0', "\u{fffd}")
 }
 
 pub(super) fn render(sections: &[Section], body: &Value, choices: &KeyChoices) -> Markup {
@@ -48,7 +60,13 @@ pub(super) fn render(sections: &[Section], body: &Value, choices: &KeyChoices) -
                         @if anchor.is_some() { button name="remove" value=(row) { "Remove" } }
                     }
                 }
-                @if let Some(list) = &section.list { button name="add" value=(list.field) { "Add a " (list.noun) } }
+                @if let Some(list) = &section.list {
+                    @if list.absent_means_all && body[list.field].is_null() { p { "Every " (list.noun) " is allowed." } }
+                    @if list.absent_means_all && body[list.field] == json!([]) {
+                        p { "No " (list.noun) " is allowed. " button name="allow_all" value=(list.field) { "Allow all" } }
+                    }
+                    button name="add" value=(list.field) { "Add a " (list.noun) }
+                }
             }
         }
     }
@@ -67,6 +85,13 @@ fn input(
         Input::Flag => {
             return html! { label.check { input type="checkbox" name=(name) value="true" checked[!value.is_empty()]; (label) } };
         }
+        // An input would drop the line breaks. A text area drops one at its start.
+        Input::Text(_) if value.contains('\n') => {
+            html! { textarea name=(name) rows="4" { "\n" (value) } }
+        }
+        Input::List(_) if body.pointer(name) == Some(&json!([])) => plain("text", "none"),
+        // A number input would send this value as empty.
+        Input::Number if !value.is_empty() && value.parse::<u64>().is_err() => plain("text", ""),
         Input::Text(example) | Input::List(example) => plain("text", example),
         // A password manager would otherwise fill in the admin token.
         Input::Secret => {
@@ -100,7 +125,13 @@ pub(super) fn merge(sections: &[Section], body: &mut Value, form: &Submitted) {
             .flat_map(|row| section.fields.iter().map(move |it| (row, it)))
         {
             let name = format!("{row}{pointer}");
-            let entered = form.get(&name).map_or("", |it| it.trim());
+            let entered = match (form.get(&name), input) {
+                (Some(entered), _) => normalized(entered),
+                // Browsers leave out a checkbox that is not checked.
+                (None, Input::Flag) => String::new(),
+                (None, _) => continue,
+            };
+            let entered = entered.trim();
             if entered != shown(&before, &name, *input).trim()
                 && let Some(item) = body.pointer_mut(row)
             {
@@ -110,6 +141,13 @@ pub(super) fn merge(sections: &[Section], body: &mut Value, form: &Submitted) {
         let Some(list) = &section.list else {
             continue;
         };
+        if list.absent_means_all
+            && form
+                .get("allow_all")
+                .is_some_and(|field| field == list.field)
+        {
+            set(body, list.field, None);
+        }
         let mut items = body[list.field].as_array().cloned().unwrap_or_default();
         if form.get("add").is_some_and(|it| it == list.field) {
             items.extend(serde_json::from_str(list.item));
@@ -118,7 +156,22 @@ pub(super) fn merge(sections: &[Section], body: &mut Value, form: &Submitted) {
         } else {
             continue;
         }
-        set(body, list.field, (!items.is_empty()).then(|| items.into()));
+        set(body, list.field, Some(items.into()));
+    }
+}
+
+/// Removes the empty lists that the API would refuse, where their absence allows nothing more.
+pub(super) fn remove_unused_lists(kind: EntityKind, body: &mut Value) {
+    let has_items = |field: &str| body[field].get(0).is_some();
+    let field = match kind {
+        EntityKind::Role if has_items("teams") => "customers",
+        EntityKind::Role if has_items("customers") => "teams",
+        EntityKind::Model => "choices",
+        EntityKind::Provider => "keys",
+        _ => return,
+    };
+    if body[field] == json!([]) {
+        set(body, field, None);
     }
 }
 
@@ -126,15 +179,11 @@ pub(super) fn merge(sections: &[Section], body: &mut Value, form: &Submitted) {
 fn parsed(entered: &str, input: Input) -> Option<Value> {
     Some(match input {
         Input::Flag => (!entered.is_empty()).into(),
+        Input::List(_) => list_text::parse(entered).into(),
         _ if entered.is_empty() => return None,
         Input::Number => entered
             .parse::<u64>()
             .map_or_else(|_| entered.into(), Value::from),
-        Input::List(_) => entered
-            .split(',')
-            .map(str::trim)
-            .filter(|it| !it.is_empty())
-            .collect(),
         Input::Time => format!("{entered}:00Z").into(),
         _ => entered.into(),
     })
@@ -159,8 +208,6 @@ fn set(parent: &mut Value, path: &str, value: Option<Value>) {
 
 #[cfg(test)]
 mod tests {
-    use gateway_config::entities::EntityKind;
-
     use super::*;
 
     fn merged(kind: EntityKind, mut body: Value, changes: &[(&str, &str)]) -> Value {

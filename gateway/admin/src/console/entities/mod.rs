@@ -5,6 +5,7 @@ mod columns;
 mod editor;
 mod fields;
 mod form;
+mod list_text;
 
 use axum::extract::Path;
 use gateway_config::entities::EntityKind;
