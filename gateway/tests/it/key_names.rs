@@ -1,8 +1,9 @@
-//! A virtual key inherits nothing from an earlier key of the same name.
+//! A virtual key inherits nothing from an earlier key of the same name, except its own team's spend.
 
 use serde_json::json;
 
 use crate::access::value;
+use crate::harness::api::{Store, chat};
 use crate::harness::conf::{KEY, key};
 use crate::harness::database::Database;
 use crate::harness::{Ask, Conf, Node, Upstream, eventually, mcp};
@@ -158,5 +159,57 @@ fn mcp_approvals_and_connections_end_with_their_key() {
         );
         assert_eq!(connections(), before + 1);
         delete(&node);
+    }
+}
+
+const BUDGET: &str = "virtual_key/app/usd/1Y/calendar";
+
+fn spend_and_override(node: &Node, key: &str) {
+    let request = Ask::post("/v1/chat/completions", &chat("gpt-4o-mini", 5));
+    assert_eq!(node.ask(&request.bearer(key)).status(), 200);
+    node.limits_at_rest();
+    node.made(
+        "limit-overrides",
+        &json!({"limit": BUDGET, "limit_usd": 900}),
+    );
+}
+
+#[track_caller]
+fn assert_budget(node: &Node, has_spend: bool) {
+    let budget = node.limit(BUDGET);
+    assert_eq!(budget["limit"], "2");
+    assert_eq!(budget["used"] != "0", has_spend, "{budget}");
+}
+
+#[test]
+fn overrides_end_with_their_key_and_spend_stays_in_its_team() {
+    let provider = Upstream::chat();
+    let mut conf = Store::Postgres.under(Conf::for_upstream(provider.address));
+    conf.teams = "  - {name: web}\n  - {name: shop}\n".to_owned();
+    let node = Node::start(&conf);
+    for (team, has_spend) in [("web", false), ("web", true), ("shop", false)] {
+        let mut key = json!({"name": "app", "team": team, "providers": [{"name": "openai"}]});
+        let value = node.made_key(&key);
+        key["budgets"] = json!([{"limit_usd": 2, "every": "1Y"}]);
+        assert_eq!(
+            node.call("PUT", "/api/virtual-keys/app", &key).status(),
+            200
+        );
+        assert_budget(&node, has_spend);
+        spend_and_override(&node, &value);
+        delete(&node);
+        assert_eq!(node.shown("/api/limit-overrides")["data"], json!([]));
+    }
+    // The same holds in the file, where a new value with a new team is another key.
+    for (team, value, has_spend) in [("shop", VALUES[0], true), ("web", VALUES[1], false)] {
+        let fields = format!("team: {team}\nbudgets: [{{limit_usd: 2, every: 1Y}}]");
+        conf.keys = key("app", value, &fields);
+        node.write_conf(&conf);
+        assert_eq!(node.admin("POST", "/api/reload").status(), 200);
+        eventually("the override ends", || {
+            (node.limit(BUDGET)["overridden"] == false).then_some(())
+        });
+        assert_budget(&node, has_spend);
+        spend_and_override(&node, value);
     }
 }

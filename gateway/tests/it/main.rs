@@ -52,6 +52,7 @@ mod failover;
 mod fault_matrix;
 mod first_start;
 mod fleet;
+mod forms;
 mod framing;
 mod free_choices;
 mod gemini;

@@ -396,3 +396,48 @@ fn nobody_touches_a_token_above_them() {
         401
     );
 }
+
+#[test]
+fn a_ceiling_holds_until_a_write_names_another() {
+    let node = Node::start(&Conf::empty());
+    let token = node.made(
+        "admin-tokens",
+        &json!({"name": "t", "role": "viewer", "ceiling": ["teams:read"]}),
+    );
+    let read = |path| {
+        node.call_as(token["value"].as_str().unwrap(), "GET", path, &Value::Null)
+            .status()
+    };
+    for (body, status, reads) in [
+        (json!({"role": "admin", "ceiling": "*:*"}), 400, [200, 403]),
+        (
+            json!({"role": "admin", "ceiling": ["all"]}),
+            400,
+            [200, 403],
+        ),
+        (json!({"role": "admin"}), 200, [200, 403]),
+        (json!({"role": "admin", "ceiling": []}), 200, [403, 403]),
+        (
+            json!({"role": "admin", "ceiling": ["*:*"]}),
+            200,
+            [200, 200],
+        ),
+    ] {
+        assert_eq!(
+            node.call("PUT", "/api/admin-tokens/t", &body).status(),
+            status,
+            "{body}"
+        );
+        assert_eq!(["/api/teams", "/api/models"].map(read), reads, "{body}");
+    }
+}
+
+#[test]
+fn an_unresolved_reference_does_not_become_a_token() {
+    let node = Node::start(&Conf::empty());
+    for value in ["sk-${TYR_ADMIN_TOKEN}", "file:/run/secrets/token"] {
+        let token = json!({"name": "t", "role": "admin", "value": value});
+        let response = node.call("POST", "/api/admin-tokens", &token);
+        assert!(response.text().contains("looks like"), "{value}");
+    }
+}

@@ -305,6 +305,42 @@ fn a_login_keeps_what_an_administrator_has_set() {
 }
 
 #[test]
+fn a_personal_key_follows_the_issuer_until_it_is_edited() {
+    let accounts = Accounts::start();
+    let mut conf = accounts.conf();
+    conf.teams += "  - {name: web}\n";
+    let node = Node::start(&conf);
+    let session = accounts.session(&node, "ann");
+    let first = login(&node, &session).json();
+    let name = first["name"].as_str().unwrap().replace(' ', "%20");
+    let path = format!("/api/virtual-keys/{name}");
+    let renewed = || {
+        assert_eq!(login(&node, &session).status(), 200);
+        node.shown(&path)
+    };
+    conf.admin = conf.admin.replace("devs: search", "devs: web");
+    node.write_conf(&conf);
+    assert_eq!(node.admin("POST", "/api/reload").status(), 200);
+    let mut key = renewed();
+    assert_eq!(key["team"], "web");
+
+    key["team"] = json!("search");
+    key["expires_at"] = json!("2099-01-01T00:00:00Z");
+    key["providers"].as_array_mut().unwrap().pop();
+    assert_eq!(node.call("PUT", &path, &key).status(), 200);
+    for field in ["team", "expires_at", "providers"] {
+        assert_eq!(renewed()[field], key[field]);
+    }
+
+    key["expires_at"] = json!("2020-01-01T00:00:00Z");
+    assert_eq!(node.call("PUT", &path, &key).status(), 200);
+    assert_eq!(login(&node, &session).status(), 403);
+    key.as_object_mut().unwrap().remove("expires_at");
+    assert_eq!(node.call("PUT", &path, &key).status(), 200);
+    assert!(renewed()["expires_at"].is_string());
+}
+
+#[test]
 fn an_issuer_that_names_itself_must_do_so() {
     let (own, token) = (Issuer::new("k1"), Token::default());
     let issuer = issuer_with(own.set(), token.clone(), true);

@@ -33,7 +33,9 @@ impl Company {
     /// The customers `web` and `payroll` each have a team, a key, a prompt and requests with their name.
     fn start(store: Store, limited_to: &str) -> Self {
         let mock = Mock::start();
-        let node = Node::start(&store.under(Conf::for_upstream(mock.address)));
+        let mut conf = Conf::for_upstream(mock.address);
+        conf.more = "governance: {users: {trusted_from: [127.0.0.1], budgets: [{limit_usd: 777, every: 1Y}]}}\n".to_owned();
+        let node = Node::start(&store.under(conf));
         let [_, foreign_key] = ["web", FOREIGN].map(|name| {
             node.made("customers", &json!({"name": name}));
             node.made("teams", &json!({"name": name, "customer": name, "rate_limits": [{"requests": 2, "every": "1d"}],
@@ -65,6 +67,17 @@ impl Company {
 
     fn call(&self, method: &str, path: &str, body: &Value) -> Answer {
         self.node.call_as(&self.lead, method, path, body)
+    }
+
+    /// The lead changes one field of a key. Returns the status.
+    fn edit(&self, key: &str, field: &str, value: Value) -> u16 {
+        let path = format!("/api/virtual-keys/{key}");
+        let mut body = self.node.shown(&path);
+        body[field] = value;
+        body.as_object_mut()
+            .unwrap()
+            .retain(|_, value| !value.is_null());
+        self.call("PUT", &path, &body).status()
     }
 
     /// A call of a route about the things of `team`.
@@ -321,4 +334,144 @@ fn a_key_with_the_name_of_a_deleted_one_does_not_show_its_usage() {
             .json()["data"],
         json!([])
     );
+}
+
+#[test]
+fn a_lead_changes_everything_but_the_locked_fields() {
+    let company = Company::start(Store::Sqlite, "teams");
+    let node = &company.node;
+    node.made(
+        "access-profiles",
+        &json!({"name": "wide", "providers": [{"name": "anthropic"}]}),
+    );
+    node.made(
+        "access-profiles",
+        &json!({"name": "cached", "cache": {"ttl": "1m"}}),
+    );
+    node.printed(
+        "keys create job --team web --allow openai --budget 5/year --lock budgets --lock providers",
+    );
+    for (field, value, status) in [
+        ("budgets", Value::Null, 403),
+        ("budgets", json!([{"limit_usd": 6, "every": "1Y"}]), 403),
+        ("locked", Value::Null, 403),
+        ("locked", json!(["budgets"]), 403),
+        ("access_profile", json!("wide"), 403),
+        ("access_profile", json!("cached"), 200),
+        ("budgets", json!([{"limit_usd": 5, "every": "1Y"}]), 200),
+        ("rate_limits", json!([{"concurrent": 1}]), 200),
+    ] {
+        assert_eq!(
+            company.edit("job", field, value.clone()),
+            status,
+            "{field}: {value}"
+        );
+    }
+    let path = "/api/virtual-keys/job";
+    let status = |method, action| {
+        company
+            .call(method, &format!("{path}{action}"), &Value::Null)
+            .status()
+    };
+    assert_eq!(status("POST", "/rotate"), 200);
+    assert_eq!(status("POST", "/revoke"), 200);
+    assert_eq!(status("DELETE", ""), 403);
+    assert_eq!(node.call("PUT", path, &key("job", "web")).status(), 200);
+    assert_eq!(status("DELETE", ""), 204);
+}
+
+#[test]
+fn every_setting_of_a_key_can_be_locked() {
+    let schema = gateway_config::schema();
+    let fields = &schema["$defs"]["VirtualKey"]["properties"];
+    let lockable = fields["locked"]["items"]["enum"].as_array().unwrap();
+    let others = fields
+        .as_object()
+        .unwrap()
+        .keys()
+        .filter(|name| !lockable.contains(&json!(name)));
+    assert_eq!(
+        Vec::from_iter(others),
+        ["locked", "name", "retiring", "sha256", "value"]
+    );
+}
+
+#[test]
+fn no_edit_of_a_lead_ends_an_override() {
+    let company = Company::start(Store::Sqlite, "teams");
+    let node = &company.node;
+    let budgets = json!([{"limit_usd": 5, "every": "1Y", "enforcement": "strict"}]);
+    node.made(
+        "access-profiles",
+        &json!({"name": "slow", "rate_limits": [{"requests": 5, "every": "1d"}]}),
+    );
+    node.made_key(
+        &json!({"name": "job", "team": "web", "access_profile": "slow", "budgets": budgets,
+        "providers": [{"name": "openai", "budgets": budgets}]}),
+    );
+    for (limit, field) in [
+        ("virtual_key/job/usd/1Y/calendar", "limit_usd"),
+        (
+            "virtual_key_provider/job%2Fopenai/usd/1Y/calendar",
+            "limit_usd",
+        ),
+        ("virtual_key/job/requests/1d/sliding", "amount"),
+    ] {
+        node.made("limit-overrides", &json!({"limit": limit, field: 1}));
+    }
+    for field in ["budgets", "providers", "access_profile"] {
+        assert_eq!(company.edit("job", field, Value::Null), 403, "{field}");
+    }
+    for (field, value, status) in [
+        ("timezone", json!("Europe/Paris"), 403),
+        ("every", json!("1M"), 403),
+        ("name", json!("new"), 403),
+        ("shadow", json!(true), 403),
+        ("enforcement", json!("eventual"), 403),
+        ("limit_usd", json!(9), 200),
+    ] {
+        let mut changed = budgets.clone();
+        changed[0][field] = value;
+        assert_eq!(company.edit("job", "budgets", changed), status, "{field}");
+    }
+    assert_eq!(node.limit("virtual_key/job/usd/1Y/calendar")["limit"], "1");
+}
+
+#[test]
+fn an_explanation_shows_a_lead_only_the_own_team() {
+    let company = Company::start(Store::Sqlite, "teams");
+    let node = &company.node;
+    let targets = json!([{"provider": "openai", "key": "main"}]);
+    node.made(
+        "routing-rules",
+        &json!({"name": FOREIGN, "targets": targets, "fallbacks": ["anthropic/claude-haiku-4-5"]}),
+    );
+    node.made("routing-rules", &json!({"name": "own-rule", "scope": "team", "subject": "web", "when": "false", "targets": targets}));
+    node.made(
+        "limit-overrides",
+        &json!({"limit": "user/bob/usd/1Y/calendar", "limit_usd": 0}),
+    );
+    for (user, verdict, limit) in [
+        ("ann", "admit", "user/ann"),
+        ("bob", "refuse", "user 'bob'"),
+    ] {
+        let question = json!({"key": "web", "model": "gpt-4o-mini", "user": user});
+        let foreign = [FOREIGN, limit, "claude", "\"main\""];
+        assert_contains(
+            &node.call("POST", "/api/explain", &question).text(),
+            &foreign,
+        );
+        let text = company.call("POST", "/api/explain", &question).text();
+        assert_contains(
+            &text,
+            &[
+                verdict,
+                "own-rule",
+                "team/web/",
+                "virtual_key/web/",
+                r#""partial":true"#,
+            ],
+        );
+        assert!(!foreign.iter().any(|part| text.contains(part)), "{text}");
+    }
 }

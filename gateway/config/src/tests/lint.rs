@@ -35,6 +35,7 @@ fn likely_mistakes_are_named_by_their_field() {
             "admin.tokens[0].value",
         ),
         (&token("file./run/$(POD)/token"), "admin.tokens[0].value"),
+        (&token("file:/run/secrets/token"), "admin.tokens[0].value"),
         (&token("env.TOKEN"), ""),
         (&prompt("Greet {{NAME}}."), ""),
         (
