@@ -58,19 +58,23 @@ pub fn shared() -> &'static Postgres {
 }
 
 impl Postgres {
-    /// A new server; with an identity it speaks TLS, too.
-    pub fn start(identity: Option<&Identity>) -> Self {
+    fn without_data() -> Self {
         static NUMBER: AtomicU32 = AtomicU32::new(0);
         let number = NUMBER.fetch_add(1, Ordering::Relaxed);
         let name = format!("tyr-postgres-{}-{number}", std::process::id());
         let folder = std::env::temp_dir().join(name);
         std::fs::create_dir(&folder).expect("a folder for Postgres");
         give(&folder);
-        let mut server = Self {
+        Self {
             folder,
             port: free_port(),
             running: None,
-        };
+        }
+    }
+
+    /// A new server; with an identity it speaks TLS, too.
+    pub fn start(identity: Option<&Identity>) -> Self {
+        let mut server = Self::without_data();
         server.initialise();
         if let Some(identity) = identity {
             server.set_identity(identity);
@@ -79,6 +83,26 @@ impl Postgres {
         server.admin("postgres", &format!("CREATE ROLE {USER} LOGIN CREATEDB"));
         server.set_password(PASSWORD);
         server
+    }
+
+    /// Starts a streaming replica of this server.
+    #[allow(dead_code, reason = "only the tests of the gateway use it")]
+    pub fn standby(&self) -> Self {
+        let mut standby = Self::without_data();
+        let mut words = as_user();
+        words.push(binary("pg_basebackup").display().to_string());
+        let run = Command::new(&words[0])
+            .args(&words[1..])
+            .args(["--write-recovery-conf", "--checkpoint=fast", "--no-sync"])
+            .args(["-U", "postgres", "-p", &self.port.to_string(), "-h"])
+            .arg(&self.folder)
+            .arg("-D")
+            .arg(standby.path("data"))
+            .output()
+            .expect("pg_basebackup runs");
+        assert!(run.status.success(), "{run:?}");
+        standby.resume();
+        standby
     }
 
     pub fn port(&self) -> u16 {
@@ -170,7 +194,7 @@ impl Postgres {
         let mut log = BufReader::new(keeper.stdout.take().expect("a pipe")).lines();
         self.running = Some(Running { keeper, orders });
         let mut said = String::new();
-        while !said.contains("database system is ready to accept connections") {
+        while !said.contains("database system is ready to accept") {
             let line = log.next().and_then(Result::ok);
             let line = line.unwrap_or_else(|| panic!("Postgres ended by itself: {said}"));
             said = format!("{said}\n{line}");
@@ -232,7 +256,9 @@ impl Postgres {
             .expect("initdb runs");
         let complaint = String::from_utf8_lossy(&run.stderr);
         assert!(run.status.success(), "initdb: {complaint}");
-        let rules = format!("local all all trust\nhost all {USER} 127.0.0.1/32 scram-sha-256\n");
+        let rules = format!(
+            "local all all trust\nlocal replication all trust\nhost all {USER} 127.0.0.1/32 scram-sha-256\n"
+        );
         self.put("data/pg_hba.conf", &rules);
     }
 

@@ -87,6 +87,7 @@ mod own_usage;
 mod parsed_size;
 mod passthrough;
 mod plan;
+mod postgres_hosts;
 mod pressure;
 mod prompts;
 mod provider_errors;

@@ -15,9 +15,11 @@ use super::url_parameters;
 /// defaults; every field may be set afterwards.
 #[derive(Clone)]
 pub struct PostgresConfig {
-    /// A name, an address, or the folder of a Unix socket (begins with `/`; without TLS).
-    pub host: String,
-    pub port: u16,
+    /// Names, addresses, or folders of Unix sockets (begin with `/`; without TLS). The node uses the
+    /// one that accepts writes.
+    pub(super) hosts: Vec<String>,
+    /// One port for all hosts, or one for each.
+    pub(super) ports: Vec<u16>,
     pub user: String,
     pub database: String,
     /// The schema of the tables, which a migration creates. Default: the server's `search_path`.
@@ -78,8 +80,8 @@ pub enum PostgresUrlError {
     NoUser,
     #[error("the port is not a number from 1 to 65535")]
     Port,
-    #[error("several hosts are not supported: name one")]
-    SeveralHosts,
+    #[error("name one port for all hosts, or one for each host")]
+    PortCount,
     #[error("a % is not followed by two hexadecimal digits, or the text is not UTF-8")]
     Escape,
     #[error("sslmode must be disable, allow, prefer, require, verify-ca or verify-full")]
@@ -102,18 +104,18 @@ const DEFAULT_PORT: u16 = 5432;
 
 impl PostgresConfig {
     /// Creates a configuration with defaults: no password, TLS by host, 4 connections, migrations
-    /// on.
+    /// on. Commas separate `hosts`.
     pub fn new(
-        host: impl Into<String>,
+        hosts: &str,
         port: u16,
         user: impl Into<String>,
         database: impl Into<String>,
     ) -> Self {
-        let host = host.into();
+        let hosts = split_hosts(hosts);
         Self {
-            tls: TlsMode::default_for(&host),
-            host,
-            port,
+            tls: TlsMode::default_for(&hosts),
+            hosts,
+            ports: vec![port],
             user: user.into(),
             database: database.into(),
             password: None,
@@ -128,7 +130,7 @@ impl PostgresConfig {
         }
     }
 
-    /// Parses `postgres://user:password@host:port/database?sslmode=verify-full`. Reserved
+    /// Parses `postgres://user:password@host:port,host:port/database?sslmode=verify-full`. Reserved
     /// characters are written as `%XX`; a socket folder is `?host=/run/postgresql`.
     pub fn from_url(url: &str) -> Result<Self, PostgresUrlError> {
         let rest = ["postgres://", "postgresql://"]
@@ -146,8 +148,13 @@ impl PostgresConfig {
         if user.is_empty() && !url_parameters::has_user(options) {
             return Err(PostgresUrlError::NoUser);
         }
-        let (host, port) = host_and_port(place)?;
-        let mut config = Self::new(host, port, user, unescaped(database)?);
+        let servers = place.split(',').map(str::trim).map(host_and_port);
+        let (hosts, ports) = servers.collect::<Result<(Vec<_>, Vec<_>), _>>()?;
+        let mut config = Self {
+            hosts,
+            ports,
+            ..Self::new("", DEFAULT_PORT, user, unescaped(database)?)
+        };
         config.password = match password {
             Some(password) => Some(PasswordSource::fixed(unescaped(password)?)),
             None => None,
@@ -156,18 +163,33 @@ impl PostgresConfig {
         if config.database.is_empty() {
             config.database.clone_from(&config.user);
         }
-        match config.host.is_empty() {
-            true => Err(PostgresUrlError::Form),
-            false => Ok(config),
+        if config.hosts.iter().any(String::is_empty) {
+            return Err(PostgresUrlError::Form);
         }
+        if ![1, config.hosts.len()].contains(&config.ports.len()) {
+            return Err(PostgresUrlError::PortCount);
+        }
+        Ok(config)
+    }
+
+    /// Returns each host with its port.
+    pub(super) fn servers(&self) -> impl Iterator<Item = (&str, u16)> {
+        self.hosts
+            .iter()
+            .map(String::as_str)
+            .zip(self.ports.iter().copied().cycle())
+    }
+
+    pub(super) fn has_only_sockets(&self) -> bool {
+        self.hosts.iter().all(|host| host.starts_with('/'))
     }
 }
 
 impl fmt::Debug for PostgresConfig {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("PostgresConfig")
-            .field("host", &self.host)
-            .field("port", &self.port)
+            .field("hosts", &self.hosts)
+            .field("ports", &self.ports)
             .field("user", &self.user)
             .field("database", &self.database)
             .field("schema", &self.schema)
@@ -182,9 +204,6 @@ impl fmt::Debug for PostgresConfig {
 
 /// Splits host and port, with the default port if there is none. IPv6 addresses are in brackets.
 fn host_and_port(place: &str) -> Result<(String, u16), PostgresUrlError> {
-    if place.contains(',') {
-        return Err(PostgresUrlError::SeveralHosts);
-    }
     let (host, port) = match place.strip_prefix('[') {
         Some(rest) => {
             let (host, port) = rest.split_once(']').ok_or(PostgresUrlError::Form)?;
@@ -201,7 +220,20 @@ fn host_and_port(place: &str) -> Result<(String, u16), PostgresUrlError> {
     Ok((unescaped(host)?, port.map_or(Ok(DEFAULT_PORT), parse_port)?))
 }
 
-pub(super) fn parse_port(text: &str) -> Result<u16, PostgresUrlError> {
+pub(super) fn split_hosts(list: &str) -> Vec<String> {
+    list.split(',').map(|host| host.trim().to_owned()).collect()
+}
+
+/// As in libpq, an empty item stands for the default port.
+pub(super) fn parse_ports(list: &str) -> Result<Vec<u16>, PostgresUrlError> {
+    let parse = |item: &str| match item.trim() {
+        "" => Ok(DEFAULT_PORT),
+        port => parse_port(port),
+    };
+    list.split(',').map(parse).collect()
+}
+
+fn parse_port(text: &str) -> Result<u16, PostgresUrlError> {
     let port = text.parse().ok().filter(|port| *port > 0);
     port.ok_or(PostgresUrlError::Port)
 }
@@ -239,13 +271,16 @@ impl fmt::Debug for PasswordSource {
 }
 
 impl TlsMode {
-    /// `Disable` for a Unix socket, `localhost` and loopback addresses, else `VerifyFull`.
-    pub fn default_for(host: &str) -> Self {
-        let address = host.parse::<IpAddr>();
-        let near = host.starts_with('/')
-            || host == "localhost"
-            || address.is_ok_and(|address| address.is_loopback());
-        if near {
+    /// `Disable` if all hosts are Unix sockets, `localhost` or loopback addresses, else `VerifyFull`.
+    pub fn default_for(hosts: &[String]) -> Self {
+        let is_local = |host: &String| {
+            host.starts_with('/')
+                || host == "localhost"
+                || host
+                    .parse::<IpAddr>()
+                    .is_ok_and(|address| address.is_loopback())
+        };
+        if hosts.iter().all(is_local) {
             Self::Disable
         } else {
             Self::VerifyFull
@@ -273,7 +308,7 @@ mod tests {
     fn a_url_gives_every_part() {
         let url = "postgres://ty%40r:p%2Fw@db.example:6432/gate?sslmode=verify-ca";
         let config = PostgresConfig::from_url(url).unwrap();
-        let place = (config.host.as_str(), config.port);
+        let place = (config.hosts[0].as_str(), config.ports[0]);
         assert_eq!(place, ("db.example", 6432));
         assert_eq!((&*config.user, &*config.database), ("ty@r", "gate"));
         assert_eq!(config.password.as_ref().unwrap().read().unwrap(), "p/w");
@@ -285,7 +320,7 @@ mod tests {
 
         let near = PostgresConfig::from_url("postgresql://tyr@[::1]").unwrap();
         assert_eq!(
-            (&*near.host, near.port, &*near.database),
+            (&*near.hosts[0], near.ports[0], &*near.database),
             ("::1", 5432, "tyr")
         );
         assert_eq!(
@@ -293,7 +328,10 @@ mod tests {
             (TlsMode::Disable, true)
         );
         let socket = PostgresConfig::from_url("postgres://tyr@/x?host=/run/pg").unwrap();
-        assert_eq!((&*socket.host, socket.tls), ("/run/pg", TlsMode::Disable));
+        assert_eq!(
+            (&*socket.hosts[0], socket.tls),
+            ("/run/pg", TlsMode::Disable)
+        );
         let bound = "postgres://tyr@db.example/x?sslmode=require&channel_binding=require";
         let bound = PostgresConfig::from_url(bound).unwrap();
         assert_eq!(bound.channel_binding, ChannelBinding::Require);
@@ -312,9 +350,10 @@ mod tests {
             ("postgres://a:secret@host:0/c", PostgresUrlError::Port),
             ("postgres://a:secret@host:x/c", PostgresUrlError::Port),
             (
-                "postgres://a:secret@h1,h2/c",
-                PostgresUrlError::SeveralHosts,
+                "postgres://a:secret@h1,h2/c?port=1,2,3",
+                PostgresUrlError::PortCount,
             ),
+            ("postgres://a:secret@h1,/c", PostgresUrlError::Form),
             ("postgres://a:se%cret@h/c", PostgresUrlError::Escape),
             ("postgres://a:%ff@h/c", PostgresUrlError::Escape),
             (

@@ -2,11 +2,15 @@
 //!
 //! The password is read for each connection and not kept. Every connection has the settings of
 //! [`SESSION`] and is to a server that accepts writes. Errors never contain the password.
+//!
+//! Several hosts are tried one after the other, beginning with the last one that accepted writes. A
+//! race between them could choose a former primary that has come back.
 
 use std::error::Error;
 use std::fmt;
-use std::future::{Future, poll_fn};
+use std::future::{Future, pending, poll_fn};
 use std::pin::Pin;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -22,8 +26,8 @@ use crate::error::StoreError;
 use crate::store::EntityChangeNotifier;
 use crate::tls_advice::with_tls_advice;
 
-/// Time limit for a complete connection: address, TLS, password, session.
-pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// Time limit for a complete connection to one host: address, TLS, password, session.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Time limit for the TCP handshake. The system sends the first packet again after a second, so
 /// there are two attempts.
@@ -47,13 +51,25 @@ const USE_SCHEMA: &str = "
 
 /// Opens connections.
 pub(super) struct Connector {
-    /// Without the password.
-    server: Config,
+    servers: Vec<Server>,
+    /// The index of the last server that accepted writes.
+    primary: AtomicUsize,
+    /// Why each of several servers failed in the last attempt.
+    failures: Mutex<Vec<String>>,
     pub(super) schema: Option<String>,
     password: Option<PasswordSource>,
     tls: Option<MakeRustlsConnect>,
     /// The error of the last attempt to read the password.
     unread: Mutex<Option<String>>,
+}
+
+/// One of the hosts of the database.
+#[derive(Debug)]
+struct Server {
+    /// Host and port, for messages.
+    address: String,
+    /// Without the password.
+    settings: Config,
 }
 
 /// A connection outside of the pool, closed when dropped.
@@ -72,14 +88,12 @@ pub(super) struct DatabaseError(tokio_postgres::Error);
 impl Connector {
     pub(super) fn new(config: &PostgresConfig) -> Result<Self, StoreError> {
         let tls = tls::client_config(config)?.map(MakeRustlsConnect::new);
-        if tls.is_some() && config.host.starts_with('/') {
+        if tls.is_some() && config.has_only_sockets() {
             let reason = "a Unix socket does not support TLS: set `tls.mode: disable`";
             return Err(StoreError::failed("configure TLS for Postgres", reason));
         }
         let mut server = Config::new();
         server
-            .host(&config.host)
-            .port(config.port)
             .user(&config.user)
             .dbname(&config.database)
             .application_name("tyr")
@@ -98,8 +112,21 @@ impl Connector {
         if let Some(options) = &config.options {
             server.options(options);
         }
+        let servers = config.servers().map(|(host, port)| {
+            let mut settings = server.clone();
+            settings.host(host).port(port);
+            if host.starts_with('/') {
+                settings.ssl_mode(SslMode::Disable);
+            }
+            Server {
+                address: format!("{host}:{port}"),
+                settings,
+            }
+        });
         Ok(Self {
-            server,
+            servers: servers.collect(),
+            primary: AtomicUsize::new(0),
+            failures: Mutex::default(),
             schema: config.schema.clone(),
             password: config.password.clone(),
             tls,
@@ -107,10 +134,15 @@ impl Connector {
         })
     }
 
-    /// Opens a connection outside of the pool within [`CONNECT_TIMEOUT`]. Calls `notifier` for each
+    /// Returns the time limit that callers must apply to a connection attempt.
+    pub(super) fn time_limit(&self) -> Duration {
+        self.servers.iter().map(|_| CONNECT_TIMEOUT).sum()
+    }
+
+    /// Opens a connection outside of the pool within the time limit. Calls `notifier` for each
     /// notification that it receives.
     pub(super) async fn direct(&self, notifier: EntityChangeNotifier) -> Result<Direct, String> {
-        match tokio::time::timeout(CONNECT_TIMEOUT, self.connect(Some(notifier))).await {
+        match tokio::time::timeout(self.time_limit(), self.connect(Some(notifier))).await {
             Ok(Ok((client, task))) => Ok(Direct { client, task }),
             Ok(Err(error)) => Err(self.reason(error)),
             Err(_) => Err(self.timed_out()),
@@ -119,7 +151,7 @@ impl Connector {
 
     /// Opens a connection outside of the pool that keeps the server's settings.
     pub(super) async fn unconfigured(&self) -> Result<Direct, StoreError> {
-        let reason = match tokio::time::timeout(CONNECT_TIMEOUT, self.log_in(None)).await {
+        let reason = match tokio::time::timeout(self.time_limit(), self.log_in(None)).await {
             Ok(Ok((client, task))) => return Ok(Direct { client, task }),
             Ok(Err(error)) => self.reason(error),
             Err(_) => self.timed_out(),
@@ -129,15 +161,20 @@ impl Connector {
 
     /// Describes why the last connection failed.
     pub(super) fn reason(&self, error: tokio_postgres::Error) -> String {
-        let fault = DatabaseError(error);
+        let failures = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
+        let fault = if failures.len() > 1 {
+            format!("no host accepts writes: {}", failures.join("; "))
+        } else {
+            DatabaseError(error).to_string()
+        };
         match &*self.unread.lock().unwrap_or_else(PoisonError::into_inner) {
             Some(unread) => format!("{fault}; cannot read the password: {unread}"),
-            None => fault.to_string(),
+            None => fault,
         }
     }
 
     pub(super) fn timed_out(&self) -> String {
-        format!("no connection within {} s", CONNECT_TIMEOUT.as_secs())
+        format!("no connection within {} s", self.time_limit().as_secs())
     }
 
     async fn connect(
@@ -158,10 +195,50 @@ impl Connector {
         &self,
         notifier: Option<EntityChangeNotifier>,
     ) -> Result<(Client, JoinHandle<()>), tokio_postgres::Error> {
-        let mut server = self.server.clone();
-        if let Some(password) = self.password().await {
-            server.password(password);
+        let password = self.password().await;
+        let first = self.primary.load(Ordering::Relaxed);
+        let mut first_error = None;
+        let mut failures = Vec::new();
+        for index in (first..self.servers.len()).chain(0..first) {
+            let Server { address, settings } = &self.servers[index];
+            let mut settings = settings.clone();
+            if let Some(password) = &password {
+                settings.password(password);
+            }
+            let login = Box::pin(self.log_in_at(&settings, notifier.clone()));
+            match tokio::time::timeout(CONNECT_TIMEOUT, login).await {
+                Ok(Ok(connection)) => {
+                    if index != first && self.primary.swap(index, Ordering::Relaxed) != index {
+                        tracing::info!(host = address, "using another Postgres host");
+                    }
+                    self.set_failures(Vec::new());
+                    return Ok(connection);
+                }
+                Ok(Err(error)) => {
+                    let error = DatabaseError(error);
+                    failures.push(format!("{address}: {error}"));
+                    first_error.get_or_insert(error.0);
+                }
+                Err(_) => failures.push(format!("{address}: no response")),
+            }
         }
+        self.set_failures(failures);
+        match first_error {
+            Some(error) => Err(error),
+            // Every host has used its whole time, so the caller's time limit has passed too.
+            None => pending().await,
+        }
+    }
+
+    fn set_failures(&self, failures: Vec<String>) {
+        *self.failures.lock().unwrap_or_else(PoisonError::into_inner) = failures;
+    }
+
+    async fn log_in_at(
+        &self,
+        server: &Config,
+        notifier: Option<EntityChangeNotifier>,
+    ) -> Result<(Client, JoinHandle<()>), tokio_postgres::Error> {
         Ok(match &self.tls {
             Some(tls) => {
                 let (client, connection) = server.connect(tls.clone()).await?;
@@ -224,7 +301,7 @@ where
 impl fmt::Debug for Connector {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Connector")
-            .field("server", &self.server)
+            .field("servers", &self.servers)
             .field("tls", &self.tls.is_some())
             .finish_non_exhaustive()
     }

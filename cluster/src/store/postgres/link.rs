@@ -19,7 +19,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval_at, timeout, timeout_at}
 use tokio_postgres::error::SqlState;
 
 use super::config::PostgresConfig;
-use super::connect::{CONNECT_TIMEOUT, Connector, DatabaseError, Pooled};
+use super::connect::{Connector, DatabaseError, Pooled};
 use super::query::{Client, QueryResult};
 use super::{pooler, schema, shared_database};
 use crate::error::StoreError;
@@ -71,7 +71,7 @@ impl PostgresPool {
             .max_size(size)
             .runtime(Runtime::Tokio1)
             .wait_timeout(Some(TURN_TIMEOUT))
-            .create_timeout(Some(CONNECT_TIMEOUT))
+            .create_timeout(Some(connector.time_limit()))
             .build()
             .map_err(|source| StoreError::failed("create the connection pool", source))?;
         Ok(Self {
@@ -220,11 +220,12 @@ impl PostgresPool {
         let late = || StoreError::Unavailable {
             reason: "no response within the time limit".to_owned(),
         };
+        let time_limit = self.connector.time_limit() + CALL_TIMEOUT;
         let own_schema = self.connector.schema.as_deref();
         if let Some(schema) = own_schema
             && let Ok(_second) = self.permits.try_acquire()
         {
-            let checked = timeout(CALL_TIMEOUT, pooler::check_schema(&self.connector, schema));
+            let checked = timeout(time_limit, pooler::check_schema(&self.connector, schema));
             checked.await.map_err(|_| late())??;
         }
         let mut client = self.pool.get().await.map_err(away)?;
@@ -236,7 +237,7 @@ impl PostgresPool {
             }
             schema::needs_migration(&client, self.migrate).await
         };
-        let looked = match timeout(CONNECT_TIMEOUT + CALL_TIMEOUT, looked).await {
+        let looked = match timeout(time_limit, looked).await {
             // The migration of a large table takes long, so it has no time limit.
             Ok(Ok(true)) => schema::migrate(&mut client, own_schema).await,
             Ok(checked) => checked.map(drop),

@@ -26,8 +26,7 @@ pub(super) fn client_config(config: &PostgresConfig) -> Result<Option<ClientConf
             use verify-ca or verify-full";
         return Err(StoreError::failed("configure TLS for Postgres", reason));
     }
-    if config.tls == TlsMode::Disable
-        || config.tls == TlsMode::Prefer && config.host.starts_with('/')
+    if config.tls == TlsMode::Disable || config.tls == TlsMode::Prefer && config.has_only_sockets()
     {
         return Ok(None);
     }

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use tokio_postgres::config::ChannelBinding;
 
 use super::config::{
-    ClientCertificate, PasswordSource, PostgresConfig, PostgresUrlError, TlsMode, parse_port,
-    unescaped,
+    ClientCertificate, PasswordSource, PostgresConfig, PostgresUrlError, TlsMode, parse_ports,
+    split_hosts, unescaped,
 };
 
 /// These tune another client, or something that the node sets itself.
@@ -35,6 +35,7 @@ const IGNORED: &[&str] = &[
     "sslsni",
     "statement_cache_size",
     "supa",
+    "targetServerType",
     "target_session_attrs",
     "tcp_user_timeout",
     "uselibpqcompat",
@@ -66,7 +67,7 @@ pub(super) fn apply(query: &str, config: &mut PostgresConfig) -> Result<(), Post
     let mut parameters = parse(query)?;
     // The defaults of TLS depend on the host.
     if let Some(host) = parameters.remove("host") {
-        config.host = host;
+        config.hosts = split_hosts(&host);
     }
     apply_tls(&mut parameters, config)?;
     if let Some(options) = parameters.remove("options") {
@@ -74,7 +75,7 @@ pub(super) fn apply(query: &str, config: &mut PostgresConfig) -> Result<(), Post
     }
     for (name, value) in parameters {
         match (name, &*value) {
-            ("port", port) => config.port = parse_port(port)?,
+            ("port", ports) => config.ports = parse_ports(ports)?,
             ("user", _) => config.user = value,
             ("password", _) => config.password = Some(PasswordSource::fixed(value)),
             ("dbname", _) => config.database = value,
@@ -132,7 +133,7 @@ fn apply_tls(
     config.tls = match parameters.remove("sslmode").or(parameters.remove("ssl")) {
         Some(word) => TlsMode::from_word(&word).ok_or(PostgresUrlError::SslMode)?,
         None if ca.is_some() || config.client_certificate.is_some() => TlsMode::VerifyFull,
-        None => TlsMode::default_for(&config.host),
+        None => TlsMode::default_for(&config.hosts),
     };
     // Anybody can get a certificate from a public CA, so only its name proves something.
     let is_public = ca.take_if(|ca| *ca == "system").is_some();
@@ -188,9 +189,23 @@ mod tests {
             ("sslmode=require&sslrootcert=system", TlsMode::VerifyFull),
             ("sslmode=require&sslaccept=strict", TlsMode::VerifyFull),
             ("host=localhost&sslrootcert=ca.pem", TlsMode::VerifyFull),
+            ("host=localhost,db.example", TlsMode::VerifyFull),
             ("host=/cloudsql/project:region:instance", TlsMode::Disable),
         ] {
             assert_eq!(config(query).tls, mode, "{query}");
+        }
+    }
+
+    #[test]
+    fn hosts_and_ports_are_lists_as_in_libpq() {
+        for (url, expected) in [
+            ("a:1,b/c", [("a", 1), ("b", 5432)]),
+            ("[::1]:1, [::2]:2/c", [("::1", 1), ("::2", 2)]),
+            ("a,b/c?port=7", [("a", 7), ("b", 7)]),
+            ("/c?host=/run,b&port=,2", [("/run", 5432), ("b", 2)]),
+        ] {
+            let config = PostgresConfig::from_url(&format!("postgres://u:p,w@{url}")).unwrap();
+            assert_eq!(Vec::from_iter(config.servers()), expected, "{url}");
         }
     }
 

@@ -17,12 +17,12 @@ pub struct Store {
     /// SQLite: the database file, relative to the working directory. It does not move with
     /// `server.data_dir`. Default: `data/tyr.db`.
     pub path: Option<AddressText>,
-    /// Postgres: `postgres://user:password@host:5432/database`, with one host. Percent-encode `/`,
-    /// `?` and `%` in the password. Set either this or `host`. Other fields take precedence over
-    /// the URL.
+    /// Postgres: `postgres://user:password@host:5432/database`. Of several hosts, as in
+    /// `@a:5432,b:5432/`, Tyr uses the one that accepts writes. Percent-encode `/`, `?` and `%` in
+    /// the password. Set either this or `host`. Other fields take precedence over the URL.
     pub url: Option<SecretText>,
-    /// Postgres: the server's name or address, or the directory of its socket. Set either this or
-    /// `url`.
+    /// Postgres: the server's name or address, or the directory of its socket. Commas separate
+    /// several servers. Set either this or `url`.
     pub host: Option<AddressText>,
     /// Postgres: the server's port; default: 5432.
     #[schemars(range(min = 1, max = 65_535))]

@@ -74,7 +74,7 @@ async fn in_an_outage_calls_fail_at_once_and_one_task_reconnects_twice_a_second(
     let empty = tempfile::tempdir().unwrap();
     let config = PostgresConfig {
         // A Unix socket that does not exist fails without any wait.
-        host: empty.path().display().to_string(),
+        hosts: vec![empty.path().display().to_string()],
         password: Some(PasswordSource::new(move || {
             attempted.try_send(()).unwrap();
             Ok(String::new())
