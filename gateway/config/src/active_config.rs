@@ -17,6 +17,7 @@ use crate::encryption::KeyRing;
 use crate::entities::{ClusterNotifier, EntityStore, EntityTombstones, FileKeys, SideEffect};
 use crate::live::LiveConfig;
 use crate::load::Document;
+use crate::reference::FileValues;
 use crate::resolve::{ResolveContext, StartupConfig};
 use crate::watch::{ConfigEvent, ReloaderParts};
 
@@ -59,8 +60,10 @@ pub(crate) struct ActiveConfigState {
     pub(crate) tombstones: EntityTombstones,
     /// The virtual keys of the document; unset until the node has its `data_dir`.
     pub(crate) file_keys: Option<FileKeys>,
-    /// Files that references point to, in the last document that could be
-    /// parsed.
+    /// The values of the files that the document in use refers to.
+    pub(crate) file_values: FileValues,
+    /// Files that references point to, in the document in use and in the last
+    /// one that could be parsed.
     pub(crate) referenced: BTreeSet<PathBuf>,
     /// Fingerprint of what was read last, whether it worked or not.
     pub(crate) seen: [u8; 32],
@@ -137,11 +140,16 @@ impl ActiveConfig {
         self.parts.resolve_with(state.revision + 1, previous)
     }
 
-    /// Activates a configuration. The caller must hold the lock.
-    pub(crate) fn swap(&self, state: &mut ActiveConfigState, mut live: LiveConfig) {
+    /// Activates a configuration, and reports it as `event`. The caller must hold the lock.
+    pub(crate) fn swap(
+        &self,
+        state: &mut ActiveConfigState,
+        mut live: LiveConfig,
+        event: fn(&LiveConfig) -> ConfigEvent<'_>,
+    ) {
         self.compare_file_keys(state, &mut live);
         state.revision = live.policy.revision();
-        (self.parts.on_reload)(ConfigEvent::Reloaded(&live));
+        (self.parts.on_reload)(event(&live));
         self.run(live);
     }
 

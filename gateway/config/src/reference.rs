@@ -7,7 +7,12 @@ use std::collections::BTreeMap;
 use std::env;
 use std::path::{Path, PathBuf};
 
+use gateway_net::upstream::Secret;
+
 use crate::load::bytes;
+
+/// The values of `file.` references, by the path that is opened.
+pub(crate) type FileValues = BTreeMap<PathBuf, Secret>;
 
 /// The `$comment` that marks the fields of the JSON Schema in which references are resolved.
 pub(crate) const TAKES_REFERENCES: &str = "May be `env.NAME` or `file.PATH`.";
@@ -24,6 +29,8 @@ pub struct Environment {
     variables: Option<BTreeMap<String, String>>,
     /// Base of relative paths; empty for the working directory.
     folder: PathBuf,
+    /// Values that are used in place of the files on disk.
+    pinned: FileValues,
 }
 
 impl Environment {
@@ -32,6 +39,7 @@ impl Environment {
         Environment {
             variables: None,
             folder: PathBuf::new(),
+            pinned: FileValues::new(),
         }
     }
 
@@ -40,6 +48,15 @@ impl Environment {
         Environment {
             variables: Some(variables),
             folder,
+            pinned: FileValues::new(),
+        }
+    }
+
+    /// The same environment with these values in place of the files on disk.
+    pub(crate) fn with_files(&self, pinned: FileValues) -> Self {
+        Environment {
+            pinned,
+            ..self.clone()
         }
     }
 
@@ -103,15 +120,27 @@ impl Environment {
     }
 
     fn content(&self, path: &str) -> Result<String, String> {
-        let content = bytes(&self.locate(path))
-            .map_err(|error| format!("the file {path} cannot be read: {error}"))?;
-        let text =
-            String::from_utf8(content).map_err(|_| format!("the file {path} is not UTF-8"))?;
-        // Editors and `echo` end files with a line break that is no part of a secret.
-        match text.trim_end_matches(['\r', '\n']) {
-            "" => Err(format!("the file {path} is empty")),
-            text => Ok(text.to_owned()),
+        let located = self.locate(path);
+        match self.pinned.get(&located) {
+            Some(value) => Ok(value.expose().to_owned()),
+            None => file_value(&located).map_err(|fault| format!("the file {path} {fault}")),
         }
+    }
+}
+
+/// Reads these files. Leaves out those that are missing, empty or not text.
+pub(crate) fn file_values<'a>(paths: impl IntoIterator<Item = &'a PathBuf>) -> FileValues {
+    let read = |path: &PathBuf| Some((path.clone(), Secret::new(file_value(path).ok()?)));
+    paths.into_iter().filter_map(read).collect()
+}
+
+fn file_value(path: &Path) -> Result<String, String> {
+    let content = bytes(path).map_err(|error| format!("cannot be read: {error}"))?;
+    let text = String::from_utf8(content).map_err(|_| "is not UTF-8")?;
+    // Editors and `echo` end files with a line break that is no part of a secret.
+    match text.trim_end_matches(['\r', '\n']) {
+        "" => Err("is empty".to_owned()),
+        text => Ok(text.to_owned()),
     }
 }
 

@@ -1,8 +1,8 @@
 //! Loads the configuration file and applies its changes.
 //!
-//! A reload with problems changes nothing and returns all of them. The new file
-//! is validated together with the entities of the API. Reloads run one at a
-//! time and never block a request.
+//! A reload with problems returns all of them and keeps the document in use, whose
+//! secret files still rotate. The new file is validated together with the entities
+//! of the API. Reloads run one at a time and never block a request.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -22,7 +22,7 @@ use crate::live::LiveConfig;
 use crate::load::{Document, fingerprint, load, sources};
 use crate::prices::PriceList;
 use crate::problem::{FieldPath, Problem};
-use crate::reference::Environment;
+use crate::reference::{Environment, FileValues, file_values};
 use crate::resolve::{ResolveContext, Resolved, StartupConfig, base, resolve};
 
 /// A change of the configuration, reported before it takes effect.
@@ -30,7 +30,7 @@ use crate::resolve::{ResolveContext, Resolved, StartupConfig, base, resolve};
 pub enum ConfigEvent<'a> {
     /// The file was read; this configuration takes effect.
     Reloaded(&'a LiveConfig),
-    /// The API changed an entity; this configuration takes effect.
+    /// The API or a secret file changed an entity; this configuration takes effect.
     EntityChanged(&'a LiveConfig),
     /// The file was refused; the previous configuration stays in effect.
     Refused,
@@ -105,8 +105,9 @@ pub struct Reloader {
 /// `EntityService::open` adds these once the node has a store.
 pub fn start(parts: ReloaderParts) -> Result<InitialConfig, Vec<Problem>> {
     let mut referenced = BTreeSet::new();
-    let (seen, document) = parts.load(&mut referenced);
+    let (seen, document) = parts.load(&mut referenced, &FileValues::new());
     let document = document?;
+    let file_values = file_values(&referenced);
     let resolved = resolve(&document, &parts.resolve_with(1, None))?;
     (parts.on_reload)(ConfigEvent::Reloaded(&resolved.live));
     let state = ActiveConfigState {
@@ -116,6 +117,7 @@ pub fn start(parts: ReloaderParts) -> Result<InitialConfig, Vec<Problem>> {
         ring: resolved.ring.clone(),
         tombstones: EntityTombstones::default(),
         file_keys: None,
+        file_values,
         referenced,
         seen,
         settling: None,
@@ -236,20 +238,23 @@ impl Reloader {
     /// Reads, validates and activates the files.
     fn read(&self, state: &mut ActiveConfigState) -> Result<Reloaded, Vec<Problem>> {
         let parts = &self.running.parts;
-        let (seen, document) = parts.load(&mut state.referenced);
+        let (seen, document) = parts.load(&mut state.referenced, &state.file_values);
         state.seen = seen;
         state.refused_at = None;
         state.settling = None;
         let read = document.and_then(|document| {
-            let previous = self.running.live.load();
-            let resolved = resolve(
-                &document,
-                &self.running.resolve_with(state, Some(&previous)),
-            )?;
+            let values = file_values(&document.referenced(&parts.environment));
+            let resolved = self.resolve_with_files(state, &document, values)?;
             Ok((document, resolved))
         });
         match read {
-            Ok((document, resolved)) => Ok(self.swap(state, document, resolved)),
+            Ok((document, resolved)) => {
+                let reloaded = self.swap(state, document, resolved, |live| {
+                    ConfigEvent::Reloaded(live)
+                });
+                tracing::info!(revision = state.revision, "configuration loaded");
+                Ok(reloaded)
+            }
             Err(problems) => {
                 for problem in &problems {
                     tracing::error!(
@@ -260,6 +265,7 @@ impl Reloader {
                         "configuration refused, the previous one stays in effect",
                     );
                 }
+                self.rotate_secrets(state);
                 state.refused_at = problems
                     .iter()
                     .all(Problem::involves_entity)
@@ -270,11 +276,66 @@ impl Reloader {
         }
     }
 
+    /// Resolves a document with these values of its files, and notes them if it is valid.
+    fn resolve_with_files(
+        &self,
+        state: &mut ActiveConfigState,
+        document: &Document,
+        values: FileValues,
+    ) -> Result<Resolved, Vec<Problem>> {
+        let previous = self.running.live.load_full();
+        let environment = self.running.parts.environment.with_files(values.clone());
+        let context = ResolveContext {
+            environment: &environment,
+            ..self.running.resolve_with(state, Some(&previous))
+        };
+        let resolved = resolve(document, &context)?;
+        state.file_values = values;
+        Ok(resolved)
+    }
+
+    /// Applies changed secret files to the document in use, after a refused reload. A file that is
+    /// missing or invalid keeps its last value, and does not hold up the others.
+    fn rotate_secrets(&self, state: &mut ActiveConfigState) {
+        let mut changed = file_values(state.file_values.keys());
+        changed.retain(|path, value| state.file_values.get(path) != Some(&*value));
+        // Together first, because a certificate is valid only with its key.
+        if changed.is_empty() || self.rotate(state, &changed) || changed.len() == 1 {
+            return;
+        }
+        for file in changed {
+            self.rotate(state, &FileValues::from([file]));
+        }
+    }
+
+    /// Returns true if the new values are valid, and in use now.
+    fn rotate(&self, state: &mut ActiveConfigState, changed: &FileValues) -> bool {
+        let mut values = state.file_values.clone();
+        values.extend(changed.clone());
+        let document = state.document.clone();
+        match self.resolve_with_files(state, &document, values) {
+            Ok(resolved) => {
+                self.swap(state, document, resolved, |live| {
+                    ConfigEvent::EntityChanged(live)
+                });
+                tracing::info!(files = ?changed.keys(), "secret files rotated");
+                true
+            }
+            Err(problems) => {
+                for problem in problems {
+                    tracing::error!(%problem, "secret file refused, its previous value stays in use");
+                }
+                false
+            }
+        }
+    }
+
     fn swap(
         &self,
         state: &mut ActiveConfigState,
         document: Document,
         resolved: Resolved,
+        event: fn(&LiveConfig) -> ConfigEvent<'_>,
     ) -> Reloaded {
         let parts = &self.running.parts;
         let mut warnings = resolved.warnings;
@@ -298,7 +359,7 @@ impl Reloader {
         if let Some(entity_store) = self.running.entity_store.get() {
             entity_store.use_audit_key(audit_key(&state.ring));
         }
-        self.running.swap(state, resolved.live);
+        self.running.swap(state, resolved.live, event);
         if let Some(notifier) = self.running.notifier.get() {
             let cluster = resolved.startup.cluster.as_ref();
             if let Some(cluster) = cluster {
@@ -308,7 +369,6 @@ impl Reloader {
         }
         parts.clients.retain(&self.running.live.load().upstreams);
         parts.counters.drop_idle(parts.clock.now());
-        tracing::info!(revision = state.revision, "configuration loaded");
         Reloaded {
             revision: state.revision,
             warnings,
@@ -340,11 +400,13 @@ impl ReloaderParts {
     fn load(
         &self,
         referenced: &mut BTreeSet<PathBuf>,
+        in_use: &FileValues,
     ) -> ([u8; 32], Result<Document, Vec<Problem>>) {
         let mut seen = fingerprint_files(&self.path, referenced);
         let mut document = load(&self.path);
         if let Ok(first) = &document {
-            let now = first.referenced(&self.environment);
+            let mut now = first.referenced(&self.environment);
+            now.extend(in_use.keys().cloned());
             if now != *referenced {
                 *referenced = now;
                 seen = fingerprint_files(&self.path, referenced);

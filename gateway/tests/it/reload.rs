@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use serde_json::{Value, json};
 
-use crate::harness::conf::{KEY, OTHER_KEY, key};
+use crate::harness::conf::{KEY, OPENAI_SECRET, OTHER_KEY, key};
 use crate::harness::events::Events;
 use crate::harness::node::number;
 use crate::harness::soak::{Check, scale};
@@ -254,11 +254,9 @@ fn a_referenced_secret_file_is_read_again() {
     std::fs::write(&secret, "upstream-secret-before-1\n").expect("written");
     let mut conf = Conf::for_upstream(upstream.address);
     let reference = format!("value: file.{}", secret.display());
-    conf.providers = conf.providers.replacen(
-        &format!("value: {}", crate::harness::conf::OPENAI_SECRET),
-        &reference,
-        1,
-    );
+    conf.providers = conf
+        .providers
+        .replacen(&format!("value: {OPENAI_SECRET}"), &reference, 1);
     let node = Node::start(&conf);
     assert_eq!(with_key(&node, KEY), 200);
     let next = folder.path().join("next");
@@ -273,6 +271,46 @@ fn a_referenced_secret_file_is_read_again() {
         upstream.seen()[0].header("authorization"),
         Some("Bearer upstream-secret-before-1")
     );
+}
+
+#[test]
+fn secret_files_rotate_while_the_configuration_is_refused() {
+    let upstream = Upstream::chat();
+    let folder = tempfile::tempdir().unwrap();
+    let write = |name: &str, value: &str| {
+        let path = folder.path().join(name);
+        std::fs::write(&path, value).unwrap();
+        format!("file.{}", path.display())
+    };
+    let mut conf = Conf::for_upstream(upstream.address);
+    conf.providers = conf
+        .providers
+        .replace(OPENAI_SECRET, &write("credential", OPENAI_SECRET));
+    conf.keys = key("demo", &write("key", KEY), "");
+    let node = Node::start(&conf);
+    let uses = |secret: &str| {
+        assert_eq!(with_key(&node, KEY), 200);
+        upstream.seen().pop().unwrap().header("authorization") == Some(&format!("Bearer {secret}"))
+    };
+
+    // The refused file no longer refers to the secret.
+    node.write_conf(&Conf::for_upstream(upstream.address).limited("team: unknown"));
+    assert_eq!(node.admin("POST", "/api/reload").status(), 400);
+    write("credential", "second-secret");
+    eventually("the secret rotates", || uses("second-secret").then_some(()));
+
+    node.write_text("not: [yaml");
+    for (invalid_key, secret) in [("", "third-secret"), ("short", "fourth-secret")] {
+        write("key", invalid_key);
+        write("credential", secret);
+        assert_eq!(node.admin("POST", "/api/reload").status(), 400);
+        assert!(uses(secret), "{secret}");
+    }
+    write("key", NEW_KEY);
+    assert_eq!(node.admin("POST", "/api/reload").status(), 400);
+    assert_eq!([KEY, NEW_KEY].map(|key| with_key(&node, key)), [401, 200]);
+    assert_eq!(node.shown("/readyz")["degraded"], json!(["configuration"]));
+    assert_eq!(node.metric(OK, ""), 0.0);
 }
 
 /// Runs `tyr check` on a file of this text.
