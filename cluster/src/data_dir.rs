@@ -268,7 +268,7 @@ fn replace(path: &Path, text: &str) -> Result<(), StartError> {
 
 /// Replaces a file atomically: a crash leaves the old content or the new one. `temporary` is in the
 /// same folder. Returns the new file, open at its end.
-pub(crate) fn replace_file(
+pub fn replace_file(
     path: &Path,
     temporary: &Path,
     write: impl FnOnce(&mut dyn Write) -> io::Result<()>,

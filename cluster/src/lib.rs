@@ -85,6 +85,7 @@ pub use cluster_core::view::{
     StrandedLease,
 };
 pub use cluster_core::{ClusterEvent, Command, Diagnosis, view};
+pub use data_dir::replace_file;
 pub use driver::{ClusterEventReceiver, ClusterHandle, LeaseClient, LeaseTicket, RecvError};
 pub use entity_log::{EntityLog, Persisted};
 pub use error::{ClusterError, FlushError, StartError, StoreError, WriteError};

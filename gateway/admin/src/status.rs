@@ -71,6 +71,10 @@ impl AdminContext {
                 "this site has no connection to its hub; the log has the cause",
             ),
             (
+                Degraded::Jwks,
+                "user tokens are refused: their issuer's keys are missing; the log has the cause",
+            ),
+            (
                 Degraded::ClusterStalled,
                 "the cluster thread does not respond: this view is out of date",
             ),

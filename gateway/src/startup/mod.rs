@@ -132,8 +132,12 @@ impl NodeComponents {
     /// The background tasks for users, providers, prices, alerts and pending jobs, and the channels that give
     /// them commands of the cluster.
     fn background_tasks(&self) -> (impl Future<Output = ()> + Send + 'static, Vec<TaskChannel>) {
-        let users =
-            users::maintain_users(self.live.clone(), self.counters.clone(), self.clock.clone());
+        let users = users::maintain_users(
+            self.live.clone(),
+            self.counters.clone(),
+            self.clock.clone(),
+            self.startup.data_dir.clone(),
+        );
         let channel = |task| {
             self.cluster
                 .clone()
@@ -464,6 +468,9 @@ fn start_node(
         .open(Arc::new(entities), loaded, fleet);
     opened.map_err(|problems| anyhow::anyhow!(lines(&problems)))?;
     started.entity_service.follow_file_keys();
+    if let Some(keys) = started.live.load().users.keys() {
+        keys.load_last_good(&startup.data_dir);
+    }
     counters.set_limit_source(Box::new(LiveLimits(Arc::downgrade(&started.live))));
     Ok(node)
 }

@@ -1,5 +1,6 @@
 //! Background work for end users: keys that verify their tokens, and idle counters.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,6 +21,7 @@ pub(super) async fn maintain_users(
     live: Arc<ArcSwap<LiveConfig>>,
     counters: Arc<CounterTable>,
     clock: Arc<dyn Clock>,
+    data_dir: PathBuf,
 ) {
     let mut look = tokio::time::interval(LOOK);
     look.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -39,7 +41,7 @@ pub(super) async fn maintain_users(
         }
         drop(policy);
         if let Some(keys) = keys {
-            refresh_keys(&keys, now).await;
+            refresh_keys(&keys, &data_dir, now).await;
         }
     }
 }

@@ -46,11 +46,13 @@ pub enum Degraded {
     ClusterStalled,
     /// This edge site has no connection to its hub.
     Hub,
+    /// The node has no keys of the issuer of user tokens, so it refuses every token.
+    Jwks,
 }
 
 impl Degraded {
     /// All reasons, in the order in which they are listed.
-    pub const ALL: [Degraded; 18] = [
+    pub const ALL: [Degraded; 19] = [
         Degraded::Store,
         Degraded::UsageFile,
         Degraded::Configuration,
@@ -69,6 +71,7 @@ impl Degraded {
         Degraded::Discovery,
         Degraded::ClusterStalled,
         Degraded::Hub,
+        Degraded::Jwks,
     ];
 
     /// Reasons that the view of the cluster contains.
@@ -108,6 +111,7 @@ impl Degraded {
             Degraded::Discovery => "discovery",
             Degraded::ClusterStalled => "cluster_stalled",
             Degraded::Hub => "hub",
+            Degraded::Jwks => "jwks",
         }
     }
 

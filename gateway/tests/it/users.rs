@@ -122,6 +122,40 @@ fn a_signed_token_names_the_user_and_a_wrong_one_is_refused() {
 }
 
 #[test]
+fn the_last_keys_of_an_issuer_outlast_a_restart_and_their_absence_is_reported() {
+    let upstream = Upstream::chat();
+    let issuer = Issuer::new("k1");
+    let set = issuer.set();
+    let web = Upstream::start(move |exchange| match exchange.number {
+        0 => exchange.json(200, &set),
+        _ => exchange.fail(503, &[]),
+    });
+    let jwt = format!(
+        "jwt: {{jwks: \"http://{}/keys\", issuer: https://issuer, audience: tyr, allow_private_addresses: true}}",
+        web.address
+    );
+    let mut node = node(&upstream, &jwt);
+    let request = chat().header("x-tyr-user-token", &issuer.token("ann", FAR));
+    eventually("the keys are fetched", || {
+        (node.ask(&request).status() == 200).then_some(())
+    });
+    node.process.kill();
+    node.start_again();
+    assert_eq!(node.ask(&request).status(), 200);
+    assert_eq!(node.shown("/readyz")["degraded"], json!([]));
+
+    let conf = fs::read_to_string(node.conf_path()).unwrap();
+    node.process.kill();
+    node.write_text(&conf.replace("/keys", "/another-issuer"));
+    node.start_again();
+    assert_eq!(node.ask(&request).status(), 503);
+    assert_eq!(node.ask(&chat()).status(), 200);
+    for path in ["/readyz", "/api/cluster"] {
+        assert_eq!(node.shown(path)["degraded"], json!(["jwks"]));
+    }
+}
+
+#[test]
 fn keys_of_an_address_are_fetched_beside_requests() {
     let upstream = Upstream::chat();
     let (first, second) = (Issuer::new("k1"), Issuer::new("k2"));

@@ -4,10 +4,14 @@
 //! keeps that set. Each configured source has one [`JwksCache`], which is kept
 //! across reloads. Only [`refresh_if_due`] replaces its set; it runs on a thread
 //! that serves no requests.
+//!
+//! The last valid set is also kept in `data_dir`, for a start while the issuer is unavailable.
 
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
+use std::{fs, io};
 
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
@@ -15,6 +19,7 @@ use gateway_net::upstream::{ClientPool, Endpoint, SendError, UpstreamError};
 use http::{Request, Uri, header};
 use http_body_util::{BodyExt, Full, Limited};
 use policy::Timestamp;
+use sha2::{Digest, Sha256};
 
 use super::key_set::{KeySet, KeySetError};
 
@@ -125,6 +130,30 @@ impl JwksCache {
         self.set.load_full()
     }
 
+    /// Returns true if there are no keys, so that every token is refused.
+    pub fn is_empty(&self) -> bool {
+        self.set.load().is_none()
+    }
+
+    /// Loads the set that was last fetched from the same URL, unless there is one already. Blocks.
+    pub fn load_last_good(&self, data_dir: &Path) {
+        let JwksSource::Web { uri, .. } = &self.source else {
+            return;
+        };
+        if !self.is_empty() {
+            return;
+        }
+        let path = last_good_path(data_dir, uri);
+        let parse = |text: Vec<u8>| KeySet::parse(&text).map_err(io::Error::other);
+        match crate::load::bytes(&path).and_then(parse) {
+            Ok(set) => self.set.store(Some(Arc::new(set))),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            Err(error) => {
+                tracing::warn!(path = %path.display(), %error, "cannot read the saved keys that verify user tokens");
+            }
+        }
+    }
+
     /// Requests a fetch, because a token named an unknown key.
     pub(super) fn request_refresh(&self) {
         self.wanted.store(true, Ordering::Relaxed);
@@ -137,7 +166,7 @@ impl JwksCache {
         }
         let tried_at = Timestamp(self.tried_at.load(Ordering::Relaxed));
         let waited = now.since(tried_at);
-        let soon = self.wanted.load(Ordering::Relaxed) || self.set.load().is_none();
+        let soon = self.wanted.load(Ordering::Relaxed) || self.is_empty();
         tried_at.0 == 0 || waited >= EVERY || (soon && waited >= PAUSE)
     }
 
@@ -145,20 +174,39 @@ impl JwksCache {
     ///
     /// # Errors
     /// The fetch failed.
-    pub async fn refresh(&self, now: Timestamp) -> Result<(), JwksFetchError> {
+    pub async fn refresh(&self, data_dir: &Path, now: Timestamp) -> Result<(), JwksFetchError> {
         let JwksSource::Web { endpoint, uri, .. } = &self.source else {
             return Ok(());
         };
         self.tried_at.store(now.0.max(1), Ordering::Relaxed);
         self.wanted.store(false, Ordering::Relaxed);
         let fetched = tokio::time::timeout(FETCH_TIME, fetch(endpoint, uri)).await;
-        let set = fetched.map_err(|_| JwksFetchError::TimedOut)??;
+        let text = fetched.map_err(|_| JwksFetchError::TimedOut)??;
+        let set = KeySet::parse(&text).map_err(JwksFetchError::Set)?;
+        if let Err(error) = save(&last_good_path(data_dir, uri), &text) {
+            tracing::warn!(%error, "cannot save the keys that verify user tokens");
+        }
         self.set.store(Some(Arc::new(set)));
         Ok(())
     }
 }
 
-async fn fetch(endpoint: &Endpoint, uri: &Uri) -> Result<KeySet, JwksFetchError> {
+/// The name depends on the URL, so that the keys of one issuer never verify tokens for another.
+fn last_good_path(data_dir: &Path, uri: &Uri) -> PathBuf {
+    let hash = Sha256::digest(uri.to_string());
+    data_dir.join(format!("jwks-{}.json", hex::encode(&hash[..16])))
+}
+
+fn save(path: &Path, text: &[u8]) -> io::Result<()> {
+    if fs::read(path).is_ok_and(|saved| saved == text) {
+        return Ok(());
+    }
+    // Two processes share the directory during a hot upgrade.
+    let temporary = path.with_extension(std::process::id().to_string());
+    cluster::replace_file(path, &temporary, |file| file.write_all(text)).map(drop)
+}
+
+async fn fetch(endpoint: &Endpoint, uri: &Uri) -> Result<Bytes, JwksFetchError> {
     let mut request = Request::new(Full::new(Bytes::new()));
     *request.uri_mut() = uri.clone();
     let json = header::HeaderValue::from_static("application/json");
@@ -169,16 +217,17 @@ async fn fetch(endpoint: &Endpoint, uri: &Uri) -> Result<KeySet, JwksFetchError>
         return Err(JwksFetchError::Status(status.as_u16()));
     }
     let body = Limited::new(response.into_body(), SET_MAX).collect().await;
-    let body = body.map_err(|_| JwksFetchError::Body)?.to_bytes();
-    KeySet::parse(&body).map_err(JwksFetchError::Set)
+    Ok(body.map_err(|_| JwksFetchError::Body)?.to_bytes())
 }
 
 /// Fetches the set if a fetch is due.
-pub async fn refresh_if_due(keys: &JwksCache, now: Timestamp) {
+pub async fn refresh_if_due(keys: &JwksCache, data_dir: &Path, now: Timestamp) {
     if !keys.is_due(now) {
         return;
     }
-    match keys.refresh(now).await {
+    // A reload may have changed the URL.
+    keys.load_last_good(data_dir);
+    match keys.refresh(data_dir, now).await {
         Ok(()) => tracing::debug!("fetched the keys that verify user tokens"),
         Err(error) => {
             let cause = std::error::Error::source(&error).map(ToString::to_string);
