@@ -29,6 +29,9 @@ pub enum StoreError {
         #[source]
         source: Box<dyn Error + Send + Sync>,
     },
+    /// The files of the database are corrupt. The operator restores a backup.
+    #[error("the database is damaged ({finding}): restore an intact backup")]
+    Damaged { finding: String },
     /// The database cannot store every text. Nothing was changed; another database is needed.
     #[error(
         "the database uses the encoding {found}, but Tyr needs UTF8. Create a database with \

@@ -15,6 +15,7 @@
 //! - `tyr-leases`, only in a cluster, does the same for the leases of strict limits, which requests
 //!   may wait for.
 //! - `tyr-hub`, only in a cluster, serves edge sites. `tyr-site` is its counterpart at a site.
+//! - `tyr-integrity`, only with SQLite, checks the file for corruption from time to time.
 //! - `tyr-postgres`, only with Postgres, serves the connections to the database.
 //!
 //! Any number of nodes share one Postgres database. A node that has run before can start without

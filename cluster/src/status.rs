@@ -30,6 +30,8 @@ pub struct NodeStatus {
 pub struct StatusSnapshot {
     /// True if the last request to the store succeeded.
     pub store_ok: bool,
+    /// True if the database has shown corruption since the start.
+    pub store_damaged: bool,
     /// True if the last write to the write-ahead log succeeded.
     pub journal_ok: bool,
     /// True while the previous process runs, or has usage that is not stored yet.
@@ -103,6 +105,7 @@ impl NodeStatus {
         let read = |figure: &AtomicU64| figure.load(Ordering::Relaxed);
         StatusSnapshot {
             store_ok: self.store_ok(),
+            store_damaged: crate::store::damage::is_damaged(),
             journal_ok: self.journal_ok(),
             taking_over: self.taking_over(),
             last_error: self.last_error_slot().clone(),

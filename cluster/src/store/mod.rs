@@ -10,6 +10,7 @@
 
 mod audit_log;
 pub(crate) mod content;
+pub(crate) mod damage;
 pub(crate) mod erasure;
 mod fleet;
 #[cfg(test)]

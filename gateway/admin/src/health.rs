@@ -131,6 +131,7 @@ impl AdminContext {
         self.state.metrics.observe_usage(status);
         let readiness = &self.state.readiness;
         readiness.set_degraded(Degraded::Store, !status.store_ok);
+        readiness.set_degraded(Degraded::StoreDamaged, status.store_damaged);
         readiness.set_degraded(Degraded::UsageFile, !status.journal_ok);
         if let Some(cluster) = &self.state.cluster {
             let view = cluster.view();

@@ -55,6 +55,10 @@ impl AdminContext {
                 "the store is unreachable or fails; the log has the cause",
             ),
             (
+                Degraded::StoreDamaged,
+                "the database is damaged; restore a backup",
+            ),
+            (
                 Degraded::UsageFile,
                 "the disk of data_dir accepts no usage records",
             ),

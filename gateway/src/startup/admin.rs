@@ -117,6 +117,7 @@ fn reload_problem(problem: &Problem) -> ReloadProblem {
 fn usage_status(status: &StatusSnapshot) -> UsageStatus {
     UsageStatus {
         store_ok: status.store_ok,
+        store_damaged: status.store_damaged,
         journal_ok: status.journal_ok,
         written: status.records_written,
         stored: status.records_stored,

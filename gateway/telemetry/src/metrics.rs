@@ -81,6 +81,8 @@ pub(crate) struct Families {
 pub struct UsageStatus {
     /// The last request to the store succeeded.
     pub store_ok: bool,
+    /// The database has shown corruption since the start.
+    pub store_damaged: bool,
     /// The last write to the usage file succeeded.
     pub journal_ok: bool,
     /// Records made durable in the usage file since the start.

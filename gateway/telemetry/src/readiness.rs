@@ -11,6 +11,8 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 pub enum Degraded {
     /// The store accepts no writes; usage records wait in `data_dir`.
     Store,
+    /// The files of the database are corrupt.
+    StoreDamaged,
     /// The disk accepts no usage records; they go to the store or wait.
     UsageFile,
     /// The last change of the configuration was refused; the previous one is in use.
@@ -52,8 +54,9 @@ pub enum Degraded {
 
 impl Degraded {
     /// All reasons, in the order in which they are listed.
-    pub const ALL: [Degraded; 19] = [
+    pub const ALL: [Degraded; 20] = [
         Degraded::Store,
+        Degraded::StoreDamaged,
         Degraded::UsageFile,
         Degraded::Configuration,
         Degraded::Entities,
@@ -94,6 +97,7 @@ impl Degraded {
     pub fn as_str(self) -> &'static str {
         match self {
             Degraded::Store => "store",
+            Degraded::StoreDamaged => "store_damaged",
             Degraded::UsageFile => "usage_file",
             Degraded::Configuration => "configuration",
             Degraded::Entities => "entities",

@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use tokio::task::JoinHandle;
 use tokio_postgres::config::{SslMode, TargetSessionAttrs};
+use tokio_postgres::error::SqlState;
 use tokio_postgres::types::Type;
 use tokio_postgres::{AsyncMessage, Client, Config, Connection, NoTls, Socket};
 use tokio_postgres_rustls::MakeRustlsConnect;
@@ -23,7 +24,7 @@ use tokio_postgres_rustls::MakeRustlsConnect;
 use super::config::{PasswordSource, PostgresConfig, TlsMode};
 use super::{pooler, tls};
 use crate::error::StoreError;
-use crate::store::EntityChangeNotifier;
+use crate::store::{EntityChangeNotifier, damage};
 use crate::tls_advice::with_tls_advice;
 
 /// Time limit for a complete connection to one host: address, TLS, password, session.
@@ -341,6 +342,9 @@ impl DatabaseError {
 
     /// Converts to the error of a call.
     pub(super) fn during(self, action: &'static str) -> StoreError {
+        if let Some(&SqlState::DATA_CORRUPTED | &SqlState::INDEX_CORRUPTED) = self.0.code() {
+            return damage::report(self);
+        }
         match pooler::classify(self.0) {
             Ok(error) => error,
             Err(error) => StoreError::failed(action, Self(error)),

@@ -12,6 +12,7 @@
 mod cells;
 mod entities;
 mod fleet;
+mod integrity;
 mod objects;
 mod reconciliation;
 mod retention;
@@ -26,7 +27,7 @@ use std::collections::BTreeMap;
 use std::fs::OpenOptions;
 use std::io;
 use std::os::unix::fs::OpenOptionsExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -41,6 +42,7 @@ use rusqlite::{
 };
 
 use self::cells::ChargeSums;
+use self::integrity::IntegrityMonitor;
 pub(crate) use self::snapshot::{SqliteSnapshot, TableRows};
 use super::{
     AddedCells, CellCursor, CellLoadOptions, LoadedCells, ObjectQuery, ReconciliationQuery,
@@ -53,7 +55,7 @@ use crate::error::{StoreError, WriteError};
 use crate::record::{
     StoredObject, UsageRecord, append_charges, charges_from_json, from_column, to_column,
 };
-use crate::store::{signed, unsigned};
+use crate::store::{damage, signed, unsigned};
 use crate::yielding::yielding;
 
 /// Migrations in order, never edited after a release. `user_version` counts those that were
@@ -119,6 +121,7 @@ const COUNT_USAGE: &str = "SELECT count(*) FROM usage_record";
 pub(crate) struct SqliteStore {
     writer: Mutex<Connection>,
     reader: Mutex<Connection>,
+    integrity: Mutex<IntegrityMonitor>,
 }
 
 /// Creates the file so that only its owner can read it; SQLite gives the files beside it the same
@@ -129,6 +132,20 @@ fn create_private(path: &Path) -> io::Result<()> {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(error),
         _ => Ok(()),
     }
+}
+
+/// Opens a file without creating or migrating it.
+fn open_existing(path: &Path) -> Result<Connection, StoreError> {
+    // A read-only connection would leave `-wal` and `-shm` behind.
+    Connection::open_with_flags(path, OpenFlags::SQLITE_OPEN_READ_WRITE)
+        .and_then(|connection| connection.busy_timeout(BUSY_TIMEOUT).map(|()| connection))
+        .map_err(|source| failed("open the SQLite file", source))
+}
+
+fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
+    let mut name = path.as_os_str().to_owned();
+    name.push(suffix);
+    name.into()
 }
 
 impl SqliteStore {
@@ -146,9 +163,12 @@ impl SqliteStore {
         let reader = Connection::open_with_flags(path, OpenFlags::SQLITE_OPEN_READ_ONLY)
             .and_then(|reader| reader.busy_timeout(BUSY_TIMEOUT).map(|()| reader))
             .map_err(|source| failed("open the SQLite file for reading", source))?;
+        let integrity = IntegrityMonitor::new(path)
+            .map_err(|source| StoreError::failed("open the SQLite file", source))?;
         Ok(Self {
             writer: Mutex::new(writer),
             reader: Mutex::new(reader),
+            integrity: Mutex::new(integrity),
         })
     }
 
@@ -209,7 +229,13 @@ impl Store for SqliteStore {
         retention::start(&lock(&self.reader)).map_err(|source| failed("read the audit log", source))
     }
 
+    fn check(&self) -> Result<(), StoreError> {
+        lock(&self.integrity).poll();
+        Ok(())
+    }
+
     fn close(&self) {
+        lock(&self.integrity).stop();
         // The last connection to close copies the WAL into the file and removes it, which needs
         // write access.
         for connection in [&self.reader, &self.writer] {
@@ -338,9 +364,9 @@ impl Store for SqliteStore {
     }
 }
 
-fn lock(connection: &Mutex<Connection>) -> MutexGuard<'_, Connection> {
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     // After a panic the transaction is rolled back and the connection is still valid.
-    connection.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn prepare(writer: &Connection) -> rusqlite::Result<()> {
@@ -571,14 +597,13 @@ fn bytes(node: NodeKey) -> [u8; 16] {
 }
 
 fn failed(action: &'static str, source: rusqlite::Error) -> StoreError {
-    use ErrorCode::{ConstraintViolation, TooBig, TypeMismatch};
-    let is_of_content = matches!(
-        source.sqlite_error_code(),
-        Some(ConstraintViolation | TooBig | TypeMismatch)
-    );
-    let source = Box::new(source);
-    match is_of_content {
-        true => StoreError::Rejected { action, source },
-        false => StoreError::Failed { action, source },
+    use ErrorCode::{ConstraintViolation, DatabaseCorrupt, NotADatabase, TooBig, TypeMismatch};
+    match source.sqlite_error_code() {
+        Some(DatabaseCorrupt | NotADatabase) => damage::report(source),
+        Some(ConstraintViolation | TooBig | TypeMismatch) => StoreError::Rejected {
+            action,
+            source: source.into(),
+        },
+        _ => StoreError::failed(action, source),
     }
 }
