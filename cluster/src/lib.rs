@@ -109,7 +109,7 @@ pub use store::search::{LatencySample, RequestFilter};
 pub use store::{
     CounterFilter, CounterPeriod, CounterUsage, ObjectQuery, PasswordSource, PostgresConfig,
     PostgresUrlError, ReconciliationQuery, StoreCopySummary, StoredUsage, SummaryQuery, SummaryRow,
-    TlsMode, UsageGroup, UsagePage, UsageSummary, UsageTotals,
+    TlsMode, UsageGroup, UsagePage, UsageSummary, UsageTotals, back_up_sqlite,
 };
 pub use stored_objects::StoredObjects;
 pub use tls_advice::with_tls_advice;

@@ -52,6 +52,7 @@ pub(crate) use reconciliation::first_request_id;
 pub use reconciliation::{
     CounterFilter, CounterPeriod, CounterUsage, ReconciliationQuery, StoredUsage,
 };
+pub use sqlite::back_up_sqlite;
 pub(crate) use sqlite::{SqliteSnapshot, SqliteStore};
 pub use summary::{SummaryQuery, SummaryRow, UsageGroup, UsageSummary, UsageTotals};
 

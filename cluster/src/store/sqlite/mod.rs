@@ -9,6 +9,7 @@
 //! Numbers are stored as signed 64-bit integers. Values above `i64::MAX` (nine billion dollars in
 //! nano-dollars) are stored as `i64::MAX`, so that they do not fail their batch.
 
+mod backup;
 mod cells;
 mod entities;
 mod fleet;
@@ -41,6 +42,7 @@ use rusqlite::{
     TransactionBehavior, params,
 };
 
+pub use self::backup::back_up_sqlite;
 use self::cells::ChargeSums;
 use self::integrity::IntegrityMonitor;
 pub(crate) use self::snapshot::{SqliteSnapshot, TableRows};
@@ -156,7 +158,9 @@ impl SqliteStore {
         let mut writer =
             Connection::open(path).map_err(|source| failed("open the SQLite file", source))?;
         prepare(&writer).map_err(|source| failed("configure the SQLite file", source))?;
-        migrate(&mut writer)?;
+        migrate(&mut writer, |version| {
+            backup::before_migration(path, version)
+        })?;
         writer
             .set_db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_TRIGGER, false)
             .map_err(|source| failed("configure the SQLite file", source))?;
@@ -396,30 +400,44 @@ fn use_wal(writer: &Connection) -> rusqlite::Result<()> {
     }
 }
 
-fn migrate(writer: &mut Connection) -> Result<(), StoreError> {
+/// Returns the number of applied migrations; an error if this program does not know all of them.
+fn schema_version(connection: &Connection) -> Result<i64, StoreError> {
     let known = MIGRATIONS.len() as i64;
-    loop {
-        // Read under the lock, because another process may migrate the same file.
-        let transaction = writer
-            .transaction_with_behavior(TransactionBehavior::Immediate)
-            .map_err(|source| failed("begin a transaction", source))?;
-        let done: i64 = transaction
-            .pragma_query_value(None, "user_version", |row| row.get(0))
-            .map_err(|source| failed("read the schema version", source))?;
-        if done > known {
-            return Err(StoreError::SchemaTooNew { found: done, known });
-        }
-        let Some(migration) = MIGRATIONS.get(usize::try_from(done).unwrap_or(0)) else {
-            return Ok(());
-        };
-        let version = done + 1;
-        transaction
-            .execute_batch(migration)
-            .and_then(|()| transaction.pragma_update(None, "user_version", version))
-            .and_then(|()| transaction.commit())
-            .map_err(|source| failed("migrate the schema", source))?;
-        tracing::info!(version, "store schema migrated");
+    let found = connection
+        .pragma_query_value(None, "user_version", |row| row.get(0))
+        .map_err(|source| failed("read the schema version", source))?;
+    if found > known {
+        return Err(StoreError::SchemaTooNew { found, known });
     }
+    Ok(found)
+}
+
+/// Applies all missing migrations, or none. Unless the file is new, first calls `save` with its
+/// version, while no other process can write.
+fn migrate(
+    writer: &mut Connection,
+    save: impl FnOnce(i64) -> Result<(), StoreError>,
+) -> Result<(), StoreError> {
+    let version = MIGRATIONS.len() as i64;
+    // Read under the lock, because another process may migrate the same file.
+    let transaction = writer
+        .transaction_with_behavior(TransactionBehavior::Immediate)
+        .map_err(|source| failed("begin a transaction", source))?;
+    let done = schema_version(&transaction)?;
+    if done == version {
+        return Ok(());
+    }
+    if done > 0 {
+        save(done)?;
+    }
+    MIGRATIONS[usize::try_from(done).unwrap_or(0)..]
+        .iter()
+        .try_for_each(|migration| transaction.execute_batch(migration))
+        .and_then(|()| transaction.pragma_update(None, "user_version", version))
+        .and_then(|()| transaction.commit())
+        .map_err(|source| failed("migrate the schema", source))?;
+    tracing::info!(version, "store schema migrated");
+    Ok(())
 }
 
 /// Inserts the new records. Returns them and the sums of their charges.

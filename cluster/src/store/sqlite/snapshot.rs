@@ -4,21 +4,20 @@
 //! version of Tyr that wrote it can still open it. This works on a copy beside the file, which is
 //! removed afterwards.
 
-use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use rusqlite::types::ValueRef;
-use rusqlite::{Connection, ErrorCode, OpenFlags, Rows, Statement};
+use rusqlite::{Connection, ErrorCode, Rows, Statement};
 
-use super::{SqliteStore, failed};
+use super::backup::TemporaryDatabase;
+use super::{failed, migrate, open_existing};
 use crate::error::StoreError;
 
 /// A temporary copy of a store.
 #[derive(Debug)]
 pub(crate) struct SqliteSnapshot {
     connection: Connection,
-    /// Removed on drop.
-    path: PathBuf,
+    _file: TemporaryDatabase,
 }
 
 /// The rows of one table.
@@ -31,22 +30,14 @@ impl SqliteSnapshot {
     /// Copies the store at `path`. Fails while another process has it open, because its later
     /// writes would be missing.
     pub(crate) fn take(path: &Path) -> Result<Self, StoreError> {
-        let flags = OpenFlags::SQLITE_OPEN_READ_WRITE;
-        let source = Connection::open_with_flags(path, flags)
-            .map_err(|error| failed("open the SQLite file", error))?;
+        let source = open_existing(path)?;
         unused(&source)?;
-        let copy = path.with_extension("moving");
-        remove(&copy)?;
-        let name = copy.to_string_lossy();
-        source
-            .execute("VACUUM INTO ?1", [&*name])
-            .map_err(|error| failed("copy the SQLite file", error))?;
-        // Migrates the copy.
-        SqliteStore::open(&copy)?;
-        let connection = Connection::open(&copy).map_err(|error| failed("open the copy", error))?;
+        let copy = TemporaryDatabase::copy_of(&source, path)?;
+        let mut connection = open_existing(&copy.path)?;
+        migrate(&mut connection, |_| Ok(()))?;
         Ok(SqliteSnapshot {
             connection,
-            path: copy,
+            _file: copy,
         })
     }
 
@@ -57,17 +48,9 @@ impl SqliteSnapshot {
     }
 }
 
-impl Drop for SqliteSnapshot {
-    fn drop(&mut self) {
-        if let Err(error) = remove(&self.path) {
-            tracing::warn!(%error, path = %self.path.display(), "cannot remove the temporary copy");
-        }
-    }
-}
-
 /// Returns an error if another connection to the file is open, because its journal mode then cannot
 /// be changed.
-fn unused(source: &Connection) -> Result<(), StoreError> {
+pub(super) fn unused(source: &Connection) -> Result<(), StoreError> {
     match source.pragma_update(None, "journal_mode", "DELETE") {
         Ok(()) => Ok(()),
         Err(error) if error.sqlite_error_code() == Some(ErrorCode::DatabaseBusy) => {
@@ -76,18 +59,6 @@ fn unused(source: &Connection) -> Result<(), StoreError> {
         }
         Err(error) => Err(failed("read the SQLite file", error)),
     }
-}
-
-fn remove(copy: &Path) -> Result<(), StoreError> {
-    for ending in ["moving", "moving-wal", "moving-shm"] {
-        match fs::remove_file(copy.with_extension(ending)) {
-            Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-                return Err(StoreError::failed("remove an old copy", error));
-            }
-            _ => {}
-        }
-    }
-    Ok(())
 }
 
 impl<'a> TableRows<'a> {
