@@ -85,14 +85,13 @@ struct EntityReadProgress {
 
 impl EntityLog {
     /// Reads all entities from the store and writes them to the last-good file in `data_dir`. Keeps
-    /// revocations that are pending there.
+    /// revocations that are pending there, or that the store has lost.
     pub(crate) fn open(
         store: Arc<dyn Store>,
         key: AuditKey,
         data_dir: &Path,
     ) -> Result<Self, StartError> {
         let last_good = LastGoodFile::new(data_dir);
-        let pending = last_good.pending().map_err(unreadable(data_dir))?;
         let mut seen = EntityReadProgress::default();
         let mut loaded = Vec::new();
         loop {
@@ -103,6 +102,10 @@ impl EntityLog {
             loaded.extend(page);
         }
         keep_newest(&mut loaded);
+        last_good
+            .requeue_lost_revocations(&loaded)
+            .map_err(unreadable(data_dir))?;
+        let pending = last_good.pending().map_err(unreadable(data_dir))?;
         let lost = last_good.changes_after(seen.revision);
         seen.lost_before_start = lost.map_err(unreadable(data_dir))?;
         if let Err(error) = last_good.replace(&loaded, seen.revision) {

@@ -11,7 +11,8 @@
 //! time. So between revisions on both sides of a step, the time of the change decides.
 //!
 //! A node that starts takes the store as it is, so that a backup can undo changes while no node runs.
-//! The exception is a peer that still serves with lost changes, as nodes of version 0.1 do.
+//! The exceptions are revocations, and a peer that still serves with lost changes, as nodes of
+//! version 0.1 do.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;

@@ -89,6 +89,14 @@ pub(super) fn is_entity(line: &[u8]) -> bool {
     frame::json(line).is_some_and(|json| json.starts_with(br#"{"entity":"#))
 }
 
+/// Returns true for a whole line with an entity of this kind, without parsing it.
+pub(super) fn is_entity_of(line: &[u8], kind: &str) -> bool {
+    frame::json(line)
+        .and_then(|json| json.strip_prefix(br#"{"entity":{"kind":""#))
+        .and_then(|rest| rest.strip_prefix(kind.as_bytes()))
+        .is_some_and(|rest| rest.starts_with(b"\""))
+}
+
 /// Parses a line without its newline. Returns `None` if it is damaged.
 pub(super) fn decode(line: &[u8]) -> Option<LastGoodLine> {
     let text = serde_json::from_slice(frame::json(line)?).ok()?;

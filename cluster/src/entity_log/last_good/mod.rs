@@ -18,7 +18,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
-use cluster_core::entity::{Change, Entity};
+use cluster_core::entity::{Change, Entity, REVOCATION_KIND};
 
 pub(super) use self::line::LastGoodLine;
 use crate::data_dir::{replace_file, sync_dir};
@@ -86,6 +86,47 @@ impl LastGoodFile {
         let contents = self.without_entities()?;
         contents.complain();
         Ok(contents.pending)
+    }
+
+    /// Makes the revocations that `stored` lacks pending again, because the store has lost them.
+    pub(crate) fn requeue_lost_revocations(&self, stored: &[Entity]) -> io::Result<()> {
+        let _lock = self.lock()?;
+        let mut known = LastGoodContents::default();
+        self.each(
+            |line| line::is_entity_of(line, REVOCATION_KIND),
+            |line| known.take(line),
+        )?;
+        for entity in stored
+            .iter()
+            .filter(|entity| entity.kind == REVOCATION_KIND)
+        {
+            known
+                .entities
+                .remove(&(entity.kind.clone(), entity.name.clone()));
+        }
+        known.entities.retain(|_, entity| entity.body.is_some());
+        if known.entities.is_empty() {
+            return Ok(());
+        }
+        tracing::warn!(
+            revocations = known.entities.len(),
+            "the store has lost revocations; writing them back"
+        );
+        let mut bytes = Vec::new();
+        for entity in known.entities.into_values() {
+            let change = Change {
+                at: entity.changed_at,
+                actor: "tyr".to_owned(),
+                peer: String::new(),
+                action: "restore".to_owned(),
+                kind: entity.kind,
+                name: String::new(),
+                before: None,
+                after: None,
+            };
+            line::encode(&LastGoodLine::Pending(entity.name, change), &mut bytes);
+        }
+        self.append_bytes(&bytes)
     }
 
     /// Reads the changes after a revision. Parses entities only if there are any.
