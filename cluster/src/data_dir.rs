@@ -47,7 +47,7 @@ pub(crate) struct DataDir {
 
 /// The locks of this process: both at the start, only `lock` in the end.
 #[derive(Debug)]
-struct Locks {
+pub(crate) struct Locks {
     lock: Option<FileLock>,
     next: Option<FileLock>,
 }
@@ -157,6 +157,15 @@ impl DataDir {
         // Each change is one assignment.
         self.locks.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Keeps nodes out of a folder until the result is dropped. Creates nothing in a folder that no node
+/// has used, because the caller may be another user.
+pub(crate) fn exclude_nodes(dir: &Path) -> Result<Option<Locks>, StartError> {
+    if !dir.join(LOCK).exists() {
+        return Ok(None);
+    }
+    enter(dir, LockMode::Exclusive).map(|(locks, _)| Some(locks))
 }
 
 /// Acquires the locks for this mode. Also returns the boot of the process that has `lock`, if any.

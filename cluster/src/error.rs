@@ -178,6 +178,26 @@ pub enum StartError {
     },
 }
 
+/// A backup was not restored. The database keeps its content.
+#[derive(Debug, thiserror::Error)]
+pub enum RestoreError {
+    #[error("a node is running on {}: stop it first", .0.display())]
+    NodeRunning(PathBuf),
+    #[error("the file is not an intact backup: {0}")]
+    InvalidBackup(String),
+    #[error(
+        "the backup is of an edge site whose present database is lost or damaged, so it would \
+         spend its allowance again: start the site with an empty database instead"
+    )]
+    SiteStateLost,
+    #[error(transparent)]
+    DataDir(#[from] StartError),
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error(transparent)]
+    Write(#[from] WriteError),
+}
+
 /// A flush did not complete. The records are safe in the usage file.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FlushError {

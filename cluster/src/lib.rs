@@ -51,6 +51,7 @@ mod node;
 mod outbound_proxy;
 mod record;
 mod refusal_log;
+mod restore;
 mod retention;
 mod root_certificates;
 pub mod site;
@@ -89,7 +90,7 @@ pub use cluster_core::{ClusterEvent, Command, Diagnosis, view};
 pub use data_dir::replace_file;
 pub use driver::{ClusterEventReceiver, ClusterHandle, LeaseClient, LeaseTicket, RecvError};
 pub use entity_log::{EntityLog, Persisted};
-pub use error::{ClusterError, FlushError, StartError, StoreError, WriteError};
+pub use error::{ClusterError, FlushError, RestoreError, StartError, StoreError, WriteError};
 pub use journal::{COMMIT_INTERVAL, Recorder};
 pub use node::{
     Node, NodeConfig, Predecessor, StandaloneStore, StoreConfig, copy_store, open_store, start,
@@ -101,6 +102,7 @@ pub use record::{
     UsageDetails, UsageRecord,
 };
 pub use refusal_log::RefusalLog;
+pub use restore::Restore;
 pub use retention::Retention;
 pub use status::{NodeStatus, StatusSnapshot};
 pub use store::content::{ContentBlob, ContentStore};
@@ -108,8 +110,9 @@ pub use store::erasure::{ErasedUser, ErasureScope, new_pseudonym};
 pub use store::search::{LatencySample, RequestFilter};
 pub use store::{
     CounterFilter, CounterPeriod, CounterUsage, ObjectQuery, PasswordSource, PostgresConfig,
-    PostgresUrlError, ReconciliationQuery, StoreCopySummary, StoredUsage, SummaryQuery, SummaryRow,
-    TlsMode, UsageGroup, UsagePage, UsageSummary, UsageTotals, back_up_sqlite,
+    PostgresUrlError, ReconciliationQuery, RestoreSummary, StoreCopySummary, StoredUsage,
+    SummaryQuery, SummaryRow, TlsMode, UsageGroup, UsagePage, UsageSummary, UsageTotals,
+    back_up_sqlite,
 };
 pub use stored_objects::StoredObjects;
 pub use tls_advice::with_tls_advice;

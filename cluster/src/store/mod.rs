@@ -52,8 +52,8 @@ pub(crate) use reconciliation::first_request_id;
 pub use reconciliation::{
     CounterFilter, CounterPeriod, CounterUsage, ReconciliationQuery, StoredUsage,
 };
-pub use sqlite::back_up_sqlite;
-pub(crate) use sqlite::{SqliteSnapshot, SqliteStore};
+pub use sqlite::{RestoreSummary, back_up_sqlite};
+pub(crate) use sqlite::{SqliteRestore, SqliteSnapshot, SqliteStore};
 pub use summary::{SummaryQuery, SummaryRow, UsageGroup, UsageSummary, UsageTotals};
 
 use crate::archive::Archive;

@@ -14,8 +14,10 @@ mod cells;
 mod entities;
 mod fleet;
 mod integrity;
+mod later_usage;
 mod objects;
 mod reconciliation;
+mod restore;
 mod retention;
 mod seal;
 mod snapshot;
@@ -45,6 +47,8 @@ use rusqlite::{
 pub use self::backup::back_up_sqlite;
 use self::cells::ChargeSums;
 use self::integrity::IntegrityMonitor;
+pub use self::restore::RestoreSummary;
+pub(crate) use self::restore::SqliteRestore;
 pub(crate) use self::snapshot::{SqliteSnapshot, TableRows};
 use super::{
     AddedCells, CellCursor, CellLoadOptions, LoadedCells, ObjectQuery, ReconciliationQuery,

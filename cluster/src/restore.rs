@@ -1,0 +1,79 @@
+//! Restores the SQLite store of a stopped node.
+//!
+//! Later changes of entities are read from the replaced database and from the last-good file, so
+//! either may be lost. Pending revocations and usage files stay in `data_dir` for the next start.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use cluster_core::entity::{Change, Entity, EntityWrite};
+
+use crate::audit::AuditKey;
+use crate::data_dir::exclude_nodes;
+use crate::entity_log::LastGoodFile;
+use crate::error::{RestoreError, StartError, StoreError};
+use crate::store::{RestoreSummary, SqliteRestore};
+
+/// The inputs of a restore.
+#[derive(Debug)]
+pub struct Restore<'a> {
+    pub backup: &'a Path,
+    pub database: &'a Path,
+    pub data_dir: &'a Path,
+    /// The audit row of the restore.
+    pub change: Change,
+    pub audit_key: AuditKey,
+}
+
+impl Restore<'_> {
+    /// Replaces the database. For each entity that has changed since the backup, `keep` gets its
+    /// body in the backup and its latest state, and returns what to write over the backup.
+    pub fn run(
+        &self,
+        keep: impl Fn(Option<&str>, &Entity) -> Option<EntityWrite>,
+    ) -> Result<RestoreSummary, RestoreError> {
+        let _locks = exclude_nodes(self.data_dir).map_err(|error| match error {
+            StartError::Locked { path } => RestoreError::NodeRunning(path),
+            other => other.into(),
+        })?;
+        let restore = SqliteRestore::prepare(self.backup, self.database)?;
+        let restored = latest(restore.restored_entities()?);
+        // The file comes last and wins a tie, because its lines have checksums.
+        let sources = [restore.replaced_entities(), self.last_good_entities()?];
+        let has_source = sources.iter().any(Option::is_some);
+        let mut writes = Vec::new();
+        for (id, later) in latest(sources.into_iter().flatten().flatten()) {
+            let earlier = restored.get(&id);
+            let body = earlier.and_then(|earlier| earlier.body.as_deref());
+            if body != later.body.as_deref()
+                && earlier.is_none_or(|earlier| earlier.changed_at <= later.changed_at)
+            {
+                writes.extend(keep(body, &later));
+            }
+        }
+        let mut summary = restore.finish(&writes, &self.change, &self.audit_key)?;
+        summary.kept_changes = has_source.then_some(writes.len());
+        Ok(summary)
+    }
+
+    fn last_good_entities(&self) -> Result<Option<Vec<Entity>>, StoreError> {
+        if !LastGoodFile::file(self.data_dir).exists() {
+            return Ok(None);
+        }
+        let contents = LastGoodFile::new(self.data_dir)
+            .read()
+            .map_err(|error| StoreError::failed("read the local copy of the entities", error))?;
+        Ok(Some(contents.entities.into_values().collect()))
+    }
+}
+
+/// Returns the latest state of each entity. The time decides, because revisions repeat after a restore.
+fn latest(entities: impl IntoIterator<Item = Entity>) -> BTreeMap<(String, String), Entity> {
+    let mut entities = Vec::from_iter(entities);
+    entities.sort_by_key(|entity| entity.changed_at);
+    let mut latest = BTreeMap::new();
+    for entity in entities {
+        latest.insert((entity.kind.clone(), entity.name.clone()), entity);
+    }
+    latest
+}
