@@ -80,6 +80,10 @@ pub(crate) enum Command {
     /// Encrypt all stored secrets with the first key of `encryption.keys`.
     /// Running nodes need that key first.
     RotateKeys(ConfArgs),
+    /// Check the SQLite database and copy it to a file; the node may keep running.
+    Backup(commands::BackupArgs),
+    /// Replace the SQLite database of a stopped node by a backup; keeps later revocations and usage.
+    Restore(commands::RestoreArgs),
     /// Migrate the schema of the store, or copy a SQLite store to Postgres.
     Migrate {
         /// One YAML file, or a directory whose `*.yaml` files are merged.

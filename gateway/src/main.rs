@@ -61,6 +61,8 @@ fn main() -> ExitCode {
         Command::Cluster(command) => commands::cluster::run(&command, admin_token()),
         Command::Prompts(command) => commands::prompts::run(&command, admin_token()),
         Command::RotateKeys(ConfArgs { conf }) => commands::rotate_keys(&conf),
+        Command::Backup(arguments) => commands::backup(&arguments),
+        Command::Restore(arguments) => commands::restore(&arguments),
         Command::GuardPrograms => gateway_mcp::guard_programs(),
         Command::Migrate { conf, from } => commands::migrate(&conf, from.as_deref()),
     }

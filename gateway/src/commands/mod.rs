@@ -5,6 +5,7 @@
 //! it needs, so a job needs no secrets of providers.
 
 mod audit;
+mod backup;
 mod broker;
 mod check;
 pub mod cluster;
@@ -29,12 +30,13 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use ::cluster::{StandaloneStore, StartError, StoreConfig, StoreError};
+use ::cluster::{RestoreError, StandaloneStore, StartError, StoreConfig, StoreError};
 use gateway_admin::client::{AdminClient, AdminClientError};
 use gateway_config::encryption::KeyRing;
 use gateway_config::{Environment, Problem};
 
 pub use self::audit::verify_audit;
+pub use self::backup::{BackupArgs, RestoreArgs, backup, restore};
 pub use self::broker::broker;
 pub use self::check::{check, schema};
 pub use self::import::{ImportSource, import_configuration};
@@ -158,6 +160,14 @@ enum CommandError {
         /// The cause.
         reason: String,
     },
+    /// A backup was not restored.
+    #[error("cannot restore {}: {source}", file.display())]
+    Restore {
+        /// The backup.
+        file: PathBuf,
+        /// The cause.
+        source: RestoreError,
+    },
     /// A check failed.
     #[error("{0}")]
     CheckFailed(String),
@@ -188,14 +198,19 @@ fn open(
 /// empty database, whose audit log would be intact.
 fn open_existing(conf: &Path) -> Result<OpenedStore, CommandError> {
     let (config, ring) = settings(conf)?;
-    if let StoreConfig::Sqlite { path } = &config
-        && !path.is_file()
-    {
-        let shown = std::path::absolute(path).unwrap_or_else(|_| path.clone());
-        return Err(CommandError::NoDatabase(shown));
+    if let StoreConfig::Sqlite { path } = &config {
+        require_database(path)?;
     }
     let store = ::cluster::open_store(&config)?;
     Ok(OpenedStore { store, ring })
+}
+
+fn require_database(path: &Path) -> Result<(), CommandError> {
+    if path.is_file() {
+        return Ok(());
+    }
+    let shown = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
+    Err(CommandError::NoDatabase(shown))
 }
 
 /// Returns the settings of the store of the configuration at `conf`, and its keys.

@@ -22,6 +22,7 @@ mod admin;
 mod alerts;
 mod at_once;
 mod auth;
+mod backup;
 mod bad_input;
 mod balancer;
 mod batches;

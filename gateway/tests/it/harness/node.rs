@@ -112,6 +112,18 @@ impl Node {
         self.place.program = None;
     }
 
+    /// From its next start on it runs this program.
+    pub fn use_program(&mut self, program: PathBuf) {
+        self.place.program = Some(program);
+    }
+
+    /// Stops the process without a shutdown delay, and waits for its end.
+    #[track_caller]
+    pub fn interrupt(&mut self) {
+        self.process.signal("INT");
+        self.process.wait(START).expect("the process ends");
+    }
+
     /// Starts a second process on the same folder with more arguments.
     pub fn successor(&self, arguments: &[&str]) -> Process {
         serve_into(self.folder.path(), &self.place, arguments, "successor.log")
