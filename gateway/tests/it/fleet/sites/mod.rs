@@ -4,7 +4,9 @@ mod erasure;
 mod guards;
 mod offline;
 mod online;
+mod previous_release;
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use serde_json::{Value, json};
@@ -33,6 +35,11 @@ struct Hub {
 impl Hub {
     /// The team `factory` with the key `demo` and the team `office` each have a strict budget of $100.
     fn start(nodes: usize) -> Self {
+        Self::start_program(nodes, None)
+    }
+
+    /// The same with nodes that run another program at first.
+    fn start_program(nodes: usize, program: Option<PathBuf>) -> Self {
         let _check = super::Check::begin("sites");
         let (ca, certificates) = (Authority::new(), tempfile::tempdir().unwrap());
         ca.issue(&["127.0.0.1"]).write(certificates.path());
@@ -61,6 +68,7 @@ impl Hub {
             Plan {
                 conf: Box::new(conf),
                 mock: Vec::new(),
+                program,
                 ..Plan::limited("")
             },
         );
