@@ -10,7 +10,7 @@ use cluster_core::entity::{Change, Entity, EntityWrite};
 
 use crate::audit::AuditKey;
 use crate::data_dir::exclude_nodes;
-use crate::entity_log::LastGoodFile;
+use crate::entity_log::{LastGoodContents, LastGoodFile};
 use crate::error::{RestoreError, StartError, StoreError};
 use crate::store::{RestoreSummary, SqliteRestore};
 
@@ -38,8 +38,13 @@ impl Restore<'_> {
         })?;
         let restore = SqliteRestore::prepare(self.backup, self.database)?;
         let restored = latest(restore.restored_entities()?);
+        let last_good = self.last_good()?;
+        let pending = last_good.as_ref().map_or(0, |file| file.pending.len());
         // The file comes last and wins a tie, because its lines have checksums.
-        let sources = [restore.replaced_entities(), self.last_good_entities()?];
+        let sources = [
+            restore.replaced_entities(),
+            last_good.map(|file| file.entities.into_values().collect()),
+        ];
         let has_source = sources.iter().any(Option::is_some);
         let mut writes = Vec::new();
         for (id, later) in latest(sources.into_iter().flatten().flatten()) {
@@ -52,18 +57,18 @@ impl Restore<'_> {
             }
         }
         let mut summary = restore.finish(&writes, &self.change, &self.audit_key)?;
-        summary.kept_changes = has_source.then_some(writes.len());
+        summary.kept_changes = has_source.then_some(writes.len() + pending);
         Ok(summary)
     }
 
-    fn last_good_entities(&self) -> Result<Option<Vec<Entity>>, StoreError> {
+    fn last_good(&self) -> Result<Option<LastGoodContents>, StoreError> {
         if !LastGoodFile::file(self.data_dir).exists() {
             return Ok(None);
         }
         let contents = LastGoodFile::new(self.data_dir)
             .read()
             .map_err(|error| StoreError::failed("read the local copy of the entities", error))?;
-        Ok(Some(contents.entities.into_values().collect()))
+        Ok(Some(contents))
     }
 }
 

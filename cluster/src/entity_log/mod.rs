@@ -21,8 +21,8 @@ use std::time::Duration;
 use cluster_core::entity::{Change, Entity, EntityWrite, keep_newest};
 use cluster_core::peer_entity_changes::{self, PeerEntityChanges};
 
-pub(crate) use self::last_good::LastGoodFile;
 use self::last_good::LastGoodLine;
+pub(crate) use self::last_good::{LastGoodContents, LastGoodFile};
 pub use self::revocation::Persisted;
 use self::revocation::{RevocationListener, Revocations};
 use crate::archive::Archive;

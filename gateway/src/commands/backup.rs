@@ -121,9 +121,10 @@ fn warn_of_losses(summary: &RestoreSummary) {
             "warning: no record of later revocations is left: repeat those in the `tyr::audit` log lines",
         );
     }
-    if !summary.is_usage_complete {
+    if !summary.is_complete {
         print_error(
-            "warning: the former database is missing or damaged: later usage and erasures may be lost",
+            "warning: the former database is missing, damaged or does not reach back to the backup: \
+             later usage, erasures and deletions of keys may be lost",
         );
     }
     if summary.undone_erasures > 0 {

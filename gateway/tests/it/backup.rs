@@ -99,6 +99,7 @@ fn a_restore_undoes_edits_and_keeps_revocations_and_spend() {
     node.process.kill();
 
     let restored = node.command("restore saved.db");
+    assert!(!restored.stderr.contains("may be lost"), "{restored:?}");
     assert_contains(&restored.stderr, &["erasures to repeat: 1"]);
     assert_contains(
         &restored.stdout,
@@ -133,6 +134,39 @@ fn a_restore_undoes_edits_and_keeps_revocations_and_spend() {
         [200, 401]
     );
     assert_eq!(used(&node, "demo"), spent);
+}
+
+#[test]
+fn spend_outlasts_its_records_and_a_lost_database() {
+    let (_upstream, mut node) = start();
+    assert_eq!(status(&node, KEY), 200);
+    node.records_exactly(1);
+    node.printed("backup saved.db");
+    assert_eq!(status(&node, KEY), 200);
+    node.records_exactly(2);
+    let two_requests = used(&node, "demo");
+    node.interrupt();
+    let path = node.folder().join("tyr.db");
+    rusqlite::Connection::open(&path)
+        .unwrap()
+        .execute_batch("DELETE FROM usage_record")
+        .unwrap();
+    assert_contains(&node.command("restore saved.db").stderr, &["may be lost"]);
+    node.start_again();
+    assert_eq!(used(&node, "demo"), two_requests);
+
+    // The node serves one request from an empty database before it is restored.
+    node.printed("keys revoke other");
+    node.interrupt();
+    fs::remove_file(&path).unwrap();
+    node.start_again();
+    assert_eq!([KEY, OTHER_KEY].map(|key| status(&node, key)), [200, 401]);
+    node.records_exactly(1);
+    node.interrupt();
+    assert_contains(&node.command("restore saved.db").stderr, &["may be lost"]);
+    node.start_again();
+    assert_eq!(used(&node, "demo"), two_requests);
+    assert_eq!(status(&node, OTHER_KEY), 401);
 }
 
 #[test]

@@ -176,6 +176,32 @@ pub(super) fn merge(
         .map(|(place, ..)| place))
 }
 
+/// Raises the total of each counter to that in another database.
+pub(super) fn raise_totals(
+    transaction: &Transaction<'_>,
+    other: &Connection,
+) -> rusqlite::Result<()> {
+    let own: HashMap<_, _> = summed(transaction, Timestamp(0))?
+        .into_iter()
+        .map(|(_, cell)| ((cell.counter, cell.epoch), cell.amount))
+        .collect();
+    for (_, cell) in summed(other, Timestamp(0))? {
+        let counted = own.get(&(cell.counter.clone(), cell.epoch));
+        let missing = cell.amount.saturating_sub(counted.copied().unwrap_or(0));
+        if missing > 0 {
+            add_one(
+                transaction,
+                &cell.counter,
+                cell.epoch,
+                origin_id::MERGED,
+                signed(cell.expires_at.0),
+                signed(missing),
+            )?;
+        }
+    }
+    Ok(())
+}
+
 pub(super) fn raise(
     transaction: &Transaction<'_>,
     cells: &[(Origin, WireCell)],

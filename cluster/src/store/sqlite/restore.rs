@@ -10,11 +10,14 @@ use std::os::unix::fs::{MetadataExt, chown};
 use std::path::{Path, PathBuf};
 
 use cluster_core::entity::{Change, Entity, EntityWrite};
+use rusqlite::types::Value;
 use rusqlite::{Connection, Transaction};
 
 use super::backup::{SIDE_FILES, TemporaryDatabase, ignore_missing};
 use super::later_usage::{self, CopyError};
-use super::{entities, failed, integrity, open_existing, schema_version, snapshot, with_suffix};
+use super::{
+    cells, entities, failed, integrity, open_existing, schema_version, snapshot, with_suffix,
+};
 use crate::audit::AuditKey;
 use crate::error::{RestoreError, StoreError};
 
@@ -30,8 +33,8 @@ pub struct RestoreSummary {
     pub kept_changes: Option<usize>,
     /// The number of later usage records that were kept.
     pub kept_records: u64,
-    /// True if the replaced database could be read to its end.
-    pub is_usage_complete: bool,
+    /// True if the replaced database was intact, and reached back to the backup.
+    pub is_complete: bool,
     /// The number of later erasures of content or end users, which the restore has undone.
     pub undone_erasures: u32,
 }
@@ -104,7 +107,12 @@ impl SqliteRestore {
         let unwritable = |error| failed("write the restored database", error);
         let mut summary = RestoreSummary::default();
         let transaction = self.restored.transaction().map_err(unwritable)?;
+        let intact = self.replaced.as_ref().filter(|replaced| {
+            integrity::verify(replaced).is_ok() && has_rows(replaced, "entity_revision")
+        });
         if let Some(replaced) = &self.replaced {
+            summary.is_complete =
+                intact.is_some() && continues(replaced, &transaction).unwrap_or(false);
             summary.undone_erasures = later_erasures(replaced, &transaction).unwrap_or(0);
             // Stored objects include the batches whose cost is still to come.
             let copied =
@@ -113,16 +121,17 @@ impl SqliteRestore {
                         later_usage::copy_table(replaced, &transaction, "stored_object")
                     });
             match copied {
-                Ok(()) => summary.is_usage_complete = true,
-                Err(CopyError::Read(_)) => {}
+                Ok(()) => {}
+                Err(CopyError::Read(_)) => summary.is_complete = false,
                 Err(CopyError::Write(error)) => return Err(unwritable(error).into()),
             }
         }
+        if let Some(replaced) = intact {
+            // Its counters also include the records that retention has removed.
+            cells::raise_totals(&transaction, replaced).map_err(unwritable)?;
+        }
         if has_rows(&transaction, "site_state") {
-            let site = self
-                .replaced
-                .as_ref()
-                .filter(|replaced| summary.is_usage_complete && has_rows(replaced, "site_state"));
+            let site = intact.filter(|replaced| has_rows(replaced, "site_state"));
             keep_site_state(site.ok_or(RestoreError::SiteStateLost)?, &transaction)?;
         }
         entities::write(&transaction, writes, change, key)?;
@@ -184,6 +193,22 @@ fn keep_site_state(from: &Connection, to: &Transaction<'_>) -> Result<(), StoreE
             .map_err(|(CopyError::Read(error) | CopyError::Write(error))| not_kept(error))?;
     }
     Ok(())
+}
+
+/// Returns true if `replaced` has the last usage record and audit row of the backup. Otherwise it was
+/// created later, or retention has left a gap between the two.
+fn continues(replaced: &Connection, restored: &Connection) -> rusqlite::Result<bool> {
+    for (table, column) in [("usage_record", "request_id"), ("audit_log", "at_ms")] {
+        let last: Value =
+            restored.query_row(&format!("SELECT max({column}) FROM {table}"), [], |row| {
+                row.get(0)
+            })?;
+        let mut find = replaced.prepare(&format!("SELECT 1 FROM {table} WHERE {column} = ?1"))?;
+        if last != Value::Null && !find.exists([last])? {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 fn later_erasures(replaced: &Connection, restored: &Connection) -> rusqlite::Result<u32> {
