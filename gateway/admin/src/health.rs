@@ -89,6 +89,7 @@ pub(crate) async fn metrics(State(shared): State<AdminContext>) -> Response {
         let day = policy::Timestamp::from_date(it.day)?;
         Some(([it.provider, it.model], day))
     });
+    metrics.prices().set_delisted(live.pricing.delisted.len());
     metrics.prices().set_retirements(retirements);
     metrics.sites().observe(
         &shared.site_statuses(),

@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use crate::AdminContext;
 
-/// The maximum number of models in `unpriced`.
+/// The maximum number of models in `unpriced` and `delisted`.
 const NAMED_MAX: usize = 100;
 
 /// The state of the price list.
@@ -32,6 +32,10 @@ pub(crate) struct PriceListResponse {
     /// Configured models that are not served because their price is unknown, as
     /// `provider/model`; the first hundred.
     unpriced: Vec<String>,
+    /// Models that the list has dropped, which are served at their last known price; the first hundred.
+    delisted: Vec<String>,
+    /// The number of all such models.
+    delisted_count: usize,
 }
 
 pub(crate) async fn show(State(shared): State<AdminContext>) -> Json<PriceListResponse> {
@@ -47,5 +51,13 @@ pub(crate) async fn show(State(shared): State<AdminContext>) -> Json<PriceListRe
         tried_at: state.tried_at.map(policy::Timestamp::to_rfc3339),
         error: state.error,
         unpriced: live.unpriced().take(NAMED_MAX).collect(),
+        delisted: live
+            .pricing
+            .delisted
+            .iter()
+            .take(NAMED_MAX)
+            .cloned()
+            .collect(),
+        delisted_count: live.pricing.delisted.len(),
     })
 }

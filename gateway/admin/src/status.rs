@@ -33,6 +33,8 @@ pub(crate) struct Status {
     pub(crate) providers: BTreeMap<String, Vec<String>>,
     /// The budgets that are spent, or have too little left for a request of the last hour.
     pub(crate) refusing_budgets: Vec<LimitStanding>,
+    /// Models that the price list has dropped, which are served at their last known price.
+    pub(crate) delisted_models: Vec<String>,
 }
 
 impl AdminContext {
@@ -139,6 +141,9 @@ pub(crate) async fn show(
         for (provider, problem) in provider_health::problems(&live, now) {
             status.providers.entry(provider).or_default().push(problem);
         }
+    }
+    if readable(AdminResource::Models).is_some_and(|scope| scope.is_all) {
+        status.delisted_models = live.pricing.delisted.to_vec();
     }
     if let Some(scope) = readable(AdminResource::Limits) {
         let mut refusals = shared

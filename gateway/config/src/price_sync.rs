@@ -215,7 +215,11 @@ impl PriceSync {
             Ok(Fetched::Unchanged) => Ok((known.seen_again(now), "unchanged")),
             Ok(Fetched::List { raw, etag }) => {
                 let name = *source.name();
-                let read = move || PriceList::published(&raw, name, etag, now);
+                let earlier = Arc::clone(&known);
+                let read = move || {
+                    PriceList::published(&raw, name, etag, now)
+                        .map(|list| list.with_delisted_of(&earlier))
+                };
                 match tokio::task::spawn_blocking(read).await {
                     Ok(list) => list.map(|list| (list, "fetched")).map_err(FetchError::List),
                     Err(_) => Err(FetchError::Lost),
@@ -245,6 +249,8 @@ impl PriceSync {
         let (reloader, board) = (Arc::clone(&self.reloader), Arc::clone(&self.board));
         let (metrics, data_dir) = (Arc::clone(&self.metrics), self.data_dir.clone());
         let kept = tokio::task::spawn_blocking(move || {
+            // The node that fetched the list may be new, or of a version that keeps no dropped models.
+            let list = list.with_delisted_of(&known);
             if let Err(error) = cache::save(&data_dir, &list.to_bytes()) {
                 tracing::warn!(%error, "cannot save the price list for the next start");
             }
@@ -256,7 +262,7 @@ impl PriceSync {
         self.warn_unpriced();
     }
 
-    /// Logs the configured models that are not served because they have no price.
+    /// Logs the configured models that have no price, or only their last known one.
     fn warn_unpriced(&self) {
         let live = self.live.load();
         let unpriced: Vec<String> = live.unpriced().take(NAMED_MAX).collect();
@@ -264,6 +270,14 @@ impl PriceSync {
             tracing::warn!(
                 models = unpriced.join(", "),
                 "models without a price are not served"
+            );
+        }
+        let delisted = &live.pricing.delisted;
+        if !delisted.is_empty() {
+            tracing::warn!(
+                models = delisted[..delisted.len().min(NAMED_MAX)].join(", "),
+                count = delisted.len(),
+                "the price list has dropped models; they keep their last known price"
             );
         }
     }

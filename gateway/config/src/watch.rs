@@ -209,7 +209,8 @@ impl Reloader {
                 Ok(Some(revision))
             }
             // Keep the list for the next revision.
-            Ok(_) => {
+            Ok(next) => {
+                with_list.pricing.delisted = next.pricing.delisted;
                 self.running.swap_written(&mut state, with_list, &[]);
                 Ok(None)
             }

@@ -12,6 +12,7 @@ pub struct PriceListMetrics {
     fetched_at: Gauge,
     models: IntGauge,
     unpriced: IntGauge,
+    delisted: IntGauge,
     retirements: GaugeVec,
 }
 
@@ -23,6 +24,7 @@ impl PriceListMetrics {
             fetched_at: make.real_gauge("tyr_catalogue_fetched_timestamp_seconds", "Unix time at which the price list in use was last confirmed by its source; 0 without a `catalogue` section."),
             models: make.gauge("tyr_catalogue_models", "Models with a price in the fetched price list; 0 without a `catalogue` section."),
             unpriced: make.gauge("tyr_catalogue_unpriced_models", "Configured models that are not served because their price is unknown."),
+            delisted: make.gauge("tyr_catalogue_delisted_models", "Models that the price list has dropped, which are served at their last known price."),
             retirements: make.real_gauges("tyr_model_retirement_timestamp_seconds", "Unix time at which the vendor of a model retires it, by the price list. Only for models with an entry in the configuration, and others that had requests since the node started.", &["provider", "model"]),
         };
         for outcome in ["fetched", "unchanged", "failed"] {
@@ -50,6 +52,11 @@ impl PriceListMetrics {
             let gauge = self.retirements.with_label_values(&labels);
             gauge.set(at.0 as f64 / 1_000.0);
         }
+    }
+
+    /// Records how many models are served at their last known price.
+    pub fn set_delisted(&self, models: usize) {
+        self.delisted.set(saturating_i64(models as u64));
     }
 
     /// Records how many configured models have no known price.

@@ -124,6 +124,37 @@ fn a_file_of_prices_is_read_again_and_outlives_itself() {
 }
 
 #[test]
+fn a_dropped_model_keeps_its_price_until_the_list_has_it_again() {
+    let upstream = Upstream::chat();
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("prices.json");
+    replace(&file, &list("1e-07", "2e-07"));
+    let mut node = Node::start(&conf(&upstream, file.to_str().unwrap(), "every: 1h"));
+    let rename = |node: &Node, name: &str, delisted: Value| {
+        replace(&file, &list("2e-07", "4e-07").replace("listed", name));
+        eventually("the list is in use", || {
+            (state(node)["delisted"] == delisted).then_some(())
+        });
+    };
+    rename(&node, "other", json!(["openai/listed"]));
+    node.await_log(&["last known price", "openai/listed"]);
+    node.process.kill();
+    node.start_again();
+    assert_eq!(cost(&node, "listed"), 2_000);
+    assert_eq!(node.metric("tyr_catalogue_delisted_models", ""), 1.0);
+    assert!(
+        node.admin("GET", "/")
+            .text()
+            .contains("has dropped 1 model")
+    );
+    for name in ["openai/listed", "listed"] {
+        rename(&node, name, json!([]));
+        assert_eq!(cost(&node, "listed"), 4_000);
+        rename(&node, "other", json!(["openai/listed"]));
+    }
+}
+
+#[test]
 fn an_address_is_asked_once_and_by_version() {
     let upstream = Upstream::chat();
     let published = Arc::new(Mutex::new(list("1e-06", "2e-06")));

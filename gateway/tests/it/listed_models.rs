@@ -56,7 +56,7 @@ fn names(node: &Node) -> Vec<String> {
 }
 
 #[test]
-fn what_the_list_has_is_served_until_the_list_changes() {
+fn what_the_list_has_is_served_and_follows_its_changes() {
     let upstream = Upstream::chat();
     let folder = tempfile::tempdir().unwrap();
     let list = folder.path().join("prices.json");
@@ -94,9 +94,13 @@ fn what_the_list_has_is_served_until_the_list_changes() {
 
     publish(&list, &[entry("big", ""), entry("coming", "")]);
     eventually("the new list is in use", || {
-        (names(&node) == ["any", "big", "coming", "own"]).then_some(())
+        (names(&node) == ["any", "big", "coming", "own", "small"]).then_some(())
     });
-    assert_eq!(ask(&node, "small").status(), 503);
+    assert_eq!(ask(&node, "small").status(), 200);
+    assert_eq!(
+        node.shown("/api/catalogue")["delisted"],
+        json!(["openai/small"])
+    );
     assert_eq!(ask(&node, "any").status(), 200);
     let served = upstream.seen().pop().expect("a request").json();
     assert_eq!(served["model"], "coming");

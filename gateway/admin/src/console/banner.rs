@@ -13,11 +13,25 @@ use crate::status::Status;
 const BUDGETS_SHOWN: usize = 5;
 
 pub(super) fn render(api: &Api, status: &Status) -> Markup {
+    let delisted = &status.delisted_models;
+    html! {
+        (problems(api, status))
+        @if !delisted.is_empty() {
+            details.notice {
+                summary { "The price list has dropped " (display::counted(delisted.len() as u64, "model")) ". Tyr charges the last known price." }
+                p { (delisted.join(", ")) }
+            }
+        }
+    }
+}
+
+fn problems(api: &Api, status: &Status) -> Markup {
     let Status {
         nodes,
         providers,
         refusing_budgets,
         has_store,
+        ..
     } = status;
     if nodes.is_empty() && providers.is_empty() && refusing_budgets.is_empty() {
         // A reader who cannot see a part must not be told that it works.

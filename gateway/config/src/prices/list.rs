@@ -1,5 +1,6 @@
 //! The price list as Tyr stores it, and the lookup of a model's price.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::OnceLock;
 
@@ -68,6 +69,8 @@ pub struct ListedModel {
     pub retires: Option<Box<str>>,
     /// What else the list says about it.
     pub facts: ModelFacts,
+    /// When the source dropped it. Its price is then the last known one.
+    pub delisted_at: Option<Timestamp>,
 }
 
 /// Identifies a model whose price is looked up in the list.
@@ -132,6 +135,7 @@ struct KeptModel {
     retires: Option<Box<str>>,
     /// Missing in lists that version 0.1 stored or sent.
     facts: Option<StoredFacts>,
+    delisted_at: Option<u64>,
 }
 
 /// A price that applies from a time on, in the format of [`KeptModel`].
@@ -248,6 +252,46 @@ impl PriceList {
             fetched_at,
             ..self.clone()
         }
+    }
+
+    /// Adds the models that an earlier list of the same source has and this one lacks. Providers often
+    /// still serve them. If the list gets too large, those that were dropped longest ago are left out.
+    pub(crate) fn with_delisted_of(mut self, earlier: &Self) -> Self {
+        if !earlier.is_of(&self.source) {
+            return self;
+        }
+        let mut missing: Vec<_> = earlier
+            .models
+            .iter()
+            .filter(|(name, _)| !self.models.contains_key(*name))
+            .filter_map(|(name, entry)| Some((name, self.last_known(name, entry.get()?))))
+            .collect();
+        missing.sort_by_key(|(_, model)| model.delisted_at.map(Reverse));
+        let mut size = self.to_bytes().len();
+        for (name, model) in missing {
+            // A pair takes one byte more than the same entry in an object.
+            let pair = serde_json::to_vec(&(name, KeptModel::from(&model)));
+            size += pair.expect("texts and numbers are JSON").len();
+            if size > REDUCED_MAX {
+                break;
+            }
+            self.vendors.insert(model.vendor.clone());
+            self.models.insert(name.clone(), ListEntry::parsed(model));
+        }
+        self
+    }
+
+    /// Returns the entry for a name that this list lacks. If the name has only gained or lost its
+    /// vendor's prefix, that is the renamed entry, so that the old price does not hide the current one.
+    fn last_known(&self, name: &str, earlier: &ListedModel) -> ListedModel {
+        let bare_name = name
+            .strip_prefix(&format!("{}/", earlier.vendor))
+            .unwrap_or(name);
+        let renamed = self.of(&earlier.vendor, bare_name);
+        renamed.cloned().unwrap_or_else(|| ListedModel {
+            delisted_at: earlier.delisted_at.or(Some(self.fetched_at)),
+            ..earlier.clone()
+        })
     }
 
     /// The number of models.
@@ -469,6 +513,7 @@ impl From<KeptModel> for ListedModel {
             price: stored_price::price(model.price, model.more),
             max_output_tokens: model.max_output_tokens,
             retires: model.retires,
+            delisted_at: model.delisted_at.map(Timestamp),
             facts: model.facts.map(ModelFacts::from).unwrap_or_default(),
         }
     }
@@ -492,6 +537,7 @@ impl From<&ListedModel> for KeptModel {
             scheduled: scheduled.collect(),
             max_output_tokens: listed.max_output_tokens,
             retires: listed.retires.clone(),
+            delisted_at: listed.delisted_at.map(|at| at.0),
             facts: Some(StoredFacts::from(&listed.facts)),
         }
     }

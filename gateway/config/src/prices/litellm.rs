@@ -129,6 +129,7 @@ fn listed(entry: &Entry<'_>) -> Option<ListedModel> {
         max_output_tokens: most.filter(|most| *most > 0),
         retires: text("deprecation_date").and_then(date).map(Into::into),
         facts: facts(entry),
+        delisted_at: None,
     })
 }
 

@@ -2,7 +2,7 @@
 //!
 //! Prices are parsed exactly, without floats. A model without a known price is not
 //! served; it is never free. If a list cannot be fetched or parsed, the last good one
-//! stays in use, also after a restart.
+//! stays in use, also after a restart. A model that the list drops keeps its last known price.
 //!
 //! The list in use is part of the running configuration, which is resolved again when a
 //! price changes. [`PriceSync`](crate::price_sync::PriceSync) fetches new lists and installs them. Each
@@ -50,4 +50,6 @@ pub struct Pricing {
     pub applied_at: Timestamp,
     /// The vendor behind each provider in the list, by `ProviderId`, where it is known.
     pub vendors: Arc<[Option<&'static str>]>,
+    /// The models that are served at their last known price, as `provider/model`.
+    pub delisted: Arc<[String]>,
 }

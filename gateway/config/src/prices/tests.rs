@@ -54,6 +54,7 @@ fn entries_are_taken_whole_or_not_at_all() {
         ..wanted("claude", "claude-x")
     };
     let expected = ListedModel {
+        delisted_at: None,
         vendor: "anthropic".into(),
         price: Price::from(Rates {
             input: PerMillion(3_000_000_000),

@@ -73,32 +73,36 @@ pub(super) fn base(
     if !problems.is_empty() {
         return Err(problems);
     }
+    let (parts, delisted) = policy_base(document, plan, into, entries);
     Ok(BuiltBase {
-        parts: policy_base(document, plan, into, entries),
+        parts,
         upstreams: upstreams.into(),
         users: Arc::new(users),
-        pricing,
+        pricing: Pricing {
+            delisted: delisted.into(),
+            ..pricing
+        },
     })
 }
 
-/// Builds the part of a base that needs no network.
+/// Builds the part of a base that needs no network. Also returns [`Pricing::delisted`].
 pub(super) fn policy_base(
     document: &Document,
     plan: BasePlan,
     into: &ResolveContext<'_>,
     entries: &EntityIndex,
-) -> BaseConfig {
+) -> (BaseConfig, Vec<String>) {
     let (builder, governance) = (PolicyBuilder { into, entries }, plan.governance);
     let providers = plan.providers.into_iter().map(|it| policy::Provider {
         scope: builder.scope(it.scope),
         ..it.policy
     });
     let providers: Vec<_> = providers.collect();
-    let models = builder.models(plan.models, &providers, &plan.prices);
+    let (models, delisted) = builder.models(plan.models, &providers, &plan.prices);
     let (teams, customers) = (plan.teams.into_iter(), plan.customers.into_iter());
     let tool_servers = plan.tool_servers.into_iter();
     let model_scopes = governance.models.into_iter();
-    BaseConfig {
+    let base = BaseConfig {
         teams: teams.map(|team| builder.team(team)).collect(),
         customers: customers.map(|it| builder.customer(it)).collect(),
         model_scopes: model_scopes
@@ -113,7 +117,8 @@ pub(super) fn policy_base(
         aliases: plan.aliases,
         providers,
         models,
-    }
+    };
+    (base, delisted)
 }
 
 /// The node's region; `None` for the default, which means unknown.
@@ -233,14 +238,15 @@ impl PolicyBuilder<'_> {
         plans: Vec<ModelPlan>,
         providers: &[policy::Provider],
         prices: &PricePlan,
-    ) -> Vec<policy::Model> {
+    ) -> (Vec<policy::Model>, Vec<String>) {
+        let mut delisted = Vec::new();
         let models = plans.into_iter().map(|plan| {
             let mut model = policy::Model {
                 scope: self.scope(plan.scope),
                 ..plan.policy
             };
             let index = usize::from(model.provider.0);
-            prices::from_list(
+            let is_delisted = prices::from_list(
                 &mut model,
                 &plan.price,
                 &providers[index],
@@ -248,13 +254,16 @@ impl PolicyBuilder<'_> {
                 &prices.list,
                 self.into.now,
             );
+            if is_delisted {
+                delisted.push(format!("{}/{}", providers[index].name, model.name));
+            }
             model
         });
         let mut models: Vec<policy::Model> = models.collect();
         if let Some(previous) = self.into.previous {
             keep_learnt(&mut models, providers, &previous.policy);
         }
-        models
+        (models, delisted)
     }
 
     /// Returns `None` for an entity without limits, so that requests skip it.

@@ -120,12 +120,13 @@ pub(super) fn pricing(plan: &PricePlan, into: &ResolveContext<'_>) -> Result<Pri
         list: Arc::clone(&plan.list),
         applied_at: into.now,
         vendors: plan.vendors.iter().map(|vendor| vendor.name).collect(),
+        delisted: Arc::default(),
     })
 }
 
 /// Copies what the list says to a model: always its limits, capabilities and retirement,
 /// and the price if the configuration names none. The price of a model that is not in
-/// the list stays unknown.
+/// the list stays unknown. Returns true if the price is that of a delisted entry.
 pub(super) fn from_list(
     model: &mut policy::Model,
     origin: &PriceOrigin,
@@ -133,17 +134,18 @@ pub(super) fn from_list(
     vendor: &Vendor,
     list: &PriceList,
     now: Timestamp,
-) {
+) -> bool {
     let mut wanted = vendor.query(&provider.name, provider.dialect, &model.base_model);
     match origin {
         PriceOrigin::List(name) => wanted.catalogue_name = name.as_deref(),
         // Another server may have another model of this name.
-        PriceOrigin::Written if !vendor.is_direct => return,
+        PriceOrigin::Written if !vendor.is_direct => return false,
         PriceOrigin::Written => {}
     }
     let Some(listed) = list.find(&wanted) else {
-        return;
+        return false;
     };
+    let mut is_delisted = false;
     if matches!(origin, PriceOrigin::List(_)) {
         let general = listed.price_at(now);
         // The operator's own `catalogue_name` says which price is meant. Imports write that of Mantle.
@@ -151,6 +153,7 @@ pub(super) fn from_list(
         let is_chosen =
             !model.is_implicit && wanted.catalogue_name.is_some_and(|name| !is_own(name));
         let regional = entry_in_aws_region(vendor, &wanted, list).filter(|_| !is_chosen);
+        is_delisted = regional.unwrap_or(listed).delisted_at.is_some();
         let regional = regional.map(|it| with_cache_discount(it.price_at(now), general));
         let price = regional.as_ref().unwrap_or(general);
         model.price = match vendor.surcharge {
@@ -167,6 +170,7 @@ pub(super) fn from_list(
         && !listed.vendor.starts_with("bedrock")
         && listed.facts.mode == ModelMode::Responses;
     model.retires = listed.retires.as_deref().map(Into::into);
+    is_delisted
 }
 
 /// The list has an entry of its own for a model of Bedrock in a region with other prices.

@@ -185,7 +185,7 @@ pub(crate) fn dry_run(
     }
     entries.set_names(Arc::new(std::mem::take(&mut base.names)));
     let policy = with_file_keys(
-        build::policy_base(document, base, into, &entries),
+        build::policy_base(document, base, into, &entries).0,
         plan.keys,
         into,
         &entries,
