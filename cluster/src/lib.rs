@@ -9,6 +9,7 @@
 //!   It does nothing else, so only its interval determines what a crash can lose.
 //! - `tyr-store` writes the records of these files to the store, then removes the files. It also
 //!   writes revocations that were made while the store was unreachable. It may be slow or fail.
+//! - `tyr-retention` removes expired rows from the store.
 //! - `tyr-cluster` does periodic work on its own runtime and never waits for a disk. In a cluster
 //!   it also communicates with the other nodes.
 //! - `tyr-cluster-store`, only in a cluster, executes the store requests of `tyr-cluster`.
@@ -106,13 +107,15 @@ pub use restore::Restore;
 pub use retention::Retention;
 pub use status::{NodeStatus, StatusSnapshot};
 pub use store::content::{ContentBlob, ContentStore};
+pub use store::coverage::UsageCoverage;
 pub use store::erasure::{ErasedUser, ErasureScope, new_pseudonym};
+pub use store::expiry::RetainedData;
 pub use store::search::{LatencySample, RequestFilter};
 pub use store::{
     CounterFilter, CounterPeriod, CounterUsage, ObjectQuery, PasswordSource, PostgresConfig,
     PostgresUrlError, ReconciliationQuery, RestoreSummary, StoreCopySummary, StoredUsage,
-    SummaryQuery, SummaryRow, TlsMode, UsageGroup, UsagePage, UsageSummary, UsageTotals,
-    back_up_sqlite,
+    SummaryOrder, SummaryQuery, SummaryRow, TlsMode, UsageGroup, UsagePage, UsageSummary,
+    UsageTotals, back_up_sqlite,
 };
 pub use stored_objects::StoredObjects;
 pub use tls_advice::with_tls_advice;

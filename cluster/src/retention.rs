@@ -1,19 +1,33 @@
-//! Retention of usage records, audit rows and the content log.
+//! The thread `tyr-retention`, which removes expired rows from the store.
+//!
+//! It works in passes. Within a pass, the kinds of rows take turns, one short transaction each, so
+//! that neither a backlog nor a failure of one kind holds up the others.
 
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use policy::Timestamp;
+use policy::{Clock, Timestamp};
+use tokio::time::sleep;
 
 use crate::archive::Archive;
 use crate::entity_log::EntityLog;
-use crate::error::StoreError;
-use crate::store::Store;
+use crate::error::{StartError, StoreError};
+use crate::status::NodeStatus;
+use crate::store::expiry::{self, RetainedData};
+use crate::store::{SqlStore, Store, content};
+use crate::worker::Worker;
 
-/// Longest time of one purge, because usage records wait meanwhile.
-const FORGET_FOR: Duration = Duration::from_secs(1);
+/// The time between the starts of two passes, and so the longest pass.
+const PASS_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Longest time for adding records of a version without reports to the sums of usage.
-const SUMMARISE_FOR: Duration = Duration::from_secs(5);
+/// The time after which the nodes of a cluster have compared their clocks.
+const CLUSTER_START_DELAY: Duration = Duration::from_secs(60);
+
+/// How often a starting node checks whether its retention is set.
+const SETTINGS_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How far a clock may be ahead while rows are removed, and the time to correct one that has jumped.
 const DAY: Duration = Duration::from_secs(24 * 3_600);
@@ -22,6 +36,7 @@ const DAY: Duration = Duration::from_secs(24 * 3_600);
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Retention {
     pub usage: Option<Duration>,
+    pub daily_sums: Option<Duration>,
     pub audit: Option<Duration>,
     pub content: Option<Duration>,
     /// Keeps the removed rows.
@@ -30,7 +45,7 @@ pub struct Retention {
 
 /// Pauses the retention while a clock may be far ahead, because removed rows do not come back.
 #[derive(Debug, Default)]
-pub(crate) struct RetentionGuard {
+struct RetentionGuard {
     /// The node's time at the last check.
     last: Option<(Instant, Timestamp)>,
     jumped_at: Option<Instant>,
@@ -38,7 +53,7 @@ pub(crate) struct RetentionGuard {
 
 /// Why no rows are removed.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum RetentionPause {
+enum RetentionPause {
     #[error("the clock of the store ({store}) is more than a day ahead of this node ({node})")]
     StoreAhead { store: Timestamp, node: Timestamp },
     #[error("the time of this node jumped ahead by more than a day, less than a day ago")]
@@ -47,7 +62,7 @@ pub(crate) enum RetentionPause {
 
 impl RetentionGuard {
     /// Compares the node's time with the monotonic clock, and with the store's if that has one.
-    pub(crate) fn check(
+    fn check(
         &mut self,
         at: Instant,
         node: Timestamp,
@@ -69,42 +84,186 @@ impl RetentionGuard {
 }
 
 impl Retention {
-    /// Removes older rows, and objects that have expired, for about [`FORGET_FOR`]. The next call continues.
-    pub(crate) fn apply(
-        &self,
-        store: &dyn Store,
-        entities: Option<&EntityLog>,
+    fn of(&self, data: RetainedData) -> Option<Duration> {
+        match data {
+            RetainedData::Usage => self.usage,
+            RetainedData::DailySums => self.daily_sums,
+            RetainedData::Audit => self.audit,
+            RetainedData::Content => self.content,
+        }
+    }
+}
+
+/// Removes expired rows.
+#[derive(Debug)]
+pub(crate) struct Purger {
+    store: Arc<dyn Store>,
+    entities: EntityLog,
+    status: Arc<NodeStatus>,
+    guard: RetentionGuard,
+}
+
+/// The progress of a pass through one kind of rows.
+#[derive(Debug)]
+struct Sweep {
+    data: RetainedData,
+    kept: Duration,
+    /// The times of the rows that are left to remove. Its start advances, because Postgres would
+    /// otherwise skip over all deleted index entries for each batch, until the next vacuum.
+    expired: Range<Timestamp>,
+    removed: u64,
+}
+
+/// Does one batch of work, and returns true if there may be more.
+type Step<'a> = Box<dyn FnMut() -> Result<bool, StoreError> + 'a>;
+
+impl Purger {
+    pub(crate) fn new(store: Arc<dyn Store>, entities: EntityLog, status: Arc<NodeStatus>) -> Self {
+        Self {
+            store,
+            entities,
+            status,
+            guard: RetentionGuard::default(),
+        }
+    }
+
+    pub(crate) fn start(
+        mut self,
+        retention: Arc<OnceLock<Retention>>,
+        clock: Arc<dyn Clock>,
+        in_cluster: bool,
+    ) -> Result<Worker, StartError> {
+        Worker::start("tyr-retention", async move |stopped| {
+            tokio::select! {
+                biased;
+                _ = stopped => {}
+                () = self.run(&retention, &*clock, in_cluster) => {}
+            }
+        })
+    }
+
+    async fn run(&mut self, retention: &OnceLock<Retention>, clock: &dyn Clock, in_cluster: bool) {
+        if in_cluster {
+            sleep(CLUSTER_START_DELAY).await;
+        }
+        loop {
+            let Some(retention) = retention.get() else {
+                sleep(SETTINGS_POLL_INTERVAL).await;
+                continue;
+            };
+            let next_pass = sleep(PASS_INTERVAL);
+            if let Err(error) = self.pass(retention, clock.now()).await {
+                log_failure(&error);
+            }
+            next_pass.await;
+        }
+    }
+
+    /// Removes what has expired by now, for at most [`PASS_INTERVAL`]. Blocks its thread for each batch.
+    pub(crate) async fn pass(
+        &mut self,
+        retention: &Retention,
+        now: Timestamp,
     ) -> Result<(), StoreError> {
-        let (begun, archive) = (Instant::now(), self.archive.as_ref());
-        let all = |forget: &dyn Fn() -> Result<u64, StoreError>| {
-            let mut removed = 0;
-            loop {
-                let some = forget()?;
-                removed += some;
-                if some == 0 || begun.elapsed() > FORGET_FOR {
-                    return Ok::<_, StoreError>(removed);
-                }
-            }
+        let Some(sql) = self.store.sql() else {
+            return Ok(());
         };
-        if let (Some(kept), Some(entities)) = (self.audit, entities) {
-            let rows = all(&|| entities.purge_audit(kept, archive))?;
-            if rows > 0 {
-                tracing::info!(rows, "old rows of the audit log were removed");
+        let mut sweeps = Vec::new();
+        for data in RetainedData::ALL {
+            if let Some(kept) = retention.of(data) {
+                let expired = Timestamp(0)..expiry::cutoff(sql, kept)?;
+                let mut sweep = Sweep {
+                    data,
+                    kept,
+                    expired,
+                    removed: 0,
+                };
+                self.advance(sql, &mut sweep)?;
+                sweeps.push(sweep);
             }
         }
-        if let Some(kept) = self.usage {
-            let records = all(&|| store.purge_usage(kept, archive))?;
-            if records > 0 {
-                tracing::info!(records, "old usage records were removed");
-            }
+        let store_clock = self.store.server_time()?.map(|time| time.clock);
+        if let Err(reason) = self.guard.check(Instant::now(), now, store_clock) {
+            tracing::warn!(%reason, "old rows are not removed from the store: check the clocks");
+            return Ok(());
         }
-        if let (Some(kept), Some(store)) = (self.content, store.sql()) {
-            all(&|| crate::store::content::purge(store, kept))?;
+        let purger = &*self;
+        let archive = retention.archive.as_ref();
+        let mut steps: Vec<Step<'_>> = vec![
+            Box::new(|| purger.store.maintain_summary()),
+            Box::new(|| Ok(purger.store.expire_objects()? > 0)),
+        ];
+        for sweep in sweeps.iter_mut().filter(|sweep| !sweep.expired.is_empty()) {
+            steps.push(Box::new(move || purger.remove_batch(sql, sweep, archive)));
         }
-        all(&|| store.expire_objects())?;
-        while store.maintain_summary()? && begun.elapsed() < SUMMARISE_FOR {}
+        take_turns(steps).await;
+        sweeps.iter().for_each(Sweep::log);
         Ok(())
     }
+
+    /// Moves a sweep to its oldest row, and publishes the lag.
+    fn advance(&self, sql: &dyn SqlStore, sweep: &mut Sweep) -> Result<(), StoreError> {
+        let expired = &mut sweep.expired;
+        expired.start = expiry::oldest(sql, sweep.data, expired)?.unwrap_or(expired.end);
+        let lag = expired.end.since(expired.start).as_secs();
+        self.status.retention_lag_seconds[sweep.data as usize].store(lag, Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// Returns false if no expired row is left, or if another node is removing them.
+    fn remove_batch(
+        &self,
+        sql: &dyn SqlStore,
+        sweep: &mut Sweep,
+        archive: Option<&Archive>,
+    ) -> Result<bool, StoreError> {
+        let removed = match sweep.data {
+            RetainedData::Usage => Some(self.store.purge_usage(sweep.expired.clone(), archive)?),
+            RetainedData::Audit => Some(self.entities.purge_audit(sweep.kept, archive)?),
+            RetainedData::Content => Some(content::purge(sql, sweep.kept)?),
+            RetainedData::DailySums => {
+                expiry::purge_sums(sql, sweep.expired.start)?;
+                None
+            }
+        };
+        sweep.removed += removed.unwrap_or(0);
+        self.advance(sql, sweep)?;
+        Ok(removed != Some(0) && !sweep.expired.is_empty())
+    }
+}
+
+impl Sweep {
+    fn log(&self) {
+        match (self.data, self.removed) {
+            (RetainedData::Usage, records @ 1..) => {
+                tracing::info!(records, "old usage records were removed")
+            }
+            (RetainedData::Audit, rows @ 1..) => {
+                tracing::info!(rows, "old rows of the audit log were removed")
+            }
+            _ => {}
+        }
+    }
+}
+
+/// Repeats each step until it is done or fails, or until the next pass is due.
+async fn take_turns(steps: Vec<Step<'_>>) {
+    let mut steps = VecDeque::from(steps);
+    let deadline = Instant::now() + PASS_INTERVAL;
+    while let Some(mut step) = steps.pop_front().filter(|_| Instant::now() < deadline) {
+        let begun = Instant::now();
+        match step() {
+            Ok(true) => steps.push_back(step),
+            Ok(false) => {}
+            Err(error) => log_failure(&error),
+        }
+        // New usage records need SQLite's only writer too, and its lock is not fair.
+        sleep(begun.elapsed() / 2).await;
+    }
+}
+
+fn log_failure(error: &StoreError) {
+    tracing::warn!(%error, "cannot remove old rows from the store");
 }
 
 #[cfg(test)]

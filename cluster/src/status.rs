@@ -6,6 +6,8 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 
+use crate::store::expiry::RetainedData;
+
 /// Live status of one node, shared by `Arc`.
 #[derive(Debug)]
 pub struct NodeStatus {
@@ -23,6 +25,7 @@ pub struct NodeStatus {
     pub(crate) waiting_segments: AtomicU64,
     pub(crate) waiting_bytes: AtomicU64,
     pub(crate) expired_cells: AtomicU64,
+    pub(crate) retention_lag_seconds: [AtomicU64; RetainedData::ALL.len()],
 }
 
 /// A snapshot of [`NodeStatus`]. Counters start with the process.
@@ -57,6 +60,8 @@ pub struct StatusSnapshot {
     pub waiting_bytes: u64,
     /// Cells removed after their window ended.
     pub expired_cells: u64,
+    /// For each of [`RetainedData::ALL`]: how long its oldest row has outlived the retention.
+    pub retention_lag_seconds: [u64; RetainedData::ALL.len()],
 }
 
 impl NodeStatus {
@@ -76,6 +81,7 @@ impl NodeStatus {
             waiting_segments: AtomicU64::new(0),
             waiting_bytes: AtomicU64::new(0),
             expired_cells: AtomicU64::new(0),
+            retention_lag_seconds: Default::default(),
         }
     }
 
@@ -119,6 +125,7 @@ impl NodeStatus {
             waiting_segments: read(&self.waiting_segments),
             waiting_bytes: read(&self.waiting_bytes),
             expired_cells: read(&self.expired_cells),
+            retention_lag_seconds: self.retention_lag_seconds.each_ref().map(read),
         }
     }
 

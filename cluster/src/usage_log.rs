@@ -11,6 +11,7 @@ use policy::{Timestamp, Usage};
 use crate::error::StoreError;
 use crate::record::{Basis, UsageRecord};
 use crate::retention::Retention;
+use crate::store::coverage::{self, UsageCoverage};
 use crate::store::{
     ReconciliationQuery, SqlStore, Store, StoredUsage, SummaryQuery, UsagePage, UsageQuery,
     UsageSummary, first_request_id, refusals,
@@ -68,7 +69,7 @@ pub struct TokenCounts {
 pub struct DailyUsage {
     /// By provider and model.
     pub models: BTreeMap<(String, String), DailyTokens>,
-    /// False if there are too many records to add up.
+    /// False if there are too many records to add up, or if retention has removed some.
     pub complete: bool,
 }
 
@@ -146,6 +147,16 @@ impl UsageLog {
         self.store.summarise(query)
     }
 
+    /// Returns what retention has left of the usage of a report. Call it after reading that usage.
+    pub fn coverage(&self, query: &SummaryQuery) -> Result<UsageCoverage, StoreError> {
+        coverage::of_report(self.sql()?, query)
+    }
+
+    /// Returns the time from which the store has every record; `None` if none was removed.
+    pub fn records_from(&self) -> Result<Option<Timestamp>, StoreError> {
+        self.store.sql().map_or(Ok(None), coverage::records_from)
+    }
+
     /// Returns how long usage records are kept; `None` for ever.
     pub fn kept_for(&self) -> Option<Duration> {
         self.retention.get()?.usage
@@ -170,7 +181,7 @@ impl UsageLog {
                 usage.add(record, day);
             }
         }
-        usage.complete = true;
+        usage.complete = self.records_from()?.is_none_or(|from| from <= day);
         Ok(usage)
     }
 }

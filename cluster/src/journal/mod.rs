@@ -32,8 +32,8 @@ mod writer;
 mod tests;
 
 use std::io;
+use std::sync::Arc;
 use std::sync::mpsc::sync_channel;
-use std::sync::{Arc, OnceLock};
 use std::thread::{self, JoinHandle};
 
 use cluster_core::origin::Origin;
@@ -52,7 +52,6 @@ use crate::counter_log::{CounterLog, CounterLogContents};
 use crate::data_dir::DataDir;
 use crate::entity_log::EntityLog;
 use crate::error::StartError;
-use crate::retention::Retention;
 use crate::status::NodeStatus;
 use crate::store::Store;
 
@@ -90,8 +89,6 @@ pub(crate) struct StoreMaintenance {
     pub(crate) counter_log: Option<Arc<CounterLog>>,
     /// Pending if the store was unreachable or accepted no records at the start.
     pub(crate) recovery: Arc<StoreRecovery>,
-    /// The retention of usage records and audit rows; set once the node is up.
-    pub(crate) retention: Arc<OnceLock<Retention>>,
     /// True if the node is part of a cluster, whose leader seals windows that have ended.
     pub(crate) in_cluster: bool,
 }

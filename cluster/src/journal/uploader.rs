@@ -21,7 +21,6 @@ use crate::counter_log::SegmentOffset;
 use crate::error::{FlushError, StartError, StoreError, WriteError};
 use crate::log_throttle::LogThrottle;
 use crate::record::UsageRecord;
-use crate::retention::RetentionGuard;
 use crate::status::NodeStatus;
 use crate::store::{CellCursor, CellLoadOptions, LoadedCells, Store};
 
@@ -46,7 +45,6 @@ pub(super) struct SegmentUploader {
     maintenance: StoreMaintenance,
     /// Position of the merge of cells of ended processes; `None` once it is complete.
     merging: Option<CellCursor>,
-    retention_guard: RetentionGuard,
     complaints: LogThrottle,
 }
 
@@ -86,7 +84,6 @@ impl SegmentUploader {
             takeover,
             maintenance,
             merging: Some(CellCursor::default()),
-            retention_guard: RetentionGuard::default(),
             complaints: LogThrottle::default(),
         }
     }
@@ -128,7 +125,6 @@ impl SegmentUploader {
         if let Some(now) = pending_work.prune {
             self.prune(now);
             self.compact_counter_log(now);
-            self.apply_retention(now);
         }
         if pending_work.check && outcome.is_ok() {
             self.check();
@@ -344,27 +340,6 @@ impl SegmentUploader {
             }
         }
         Ok(())
-    }
-
-    /// Removes usage records and audit rows that are older than the retention.
-    fn apply_retention(&mut self, now: Timestamp) {
-        let store_clock = match self.store.server_time() {
-            Ok(time) => time.map(|time| time.clock),
-            Err(error) => return self.log_sync_error(&SyncError::Store(error)),
-        };
-        if let Err(reason) = self.retention_guard.check(Instant::now(), now, store_clock) {
-            return tracing::warn!(%reason, "old rows are not removed from the store: check the clocks");
-        }
-        let retention = self
-            .maintenance
-            .retention
-            .get()
-            .cloned()
-            .unwrap_or_default();
-        let entities = self.maintenance.entities.as_ref();
-        if let Err(error) = retention.apply(&*self.store, entities) {
-            self.log_sync_error(&SyncError::Store(error));
-        }
     }
 
     /// Reads all cells in the form of the local copy.

@@ -24,11 +24,12 @@ use crate::driver::Driver;
 use crate::entity_log::EntityLog;
 use crate::error::StartError;
 use crate::journal::{Journal, JournalLimits, Recorder, StoreRecovery};
-use crate::retention::Retention;
+use crate::retention::{Purger, Retention};
 use crate::status::NodeStatus;
 use crate::store::{CellLoadOptions, PostgresConfig, Store};
 use crate::stored_objects::StoredObjects;
 use crate::usage_log::UsageLog;
+use crate::worker::Worker;
 
 /// The configuration of a node.
 #[derive(Clone, Debug)]
@@ -69,6 +70,7 @@ pub struct Node {
     entities: EntityLog,
     recovery: Arc<StoreRecovery>,
     retention: Arc<OnceLock<Retention>>,
+    purger: Worker,
     journal: Journal,
     driver: Driver,
     cluster: Option<ClusterHandle>,
@@ -117,7 +119,7 @@ fn start_with(
     status.note_store(opened.outage.as_ref());
     let entities = opened.entities(audit, data_dir.path())?;
     let tasks = opened.maintenance(&entities, joining.is_some());
-    let (recovery, retention) = (tasks.recovery.clone(), tasks.retention.clone());
+    let recovery = tasks.recovery.clone();
     let (store, counter_log, empty) = (opened.store, opened.counter_log, opened.empty);
     let (stored, shared) = (Arc::clone(&store), Arc::clone(&status));
     let folder = data_dir.path().to_owned();
@@ -152,6 +154,12 @@ fn start_with(
         Predecessor::new(origin, known.position, store, status, counter_log)
     });
     let clock = cluster.as_ref().map_or(clock, ClusterHandle::clock);
+    let retention = Arc::default();
+    let purger = Purger::new(Arc::clone(&store), entities.clone(), Arc::clone(&status)).start(
+        Arc::clone(&retention),
+        Arc::clone(&clock),
+        cluster.is_some(),
+    )?;
     let (recorder, recovering) = (journal.recorder(), Arc::clone(&recovery));
     let driver = Driver::start(clock, recorder, entities.clone(), recovering, mesh)?;
     let cells = known.into_cells(now);
@@ -166,6 +174,7 @@ fn start_with(
         entities,
         recovery,
         retention,
+        purger,
         journal,
         driver,
         cluster,
@@ -192,7 +201,7 @@ impl Node {
         self.cells.clone()
     }
 
-    /// Sets the retention. Older rows are removed from the store once a minute.
+    /// Sets the retention. Nothing is removed from the store before this call.
     pub fn set_retention(&self, retention: Retention) {
         // Only the first call has an effect.
         let _ = self.retention.set(retention);
@@ -276,6 +285,7 @@ impl Node {
             }
         }
         self.journal.stop();
+        self.purger.stop();
         self.store.close();
         let status = self.status.snapshot();
         if status.records_held > 0 {

@@ -83,7 +83,6 @@ impl OpenedStore {
             entities: Some(entities.clone()),
             counter_log: self.counter_log.clone(),
             recovery: Arc::new(StoreRecovery::new(self.outage.is_some())),
-            retention: Arc::default(),
             in_cluster,
         }
     }

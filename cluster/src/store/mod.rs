@@ -10,8 +10,10 @@
 
 mod audit_log;
 pub(crate) mod content;
+pub(crate) mod coverage;
 pub(crate) mod damage;
 pub(crate) mod erasure;
+pub(crate) mod expiry;
 mod fleet;
 #[cfg(test)]
 mod memory;
@@ -31,6 +33,7 @@ mod tests;
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
+use std::ops::Range;
 use std::time::Duration;
 
 pub(crate) use self::statement::SqlStore;
@@ -54,7 +57,7 @@ pub use reconciliation::{
 };
 pub use sqlite::{RestoreSummary, back_up_sqlite};
 pub(crate) use sqlite::{SqliteRestore, SqliteSnapshot, SqliteStore};
-pub use summary::{SummaryQuery, SummaryRow, UsageGroup, UsageSummary, UsageTotals};
+pub use summary::{SummaryOrder, SummaryQuery, SummaryRow, UsageGroup, UsageSummary, UsageTotals};
 
 use crate::archive::Archive;
 use crate::audit::{AuditHead, AuditKey, AuditRow, AuditStart};
@@ -83,6 +86,10 @@ pub(crate) struct LoadedCells {
 
 /// Maximum number of old records or rows removed in one transaction.
 pub(crate) const PURGE_BATCH: u32 = 1_000;
+
+/// The same for usage records. A batch rewrites an index page for each virtual key in it, so larger
+/// batches cost less per record.
+const USAGE_PURGE_BATCH: u32 = 5_000;
 
 /// How far the revision is raised at least above the one that a node has seen, if the store has a
 /// smaller one. The step is so large that every node notices it and no revision is used twice.
@@ -255,11 +262,15 @@ pub(crate) trait Store: ClusterStore + Send + Sync + Debug {
     /// Reads the head of the audit log; `None` if the log is empty.
     fn audit_head(&self) -> Result<Option<AuditHead>, StoreError>;
 
-    /// Removes some of the usage records that began longer than `kept` ago, the oldest first.
+    /// Removes some of the usage records that began in a range, the oldest first.
     /// Returns their number: 0 if there are no more, or while another process removes some.
-    /// Counters stay. The archive gets what is removed, before that.
-    fn purge_usage(&self, kept: Duration, archive: Option<&Archive>) -> Result<u64, StoreError> {
-        let _ = (kept, archive);
+    /// Counters and sums stay. The archive gets what is removed, before that.
+    fn purge_usage(
+        &self,
+        began: Range<Timestamp>,
+        archive: Option<&Archive>,
+    ) -> Result<u64, StoreError> {
+        let _ = (began, archive);
         Ok(0)
     }
 

@@ -1,6 +1,7 @@
 //! Statements that are built at run time, and are the same for every database.
 
 use std::fmt::Write;
+use std::num::ParseIntError;
 
 use crate::error::StoreError;
 use crate::record::UsageRecord;
@@ -14,6 +15,15 @@ pub(crate) trait SqlStore {
 
     /// Runs a statement that selects one column of text.
     fn texts(&self, statement: &Statement) -> Result<Vec<String>, StoreError>;
+
+    /// Runs a statement that selects at most one number, as text.
+    fn number(&self, statement: &Statement) -> Result<Option<u64>, StoreError> {
+        let number = self.texts(statement)?.first().map(|text| text.parse());
+        let number = number
+            .transpose()
+            .map_err(|error: ParseIntError| StoreError::failed("read a number", error))?;
+        Ok(number.map(super::unsigned))
+    }
 
     fn execute(&self, statement: &Statement) -> Result<(), StoreError>;
 }
@@ -35,6 +45,10 @@ pub(crate) struct SqlDialect {
     pub(super) now_ms: &'static str,
     /// A further assignment for a row of sums whose group changes.
     pub(super) regroup: &'static str,
+    /// The columns that identify a row of sums.
+    pub(super) summary_key: &'static str,
+    /// The condition for usage records that retention may remove once they are old enough.
+    pub(super) is_removable_record: &'static str,
 }
 
 #[derive(Clone, Debug)]
@@ -65,11 +79,16 @@ impl Statement {
 
     /// Values are numbered in the order of the text, as SQLite does.
     pub(super) fn push_value(&mut self, value: SqlValue) -> &mut Self {
-        self.values.push(match value {
+        self.push_verbatim(match value {
             // Postgres rejects NUL.
             SqlValue::Text(text) => SqlValue::Text(text.replace('\0', "\u{fffd}")),
             number @ SqlValue::Number(_) => number,
-        });
+        })
+    }
+
+    /// Adds a value that the database is known to accept, such as one that was read from it.
+    pub(super) fn push_verbatim(&mut self, value: SqlValue) -> &mut Self {
+        self.values.push(value);
         let _ = write!(self.text, "${}", self.values.len());
         self
     }

@@ -45,16 +45,28 @@ pub struct SummaryQuery {
     pub only: Vec<(UsageGroup, String)>,
     /// Only usage with at least one of these values.
     pub any_of: Option<Vec<(UsageGroup, String)>>,
-    /// Maximum number of rows. Those with the highest cost of each period come first.
+    /// Maximum number of rows.
     pub limit: u32,
+    pub order: SummaryOrder,
+}
+
+/// The order of the rows within a period.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum SummaryOrder {
+    HighestCost,
+    /// By the values of the groups. New usage does not change this order, so it suits pages.
+    Group {
+        /// The group of the last row of the previous page.
+        after: Option<Vec<Option<String>>>,
+    },
 }
 
 /// The usage of some periods.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct UsageSummary {
-    /// By period; within each, the highest cost first.
+    /// By period, then by [`SummaryQuery::order`].
     pub rows: Vec<SummaryRow>,
-    /// The sum of everything, also of rows beyond the limit.
+    /// The sum of everything, with [`SummaryOrder::HighestCost`] also of rows beyond the limit.
     pub total: UsageTotals,
     /// True if there are more rows than the limit.
     pub has_more: bool,
@@ -157,9 +169,18 @@ impl SummaryQuery {
         if !self.group_by.is_empty() {
             let columns: Vec<String> = (1..=self.group_by.len()).map(|at| at.to_string()).collect();
             let columns = columns.join(", ");
+            if let SummaryOrder::Group { after: Some(last) } = &self.order {
+                statement.push_after(&self.group_by, last, dialect);
+            }
+            let first_order = match self.order {
+                SummaryOrder::HighestCost => "sum(cost_nano_usd) DESC, sum(requests) DESC, ",
+                SummaryOrder::Group { .. } => "",
+            };
+            // Reports omit groups without usage, so these must not count against the limit.
+            let has_usage = SUMS.map(|column| format!("sum({column}) > 0")).join(" OR ");
             let _ = write!(
                 statement.text,
-                " GROUP BY {columns} ORDER BY sum(cost_nano_usd) DESC, sum(requests) DESC, {columns}"
+                " GROUP BY {columns} HAVING {has_usage} ORDER BY {first_order}{columns}"
             );
         }
         statement.text.push_str(" LIMIT ");
@@ -179,6 +200,17 @@ impl SummaryQuery {
         let end = self.periods.last().map_or(begin, |last| last.end);
         statement.push_sums(self, &(begin..end), dialect);
         statement
+    }
+
+    /// Returns the times, in milliseconds, for which the report reads single records.
+    pub(super) fn record_ranges(&self) -> impl Iterator<Item = Range<u64>> {
+        self.periods
+            .iter()
+            .flat_map(|period| {
+                segments(period.start.0..period.end.0, self.resolutions(period.start))
+            })
+            .filter(|segment| segment.sums.is_none())
+            .map(|segment| segment.millis)
     }
 
     /// Returns the sums that have the groups of this query from `start` on, the longest first.
@@ -329,7 +361,7 @@ impl Statement {
         }
     }
 
-    fn push_range(&mut self, column: &'static str, range: &Range<u64>) {
+    pub(super) fn push_range(&mut self, column: &'static str, range: &Range<u64>) {
         self.push(column).push(" >= ").push_number(range.start);
         self.push(" AND ")
             .push(column)
@@ -348,6 +380,28 @@ impl Statement {
             before = " UNION ALL ";
         }
         self.text.push_str(") AS segments WHERE true");
+        self.push_filters(query, dialect);
+    }
+
+    /// Adds the condition that the groups sort after these values.
+    fn push_after(
+        &mut self,
+        groups: &[UsageGroup],
+        values: &[Option<String>],
+        dialect: SqlDialect,
+    ) {
+        for (index, group) in groups.iter().enumerate() {
+            self.push(if index == 0 { " AND (" } else { ", " });
+            self.push_group(group, dialect);
+        }
+        for (index, value) in values.iter().enumerate() {
+            self.push(if index == 0 { ") > (" } else { ", " });
+            self.push_verbatim(SqlValue::Text(value.clone().unwrap_or_default()));
+        }
+        self.push(")");
+    }
+
+    pub(super) fn push_filters(&mut self, query: &SummaryQuery, dialect: SqlDialect) {
         for filter in &query.only {
             self.push_any_of(std::slice::from_ref(filter), dialect);
         }

@@ -441,15 +441,21 @@ fn a_store_whose_clock_is_far_ahead_keeps_its_records() {
     let (database, dir) = (server.database(), tempfile::tempdir().unwrap());
     for (is_ahead, left) in [(true, 1), (false, 0)] {
         let node = start(member(dir.path(), server, &database), clock(NOW.0)).unwrap();
-        node.set_retention(Retention {
+        let retention = Retention {
             usage: Some(Duration::from_secs(24 * 3_600)),
             ..Retention::default()
-        });
+        };
         settle(&node, 1, 5);
         let theirs = node.store.server_time().unwrap().unwrap().clock;
-        let recorder = node.recorder();
-        recorder.request_prune(if is_ahead { NOW } else { theirs });
-        recorder.flush().unwrap();
+        node.recorder().flush().unwrap();
+        let mut purger = Purger::new(Arc::clone(&node.store), node.entities(), node.status());
+        let pass = purger.pass(&retention, if is_ahead { NOW } else { theirs });
+        tokio::runtime::Runtime::new()
+            .unwrap()
+            .block_on(pass)
+            .unwrap();
+        let lag = node.status().snapshot().retention_lag_seconds;
+        assert_eq!(lag[crate::RetainedData::Usage as usize] > 0, is_ahead);
         assert_eq!(node.store.usage_count().unwrap(), left);
         node.stop();
     }

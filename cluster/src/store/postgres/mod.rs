@@ -36,6 +36,7 @@ mod usage;
 mod tests;
 
 use crate::store::SqlStore;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
@@ -195,9 +196,13 @@ impl Store for PostgresStore {
         })
     }
 
-    fn purge_usage(&self, kept: Duration, archive: Option<&Archive>) -> Result<u64, StoreError> {
+    fn purge_usage(
+        &self,
+        began: Range<Timestamp>,
+        archive: Option<&Archive>,
+    ) -> Result<u64, StoreError> {
         self.call("remove old usage records", async |client| {
-            retention::usage(client, kept, archive).await
+            retention::usage(client, began, archive).await
         })?
     }
 

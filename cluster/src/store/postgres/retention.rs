@@ -2,8 +2,10 @@
 //! a time. Age is measured by the clock of the server, so that a node with a wrong clock removes
 //! nothing early.
 
+use std::ops::Range;
 use std::time::Duration;
 
+use policy::Timestamp;
 use tokio_postgres::types::ToSql;
 
 use super::entities;
@@ -12,27 +14,24 @@ use super::usage;
 use crate::archive::Archive;
 use crate::audit::{self, AuditKey, AuditStart};
 use crate::error::StoreError;
-use crate::store::PURGE_BATCH;
 use crate::store::fleet::millis;
+use crate::store::{PURGE_BATCH, USAGE_PURGE_BATCH};
 
-const TRY_FORGET: &str = "
-    SELECT pg_try_advisory_xact_lock(8391747294018460),
-        (extract(epoch FROM now()) * 1000)::bigint - $1";
+const TRY_LOCK: &str = "SELECT pg_try_advisory_xact_lock(8391747294018460)";
 
+const SELECT_CUTOFF: &str = "SELECT (extract(epoch FROM now()) * 1000)::bigint - $1";
+
+// A trigger updates `usage_coverage`.
 const DELETE_USAGE: &str = "
-    DELETE FROM usage_record WHERE request_id IN (
-        SELECT request_id FROM usage_record ORDER BY request_id LIMIT $2
-    ) AND started_at_ms < $1";
+    DELETE FROM usage_record WHERE ctid = ANY(ARRAY(
+        SELECT ctid FROM usage_record WHERE started_at_ms >= $1 AND started_at_ms < $2
+        ORDER BY started_at_ms LIMIT $3))";
 
 const SELECT_USAGE: &str = "
-    SELECT * FROM usage_record WHERE request_id IN (
-        SELECT request_id FROM usage_record ORDER BY request_id LIMIT $2
-    ) AND started_at_ms < $1 ORDER BY request_id";
+    SELECT * FROM usage_record WHERE started_at_ms >= $1 AND started_at_ms < $2
+    ORDER BY started_at_ms, request_id LIMIT $3";
 
 const DELETE_ARCHIVED: &str = "DELETE FROM usage_record WHERE request_id = ANY($1)";
-
-// Days of which no record is left.
-const DELETE_SUMMARY: &str = "DELETE FROM usage_summary WHERE began_ms + length_ms <= $1";
 
 const SELECT_START: &str = "SELECT seq, hash, keyless, key_id, mac FROM audit_start";
 
@@ -44,19 +43,17 @@ const WRITE_START: &str = "
 
 const DELETE_AUDIT: &str = "DELETE FROM audit_log WHERE seq <= $1";
 
-/// Calls `remove` with the time before which rows are old. Returns `None` if another process is
-/// removing rows.
+/// Calls `remove` in a transaction. Returns `None` if another process is removing rows.
 async fn exclusively<T>(
     client: &mut Client,
-    kept: Duration,
-    remove: impl AsyncFnOnce(&Transaction<'_>, i64) -> QueryResult<T>,
+    remove: impl AsyncFnOnce(&Transaction<'_>) -> QueryResult<T>,
 ) -> QueryResult<Option<T>> {
     let transaction = client.transaction().await?;
-    let row = transaction.query_one(TRY_FORGET, &[&millis(kept)]).await?;
+    let row = transaction.query_one(TRY_LOCK, &[]).await?;
     if !row.try_get::<_, bool>(0)? {
         return Ok(None);
     }
-    let removed = remove(&transaction, row.try_get(1)?).await?;
+    let removed = remove(&transaction).await?;
     // Also if nothing was written: a dropped transaction is rolled back later, and the next call,
     // on another connection, would still find the lock taken.
     transaction.commit().await?;
@@ -66,36 +63,28 @@ async fn exclusively<T>(
 /// The inner error means that nothing was removed.
 pub(super) async fn usage(
     client: &mut Client,
-    kept: Duration,
+    began: Range<Timestamp>,
     archive: Option<&Archive>,
 ) -> QueryResult<Result<u64, StoreError>> {
-    let removed = exclusively(client, kept, async |transaction, before| {
-        let removed = match archive {
-            None => Ok(remove_usage(transaction, before).await?),
-            Some(archive) => archive_usage(transaction, before, archive).await?,
-        };
-        if matches!(removed, Ok(0)) {
-            transaction.execute(DELETE_SUMMARY, &[&before]).await?;
-        }
-        Ok(removed)
+    let batch: [&(dyn ToSql + Sync); 3] = [
+        &signed(began.start.0),
+        &signed(began.end.0),
+        &i64::from(USAGE_PURGE_BATCH),
+    ];
+    let removed = exclusively(client, async |transaction| match archive {
+        None => Ok(Ok(transaction.execute(DELETE_USAGE, &batch).await?)),
+        Some(archive) => archive_usage(transaction, &batch, archive).await,
     });
     Ok(removed.await?.unwrap_or(Ok(0)))
-}
-
-async fn remove_usage(transaction: &Transaction<'_>, before: i64) -> QueryResult<u64> {
-    let delete = transaction.prepare_cached(DELETE_USAGE).await?;
-    let limit = i64::from(PURGE_BATCH);
-    Ok(transaction.execute(&delete, &[&before, &limit]).await?)
 }
 
 /// Writes the records to an archive before it removes them.
 async fn archive_usage(
     transaction: &Transaction<'_>,
-    before: i64,
+    batch: &[&(dyn ToSql + Sync)],
     archive: &Archive,
 ) -> QueryResult<Result<u64, StoreError>> {
-    let limit = i64::from(PURGE_BATCH);
-    let rows = transaction.query(SELECT_USAGE, &[&before, &limit]).await?;
+    let rows = transaction.query(SELECT_USAGE, batch).await?;
     let old = rows.iter().map(usage::read_row);
     let old = old.collect::<QueryResult<Vec<_>>>()?;
     if let Err(refused) = archive.add_usage(&old) {
@@ -112,8 +101,11 @@ pub(super) async fn audit(
     key: &AuditKey,
     archive: Option<&Archive>,
 ) -> QueryResult<Result<u64, StoreError>> {
-    let removed = exclusively(client, kept, async |transaction, before| {
-        remove_audit(transaction, before, key, archive).await
+    let removed = exclusively(client, async |transaction| {
+        let cutoff = transaction
+            .query_one(SELECT_CUTOFF, &[&millis(kept)])
+            .await?;
+        remove_audit(transaction, cutoff.try_get(0)?, key, archive).await
     });
     Ok(removed.await?.unwrap_or(Ok(0)))
 }

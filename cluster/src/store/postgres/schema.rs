@@ -22,7 +22,7 @@ struct Migration {
 }
 
 /// In order; the first is version 1.
-const MIGRATIONS: [Migration; 14] = [
+const MIGRATIONS: [Migration; 15] = [
     Migration {
         works_with: 1,
         sql: include_str!("../migrations/postgres/0001_usage_and_cells.sql"),
@@ -78,6 +78,10 @@ const MIGRATIONS: [Migration; 14] = [
     Migration {
         works_with: 1,
         sql: include_str!("../migrations/postgres/0014_content.sql"),
+    },
+    Migration {
+        works_with: 1,
+        sql: include_str!("../migrations/postgres/0015_usage_coverage.sql"),
     },
 ];
 

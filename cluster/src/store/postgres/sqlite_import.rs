@@ -13,6 +13,7 @@ use super::query::{Client, QueryError, QueryResult, Transaction};
 use crate::error::StoreError;
 use crate::store::StoreCopySummary;
 use crate::store::sqlite::{SqliteSnapshot, TableRows};
+use crate::store::summary::SUMMARY_TABLES;
 
 /// Time limit for the complete import.
 pub(super) const LIMIT: Duration = Duration::from_secs(24 * 60 * 60);
@@ -28,15 +29,22 @@ const BEGIN: &str = "
 
 const HAS_DATA: &str = "
     SELECT EXISTS (SELECT 1 FROM usage_record) OR EXISTS (SELECT 1 FROM counter_cells)
-        OR EXISTS (SELECT 1 FROM entity) OR EXISTS (SELECT 1 FROM audit_log)";
+        OR EXISTS (SELECT 1 FROM entity) OR EXISTS (SELECT 1 FROM audit_log)
+        OR EXISTS (SELECT 1 FROM usage_summary)";
 
 /// Removes the rows that an empty store has, and those that a node added to it.
 const CLEAR: &str = "
-    DELETE FROM entity_revision; DELETE FROM leader_term; DELETE FROM leader_outcome";
+    DELETE FROM entity_revision; DELETE FROM leader_term; DELETE FROM leader_outcome;
+    DELETE FROM usage_coverage";
+
+/// Removes what triggers have added up from the copied records. The sums of the file replace it,
+/// because they also cover records that retention has removed. Deleting sums needs an empty
+/// `usage_coverage`.
+const CLEAR_SUMS: &str = "DELETE FROM usage_summary; DELETE FROM cache_summary";
 
 /// The tables, in the order in which every transaction locks them. Heartbeats are not copied,
 /// because they are useless in another store.
-const TABLES: [(&str, &str); 14] = [
+const TABLES: [(&str, &str); 17] = [
     (
         "usage_record",
         "request_id, boot, virtual_key, team, customer, model_requested, model_served, provider, \
@@ -45,6 +53,18 @@ const TABLES: [(&str, &str); 14] = [
          started_at_ms, first_byte_ms, duration_ms, attempts, end_reason, upstream_request_id, \
          charges, user_name, rule, node, details, tags, more_input_tokens, more_output_tokens",
     ),
+    (
+        "usage_summary",
+        "length_ms, began_ms, node, group_hash, virtual_key, team, customer, user_name, model, \
+         provider, tags, requests, failed, input_tokens, cache_read_tokens, cache_write_tokens, \
+         output_tokens, cost_nano_usd, duration_ms, answered, first_byte_ms",
+    ),
+    (
+        "cache_summary",
+        "length_ms, began_ms, node, group_hash, virtual_key, team, customer, user_name, model, \
+         provider, tags, cache_hits, saved_nano_usd",
+    ),
+    ("usage_coverage", "one, records_from_ms, sums_from_ms"),
     ("origin", "number, node, boot"),
     (
         "counter_cells",
@@ -91,7 +111,10 @@ pub(super) async fn import(
     for (table, columns) in TABLES {
         let rows = copy(&transaction, &from, table, columns).await?;
         match table {
-            "usage_record" => moved.usage_records = rows,
+            "usage_record" => {
+                moved.usage_records = rows;
+                transaction.batch_execute(CLEAR_SUMS).await?;
+            }
             "counter_cells" => moved.counters = rows,
             "entity" => moved.entities = rows,
             "audit_log" => moved.audit_rows = rows,
@@ -108,7 +131,10 @@ async fn copy(
     table: &str,
     columns: &str,
 ) -> QueryResult<u64> {
-    let read: Vec<&str> = columns.split(", ").map(expression).collect();
+    let read: Vec<&str> = columns
+        .split(", ")
+        .map(|column| expression(table, column))
+        .collect();
     // Records are numbered in the order of insertion.
     let order = if table == "usage_record" {
         " ORDER BY rowid"
@@ -133,8 +159,11 @@ async fn copy(
 }
 
 /// Returns the SQLite expression for the value of a Postgres column.
-fn expression(column: &str) -> &str {
+fn expression<'a>(table: &str, column: &'a str) -> &'a str {
     match column {
+        // These two only keep rows of sums apart, which SQLite does by their texts.
+        "node" if SUMMARY_TABLES.contains(&table) => "hex(zeroblob(16))",
+        "group_hash" => "randomblob(16)",
         "node" => "hex(node)",
         "job_node" => "hex(job_node)",
         // The holder of the lease has stopped.

@@ -18,6 +18,8 @@ pub(super) const DIALECT: SqlDialect = SqlDialect {
     saved: r#"substring(details FROM '^{"saved_nano_usd":([0-9]{1,15})')::bigint"#,
     now_ms: "(extract(epoch FROM now()) * 1000)::bigint",
     regroup: ", group_hash = uuid_send(gen_random_uuid())",
+    summary_key: "ctid",
+    is_removable_record: "true",
     node_digits: "replace(node::text, '-', '')",
 };
 

@@ -8,7 +8,7 @@ use super::query::{Client, QueryResult, Transaction, unsigned};
 use crate::store::summary::{
     INTERVALS_KEPT_MS, SUMMARY_TABLES, SummaryColumns, SummaryResolution, UsageTotals,
 };
-use crate::store::{SummaryQuery, UsageSummary};
+use crate::store::{SummaryOrder, SummaryQuery, UsageSummary};
 
 const PATIENCE: &str = "SET LOCAL statement_timeout = '30s'";
 
@@ -38,8 +38,10 @@ pub(super) async fn read(client: &mut Client, query: &SummaryQuery) -> QueryResu
         let found = rows(&transaction, &statement).await?;
         summary.add_rows(query, period, found);
         if summary.has_more {
-            let total = rows(&transaction, &query.total(DIALECT)).await?;
-            summary.total = total.first().map(|(_, total)| *total).unwrap_or_default();
+            if query.order == SummaryOrder::HighestCost {
+                let total = rows(&transaction, &query.total(DIALECT)).await?;
+                summary.total = total.first().map(|(_, total)| *total).unwrap_or_default();
+            }
             break;
         }
     }

@@ -29,6 +29,7 @@ use crate::store::SqlStore;
 use std::collections::BTreeMap;
 use std::fs::OpenOptions;
 use std::io;
+use std::ops::Range;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -69,7 +70,7 @@ use crate::yielding::yielding;
 ///
 /// During a takeover the old process continues with its own statements. If a migration makes them
 /// fail, its records stay in its usage files until the new process stores them.
-const MIGRATIONS: [&str; 13] = [
+const MIGRATIONS: [&str; 14] = [
     include_str!("../migrations/0001_usage_and_cells.sql"),
     include_str!("../migrations/0002_boots.sql"),
     include_str!("../migrations/0003_entities.sql"),
@@ -83,6 +84,7 @@ const MIGRATIONS: [&str; 13] = [
     include_str!("../migrations/0011_request_search.sql"),
     include_str!("../migrations/0012_site.sql"),
     include_str!("../migrations/0013_content.sql"),
+    include_str!("../migrations/0014_usage_coverage.sql"),
 ];
 
 /// Longest wait for another process that has locked the file: a successor, a backup, a shell.
@@ -216,12 +218,12 @@ impl Store for SqliteStore {
             .map_err(|source| failed("read counters", source))
     }
 
-    fn purge_usage(&self, kept: Duration, archive: Option<&Archive>) -> Result<u64, StoreError> {
-        let broken = |source| failed("remove old usage records", source);
-        match archive {
-            None => retention::usage(&lock(&self.writer), kept).map_err(broken),
-            Some(archive) => retention::archive_usage(&mut lock(&self.writer), kept, archive),
-        }
+    fn purge_usage(
+        &self,
+        began: Range<Timestamp>,
+        archive: Option<&Archive>,
+    ) -> Result<u64, StoreError> {
+        retention::usage(&mut lock(&self.writer), began, archive)
     }
 
     fn purge_audit(

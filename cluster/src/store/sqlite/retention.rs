@@ -1,45 +1,22 @@
 //! Removes old usage records and audit rows from SQLite, a few in each transaction.
 
+use std::ops::Range;
 use std::time::Duration;
 
+use policy::Timestamp;
 use rusqlite::{Connection, OptionalExtension, TransactionBehavior, params};
 
 use super::fleet::now;
+use super::statement::DIALECT;
 use super::{entities, failed, signed, unsigned};
 use crate::archive::Archive;
 use crate::audit::{self, AuditKey, AuditStart};
 use crate::error::StoreError;
-use crate::store::PURGE_BATCH;
 use crate::store::fleet::millis;
+use crate::store::{PURGE_BATCH, USAGE_PURGE_BATCH};
 
-// The newest row stays, because later rows get larger numbers than it.
-const DELETE_USAGE: &str = concat!(
-    "DELETE FROM usage_record WHERE request_id IN (
-        SELECT request_id FROM usage_record ORDER BY request_id LIMIT ?2
-    ) AND started_at_ms < ",
-    now!(),
-    " - ?1 AND rowid < (SELECT max(rowid) FROM usage_record)
-      AND request_id NOT IN (SELECT request_id FROM site_outbox)"
-);
-
-// The same records as those that are deleted without an archive.
-const SELECT_USAGE: &str = concat!(
-    "SELECT * FROM usage_record WHERE request_id IN (
-        SELECT request_id FROM usage_record ORDER BY request_id LIMIT ?2
-    ) AND started_at_ms < ",
-    now!(),
-    " - ?1 AND rowid < (SELECT max(rowid) FROM usage_record)
-      AND request_id NOT IN (SELECT request_id FROM site_outbox) ORDER BY request_id"
-);
-
-const DELETE_ONE: &str = "DELETE FROM usage_record WHERE request_id = ?1";
-
-// Days of which no record is left.
-const DELETE_SUMMARY: &str = concat!(
-    "DELETE FROM usage_summary WHERE began_ms + length_ms <= ",
-    now!(),
-    " - ?1"
-);
+const NOTE_REMOVED: &str =
+    "UPDATE usage_coverage SET records_from_ms = ?1 + 1 WHERE records_from_ms <= ?1";
 
 const SELECT_LATEST: &str = concat!("SELECT ", now!(), " - ?1");
 
@@ -51,44 +28,38 @@ const WRITE_START: &str = "
 
 const DELETE_AUDIT: &str = "DELETE FROM audit_log WHERE seq <= ?1";
 
-pub(super) fn usage(writer: &Connection, kept: Duration) -> rusqlite::Result<u64> {
-    let removed = writer.execute(DELETE_USAGE, params![millis(kept), PURGE_BATCH])?;
-    if removed == 0 {
-        writer.execute(DELETE_SUMMARY, params![millis(kept)])?;
-    }
-    Ok(removed as u64)
-}
-
-/// Does the same, and writes the records to an archive before.
-pub(super) fn archive_usage(
+pub(super) fn usage(
     writer: &mut Connection,
-    kept: Duration,
-    archive: &Archive,
+    began: Range<Timestamp>,
+    archive: Option<&Archive>,
 ) -> Result<u64, StoreError> {
     let broken = |source| failed("remove old usage records", source);
+    let batch = format!(
+        "FROM usage_record WHERE rowid IN (
+            SELECT rowid FROM usage_record WHERE started_at_ms >= ?1 AND started_at_ms < ?2 AND {}
+            ORDER BY started_at_ms, rowid LIMIT {USAGE_PURGE_BATCH})",
+        DIALECT.is_removable_record
+    );
+    let range = [signed(began.start.0), signed(began.end.0)];
     let transaction = writer
         .transaction_with_behavior(TransactionBehavior::Immediate)
         .map_err(broken)?;
-    let old = || {
-        let mut select = transaction.prepare_cached(SELECT_USAGE)?;
-        let rows = select.query_map(params![millis(kept), PURGE_BATCH], super::read_row)?;
-        rows.collect::<rusqlite::Result<Vec<_>>>()
-    };
-    let old = old().map_err(broken)?;
-    archive.add_usage(&old)?;
-    let remove = || {
-        let mut delete = transaction.prepare_cached(DELETE_ONE)?;
-        for record in &old {
-            delete.execute([&record.request_id])?;
-        }
-        if old.is_empty() {
-            transaction.execute(DELETE_SUMMARY, params![millis(kept)])?;
-        }
-        Ok(())
-    };
-    remove().map_err(broken)?;
+    if let Some(archive) = archive {
+        let records: Vec<_> = transaction
+            .prepare(&format!("SELECT * {batch} ORDER BY request_id"))
+            .and_then(|mut select| select.query_map(range, super::read_row)?.collect())
+            .map_err(broken)?;
+        archive.add_usage(&records)?;
+    }
+    let start_times: Vec<i64> = transaction
+        .prepare(&format!("DELETE {batch} RETURNING started_at_ms"))
+        .and_then(|mut delete| delete.query_map(range, |row| row.get(0))?.collect())
+        .map_err(broken)?;
+    transaction
+        .execute(NOTE_REMOVED, [start_times.iter().max()])
+        .map_err(broken)?;
     transaction.commit().map_err(broken)?;
-    Ok(old.len() as u64)
+    Ok(start_times.len() as u64)
 }
 
 pub(super) fn audit(

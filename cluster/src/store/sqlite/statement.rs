@@ -15,6 +15,10 @@ pub(super) const DIALECT: SqlDialect = SqlDialect {
     saved: "details ->> 'saved_nano_usd'",
     now_ms: super::fleet::now!(),
     regroup: "",
+    summary_key: "length_ms, began_ms, virtual_key, team, customer, user_name, model, provider, tags",
+    // The newest row stays, because later rows must get larger numbers. A site keeps what its hub lacks.
+    is_removable_record: "rowid < (SELECT max(rowid) FROM usage_record)
+        AND request_id NOT IN (SELECT request_id FROM site_outbox)",
     node_digits: "lower(hex(node))",
 };
 

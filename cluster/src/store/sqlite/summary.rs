@@ -11,7 +11,7 @@ use super::{lock, unsigned};
 use crate::store::summary::{
     INTERVALS_KEPT_MS, SUMMARY_TABLES, SummaryColumns, SummaryResolution, UsageTotals,
 };
-use crate::store::{SummaryQuery, UsageSummary};
+use crate::store::{SummaryOrder, SummaryQuery, UsageSummary};
 
 const EXPIRED: &str = concat!("WHERE length_ms = ?1 AND began_ms < ", now!(), " - ?2");
 
@@ -26,8 +26,10 @@ pub(super) fn read(
         let found = rows(&lock(reader), &statement)?;
         summary.add_rows(query, period, found);
         if summary.has_more {
-            let total = rows(&lock(reader), &query.total(DIALECT))?;
-            summary.total = total.first().map(|(_, total)| *total).unwrap_or_default();
+            if query.order == SummaryOrder::HighestCost {
+                let total = rows(&lock(reader), &query.total(DIALECT))?;
+                summary.total = total.first().map(|(_, total)| *total).unwrap_or_default();
+            }
             break;
         }
     }

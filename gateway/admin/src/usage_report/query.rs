@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use cluster::{SummaryQuery, UsageGroup};
+use cluster::{SummaryOrder, SummaryQuery, UsageGroup};
 use gateway_config::file::DurationText;
 use policy::{CalendarUnit, Period, TimeZone, Timestamp, UnknownTimeZone};
 use serde::Deserialize;
@@ -17,7 +17,7 @@ const DEFAULT_DAYS: i64 = 30;
 const MOST_PERIODS: usize = 1_000;
 
 /// Maximum number of rows, and the default.
-const MOST_ROWS: u32 = 10_000;
+pub(crate) const MOST_ROWS: u32 = 10_000;
 
 /// The query string of `GET /api/usage/summary`.
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -93,6 +93,7 @@ impl ReportQuery {
             only,
             any_of: None,
             limit,
+            order: SummaryOrder::HighestCost,
         })
     }
 

@@ -115,9 +115,12 @@ pub enum StoreTlsMode {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct Retention {
-    /// How long usage records are kept, at least `1d`. Counters of limits are not affected.
-    /// Default: forever.
+    /// How long usage records are kept, at least `1d`. Counters of limits and the daily sums of
+    /// reports are not affected. Default: forever.
     pub usage: Option<DurationText>,
+    /// How long the sums of each UTC day are kept, which reports read; at least as long as `usage`.
+    /// They contain the names of end users, and are never archived. Default: forever.
+    pub daily_sums: Option<DurationText>,
     /// How long rows of the audit log are kept, at least `1d`. The remaining rows stay verifiable.
     /// Default: forever.
     pub audit: Option<DurationText>,

@@ -95,12 +95,21 @@ pub(super) fn retention(checks: &mut Checks<'_>, file: &ConfigFile, node: &str) 
         }
         Some(length)
     };
-    Retention {
+    let retention = Retention {
         usage: kept("usage", &file.retention.usage),
+        daily_sums: kept("daily_sums", &file.retention.daily_sums),
         audit: kept("audit", &file.retention.audit),
         content: kept("content", &file.retention.content).or(Some(CONTENT_KEPT)),
         archive: archive.map(|directory| Archive::new(Path::new(&directory), node)),
+    };
+    if retention
+        .daily_sums
+        .is_some_and(|sums| retention.usage.is_none_or(|records| sums < records))
+    {
+        let message = "must be at least as long as `retention.usage`, whose default is forever";
+        checks.problem(&at.key("daily_sums"), message);
     }
+    retention
 }
 
 fn of_postgres(store: &Store) -> Vec<(&'static str, bool)> {

@@ -5,7 +5,7 @@ use cluster_core::entity::Expect;
 use super::*;
 use crate::audit::AuditKey;
 use crate::record::UsageRecord;
-use crate::store::{SqliteStore, verify_store};
+use crate::store::{SqliteStore, coverage, verify_store};
 use crate::testing::{change, entity_write};
 
 #[test]
@@ -29,6 +29,20 @@ fn everything_in_a_file_goes_over_as_it_is() {
     let (early, late) = records.split_at(1_000);
     file.record_usage(ME, early).unwrap();
     file.record_usage(origin(3, 9), late).unwrap();
+    let expired = UsageRecord {
+        started_at: Timestamp(5),
+        charges: Vec::new(),
+        ..record(3_001)
+    };
+    let newest = UsageRecord {
+        charges: Vec::new(),
+        ..record(3_002)
+    };
+    file.record_usage(ME, &[expired, newest]).unwrap();
+    assert_eq!(
+        file.purge_usage(Timestamp(0)..Timestamp(9), None).unwrap(),
+        1
+    );
 
     let store = open(server);
     let in_use = SqliteSnapshot::take(&path).unwrap_err().to_string();
@@ -37,7 +51,7 @@ fn everything_in_a_file_goes_over_as_it_is() {
     let moved = store.import(SqliteSnapshot::take(&path).unwrap()).unwrap();
     let expected = StoreCopySummary {
         entities: 2,
-        usage_records: 3_000,
+        usage_records: 3_001,
         counters: 2,
         audit_rows: 3,
     };
@@ -52,6 +66,12 @@ fn everything_in_a_file_goes_over_as_it_is() {
         let found = store.usage(&record.request_id).unwrap();
         assert_eq!(found.as_ref(), Some(record));
     }
+    let mut query = crate::store::tests::suite::summary::all(&[]);
+    query.periods[0].start = Timestamp(0);
+    let summary = store.summarise(&query).unwrap();
+    assert_eq!(summary, file.summarise(&query).unwrap());
+    assert_eq!(summary.total.requests, 3_002);
+    assert_eq!(coverage::records_from(&store).unwrap(), Some(Timestamp(6)));
     let entities = |store: &dyn Store| store.entities_since(0, 99).unwrap();
     assert_eq!(entities(&store), entities(&file));
     assert_eq!(verify_store(&store, &[key]).unwrap().rows, 3);

@@ -160,7 +160,7 @@ fn records_of_earlier_versions_are_summarised() {
     server.admin(
         &database,
         &format!(
-            "DELETE FROM usage_summary;
+            "TRUNCATE usage_summary;
             INSERT INTO usage_summary_backlog VALUES ('{}', (SELECT max(seq) FROM usage_record))",
             record(41).request_id
         ),

@@ -137,7 +137,10 @@ pub(crate) fn old_rows_are_removed_and_the_rest_verifies(store: &dyn Store) {
         store.record_usage(origin(1, 1), &[record(number)]).unwrap();
     }
     assert_eq!(store.purge_audit(ALWAYS, &key, None).unwrap(), 0);
-    assert_eq!(store.purge_usage(ALWAYS, None).unwrap(), 0);
+    let older_than = |kept| {
+        policy::Timestamp(0)..crate::store::expiry::cutoff(store.sql().unwrap(), kept).unwrap()
+    };
+    assert_eq!(store.purge_usage(older_than(ALWAYS), None).unwrap(), 0);
     assert_eq!(verify_store(store, &keys).unwrap().removed, 0);
 
     // A node without the key does not remove rows that have one.
@@ -164,7 +167,9 @@ pub(crate) fn old_rows_are_removed_and_the_rest_verifies(store: &dyn Store) {
         .unwrap()
         .records;
     let ids: Vec<String> = ids.into_iter().rev().map(|it| it.request_id).collect();
-    let removed = store.purge_usage(Duration::ZERO, Some(&archive)).unwrap();
+    let removed = store
+        .purge_usage(older_than(Duration::ZERO), Some(&archive))
+        .unwrap();
     assert!(removed >= 4);
     assert!(store.usage_count().unwrap() <= 1);
     let archived = lines_in(&folder.path().join("old"), "usage-");

@@ -65,7 +65,7 @@ macro_rules! store_suite {
             summary:
                 reports_are_sums_of_records,
                 a_report_has_no_more_rows_than_asked_for,
-                what_was_removed_is_in_no_report;
+                sums_outlive_their_records;
             audit:
                 each_change_leaves_one_row,
                 a_refused_write_leaves_no_row,

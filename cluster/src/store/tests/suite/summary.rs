@@ -1,7 +1,6 @@
 //! Reports, for any store.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use policy::{NanoUsd, Timestamp, Usage};
 use proptest::prelude::*;
@@ -9,7 +8,7 @@ use proptest::test_runner::TestRunner;
 
 use super::Factory;
 use crate::record::{EndReason, UsageRecord};
-use crate::store::{MemoryStore, Store, SummaryQuery, UsageGroup};
+use crate::store::{MemoryStore, Store, SummaryOrder, SummaryQuery, UsageGroup, coverage, expiry};
 use crate::testing::{origin, record};
 
 const DAY: u64 = 24 * 3_600_000;
@@ -27,6 +26,7 @@ pub(crate) fn all(group_by: &[UsageGroup]) -> SummaryQuery {
         group_by: group_by.to_vec(),
         only: Vec::new(),
         limit: 1_000,
+        order: SummaryOrder::HighestCost,
     }
 }
 
@@ -147,14 +147,25 @@ pub(crate) fn a_report_has_no_more_rows_than_asked_for(stores: Factory<'_>) {
     assert_eq!(store.summarise(&query).unwrap().rows, []);
 }
 
-pub(crate) fn what_was_removed_is_in_no_report(stores: Factory<'_>) {
+pub(crate) fn sums_outlive_their_records(stores: Factory<'_>) {
     let [store, _] = &stores();
-    store
-        .record_usage(origin(1, 1), &[record(1), record(2)])
-        .unwrap();
-    let is_kept = |store: &dyn Store| store.summarise(&all(&[])).unwrap().total.requests > 0;
-    while store.purge_usage(Duration::from_secs(3_600), None).unwrap() > 0 {}
-    // SQLite keeps its newest record; the reference removes nothing.
-    let left = store.usage_count().unwrap();
-    assert!(left < 2 && !is_kept(&**store) || left == 2, "{left}");
+    // The in-memory store removes nothing.
+    let Some(sql) = store.sql() else { return };
+    let records = [varied(1, 1, 10), varied(2, 2, 20), varied(3, 3, DAY)];
+    store.record_usage(origin(1, 1), &records).unwrap();
+    // The number of requests, and whether the report lacks records or sums.
+    let report_from = |start| {
+        let mut query = all(&[UsageGroup::Key]);
+        query.periods[0].start = Timestamp(start);
+        let requests = store.summarise(&query).unwrap().total.requests;
+        let coverage = coverage::of_report(sql, &query).unwrap();
+        (requests, coverage.lacks_records, coverage.lacks_sums)
+    };
+    let removed = store.purge_usage(Timestamp(0)..Timestamp(TODAY + 20), None);
+    assert_eq!(removed.unwrap(), 1);
+    assert_eq!(report_from(TODAY - 1), (3, false, false));
+    assert_eq!(report_from(TODAY + 10), (2, true, false));
+    assert_eq!(report_from(TODAY + 11), (2, false, false));
+    expiry::purge_sums(sql, Timestamp(TODAY + DAY)).unwrap();
+    assert_eq!(report_from(TODAY), (1, false, true));
 }

@@ -1,0 +1,76 @@
+//! Finds out whether retention has removed usage that a report needs.
+//!
+//! The table `usage_coverage` records what was actually removed, so the result does not depend on
+//! the settings of any node. Coverage only shrinks: read it after the usage that it vouches for.
+
+use policy::Timestamp;
+
+use super::statement::{SqlStore, Statement};
+use super::summary::{SummaryQuery, SummaryResolution};
+use crate::error::StoreError;
+
+/// How much of the usage of a report the store still has.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct UsageCoverage {
+    /// The store has every usage record from this time on; `None` if none was removed.
+    pub records_from: Option<Timestamp>,
+    /// The same for daily sums.
+    pub sums_from: Option<Timestamp>,
+    /// True if the report divides a UTC day with usage whose records were removed.
+    pub lacks_records: bool,
+    /// True if the report begins before `sums_from`.
+    pub lacks_sums: bool,
+}
+
+/// Returns [`UsageCoverage::records_from`].
+pub(crate) fn records_from(store: &dyn SqlStore) -> Result<Option<Timestamp>, StoreError> {
+    kept_from(store, "records_from_ms")
+}
+
+pub(crate) fn of_report(
+    store: &dyn SqlStore,
+    query: &SummaryQuery,
+) -> Result<UsageCoverage, StoreError> {
+    let records_from = records_from(store)?;
+    let sums_from = kept_from(store, "sums_from_ms")?;
+    let first_period = query.periods.first();
+    Ok(UsageCoverage {
+        records_from,
+        sums_from,
+        lacks_records: lacks_records(store, query, records_from.unwrap_or_default())?,
+        lacks_sums: first_period.is_some_and(|period| period.start < sums_from.unwrap_or_default()),
+    })
+}
+
+fn kept_from(store: &dyn SqlStore, column: &'static str) -> Result<Option<Timestamp>, StoreError> {
+    let mut select = Statement::new("SELECT CAST(");
+    let millis = store.number(select.push(column).push(" AS TEXT) FROM usage_coverage"))?;
+    Ok(millis.filter(|millis| *millis > 0).map(Timestamp))
+}
+
+/// The sums of a day show whether it had any records that the report selects.
+fn lacks_records(
+    store: &dyn SqlStore,
+    query: &SummaryQuery,
+    records_from: Timestamp,
+) -> Result<bool, StoreError> {
+    let day_ms = SummaryResolution::Day.length_ms();
+    let mut days: Vec<u64> = query
+        .record_ranges()
+        .filter(|range| range.start < records_from.0)
+        .flat_map(|range| range.start / day_ms..range.end.min(records_from.0).div_ceil(day_ms))
+        .collect();
+    days.dedup();
+    if days.is_empty() {
+        return Ok(false);
+    }
+    let mut select = Statement::new("SELECT model FROM usage_summary WHERE length_ms = ");
+    select.push_number(day_ms).push(" AND began_ms IN ");
+    for (index, day) in days.into_iter().enumerate() {
+        select
+            .push(if index == 0 { "(" } else { ", " })
+            .push_number(day * day_ms);
+    }
+    select.push(")").push_filters(query, store.dialect());
+    Ok(!store.texts(select.push(" LIMIT 1"))?.is_empty())
+}
