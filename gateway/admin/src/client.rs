@@ -1,10 +1,11 @@
 //! A client of the admin API, for commands.
 
+use std::io;
 use std::time::Duration;
 
 use bytes::Bytes;
 use gateway_config::Environment;
-use http::{Method, Request, Response, Uri, header};
+use http::{HeaderMap, Method, Request, Response, Uri, header};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
 use hyper_rustls::HttpsConnectorBuilder;
@@ -51,6 +52,9 @@ pub enum AdminClientError {
     /// The response has an unexpected format.
     #[error("unexpected response of the admin API: {0}")]
     Unreadable(#[source] serde_json::Error),
+    /// A download cannot be written.
+    #[error("cannot write the output: {0}")]
+    Output(#[source] io::Error),
 }
 
 /// The address of a node's admin port, and a token for it.
@@ -114,15 +118,8 @@ impl<'a> AdminClient<'a> {
             }
             let mut body = response.into_body();
             let mut buffer = Vec::new();
-            loop {
-                let frame = async {
-                    let frame = body.frame().await.transpose();
-                    frame.map_err(|error| gateway_net::upstream::Causes(&error).to_string())
-                };
-                let Some(frame) = self.in_time(frame).await? else {
-                    return Ok(());
-                };
-                buffer.extend_from_slice(frame.data_ref().unwrap_or(&Bytes::new()));
+            while let Some(chunk) = self.next_chunk(&mut body).await? {
+                buffer.extend_from_slice(&chunk);
                 while let Some(end) = buffer.iter().position(|byte| *byte == b'\n') {
                     let line: Vec<u8> = buffer.drain(..=end).collect();
                     let line =
@@ -135,7 +132,42 @@ impl<'a> AdminClient<'a> {
                     return Err(self.unreachable("a line of the response is too long".to_owned()));
                 }
             }
+            Ok(())
         })
+    }
+
+    /// Copies a response of any size to `output` as it arrives, and returns its headers.
+    pub fn download(
+        &self,
+        path: &str,
+        mut output: impl io::Write,
+    ) -> Result<HeaderMap, AdminClientError> {
+        let request = self.request(Method::GET, path, None)?;
+        self.wait(async {
+            let response = self.in_time(call(request)).await?;
+            if !response.status().is_success() {
+                return self.whole(response).await.map(|_| HeaderMap::new());
+            }
+            let (head, mut body) = response.into_parts();
+            while let Some(chunk) = self.next_chunk(&mut body).await? {
+                output.write_all(&chunk).map_err(AdminClientError::Output)?;
+            }
+            Ok(head.headers)
+        })
+    }
+
+    async fn next_chunk(&self, body: &mut Incoming) -> Result<Option<Bytes>, AdminClientError> {
+        let frame = async {
+            let frame = body.frame().await.transpose();
+            frame.map_err(|error| {
+                format!(
+                    "the response broke off: {}",
+                    gateway_net::upstream::Causes(&error)
+                )
+            })
+        };
+        let frame = self.in_time(frame).await?;
+        Ok(frame.map(|frame| frame.into_data().unwrap_or_default()))
     }
 
     fn request(

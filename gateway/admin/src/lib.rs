@@ -84,7 +84,9 @@ pub use server::{AdminServer, ServeError, serve};
 pub use session::SessionSigner;
 use throttle::Throttle;
 pub use usage::{DayResponse, ModelDay, TokenTotals, UsagePage, UsageReader, UsageUnavailable};
-pub use usage_report::{Report, ReportRow, ReportTotals};
+pub use usage_report::{
+    COMPLETE_HEADER, GAPS_HEADER, Report, ReportCoverage, ReportGap, ReportRow, ReportTotals,
+};
 
 /// Concurrent reads of the store. With one change and one reload, this leaves
 /// threads of the port for calls that do not wait.

@@ -9,7 +9,7 @@ use axum::extract::{Path, Query, State};
 use axum::{Extension, Json};
 use cluster::{
     DailyUsage, LatencySample, ReconciliationQuery, RequestFilter, StoreError, StoredUsage,
-    SummaryQuery, TokenCounts, UsageRecord, UsageSummary,
+    SummaryQuery, TokenCounts, UsageCoverage, UsageRecord, UsageSummary,
 };
 use policy::Timestamp;
 use schemars::JsonSchema;
@@ -71,6 +71,10 @@ pub trait UsageReader: Send + Sync {
     fn day(&self, day: Timestamp) -> Result<DailyUsage, UsageUnavailable>;
     /// Usage by period and group.
     fn summarise(&self, query: &SummaryQuery) -> Result<UsageSummary, UsageUnavailable>;
+    /// What retention has left of the usage of a report.
+    fn coverage(&self, query: &SummaryQuery) -> Result<UsageCoverage, UsageUnavailable>;
+    /// The time from which the store has every record; `None` if none was removed.
+    fn records_from(&self) -> Result<Option<Timestamp>, UsageUnavailable>;
     /// How long records are kept; `None` for ever.
     fn kept_for(&self) -> Option<Duration>;
 }
@@ -81,7 +85,7 @@ pub trait UsageReader: Send + Sync {
 pub struct DayResponse {
     /// The UTC day, such as `2026-11-30`.
     pub day: String,
-    /// False if there are too many records to add up.
+    /// False if there are too many records to add up, or if retention has removed some.
     pub complete: bool,
     /// By provider and model.
     pub data: Vec<ModelDay>,

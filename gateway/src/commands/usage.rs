@@ -3,7 +3,7 @@
 use cluster::UsageRecord;
 use gateway_admin::client::AdminClient;
 use gateway_admin::display::{self, count, duration, money};
-use gateway_admin::{Report, ReportTotals};
+use gateway_admin::{COMPLETE_HEADER, GAPS_HEADER, Report, ReportTotals};
 
 use super::node::{NodeArgs, list, query, table};
 use super::{CommandError, print_error};
@@ -63,7 +63,7 @@ pub struct UsageArgs {
     timezone: Option<String>,
     #[command(flatten)]
     filters: Filters,
-    /// Print CSV.
+    /// Print all rows as CSV.
     #[arg(long, conflicts_with = "json")]
     csv: bool,
 }
@@ -100,16 +100,25 @@ pub(super) fn usage(
         filters,
         csv,
     } = arguments;
+    let format = csv.then(|| "csv".to_owned());
     let path = query(
         "/api/usage/summary",
-        &filters.with(&[("group_by", by), ("every", every), ("timezone", timezone)]),
+        &filters.with(&[
+            ("group_by", by),
+            ("every", every),
+            ("timezone", timezone),
+            ("format", &format),
+        ]),
     );
+    if *csv {
+        return print_csv(client, &path).map(|()| String::new());
+    }
     node.format(client.get(&path)?, |report: Report| {
         if report.has_more {
-            print_error("tyr: there are more rows than these; the total includes all");
+            print_error("tyr: there are more rows than these; the total and --csv include all");
         }
-        if *csv {
-            return String::from_utf8_lossy(&report.to_csv().unwrap_or_default()).into_owned();
+        if !report.complete {
+            warn_incomplete(report.coverage.explanation().as_deref());
         }
         let row = |from: &str, name: String, it: &ReportTotals| {
             [
@@ -149,6 +158,22 @@ pub(super) fn usage(
             .map(|it| it + "\n")
             .unwrap_or_default()
     })
+}
+
+fn print_csv(client: &AdminClient<'_>, path: &str) -> Result<(), CommandError> {
+    let headers = client.download(path, std::io::stdout().lock())?;
+    let header = |name: &str| headers.get(name)?.to_str().ok();
+    match header(COMPLETE_HEADER) {
+        Some("true") => {}
+        Some(_) => warn_incomplete(header(GAPS_HEADER)),
+        None => print_error("tyr: this node is older than 0.4.0 and sends at most 10,000 rows"),
+    }
+    Ok(())
+}
+
+fn warn_incomplete(gaps: Option<&str>) {
+    let gaps = gaps.unwrap_or("the node gives no reason");
+    print_error(&format!("tyr: the report is incomplete: {gaps}"));
 }
 
 pub(super) fn requests(

@@ -9,7 +9,7 @@ use std::time::Duration;
 use ::cluster::audit::AuditRow;
 use ::cluster::{
     DailyUsage, EntityLog, LatencySample, ReconciliationQuery, RequestFilter, StatusSnapshot,
-    StoredUsage, SummaryQuery, UsageLog, UsageRecord, UsageSummary,
+    StoredUsage, SummaryQuery, UsageCoverage, UsageLog, UsageRecord, UsageSummary,
 };
 use anyhow::Context;
 use gateway_admin::{
@@ -125,11 +125,12 @@ fn usage_status(status: &StatusSnapshot) -> UsageStatus {
         lost: status.records_lost,
         queue_depth: status.queue_depth,
         waiting_bytes: status.waiting_bytes,
+        retention_lag_seconds: status.retention_lag_seconds,
     }
 }
 
 /// Reads usage records for the admin port.
-struct UsageLogReader(UsageLog);
+pub(super) struct UsageLogReader(pub(super) UsageLog);
 
 impl UsageReader for UsageLogReader {
     fn record(&self, request_id: &str) -> Result<Option<serde_json::Value>, UsageUnavailable> {
@@ -170,6 +171,14 @@ impl UsageReader for UsageLogReader {
 
     fn summarise(&self, query: &SummaryQuery) -> Result<UsageSummary, UsageUnavailable> {
         Ok(self.0.summarise(query)?)
+    }
+
+    fn coverage(&self, query: &SummaryQuery) -> Result<UsageCoverage, UsageUnavailable> {
+        Ok(self.0.coverage(query)?)
+    }
+
+    fn records_from(&self) -> Result<Option<Timestamp>, UsageUnavailable> {
+        Ok(self.0.records_from()?)
     }
 
     fn kept_for(&self) -> Option<Duration> {

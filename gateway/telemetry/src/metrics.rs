@@ -19,7 +19,7 @@ use std::collections::HashMap;
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
-use cluster::ClusterView;
+use cluster::{ClusterView, RetainedData};
 use gateway_protocol::Endpoint;
 use policy::{CounterTable, NanoUsd, Snapshot, Timestamp, Usage};
 use prometheus::{
@@ -97,6 +97,8 @@ pub struct UsageStatus {
     pub queue_depth: u64,
     /// Bytes of usage files that are not in the store yet.
     pub waiting_bytes: u64,
+    /// For each of [`RetainedData::ALL`]: how long its oldest row has outlived the retention.
+    pub retention_lag_seconds: [u64; RetainedData::ALL.len()],
 }
 
 /// The labels of one request, for [`Metrics::request`].
@@ -146,6 +148,7 @@ pub struct Metrics {
     usage_lost: IntCounter,
     usage_queue_depth: IntGauge,
     usage_waiting: IntGauge,
+    retention_lag: IntGaugeVec,
     store_up: IntGauge,
     journal_up: IntGauge,
     ready: IntGauge,
@@ -232,6 +235,7 @@ impl Metrics {
             usage_lost: make.counter("tyr_usage_records_lost_total", "Usage records lost because disk, store and memory were all full or unreachable."),
             usage_queue_depth: make.gauge("tyr_usage_queue_depth", "Usage records waiting for the usage file."),
             usage_waiting: make.gauge("tyr_usage_waiting_bytes", "Bytes of usage files that are not in the store yet."),
+            retention_lag: make.gauges("tyr_retention_lag_seconds", "How long the oldest row has outlived its retention; below a minute while purging keeps up. `data` is `usage`, `daily_sums`, `audit` or `content`.", &["data"]),
             store_up: make.gauge("tyr_store_up", "1 when the last request to the store succeeded, else 0."),
             journal_up: make.gauge("tyr_usage_file_up", "1 when the last write to the usage file succeeded, else 0."),
             ready: make.gauge("tyr_ready", "1 when /readyz returns 200, else 0."),
@@ -398,6 +402,14 @@ impl Metrics {
         self.usage_queue_depth
             .set(saturating_i64(status.queue_depth));
         self.usage_waiting.set(saturating_i64(status.waiting_bytes));
+        for (data, lag) in RetainedData::ALL
+            .into_iter()
+            .zip(status.retention_lag_seconds)
+        {
+            self.retention_lag
+                .with_label_values(&[data.as_str()])
+                .set(saturating_i64(lag));
+        }
         self.store_up.set(i64::from(status.store_ok));
         self.journal_up.set(i64::from(status.journal_ok));
     }

@@ -101,6 +101,7 @@ mod reload;
 mod reports;
 mod request_finder;
 mod restart;
+mod retention;
 mod roles;
 mod rules;
 mod scopes;

@@ -136,6 +136,7 @@ async fn traffic(api: &Api, status: &Status, range: TimeRange) -> Result<Markup,
         ]
     });
     Ok(html! {
+        (usage::gaps(&models))
         (usage::tiles(&models.total))
         div.charts {
             (requests.render())

@@ -94,17 +94,17 @@ async fn report(api: &Api, groups: &[String]) -> Result<Markup, ApiRefusal> {
         .get::<Report>(&path(&groups[..1], bars))
         .await
         .ok()
-        .filter(|it| !it.has_more);
+        .filter(|series| !series.has_more && series.coverage.gaps == report.coverage.gaps);
     Ok(html! {
-        @if !report.complete { p.problems { "Usage from before the upgrade is still being added." } }
-        @if report.has_more || report.data.len() > ROWS_MAX { p.problems { "Only the first rows are shown. The sum includes all." } }
+        (gaps(&report))
+        @if report.has_more || report.data.len() > ROWS_MAX { p.problems { "Only the first rows are shown. The sum and the CSV file include all." } }
         p {
             "From " (day_or_time(&report.from)) " until " (day_or_time(&report.to)) " (" (report.timezone) "): "
             strong { (money(report.total.cost_nano_usd)) } " for " (display::counted(report.total.requests, "request")) ". "
             @if let Some(savings) = report.total.savings() { (savings) " " }
             a href={ "/api" (path(groups, every)) "&format=csv" } { "Download as CSV" }
         }
-        @if report.data.is_empty() { (empty("There was no usage. Choose a longer time range, or remove a filter.")) }
+        @if report.data.is_empty() { @if report.complete { (empty("There was no usage. Choose a longer time range, or remove a filter.")) } }
         @else if let Some(series) = &series { (chart::cost(&format!("Cost by {}", groups[0]), series, &chart::periods(series, bars))) }
         (rows(api, &report, !every.is_empty()))
     })
@@ -123,9 +123,15 @@ pub(super) async fn last_month(
     );
     let report: Report = api.read_stored(status, &path).await?;
     Ok(html! {
+        (gaps(&report))
         @if report.data.is_empty() { p.quiet { "No requests in the last 30 days." } }
         @else { (tiles(&report.total)) (chart::cost("Cost in the last 30 days", &report, &chart::periods(&report, "1d"))) }
     })
+}
+
+/// Says what a report lacks, if anything.
+pub(super) fn gaps(report: &Report) -> Markup {
+    html! { @if let Some(gaps) = report.coverage.explanation() { p.notice { strong { "These figures are incomplete" } ": " (gaps) "." } } }
 }
 
 pub(super) fn tiles(total: &ReportTotals) -> Markup {

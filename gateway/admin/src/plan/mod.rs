@@ -145,6 +145,14 @@ fn plan(shared: &AdminContext, preview: Preview, replay: Option<Replay>) -> Plan
             mismatch.message
         ));
     }
+    if let Some(from) = replay
+        .as_ref()
+        .and_then(|replay| replay.records_from.as_ref())
+    {
+        warnings.push(format!(
+            "the replay lacks requests before {from}, because retention has removed their records"
+        ));
+    }
     let version = env!("CARGO_PKG_VERSION");
     for member in health
         .members

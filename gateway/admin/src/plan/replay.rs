@@ -33,6 +33,9 @@ pub struct Replay {
     /// Earlier than now if the replay has run out of time.
     pub to: String,
     pub is_complete: bool,
+    /// Set if retention has removed records of the period: the time from which all exist.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub records_from: Option<String>,
     /// The requests that were replayed.
     pub requests: u64,
     /// Records that are no request to a model, or whose key or model no longer works.
@@ -85,6 +88,10 @@ pub(super) fn run(
     });
     let mut replay = Replay {
         from: period.start.to_rfc3339(),
+        records_from: usage
+            .records_from()?
+            .filter(|from| *from > period.start)
+            .map(Timestamp::to_rfc3339),
         ..Replay::default()
     };
     let mut after = None;

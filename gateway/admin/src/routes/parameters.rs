@@ -49,8 +49,10 @@ pub(super) const ONLY_USER: Parameter = text("user", "Only requests of this user
 pub(super) const ONLY_MODEL: Parameter = text("model", "Only requests to this model.");
 pub(super) const ONLY_PROVIDER: Parameter = text("provider", "Only requests to this provider.");
 pub(super) const ONLY_TAG: Parameter = text("tag", "Only requests with this tag: `name=value`.");
-pub(super) const ROWS: Parameter =
-    integer("limit", "The maximum number of rows, 1 to 10000 (default).");
+pub(super) const ROWS: Parameter = integer(
+    "limit",
+    "The maximum number of rows, 1 to 10000. Default: 10000 in JSON, and all in CSV.",
+);
 pub(super) const IF_MATCH: Parameter = header(
     "If-Match",
     "The `ETag` that the entity must have; `*`: it must exist.",

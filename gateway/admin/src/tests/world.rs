@@ -141,6 +141,14 @@ impl UsageReader for Records {
         Ok(UsageSummary::default())
     }
 
+    fn coverage(&self, _: &SummaryQuery) -> Result<cluster::UsageCoverage, UsageUnavailable> {
+        Ok(cluster::UsageCoverage::default())
+    }
+
+    fn records_from(&self) -> Result<Option<Timestamp>, UsageUnavailable> {
+        Ok(None)
+    }
+
     fn kept_for(&self) -> Option<Duration> {
         None
     }

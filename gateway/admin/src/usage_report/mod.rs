@@ -1,5 +1,6 @@
 //! Reports: who used and spent what, for the admin API and the console.
 
+mod coverage;
 mod query;
 
 use std::collections::BTreeMap;
@@ -9,8 +10,15 @@ use policy::{NanoUsd, TimeZone};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+pub use self::coverage::{ReportCoverage, ReportGap};
 use self::query::group_name;
-pub(crate) use self::query::{ReportError, ReportQuery, STEP_MS, time};
+pub(crate) use self::query::{MOST_ROWS, ReportError, ReportQuery, STEP_MS, time};
+
+/// A header of CSV responses: `true` if the file has all usage of its range, else `false`.
+pub const COMPLETE_HEADER: &str = "x-tyr-complete";
+
+/// A header of incomplete CSV responses, which says what they lack.
+pub const GAPS_HEADER: &str = "x-tyr-gaps";
 
 /// Usage by period and group.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -24,8 +32,11 @@ pub struct Report {
     pub timezone: String,
     /// What the rows are grouped by.
     pub group_by: Vec<String>,
-    /// False while usage from before the upgrade to a version with reports is still being added.
+    /// False if the report may lack usage; `coverage.gaps` says why.
     pub complete: bool,
+    /// How far back the store reaches.
+    #[serde(default)]
+    pub coverage: ReportCoverage,
     /// True if there are more rows than `limit`. `total` includes them.
     pub has_more: bool,
     /// The sum of everything.
@@ -111,7 +122,12 @@ impl From<UsageTotals> for ReportTotals {
 
 impl Report {
     /// Makes a report of what the store found.
-    pub(crate) fn new(query: &SummaryQuery, zone: TimeZone, summary: UsageSummary) -> Self {
+    pub(crate) fn new(
+        query: &SummaryQuery,
+        zone: TimeZone,
+        summary: UsageSummary,
+        coverage: ReportCoverage,
+    ) -> Self {
         let group_by: Vec<String> = query.group_by.iter().map(group_name).collect();
         let data = summary.rows.into_iter().map(|row| ReportRow {
             from: zone.to_rfc3339(row.period.start),
@@ -124,7 +140,8 @@ impl Report {
             from: first.map_or_else(String::new, |first| zone.to_rfc3339(first.start)),
             to: last.map_or_else(String::new, |last| zone.to_rfc3339(last.end)),
             timezone: zone.name().to_owned(),
-            complete: !summary.is_incomplete,
+            complete: coverage.gaps.is_empty(),
+            coverage,
             has_more: summary.has_more,
             total: summary.total.into(),
             data: data.collect(),
@@ -132,8 +149,8 @@ impl Report {
         }
     }
 
-    /// The rows as CSV, with a header.
-    pub fn to_csv(&self) -> Result<Vec<u8>, csv::Error> {
+    /// The rows as CSV.
+    pub(crate) fn to_csv(&self, with_header: bool) -> Result<Vec<u8>, csv::Error> {
         const SUMS: [&str; 12] = [
             "requests",
             "failed",
@@ -150,7 +167,9 @@ impl Report {
         ];
         let mut writer = csv::Writer::from_writer(Vec::new());
         let groups = self.group_by.iter().map(String::as_str);
-        writer.write_record(["from", "to"].into_iter().chain(groups).chain(SUMS))?;
+        if with_header {
+            writer.write_record(["from", "to"].into_iter().chain(groups).chain(SUMS))?;
+        }
         for row in &self.data {
             let group = |name| row.group.get(name).and_then(Option::as_deref);
             let mut fields = vec![row.from.clone(), row.to.clone()];
@@ -214,11 +233,12 @@ mod tests {
             timezone: String::new(),
             group_by: vec!["team".to_owned()],
             complete: true,
+            coverage: ReportCoverage::default(),
             has_more: false,
             total: ReportTotals::default(),
             data: vec![row("=1+1"), row("a,\"b\""), row("größe 5-2")],
         };
-        let text = String::from_utf8(report.to_csv().expect("CSV")).expect("text");
+        let text = String::from_utf8(report.to_csv(true).expect("CSV")).expect("text");
         let teams: Vec<&str> = text.lines().skip(1).map(|line| &line[42..]).collect();
         let rest = ",2,0,0,0,0,0,1.500000001,1500000001,,,0,0.00";
         assert_eq!(teams[0], format!("'=1+1{rest}"));

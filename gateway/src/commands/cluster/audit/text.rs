@@ -116,7 +116,11 @@ pub(super) fn of_report(report: &ProviderReport, days: &[DayComparison]) -> Stri
         }
     }
     for day in days.iter().filter(|day| !day.complete) {
-        let _ = writeln!(text, "{}: too many usage records to add up", day.day);
+        let _ = writeln!(
+            text,
+            "{}: too many usage records to add up, or retention has removed some",
+            day.day
+        );
     }
     let parts = report.part_days(policy::Clock::now(&SystemClock));
     if parts > 0 {

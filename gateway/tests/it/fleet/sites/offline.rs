@@ -49,6 +49,8 @@ fn the_allowance_is_usable_and_the_budget_holds_across_restarts() {
     assert_eq!(site.shown("/readyz")["degraded"], json!(["hub"]));
     assert_eq!(spend_all(hub.node(), 1_000), 4, "the rest of the budget");
     await_state(hub.node(), "offline");
+    let report = hub.node().shown("/api/usage/summary");
+    assert_eq!(report["coverage"]["gaps"][0]["reason"], "site_offline");
 
     hub.node().printed("keys revoke leaked");
     hub.cable.set(State::Up);
