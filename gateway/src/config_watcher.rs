@@ -16,6 +16,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval};
 
+use crate::budget_warnings::BudgetWarnings;
 use crate::hot_upgrade::PredecessorUsage;
 
 /// How often files are checked.
@@ -40,6 +41,8 @@ pub struct WatchTargets {
     pub reloader: Arc<Reloader>,
     /// Applies what other processes write.
     pub entity_service: Arc<EntityService>,
+    /// Checks the budgets that a reload adds.
+    pub budgets: BudgetWarnings,
     /// The certificates of the node.
     pub tls: Vec<Arc<TlsIdentity>>,
     /// After a hot upgrade without a cluster.
@@ -104,9 +107,11 @@ async fn watch_all(
             _ = stopped.wait_for(|stop| *stop) => return,
             () = news.notified() => watched.entity_service.poll(),
             _ = hangup.recv() => {
+                let before = watched.budgets.live.load_full();
                 // The outcome is logged and counted where it is decided.
                 if watched.reloader.reload().is_ok() {
                     watched.note_reload("SIGHUP");
+                    watched.budgets.log_since(before);
                 }
                 reload_tls(&watched.tls);
             }
@@ -120,9 +125,11 @@ impl WatchTargets {
     fn poll(&mut self) {
         let predecessor_usage = self.predecessor_usage.take();
         self.predecessor_usage = predecessor_usage.and_then(|mut left| left.take().then_some(left));
+        let before = self.budgets.live.load_full();
         if matches!(self.reloader.check_now(), FileCheck::Reloaded(_)) {
             reload_tls(&self.tls);
             self.note_reload("file change");
+            self.budgets.log_since(before);
         }
         self.tls.iter().for_each(|tls| tls.reload_if_changed());
         self.entity_service.poll();

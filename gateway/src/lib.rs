@@ -3,6 +3,7 @@
 //! The crates in the directories beside this one do the work. `startup` connects them.
 
 pub mod alerts;
+mod budget_warnings;
 pub mod commands;
 pub mod config_watcher;
 pub mod hot_upgrade;

@@ -11,12 +11,14 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::Value;
 
-use crate::AdminContext;
 use crate::auth::AdminCaller;
+use crate::earlier_spend::ChangedPart;
 use crate::response::{ApiError, ApiErrorDetail, entity_tag, is_unchanged};
+use crate::{AdminContext, opening_balance};
 
-/// An error or a warning about one field of the configuration.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
+/// An error or a warning about one field of the configuration. A warning about earlier spend has
+/// only a `message`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct ReloadProblem {
     /// The file, as given on the command line.
     pub file: String,
@@ -79,6 +81,7 @@ pub(crate) async fn reload(
 ) -> Result<Response, ApiError> {
     let turn = Arc::clone(&shared.reload_lock).lock_owned().await;
     let reload = Arc::clone(&shared.state.reload);
+    let before = shared.state.live.load_full();
     let outcome = tokio::task::spawn_blocking(move || {
         let outcome = reload();
         drop(turn);
@@ -89,8 +92,16 @@ pub(crate) async fn reload(
     let readiness = &shared.state.readiness;
     readiness.set_degraded(Degraded::Configuration, outcome.is_err());
     match outcome {
-        Ok(reloaded) => {
+        Ok(mut reloaded) => {
             shared.note("reload", &caller).await;
+            for message in
+                opening_balance::warnings(&shared, &caller, before, ChangedPart::All).await
+            {
+                reloaded.warnings.push(ReloadProblem {
+                    message,
+                    ..ReloadProblem::default()
+                });
+            }
             Ok(Json(reloaded).into_response())
         }
         Err(errors) => {

@@ -77,12 +77,7 @@ pub(crate) async fn reset(
     let revision = shared
         .change(move |entities| entities.reset_limit(&id, &actor))
         .await?
-        .map_err(|error| match error {
-            EntityWriteError::NotFound => {
-                ApiError::not_found("no limit has this id; GET /api/limits lists the ids")
-            }
-            other => other.into(),
-        })?;
+        .map_err(refusal)?;
     let applied_on = shared
         .wait_applied(PropagatedChange::Revision(revision))
         .await;
@@ -93,6 +88,16 @@ pub(crate) async fn reset(
         applied_on,
         standing,
     }))
+}
+
+/// The response to a refused change of a limit.
+pub(crate) fn refusal(error: EntityWriteError) -> ApiError {
+    match error {
+        EntityWriteError::NotFound => {
+            ApiError::not_found("no limit has this id; GET /api/limits lists the ids")
+        }
+        other => other.into(),
+    }
 }
 
 /// The state of the limit with this id: one entry or none.

@@ -5,7 +5,7 @@
 //! read the table. Modules that need a part of it pass a macro to `entity_kinds!`.
 
 /// Fields that the admin API adds to an entity that is read. A write ignores them.
-pub const READ_ONLY_FIELDS: [&str; 7] = [
+pub const READ_ONLY_FIELDS: [&str; 8] = [
     "source",
     "defined_at",
     "revision",
@@ -13,6 +13,7 @@ pub const READ_ONLY_FIELDS: [&str; 7] = [
     "state",
     "applied_on",
     "unpriced",
+    "warnings",
 ];
 
 /// Passes all rows to the macro of this name:

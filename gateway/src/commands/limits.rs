@@ -1,4 +1,4 @@
-//! `tyr limits list`, `raise` and `reset`.
+//! `tyr limits list`, `raise`, `opening-balance` and `reset`.
 
 use gateway_admin::client::{AdminClient, limit_override};
 use gateway_admin::display;
@@ -34,6 +34,13 @@ pub enum LimitsCommand {
         /// A day, a time, or a duration such as 2h [default: the end of the limit's period]
         #[arg(long, value_parser = future_time)]
         until: Option<String>,
+    },
+    /// Make a budget count what was spent in its period before it existed.
+    OpeningBalance {
+        /// As `tyr limits list` shows it.
+        id: String,
+        /// Dollars; replaces an earlier opening balance [default: the recorded spend]
+        amount: Option<String>,
     },
     /// Set the usage of a limit to zero.
     Reset {
@@ -87,6 +94,11 @@ pub(super) fn run(
                 Some(&body),
             )?
         }
+        LimitsCommand::OpeningBalance { id, amount } => client.send(
+            Method::POST,
+            "/api/limits/opening-balance",
+            Some(&json!({"limit": id, "amount_usd": amount})),
+        )?,
         LimitsCommand::Reset { id } => client.send(
             Method::POST,
             "/api/limits/reset",

@@ -63,6 +63,7 @@ use self::cluster::{ClusterHandleNotifier, LiveLimits, cluster_config};
 use self::data_port::{BoundPorts, DataPort};
 use self::recording::{start_otlp, tool_audit};
 use crate::alerts::AlertSender;
+use crate::budget_warnings::BudgetWarnings;
 use crate::config_watcher::{ConfigWatcher, StoreRecovery, WatchTargets};
 use crate::hot_upgrade::PredecessorUsage;
 use crate::shutdown::GracefulShutdown;
@@ -117,6 +118,11 @@ impl NodeComponents {
         WatchTargets {
             reloader: self.reloader.clone(),
             entity_service: self.entity_service.clone(),
+            budgets: BudgetWarnings {
+                live: self.live.clone(),
+                usage: Arc::new(admin::UsageLogReader(self.node.usage_log())),
+                clock: self.clock.clone(),
+            },
             tls: self.tls.all(),
             predecessor_usage: self.predecessor_usage.take(),
             recovery: StoreRecovery {

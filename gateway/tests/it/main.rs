@@ -79,6 +79,7 @@ mod moving;
 mod names;
 mod objects;
 mod opening;
+mod opening_balance;
 mod otlp;
 mod outage;
 mod outbound;

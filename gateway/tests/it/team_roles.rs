@@ -240,6 +240,7 @@ fn a_lead_stays_within_the_limits_models_and_prompts_of_the_team() {
             json!({"limit": limit, "amount": 100}),
         ),
         ("POST", "limits/reset", json!({"limit": limit})),
+        ("POST", "limits/opening-balance", json!({"limit": limit})),
         (
             "POST",
             "admin-tokens",

@@ -138,6 +138,16 @@ pub(super) async fn show(api: Api) -> Result<Page, ApiRefusal> {
                 }
             }
         } @else { (empty("To change this limit, edit its owner or ask an operator.")) }
+        @if is_budget && api.me.may("limits:run") {
+            form.card method="post" {
+                h2 { "Opening balance" }
+                p.quiet { "A new budget starts at zero. An opening balance counts as used in this period, and replaces an earlier one." }
+                div.filters {
+                    label { "Dollars (empty: the recorded earlier spend)" input type="number" name="balance" min="0" step="any"; }
+                    button name="action" value="opening_balance" { "Set the opening balance" }
+                }
+            }
+        }
         form.filters method="post" {
             @if current.is_some() && api.me.may("limit-overrides:delete") { button name="action" value="restore" { "Remove the override" } }
             @if api.me.may("limits:run") && limit.every.is_some() {
@@ -152,6 +162,7 @@ pub(super) async fn show(api: Api) -> Result<Page, ApiRefusal> {
 #[serde(tag = "action", rename_all = "snake_case")]
 pub(super) enum LimitChange {
     Raise { amount: String, until: String },
+    OpeningBalance { balance: String },
     Restore,
     Reset,
 }
@@ -168,6 +179,12 @@ pub(super) async fn change(
                 body["until"] = format!("{until}:00Z").into();
             }
             api.send(Method::PUT, &override_path(&limit), Some(&body))
+                .await?
+        }
+        LimitChange::OpeningBalance { balance } => {
+            let amount = Some(balance).filter(|balance| !balance.is_empty());
+            let body = json!({"limit": limit.id, "amount_usd": amount});
+            api.send(Method::POST, "/limits/opening-balance", Some(&body))
                 .await?
         }
         LimitChange::Restore => {

@@ -8,7 +8,7 @@ use gateway_config::EntityService;
 use gateway_config::entities::{
     Actor, EntityKind, EntityView, EntityWriteError, Holdings, KeyOffer, Revoked, WriteOutcome,
 };
-use policy::Timestamp;
+use policy::{Charge, NanoUsd, Timestamp};
 use serde_json::Value;
 
 /// The entities of the configuration file and of the store.
@@ -80,6 +80,13 @@ pub trait EntityBackend: Send + Sync {
     fn finish_lockout(&self, account: &str, actor: &Actor) -> Result<Holdings, EntityWriteError>;
     /// Lets an account sign in again. Returns the revision of the change.
     fn lift_lockout(&self, account: &str, actor: &Actor) -> Result<u64, EntityWriteError>;
+    /// Stores the opening balance of a budget. Returns the revision, and the charge to book.
+    fn set_opening_balance(
+        &self,
+        id: &str,
+        amount: NanoUsd,
+        actor: &Actor,
+    ) -> Result<(u64, Charge), EntityWriteError>;
     /// Sets the count of a limit to zero. Returns the revision of the change.
     fn reset_limit(&self, id: &str, actor: &Actor) -> Result<u64, EntityWriteError>;
     /// Drops the cached responses of a key, or of all. Returns the revision of the change.
@@ -218,6 +225,15 @@ impl EntityBackend for EntityService {
 
     fn reset_limit(&self, id: &str, actor: &Actor) -> Result<u64, EntityWriteError> {
         EntityService::reset_limit(self, id, actor)
+    }
+
+    fn set_opening_balance(
+        &self,
+        id: &str,
+        amount: NanoUsd,
+        actor: &Actor,
+    ) -> Result<(u64, Charge), EntityWriteError> {
+        EntityService::set_opening_balance(self, id, amount, actor)
     }
 
     fn note(&self, action: &str, actor: &Actor) -> Result<(), EntityWriteError> {

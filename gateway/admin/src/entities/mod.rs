@@ -41,9 +41,10 @@ pub(crate) use virtual_keys::{
 
 use crate::auth::AdminCaller;
 use crate::cluster::PropagatedChange;
+use crate::earlier_spend::ChangedPart;
 use crate::response::{ApiError, PageSize};
 use crate::scope::AccessScope;
-use crate::{AdminContext, limit_status};
+use crate::{AdminContext, limit_status, opening_balance};
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -167,11 +168,13 @@ pub(crate) async fn create(
     scope.check_write(&shared.state.live.load(), kind, &body)?;
     access::check_privilege_escalation(&shared, kind, &caller, None, Some(&mut body))?;
     let actor = caller.actor_in(&scope);
+    let before = shared.state.live.load_full();
     let written = shared
         .change(move |entities| entities.create(kind, body, &actor))
         .await?
         .map_err(|refusal| condition.explain(refusal))?;
-    Ok(answer(&shared, written, StatusCode::CREATED).await)
+    let warnings = budget_warnings(&shared, &caller, before, &written).await;
+    Ok(answer(&shared, written, StatusCode::CREATED, &warnings).await)
 }
 
 pub(crate) async fn replace(
@@ -201,6 +204,7 @@ pub(crate) async fn replace(
     access::check_privilege_escalation(&shared, kind, &caller, found.as_ref(), Some(&mut body))?;
     let actor = caller.actor_in(&scope);
     let expected = expected(kind, &scope, &condition, found.as_ref());
+    let before = shared.state.live.load_full();
     let written = shared
         .change(move |entities| match found {
             Some(_) => entities.replace(kind, &name, body, expected, &actor),
@@ -212,7 +216,8 @@ pub(crate) async fn replace(
         true => StatusCode::CREATED,
         false => StatusCode::OK,
     };
-    Ok(answer(&shared, written, status).await)
+    let warnings = budget_warnings(&shared, &caller, before, &written).await;
+    Ok(answer(&shared, written, status, &warnings).await)
 }
 
 pub(crate) async fn delete(
@@ -285,9 +290,31 @@ fn current(
         .filter(|it| scope.sees(&shared.state.live.load(), it))
 }
 
+/// Warns of earlier spend that the budgets of a write do not count.
+async fn budget_warnings(
+    shared: &AdminContext,
+    caller: &AdminCaller,
+    before: Arc<LiveConfig>,
+    written: &WriteOutcome,
+) -> Vec<String> {
+    let part = match written.shown.kind {
+        // A new key has spent nothing, and scripts create thousands.
+        EntityKind::VirtualKey if written.created => return Vec::new(),
+        EntityKind::VirtualKey => ChangedPart::Key(written.shown.name.clone()),
+        EntityKind::AccessProfile => ChangedPart::All,
+        _ => ChangedPart::Base,
+    };
+    opening_balance::warnings(shared, caller, before, part).await
+}
+
 /// The response to a write, with the secret that Tyr generated, if any. Waits up
 /// to two seconds for the other nodes.
-async fn answer(shared: &AdminContext, written: WriteOutcome, status: StatusCode) -> Response {
+async fn answer(
+    shared: &AdminContext,
+    written: WriteOutcome,
+    status: StatusCode,
+    warnings: &[String],
+) -> Response {
     let revision = PropagatedChange::Revision(written.shown.revision);
     let in_force = shared.wait_applied(revision).await;
     let tag = precondition::tag(&written.shown);
@@ -299,6 +326,9 @@ async fn answer(shared: &AdminContext, written: WriteOutcome, status: StatusCode
     let mut entity = with_standing(shared, written.shown);
     if let Some(entity) = entity.as_object_mut() {
         entity.insert("applied_on".to_owned(), json!(in_force));
+        if !warnings.is_empty() {
+            entity.insert("warnings".to_owned(), json!(warnings));
+        }
         if let Some(value) = &written.value {
             entity.insert("value".to_owned(), json!(value.expose()));
         }

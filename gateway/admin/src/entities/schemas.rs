@@ -110,6 +110,8 @@ fn read<T: JsonSchema>(generator: &mut SchemaGenerator, suffix: &str) -> Schema 
         let says = "How many of the live nodes apply it, such as `2/3`.";
         schema["properties"]["applied_on"] =
             json!({"type": "string", "description": says, "readOnly": true});
+        let says = "Earlier spend that a new budget does not count. Absent if there is none.";
+        schema["properties"]["warnings"] = json!({"type": "array", "items": {"type": "string"}, "description": says, "readOnly": true});
         let says = "The secret, if Tyr generated it. Only this response has it.";
         schema["properties"]["value"] = json!({"type": "string", "description": says});
     }

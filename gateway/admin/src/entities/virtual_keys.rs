@@ -73,7 +73,7 @@ pub(crate) async fn rotate(
     let written = shared
         .change(move |entities| entities.rotate(&name, grace, &actor))
         .await??;
-    Ok(answer(&shared, written, StatusCode::OK).await)
+    Ok(answer(&shared, written, StatusCode::OK, &[]).await)
 }
 
 pub(crate) async fn revoke(

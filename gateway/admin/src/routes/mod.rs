@@ -21,8 +21,8 @@ use crate::entities::{self, EntityKind};
 use crate::response::ApiErrorResponse;
 use crate::{
     AdminContext, audit, choices, cluster, configuration, content, explain, health, identity,
-    limits, lockouts, mcp_health, openapi, plan, playground, prices, provider_health,
-    reconciliation, reports, requests, status, usage,
+    limits, lockouts, mcp_health, openapi, opening_balance, plan, playground, prices,
+    provider_health, reconciliation, reports, requests, status, usage,
 };
 
 /// Makes the schema of a body.
@@ -204,6 +204,16 @@ fn limit_routes() -> impl IntoIterator<Item = ApiRoute> {
             .with_body(schema_of::<limits::ResetLimitRequest>)
             .with_response(200, schema_of::<limits::ResetLimitResponse>)
             .with_errors(&[400, 404, 503]),
+        ApiRoute::new(
+            Method::POST,
+            "/limits/opening-balance",
+            opening_balance::set,
+        )
+        .needs(limits, Run)
+        .with_summary("Makes a budget count what was spent before it existed, or any other amount.")
+        .with_body(schema_of::<opening_balance::OpeningBalanceRequest>)
+        .with_response(200, schema_of::<opening_balance::OpeningBalanceResponse>)
+        .with_errors(&[400, 404, 409, 503]),
     ]
 }
 

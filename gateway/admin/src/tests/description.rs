@@ -13,7 +13,8 @@ use crate::routes::{ApiRoute, table};
 const NONE: &[(&str, &str)] = &[];
 
 /// The integration tests make the calls of these routes that succeed.
-const NEED_A_DATA_PLANE: [&str; 4] = [
+const NEED_A_DATA_PLANE: [&str; 5] = [
+    "/limits/opening-balance",
     "/content/erase",
     "/requests/{request_id}/content",
     "/providers/{name}/test",

@@ -258,6 +258,15 @@ impl EntityBackend for Ledger {
         Ok(self.next_revision())
     }
 
+    fn set_opening_balance(
+        &self,
+        _: &str,
+        _: policy::NanoUsd,
+        _: &Actor,
+    ) -> Result<(u64, policy::Charge), EntityWriteError> {
+        Err(EntityWriteError::NotFound)
+    }
+
     fn reset_limit(&self, id: &str, actor: &Actor) -> Result<u64, EntityWriteError> {
         self.store()?;
         id.parse::<policy::CounterId>()

@@ -48,7 +48,7 @@ pub(super) fn next_generation(current: u32, now: Timestamp) -> u32 {
 }
 
 /// The limit of this name, which has no generation in it.
-fn find(live: &LiveConfig, id: &str, now: Timestamp) -> Option<Limit> {
+pub(super) fn find(live: &LiveConfig, id: &str, now: Timestamp) -> Option<Limit> {
     let text = id;
     let id: CounterId = text.parse().ok()?;
     // Another spelling would be stored under a name that no lookup uses.

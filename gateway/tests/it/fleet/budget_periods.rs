@@ -42,3 +42,31 @@ fn they_hold_across_nodes_and_restarts() {
     let audit = fleet.nodes[0].shown("/api/cluster/audit");
     assert_eq!(audit["explained"], true, "{audit}");
 }
+
+#[test]
+fn an_opening_balance_counts_on_all_nodes() {
+    let _check = Check::begin("opening balance");
+    let (_, provider, fleet) = timed_fleet(BUDGETS.to_owned(), &[]);
+    // Another node corrects the first amount.
+    for (node, amount) in fleet.nodes.iter().zip(["0.011", "0.009"]) {
+        for budget in node.standing("demo") {
+            let body = serde_json::json!({"limit": budget["id"], "amount_usd": amount});
+            let response = node.call("POST", "/api/limits/opening-balance", &body);
+            assert_eq!(response.status(), 200, "{}", response.text());
+        }
+        await_used(&fleet, amount);
+    }
+    for _ in 0..3 {
+        eventually("a node admits the request", || {
+            let mut nodes = fleet.nodes.iter();
+            nodes.rfind(|node| node.ask(&chat(5)).status() == 200)
+        });
+    }
+    for node in &fleet.nodes {
+        assert_eq!(node.ask(&chat(5)).status(), 429);
+    }
+    assert_eq!(provider.count(), 3);
+    await_used(&fleet, "0.012");
+    let audit = fleet.nodes[0].shown("/api/cluster/audit");
+    assert_eq!(audit["explained"], true, "{audit}");
+}

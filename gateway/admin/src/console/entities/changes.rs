@@ -11,9 +11,10 @@ use serde_json::{Value, json};
 
 use super::editor::{Editor, Tab};
 use super::form::{self, Submitted};
-use super::{api_path, fields, kind_at, may, warnings, writable};
+use super::{api_path, fields, kind_at, may, standings, warnings, writable};
 use crate::client::url;
 use crate::console::api::{Api, ApiRefusal};
+use crate::console::limits;
 use crate::console::page::Page;
 use crate::console::widgets::{badge, copyable, entity_url, select, table};
 use crate::{KeyChoices, display};
@@ -125,10 +126,26 @@ async fn edit(api: &Api, mut editor: Editor<'_>, form: &Submitted) -> Response {
     }
 }
 
-/// Shows a new secret, or goes on to the page of the entity.
+/// Shows warnings or a new secret, or goes on to the page of the entity.
 async fn written(api: &Api, kind: EntityKind, entity: &Value) -> Response {
     let name = kind.name_of(entity);
     let next = entity_url(kind.path(), &name);
+    if let Some(warnings) = entity["warnings"]
+        .as_array()
+        .filter(|_| entity["value"].is_null())
+    {
+        let content = html! {
+            p.fine { "The change is saved." }
+            @for warning in warnings.iter().filter_map(Value::as_str) { p.notice { "Warning: " (warning) "." } }
+            div.filters {
+                a.button.primary href=(next) { "Continue" }
+                @for budget in standings(entity).iter().filter(|limit| limit.unit == "usd" && api.me.may("limits:run")) {
+                    a.button href=(limits::page_url(&budget.id)) { "Set the opening balance of " (budget.id) }
+                }
+            }
+        };
+        return api.page(name, content).into_response();
+    }
     let Some(secret) = entity["value"].as_str() else {
         return Redirect::to(&next).into_response();
     };

@@ -1,0 +1,148 @@
+//! `POST /api/limits/opening-balance`, and the warnings that point to it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::Bytes;
+use axum::extract::State;
+use axum::{Extension, Json};
+use gateway_config::entities::EntityWriteError;
+use gateway_config::file::Money;
+use gateway_config::live::LiveConfig;
+use gateway_config::permissions::{AdminOperation, AdminResource};
+use gateway_proxy::limit_status::LimitStanding;
+use http::StatusCode;
+use policy::{NanoUsd, TimeZone};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::auth::AdminCaller;
+use crate::cluster::{AppliedCount, PropagatedChange};
+use crate::earlier_spend::{ChangedPart, NewBudgets, UNKNOWN_SPEND, spend_query};
+use crate::entities::parse;
+use crate::response::ApiError;
+use crate::{AdminContext, display, limits, reports, usage};
+
+/// How long a write waits for the store to tell what was already spent.
+const WARNING_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Spend that a budget should count in its current period, besides its own requests.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct OpeningBalanceRequest {
+    /// The `id` of the budget in `GET /api/limits`.
+    limit: String,
+    /// US dollars. Replaces an earlier opening balance of this period. Default: the recorded spend of
+    /// the period that the budget has not counted.
+    amount_usd: Option<Money>,
+}
+
+/// A budget with its new opening balance.
+#[derive(Debug, Serialize, JsonSchema)]
+pub(crate) struct OpeningBalanceResponse {
+    /// Its `id`.
+    limit: String,
+    /// The opening balance in US dollars.
+    amount_usd: String,
+    /// How many of the live nodes apply the change, such as `2/3`.
+    applied_on: AppliedCount,
+    /// The state of the budget on this node. `used` includes the opening balance.
+    standing: Vec<LimitStanding>,
+}
+
+pub(crate) async fn set(
+    State(shared): State<AdminContext>,
+    Extension(caller): Extension<AdminCaller>,
+    body: Bytes,
+) -> Result<Json<OpeningBalanceResponse>, ApiError> {
+    let OpeningBalanceRequest { limit, amount_usd } = parse(&body)?;
+    let services = shared.state.services.clone();
+    let services = services.ok_or_else(|| ApiError::unavailable("this node records no usage"))?;
+    let amount = match amount_usd {
+        Some(Money(text)) => NanoUsd::from_decimal(text.trim().trim_start_matches('$'))
+            .map_err(|error| ApiError::invalid(format!("amount_usd: {error}")))?,
+        None => uncounted_spend(&shared, &limit).await?,
+    };
+    let id = limit.clone();
+    let revision = shared.change(move |entities| {
+        let (revision, charge) = entities.set_opening_balance(&id, amount, &caller.actor())?;
+        gateway_proxy::book_opening_balance(&services, charge);
+        Ok::<_, EntityWriteError>(revision)
+    });
+    let revision = revision.await?.map_err(limits::refusal)?;
+    // Other nodes lease strict budgets by what the store has.
+    flush_records(&shared).await?;
+    let applied_on = shared
+        .wait_applied(PropagatedChange::Revision(revision))
+        .await;
+    let live = shared.state.live.load();
+    Ok(Json(OpeningBalanceResponse {
+        standing: limits::find(&live.policy, &limit, shared.state.clock.now()),
+        amount_usd: amount.to_decimal(),
+        limit,
+        applied_on,
+    }))
+}
+
+/// Returns the recorded spend of a budget's period, without the requests that the budget has counted.
+async fn uncounted_spend(shared: &AdminContext, id: &str) -> Result<NanoUsd, ApiError> {
+    let live = shared.state.live.load_full();
+    let now = shared.state.clock.now();
+    // Read before the records, so that a request which ends meanwhile counts twice rather than never.
+    let budget = live.budget_balance(id, now).map_err(limits::refusal)?;
+    flush_records(shared).await?;
+    let query = spend_query(&live.policy, &budget.counter, budget.period, now);
+    let report = reports::read(shared, &query, TimeZone::UTC).await?;
+    let uncounted = report
+        .total
+        .cost_nano_usd
+        .saturating_sub(budget.of_requests.0);
+    if let Some(gaps) = report.coverage.explanation() {
+        let message = format!(
+            "give an amount: the earlier spend is at least {}, but {gaps}",
+            display::money(uncounted)
+        );
+        return Err(ApiError::new(StatusCode::CONFLICT, "incomplete", message));
+    }
+    Ok(NanoUsd(uncounted))
+}
+
+/// Waits until the store has the usage records of this node.
+async fn flush_records(shared: &AdminContext) -> Result<(), ApiError> {
+    let Some(services) = shared.state.services.clone() else {
+        return Ok(());
+    };
+    let flushed = shared.read(move || services.recorder.flush()).await?;
+    flushed.map_err(|error| ApiError::unavailable(error.to_string()))
+}
+
+/// Returns warnings about the earlier spend of budgets that `before` did not have.
+pub(crate) async fn warnings(
+    shared: &AdminContext,
+    caller: &AdminCaller,
+    before: Arc<LiveConfig>,
+    part: ChangedPart,
+) -> Vec<String> {
+    let after = shared.state.live.load_full();
+    let now = shared.state.clock.now();
+    let readable = caller.scope(&after.policy, AdminResource::Usage, AdminOperation::Read);
+    let budgets =
+        tokio::task::spawn_blocking(move || NewBudgets::between(before, &after, &part, now));
+    let Some(mut budgets) = budgets.await.ok().filter(|budgets| !budgets.is_empty()) else {
+        return Vec::new();
+    };
+    let Ok(readable) = readable else {
+        return vec!["a new budget starts at zero; to see what was already spent in its period, you need permission to read usage".to_owned()];
+    };
+    if let Some(any_of) = readable.usage_filter() {
+        budgets.confine(&any_of);
+    }
+    let read = async {
+        flush_records(shared).await?;
+        usage::read(shared, move |reader| Ok(budgets.warn(reader))).await
+    };
+    match tokio::time::timeout(WARNING_TIMEOUT, read).await {
+        Ok(Ok(warnings)) => warnings,
+        _ => vec![UNKNOWN_SPEND.to_owned()],
+    }
+}
