@@ -84,7 +84,7 @@ const SYNTAXES_IN_SECRETS: [(&str, &str); 5] = [
     ),
     (
         VARIABLE,
-        r"^\$[A-Za-z_]+$|^(?:[A-Z][A-Z0-9]*_)+(?:KEY|TOKEN|SECRET|PASSWORD)$",
+        r"^\$[A-Za-z_]{12,}$|^(?:[A-Z][A-Z0-9]*_)+(?:KEY|TOKEN|SECRET|PASSWORD)$",
     ),
     (SECRET_MANAGER, r"^(?i-u:!secret |secrets?[:./])"),
 ];
