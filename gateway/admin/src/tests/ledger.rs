@@ -119,7 +119,11 @@ impl Ledger {
 }
 
 impl EntityBackend for Ledger {
-    fn erase_at_sites(&self, _: &str, _: &Actor) -> Result<(), EntityWriteError> {
+    fn erase_at_sites(
+        &self,
+        _: cluster::ErasedUser<'_>,
+        _: &Actor,
+    ) -> Result<(), EntityWriteError> {
         Ok(())
     }
 

@@ -114,6 +114,7 @@ fn cases() -> Vec<Case> {
         ], |live| live.policy.global().is_some()),
         of(RecordKind::CachePurge, "all", [r#"{"at_ms":1}"#, r#"{"at_ms":2}"#], |live| live.cache_generation(None) > 0),
         of(RecordKind::UserErasure, "0", [r#"{"at_ms":1}"#, r#"{"at_ms":2}"#], |live| live.entries.stored(RecordKind::UserErasure, "0").is_some()),
+        of(RecordKind::Login, "k", ["{}", r#"{"offered":[]}"#], |live| live.entries.stored(RecordKind::Login, "k").is_some()),
     ]
 }
 
