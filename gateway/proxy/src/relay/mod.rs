@@ -447,14 +447,11 @@ impl ResponseRelay<'_> {
         let Some(meter) = &self.account.meter else {
             return false;
         };
-        let has_ended = match &self.translator {
-            Some(translator) => {
-                translator.has_ended() && (meter.saw_terminal() || meter.reported().is_some())
-            }
-            None => meter.saw_terminal(),
-        };
+        if let Some(translator) = &self.translator {
+            return translator.has_ended() && (meter.saw_terminal() || meter.reported().is_some());
+        }
         let endpoint = self.account.request.profile.endpoint;
-        has_ended
+        meter.saw_terminal()
             && matches!(
                 endpoint,
                 ChatCompletions | Completions | Messages | Responses
