@@ -26,6 +26,9 @@ const PASS_INTERVAL: Duration = Duration::from_secs(30);
 /// The time after which the nodes of a cluster have compared their clocks.
 const CLUSTER_START_DELAY: Duration = Duration::from_secs(60);
 
+/// The pause after a long batch. Another process that waits for SQLite's lock retries this often.
+const BATCH_PAUSE: Duration = Duration::from_millis(100);
+
 /// How often a starting node checks whether its retention is set.
 const SETTINGS_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -196,7 +199,7 @@ impl Purger {
         for sweep in sweeps.iter_mut().filter(|sweep| !sweep.expired.is_empty()) {
             steps.push(Box::new(move || purger.remove_batch(sql, sweep, archive)));
         }
-        take_turns(steps).await;
+        take_turns(steps, &purger.status).await;
         sweeps.iter().for_each(Sweep::log);
         Ok(())
     }
@@ -247,7 +250,7 @@ impl Sweep {
 }
 
 /// Repeats each step until it is done or fails, or until the next pass is due.
-async fn take_turns(steps: Vec<Step<'_>>) {
+async fn take_turns(steps: Vec<Step<'_>>, status: &NodeStatus) {
     let mut steps = VecDeque::from(steps);
     let deadline = Instant::now() + PASS_INTERVAL;
     while let Some(mut step) = steps.pop_front().filter(|_| Instant::now() < deadline) {
@@ -257,8 +260,19 @@ async fn take_turns(steps: Vec<Step<'_>>) {
             Ok(false) => {}
             Err(error) => log_failure(&error),
         }
-        // New usage records need SQLite's only writer too, and its lock is not fair.
-        sleep(begun.elapsed() / 2).await;
+        yield_to_writers(begun.elapsed(), status).await;
+    }
+}
+
+/// Pauses after a batch, because SQLite has one writer and its lock is not fair. While new usage
+/// records wait, they get up to as much time as the batch took.
+async fn yield_to_writers(batch_time: Duration, status: &NodeStatus) {
+    let deadline = Instant::now() + batch_time;
+    loop {
+        sleep(BATCH_PAUSE.min(batch_time / 2)).await;
+        if status.waiting_bytes.load(Ordering::Relaxed) == 0 || Instant::now() >= deadline {
+            return;
+        }
     }
 }
 

@@ -89,7 +89,7 @@ pub(crate) const PURGE_BATCH: u32 = 1_000;
 
 /// The same for usage records. A batch rewrites an index page for each virtual key in it, so larger
 /// batches cost less per record.
-const USAGE_PURGE_BATCH: u32 = 5_000;
+const USAGE_PURGE_BATCH: u32 = 10_000;
 
 /// How far the revision is raised at least above the one that a node has seen, if the store has a
 /// smaller one. The step is so large that every node notices it and no revision is used twice.
