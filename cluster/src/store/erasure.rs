@@ -56,6 +56,7 @@ impl ContentStore {
         let mut found = BTreeSet::new();
         // Each has a retention of its own.
         for table in [
+            "cache_summary",
             "content_blob",
             "refused_request",
             "usage_record",
