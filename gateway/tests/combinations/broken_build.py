@@ -100,7 +100,7 @@ def first_violation(program: Path, check: str) -> str | None:
     variables = {
         "TYR_BIN": str(program),
         "TYR_DEFECT": check,
-        "COMBINATIONS_ONLY": f"one node,reload,{DEFECTS[check].value}",
+        "COMBINATIONS_ONLY": f"one node,{DEFECTS[check].value}",
         "COMBINATIONS_PATIENCE": "3",
     }
     command = [
