@@ -40,6 +40,9 @@ use sliding::{Booked, Sliding};
 /// cannot be predicted.
 const CONCURRENT_RETRY: Duration = Duration::from_secs(1);
 
+/// Other threads may have read the clock this much later than the one that rewinds a counter.
+const REWIND_TOLERANCE: Duration = Duration::from_secs(5);
+
 /// One logical count, shared by all limits of its identity.
 #[derive(Debug)]
 pub struct Counter {
@@ -474,6 +477,27 @@ impl Counter {
         fits_at.since(now)
     }
 
+    /// Returns to the window of `now` if a wrong clock has moved the counter ahead, and returns true
+    /// if so. The counter then has no lease, and has lost what that window had counted.
+    pub fn rewind(&self, now: Timestamp) -> bool {
+        let latest = now.plus(REWIND_TOLERANCE);
+        match &self.count {
+            Count::Sliding(sliding) => {
+                if let Some(others) = self.cluster.get().and_then(|cluster| cluster.others()) {
+                    others.rewind(now, latest);
+                }
+                sliding.rewind(now, latest)
+            }
+            Count::Period(periodic) if periodic.present(now) > self.id.epoch(latest) => {
+                // The lease of the earlier period would let requests spend it a second time.
+                self.set_lease(None);
+                periodic.rewind(now);
+                true
+            }
+            Count::Period(_) | Count::Gauge(_) => false,
+        }
+    }
+
     /// Puts a stored amount back.
     pub(crate) fn restore(&self, epoch: i64, amount: u64) {
         match &self.count {
@@ -485,7 +509,7 @@ impl Counter {
     }
 
     /// Makes the settled amount of an epoch at least `amount`.
-    pub(crate) fn raise(&self, epoch: i64, amount: u64) {
+    pub fn raise(&self, epoch: i64, amount: u64) {
         match &self.count {
             Count::Sliding(sliding) => sliding.raise_settled(epoch, amount),
             Count::Period(periodic) => periodic.raise_settled(epoch, amount),

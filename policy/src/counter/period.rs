@@ -80,6 +80,12 @@ impl Periodic {
         }
     }
 
+    /// Begins the period of `now` again, at zero.
+    pub(super) fn rewind(&self, now: Timestamp) {
+        self.newest
+            .store(Arc::new(PeriodCount::new(self.period.epoch(now))));
+    }
+
     /// Puts a stored amount back, unless its period has passed.
     pub(super) fn restore(&self, epoch: i64, amount: u64) {
         let count = self.enter(epoch);

@@ -218,6 +218,10 @@ impl Sliding {
         self.leaves_at(newest).max(now)
     }
 
+    pub(super) fn rewind(&self, now: Timestamp, latest: Timestamp) -> bool {
+        self.ring.rewind(now, latest)
+    }
+
     /// Puts a stored amount back into its sub-window, unless that has left.
     pub(super) fn restore(&self, index: i64, amount: u64) {
         // Sub-windows before 1970 were never written.

@@ -175,6 +175,18 @@ impl<const SLOTS: usize> Ring<SLOTS> {
         seen.max(index)
     }
 
+    /// Moves the window back to `now` if it is ahead of `latest`, and drops what lies in the future.
+    /// This breaks the rule that `newest` only grows, so a request that runs meanwhile may not count.
+    pub(in crate::counter) fn rewind(&self, now: Timestamp, latest: Timestamp) -> bool {
+        let is_ahead = self.newest() > index_of(latest, self.sub_window_ms);
+        if is_ahead {
+            self.newest
+                .store(index_of(now, self.sub_window_ms), Ordering::Release);
+            self.sweep();
+        }
+        is_ahead
+    }
+
     /// Takes expired amounts out of their slots, then out of the total.
     pub(in crate::counter) fn sweep(&self) {
         let slots = SLOTS as i64;
