@@ -3,10 +3,12 @@
 //! It has no state of its own. The usage and the leases of sites are in Postgres, like those of nodes,
 //! and each node polls for their changes. Nothing that a site sends is trusted.
 
+mod leases;
 mod listener;
 mod records;
 mod service;
 mod session;
+mod usage;
 
 use arc_swap::ArcSwap;
 use std::collections::{BTreeMap, HashMap, HashSet};

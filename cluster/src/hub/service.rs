@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use cluster_core::lease_message::LeaseCall;
 use cluster_core::site::CLAIMS_MAX;
 use policy::KeyHash;
 use proto::site as wire;
@@ -124,45 +123,6 @@ impl Hub {
         Ok(())
     }
 
-    fn lease(
-        &self,
-        site: &Arc<SiteScope>,
-        request: &wire::LeaseRequest,
-    ) -> Result<Vec<wire::Grant>, StoreError> {
-        let (sites, policy, now, holder) = (
-            self.source.sites(),
-            self.source.policy(),
-            self.now(),
-            site.origin(request.installation),
-        );
-        let (mut call, mut grants, mut refused) = (LeaseCall::default(), Vec::new(), Vec::new());
-        for claim in &request.claims {
-            let (allowed, grant) = sites
-                .lease_request(site, holder, claim, &policy, now)
-                .unzip();
-            refused.extend(allowed.is_none().then_some(claim));
-            call.requests.extend(allowed);
-            grants.push(grant);
-        }
-        if !refused.is_empty() {
-            self.postgres()?.return_site_leases(holder, &refused)?;
-        }
-        // Even without requests: the allowance is renewed only while the store can take usage.
-        for (grant, stored) in grants
-            .iter_mut()
-            .flatten()
-            .zip(self.store.lease_limits(&call)?.grants)
-        {
-            grant.amount = stored.amount;
-            grant.recallable = stored
-                .others
-                .iter()
-                .filter(|it| !it.is_stranded)
-                .fold(0, |sum, it| it.unused.saturating_add(sum));
-        }
-        Ok(grants.into_iter().map(Option::unwrap_or_default).collect())
-    }
-
     fn store_records(
         &self,
         contact: &Contact,
@@ -223,6 +183,7 @@ impl wire::hub_server::Hub for HubService {
         });
         Ok(Response::new(wire::LeaseResponse {
             grants: grants.await?,
+            now_ms: self.0.now().0,
         }))
     }
 

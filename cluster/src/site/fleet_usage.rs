@@ -40,6 +40,7 @@ impl FleetUsage {
             counter,
             epoch,
             amount,
+            ..
         } in usage
         {
             let Ok(id) = counter.parse::<CounterId>() else {

@@ -13,6 +13,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
+use super::fleet_usage::FleetUsage;
 use super::{Context, HubClient, wire};
 use crate::driver::Waker;
 use crate::log_throttle::LogThrottle;
@@ -31,11 +32,13 @@ pub(super) enum LinkEvent {
     Disconnected,
     Recalled(Vec<String>),
     LeaseGeneration(u64),
+    Usage(Vec<wire::Usage>),
 }
 
 pub(super) struct LeaseDriver {
     context: Arc<Context>,
     leases: SiteLeases,
+    fleet_usage: FleetUsage,
     started: Instant,
     /// The revision of the configuration that the leases have.
     revision: u64,
@@ -53,6 +56,7 @@ impl LeaseDriver {
         context: Arc<Context>,
         counters: Arc<CounterTable>,
         saved: Vec<(LeaseKey, SavedLease)>,
+        fleet_usage: FleetUsage,
     ) -> Self {
         let now = Now {
             mono: Duration::ZERO,
@@ -68,6 +72,7 @@ impl LeaseDriver {
                 now,
             ),
             context,
+            fleet_usage,
             started: Instant::now(),
             generation: 0,
             wakers: HashMap::new(),
@@ -126,6 +131,7 @@ impl LeaseDriver {
                 self.client = None;
                 self.call.abort_all();
             }
+            LinkEvent::Usage(usage) => self.fleet_usage.raise(usage, now.wall),
             LinkEvent::Recalled(counters) => {
                 counters.iter().for_each(|it| self.leases.recall(it, now))
             }

@@ -13,7 +13,6 @@ use tokio::time::{sleep, timeout};
 use tonic::{Code, Status, Streaming};
 
 use super::erasures::ReceivedErasures;
-use super::fleet_usage::FleetUsage;
 use super::lease_driver::LinkEvent;
 use super::{Contact, Context, HEARTBEAT, HubAccess, HubClient, RECORDS_MAX, UNKNOWN_TOKEN, wire};
 use crate::store::site::SiteRow;
@@ -31,7 +30,6 @@ pub(super) struct Link {
     pub(super) context: Arc<Context>,
     pub(super) access: HubAccess,
     pub(super) events: mpsc::Sender<LinkEvent>,
-    pub(super) fleet_usage: RefCell<FleetUsage>,
     pub(super) erasures: RefCell<ReceivedErasures>,
 }
 
@@ -81,11 +79,9 @@ impl Link {
     /// Runs one connection until it fails.
     async fn serve(&self) -> Result<Infallible, Status> {
         let mut client = self.access.connect().await?;
-        let mut updates = in_time(client.watch(wire::WatchRequest {
-            installation: self.context.installation,
-        }))
-        .await?
-        .into_inner();
+        let mut updates = in_time(client.watch(self.watch_request()))
+            .await?
+            .into_inner();
         // Revocations apply before the site may spend anything new.
         self.receive(&mut updates, true).await?;
         tracing::info!(hub = %self.access.url, site = self.context.site.contact.load().terms.name, "connected to the hub");
@@ -107,43 +103,10 @@ impl Link {
         updates: &mut Streaming<wire::Update>,
         is_first: bool,
     ) -> Result<(), Status> {
-        let mut update = in_time(updates.message())
+        let update = in_time(updates.message())
             .await?
             .ok_or_else(|| Status::unavailable("the hub has closed the connection"))?;
-        let (before, now, has_changed) = (
-            self.context.site.contact.load_full(),
-            self.context.clock.now(),
-            update.terms.is_some(),
-        );
-        if has_changed {
-            self.erasures.borrow_mut().take_from(&mut update.entities);
-            self.apply(update.entities, is_first).await?;
-        }
-        let terms = update.terms.unwrap_or_else(|| before.terms.clone());
-        // A crash then costs at most 1 % of `offline_for`, and an idle site rarely writes to its disk.
-        let save_every = (terms.offline_for_ms / 100).max(1);
-        self.context.site.contact.store(Arc::new(Contact {
-            terms,
-            at: now,
-            is_connected: true,
-        }));
-        if has_changed || before.at.0 / save_every != now.0 / save_every {
-            self.save_contact();
-        }
-        self.fleet_usage.borrow_mut().raise(update.usage, now);
-        if !update.recalled.is_empty() {
-            self.notify(LinkEvent::Recalled(update.recalled)).await;
-        }
-        if update.lease_generation != 0 {
-            self.notify(LinkEvent::LeaseGeneration(update.lease_generation))
-                .await;
-        }
-        Ok(())
-    }
-
-    async fn apply(&self, entities: Vec<wire::Entity>, is_complete: bool) -> Result<(), Status> {
-        self.blocking(move |context| context.config.apply(entities, is_complete))
-            .await
+        self.on_update(update, is_first).await
     }
 
     /// A failed report does not end the connection at once, because updates may still arrive on it.
@@ -181,14 +144,14 @@ impl Link {
                     records,
                     allowance_left_nano_usd: status.allowance_left,
                     version: status.version,
+                    health: Some(self.context.site.health()),
                 };
                 match in_time(client.report(request)).await {
                     Ok(response) => {
                         (reported_at, reported_left) =
                             (Instant::now(), Some(status.allowance_left));
-                        self.fleet_usage
-                            .borrow_mut()
-                            .raise(response.into_inner().usage, self.context.clock.now());
+                        self.notify(LinkEvent::Usage(response.into_inner().usage))
+                            .await;
                         self.blocking(move |context| context.store.mark_sent(&ids))
                             .await?;
                     }
@@ -226,12 +189,12 @@ impl Link {
         }
     }
 
-    async fn notify(&self, event: LinkEvent) {
+    pub(super) async fn notify(&self, event: LinkEvent) {
         // Both tasks end together.
         let _ = self.events.send(event).await;
     }
 
-    async fn blocking<T: Send + 'static, E: ToString>(
+    pub(super) async fn blocking<T: Send + 'static, E: ToString>(
         &self,
         work: impl FnOnce(&Context) -> Result<T, E> + Send + 'static,
     ) -> Result<T, Status> {

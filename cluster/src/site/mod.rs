@@ -9,6 +9,7 @@ mod erasures;
 mod fleet_usage;
 mod lease_driver;
 mod link;
+mod updates;
 
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -80,6 +81,7 @@ struct Contact {
 #[derive(Debug)]
 pub struct Site {
     contact: ArcSwap<Contact>,
+    health: ArcSwap<wire::Health>,
     allowance_left: AtomicU64,
     unsent_records: AtomicU64,
     leases: LeaseClient,
@@ -130,6 +132,7 @@ impl Site {
                     epoch,
                     amount,
                 } => usage.push(wire::Usage {
+                    own: 0,
                     counter,
                     epoch,
                     amount,
@@ -151,6 +154,7 @@ impl Site {
         };
         let site = Arc::new(Self {
             contact: ArcSwap::from_pointee(contact),
+            health: ArcSwap::default(),
             allowance_left: AtomicU64::new(0),
             unsent_records: AtomicU64::new(0),
             leases,
@@ -164,12 +168,11 @@ impl Site {
             installation,
         });
         let (events, received) = mpsc::channel(64);
-        let mut driver = LeaseDriver::new(Arc::clone(&context), counters, saved);
+        let mut driver = LeaseDriver::new(Arc::clone(&context), counters, saved, fleet_usage);
         let link = Link {
             context,
             access,
             events,
-            fleet_usage: fleet_usage.into(),
             erasures: Default::default(),
         };
         let worker = Worker::start("tyr-site", async move |stopped| {
@@ -211,6 +214,24 @@ impl Site {
             allowance_left: self.allowance_left.load(Ordering::Relaxed),
             version: env!("CARGO_PKG_VERSION").to_owned(),
         }
+    }
+
+    /// What the site reports to its hub.
+    #[must_use]
+    pub fn health(&self) -> wire::Health {
+        wire::Health {
+            unsent_records: self.unsent_records(),
+            ..wire::Health::clone(&self.health.load())
+        }
+    }
+
+    /// `change` runs again if another thread was faster.
+    pub fn update_health(&self, change: impl Fn(&mut wire::Health)) {
+        self.health.rcu(|before| {
+            let mut health = wire::Health::clone(before);
+            change(&mut health);
+            health
+        });
     }
 
     /// The number of usage records that the hub has not confirmed.

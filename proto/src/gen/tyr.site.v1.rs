@@ -4,6 +4,12 @@ pub struct WatchRequest {
     /// A random number that identifies the database of the site.
     #[prost(fixed64, tag = "1")]
     pub installation: u64,
+    /// 0 from a site of 0.3.0, and 1 from one that acknowledges bundles.
+    #[prost(uint32, tag = "2")]
+    pub protocol: u32,
+    /// The revision of the bundle that the site has; 0 if it needs all entities.
+    #[prost(fixed64, tag = "3")]
+    pub revision: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Update {
@@ -21,6 +27,9 @@ pub struct Update {
     /// Only in heartbeats. If it changes, the site requests all its leases again.
     #[prost(fixed64, tag = "5")]
     pub lease_generation: u64,
+    /// With `terms`: the revision of the bundle after this update. 0 from a hub of 0.3.0.
+    #[prost(fixed64, tag = "6")]
+    pub revision: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Terms {
@@ -53,6 +62,9 @@ pub struct Usage {
     pub epoch: i64,
     #[prost(uint64, tag = "3")]
     pub amount: u64,
+    /// What the hub has stored of the installation itself.
+    #[prost(uint64, tag = "4")]
+    pub own: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct LeaseRequest {
@@ -92,6 +104,9 @@ pub struct LeaseResponse {
     /// One for each claim.
     #[prost(message, repeated, tag = "1")]
     pub grants: ::prost::alloc::vec::Vec<Grant>,
+    /// The time of the hub, in milliseconds since 1970. 0 from a hub of 0.3.0.
+    #[prost(uint64, tag = "2")]
+    pub now_ms: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Grant {
@@ -106,6 +121,15 @@ pub struct Grant {
     /// What other holders may return soon.
     #[prost(uint64, tag = "4")]
     pub recallable: u64,
+    /// What the installation has spent, if the ledger has more than the claim. `amount` is in addition.
+    #[prost(uint64, tag = "5")]
+    pub settled: u64,
+    /// The version in the ledger, if the claim was rejected as older.
+    #[prost(uint64, tag = "6")]
+    pub version: u64,
+    /// What recent use adds to the share of a new period. If it changes, so do the shares of later periods.
+    #[prost(uint64, tag = "7")]
+    pub earned: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReportRequest {
@@ -119,6 +143,34 @@ pub struct ReportRequest {
     /// The version of Tyr.
     #[prost(string, tag = "4")]
     pub version: ::prost::alloc::string::String,
+    /// Absent from a site of 0.3.0.
+    #[prost(message, optional, tag = "5")]
+    pub health: ::core::option::Option<Health>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Health {
+    /// The bundle that the site serves.
+    #[prost(fixed64, tag = "1")]
+    pub applied_revision: u64,
+    /// A later one that it has rejected, and why; otherwise 0 and empty.
+    #[prost(fixed64, tag = "2")]
+    pub rejected_revision: u64,
+    #[prost(string, tag = "3")]
+    pub rejection: ::prost::alloc::string::String,
+    /// What the site cannot apply of its bundle.
+    #[prost(string, repeated, tag = "4")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// As in `/readyz`.
+    #[prost(string, repeated, tag = "5")]
+    pub degraded: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(uint64, tag = "6")]
+    pub unsent_records: u64,
+    /// How far the clock of the machine is ahead of the hub's.
+    #[prost(sint64, tag = "7")]
+    pub clock_offset_ms: i64,
+    /// The number of leases that `offline_for` needs beyond the most that a site keeps.
+    #[prost(uint64, tag = "8")]
+    pub missing_leases: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReportResponse {

@@ -272,7 +272,7 @@ impl SiteLeases {
                         amount: claim.wanted.max(claim.needed),
                         limit: ALLOWANCE_LIMIT,
                         share: u64::MAX,
-                        recallable: 0,
+                        ..wire::Grant::default()
                     }),
                     false => grants.next(),
                 });

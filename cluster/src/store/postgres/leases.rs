@@ -151,7 +151,7 @@ pub(super) async fn lease(client: &Client, call: &LeaseCall) -> QueryResult<Leas
         .into_iter()
         .map(|(amount, taken, leases)| grant(amount, taken, leases));
     let mut grants = grants.collect::<QueryResult<Vec<_>>>()?;
-    super::sites::recall(client, &call.requests, &mut grants).await?;
+    super::site_leases::recall(client, &call.requests, &mut grants).await?;
     Ok(LeaseGrants {
         store_id: unsigned(row.try_get(0)?),
         grants,
