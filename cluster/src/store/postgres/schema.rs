@@ -22,7 +22,7 @@ struct Migration {
 }
 
 /// In order; the first is version 1.
-const MIGRATIONS: [Migration; 15] = [
+const MIGRATIONS: [Migration; 16] = [
     Migration {
         works_with: 1,
         sql: include_str!("../migrations/postgres/0001_usage_and_cells.sql"),
@@ -82,6 +82,10 @@ const MIGRATIONS: [Migration; 15] = [
     Migration {
         works_with: 1,
         sql: include_str!("../migrations/postgres/0015_usage_coverage.sql"),
+    },
+    Migration {
+        works_with: 1,
+        sql: include_str!("../migrations/postgres/0016_site_health.sql"),
     },
 ];
 
