@@ -18,6 +18,7 @@ use super::service::HubService;
 use super::{Hub, HubPort};
 use crate::site::REQUEST_BYTES;
 use crate::transport::connection_limiter::ConnectionLimiter;
+use crate::transport::liveness::{MonitoredStream, PING_TIMEOUT, SilenceLimit};
 use crate::transport::network::{Connection, ServedConnection};
 
 const BACKLOG: i32 = 4_096;
@@ -27,7 +28,12 @@ const ANONYMOUS: usize = 2_048;
 const AUTHENTICATE_WITHIN: Duration = Duration::from_secs(10);
 /// A load balancer may carry many sites on one connection.
 const STREAMS: u32 = 1_024;
-const PING: Duration = Duration::from_secs(20);
+const PING_EVERY: Duration = Duration::from_secs(20);
+const SILENCE_LIMIT: SilenceLimit = SilenceLimit {
+    timeout: Duration::from_secs(40),
+    // nginx lets the hub write a whole bundle into the socket buffers, and reads it at the site's pace.
+    buffered_bytes: 8 << 20,
+};
 
 #[derive(Debug)]
 pub(super) struct Peer {
@@ -42,10 +48,14 @@ pub(super) async fn serve(hub: Arc<Hub>, port: HubPort) {
         HubServer::new(HubService(Arc::clone(&hub))).max_decoding_message_size(REQUEST_BYTES);
     let (_, health) = tonic_health::server::health_reporter();
     let (accepted, connections) = mpsc::channel(1);
-    let serving = Server::builder().http2_keepalive_interval(Some(PING)).http2_keepalive_timeout(Some(PING)).max_concurrent_streams(STREAMS)
+    // Before any body is read.
+    let service = InterceptedService::new(service, move |request| hub.authenticate(request));
+    let serving = Server::builder()
+        .http2_keepalive_interval(Some(PING_EVERY))
+        .http2_keepalive_timeout(Some(PING_TIMEOUT))
+        .max_concurrent_streams(STREAMS)
         .add_service(health)
-        // Before any body is read.
-        .add_service(InterceptedService::new(service, move |request| hub.authenticate(request)))
+        .add_service(service)
         .serve_with_incoming(ReceiverStream::new(connections));
     let ended = tokio::select! {
         result = serving => result.map_err(io::Error::other),
@@ -109,7 +119,7 @@ async fn await_token(
         // Fails only if the server has stopped.
         let _ = accepted
             .send(Ok(ServedConnection {
-                stream,
+                stream: Box::new(MonitoredStream::new(stream, SILENCE_LIMIT, ())),
                 peer: Arc::clone(&peer),
             }))
             .await;

@@ -1,26 +1,51 @@
-//! The connection of a site to its hub.
+//! One gRPC connection from a site to its hub.
+//!
+//! Its timeouts measure progress, not duration, because a bundle may need minutes on a slow link. The
+//! connection fails when no byte arrives. A call fails when its response stalls, because a load
+//! balancer answers pings even if the node behind it hangs.
 
+use std::task::{Context, Poll};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
+use futures_util::stream;
 use http::Uri;
+use http_body_util::{BodyExt, StreamBody};
 use proto::site::hub_client;
+use tokio::sync::watch;
+use tokio::time::timeout;
+use tonic::body::Body;
+use tonic::codegen::StdError;
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::service::Interceptor;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status};
+use tower_service::Service;
 
+use crate::transport::goaway::GoawayDetector;
+use crate::transport::liveness::{MonitoredStream, PING_TIMEOUT, SilenceLimit};
+use crate::transport::network::SingleUseConnector;
 use crate::transport::outbound;
 use crate::with_tls_advice;
 
 const CONNECT_WITHIN: Duration = Duration::from_secs(10);
-/// A silent link is noticed after the sum of these. Pings also keep the entries of NAT devices alive.
+/// Pings also keep the entries of NAT devices alive.
 const PING_EVERY: Duration = Duration::from_secs(5);
-const PING_TIMEOUT: Duration = Duration::from_secs(10);
+const SILENCE_LIMIT: SilenceLimit = SilenceLimit {
+    timeout: Duration::from_secs(15),
+    // The hub sends heartbeats however much it has yet to read.
+    buffered_bytes: 0,
+};
+const RESPONSE_HEAD_TIMEOUT: Duration = Duration::from_secs(20);
+/// Three heartbeats of the hub.
+const RESPONSE_STALL_TIMEOUT: Duration = Duration::from_secs(30);
+/// How much of a bundle can be queued ahead of a grant or a ping: 8 seconds at 64 kbit/s.
+const STREAM_WINDOW_BYTES: u32 = 64 << 10;
 /// The largest configuration of a site.
 const UPDATE_BYTES: usize = 64 << 20;
 
-pub type HubClient = hub_client::HubClient<InterceptedService<Channel, BearerToken>>;
+pub type HubClient = hub_client::HubClient<InterceptedService<StallTimeout, BearerToken>>;
 
 /// How a site reaches its hub.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -57,25 +82,70 @@ impl Interceptor for BearerToken {
 impl HubAccess {
     /// Opens one connection. The client does not open another one after that has failed.
     pub async fn connect(&self) -> Result<HubClient, Status> {
+        self.open().await.map(|(client, _)| client)
+    }
+
+    /// Also returns the channel of [`GoawayDetector::subscribe`].
+    pub(super) async fn open(&self) -> Result<(HubClient, watch::Receiver<bool>), Status> {
         let endpoint = Endpoint::from(self.url.clone())
+            .initial_stream_window_size(STREAM_WINDOW_BYTES)
             .http2_keep_alive_interval(PING_EVERY)
-            .keep_alive_timeout(PING_TIMEOUT);
-        let connecting = async {
+            .keep_alive_timeout(PING_TIMEOUT)
+            .keep_alive_while_idle(true);
+        let detector = GoawayDetector::default();
+        let has_goaway = detector.subscribe();
+        // Boxed, because the state of the handshakes would enlarge the future of every call.
+        let connecting = Box::pin(async {
             let stream =
                 outbound::connect(&self.url, self.ca_pem.as_deref(), CONNECT_WITHIN).await?;
+            let stream = MonitoredStream::new(stream, SILENCE_LIMIT, detector);
             endpoint
-                .connect_with_connector(stream)
+                .connect_with_connector(SingleUseConnector::new(stream))
                 .await
                 .map_err(std::io::Error::other)
-        };
-        let channel = tokio::time::timeout(CONNECT_WITHIN, connecting)
+        });
+        let channel = timeout(CONNECT_WITHIN, connecting)
             .await
-            .unwrap_or_else(|elapsed| Err(elapsed.into()));
-        let channel =
-            channel.map_err(|error| Status::unavailable(with_tls_advice(error.to_string())))?;
-        Ok(
-            hub_client::HubClient::with_interceptor(channel, self.token.clone())
-                .max_decoding_message_size(UPDATE_BYTES),
-        )
+            .unwrap_or_else(|elapsed| Err(elapsed.into()))
+            .map_err(|error| Status::unavailable(with_tls_advice(error.to_string())))?;
+        let client =
+            hub_client::HubClient::with_interceptor(StallTimeout(channel), self.token.clone())
+                .max_decoding_message_size(UPDATE_BYTES);
+        Ok((client, has_goaway))
     }
+}
+
+/// Fails a call whose response does not begin, or stops arriving.
+#[derive(Clone, Debug)]
+pub struct StallTimeout(Channel);
+
+impl Service<http::Request<Body>> for StallTimeout {
+    type Response = http::Response<Body>;
+    type Error = StdError;
+    type Future = BoxFuture<'static, Result<Self::Response, StdError>>;
+
+    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), StdError>> {
+        self.0.poll_ready(context).map_err(Into::into)
+    }
+
+    fn call(&mut self, request: http::Request<Body>) -> Self::Future {
+        let head = timeout(RESPONSE_HEAD_TIMEOUT, self.0.call(request));
+        Box::pin(async move {
+            let response = head.await.map_err(|_| stalled())??;
+            Ok(response.map(with_stall_timeout))
+        })
+    }
+}
+
+fn with_stall_timeout(body: Body) -> Body {
+    let frames = stream::unfold(body, |mut body| async move {
+        let frame = timeout(RESPONSE_STALL_TIMEOUT, body.frame()).await;
+        Some((frame.unwrap_or_else(|_| Some(Err(stalled())))?, body))
+    });
+    // tonic may poll a body after its end.
+    Body::new(StreamBody::new(stream::StreamExt::fuse(frames)))
+}
+
+fn stalled() -> Status {
+    Status::deadline_exceeded("the hub does not respond")
 }

@@ -48,9 +48,8 @@ impl UserErasure {
     }
 }
 
-/// The erasures that a site has received, by slot. Each connection begins with all of them, so one that
-/// fails is tried again.
-#[derive(Debug, Default)]
+/// The erasures that a site has received, by slot.
+#[derive(Clone, Debug, Default)]
 pub(super) struct ReceivedErasures(BTreeMap<String, UserErasure>);
 
 impl ReceivedErasures {
@@ -60,6 +59,12 @@ impl ReceivedErasures {
         self.0.extend(
             erasures.filter_map(|it| Some((it.name, serde_json::from_str(&it.body?).ok()?))),
         );
+    }
+
+    /// Keeps erasures that have failed for another attempt, unless their slots have newer ones.
+    pub(super) fn put_back(&mut self, mut failed: Self) {
+        failed.0.append(&mut self.0);
+        *self = failed;
     }
 
     /// Runs each erasure only once, because the user may have returned since. Blocks.

@@ -11,25 +11,21 @@ use cluster_core::site::{LeaseKey, SavedLease, SiteLeases};
 use policy::CounterTable;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
-use tokio::time::{MissedTickBehavior, interval, timeout};
+use tokio::time::{MissedTickBehavior, interval};
 
 use super::fleet_usage::FleetUsage;
-use super::{Context, HubClient, wire};
+use super::{Context, wire};
 use crate::driver::Waker;
 use crate::log_throttle::LogThrottle;
 
 pub(super) const REQUEST_QUEUE: usize = 16_384;
 const TICK: Duration = Duration::from_millis(100);
-const CALL_TIMEOUT: Duration = Duration::from_secs(20);
-/// After a failed call, the site counts as offline for this long.
-const RETRY_AFTER: Duration = Duration::from_secs(2);
 
 /// What the link reports to the leases.
 #[derive(Debug)]
 pub(super) enum LinkEvent {
-    /// The site has the hub's current configuration.
-    Connected(Box<HubClient>),
-    Disconnected,
+    /// The hub is reachable after a gap, and the site has its current configuration.
+    Connected,
     Recalled(Vec<String>),
     LeaseGeneration(u64),
     Usage(Vec<wire::Usage>),
@@ -44,10 +40,8 @@ pub(super) struct LeaseDriver {
     revision: u64,
     generation: u64,
     wakers: HashMap<u64, Waker>,
-    client: Option<Box<HubClient>>,
     /// At most one.
     call: JoinSet<Option<Vec<wire::Grant>>>,
-    retry_at: Duration,
     complaints: LogThrottle,
 }
 
@@ -76,9 +70,7 @@ impl LeaseDriver {
             started: Instant::now(),
             generation: 0,
             wakers: HashMap::new(),
-            client: None,
             call: JoinSet::new(),
-            retry_at: Duration::ZERO,
             complaints: LogThrottle::default(),
         }
     }
@@ -122,15 +114,8 @@ impl LeaseDriver {
     fn on_event(&mut self, event: LinkEvent) {
         let now = self.now();
         match event {
-            LinkEvent::Connected(client) => {
-                (self.client, self.retry_at) = (Some(client), now.mono);
-                // An operator may have released them meanwhile.
-                self.leases.claim_all_again();
-            }
-            LinkEvent::Disconnected => {
-                self.client = None;
-                self.call.abort_all();
-            }
+            // An operator may have released them meanwhile.
+            LinkEvent::Connected => self.leases.claim_all_again(),
             LinkEvent::Usage(usage) => self.fleet_usage.raise(usage, now.wall),
             LinkEvent::Recalled(counters) => {
                 counters.iter().for_each(|it| self.leases.recall(it, now))
@@ -145,9 +130,6 @@ impl LeaseDriver {
 
     fn on_grants(&mut self, grants: Option<Vec<wire::Grant>>) {
         let now = self.now();
-        if grants.is_none() {
-            self.retry_at = now.mono + RETRY_AFTER;
-        }
         self.leases.finish_round(grants, now);
     }
 
@@ -171,8 +153,8 @@ impl LeaseDriver {
                 _ => {}
             }
         }
-        let client = self.client.as_ref().filter(|_| now.mono >= self.retry_at);
-        let step = self.leases.step(client.is_some(), now, |leases| {
+        let is_online = self.context.site.hub.state().can_lease(Instant::now());
+        let step = self.leases.step(is_online, now, |leases| {
             let saved = self.context.store.save_leases(leases);
             if let Err(error) = &saved
                 && self.complaints.allow(Instant::now()).is_some()
@@ -185,21 +167,14 @@ impl LeaseDriver {
             // The client may have left.
             let _ = self.wakers.remove(&id).map(|waker| waker.send(result));
         }
-        if let Some((claims, client)) = step.claims.zip(client) {
-            let (mut client, request) = (
-                client.clone(),
-                wire::LeaseRequest {
-                    installation: self.context.installation,
-                    claims,
-                },
-            );
-            self.call.spawn(async move {
-                let response = timeout(CALL_TIMEOUT, client.lease(request)).await.ok()?;
-                let response = response.inspect_err(|status| {
-                    tracing::debug!(error = status.message(), "cannot get leases from the hub")
-                });
-                Some(response.ok()?.into_inner().grants)
-            });
+        if let Some(claims) = step.claims {
+            let site = Arc::clone(&self.context.site);
+            let request = wire::LeaseRequest {
+                installation: self.context.installation,
+                claims,
+            };
+            self.call
+                .spawn(async move { Some(site.hub.lease(request).await?.grants) });
         }
     }
 }

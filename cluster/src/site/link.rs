@@ -1,100 +1,123 @@
-//! Keeps a site connected to its hub: applies the hub's updates, and sends usage records.
+//! Keeps the stream of updates from the hub open.
+//!
+//! The stream carries revocations, so it does not end when a lease or a report fails. It stays on its
+//! retired connection until these calls work on another one, and then follows them. That lets a
+//! reloaded load balancer end its old process, and takes the site off a node that has lost its cluster.
+//! It moves only between two updates, so that a large bundle is not sent twice.
+//!
+//! If the stream itself fails, the site may have missed revocations. Leases and reports then pause
+//! until the first update of a new stream is applied.
 
 use std::cell::RefCell;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use serde_json::json;
-use tokio::sync::mpsc;
+use tokio::sync::{Notify, mpsc};
 use tokio::task::spawn_blocking;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 use tonic::{Code, Status, Streaming};
 
+use super::connector::HubConnection;
 use super::erasures::ReceivedErasures;
 use super::lease_driver::LinkEvent;
-use super::{Contact, Context, HEARTBEAT, HubAccess, HubClient, RECORDS_MAX, UNKNOWN_TOKEN, wire};
+use super::link_state::CallKind;
+use super::reporter::Reporter;
+use super::{Contact, Context, UNKNOWN_TOKEN, wire};
 use crate::store::site::SiteRow;
 
-/// The wait before a new connection, which doubles.
-const BACKOFF_MIN: Duration = Duration::from_millis(250);
-const BACKOFF_MAX: Duration = Duration::from_secs(5);
-/// After this long without an update, or without a successful report, another node of the hub is tried.
-const GIVE_UP_AFTER: Duration = Duration::from_secs(60);
-const REPORT_EVERY: Duration = Duration::from_secs(1);
-/// A report is small enough not to delay a ping beyond its timeout on a link of 256 kbit/s.
-const REPORT_BYTES: usize = 192 << 10;
+const COUNT_UNSENT_EVERY: Duration = Duration::from_secs(1);
+/// A stream moves no more often, because a hub of 0.3.0 begins each one with all entities.
+const STREAM_AGE_MIN: Duration = Duration::from_secs(5);
 
 pub(super) struct Link {
     pub(super) context: Arc<Context>,
-    pub(super) access: HubAccess,
+    /// Makes a report due at once.
+    pub(super) report_now: Notify,
     pub(super) events: mpsc::Sender<LinkEvent>,
     pub(super) erasures: RefCell<ReceivedErasures>,
 }
 
 impl Link {
     pub(super) async fn run(&self) {
-        tokio::join!(self.stay_connected(), self.count_unsent());
+        let site = &self.context.site;
+        tokio::join!(
+            self.keep_watching(),
+            Reporter::new(self).run(),
+            self.count_unsent(),
+            site.hub.log_connections(|| site.status().name),
+        );
     }
 
-    async fn stay_connected(&self) {
-        let (mut backoff, mut last_error) = (BACKOFF_MIN, String::new());
+    async fn keep_watching(&self) {
+        let hub = &self.context.site.hub;
         loop {
-            let Err(status) = self.serve().await;
-            let before = self.context.site.contact.load_full();
-            let is_refused =
-                status.code() == Code::Unauthenticated && status.message() == UNKNOWN_TOKEN;
-            let terms = if is_refused {
-                wire::Terms::default()
-            } else {
-                before.terms.clone()
-            };
-            let has_changed = before.is_connected || terms != before.terms;
-            self.context.site.contact.store(Arc::new(Contact {
-                terms,
-                at: before.at,
-                is_connected: false,
-            }));
-            self.notify(LinkEvent::Disconnected).await;
-            if has_changed {
-                self.save_contact();
-                backoff = BACKOFF_MIN;
+            hub.ready(CallKind::Watch).await;
+            if let Err(status) = self.watch().await {
+                hub.on_failure(CallKind::Watch, &status);
+                self.on_stream_failure(&status).await;
             }
-            if is_refused && let Err(status) = self.apply(Vec::new(), true).await {
-                tracing::error!(
-                    error = status.message(),
-                    "cannot remove the configuration of the hub"
-                );
-            }
-            if has_changed || last_error != status.message() {
-                status.message().clone_into(&mut last_error);
-                tracing::warn!(hub = %self.access.url, error = last_error, "no connection to the hub");
-            }
-            sleep(backoff.mul_f64(rand::random_range(0.5..1.0))).await;
-            backoff = (backoff * 2).min(BACKOFF_MAX);
         }
     }
 
-    /// Runs one connection until it fails.
-    async fn serve(&self) -> Result<Infallible, Status> {
-        let mut client = self.access.connect().await?;
-        let mut updates = in_time(client.watch(self.watch_request()))
-            .await?
-            .into_inner();
-        // Revocations apply before the site may spend anything new.
-        self.receive(&mut updates, true).await?;
-        tracing::info!(hub = %self.access.url, site = self.context.site.contact.load().terms.name, "connected to the hub");
-        self.notify(LinkEvent::Connected(Box::new(client.clone())))
-            .await;
-        let receiving = async {
-            loop {
-                self.receive(&mut updates, false).await?;
+    /// Runs one stream until it fails, or should move to another connection.
+    async fn watch(&self) -> Result<(), Status> {
+        let connection = self.context.site.hub.connection().await?;
+        let mut receiving = std::pin::pin!(self.receive_all(&connection));
+        let result = tokio::select! {
+            result = &mut receiving => result,
+            () = connection.closing() => {
+                // The report opens the next connection before a request needs it.
+                self.report_now.notify_one();
+                receiving.await
             }
         };
-        tokio::select! {
-            failed = receiving => failed,
-            failed = self.keep_reporting(client) => failed,
+        result.inspect_err(|status| connection.on_failure(status))
+    }
+
+    async fn receive_all(&self, connection: &HubConnection) -> Result<(), Status> {
+        let hub = &self.context.site.hub;
+        let mut client = connection.client.clone();
+        let mut updates = client.watch(self.watch_request()).await?.into_inner();
+        self.receive(&mut updates, true).await?;
+        if !hub.state().works(CallKind::Watch) {
+            hub.on_success(CallKind::Watch);
+            self.notify(LinkEvent::Connected).await;
+            self.report_now.notify_one();
+        }
+        let movable_at = Instant::now() + STREAM_AGE_MIN;
+        loop {
+            self.receive(&mut updates, false).await?;
+            let has_successor = connection.is_retired() && hub.state().works(CallKind::Report);
+            if has_successor && Instant::now() >= movable_at {
+                return Ok(());
+            }
+        }
+    }
+
+    async fn on_stream_failure(&self, status: &Status) {
+        let before = self.context.site.contact.load_full();
+        let is_refused =
+            status.code() == Code::Unauthenticated && status.message() == UNKNOWN_TOKEN;
+        let terms = if is_refused {
+            wire::Terms::default()
+        } else {
+            before.terms.clone()
+        };
+        let has_changed = before.is_connected || terms != before.terms;
+        self.context.site.contact.store(Arc::new(Contact {
+            terms,
+            at: before.at,
+            is_connected: false,
+        }));
+        if has_changed {
+            self.save_contact();
+        }
+        if is_refused && let Err(status) = self.apply(Vec::new(), true).await {
+            tracing::error!(
+                error = status.message(),
+                "cannot remove the configuration of the hub"
+            );
         }
     }
 
@@ -103,66 +126,11 @@ impl Link {
         updates: &mut Streaming<wire::Update>,
         is_first: bool,
     ) -> Result<(), Status> {
-        let update = in_time(updates.message())
+        let update = updates
+            .message()
             .await?
             .ok_or_else(|| Status::unavailable("the hub has closed the connection"))?;
         self.on_update(update, is_first).await
-    }
-
-    /// A failed report does not end the connection at once, because updates may still arrive on it.
-    async fn keep_reporting(&self, mut client: HubClient) -> Result<Infallible, Status> {
-        let (mut reported_at, mut reported_left) = (Instant::now(), None);
-        loop {
-            let erasures = self.erasures.take();
-            let unsent = self
-                .blocking(|context| {
-                    // First, so that no record brings an erased name back to the hub.
-                    erasures.apply(&context.store, &context.content)?;
-                    context.store.unsent(RECORDS_MAX)
-                })
-                .await?;
-            let (waiting, mut bytes) = (unsent.len(), 0);
-            let records = unsent
-                .into_iter()
-                .map(|record| (json!(record).to_string(), record.request_id));
-            let (records, ids): (Vec<_>, Vec<_>) = records
-                .take_while(|(text, _)| {
-                    bytes += text.len();
-                    bytes - text.len() < REPORT_BYTES
-                })
-                .unzip();
-            let (status, mut has_more) = (
-                self.context.site.status(),
-                ids.len() < waiting || waiting == RECORDS_MAX,
-            );
-            if waiting > 0
-                || reported_left != Some(status.allowance_left)
-                || reported_at.elapsed() >= HEARTBEAT
-            {
-                let request = wire::ReportRequest {
-                    installation: self.context.installation,
-                    records,
-                    allowance_left_nano_usd: status.allowance_left,
-                    version: status.version,
-                    health: Some(self.context.site.health()),
-                };
-                match in_time(client.report(request)).await {
-                    Ok(response) => {
-                        (reported_at, reported_left) =
-                            (Instant::now(), Some(status.allowance_left));
-                        self.notify(LinkEvent::Usage(response.into_inner().usage))
-                            .await;
-                        self.blocking(move |context| context.store.mark_sent(&ids))
-                            .await?;
-                    }
-                    Err(status) if reported_at.elapsed() >= GIVE_UP_AFTER => return Err(status),
-                    Err(_) => has_more = false,
-                }
-            }
-            if !has_more {
-                sleep(REPORT_EVERY).await;
-            }
-        }
     }
 
     async fn count_unsent(&self) {
@@ -175,7 +143,7 @@ impl Link {
                     .store(count, Ordering::Relaxed);
             }
             // Counting the records of a week offline takes a while.
-            sleep(REPORT_EVERY.max(began.elapsed() * 50)).await;
+            sleep(COUNT_UNSENT_EVERY.max(began.elapsed() * 50)).await;
         }
     }
 
@@ -203,10 +171,4 @@ impl Link {
         done.unwrap_or_else(|error| Err(error.to_string()))
             .map_err(Status::internal)
     }
-}
-
-async fn in_time<T>(call: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
-    timeout(GIVE_UP_AFTER, call)
-        .await
-        .unwrap_or_else(|_| Err(Status::deadline_exceeded("the hub does not respond")))
 }

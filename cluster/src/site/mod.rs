@@ -1,14 +1,20 @@
 //! An edge site: a node with SQLite that gets its configuration and its leases from a hub.
 //!
 //! It serves from its own store, so it works the same with and without the hub. `link` keeps that
-//! store in step with the hub, and `lease_driver` does the I/O of the leases.
+//! store in step with the hub, `reporter` sends its usage records, and `lease_driver` does the I/O of
+//! the leases. All three reach the hub through `hub_calls`.
 
 mod client;
+mod connector;
 mod entities;
 mod erasures;
 mod fleet_usage;
+mod hub_calls;
 mod lease_driver;
 mod link;
+mod link_state;
+mod report_size;
+mod reporter;
 mod updates;
 
 use std::fmt::Debug;
@@ -22,10 +28,11 @@ use policy::{Clock, CounterTable, KeyHash, Timestamp};
 pub use proto::site as wire;
 use tokio::sync::mpsc;
 
-pub use self::client::{BearerToken, HubAccess, HubClient};
+pub use self::client::{BearerToken, HubAccess, HubClient, StallTimeout};
 pub use self::entities::SiteEntities;
 pub use self::erasures::UserErasure;
 use self::fleet_usage::FleetUsage;
+use self::hub_calls::HubCalls;
 use self::lease_driver::LeaseDriver;
 use self::link::Link;
 use crate::site_contact::SiteStatus;
@@ -74,6 +81,7 @@ struct Contact {
     /// The default while the site is not registered.
     terms: wire::Terms,
     at: Timestamp,
+    /// True while updates arrive, even if other calls fail.
     is_connected: bool,
 }
 
@@ -85,6 +93,7 @@ pub struct Site {
     allowance_left: AtomicU64,
     unsent_records: AtomicU64,
     leases: LeaseClient,
+    hub: HubCalls,
 }
 
 /// What the tasks of the thread `tyr-site` share.
@@ -158,6 +167,7 @@ impl Site {
             allowance_left: AtomicU64::new(0),
             unsent_records: AtomicU64::new(0),
             leases,
+            hub: HubCalls::new(access),
         });
         let context = Arc::new(Context {
             site: Arc::clone(&site),
@@ -171,7 +181,7 @@ impl Site {
         let mut driver = LeaseDriver::new(Arc::clone(&context), counters, saved, fleet_usage);
         let link = Link {
             context,
-            access,
+            report_now: Default::default(),
             events,
             erasures: Default::default(),
         };
@@ -210,7 +220,7 @@ impl Site {
         SiteStatus {
             name: contact.terms.name.clone(),
             last_contact: contact.at,
-            is_connected: contact.is_connected,
+            is_connected: self.hub.state().is_connected(),
             allowance_left: self.allowance_left.load(Ordering::Relaxed),
             version: env!("CARGO_PKG_VERSION").to_owned(),
         }

@@ -245,7 +245,8 @@ impl BrokerNetwork {
             .keep_alive_while_idle(true);
         let stream =
             super::outbound::connect(endpoint.uri(), access.ca_pem.as_deref(), DIAL).await?;
-        Ok(endpoint.connect_with_connector(stream).await?)
+        let connector = super::network::SingleUseConnector::new(stream);
+        Ok(endpoint.connect_with_connector(connector).await?)
     }
 
     fn request<T>(&self, content: T) -> Request<T> {

@@ -22,8 +22,10 @@
 
 pub(crate) mod broker_network;
 pub(crate) mod connection_limiter;
+pub(crate) mod goaway;
 pub(crate) mod grpc;
 pub(crate) mod keys;
+pub(crate) mod liveness;
 pub(crate) mod network;
 pub(crate) mod outbound;
 pub(crate) mod seal;

@@ -10,7 +10,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
-use super::network::SingleUseConnector;
+use super::network::Connection;
 use crate::OutboundProxy;
 use crate::root_certificates::root_certificates;
 
@@ -19,7 +19,7 @@ pub(crate) async fn connect(
     uri: &Uri,
     ca_pem: Option<&str>,
     within: Duration,
-) -> io::Result<SingleUseConnector> {
+) -> io::Result<Box<dyn Connection>> {
     let (host, has_tls) = (
         uri.host().unwrap_or_default(),
         uri.scheme_str() == Some("https"),
@@ -38,7 +38,7 @@ pub(crate) async fn connect(
     };
     stream.set_nodelay(true)?;
     if !has_tls {
-        return Ok(SingleUseConnector::new(stream));
+        return Ok(Box::new(stream));
     }
     let roots = root_certificates(ca_pem)
         .map_err(|error| io::Error::other(format!("the CA certificates are invalid: {error}")))?;
@@ -52,7 +52,7 @@ pub(crate) async fn connect(
     config.alpn_protocols = vec![b"h2".to_vec()];
     let name =
         ServerName::try_from(host.trim_matches(['[', ']']).to_owned()).map_err(io::Error::other)?;
-    Ok(SingleUseConnector::new(
+    Ok(Box::new(
         TlsConnector::from(Arc::new(config))
             .connect(name, stream)
             .await?,
