@@ -143,3 +143,64 @@ fn a_mixed_fleet_shares_keys_limits_and_usage_and_rolls_back() {
         await_status(node, OTHER_KEY, 200);
     }
 }
+
+#[derive(Clone, Copy)]
+enum Part {
+    Hub,
+    Site,
+}
+
+/// Each part is upgraded while the site is offline, with an open lease and unsent records.
+fn upgrade_in_order(order: [Part; 2]) {
+    let mut hub = Hub::start_program(1, Some(previous()));
+    let keys = ["first", "second"].map(|name| (name, new_key(hub.node(), name, "--allow openai")));
+    let mut site = start_previous(&hub.site_conf(&hub.create("--offline-allowance 10")));
+    let await_full_allowance = |site: &Node| {
+        eventually("the site has its allowance", || {
+            (site.metric("tyr_site_allowance_left_usd", "") > 9.99).then_some(())
+        });
+    };
+    let mut spent_usd = 0;
+    for (part, (name, key)) in order.into_iter().zip(keys) {
+        await_full_allowance(&site);
+        hub.cable.set(State::Cut);
+        for _ in 0..3 {
+            assert_eq!(site.ask(&request(&key, "cent", 100)).status(), 200);
+        }
+        match part {
+            Part::Hub => upgrade(&mut hub.fleet.nodes[0]),
+            Part::Site => upgrade(&mut site),
+        }
+        let beyond_the_lease = request(KEY, "cent", (91 - spent_usd) * 100);
+        assert_ne!(hub.node().ask(&beyond_the_lease).status(), 200);
+        for _ in 0..7 {
+            assert_eq!(site.ask(&request(&key, "cent", 100)).status(), 200);
+        }
+        assert_eq!(site.ask(&request(&key, "cent", 100)).status(), 503);
+        hub.node().printed(&format!("keys revoke {name}"));
+
+        hub.cable.set(State::Up);
+        await_status(&site, &key, 401);
+        eventually("a request beyond the allowance gets its lease", || {
+            (site.ask(&request(KEY, "cent", 1_500)).status() == 200).then_some(())
+        });
+        spent_usd += 25;
+        eventually("each request is booked once", || {
+            (hub.fleet.database.usage().nano_usd == spent_usd * 1_000_000_000).then_some(())
+        });
+        await_state(&site, "connected");
+        await_state(hub.node(), "connected");
+    }
+    assert_eq!(spend_all(hub.node(), 1_000), 5, "the rest of the budget");
+    assert_eq!(spend_all(&site, 100), 0);
+}
+
+#[test]
+fn the_hub_upgrades_before_its_site() {
+    upgrade_in_order([Part::Hub, Part::Site]);
+}
+
+#[test]
+fn a_site_upgrades_before_its_hub() {
+    upgrade_in_order([Part::Site, Part::Hub]);
+}
