@@ -1,6 +1,8 @@
 //! A slow link that can be cut, with a TCP load balancer at its far end.
 
 use std::net::SocketAddr;
+use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -19,6 +21,28 @@ pub enum State {
 pub struct Cable {
     pub address: SocketAddr,
     state: watch::Sender<State>,
+    directions: Arc<[Direction; 2]>,
+    connections: Arc<AtomicUsize>,
+}
+
+const PACKET_BYTES: usize = 1_400;
+
+/// All connections share its bandwidth and its queue.
+struct Direction {
+    delay: Duration,
+    bits_per_second: AtomicU32,
+    busy_until: Mutex<Instant>,
+}
+
+impl Direction {
+    /// Queues a packet, and returns when it arrives.
+    fn transmit(&self, bytes: usize) -> Instant {
+        let duration =
+            Duration::from_secs(bytes as u64 * 8) / self.bits_per_second.load(Ordering::Relaxed);
+        let mut busy_until = self.busy_until.lock().unwrap();
+        *busy_until = Instant::now().max(*busy_until) + duration;
+        *busy_until + self.delay
+    }
 }
 
 impl Cable {
@@ -27,18 +51,38 @@ impl Cable {
         let (runtime, (state, seen)) = (super::tls::runtime(), watch::channel(State::Up));
         let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0")).unwrap();
         let (address, mut ended) = (listener.local_addr().unwrap(), seen.clone());
+        let directions = Arc::new([(); 2].map(|()| Direction {
+            delay,
+            bits_per_second: AtomicU32::new(u32::MAX),
+            busy_until: Mutex::new(Instant::now()),
+        }));
+        let connections = Arc::<AtomicUsize>::default();
+        let cable = Self {
+            address,
+            state,
+            directions: Arc::clone(&directions),
+            connections: Arc::clone(&connections),
+        };
         runtime.spawn(async move {
             for target in targets.into_iter().cycle() {
-                tokio::spawn(connect(
-                    listener.accept().await.unwrap().0,
-                    target,
-                    delay,
-                    seen.clone(),
-                ));
+                let (near, _) = listener.accept().await.unwrap();
+                connections.fetch_add(1, Ordering::Relaxed);
+                tokio::spawn(connect(near, target, Arc::clone(&directions), seen.clone()));
             }
         });
         std::thread::spawn(move || drop(runtime.block_on(ended.wait_for(|_| false))));
-        Self { address, state }
+        cable
+    }
+
+    pub fn set_bits_per_second(&self, rate: u32) {
+        for direction in self.directions.iter() {
+            direction.bits_per_second.store(rate, Ordering::Relaxed);
+        }
+    }
+
+    /// How many connections were opened so far.
+    pub fn connections(&self) -> usize {
+        self.connections.load(Ordering::Relaxed)
     }
 
     /// Connections that have lost data end when the link is up again.
@@ -50,12 +94,13 @@ impl Cable {
 async fn connect(
     mut near: TcpStream,
     target: SocketAddr,
-    delay: Duration,
+    directions: Arc<[Direction; 2]>,
     state: watch::Receiver<State>,
 ) {
     let Ok(mut far) = TcpStream::connect(target).await else {
         return;
     };
+    near.set_nodelay(true).and(far.set_nodelay(true)).ok();
     let ((from_near, to_near), (from_far, to_far), mut watched) =
         (near.split(), far.split(), state.clone());
     let repaired = async {
@@ -63,8 +108,8 @@ async fn connect(
         drop(watched.wait_for(|it| *it == State::Up).await);
     };
     tokio::select! {
-        () = carry(from_near, to_far, delay, || *state.borrow() == State::Up) => {}
-        () = carry(from_far, to_near, delay, || *state.borrow() == State::Up) => {}
+        () = carry(from_near, to_far, &directions[0], || *state.borrow() == State::Up) => {}
+        () = carry(from_far, to_near, &directions[1], || *state.borrow() == State::Up) => {}
         () = repaired => {}
     }
 }
@@ -72,15 +117,15 @@ async fn connect(
 async fn carry(
     mut from: ReadHalf<'_>,
     mut to: WriteHalf<'_>,
-    delay: Duration,
+    direction: &Direction,
     passes: impl Fn() -> bool,
 ) {
     let (queue, mut queued) = mpsc::channel(1_024);
     let read = async move {
-        let mut buffer = vec![0; 65_536];
+        let mut buffer = vec![0; PACKET_BYTES];
         while let Ok(length @ 1..) = from.read(&mut buffer).await {
             queue
-                .send((Instant::now() + delay, buffer[..length].to_vec()))
+                .send((direction.transmit(length), buffer[..length].to_vec()))
                 .await
                 .ok();
         }

@@ -1,7 +1,9 @@
 //! Edge sites: real processes that reach a cluster over TLS and a slow link.
 
+mod balancers;
 mod erasure;
 mod guards;
+mod link;
 mod offline;
 mod online;
 mod previous_release;
@@ -42,7 +44,8 @@ impl Hub {
     fn start_program(nodes: usize, program: Option<PathBuf>) -> Self {
         let _check = super::Check::begin("sites");
         let (ca, certificates) = (Authority::new(), tempfile::tempdir().unwrap());
-        ca.issue(&["127.0.0.1"]).write(certificates.path());
+        ca.issue(&["127.0.0.1", "hub.example.com"])
+            .write(certificates.path());
         let at = certificates.path().display().to_string();
         let conf = move |mock| {
             let mut conf = Conf::for_upstream(mock);
