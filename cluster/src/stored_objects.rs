@@ -33,9 +33,9 @@ impl StoredObjects {
         self.store.is_shared()
     }
 
-    /// Reads the objects with this id: one per virtual key that has one.
-    pub fn find(&self, id: &str) -> Result<Vec<StoredObject>, StoreError> {
-        self.store.objects(id)
+    /// Reads the owner's object with this id, or else that of any other virtual key.
+    pub fn find(&self, id: &str, owner: &str) -> Result<Option<StoredObject>, StoreError> {
+        self.store.object(id, owner)
     }
 
     /// Reads one page of the listed objects of a virtual key.

@@ -314,8 +314,8 @@ impl Store for FlakyStore {
         self.inner.summarise(query)
     }
 
-    fn objects(&self, id: &str) -> Result<Vec<StoredObject>, StoreError> {
-        self.try_to(|inner| inner.objects(id))
+    fn object(&self, id: &str, owner: &str) -> Result<Option<StoredObject>, StoreError> {
+        self.try_to(|inner| inner.object(id, owner))
     }
 
     fn list_objects(&self, query: ObjectQuery<'_>) -> Result<Vec<StoredObject>, StoreError> {

@@ -214,8 +214,8 @@ pub(crate) trait Store: ClusterStore + Send + Sync + Debug {
         false
     }
 
-    /// Reads the objects with this id that providers keep for virtual keys: one per owner.
-    fn objects(&self, id: &str) -> Result<Vec<StoredObject>, StoreError>;
+    /// Reads the owner's object with this id, or else that of any other virtual key.
+    fn object(&self, id: &str, owner: &str) -> Result<Option<StoredObject>, StoreError>;
 
     /// Reads one page of the listed objects of a virtual key.
     fn list_objects(&self, query: ObjectQuery<'_>) -> Result<Vec<StoredObject>, StoreError>;

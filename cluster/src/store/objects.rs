@@ -4,9 +4,6 @@ use std::collections::BTreeMap;
 
 use crate::record::{StoredObject, UsageRecord};
 
-/// Maximum number of owners of objects with the same id that a lookup returns.
-pub(crate) const OWNERS_MAX: u32 = 16;
-
 /// The selection of one page of listed objects, which are those with a body.
 #[derive(Clone, Copy, Debug)]
 pub struct ObjectQuery<'a> {

@@ -286,10 +286,11 @@ impl Store for MemoryStore {
         Ok(UsageSummary { total, ..summary })
     }
 
-    fn objects(&self, id: &str) -> Result<Vec<StoredObject>, StoreError> {
+    fn object(&self, id: &str, owner: &str) -> Result<Option<StoredObject>, StoreError> {
         let tables = self.tables();
         let found = tables.objects.iter().filter(|(key, _)| key.0 == id);
-        Ok(found.map(|(_, kept)| kept.state.clone()).collect())
+        let best = found.min_by_key(|(key, _)| key.1 != owner);
+        Ok(best.map(|(_, kept)| kept.state.clone()))
     }
 
     fn list_objects(&self, query: ObjectQuery<'_>) -> Result<Vec<StoredObject>, StoreError> {

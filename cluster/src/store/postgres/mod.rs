@@ -299,9 +299,9 @@ impl Store for PostgresStore {
         true
     }
 
-    fn objects(&self, id: &str) -> Result<Vec<StoredObject>, StoreError> {
+    fn object(&self, id: &str, owner: &str) -> Result<Option<StoredObject>, StoreError> {
         self.call("read an object", async |client| {
-            objects::find(client, id).await
+            objects::find(client, id, owner).await
         })
     }
 

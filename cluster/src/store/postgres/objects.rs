@@ -11,7 +11,7 @@ use tokio_postgres::types::ToSql;
 use super::query::{Client, QueryResult, Transaction, clean, signed, unsigned};
 use crate::record::{JOB_LEASE, StoredObject, UsageRecord};
 use crate::store::fleet::millis;
-use crate::store::objects::{OWNERS_MAX, last_states};
+use crate::store::objects::last_states;
 use crate::store::{ObjectQuery, PURGE_BATCH};
 
 const WRITE: &str = "
@@ -40,7 +40,7 @@ macro_rules! select {
     };
 }
 
-const SELECT: &str = select!("WHERE id = $1 ORDER BY owner LIMIT $2");
+const SELECT: &str = select!("WHERE id = $1 ORDER BY owner <> $2 LIMIT 1");
 
 const SELECT_NEWEST: &str = select!(
     "WHERE owner = $1 AND kind = $2 AND body IS NOT NULL AND ($3::text IS NULL
@@ -148,11 +148,16 @@ impl<'a> States<'a> {
     }
 }
 
-pub(super) async fn find(client: &mut Client, id: &str) -> QueryResult<Vec<StoredObject>> {
+pub(super) async fn find(
+    client: &mut Client,
+    id: &str,
+    owner: &str,
+) -> QueryResult<Option<StoredObject>> {
     let select = client.prepare_cached(SELECT).await?;
-    let limit = i64::from(OWNERS_MAX);
-    let rows = client.query(&select, &[&clean(id), &limit]).await?;
-    rows.iter().map(read).collect()
+    let row = client
+        .query_opt(&select, &[&clean(id), &clean(owner)])
+        .await?;
+    row.as_ref().map(read).transpose()
 }
 
 pub(super) async fn list(

@@ -311,8 +311,9 @@ impl Store for SqliteStore {
             .map_err(|source| failed("remove old sums of usage", source))
     }
 
-    fn objects(&self, id: &str) -> Result<Vec<StoredObject>, StoreError> {
-        objects::find(&lock(&self.reader), id).map_err(|source| failed("read an object", source))
+    fn object(&self, id: &str, owner: &str) -> Result<Option<StoredObject>, StoreError> {
+        objects::find(&lock(&self.reader), id, owner)
+            .map_err(|source| failed("read an object", source))
     }
 
     fn list_objects(&self, query: ObjectQuery<'_>) -> Result<Vec<StoredObject>, StoreError> {

@@ -10,7 +10,7 @@ use super::fleet::now;
 use super::{bytes, signed, unsigned};
 use crate::record::{JOB_LEASE, StoredObject, UsageRecord};
 use crate::store::fleet::millis;
-use crate::store::objects::{OWNERS_MAX, last_states};
+use crate::store::objects::last_states;
 use crate::store::{ObjectQuery, PURGE_BATCH};
 
 const WRITE: &str = concat!(
@@ -33,7 +33,7 @@ macro_rules! select {
     };
 }
 
-const SELECT: &str = select!("WHERE id = ?1 ORDER BY owner LIMIT ?2");
+const SELECT: &str = select!("WHERE id = ?1 ORDER BY owner <> ?2 LIMIT 1");
 
 const SELECT_NEWEST: &str = select!(
     "WHERE owner = ?1 AND kind = ?2 AND body IS NOT NULL AND (?3 IS NULL OR (created_at_ms, id) < (
@@ -96,9 +96,13 @@ pub(super) fn write<'a>(
     Ok(())
 }
 
-pub(super) fn find(reader: &Connection, id: &str) -> rusqlite::Result<Vec<StoredObject>> {
+pub(super) fn find(
+    reader: &Connection,
+    id: &str,
+    owner: &str,
+) -> rusqlite::Result<Option<StoredObject>> {
     let mut select = reader.prepare_cached(SELECT)?;
-    select.query_map(params![id, OWNERS_MAX], read)?.collect()
+    select.query_map([id, owner], read)?.next().transpose()
 }
 
 pub(super) fn list(

@@ -125,11 +125,12 @@ impl ObjectDirectory {
         let mut pause = FIRST_PAUSE;
         loop {
             let name = id.to_owned();
-            let found = self.read(move |stored| stored.find(&name)).await?;
+            let key = owner.to_owned();
+            let found = self.read(move |stored| stored.find(&name, &key)).await?;
             // Takes as long as for an unknown one, so that nobody learns of objects of others.
             // The store learns of a new object a little later than this node.
-            let is_foreign = !found.is_empty() || self.recent.is_foreign(owner, id);
-            if let Some(own) = found.into_iter().find(|object| object.owner == owner) {
+            let is_foreign = found.is_some() || self.recent.is_foreign(owner, id);
+            if let Some(own) = found.filter(|object| object.owner == owner) {
                 let own = Arc::new(own);
                 self.recent.insert(Arc::clone(&own));
                 return Ok(FoundObject::Own(own));

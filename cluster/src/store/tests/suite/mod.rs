@@ -56,6 +56,7 @@ macro_rules! store_suite {
                 old_books_are_removed_under_the_term;
             objects:
                 an_object_changes_with_new_records_only,
+                each_of_many_owners_finds_its_object,
                 objects_are_listed_by_owner_and_kind,
                 a_job_is_watched_by_one_node,
                 expired_objects_are_removed;

@@ -30,14 +30,15 @@ pub(crate) fn an_object_changes_with_new_records_only(stores: Factory<'_>) {
     };
     let same_id = stored_object("resp_1", "bob");
     write(&**store, 1, vec![first.clone(), same_id.clone()]);
-    assert_eq!(other.objects("resp_1").unwrap(), [first.clone(), same_id]);
-    assert_eq!(other.objects("resp_2").unwrap(), []);
+    assert_eq!(other.object("resp_1", "ada").unwrap(), Some(first.clone()));
+    assert_eq!(other.object("resp_1", "bob").unwrap(), Some(same_id));
+    assert_eq!(other.object("resp_2", "ada").unwrap(), None);
     let changed = StoredObject {
         body: Some("2".to_owned()),
         ..first.clone()
     };
     write(&**store, 2, vec![first.clone(), changed.clone()]);
-    assert_eq!(other.objects("resp_1").unwrap()[0], changed);
+    assert_eq!(other.object("resp_1", "ada").unwrap(), Some(changed));
     let gone = StoredObject {
         deleted: true,
         ..first.clone()
@@ -45,8 +46,20 @@ pub(crate) fn an_object_changes_with_new_records_only(stores: Factory<'_>) {
     write(&**store, 3, vec![gone]);
     // A record that comes again does not bring its object back.
     write(&**store, 1, vec![first]);
-    let left = other.objects("resp_1").unwrap();
-    assert_eq!(left, [stored_object("resp_1", "bob")]);
+    let left = other.object("resp_1", "ada").unwrap();
+    assert_eq!(left, Some(stored_object("resp_1", "bob")));
+}
+
+pub(crate) fn each_of_many_owners_finds_its_object(stores: Factory<'_>) {
+    let [store, _] = &stores();
+    let objects =
+        Vec::from_iter((0..40).map(|number| stored_object("resp_1", &format!("key-{number}"))));
+    for (number, object) in (1..).zip(&objects) {
+        write(&**store, number, vec![object.clone()]);
+    }
+    for object in objects {
+        assert_eq!(store.object("resp_1", &object.owner).unwrap(), Some(object));
+    }
 }
 
 pub(crate) fn objects_are_listed_by_owner_and_kind(stores: Factory<'_>) {
@@ -125,6 +138,6 @@ pub(crate) fn expired_objects_are_removed(stores: Factory<'_>) {
     write(&**store, 1, vec![old, stored_object("new", "ada")]);
     assert_eq!(store.expire_objects().unwrap(), 1);
     assert_eq!(store.expire_objects().unwrap(), 0);
-    assert_eq!(store.objects("old").unwrap(), []);
-    assert_eq!(store.objects("new").unwrap().len(), 1);
+    assert_eq!(store.object("old", "ada").unwrap(), None);
+    assert!(store.object("new", "ada").unwrap().is_some());
 }
