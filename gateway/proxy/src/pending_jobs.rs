@@ -174,7 +174,7 @@ impl PendingJobs {
     }
 
     /// Returns the jobs among `claimed` that this node does not watch yet, and drops those that
-    /// another node has taken over. `claimed`: all jobs that the store says are this node's.
+    /// another node has taken over. `claimed`: up to [`WATCHED_MAX`] of this node's jobs in the store.
     pub(crate) fn compare(&self, claimed: Vec<StoredObject>) -> Vec<Job> {
         let now = Instant::now();
         let mut table = self.lock();
@@ -183,15 +183,19 @@ impl PendingJobs {
             .into_iter()
             .map(|object| ((object.id.clone(), object.owner.clone()), object))
             .collect();
-        // The store gets to know new jobs within a second.
-        watched.retain(|key, job| {
-            claimed.contains_key(key) || job.added + LONGEST_PAUSE > now || job.is_polled
-        });
+        // A full list may omit jobs that are still this node's, and these must keep their reservations.
+        if claimed.len() < WATCHED_MAX {
+            // The store gets to know new jobs within a second.
+            watched.retain(|key, job| {
+                claimed.contains_key(key) || job.added + LONGEST_PAUSE > now || job.is_polled
+            });
+        }
         settled.retain(|key, at| claimed.contains_key(key) || *at + SETTLED_KEPT > now);
         claimed.retain(|key, _| !watched.contains_key(key) && !settled.contains_key(key));
+        let room = WATCHED_MAX.saturating_sub(watched.len());
         drop(table);
         let new = claimed.into_values().map(Arc::new);
-        new.filter_map(Job::read).take(WATCHED_MAX).collect()
+        new.filter_map(Job::read).take(room).collect()
     }
 
     fn lock(&self) -> MutexGuard<'_, JobTable> {
@@ -227,6 +231,43 @@ impl BatchEstimate {
             cost: NanoUsd(self.cost),
             strict_cost: NanoUsd(self.strict_cost),
             ..Demand::default()
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use policy::Timestamp;
+    use serde_json::json;
+
+    use super::*;
+
+    fn job() -> Job {
+        let record = json!({"request_id": "1", "key": "ada", "model_requested": "m", "endpoint": "batches",
+            "stream": false, "usage": {}, "cost_nano_usd": 0, "basis": "none", "status": 200,
+            "started_at_ms": 0, "duration_ms": 0, "attempts": 1, "end": "success", "charges": []});
+        let details = json!({"record": record, "prompt_tokens": 1, "output_tokens": 1});
+        let object = json!({"id": "watched", "kind": "batch", "owner": "ada", "provider": "p",
+            "credential": "c", "endpoint": 0, "created_at_ms": 0, "expires_at_ms": 1});
+        Job {
+            object: Arc::new(serde_json::from_value(object).unwrap()),
+            details: Arc::new(serde_json::from_value(details).unwrap()),
+        }
+    }
+
+    #[test]
+    fn only_a_complete_list_ends_a_reservation() {
+        let job = job();
+        for (listed, is_kept) in [(WATCHED_MAX, true), (WATCHED_MAX - 1, false)] {
+            let jobs = PendingJobs::default();
+            jobs.add(job.clone(), Reservation::of_nothing(Timestamp(0)));
+            jobs.lock().watched.get_mut(&job.key()).unwrap().added -= LONGEST_PAUSE;
+            let others = (0..listed).map(|number| StoredObject {
+                id: number.to_string(),
+                ..StoredObject::clone(&job.object)
+            });
+            jobs.compare(others.collect());
+            assert_eq!(jobs.take(&job).is_some(), is_kept);
         }
     }
 }
