@@ -120,9 +120,12 @@ impl UsageLog {
         search::latencies(self.sql()?, period)
     }
 
+    /// A result of [`Self::budget_refusals`] with this length may be incomplete.
+    pub const BUDGET_REFUSALS_MAX: usize = 1_000;
+
     /// Reads the latest refusal of each budget.
     pub fn budget_refusals(&self, since: Timestamp) -> Result<Vec<UsageRecord>, StoreError> {
-        refusals::by_budget(self.sql()?, since)
+        refusals::by_budget(self.sql()?, since, Self::BUDGET_REFUSALS_MAX)
     }
 
     pub(crate) fn sql(&self) -> Result<&dyn SqlStore, StoreError> {

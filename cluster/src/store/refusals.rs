@@ -80,10 +80,11 @@ pub(super) fn find(
     )
 }
 
-/// Returns the latest refusal of each budget, for up to 1,000 budgets.
+/// Returns the latest refusal of each budget, for the `limit` budgets that have refused last.
 pub(crate) fn by_budget(
     store: &dyn SqlStore,
     since: Timestamp,
+    limit: usize,
 ) -> Result<Vec<UsageRecord>, StoreError> {
     let mut select = Statement::new("SELECT record FROM refused_request WHERE request_id IN (
         SELECT max(request_id) FROM refused_request WHERE limit_id LIKE '%/usd/%' AND request_id >= ");
@@ -91,7 +92,9 @@ pub(crate) fn by_budget(
         store,
         select
             .push_text(&first_request_id(since))
-            .push(" GROUP BY limit_id LIMIT 1000)"),
+            .push(" GROUP BY limit_id ORDER BY 1 DESC LIMIT ")
+            .push_number(limit as u64)
+            .push(")"),
     )
 }
 

@@ -33,6 +33,9 @@ pub(crate) struct Status {
     pub(crate) providers: BTreeMap<String, Vec<String>>,
     /// The budgets that are spent, or have too little left for a request of the last hour.
     pub(crate) refusing_budgets: Vec<LimitStanding>,
+    /// True if so many budgets have refused requests that `refusing_budgets` may omit some.
+    #[serde(default)]
+    pub(crate) has_unchecked_budgets: bool,
     /// Models that the price list has dropped, which are served at their last known price.
     pub(crate) delisted_models: Vec<String>,
 }
@@ -160,7 +163,11 @@ pub(crate) async fn show(
             )
             .await
             {
-                Ok(Ok(stored)) => refusals.extend(stored),
+                Ok(Ok(stored)) => {
+                    status.has_unchecked_budgets =
+                        stored.len() >= ::cluster::UsageLog::BUDGET_REFUSALS_MAX;
+                    refusals.extend(stored);
+                }
                 Ok(Err(_)) => status.has_store = false,
                 // Slow reports may hold all readers.
                 Err(_) => {}

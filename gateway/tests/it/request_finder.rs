@@ -4,7 +4,7 @@ use serde_json::Value;
 
 use crate::harness::api::{Store, chat};
 use crate::harness::conf::OTHER_KEY;
-use crate::harness::{Ask, Conf, Mock, Node, eventually};
+use crate::harness::{Ask, Conf, Mock, Node, Upstream, eventually};
 
 /// The clients' ids of all requests that are found, from pages of two.
 fn found(node: &Node, query: &str) -> String {
@@ -119,4 +119,23 @@ fn a_request_that_was_retried_is_found_by_its_attempts() {
         listed.contains(&retried) && !listed.contains(&once),
         "{listed}"
     );
+}
+
+#[test]
+fn the_status_says_when_it_cannot_check_all_refusing_budgets() {
+    let upstream = Upstream::chat();
+    let conf = Conf::for_upstream(upstream.address)
+        .limited("budgets: [{limit_usd: 0.000001, every: never}]");
+    let node = Node::start(&conf);
+    let body = chat("gpt-4o-mini", 1_000);
+    assert_eq!(node.post("/v1/chat/completions", &body).status(), 429);
+    assert_eq!(node.shown("/api/status")["has_unchecked_budgets"], false);
+    let database = rusqlite::Connection::open(node.folder().join("tyr.db")).unwrap();
+    let copy = "WITH RECURSIVE copy (n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM copy WHERE n < 1000)
+        INSERT INTO refused_request
+        SELECT request_id || n, '', '', '', '', '', '', limit_id || n, record FROM refused_request, copy";
+    eventually("the refusal is stored and copied", || {
+        (database.execute(copy, []).ok()? > 0).then_some(())
+    });
+    assert_eq!(node.shown("/api/status")["has_unchecked_budgets"], true);
 }

@@ -33,7 +33,11 @@ fn problems(api: &Api, status: &Status) -> Markup {
         has_store,
         ..
     } = status;
-    if nodes.is_empty() && providers.is_empty() && refusing_budgets.is_empty() {
+    if nodes.is_empty()
+        && providers.is_empty()
+        && refusing_budgets.is_empty()
+        && !status.has_unchecked_budgets
+    {
         // A reader who cannot see a part must not be told that it works.
         let sees_all = ["cluster:read", "providers:read", "limits:read"]
             .iter()
@@ -61,6 +65,7 @@ fn problems(api: &Api, status: &Status) -> Markup {
                     li { strong { "Provider " (name) } ": " (problems.join("; ")) ". " a href=(entity_url("providers", name)) { "Test it" } }
                 }
                 @for budget in budgets.by_ref().take(BUDGETS_SHOWN) { (budget) }
+                @if status.has_unchecked_budgets { li { "Too many budgets have refused requests in the last hour to check them all." } }
             }
             @if refusing_budgets.len() > BUDGETS_SHOWN {
                 details { summary { (refusing_budgets.len() - BUDGETS_SHOWN) " more" } ul { @for budget in budgets { (budget) } } }
