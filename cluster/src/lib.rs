@@ -57,6 +57,7 @@ mod retention;
 mod root_certificates;
 pub mod site;
 mod site_contact;
+pub mod site_overview;
 mod status;
 mod store;
 mod stored_objects;

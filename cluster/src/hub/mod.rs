@@ -5,12 +5,12 @@
 
 mod leases;
 mod listener;
+mod overview;
 mod records;
 mod service;
 mod session;
 mod usage;
 
-use arc_swap::ArcSwap;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fmt::Debug;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
@@ -25,8 +25,9 @@ use tokio::sync::{Semaphore, broadcast, watch};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
+use self::overview::FleetCopy;
 use crate::site::SiteEntities;
-use crate::site_contact::Contact;
+use crate::site_contact::Report;
 pub use crate::site_contact::SiteStatus;
 use crate::store::{PostgresStore, Store};
 use crate::{ClusterHandle, Command, Node, Origin, StartError, StoreError, Worker};
@@ -37,13 +38,25 @@ const POLL_EVERY: Duration = Duration::from_millis(500);
 /// Calls of sites that use the store at a time. The other connections stay free for the node itself.
 const STORE_CALLS: usize = 2;
 
-/// The entities of every site, by the hash of its token.
-pub type SiteExports = HashMap<KeyHash, Arc<SiteEntities>>;
+/// The entities of every site, by its name.
+pub type SiteExports = HashMap<String, Arc<SiteEntities>>;
+
+/// A token that a rotation has replaced.
+#[derive(Debug)]
+pub struct FormerToken {
+    pub site: Arc<SiteScope>,
+    /// The end of its grace period.
+    pub until: Timestamp,
+}
+
+/// The former tokens of all sites, by their hashes.
+pub type FormerTokens = HashMap<KeyHash, FormerToken>;
 
 /// The running configuration of the node.
 pub trait HubSource: Send + Sync + Debug {
     fn policy(&self) -> Snapshot;
     fn sites(&self) -> Arc<Sites>;
+    fn former_tokens(&self) -> Arc<FormerTokens>;
     /// Returns `None` if nothing has changed since the last call. May block.
     fn export(&self) -> Option<SiteExports>;
 }
@@ -68,7 +81,8 @@ pub struct Hub {
     /// A hash of the store's identity and of all sites.
     lease_generation: AtomicU64,
     callers: Mutex<Callers>,
-    statuses: ArcSwap<Vec<SiteStatus>>,
+    fleet: FleetCopy,
+    has_port: bool,
 }
 
 #[derive(Debug, Default)]
@@ -77,8 +91,8 @@ struct Callers {
     calls: HashMap<KeyHash, Arc<Semaphore>>,
     /// The installations that the store has accepted.
     registered: HashSet<Origin>,
-    /// The contacts that the store has yet to get.
-    contacts: BTreeMap<Origin, Contact>,
+    /// The latest reports, which the store has yet to get.
+    reports: BTreeMap<Origin, Report>,
 }
 
 impl Hub {
@@ -99,7 +113,8 @@ impl Hub {
             recalls: broadcast::Sender::new(16),
             lease_generation: AtomicU64::new(0),
             callers: Mutex::default(),
-            statuses: ArcSwap::default(),
+            fleet: FleetCopy::default(),
+            has_port: port.is_some(),
         });
         let running = Arc::clone(&hub);
         let worker = Worker::start("tyr-hub", async move |stopped| {
@@ -108,6 +123,8 @@ impl Hub {
                 tokio::spawn(Arc::clone(&running).follow_entities());
                 tokio::spawn(listener::serve(Arc::clone(&running), port));
             }
+            tokio::spawn(Arc::clone(&running).follow_installations());
+            tokio::spawn(Arc::clone(&running).follow_lease_sums());
             tokio::spawn(running.follow_store());
             // The sender is only ever dropped.
             let _ = stopped.await;
@@ -115,9 +132,9 @@ impl Hub {
         Ok((hub, worker))
     }
 
-    /// The last contacts of sites with any node, as the store had them when it was last read.
-    pub fn statuses(&self) -> Arc<Vec<SiteStatus>> {
-        self.statuses.load_full()
+    /// Returns true if sites can connect to this node.
+    pub fn has_port(&self) -> bool {
+        self.has_port
     }
 
     fn postgres(&self) -> Result<&PostgresStore, StoreError> {
@@ -136,12 +153,20 @@ impl Hub {
 
     /// Separate from the entities, so that a slow export cannot prolong the access of a deleted site.
     async fn follow_sites(self: Arc<Self>) {
+        let mut checked_at = self.now();
         loop {
             let sites = self.source.sites();
-            if !Arc::ptr_eq(&sites, &self.sites.borrow()) {
+            let now = self.now();
+            let has_grace_ended = self
+                .source
+                .former_tokens()
+                .values()
+                .any(|former| checked_at < former.until && former.until <= now);
+            checked_at = now;
+            if has_grace_ended || !Arc::ptr_eq(&sites, &self.sites.borrow()) {
                 self.callers()
                     .calls
-                    .retain(|token, _| sites.0.contains_key(token));
+                    .retain(|token, _| self.site(token).is_ok());
                 self.sites.send_replace(sites);
             }
             sleep(CONFIG_EVERY).await;
@@ -186,19 +211,13 @@ impl Hub {
         has_changed: bool,
     ) -> Result<Timestamp, StoreError> {
         let store = self.postgres()?;
-        let contacts: Vec<_> = std::mem::take(&mut self.callers().contacts)
-            .into_values()
-            .collect();
-        if !contacts.is_empty() {
-            store.note_site_contacts(&contacts)?;
-        }
+        self.store_reports()?;
         if has_changed {
             store.retain_sites(&Vec::from_iter(
                 sites.0.values().map(|it| it.terms.name.clone()),
             ))?;
             self.callers().registered.clear();
         }
-        self.statuses.store(Arc::new(store.site_statuses()?));
         let changes = store.site_changes(since)?;
         let hashes = sites
             .0

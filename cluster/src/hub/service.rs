@@ -11,9 +11,9 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
 use super::listener::Peer;
-use super::{Contact, Hub, SiteScope, records, session};
+use super::{Hub, Report, SiteScope, records, session};
 use crate::site::{RECORDS_MAX, UNKNOWN_TOKEN};
-use crate::{StoreError, UsageRecord};
+use crate::{Origin, StoreError, UsageRecord};
 
 /// Concurrent calls of one token. A site makes three, and those of a broken connection linger.
 const CALLS_MAX: usize = 16;
@@ -25,6 +25,7 @@ pub(super) struct HubService(pub(super) Arc<Hub>);
 #[derive(Clone, Debug)]
 pub(super) struct Caller {
     pub(super) token: KeyHash,
+    pub(super) site_name: String,
     _slot: Arc<OwnedSemaphorePermit>,
 }
 
@@ -47,13 +48,16 @@ pub(super) fn unavailable(error: StoreError) -> Status {
 }
 
 impl Hub {
+    /// Returns the site of a present token, or of a former one within its grace period.
     pub(super) fn site(&self, token: &KeyHash) -> Result<Arc<SiteScope>, Status> {
-        self.source
-            .sites()
-            .0
-            .get(token)
-            .cloned()
-            .ok_or_else(|| Status::unauthenticated(UNKNOWN_TOKEN))
+        // In this order, so that a rotation between the two reads cannot hide the token.
+        if let Some(site) = self.source.sites().0.get(token) {
+            return Ok(Arc::clone(site));
+        }
+        match self.source.former_tokens().get(token) {
+            Some(former) if self.now() < former.until => Ok(Arc::clone(&former.site)),
+            _ => Err(Status::unauthenticated(UNKNOWN_TOKEN)),
+        }
     }
 
     pub(super) fn authenticate(&self, mut request: Request<()>) -> Result<Request<()>, Status> {
@@ -67,7 +71,7 @@ impl Hub {
         let token = KeyHash::new(
             header.ok_or_else(|| Status::unauthenticated("the call has no bearer token"))?,
         );
-        self.site(&token)?;
+        let site_name = self.site(&token)?.terms.name.clone();
         if let Some(peer) = request.extensions().get::<Arc<Peer>>() {
             peer.authenticated.notify_one();
         }
@@ -82,6 +86,7 @@ impl Hub {
             .map_err(|_| Status::resource_exhausted("too many concurrent calls with this token"))?;
         request.extensions_mut().insert(Caller {
             token,
+            site_name,
             _slot: Arc::new(slot),
         });
         Ok(request)
@@ -105,38 +110,66 @@ impl Hub {
             .map_err(|_| Status::internal("the call has failed"))?
     }
 
-    fn register(&self, contact: &Contact) -> Result<(), Status> {
-        if self.callers().registered.contains(&contact.origin) {
+    fn register(&self, site: &SiteScope, origin: Origin) -> Result<(), Status> {
+        if self.callers().registered.contains(&origin) {
             return Ok(());
         }
-        if self
+        let is_accepted = self
             .postgres()
-            .and_then(|it| it.note_site_contacts(std::slice::from_ref(contact)))
-            .map_err(unavailable)?
-            == 0
-        {
+            .and_then(|store| store.register_installation(site, origin.node))
+            .map_err(unavailable)?;
+        if !is_accepted {
             return Err(Status::resource_exhausted(
                 "this token was used with too many databases in one day: give each site a token of its own, and a persistent disk",
             ));
         }
-        self.callers().registered.insert(contact.origin);
+        self.callers().registered.insert(origin);
+        Ok(())
+    }
+
+    /// Keeps a report for `store_reports`, so that many share one write.
+    fn queue_report(&self, mut report: Report) {
+        let reports = &mut self.callers().reports;
+        let spent_before = reports
+            .get(&report.origin)
+            .map_or(0, |earlier| earlier.spent);
+        report.spent = report.spent.saturating_add(spent_before);
+        reports.insert(report.origin, report);
+    }
+
+    pub(super) fn store_reports(&self) -> Result<(), StoreError> {
+        let reports = Vec::from_iter(std::mem::take(&mut self.callers().reports).into_values());
+        if reports.is_empty() {
+            return Ok(());
+        }
+        if self.postgres()?.note_site_reports(&reports)? < reports.len() as u64 {
+            // Another node, or a restore of the database, has removed a registration.
+            self.callers().registered.clear();
+        }
         Ok(())
     }
 
     fn store_records(
         &self,
-        contact: &Contact,
+        report: &mut Report,
         texts: &[String],
     ) -> Result<Vec<wire::Usage>, Status> {
         let (policy, now) = (self.source.policy(), self.now());
         let batch = texts
             .iter()
-            .map(|text| records::confine(text, &contact.site, &policy, now))
+            .map(|text| records::confine(text, &report.site, &policy, now))
             .collect::<Result<Vec<UsageRecord>, _>>();
         let batch = batch.map_err(|error| Status::invalid_argument(error.to_string()))?;
-        self.store
-            .record_usage(contact.origin, &batch)
+        let new_records = self
+            .store
+            .record_usage(report.origin, &batch)
             .map_err(unavailable)?;
+        if new_records > 0 {
+            report.spent = batch
+                .iter()
+                .map(|record| record.cost.0)
+                .fold(0, u64::saturating_add);
+        }
         let charges = batch
             .iter()
             .flat_map(|record| &record.charges)
@@ -145,7 +178,7 @@ impl Hub {
             charges.map(|charge| charge.counter.to_string()),
         ));
         self.postgres()
-            .and_then(|it| it.usage_of_others(contact.origin, &counters, now))
+            .and_then(|it| it.usage_of_others(report.origin, &counters, now))
             .map_err(unavailable)
     }
 }
@@ -173,12 +206,7 @@ impl wire::hub_server::Hub for HubService {
             )));
         }
         let grants = self.0.with_store(caller, move |hub, site| {
-            hub.register(&Contact {
-                origin: site.origin(request.installation),
-                site: Arc::clone(&site),
-                allowance_left: None,
-                version: None,
-            })?;
+            hub.register(&site, site.origin(request.installation))?;
             hub.lease(&site, &request).map_err(unavailable)
         });
         Ok(Response::new(wire::LeaseResponse {
@@ -197,19 +225,12 @@ impl wire::hub_server::Hub for HubService {
                 "more than {RECORDS_MAX} records, or a version of more than {VERSION_BYTES} bytes"
             )));
         }
+        let token = caller.token;
         let usage = self.0.with_store(caller, move |hub, site| {
-            let allowance_left = request
-                .allowance_left_nano_usd
-                .min(site.terms.allowance_nano_usd);
-            let contact = Contact {
-                origin: site.origin(request.installation),
-                site,
-                allowance_left: Some(allowance_left),
-                version: Some(request.version),
-            };
-            hub.register(&contact)?;
-            let usage = hub.store_records(&contact, &request.records)?;
-            hub.callers().contacts.insert(contact.origin, contact);
+            let mut report = Report::new(&request, site, &token);
+            hub.register(&report.site, report.origin)?;
+            let usage = hub.store_records(&mut report, &request.records)?;
+            hub.queue_report(report);
             Ok(usage)
         });
         Ok(Response::new(wire::ReportResponse {

@@ -62,7 +62,7 @@ impl Session {
         // A new site is exported within moments.
         drop(
             exports
-                .wait_for(|all| all.contains_key(&self.caller.token))
+                .wait_for(|all| all.contains_key(&self.caller.site_name))
                 .await,
         );
         let mut sent = Default::default();
@@ -89,7 +89,11 @@ impl Session {
     }
 
     pub(super) fn entities(&self) -> Option<Arc<SiteEntities>> {
-        self.hub.exports.borrow().get(&self.caller.token).cloned()
+        self.hub
+            .exports
+            .borrow()
+            .get(&self.caller.site_name)
+            .cloned()
     }
 
     async fn send_changes(

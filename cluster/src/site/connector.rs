@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use arc_swap::ArcSwap;
 use tokio::sync::{Mutex, watch};
 use tonic::{Code, Status};
 
@@ -65,7 +66,7 @@ impl HubConnection {
 
 #[derive(Debug)]
 pub(super) struct Connector {
-    access: HubAccess,
+    access: ArcSwap<HubAccess>,
     /// Locked while a connection is opened, so that concurrent calls share it.
     current: Mutex<Option<Arc<HubConnection>>>,
 }
@@ -73,8 +74,21 @@ pub(super) struct Connector {
 impl Connector {
     pub(super) fn new(access: HubAccess) -> Self {
         Self {
-            access,
+            access: ArcSwap::from_pointee(access),
             current: Mutex::default(),
+        }
+    }
+
+    pub(super) fn access(&self) -> Arc<HubAccess> {
+        self.access.load_full()
+    }
+
+    /// Retires the present connection, which has the previous token.
+    pub(super) async fn replace_access(&self, access: HubAccess) {
+        let mut current = self.current.lock().await;
+        self.access.store(Arc::new(access));
+        if let Some(connection) = current.take() {
+            connection.has_failed.store(true, Ordering::Relaxed);
         }
     }
 
@@ -88,7 +102,7 @@ impl Connector {
         let min_age = current
             .take()
             .map_or(Duration::ZERO, |retired| retired.min_age_of_successor());
-        let (client, has_goaway) = self.access.open().await?;
+        let (client, has_goaway) = self.access().open().await?;
         let connection = Arc::new(HubConnection {
             client,
             has_goaway,

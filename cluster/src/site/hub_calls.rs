@@ -23,7 +23,7 @@ const LOG_EVERY: Duration = Duration::from_secs(600);
 #[derive(Debug)]
 pub(super) struct HubCalls {
     url: Uri,
-    connector: Connector,
+    pub(super) connector: Connector,
     state: watch::Sender<LinkState>,
     logged_error: Mutex<Option<(String, Instant)>>,
 }

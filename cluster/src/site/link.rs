@@ -23,7 +23,7 @@ use super::erasures::ReceivedErasures;
 use super::lease_driver::LinkEvent;
 use super::link_state::CallKind;
 use super::reporter::Reporter;
-use super::{Contact, Context, UNKNOWN_TOKEN, wire};
+use super::{BearerToken, Contact, Context, UNKNOWN_TOKEN, wire};
 use crate::store::site::SiteRow;
 
 const COUNT_UNSENT_EVERY: Duration = Duration::from_secs(1);
@@ -45,6 +45,7 @@ impl Link {
             self.keep_watching(),
             Reporter::new(self).run(),
             self.count_unsent(),
+            self.follow_token(),
             site.hub.log_connections(|| site.status().name),
         );
     }
@@ -53,9 +54,10 @@ impl Link {
         let hub = &self.context.site.hub;
         loop {
             hub.ready(CallKind::Watch).await;
+            let access = hub.connector.access();
             if let Err(status) = self.watch().await {
                 hub.on_failure(CallKind::Watch, &status);
-                self.on_stream_failure(&status).await;
+                self.on_stream_failure(&status, &access.token).await;
             }
         }
     }
@@ -95,10 +97,11 @@ impl Link {
         }
     }
 
-    async fn on_stream_failure(&self, status: &Status) {
+    async fn on_stream_failure(&self, status: &Status, token: &BearerToken) {
+        let is_refused = status.code() == Code::Unauthenticated
+            && status.message() == UNKNOWN_TOKEN
+            && !self.replace_refused_token(token).await;
         let before = self.context.site.contact.load_full();
-        let is_refused =
-            status.code() == Code::Unauthenticated && status.message() == UNKNOWN_TOKEN;
         let terms = if is_refused {
             wire::Terms::default()
         } else {

@@ -13,8 +13,10 @@ mod hub_calls;
 mod lease_driver;
 mod link;
 mod link_state;
+mod overview;
 mod report_size;
 mod reporter;
+mod token;
 mod updates;
 
 use std::fmt::Debug;
@@ -62,6 +64,8 @@ pub trait SiteConfig: Send + Sync + Debug {
     /// Changes whenever `limits` does.
     fn revision(&self) -> u64;
     fn limits(&self) -> SiteLimits;
+    /// The token as of the last reload; `None` before the first one.
+    fn reloaded_token(&self) -> Option<BearerToken>;
 }
 
 /// What a site serves.
@@ -88,6 +92,7 @@ struct Contact {
 /// The state of the site, for requests and reports. Nothing blocks.
 #[derive(Debug)]
 pub struct Site {
+    installation: u64,
     contact: ArcSwap<Contact>,
     health: ArcSwap<wire::Health>,
     allowance_left: AtomicU64,
@@ -162,6 +167,7 @@ impl Site {
             clock: Arc::clone(&clock),
         };
         let site = Arc::new(Self {
+            installation,
             contact: ArcSwap::from_pointee(contact),
             health: ArcSwap::default(),
             allowance_left: AtomicU64::new(0),

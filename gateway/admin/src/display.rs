@@ -77,6 +77,20 @@ pub fn used(limit: &LimitStanding) -> String {
     format!("{} of {}", amount(limit.used()), amount(limit.limit()))
 }
 
+/// What edge sites hold of a limit; empty if they cannot lease it.
+pub fn held_by_sites(limit: &LimitStanding) -> String {
+    match limit.held_by_sites.as_ref().map(|held| &held.amount) {
+        None => String::new(),
+        Some(None) => "unknown".to_owned(),
+        Some(Some(held)) => amount(held),
+    }
+}
+
+/// The first digits of the id of an installation or a bundle.
+pub fn short_id(id: &str) -> &str {
+    id.get(..8).unwrap_or(id)
+}
+
 /// `Budget per month` or `Requests per minute (burst)`.
 pub fn limit_name(id: &CounterId) -> String {
     let what = match id.unit.as_str() {

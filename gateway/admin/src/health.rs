@@ -91,10 +91,12 @@ pub(crate) async fn metrics(State(shared): State<AdminContext>) -> Response {
     });
     metrics.prices().set_delisted(live.pricing.delisted.len());
     metrics.prices().set_retirements(retirements);
-    metrics.sites().observe(
-        &shared.site_statuses(),
-        shared.site().map(|site| site.unsent_records()),
-    );
+    metrics.sites().observe(&shared.site_overviews());
+    if let Some(site) = shared.site() {
+        metrics
+            .sites()
+            .observe_own_site(&site.status(), site.unsent_records());
+    }
     let providers = provider_health::all(&live, now);
     metrics.observe_upstreams(
         provider_health::avoided(&providers),

@@ -68,7 +68,8 @@ use axum::routing::{get, post};
 pub use choices::KeyChoices;
 pub use cluster::{
     ClusterBackend, ClusterResponse, DegradedResponse, DiagnosisLine, Finding, ForgetResponse,
-    LimitRightsResponse, MemberResponse, SiteResponse,
+    InstallationResponse, LimitRightsResponse, MemberResponse, SiteDetailsResponse, SiteResponse,
+    report_degraded_to_hub,
 };
 pub use configuration::{ReloadProblem, ReloadResponse};
 pub use entities::EntityBackend;

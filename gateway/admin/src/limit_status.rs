@@ -1,8 +1,9 @@
 //! The limits of an entity with their state.
 
-use gateway_proxy::limit_status::LimitStanding;
-use policy::{Scope, ScopeKind, Snapshot, Timestamp};
+use gateway_proxy::limit_status::{HeldBySites, LimitStanding, amount};
+use policy::{CounterId, Enforcement, Scope, ScopeKind, Snapshot, Timestamp, Unit};
 
+use crate::AdminContext;
 use crate::entities::{EntityKind, EntityView};
 
 /// The state of each limit of a scope.
@@ -38,4 +39,44 @@ pub(crate) fn entity_statuses(
     };
     let scope = snapshot.scope(kind, &shown.name, now);
     scope.map_or_else(Vec::new, |scope| scope_statuses(&scope, now).collect())
+}
+
+/// Adds what edge sites hold of the strict budgets among `limits`.
+pub(crate) async fn add_site_leases(shared: &AdminContext, limits: &mut [LimitStanding]) {
+    let live = shared.state.live.load_full();
+    // The leases of a deleted site outlast it.
+    let has_port = shared.state.hub.as_ref().is_some_and(|hub| hub.has_port());
+    if !has_port && live.sites.0.is_empty() {
+        return;
+    }
+    let now = shared.state.clock.now();
+    let (counters, budgets): (Vec<_>, Vec<_>) = limits
+        .iter_mut()
+        .filter_map(|limit| Some((strict_budget(&live.policy, &limit.id, now)?, limit)))
+        .unzip();
+    if counters.is_empty() {
+        return;
+    }
+    let sums = shared
+        .read_hub(move |hub| hub.leases_by_budget(&counters))
+        .await
+        .unwrap_or_default();
+    for (index, budget) in budgets.into_iter().enumerate() {
+        let sum = sums.get(index);
+        budget.held_by_sites = Some(HeldBySites {
+            amount: sum.map(|sum| amount(Unit::Usd, sum.amount)),
+            installations: sum.map(|sum| sum.count),
+        });
+    }
+}
+
+/// Returns the counter of a strict budget, with the generation that its `id` leaves out.
+fn strict_budget(snapshot: &Snapshot, id: &str, now: Timestamp) -> Option<CounterId> {
+    let id: CounterId = id.parse().ok()?;
+    let scope = snapshot.scope(id.scope, &id.entity, now)?;
+    let limit = scope
+        .limits
+        .iter()
+        .find(|limit| limit.id.without_generation() == id)?;
+    (id.unit == Unit::Usd && limit.enforcement == Enforcement::Strict).then(|| limit.id.clone())
 }

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use policy::KeyHash;
 use tokio::sync::Notify;
 
@@ -32,6 +32,8 @@ pub(crate) struct ActiveConfig {
     pub(crate) notifier: OnceLock<Arc<dyn ClusterNotifier>>,
     /// Notified when changes of other processes should be polled immediately.
     pub(crate) news: Arc<Notify>,
+    /// `site.token` as of the last reload.
+    pub(crate) site_token: ArcSwapOption<cluster::site::BearerToken>,
     /// Polls in progress, which may have read changes that are not active yet.
     polls: AtomicUsize,
     /// Held during a poll, so that changes are applied in the order of their revisions.
@@ -83,6 +85,7 @@ impl ActiveConfig {
             entity_store: OnceLock::new(),
             notifier: OnceLock::new(),
             news: Arc::default(),
+            site_token: ArcSwapOption::empty(),
             polls: AtomicUsize::new(0),
             poll_turn: Mutex::default(),
             state: Mutex::new(state),

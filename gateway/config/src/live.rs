@@ -61,6 +61,8 @@ pub struct LiveConfig {
     pub alerts: Arc<[AlertChannel]>,
     /// The edge sites of the cluster. Each new base has a new `Arc`.
     pub sites: Arc<cluster::hub::Sites>,
+    /// The tokens of these sites that a rotation has replaced.
+    pub former_site_tokens: Arc<cluster::hub::FormerTokens>,
     /// The MCP servers, and selections of their tools.
     pub mcp: Arc<McpConfig>,
     /// Guardrails, and the changes to requests.

@@ -357,6 +357,15 @@ impl Reloader {
         drop(unaudited);
         state.document = document;
         state.ring = resolved.ring;
+        state.ring.save_site_keys(&state.startup.data_dir);
+        // The token of another hub must not go to this one.
+        if state.startup.hub_address() == resolved.startup.hub_address()
+            && let Some(access) = &resolved.startup.site
+        {
+            self.running
+                .site_token
+                .store(Some(Arc::new(access.token.clone())));
+        }
         if let Some(entity_store) = self.running.entity_store.get() {
             entity_store.use_audit_key(audit_key(&state.ring));
         }

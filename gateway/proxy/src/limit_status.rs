@@ -63,6 +63,19 @@ pub struct LimitStanding {
     pub overridden: bool,
     /// True if it counts without refusing requests.
     shadow: bool,
+    /// For a strict budget of a hub, in `GET /api/limits` and when one entity is read.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub held_by_sites: Option<HeldBySites>,
+}
+
+/// What edge sites have leased of a budget's present period. The fields are null while the store is
+/// unavailable.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct HeldBySites {
+    /// The part of their leases that is not in `used`.
+    pub amount: Option<Amount>,
+    /// The number of installations that hold a lease.
+    pub installations: Option<u64>,
 }
 
 /// An integer, or dollars as a decimal text.
@@ -163,6 +176,7 @@ impl From<&Standing> for LimitStanding {
                 && matches!(standing.unit, Unit::Tokens | Unit::Usd),
             overridden: standing.overridden,
             shadow: standing.shadow,
+            held_by_sites: None,
         }
     }
 }

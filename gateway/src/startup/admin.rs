@@ -43,19 +43,12 @@ impl AdminServers {
     }
 }
 
-pub(super) fn serve(
-    parts: &NodeComponents,
-    ports: AdminListeners,
-    closed: watch::Receiver<bool>,
-) -> anyhow::Result<AdminServers> {
+pub(super) fn state(parts: &NodeComponents) -> AdminState {
     let (reloader, previewer) = (parts.reloader.clone(), parts.reloader.clone());
     let certificates = parts.tls.all();
-    let admin_tls = parts.tls.admin.as_ref();
-    let admin_tls = admin_tls.map(TlsIdentity::http1_config).transpose();
-    let admin_tls = admin_tls.context("server.admin_tls")?;
     let status = parts.node.status();
     let pending = parts.store_pending.clone();
-    let state = AdminState {
+    AdminState {
         live: parts.live.clone(),
         metrics: parts.metrics.clone(),
         clock: parts.clock.clone(),
@@ -92,7 +85,18 @@ pub(super) fn serve(
         mcp: parts.services.mcp.clone(),
         hub: parts.sites.hub.clone(),
         has_tls: parts.tls.admin.is_some(),
-    };
+    }
+}
+
+pub(super) fn serve(
+    parts: &NodeComponents,
+    ports: AdminListeners,
+    closed: watch::Receiver<bool>,
+) -> anyhow::Result<AdminServers> {
+    let admin_tls = parts.tls.admin.as_ref();
+    let admin_tls = admin_tls.map(TlsIdentity::http1_config).transpose();
+    let admin_tls = admin_tls.context("server.admin_tls")?;
+    let state = state(parts);
     let mut served = Vec::with_capacity(2);
     if let Some(health) = ports.health {
         let router = gateway_admin::health_router(state.clone());

@@ -29,6 +29,7 @@ pub(super) fn start(
     clock: &Arc<dyn Clock>,
 ) -> anyhow::Result<SiteRole> {
     if let Some(access) = started.startup.site.clone() {
+        started.ring.save_site_keys(&started.startup.data_dir);
         let (site, worker) = Site::start(
             node,
             access,

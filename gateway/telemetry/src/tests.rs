@@ -209,7 +209,23 @@ fn exercise_content_and_sites(metrics: &Metrics) {
         allowance_left: 1,
         version: String::new(),
     };
-    metrics.sites().observe(&[site], Some(1));
+    let installation = cluster::site_overview::Installation {
+        id: 1,
+        status: site.clone(),
+        is_expired: false,
+        is_short_of_allowance: true,
+        spend_per_hour: 1,
+        token: cluster::site_overview::TokenState::Current,
+        health: Some(Default::default()),
+        leases: Some(Default::default()),
+    };
+    metrics
+        .sites()
+        .observe(&[cluster::site_overview::SiteOverview {
+            installations: vec![installation],
+            ..Default::default()
+        }]);
+    metrics.sites().observe_own_site(&site, 1);
 }
 
 /// Sample lines by "name{labels}"; panics on a line that is no sample.

@@ -24,6 +24,7 @@ mod retention;
 mod schema;
 mod seal;
 mod shared_database;
+mod site_holdings;
 mod site_leases;
 mod sites;
 mod sqlite_import;

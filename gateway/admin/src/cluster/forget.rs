@@ -3,7 +3,7 @@
 use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, State};
 use axum::{Extension, Json};
-use cluster::ForgottenLeases;
+use cluster::{ForgottenLeases, StoreError};
 use http::StatusCode;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -32,7 +32,15 @@ pub(crate) async fn forget(
         return Ok(Json(ForgetResponse::default()));
     };
     let name = node.clone();
-    let forgotten = tokio::task::spawn_blocking(move || cluster.forget(&name)).await;
+    let hub = shared.state.hub.clone();
+    let forgotten = tokio::task::spawn_blocking(move || {
+        let leases = cluster.forget(&name)?;
+        if let Some((hub, site)) = hub.zip(name.strip_prefix("site/")) {
+            hub.forget_installations(site)?;
+        }
+        Ok::<_, StoreError>(leases)
+    })
+    .await;
     let forgotten = forgotten.map_err(|_| ApiError::internal())?;
     let ForgottenLeases { released, active } = forgotten.map_err(|error| {
         tracing::warn!(%error, node, "cannot return the stranded leases of a node");

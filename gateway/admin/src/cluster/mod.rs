@@ -31,8 +31,10 @@ pub use response::{
 use serde_json::json;
 use tokio::sync::mpsc;
 
-pub use self::sites::SiteResponse;
-pub(crate) use self::sites::sites;
+pub use self::sites::{
+    InstallationResponse, SiteDetailsResponse, SiteResponse, report_degraded_to_hub,
+};
+pub(crate) use self::sites::{site_details, sites};
 use crate::AdminContext;
 use crate::response::ApiError;
 

@@ -1,25 +1,37 @@
 //! `GET /api/cluster/sites`: the edge sites of a cluster, or this node if it is one.
+//!
+//! The list comes from memory, so it works without the store. Only the leases of one site need a query.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Json;
-use axum::extract::State;
-use cluster::hub::SiteStatus;
-use cluster::site::{Site, SiteMode};
-use policy::NanoUsd;
+use axum::extract::rejection::PathRejection;
+use axum::extract::{Path, State};
+use cluster::StoreError;
+use cluster::hub::Hub;
+use cluster::site::Site;
+use cluster::site_overview::{BudgetLeases, Installation, SiteOverview, hex_id};
+use gateway_proxy::limit_status::{Amount, amount};
+use policy::{CounterId, NanoUsd, Timestamp, Unit};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::AdminContext;
+use crate::entities::named;
+use crate::response::ApiError;
+use crate::{AdminContext, AdminState, Degraded, display};
 
-/// One site.
+const LEASES_LISTED: usize = 1_000;
+const STORE_TIMEOUT: Duration = Duration::from_secs(2);
+/// How soon a site notices that it is degraded.
+const DEGRADED_EVERY: Duration = Duration::from_secs(1);
+
+/// One site. Its state, contact, allowance and version are those of its first installation.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "SiteStatus")]
 pub struct SiteResponse {
     pub name: String,
     /// `pending` before its first contact, then `connected`, `offline`, or `expired` after `offline_for`.
+    /// `unknown` while this node cannot read the store.
     pub state: String,
     /// RFC 3339.
     pub last_contact: Option<String>,
@@ -27,32 +39,223 @@ pub struct SiteResponse {
     pub allowance_left_usd: Option<String>,
     /// Its version of Tyr.
     pub version: Option<String>,
+    /// The worst health of its installations.
+    #[serde(default = "unknown")]
+    pub health: String,
+    /// The revision of the bundle that the hub has for it.
+    pub revision: Option<String>,
+    /// One for each database that has used its token, the latest contact first.
+    #[serde(default)]
+    pub installations: Vec<InstallationResponse>,
+}
+
+/// One database of a site, as of its last contact. What it has not reported is null.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "SiteInstallation")]
+pub struct InstallationResponse {
+    pub id: String,
+    /// `connected`, `offline`, `expired` or `unknown`.
+    pub state: String,
+    /// `healthy`; `updating` until it acknowledges the latest bundle; `rejected` if it cannot apply that;
+    /// `degraded` with any other problem; `unknown` if it is offline or runs version 0.3.0.
+    pub health: String,
+    /// The most urgent one first.
+    pub problems: Vec<SiteProblemResponse>,
+    /// RFC 3339.
+    pub last_contact: String,
+    /// When `offline_for` ends without another contact, RFC 3339.
+    pub offline_until: String,
+    /// Its version of Tyr.
+    pub version: String,
+    /// The revision of the bundle that it serves.
+    pub applied_revision: Option<String>,
+    /// The revision of a later bundle that it has rejected.
+    pub rejected_revision: Option<String>,
+    /// Why it has rejected that bundle.
+    pub rejection: Option<String>,
+    /// Its backlog of usage records.
+    pub unsent_records: Option<u64>,
+    /// How far its clock is ahead of the hub's.
+    pub clock_offset_ms: Option<i64>,
+    /// What it can spend offline, in US dollars.
+    pub allowance_left_usd: String,
+    /// The number of its open leases: one for each strict budget and period.
+    pub leases: Option<u64>,
+    /// Their unspent amounts in US dollars, summed over budgets and periods.
+    pub leased_usd: Option<String>,
+}
+
+/// Something about an installation that needs an operator.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "SiteProblem")]
+pub struct SiteProblemResponse {
+    /// Its name in the runbook.
+    pub reason: String,
+    pub message: String,
+}
+
+/// One site with its leases.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "SiteDetails")]
+pub struct SiteDetailsResponse {
+    #[serde(flatten)]
+    pub site: SiteResponse,
+    /// The largest first. Null at the site itself, and while the store is unavailable.
+    pub leases: Option<Vec<SiteLeaseResponse>>,
+    /// True if the list ends after 1,000 entries.
+    pub has_more_leases: bool,
+}
+
+/// What one installation holds of one strict budget.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "SiteLease")]
+pub struct SiteLeaseResponse {
+    pub installation: String,
+    /// The `id` of the budget.
+    pub limit: String,
+    /// US dollars of the present period.
+    pub amount: Amount,
+    /// The number of later periods that it has leased.
+    pub later_periods: u64,
+    /// US dollars of these periods together.
+    pub later_amount: Amount,
+}
+
+fn unknown() -> String {
+    "unknown".to_owned()
 }
 
 impl SiteResponse {
-    fn new(name: &str, status: Option<&SiteStatus>, is_expired: bool) -> Self {
-        let state = match status {
-            None => "pending",
-            Some(status) if status.is_connected => "connected",
-            Some(_) if is_expired => "expired",
-            Some(_) => "offline",
-        };
+    fn new(site: &SiteOverview) -> Self {
+        let installations = site.installations.iter();
+        let installations = Vec::from_iter(
+            installations.map(|installation| InstallationResponse::new(site, installation)),
+        );
+        let latest = installations.first();
         Self {
-            name: name.to_owned(),
-            state: state.to_owned(),
-            last_contact: status.map(|it| it.last_contact.to_rfc3339()),
-            allowance_left_usd: status.map(|it| NanoUsd(it.allowance_left).to_decimal()),
-            version: status.map(|it| it.version.clone()),
+            name: site.terms.name.clone(),
+            state: site.state().to_owned(),
+            last_contact: latest.map(|latest| latest.last_contact.clone()),
+            allowance_left_usd: latest.map(|latest| latest.allowance_left_usd.clone()),
+            version: latest.map(|latest| latest.version.clone()),
+            health: site.health().as_str().to_owned(),
+            revision: site.revision.map(hex_id),
+            installations,
         }
     }
 
-    /// The allowance for people.
-    pub fn allowance_left(&self) -> String {
-        self.allowance_left_usd
-            .as_deref()
-            .and_then(|it| NanoUsd::from_decimal(it).ok())
-            .map(|it| crate::display::money(it.0))
+    /// The rows of a table for people. A site has one even if it is pending, or listed by a node of 0.3.0.
+    pub fn rows(&self) -> Vec<InstallationResponse> {
+        if self.installations.is_empty() {
+            return vec![InstallationResponse {
+                state: self.state.clone(),
+                health: self.health.clone(),
+                last_contact: self.last_contact.clone().unwrap_or_default(),
+                allowance_left_usd: self.allowance_left_usd.clone().unwrap_or_default(),
+                version: self.version.clone().unwrap_or_default(),
+                ..InstallationResponse::default()
+            }];
+        }
+        let mut rows = self.installations.clone();
+        // Otherwise two connected installations would swap places with each report.
+        rows.sort_by(|left, right| left.id.cmp(&right.id));
+        rows
+    }
+}
+
+impl InstallationResponse {
+    fn new(site: &SiteOverview, installation: &Installation) -> Self {
+        let health = installation.health.as_ref();
+        let rejection = health.and_then(|health| health.findings.rejection.as_ref());
+        let problems =
+            site.problems_of(installation)
+                .into_iter()
+                .map(|problem| SiteProblemResponse {
+                    reason: problem.reason().to_owned(),
+                    message: problem.to_string(),
+                });
+        Self {
+            id: installation.id_text(),
+            state: site.state_of(installation).to_owned(),
+            health: site.health_of(installation).as_str().to_owned(),
+            problems: problems.collect(),
+            last_contact: installation.status.last_contact.to_rfc3339(),
+            offline_until: site.expiry_of(installation).to_rfc3339(),
+            version: installation.status.version.clone(),
+            applied_revision: installation.applied_revision(),
+            rejected_revision: rejection.map(|rejection| hex_id(rejection.revision)),
+            rejection: rejection.map(|rejection| rejection.reason.clone()),
+            unsent_records: health.map(|health| health.unsent_records),
+            clock_offset_ms: health.map(|health| health.clock_offset_ms),
+            allowance_left_usd: NanoUsd(installation.status.allowance_left).to_decimal(),
+            leases: installation.leases.map(|leases| leases.count),
+            leased_usd: installation
+                .leases
+                .map(|leases| NanoUsd(leases.amount).to_decimal()),
+        }
+    }
+
+    pub fn allowance_text(&self) -> String {
+        NanoUsd::from_decimal(&self.allowance_left_usd)
+            .map(|left| display::money(left.0))
             .unwrap_or_default()
+    }
+
+    pub fn revision_text(&self) -> &str {
+        self.applied_revision
+            .as_deref()
+            .map_or("unknown", display::short_id)
+    }
+
+    pub fn backlog_text(&self) -> String {
+        self.unsent_records.map_or_else(unknown, display::count)
+    }
+
+    pub fn clock_text(&self) -> String {
+        self.clock_offset_ms.map_or_else(unknown, |offset| {
+            let sign = if offset < 0 { '-' } else { '+' };
+            format!("{sign}{}", display::duration(offset.unsigned_abs()))
+        })
+    }
+
+    pub fn leases_text(&self) -> String {
+        self.leases.map_or_else(unknown, display::count)
+    }
+
+    /// The most urgent problem, and how many follow.
+    pub fn problem_text(&self) -> String {
+        match &self.problems[..] {
+            [] => String::new(),
+            [only] => only.message.clone(),
+            [first, more @ ..] => format!("{} (and {} more)", first.message, more.len()),
+        }
+    }
+}
+
+impl SiteLeaseResponse {
+    fn new(leases: &BudgetLeases, now: Timestamp) -> Option<Self> {
+        let id: CounterId = leases.counter.parse().ok()?;
+        let present_period = id.epoch(now);
+        let present = leases
+            .periods
+            .iter()
+            .find(|(period, _)| *period == present_period);
+        let later = leases
+            .periods
+            .iter()
+            .filter(|(period, _)| *period > present_period);
+        Some(Self {
+            installation: hex_id(leases.installation),
+            limit: id.without_generation().to_string(),
+            amount: amount(Unit::Usd, present.map_or(0, |(_, unspent)| *unspent)),
+            later_periods: later.clone().count() as u64,
+            later_amount: amount(
+                Unit::Usd,
+                later
+                    .map(|(_, unspent)| *unspent)
+                    .fold(0, u64::saturating_add),
+            ),
+        })
     }
 }
 
@@ -61,33 +264,96 @@ impl AdminContext {
         self.state.services.as_ref()?.site.as_deref()
     }
 
-    pub(crate) fn site_statuses(&self) -> Arc<Vec<SiteStatus>> {
+    pub(crate) fn site_overviews(&self) -> Vec<SiteOverview> {
         match &self.state.hub {
-            Some(hub) => hub.statuses(),
-            None => Arc::new(Vec::from_iter(self.site().map(Site::status))),
+            Some(hub) => hub.overview(),
+            None => Vec::from_iter(
+                self.site()
+                    .map(|site| site.overview(self.state.clock.now())),
+            ),
         }
+    }
+
+    async fn leases_of_site(&self, name: &str) -> Option<Vec<BudgetLeases>> {
+        let live = self.state.live.load_full();
+        let site = live
+            .sites
+            .0
+            .values()
+            .find(|site| site.terms.name == name)?
+            .clone();
+        self.read_hub(move |hub| hub.leases_of_site(&site, LEASES_LISTED + 1))
+            .await
+    }
+
+    /// Returns `None` without a cluster, or if the store does not respond soon.
+    pub(crate) async fn read_hub<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&Hub) -> Result<T, StoreError> + Send + 'static,
+    ) -> Option<T> {
+        let hub = self.state.hub.clone()?;
+        self.refresh();
+        if self.state.readiness.is_degraded(Degraded::Store) {
+            return None;
+        }
+        let result = tokio::time::timeout(STORE_TIMEOUT, self.read(move || read(&hub)))
+            .await
+            .ok()?
+            .ok()?;
+        result
+            .inspect_err(|error| tracing::debug!(%error, "cannot read the leases of sites"))
+            .ok()
     }
 }
 
 pub(crate) async fn sites(State(shared): State<AdminContext>) -> Json<Vec<SiteResponse>> {
-    let now = shared.state.clock.now();
-    if let Some(site) = shared.site() {
-        let (status, mode) = (site.status(), site.mode(now));
-        return Json(vec![SiteResponse::new(
-            &status.name,
-            (mode != SiteMode::Unregistered).then_some(&status),
-            mode != SiteMode::Everything,
-        )]);
+    Json(
+        shared
+            .site_overviews()
+            .iter()
+            .map(SiteResponse::new)
+            .collect(),
+    )
+}
+
+pub(crate) async fn site_details(
+    State(shared): State<AdminContext>,
+    name: Result<Path<String>, PathRejection>,
+) -> Result<Json<SiteDetailsResponse>, ApiError> {
+    let name = named(name)?;
+    let site = shared
+        .site_overviews()
+        .into_iter()
+        .find(|site| site.terms.name == name);
+    let site = site.ok_or_else(|| ApiError::not_found("there is no site with this name"))?;
+    let leases = shared.leases_of_site(&name).await;
+    Ok(Json(SiteDetailsResponse {
+        site: SiteResponse::new(&site),
+        has_more_leases: leases.as_ref().is_some_and(|all| all.len() > LEASES_LISTED),
+        leases: leases.map(|all| {
+            let listed = all.iter().take(LEASES_LISTED);
+            listed
+                .filter_map(|leases| SiteLeaseResponse::new(leases, site.now))
+                .collect()
+        }),
+    }))
+}
+
+/// At a site: keeps `degraded` in its reports equal to that of `/readyz`, even if nobody calls that.
+pub async fn report_degraded_to_hub(state: AdminState) {
+    let shared = AdminContext::new(state);
+    let Some(site) = shared.site() else {
+        return;
+    };
+    loop {
+        shared.refresh();
+        // A report that arrives disproves `hub`.
+        let degraded: Vec<_> = Degraded::ALL
+            .into_iter()
+            .filter(|part| *part != Degraded::Hub && shared.state.readiness.is_degraded(*part))
+            .map(|part| part.as_str().to_owned())
+            .collect();
+        site.update_health(|health| health.degraded.clone_from(&degraded));
+        tokio::time::sleep(DEGRADED_EVERY).await;
     }
-    let (statuses, live) = (shared.site_statuses(), shared.state.live.load());
-    let statuses: BTreeMap<_, _> = statuses.iter().map(|it| (&it.name, it)).collect();
-    let mut sites = Vec::from_iter(live.sites.0.values().map(|site| {
-        let status = statuses.get(&site.terms.name).copied();
-        let is_expired = status.is_some_and(|it| {
-            now.since(it.last_contact) >= Duration::from_millis(site.terms.offline_for_ms)
-        });
-        SiteResponse::new(&site.terms.name, status, is_expired)
-    }));
-    sites.sort_by(|left, right| left.name.cmp(&right.name));
-    Json(sites)
 }

@@ -9,7 +9,7 @@ use serde::Deserialize;
 
 use super::api::{Api, ApiRefusal};
 use super::page::Page;
-use super::widgets::{badge, empty, live, millis, table, time};
+use super::widgets::{badge, empty, live, millis, table};
 use super::{banner, limits};
 use crate::cluster::SiteResponse;
 use crate::display::amount;
@@ -86,7 +86,7 @@ pub(super) async fn show(api: Api) -> Result<Page, ApiRefusal> {
             (banner::render(&api, &status))
             (topology(&cluster))
             (links(&cluster))
-            @if !sites.is_empty() { (edge_sites(&sites)) }
+            @if !sites.is_empty() { (super::sites::summary(&sites)) }
             (fullest_limits(&api, &cluster.limits))
             @if !cluster.stranded.is_empty() { (stranded(&cluster.stranded)) }
         }))
@@ -164,37 +164,6 @@ fn links(cluster: &Cluster) -> Markup {
         millis(Some(cluster.sync_lag_ms))
     );
     table(&caption, &columns, rows)
-}
-
-/// Those that need attention come first.
-fn edge_sites(sites: &[SiteResponse]) -> Markup {
-    let (connected, others): (Vec<_>, Vec<_>) =
-        sites.iter().partition(|site| site.state == "connected");
-    let caption = format!(
-        "Edge sites: {} of {} connected",
-        connected.len(),
-        sites.len()
-    );
-    let row = |site: &SiteResponse| {
-        vec![
-            html! { (site.name) },
-            badge(&site.state),
-            time(site.last_contact.as_deref().unwrap_or_default()),
-            html! { (site.allowance_left()) },
-            html! { (site.version.as_deref().unwrap_or_default()) },
-        ]
-    };
-    table(
-        &caption,
-        &[
-            "Site",
-            "State",
-            "Last contact",
-            "#Allowance left",
-            "Version",
-        ],
-        Vec::from_iter(others.into_iter().chain(connected).map(row)),
-    )
 }
 
 fn fullest_limits(api: &Api, limits: &[Limit]) -> Markup {

@@ -23,6 +23,7 @@ mod playground;
 mod requests;
 mod runbook;
 mod sign_in;
+mod sites;
 mod usage;
 mod widgets;
 
@@ -51,6 +52,8 @@ pub(crate) fn router<S: Clone + Send + Sync + 'static>(
     Router::new()
         .route("/", get(overview::show))
         .route("/cluster", get(cluster::show).post(cluster::diagnose))
+        .route("/sites", get(sites::list))
+        .route("/sites/one", get(sites::show))
         .route("/usage", get(usage::show))
         .route("/requests", get(requests::list))
         .route("/requests/{id}", get(requests::show))

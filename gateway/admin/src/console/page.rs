@@ -15,7 +15,15 @@ const POLICY: &str = "default-src 'none'; style-src 'self'; script-src 'self'; i
 const MENU: [(&str, &[&str]); 6] = [
     (
         "Monitor",
-        &["/", "/me", "/requests", "/usage", "/limits", "/cluster"],
+        &[
+            "/",
+            "/me",
+            "/requests",
+            "/usage",
+            "/limits",
+            "/cluster",
+            "/sites",
+        ],
     ),
     (
         "Access",
@@ -67,6 +75,7 @@ fn menu_entry(path: &str, me: &Identity) -> Option<String> {
     let (title, is_allowed) = match name {
         "" => ("Overview".to_owned(), true),
         "me" => ("My keys and spend".to_owned(), me.own_keys.is_some()),
+        _ if path == "/sites" => ("Site health".to_owned(), me.may("cluster:read")),
         "requests" => (title(name), me.may("usage:read")),
         "playground" => (title(name), me.may("virtual-keys:update")),
         "explain" => (title(name), me.may("explain:run")),

@@ -72,7 +72,7 @@ pub(super) fn badge(state: &str) -> Markup {
         | "fits" | "matched" => "good",
         "degraded" | "recovering" | "refused" | "unverified" | "suspect" | "offline" => "warn",
         "inactive" | "pending" | "cancelled" | "left" | "draining" | "shadow" | "strict"
-        | "overridden" | "not_matched" => "plain",
+        | "overridden" | "not_matched" | "unknown" | "updating" => "plain",
         _ => "bad",
     };
     html! { span.badge.(tone) { (state.replace('_', " ")) } }

@@ -29,8 +29,8 @@ pub(super) fn check_privilege_escalation(
     found: Option<&EntityView>,
     body: Option<&mut Value>,
 ) -> Result<(), ApiError> {
-    if kind == EntityKind::Site && body.is_some() && caller.rights != Permissions::ALL {
-        return Err(ApiError::forbidden("a site receives the credentials of its providers, so only an admin can create or change one".to_owned()));
+    if kind == EntityKind::Site && body.is_some() {
+        check_site_change(caller)?;
     }
     if !matches!(kind, EntityKind::AdminToken | EntityKind::Role) {
         return Ok(());
@@ -67,6 +67,15 @@ pub(super) fn check_privilege_escalation(
     let message =
         format!("this token or role has permissions that the caller's token lacks: {beyond}");
     Err(ApiError::forbidden(message))
+}
+
+pub(super) fn check_site_change(caller: &AdminCaller) -> Result<(), ApiError> {
+    if caller.rights == Permissions::ALL {
+        return Ok(());
+    }
+    Err(ApiError::forbidden(
+        "a site receives the credentials of its providers, so only an admin can create or change one",
+    ))
 }
 
 /// Intersects the requested ceiling with the caller's permissions. A write without one keeps the

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use gateway_config::EntityService;
 use gateway_config::entities::{
-    Actor, EntityKind, EntityView, EntityWriteError, Holdings, KeyOffer, Revoked, WriteOutcome,
+    Actor, EntityKind, EntityView, EntityWriteError, Holdings, KeyOffer, Revoked, SiteRotation,
+    WriteOutcome,
 };
 use policy::{Charge, NanoUsd, Timestamp};
 use serde_json::Value;
@@ -46,6 +47,13 @@ pub trait EntityBackend: Send + Sync {
         &self,
         name: &str,
         grace: Duration,
+        actor: &Actor,
+    ) -> Result<WriteOutcome, EntityWriteError>;
+    /// Gives a site a new token, or ends its former ones.
+    fn rotate_site(
+        &self,
+        name: &str,
+        step: SiteRotation,
         actor: &Actor,
     ) -> Result<WriteOutcome, EntityWriteError>;
     /// Creates or renews the key of a login.
@@ -171,6 +179,15 @@ impl EntityBackend for EntityService {
         actor: &Actor,
     ) -> Result<WriteOutcome, EntityWriteError> {
         EntityService::rotate(self, name, grace, actor)
+    }
+
+    fn rotate_site(
+        &self,
+        name: &str,
+        step: SiteRotation,
+        actor: &Actor,
+    ) -> Result<WriteOutcome, EntityWriteError> {
+        EntityService::rotate_site(self, name, step, actor)
     }
 
     fn issue_personal_key(

@@ -12,6 +12,7 @@ mod duplicate_fields;
 mod precondition;
 mod refusal;
 mod schemas;
+mod sites;
 mod virtual_keys;
 
 use std::sync::Arc;
@@ -29,12 +30,14 @@ pub(crate) use gateway_config::entities::{
 use gateway_config::live::LiveConfig;
 use gateway_config::permissions::AdminOperation;
 use gateway_protocol::percent_encoded;
+use gateway_proxy::limit_status::LimitStanding;
 use http::{HeaderMap, HeaderValue, StatusCode, header};
 use policy::{Snapshot, Timestamp};
 use precondition::Precondition;
 pub(crate) use schemas::shapes;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
+pub(crate) use sites::{RotateSiteRequest, finish_site_rotation, rotate_site};
 pub(crate) use virtual_keys::{
     REVOKING, RevokeKeyResponse, RotateKeyRequest, revoke, revoke_as, rotate,
 };
@@ -150,7 +153,9 @@ pub(crate) async fn show(
     if crate::response::is_unchanged(&headers, &tag) {
         return Ok((StatusCode::NOT_MODIFIED, [(header::ETAG, tag)]).into_response());
     }
-    let body = with_standing(&shared, shown);
+    let mut standing = standing_of(&shared, &shown);
+    limit_status::add_site_leases(&shared, &mut standing).await;
+    let body = entity_body(&shared, shown, &standing);
     Ok(([(header::ETAG, tag)], Json(body)).into_response())
 }
 
@@ -341,11 +346,23 @@ async fn answer(
     response
 }
 
+fn standing_of(shared: &AdminContext, shown: &EntityView) -> Vec<LimitStanding> {
+    limit_status::entity_statuses(
+        &shared.state.live.load().policy,
+        shown,
+        shared.state.clock.now(),
+    )
+}
+
 /// An entity as reads return it.
 fn with_standing(shared: &AdminContext, shown: EntityView) -> Value {
+    let standing = standing_of(shared, &shown);
+    entity_body(shared, shown, &standing)
+}
+
+fn entity_body(shared: &AdminContext, shown: EntityView, standing: &[LimitStanding]) -> Value {
     let live = shared.state.live.load();
     let now = shared.state.clock.now();
-    let standing = limit_status::entity_statuses(&live.policy, &shown, now);
     let is_unpriced = is_unpriced(&live.policy, &shown);
     let state = state(&live, &shown, now);
     let mut entity = match shown.body {

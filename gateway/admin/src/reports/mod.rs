@@ -49,16 +49,18 @@ fn add_pending_usage(shared: &AdminContext, query: &SummaryQuery, coverage: &mut
             "this node has usage records that the store has not accepted yet",
         );
     }
-    let live = shared.state.live.load();
     let end = query.periods.last().map_or(query.now, |period| period.end);
-    let has_offline_site = shared.site_statuses().iter().any(|status| {
-        !status.is_connected
-            && status.last_contact < end
-            && live
-                .sites
-                .0
-                .values()
-                .any(|site| site.terms.name == status.name)
+    let mut sites = shared.state.hub.iter().flat_map(|hub| hub.overview());
+    let has_offline_site = sites.any(|site| {
+        site.installations
+            .iter()
+            .enumerate()
+            .any(|(index, installation)| {
+                let is_replaced = index > 0 && installation.is_expired;
+                !is_replaced
+                    && !installation.status.is_connected
+                    && installation.status.last_contact < end
+            })
     });
     if has_offline_site {
         // Without its name, which the reader of a report may not be allowed to see.

@@ -82,6 +82,7 @@ pub(crate) fn table() -> Vec<ApiRoute> {
     table.extend(record_routes());
     table.extend(content_routes());
     table.extend(cluster_routes());
+    table.extend(site_routes());
     table.extend(console_routes());
     table.extend(trial_routes());
     table
@@ -136,6 +137,38 @@ fn entity_routes(kind: EntityKind) -> impl IntoIterator<Item = ApiRoute> {
             .with_errors(&[400, 404, 409, 412, 503]),
     ]
     .map(|route| route.about(kind))
+}
+
+fn site_routes() -> impl IntoIterator<Item = ApiRoute> {
+    let created = entities::shapes(EntityKind::Site).created;
+    [
+        ApiRoute::new(Method::GET, "/cluster/sites", cluster::sites)
+            .needs(AdminResource::Cluster, Read)
+            .with_summary("Lists the edge sites with the health of their installations.")
+            .with_response(200, schema_of::<Vec<cluster::SiteResponse>>),
+        ApiRoute::new(Method::GET, "/cluster/sites/{name}", cluster::site_details)
+            .needs(AdminResource::Cluster, Read)
+            .with_summary("Returns the installations of an edge site, and their leases.")
+            .with_response(200, schema_of::<cluster::SiteDetailsResponse>)
+            .with_errors(&[400, 404]),
+        ApiRoute::new(Method::POST, "/sites/{name}/rotate", entities::rotate_site)
+            .needs(AdminResource::Sites, Update)
+            .with_summary("Gives a site a new token; the old one stays valid for the grace period.")
+            .with_parameters(&[&IF_MATCH])
+            .with_body(schema_of::<entities::RotateSiteRequest>)
+            .with_response(200, created)
+            .with_errors(&[400, 404, 409, 412, 503]),
+        ApiRoute::new(
+            Method::POST,
+            "/sites/{name}/finish-rotation",
+            entities::finish_site_rotation,
+        )
+        .needs(AdminResource::Sites, Update)
+        .with_summary("Ends the former tokens of a site at once.")
+        .with_parameters(&[&IF_MATCH])
+        .with_response(200, created)
+        .with_errors(&[400, 404, 409, 412, 503]),
+    ]
 }
 
 fn key_routes() -> impl IntoIterator<Item = ApiRoute> {
@@ -286,10 +319,6 @@ fn cluster_routes() -> impl IntoIterator<Item = ApiRoute> {
             .with_response(200, schema_of::<cluster::DiagnosisLine>)
             .with_response_type("application/x-ndjson")
             .with_errors(&[409]),
-        ApiRoute::new(Method::GET, "/cluster/sites", cluster::sites)
-            .needs(resource, Read)
-            .with_summary("Lists the edge sites with their last contact and their allowance.")
-            .with_response(200, schema_of::<Vec<cluster::SiteResponse>>),
         ApiRoute::new(
             Method::POST,
             "/cluster/nodes/{name}/forget",

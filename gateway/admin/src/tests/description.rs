@@ -228,7 +228,7 @@ async fn every_body_refuses_unknown_fields() {
         check(&document, &route.method, &route.path, &answer);
         bodies += 1;
     }
-    assert_eq!(bodies, 2 * EntityKind::ALL.len() + 9);
+    assert_eq!(bodies, 2 * EntityKind::ALL.len() + 10);
 }
 
 #[tokio::test]

@@ -193,6 +193,16 @@ impl EntityBackend for Ledger {
         Ok(self.next_revision())
     }
 
+    fn rotate_site(
+        &self,
+        name: &str,
+        _: gateway_config::entities::SiteRotation,
+        actor: &Actor,
+    ) -> Result<WriteOutcome, EntityWriteError> {
+        let found = self.owned(EntityKind::Site, name, None)?;
+        self.write("rotate", EntityKind::Site, found.body, actor)
+    }
+
     fn rotate(
         &self,
         name: &str,

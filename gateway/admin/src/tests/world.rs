@@ -365,6 +365,7 @@ fn live(admin_tokens: Vec<AdminToken>) -> LiveConfig {
     LiveConfig {
         discovered: Arc::default(),
         content: Arc::default(),
+        former_site_tokens: Default::default(),
         sites: Arc::default(),
         profiles: vec![gateway_protocol::vendor::Profile::DEFAULT; snapshot().models().len()]
             .into(),

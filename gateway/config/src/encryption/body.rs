@@ -56,6 +56,7 @@ const MASKED: &[(&str, &[SecretPathStep])] = &[
     ("virtual_key", &[Field("retiring"), Items, Field("sha256")]),
     ("site", &[Field("value")]),
     ("site", &[Field("sha256")]),
+    ("site", &[Field("retiring"), Items, Field("sha256")]),
     ("admin_token", &[Field("value")]),
     ("admin_token", &[Field("sha256")]),
 ];

@@ -13,6 +13,7 @@
 mod body;
 mod ring;
 mod sealed;
+mod site_keys;
 #[cfg(test)]
 mod tests;
 
@@ -21,6 +22,7 @@ pub(crate) use body::{mask_body, restore_masked};
 pub use ring::{DerivedKey, KeyRing, KeyRingError};
 pub(crate) use sealed::is_sealed;
 pub use sealed::{OpenError, SealError, SecretContext, key_id};
+pub(crate) use site_keys::{SiteKeys, successor_token};
 
 /// Replaces a secret in output. In a write, it keeps the stored secret.
 pub(crate) const MASK: &str = "***";

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
+use std::path::Path;
 use std::sync::Arc;
 
 use gateway_net::upstream::Secret;
@@ -9,13 +10,14 @@ use hkdf::Hkdf;
 use sha2::Sha256;
 use zeroize::Zeroizing;
 
+use super::SiteKeys;
+
 /// Minimum length of a key's secret.
 const LEAST_SECRET: usize = 32;
 
 /// The purposes that keys are derived for.
-const STORED_SECRETS: &[u8] = b"tyr stored secrets v1";
+pub(super) const STORED_SECRETS: &[u8] = b"tyr stored secrets v1";
 const AUDIT_LOG: &[u8] = b"tyr audit log v1";
-const SITE_KEY_ID: &[u8] = b"tyr site key id v1";
 const CONTENT_IDS: &[u8] = b"tyr content ids v1";
 const SESSIONS: &[u8] = b"tyr console sessions v1";
 
@@ -39,12 +41,12 @@ pub enum KeyRingError {
 /// A key for one purpose, derived from a key of the ring. It is zeroed when dropped.
 #[derive(Clone)]
 pub struct DerivedKey {
-    id: Arc<str>,
-    bytes: Zeroizing<[u8; 32]>,
+    pub(super) id: Arc<str>,
+    pub(super) bytes: Zeroizing<[u8; 32]>,
 }
 
 impl DerivedKey {
-    fn derive(id: &str, secret: &Secret, purpose: &[u8]) -> Self {
+    pub(super) fn derive(id: &str, secret: &Secret, purpose: &[u8]) -> Self {
         let mut bytes = Zeroizing::new([0; 32]);
         // No salt: all nodes must derive the same key, and they share only the secret.
         Hkdf::<Sha256>::new(None, secret.expose().as_bytes())
@@ -80,6 +82,7 @@ pub struct KeyRing {
     sealing: Vec<DerivedKey>,
     auditing: Vec<DerivedKey>,
     sessions: Vec<DerivedKey>,
+    site: SiteKeys,
 }
 
 impl KeyRing {
@@ -104,23 +107,30 @@ impl KeyRing {
             sealing: derive(STORED_SECRETS),
             auditing: derive(AUDIT_LOG),
             sessions: derive(SESSIONS),
+            site: SiteKeys::default(),
         })
     }
 
-    /// Adds a last key for secrets, derived from the token of a site. Its id changes with the token.
-    pub(crate) fn with_site_token(mut self, token: &Secret) -> Self {
-        let id = DerivedKey::derive("", token, SITE_KEY_ID);
-        self.sealing.push(DerivedKey::derive(
-            &format!("site-{}", hex::encode(&id.expose()[..4])),
-            token,
-            STORED_SECRETS,
-        ));
-        self
+    /// Adds the keys of a site's tokens, after those of `encryption.keys`.
+    pub(crate) fn with_site_keys(self, site: SiteKeys) -> Self {
+        Self { site, ..self }
+    }
+
+    /// Keeps the keys of the tokens that a site had before a reload.
+    pub(crate) fn inherit_site_keys(&mut self, previous: &Self) {
+        self.site.inherit(&previous.site);
+    }
+
+    /// At a site: saves the keys of its tokens, so that the next token can unlock them. Blocks.
+    pub fn save_site_keys(&self, data_dir: &Path) {
+        if let Err(error) = self.site.save(data_dir) {
+            tracing::error!(%error, "cannot save the storage keys of the site");
+        }
     }
 
     /// Returns true if there is no key, so that nothing can be encrypted.
     pub fn is_empty(&self) -> bool {
-        self.sealing.is_empty()
+        self.sealing().is_none()
     }
 
     /// Returns true if values that key `id` encrypted can be decrypted.
@@ -155,11 +165,14 @@ impl KeyRing {
 
     /// The key that encrypts.
     pub(super) fn sealing(&self) -> Option<&DerivedKey> {
-        self.sealing.first()
+        self.sealing.first().or(self.site.storage.first())
     }
 
     /// The key that decrypts values which key `id` encrypted.
     pub(super) fn opening(&self, id: &str) -> Option<&DerivedKey> {
-        self.sealing.iter().find(|key| key.id() == id)
+        self.sealing
+            .iter()
+            .chain(&self.site.storage)
+            .find(|key| key.id() == id)
     }
 }

@@ -50,6 +50,11 @@ pub enum OpenError {
         /// The missing key's id.
         id: String,
     },
+    /// A site stored the value with a token whose key it no longer has.
+    #[error(
+        "it was stored with another token of this site: add that one to `site.previous_tokens`"
+    )]
+    UnknownSiteToken,
     /// The value was changed, belongs to another field, or was encrypted with another
     /// secret under the same key id. The cipher cannot distinguish these cases.
     #[error("encryption key '{id}' cannot decrypt it: the value or the key's secret has changed")]
@@ -143,6 +148,9 @@ impl KeyRing {
             .ok_or(OpenError::Malformed)?;
         if ciphertext.len() < TAG {
             return Err(OpenError::Malformed);
+        }
+        if super::site_keys::is_storage_key(id) && !self.has(id) {
+            return Err(OpenError::UnknownSiteToken);
         }
         let id = || id.to_owned();
         let key = self

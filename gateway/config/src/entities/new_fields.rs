@@ -45,6 +45,7 @@ pub(super) const RELEASES: [Release; 3] = [
 fn added_in_0_4(kind: EntityKind) -> &'static [&'static str] {
     match kind {
         EntityKind::VirtualKey => &["locked"],
+        EntityKind::Site => &["retiring"],
         _ => &[],
     }
 }

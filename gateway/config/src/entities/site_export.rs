@@ -152,6 +152,10 @@ impl HubSource for SiteExporter {
         self.running.live.load().policy.clone()
     }
 
+    fn former_tokens(&self) -> Arc<cluster::hub::FormerTokens> {
+        Arc::clone(&self.running.live.load().former_site_tokens)
+    }
+
     fn sites(&self) -> Arc<Sites> {
         Arc::clone(&self.running.live.load().sites)
     }
@@ -176,11 +180,11 @@ impl HubSource for SiteExporter {
             .collect();
         // Many sites usually have the same scope.
         let mut by_scope = BTreeMap::new();
-        let exports = live.sites.0.iter().map(|(token, site)| {
+        let exports = live.sites.0.values().map(|site| {
             let entities = by_scope
                 .entry((&site.teams, &site.providers))
                 .or_insert_with(|| Arc::new(catalog.select(site, &live)));
-            (*token, Arc::clone(entities))
+            (site.terms.name.clone(), Arc::clone(entities))
         });
         Some(exports.collect())
     }

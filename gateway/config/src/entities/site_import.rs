@@ -125,6 +125,10 @@ impl SiteConfig for EntityService {
         self.running.live.load().policy.revision()
     }
 
+    fn reloaded_token(&self) -> Option<cluster::site::BearerToken> {
+        self.running.site_token.load().as_deref().cloned()
+    }
+
     fn limits(&self) -> SiteLimits {
         let live = self.running.live.load();
         let of_file = |kind, scope| {

@@ -157,7 +157,7 @@ impl EntityService {
     }
 
     /// Refuses a field while nodes run that cannot read it.
-    fn refuse_for_outdated_nodes(
+    pub(super) fn refuse_for_outdated_nodes(
         &self,
         kind: EntityKind,
         body: &Value,

@@ -185,7 +185,7 @@ pub struct AccessProfile {
     pub log_content: bool,
 }
 
-/// A former value of a virtual key.
+/// A former value of a virtual key, or a former token of a site.
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Retiring {

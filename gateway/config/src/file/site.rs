@@ -4,7 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::text::{IDENTIFIER, PROVIDER_NAME, SHA256};
-use super::{AddressText, DurationText, Money, SecretText};
+use super::{AddressText, DurationText, Money, Retiring, SecretText};
 
 /// An edge site: one node outside the cluster that serves some teams, even while it is offline.
 #[serde_with::skip_serializing_none]
@@ -19,6 +19,9 @@ pub struct Site {
     /// SHA-256 of its token, hexadecimal.
     #[schemars(regex(pattern = SHA256))]
     pub sha256: Option<String>,
+    /// Former tokens that stay valid until a given time. `tyr sites rotate` adds them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub retiring: Vec<Retiring>,
     /// The teams whose keys work at the site. If a team is removed while the site is offline, the
     /// hub books its usage on the key `site/NAME`.
     #[schemars(length(min = 1))]
@@ -78,15 +81,18 @@ pub struct HubTls {
     pub key: AddressText,
 }
 
-/// How an edge site reaches its cluster. Read at startup only.
+/// How an edge site reaches its cluster. A reload applies only changes of the tokens.
 #[serde_with::skip_serializing_none]
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SiteLink {
     /// The URL of `hub.listen` of any node, or of a load balancer: `https://hub.example:10103`.
     pub hub: AddressText,
-    /// The token that `tyr sites create` has printed.
+    /// The token that `tyr sites create` or `tyr sites rotate` has printed.
     pub token: SecretText,
+    /// Earlier tokens, only to decrypt what the site stored with them. One start with them is enough.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub previous_tokens: Vec<SecretText>,
     /// The CAs of the hub's certificate, PEM: `file.PATH`, `env.NAME` or the text itself; default: the
     /// public ones.
     pub ca: Option<AddressText>,

@@ -135,7 +135,7 @@ pub(crate) fn plan(
         options: (options != KeyOptions::default()).then(|| options.into()),
         name: key.name.as_str().into(),
         hash: hash.unwrap_or(KeyHash([0; 32])),
-        retiring: retiring(checks, at, key),
+        retiring: retiring(checks, at, &key.retiring),
         team: key.team.as_deref().map(Arc::from),
         customer: key.customer.as_deref().map(Arc::from),
         grants: grants(checks, names, at, &key.name, &key.providers),
@@ -178,13 +178,13 @@ pub(super) fn from_hex(checks: &mut Checks<'_>, at: &FieldPath, text: &str) -> O
     }
 }
 
-fn retiring(
+pub(super) fn retiring(
     checks: &mut Checks<'_>,
     at: &FieldPath,
-    key: &VirtualKey,
+    retiring: &[crate::file::Retiring],
 ) -> Vec<(KeyHash, Timestamp)> {
-    let mut all = Vec::with_capacity(key.retiring.len());
-    for (index, former) in key.retiring.iter().enumerate() {
+    let mut all = Vec::with_capacity(retiring.len());
+    for (index, former) in retiring.iter().enumerate() {
         let at = at.key("retiring").index(index);
         let hash = from_hex(checks, &at.key("sha256"), &former.sha256);
         let until = moment(checks, &at.key("until"), Some(&former.until));

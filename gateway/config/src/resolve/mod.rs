@@ -165,6 +165,13 @@ pub struct StartupConfig {
 }
 
 impl StartupConfig {
+    /// At a site: the URL and the CAs of its hub. Unlike the token, they need a restart to change.
+    pub(crate) fn hub_address(&self) -> Option<(&http::Uri, Option<&str>)> {
+        self.site
+            .as_ref()
+            .map(|access| (&access.url, access.ca_pem.as_deref()))
+    }
+
     /// Returns the fields in which `other` differs, by their names in the file.
     pub(crate) fn changed(&self, other: &StartupConfig) -> Vec<&'static str> {
         let in_cluster = self.cluster.is_some();
@@ -205,7 +212,7 @@ impl StartupConfig {
             ),
             ("server.cache_size", self.cache_size != other.cache_size),
             ("hub", self.hub != other.hub),
-            ("site", self.site != other.site),
+            ("site", self.hub_address() != other.hub_address()),
             ("store", self.store != other.store),
             ("retention", self.retention != other.retention),
             ("telemetry.otlp", self.otlp != other.otlp),
@@ -303,7 +310,7 @@ struct BasePlan {
     bounds: RequestBounds,
     admin: AdminAccess,
     alerts: Vec<AlertChannel>,
-    sites: ::cluster::hub::Sites,
+    sites: site::SiteTokens,
     mcp: McpConfig,
     content: crate::content::ContentConfig,
     tool_servers: Vec<mcp_access::ToolServerPlan>,

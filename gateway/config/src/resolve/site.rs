@@ -1,11 +1,11 @@
 //! `sites` and `hub` in a cluster, and `site` at an edge site.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster::hub::{SiteScope, Sites};
+use cluster::hub::{FormerToken, FormerTokens, SiteScope, Sites};
 use cluster::site::{ALLOWANCE_LIMIT, BearerToken, HubAccess, allowance_id, wire};
 use gateway_net::upstream::{Secret, is_loopback_host};
 use policy::{Enforcement, KeyHash, NanoUsd, OnTight};
@@ -15,6 +15,7 @@ use super::limit::LimitPlan;
 use super::server::{LEAST_TOKEN, address, named_file};
 use super::url::parse_url;
 use super::{Checks, EntityNames, TlsFiles, key, unknown};
+use crate::encryption::SiteKeys;
 use crate::file::{ConfigFile, OnExpiry, Site, StoreType};
 use crate::problem::FieldPath;
 
@@ -48,22 +49,41 @@ pub(super) fn hub(checks: &mut Checks<'_>, file: &ConfigFile) -> Option<HubSetti
     Some(HubSettings { listen, tls })
 }
 
-pub(super) fn sites(checks: &mut Checks<'_>, names: &EntityNames, file: &ConfigFile) -> Sites {
-    let (mut sites, mut seen) = (Sites::default(), BTreeMap::new());
+/// All sites, by the hashes of their tokens.
+#[derive(Default)]
+pub(super) struct SiteTokens {
+    pub(super) present: Sites,
+    pub(super) former: FormerTokens,
+}
+
+pub(super) fn sites(checks: &mut Checks<'_>, names: &EntityNames, file: &ConfigFile) -> SiteTokens {
+    let mut tokens = SiteTokens::default();
+    let mut seen = BTreeMap::new();
+    let mut owners = HashMap::new();
     for (index, site) in file.sites.iter().enumerate() {
         let at = FieldPath::root().key("sites").index(index);
         checks.once(&mut seen, "site", &site.name, &at.key("name"));
         let scope = Arc::new(scope(checks, names, &at, site));
-        if let Some(twin) =
-            token_hash(checks, &at, site).and_then(|hash| sites.0.insert(hash, scope))
-        {
-            checks.problem(
-                &at,
-                format!("has the same token as site '{}'", twin.terms.name),
-            );
+        let Some(present) = token_hash(checks, &at, site) else {
+            continue;
+        };
+        let mut former = key::retiring(checks, &at, &site.retiring);
+        former.retain(|(hash, _)| *hash != present);
+        for hash in former.iter().map(|(hash, _)| *hash).chain([present]) {
+            if let Some(twin) = owners
+                .insert(hash, &site.name)
+                .filter(|twin| **twin != site.name)
+            {
+                checks.problem(&at, format!("has the same token as site '{twin}'"));
+            }
         }
+        for (hash, until) in former {
+            let site = Arc::clone(&scope);
+            tokens.former.insert(hash, FormerToken { site, until });
+        }
+        tokens.present.0.insert(present, scope);
     }
-    sites
+    tokens
 }
 
 fn token_hash(checks: &mut Checks<'_>, at: &FieldPath, site: &Site) -> Option<KeyHash> {
@@ -115,7 +135,29 @@ fn scope(checks: &mut Checks<'_>, names: &EntityNames, at: &FieldPath, site: &Si
     }
 }
 
-pub(super) fn token(checks: &mut Checks<'_>, file: &ConfigFile) -> Option<Secret> {
+/// Returns the keys of a site's present and former tokens.
+pub(super) fn storage_keys(checks: &mut Checks<'_>, file: &ConfigFile) -> Option<SiteKeys> {
+    let at = FieldPath::root().key("site");
+    let mut keys = SiteKeys::default();
+    keys.add_token(&token(checks, file)?);
+    for (index, previous) in file.site.as_ref()?.previous_tokens.iter().enumerate() {
+        keys.add_token(&checks.secret(
+            &at.key("previous_tokens").index(index),
+            &previous.0,
+            LEAST_TOKEN,
+        ));
+    }
+    let data_dir = checks.read(
+        &FieldPath::root().key("server").key("data_dir"),
+        &file.server.data_dir.0,
+    )?;
+    if let Err(error) = keys.load(data_dir.as_ref()) {
+        checks.warning(&at.key("token"), error.to_string());
+    }
+    Some(keys)
+}
+
+fn token(checks: &mut Checks<'_>, file: &ConfigFile) -> Option<Secret> {
     Some(checks.secret(
         &FieldPath::root().key("site").key("token"),
         &file.site.as_ref()?.token.0,

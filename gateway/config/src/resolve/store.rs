@@ -227,8 +227,8 @@ pub(super) fn encryption(checks: &mut Checks<'_>, file: &ConfigFile) -> KeyRing 
         checks.problem(&all, error.to_string());
         KeyRing::default()
     });
-    match super::site::token(checks, file) {
-        Some(token) => ring.with_site_token(&token),
+    match super::site::storage_keys(checks, file) {
+        Some(keys) => ring.with_site_keys(keys),
         None => ring,
     }
 }

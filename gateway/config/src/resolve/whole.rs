@@ -51,7 +51,7 @@ struct BaseRest {
     bounds: RequestBounds,
     admin: AdminAccess,
     alerts: Vec<AlertChannel>,
-    sites: cluster::hub::Sites,
+    sites: super::site::SiteTokens,
     prompts: PromptLibrary,
     mcp: McpConfig,
     content: crate::content::ContentConfig,
@@ -64,7 +64,11 @@ struct BaseRest {
 pub fn resolve(document: &Document, into: &ResolveContext<'_>) -> Result<Resolved, Vec<Problem>> {
     let references = References::Resolve(into.environment);
     let in_use = list_in_use(&document.file, into);
-    let (plan, warnings) = plan(document, references, &in_use)?;
+    let (mut plan, warnings) = plan(document, references, &in_use)?;
+    if let Some(previous) = into.previous {
+        plan.ring.inherit_site_keys(&previous.content.ring);
+        plan.base.content.ring = plan.ring.clone();
+    }
     let mut entries = match into.previous {
         Some(live) => live.entries.with_file(document),
         None => EntityIndex::default().with_file(document),
@@ -121,7 +125,8 @@ pub fn resolve(document: &Document, into: &ResolveContext<'_>) -> Result<Resolve
         alerts: rest.alerts.into(),
         discovered: in_use.discovered,
         prompts: Arc::new(rest.prompts),
-        sites: Arc::new(rest.sites),
+        sites: Arc::new(rest.sites.present),
+        former_site_tokens: Arc::new(rest.sites.former),
         mcp: Arc::new(rest.mcp),
         content: Arc::new(rest.content),
         tool_redaction: Arc::new(rest.tool_redaction),
@@ -281,7 +286,8 @@ pub(crate) fn base_tolerating(
         pricing: built.pricing,
         admin: Arc::new(rest.admin),
         prompts: Arc::new(rest.prompts),
-        sites: Arc::new(rest.sites),
+        sites: Arc::new(rest.sites.present),
+        former_site_tokens: Arc::new(rest.sites.former),
         mcp: Arc::new(rest.mcp),
         content: Arc::new(rest.content),
         tool_redaction: Arc::new(rest.tool_redaction),

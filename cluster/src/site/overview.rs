@@ -1,0 +1,31 @@
+//! How a site describes itself at its own admin port, in the terms that the hub uses for it.
+
+use policy::Timestamp;
+
+use super::{Site, SiteMode};
+use crate::site_overview::{Installation, ReportedHealth, SiteOverview, TokenState};
+
+impl Site {
+    #[must_use]
+    pub fn overview(&self, now: Timestamp) -> SiteOverview {
+        let mode = self.mode(now);
+        let installation = (mode != SiteMode::Unregistered).then(|| Installation {
+            id: self.installation,
+            status: self.status(),
+            is_expired: mode != SiteMode::Everything,
+            is_short_of_allowance: false,
+            // The site knows its allowance, so there is nothing to estimate.
+            spend_per_hour: 0,
+            token: TokenState::Unknown,
+            health: Some(ReportedHealth::from(&self.health())),
+            leases: None,
+        });
+        SiteOverview {
+            terms: self.contact.load().terms.clone(),
+            now,
+            revision: None,
+            is_stale: false,
+            installations: Vec::from_iter(installation),
+        }
+    }
+}

@@ -1,0 +1,108 @@
+//! Rotation of the tokens of edge sites.
+
+use axum::Extension;
+use axum::body::Bytes;
+use axum::extract::rejection::PathRejection;
+use axum::extract::{Path, State};
+use axum::response::Response;
+use cluster::site_overview::TokenState;
+use gateway_config::entities::SiteRotation;
+use gateway_config::file::DurationText;
+use http::{HeaderMap, StatusCode};
+use schemars::JsonSchema;
+use serde::Deserialize;
+
+use super::precondition::Precondition;
+use super::{EntityKind, access, answer, body, named};
+use crate::AdminContext;
+use crate::auth::AdminCaller;
+use crate::response::ApiError;
+
+/// The options of a rotation.
+#[derive(Debug, Default, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[schemars(rename = "SiteRotation")]
+pub(crate) struct RotateSiteRequest {
+    /// How long the old token stays valid; default: the site's `offline_for`, and at least `7d`.
+    #[serde(default)]
+    grace: Option<DurationText>,
+}
+
+pub(crate) async fn rotate_site(
+    State(shared): State<AdminContext>,
+    Extension(caller): Extension<AdminCaller>,
+    name: Result<Path<String>, PathRejection>,
+    headers: HeaderMap,
+    body: Bytes,
+) -> Result<Response, ApiError> {
+    let request: RotateSiteRequest = if body.is_empty() {
+        RotateSiteRequest::default()
+    } else {
+        body::parse(&body)?
+    };
+    let grace = request.grace.map(|grace| grace.get());
+    run_step(
+        &shared,
+        &caller,
+        named(name)?,
+        &headers,
+        SiteRotation::Begin { grace },
+    )
+    .await
+}
+
+pub(crate) async fn finish_site_rotation(
+    State(shared): State<AdminContext>,
+    Extension(caller): Extension<AdminCaller>,
+    name: Result<Path<String>, PathRejection>,
+    headers: HeaderMap,
+) -> Result<Response, ApiError> {
+    run_step(
+        &shared,
+        &caller,
+        named(name)?,
+        &headers,
+        SiteRotation::Finish,
+    )
+    .await
+}
+
+async fn run_step(
+    shared: &AdminContext,
+    caller: &AdminCaller,
+    name: String,
+    headers: &HeaderMap,
+    step: SiteRotation,
+) -> Result<Response, ApiError> {
+    access::check_site_change(caller)?;
+    Precondition::from_headers(headers)?
+        .check(shared.state.entities.show(EntityKind::Site, &name).as_ref())?;
+    let warnings = warnings(shared, &name, step);
+    let actor = caller.actor();
+    let written = shared
+        .change(move |entities| entities.rotate_site(&name, step, &actor))
+        .await??;
+    Ok(answer(shared, written, StatusCode::OK, &warnings).await)
+}
+
+/// Names the installations for which this step needs care.
+fn warnings(shared: &AdminContext, name: &str, step: SiteRotation) -> Vec<String> {
+    let site = shared
+        .site_overviews()
+        .into_iter()
+        .find(|site| site.terms.name == name);
+    let installations = site.iter().flat_map(|site| &site.installations);
+    let warnings = installations.filter_map(|installation| {
+        let warning = match (step, installation.token) {
+            (SiteRotation::Begin { .. }, _) if installation.health.is_none() => {
+                "may run version 0.3.0, which cannot read its stored content with another token: upgrade and start it first"
+            }
+            (SiteRotation::Finish, TokenState::ValidUntil(_)) => {
+                "last used a former token: unless it has the new one, it stops serving at its next contact"
+            }
+            _ => return None,
+        };
+        Some(format!("installation {} {warning}", installation.id_text()))
+    });
+    warnings.collect()
+}
