@@ -20,7 +20,7 @@ use crate::AdminContext;
 use crate::auth::AdminCaller;
 use crate::cluster::{AppliedCount, PropagatedChange};
 use crate::entities::{EntityListQuery, parse};
-use crate::limit_status::scope_statuses;
+use crate::limit_status::{add_site_leases, scope_statuses};
 use crate::response::{ApiError, PageSize};
 use crate::scope::AccessScope;
 
@@ -64,7 +64,9 @@ pub(crate) async fn list(
     let now = shared.state.clock.now();
     // A million keys take a while: not on the thread that serves the port.
     let page = tokio::task::spawn_blocking(move || page(&live.policy, &scope, &query, limit, now));
-    Ok(Json(page.await.map_err(|_| ApiError::internal())?))
+    let mut page = page.await.map_err(|_| ApiError::internal())?;
+    add_site_leases(&shared, &mut page.data).await;
+    Ok(Json(page))
 }
 
 pub(crate) async fn reset(

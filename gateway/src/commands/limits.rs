@@ -115,16 +115,29 @@ pub(super) fn run(
 }
 
 fn as_table(limits: Vec<LimitStanding>) -> String {
-    let rows = limits.into_iter().map(|it| {
+    let heads = [
+        "ID",
+        "USED",
+        "PART",
+        "RUNS OUT",
+        "RESETS (UTC)",
+        "HELD BY SITES",
+    ];
+    let rows = limits.iter().map(|limit| {
         [
-            it.id.clone(),
-            display::used(&it),
-            format!("{} %", display::percent_used(&it)),
-            display::runs_out(&it, SystemClock.now())
+            limit.id.clone(),
+            display::used(limit),
+            format!("{} %", display::percent_used(limit)),
+            display::runs_out(limit, SystemClock.now())
                 .map(Timestamp::to_date)
                 .unwrap_or_default(),
-            display::time(it.resets_at().unwrap_or_default()),
+            display::time(limit.resets_at().unwrap_or_default()),
+            display::held_by_sites(limit),
         ]
     });
-    table(["ID", "USED", "PART", "RUNS OUT", "RESETS (UTC)"], rows)
+    if limits.iter().any(|limit| limit.held_by_sites.is_some()) {
+        return table(heads, rows);
+    }
+    let [heads @ .., _] = heads;
+    table(heads, rows.map(|[cells @ .., _]| cells))
 }

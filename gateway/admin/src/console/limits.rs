@@ -40,6 +40,7 @@ pub(super) fn gauge(limit: &LimitStanding) -> Markup {
             meter max="100" low="80" high="95" optimum="0" value=(display::percent_used(limit)) aria-label="Percent used" {}
             " " (display::used(limit))
         }
+        @if limit.held_by_sites.is_some() { br; small { "Held by sites: " (display::held_by_sites(limit)) } }
     }
 }
 
