@@ -6,6 +6,7 @@ use std::time::Duration;
 use axum::extract::State;
 use axum::{Extension, Json};
 use cluster::UsageRecord;
+use cluster::site_overview::SiteHealth;
 use gateway_config::permissions::{AdminOperation, AdminResource};
 use gateway_proxy::limit_status::LimitStanding;
 use policy::{CounterId, Limit, Snapshot, Timestamp, Unit};
@@ -29,6 +30,8 @@ pub(crate) struct Status {
     pub(crate) has_store: bool,
     /// The `detail` and the `warnings` of `GET /api/cluster`.
     pub(crate) nodes: Vec<DegradedResponse>,
+    /// The edge sites whose health is `degraded` or `rejected`.
+    pub(crate) sites: Vec<String>,
     /// By provider: what is wrong with its endpoints and credentials.
     pub(crate) providers: BTreeMap<String, Vec<String>>,
     /// The budgets that are spent, or have too little left for a request of the last hour.
@@ -139,6 +142,11 @@ pub(crate) async fn show(
     };
     if readable(AdminResource::Cluster).is_some() {
         status.nodes = [health.detail, health.warnings].concat();
+        let sites = shared.state.hub.iter().flat_map(|hub| hub.overview());
+        status.sites = sites
+            .filter(|site| site.health() >= SiteHealth::Degraded)
+            .map(|site| site.terms.name)
+            .collect();
     }
     if readable(AdminResource::Providers).is_some() {
         for (provider, problem) in provider_health::problems(&live, now) {

@@ -28,12 +28,14 @@ pub(super) fn render(api: &Api, status: &Status) -> Markup {
 fn problems(api: &Api, status: &Status) -> Markup {
     let Status {
         nodes,
+        sites,
         providers,
         refusing_budgets,
         has_store,
         ..
     } = status;
     if nodes.is_empty()
+        && sites.is_empty()
         && providers.is_empty()
         && refusing_budgets.is_empty()
         && !status.has_unchecked_budgets
@@ -60,6 +62,9 @@ fn problems(api: &Api, status: &Status) -> Markup {
                         strong { (title(&problem.reason)) @if !problem.nodes.is_empty() { " (" (problem.nodes.join(", ")) ")" } }
                         ": " (problem.message) ". " a href={ "/runbook#" (problem.reason) } { "What to do" }
                     }
+                }
+                @if !sites.is_empty() {
+                    li { strong { "Problems at " (display::counted(sites.len() as u64, "edge site")) } ". " a href="/sites" { "Open the list" } }
                 }
                 @for (name, problems) in providers {
                     li { strong { "Provider " (name) } ": " (problems.join("; ")) ". " a href=(entity_url("providers", name)) { "Test it" } }

@@ -43,6 +43,10 @@ pub(super) fn buttons(api: &Api, editor: &Editor<'_>, entity: &Value) -> Markup 
                 }
                 @if entity["state"] != "revoked" { (button("Revoke", "Its value is refused from now on. This cannot be undone.")) }
             }
+            @if kind == EntityKind::Site && is_stored && may(api, kind, "update") {
+                label { "The old token stays valid" (select("grace", "", [("", "for its offline time, or at least a week")].into_iter().chain(GRACE))) }
+                (button("Rotate", "It gets a new token."))
+            }
             @if is_stored && may(api, kind, "delete") { (button("Delete", "It is gone at once.")) }
         }
     }
@@ -74,7 +78,10 @@ pub(in crate::console) async fn change(
             Ok(Redirect::to(&entity_url(&path, editor.name)).into_response())
         }
         "rotate" => {
-            let grace = json!({"grace": form.get("grace").map_or("24h", String::as_str)});
+            let grace = match form.get("grace").map_or("24h", String::as_str) {
+                "" if editor.kind == EntityKind::Site => json!({}),
+                grace => json!({"grace": grace}),
+            };
             let rotated = api
                 .call(Method::POST, &format!("{one}/rotate"), Some(&grace))
                 .await?;
@@ -151,6 +158,7 @@ async fn written(api: &Api, kind: EntityKind, entity: &Value) -> Response {
     };
     let content = html! {
         (warnings(kind, entity))
+        @for warning in entity["warnings"].as_array().into_iter().flatten().filter_map(Value::as_str) { p.notice { "Warning: " (warning) "." } }
         section #secret .card { h2 { "Copy the value now. It is not shown again." } (copyable("Copy", secret)) }
         @if kind == EntityKind::VirtualKey {
             @if let Ok(choices) = api.get::<KeyChoices>(&url("/key-choices", [("key", &*name)])).await {

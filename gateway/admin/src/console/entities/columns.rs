@@ -31,7 +31,7 @@ pub(super) fn purpose(kind: EntityKind) -> &'static str {
         EntityKind::McpToolGroup => "Named selections of tools, to grant to keys and teams.",
         EntityKind::McpApproval => "An approval lets one key call a tool that needs one.",
         EntityKind::Site => {
-            "Nodes outside the cluster that serve some teams, also offline. The cluster page shows their state."
+            "Nodes outside the cluster that serve some teams, also offline. The page Site health shows their state."
         }
         EntityKind::Guardrail => {
             "A guardrail blocks, masks or logs what it finds in requests and responses."
