@@ -35,7 +35,7 @@ pub struct Alert {
 }
 
 impl Alert {
-    fn new(kind: AlertKind, id: String, text: String) -> Self {
+    pub(super) fn new(kind: AlertKind, id: String, text: String) -> Self {
         Alert {
             id,
             kind,

@@ -5,6 +5,7 @@
 //! sent with the next run, as long as its condition holds.
 
 mod condition;
+mod sites;
 #[cfg(test)]
 mod tests;
 mod webhook;
@@ -16,6 +17,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use cluster::hub::Hub;
+use cluster::site::Site;
 use cluster::{ClusterHandle, Outcome, Task, TaskScope};
 pub use condition::Alert;
 use futures_util::future::join_all;
@@ -66,6 +69,10 @@ pub struct AlertSender {
     pub clock: Arc<dyn Clock>,
     /// The other nodes.
     pub cluster: Option<ClusterHandle>,
+    /// Knows the edge sites of the cluster.
+    pub hub: Option<Arc<Hub>>,
+    /// Set if this node is an edge site.
+    pub site: Option<Arc<Site>>,
     /// The certificates that this node serves.
     pub certificates: Vec<Arc<TlsIdentity>>,
     /// The directory in which a single node remembers what was sent.
@@ -193,6 +200,12 @@ impl AlertSender {
         all.extend(condition::certificates(&self.certificates, now));
         if let Some(cluster) = &self.cluster {
             all.extend(condition::nodes(&cluster.view().members));
+        }
+        if let Some(hub) = &self.hub {
+            all.extend(hub.overview().iter().flat_map(sites::at_hub));
+        }
+        if let Some(site) = &self.site {
+            all.extend(sites::at_site(&site.overview(now)));
         }
         all
     }

@@ -157,6 +157,8 @@ impl NodeComponents {
             live: self.live.clone(),
             clock: self.clock.clone(),
             cluster: self.cluster.clone(),
+            hub: self.sites.hub.clone(),
+            site: self.sites.site.clone(),
             certificates: self.tls.all(),
             data_dir: self.startup.data_dir.clone(),
             node: self.node_id.clone(),
@@ -177,6 +179,7 @@ impl NodeComponents {
             .tls
             .report_expiry(self.metrics.clone(), self.clock.clone());
         let models = crate::model_discovery::follow(self.live.clone(), self.reloader.clone());
+        let site_health = gateway_admin::report_degraded_to_hub(admin::state(self));
         let all = async {
             tokio::join!(
                 mcp,
@@ -187,6 +190,7 @@ impl NodeComponents {
                 alerts,
                 price_schedule,
                 jobs,
+                site_health,
                 expiry
             );
         };

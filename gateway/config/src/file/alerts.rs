@@ -42,6 +42,8 @@ pub enum AlertKind {
     Node,
     /// A certificate ends within 14 days.
     Certificate,
+    /// An edge site rejects its bundle, or nears the end of its allowance, offline time or token.
+    Site,
 }
 
 impl AlertKind {
@@ -52,6 +54,7 @@ impl AlertKind {
             AlertKind::Provider => "provider",
             AlertKind::Node => "node",
             AlertKind::Certificate => "certificate",
+            AlertKind::Site => "site",
         }
     }
 }
@@ -62,5 +65,6 @@ fn all() -> Vec<AlertKind> {
         AlertKind::Provider,
         AlertKind::Node,
         AlertKind::Certificate,
+        AlertKind::Site,
     ]
 }

@@ -1,0 +1,79 @@
+//! The alerts about edge sites.
+//!
+//! The hub sends them, because an offline site often cannot. Their ids come from the store, so each
+//! leader makes the same ones. A site sends only what the hub cannot know: its real allowance while it
+//! is offline.
+
+use std::time::Duration;
+
+use cluster::site_overview::{Installation, SiteOverview, SiteProblem};
+use gateway_config::file::AlertKind;
+
+use super::Alert;
+
+/// How long before its end a former token is reported, if an installation still uses it.
+const TOKEN_NOTICE: Duration = Duration::from_secs(86_400);
+
+pub(super) fn at_hub(site: &SiteOverview) -> Vec<Alert> {
+    alerts(site, |_| true)
+}
+
+pub(super) fn at_site(site: &SiteOverview) -> Vec<Alert> {
+    alerts(site, |problem| {
+        matches!(problem, SiteProblem::AllowanceLow { .. })
+    })
+}
+
+fn alerts(site: &SiteOverview, is_wanted: fn(&SiteProblem<'_>) -> bool) -> Vec<Alert> {
+    let mut alerts = Vec::new();
+    for installation in &site.installations {
+        let problems = site.problems_of(installation).into_iter().filter(is_wanted);
+        alerts.extend(problems.filter_map(|problem| alert(site, installation, problem)));
+    }
+    alerts
+}
+
+fn alert(
+    site: &SiteOverview,
+    installation: &Installation,
+    problem: SiteProblem<'_>,
+) -> Option<Alert> {
+    // Tells one occurrence of a problem from the next.
+    let occurrence = match problem {
+        // Not the rejected revision, which changes with every edit at the hub.
+        SiteProblem::BundleRejected(_) => installation.health.as_ref()?.applied_revision,
+        SiteProblem::AllowanceLow { .. } if installation.status.is_connected => 0,
+        SiteProblem::AllowanceLow { .. }
+        | SiteProblem::OfflineTimeLow { .. }
+        | SiteProblem::OfflineTimeEnded => installation.status.last_contact.0,
+        SiteProblem::TokenRetiring { until } if until <= site.now.plus(TOKEN_NOTICE) => until.0,
+        _ => return None,
+    };
+    let name = &site.terms.name;
+    let id = installation.id_text();
+    let subject = if site.installations.len() > 1 {
+        format!("Installation {id} of site {name}")
+    } else {
+        format!("Site {name}")
+    };
+    let text = match problem {
+        SiteProblem::BundleRejected(rejection) => format!(
+            "{subject} rejects its bundle: {}.",
+            chat_literal(&rejection.reason)
+        ),
+        _ => format!("{subject} {problem}."),
+    };
+    Some(Alert::new(
+        AlertKind::Site,
+        format!("site {name} {id} {} {occurrence}", problem.reason()),
+        text,
+    ))
+}
+
+/// Quotes the text of a site, so that a chat finds no link or mention in it.
+fn chat_literal(text: &str) -> String {
+    format!(
+        "`{}`",
+        text.replace('`', "'").replace('<', "‹").replace('>', "›")
+    )
+}
