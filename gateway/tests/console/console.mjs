@@ -109,6 +109,27 @@ assert.ok((await text()).includes(`${SPENT} for`), `${await text()} without ${SP
 await go("Cluster");
 await check("cluster");
 
+// Among 200 sites, the one that rejects its bundle comes first, and leads to the remedy.
+await follow("All 200 sites");
+await reloadUntil(/194 of 200 connected/);
+assert.match(await page.locator("tbody tr").first().innerText(), /^shop-150.*rejected.*<b>best<\/b>/s);
+await check("sites");
+await fill({ State: "offline", "Name contains": "Shop-1" });
+await press("Search");
+assert.deepEqual(await page.locator("tbody a").allInnerTexts(), ["shop-159", "shop-119"]);
+await follow("Rejected");
+await follow("shop-150");
+await check("site");
+await follow("What to do");
+assert.equal(await page.locator(":target").innerText(), "bundle_rejected");
+
+// A new site gets another token.
+await create("Site", { Name: "ship", Teams: "all" });
+await press("Save");
+await follow("Continue");
+await press("Rotate");
+assert.match(await page.locator("#secret pre").innerText(), /^tyr-site-/);
+
 // A provider is added and tested, and gets a model.
 await create("Provider", { Name: "local", Protocol: "OpenAI", "Base URL": MOCK_URL, "API key": "sk-of-the-provider" });
 await press("Save");

@@ -11,11 +11,30 @@ use crate::harness::{Conf, Fleet, eventually};
 
 const REQUESTS: u64 = 20;
 
+/// Shop 150 rejects its bundle, every 40th is offline, and shop 1 has two installations.
+const INSTALLATIONS: &str = r#"
+    INSERT INTO site_node (node, site, seen_at, reported_at, offline_until, allowance_left, version,
+        applied_revision, unsent_records, clock_offset_ms, findings)
+    SELECT md5(shop::text)::uuid, 'shop-' || greatest(shop, 1), seen_at, seen_at, seen_at + interval '1 day',
+        5e9, '0.4.0', hashint4extended(shop, 1), shop % 7, shop % 50 - 25, CASE shop
+            WHEN 150 THEN '{"rejection": {"revision": 2, "reason": "<b>best</b> has no valid choice"}}'
+            ELSE '{}' END
+    FROM generate_series(0, 199) AS shop, LATERAL (
+        SELECT now() + interval '1 hour' * CASE shop % 40 WHEN 39 THEN -shop / 7 ELSE 1 END AS seen_at) AS contact"#;
+
+fn sites() -> String {
+    let site = |shop| serde_json::json!({"name": format!("shop-{shop}"), "value": format!("the-token-of-shop-{shop}"), "teams": ["all"]});
+    format!(
+        "sites: {}\n",
+        serde_json::Value::from_iter((1..=200).map(site))
+    )
+}
+
 #[test]
 fn people_see_and_change_a_cluster_in_a_browser() {
     let _check = Check::begin("console");
     let conf = |mock| Conf {
-        more: ENCRYPTION.to_owned(),
+        more: ENCRYPTION.to_owned() + &sites(),
         ..counting(Conf::for_upstream(mock), "")
     };
     let mut fleet = Fleet::start(
@@ -25,6 +44,7 @@ fn people_see_and_change_a_cluster_in_a_browser() {
             ..Plan::limited("")
         },
     );
+    fleet.database.rows(INSTALLATIONS);
     for request in 0..REQUESTS {
         let node = &fleet.nodes[request as usize % 3];
         assert_eq!(node.ask(&chat(10)).status(), 200);

@@ -6,7 +6,9 @@ mod guards;
 mod link;
 mod offline;
 mod online;
+mod operations;
 mod previous_release;
+mod rotation;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -42,6 +44,10 @@ impl Hub {
 
     /// The same with nodes that run another program at first.
     fn start_program(nodes: usize, program: Option<PathBuf>) -> Self {
+        Self::start_planned(nodes, |plan| Plan { program, ..plan })
+    }
+
+    fn start_planned(nodes: usize, change: impl FnOnce(Plan) -> Plan) -> Self {
         let _check = super::Check::begin("sites");
         let (ca, certificates) = (Authority::new(), tempfile::tempdir().unwrap());
         ca.issue(&["127.0.0.1", "hub.example.com"])
@@ -68,12 +74,11 @@ impl Hub {
         };
         let fleet = Fleet::start(
             nodes,
-            Plan {
+            change(Plan {
                 conf: Box::new(conf),
                 mock: Vec::new(),
-                program,
                 ..Plan::limited("")
-            },
+            }),
         );
         let cable = Cable::start(
             (0..nodes)

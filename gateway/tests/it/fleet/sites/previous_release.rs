@@ -17,7 +17,7 @@ fn previous() -> PathBuf {
     previous_binary().expect("TYR_PREVIOUS_BIN is set, as by `make test-system`")
 }
 
-fn start_previous(conf: &Conf) -> Node {
+pub(super) fn start_previous(conf: &Conf) -> Node {
     let place = Place {
         program: Some(previous()),
         ..Place::default()
@@ -27,14 +27,14 @@ fn start_previous(conf: &Conf) -> Node {
     node
 }
 
-fn upgrade(node: &mut Node) {
+pub(super) fn upgrade(node: &mut Node) {
     node.interrupt();
     node.renew_program();
     node.start_again();
 }
 
 /// Follows `docs/upgrades.md`. There is a snapshot only if a SQLite file was migrated.
-fn roll_back(node: &mut Node) {
+pub(super) fn roll_back(node: &mut Node) {
     node.interrupt();
     for entry in node.folder().read_dir().unwrap() {
         let name = entry.unwrap().file_name().into_string().unwrap();
