@@ -40,6 +40,7 @@ mod time;
 mod time_zone;
 mod token_ratio;
 mod tools;
+mod user_hash;
 mod user_limits;
 mod virtual_key;
 mod window;
@@ -84,6 +85,7 @@ pub use time::{Clock, ManualClock, Timestamp};
 pub use time_zone::{TimeZone, UnknownTimeZone};
 pub use token_ratio::TokenRatio;
 pub use tools::{ChatTools, ToolList, ToolPattern, ToolPatternError, ToolServer, admit_tool_call};
+pub use user_hash::hashed_user;
 pub use user_limits::{LimitTemplate, UserLimitAdjustment, UserLimits};
 pub use virtual_key::{
     AllowList, AllowListError, ContentSettings, Grant, KeyHash, KeyOptions, VirtualKey,

@@ -13,6 +13,7 @@ use crate::counter::{CounterId, CounterTable};
 use crate::limit::{Enforcement, Limit, LimitCounter, OnTight, Override};
 use crate::scope::{Scope, ScopeKind, Unit};
 use crate::time::Timestamp;
+use crate::user_hash::{hashed_user, is_hashed_user};
 use crate::window::{Period, WindowKind};
 
 /// The entity of the scope that users share when there are too many.
@@ -263,9 +264,27 @@ fn adjusted_id(
         name: template.name.clone(),
         generation: 0,
     };
-    let adjustment = adjustments.get(&id).copied().unwrap_or_default();
+    let adjustment = adjustment_of(&id, adjustments).unwrap_or_default();
     id.generation = adjustment.generation;
     (id, adjustment.overridden)
+}
+
+/// Looks up an adjustment by the user's name, and by the hash that an edge site has in its place.
+fn adjustment_of(
+    id: &CounterId,
+    adjustments: &HashMap<CounterId, UserLimitAdjustment>,
+) -> Option<UserLimitAdjustment> {
+    if adjustments.is_empty() || is_hashed_user(&id.entity) {
+        return None;
+    }
+    let hashed_id = || CounterId {
+        entity: hashed_user(&id.entity).into(),
+        ..id.clone()
+    };
+    adjustments
+        .get(id)
+        .or_else(|| adjustments.get(&hashed_id()))
+        .copied()
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use crate::rule::{Rule, RuleScope};
+use crate::user_hash::{hashed_user, is_hashed_user};
 
 /// The routing rules, in the order of evaluation.
 #[derive(Clone, Debug, Default)]
@@ -15,6 +16,8 @@ pub struct RuleSet {
     scoped: HashMap<RuleScope, Vec<Arc<Rule>>>,
     needs_headers: bool,
     needs_params: bool,
+    /// True if any enabled rule names its user by a hash.
+    has_hashed_users: bool,
 }
 
 impl RuleSet {
@@ -30,6 +33,8 @@ impl RuleSet {
         for rule in rules.iter().filter(|rule| rule.spec().enabled) {
             set.needs_headers |= rule.needs_headers();
             set.needs_params |= rule.needs_params();
+            set.has_hashed_users |=
+                matches!(&rule.spec().scope, RuleScope::User(user) if is_hashed_user(user));
             match &rule.spec().scope {
                 RuleScope::Global => set.global.push(Arc::clone(rule)),
                 scope => set
@@ -75,11 +80,14 @@ impl RuleSet {
         customer: Option<&Arc<str>>,
     ) -> impl Iterator<Item = &Rule> {
         let scopes = if self.scoped.is_empty() {
-            [const { None }; 4]
+            [const { None }; 5]
         } else {
+            let user = user.filter(|user| !is_hashed_user(user));
+            let user_hash = user.filter(|_| self.has_hashed_users).map(hashed_user);
             [
                 Some(RuleScope::VirtualKey(Arc::clone(key))),
                 user.map(|user| RuleScope::User(user.into())),
+                user_hash.map(|hash| RuleScope::User(hash.into())),
                 team.map(|team| RuleScope::Team(Arc::clone(team))),
                 customer.map(|customer| RuleScope::Customer(Arc::clone(customer))),
             ]
