@@ -3,6 +3,7 @@
 //! It has no state of its own. The usage and the leases of sites are in Postgres, like those of nodes,
 //! and each node polls for their changes. Nothing that a site sends is trusted.
 
+mod bundles;
 mod leases;
 mod listener;
 mod overview;
@@ -25,8 +26,8 @@ use tokio::sync::{Semaphore, broadcast, watch};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
+pub use self::bundles::SiteExport;
 use self::overview::FleetCopy;
-use crate::site::SiteEntities;
 use crate::site_contact::Report;
 pub use crate::site_contact::SiteStatus;
 use crate::store::{PostgresStore, Store};
@@ -38,8 +39,8 @@ const POLL_EVERY: Duration = Duration::from_millis(500);
 /// Calls of sites that use the store at a time. The other connections stay free for the node itself.
 const STORE_CALLS: usize = 2;
 
-/// The entities of every site, by its name.
-pub type SiteExports = HashMap<String, Arc<SiteEntities>>;
+/// The bundles of every site, by its name.
+pub type SiteExports = HashMap<String, SiteExport>;
 
 /// A token that a rotation has replaced.
 #[derive(Debug)]

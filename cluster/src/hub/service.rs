@@ -192,7 +192,7 @@ impl wire::hub_server::Hub for HubService {
         request: Request<wire::WatchRequest>,
     ) -> Result<Response<Self::WatchStream>, Status> {
         let (caller, request) = split(request)?;
-        session::start(Arc::clone(&self.0), caller, request.installation).map(Response::new)
+        session::start(Arc::clone(&self.0), caller, request).map(Response::new)
     }
 
     async fn lease(

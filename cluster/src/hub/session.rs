@@ -18,20 +18,22 @@ pub(super) struct Session {
     pub(super) hub: Arc<Hub>,
     pub(super) caller: Caller,
     pub(super) origin: Origin,
+    pub(super) request: wire::WatchRequest,
     updates: mpsc::Sender<Result<wire::Update, Status>>,
 }
 
 pub(super) fn start(
     hub: Arc<Hub>,
     caller: Caller,
-    installation: u64,
+    request: wire::WatchRequest,
 ) -> Result<ReceiverStream<Result<wire::Update, Status>>, Status> {
-    let origin = hub.site(&caller.token)?.origin(installation);
+    let origin = hub.site(&caller.token)?.origin(request.installation);
     let (updates, stream) = mpsc::channel(1);
     let session = Session {
         hub,
         caller,
         origin,
+        request,
         updates,
     };
     tokio::spawn(async move {
@@ -65,7 +67,7 @@ impl Session {
                 .wait_for(|all| all.contains_key(&self.caller.site_name))
                 .await,
         );
-        let mut sent = Default::default();
+        let mut sent = self.bundle_at_site()?;
         self.send_changes(&mut sent).await?;
         let changes = async {
             while exports.changed().await.is_ok() {
@@ -89,33 +91,8 @@ impl Session {
     }
 
     pub(super) fn entities(&self) -> Option<Arc<SiteEntities>> {
-        self.hub
-            .exports
-            .borrow()
-            .get(&self.caller.site_name)
-            .cloned()
-    }
-
-    async fn send_changes(
-        &self,
-        sent: &mut (wire::Terms, Arc<SiteEntities>),
-    ) -> Result<(), Status> {
-        let terms = self.hub.site(&self.caller.token)?.terms.clone();
-        let current = self
-            .entities()
-            .ok_or_else(|| Status::unavailable("the site has changed"))?;
-        let entities = current.changes_since(&sent.1);
-        let is_news = terms != sent.0 || !entities.is_empty();
-        *sent = (terms.clone(), current);
-        if is_news {
-            self.send(wire::Update {
-                terms: Some(terms),
-                entities,
-                ..wire::Update::default()
-            })
-            .await?;
-        }
-        Ok(())
+        let exports = self.hub.exports.borrow();
+        Some(Arc::clone(&exports.get(&self.caller.site_name)?.current))
     }
 
     async fn send_heartbeats_and_recalls(&self) -> Result<(), Status> {

@@ -53,12 +53,11 @@ impl UserErasure {
 pub(super) struct ReceivedErasures(BTreeMap<String, UserErasure>);
 
 impl ReceivedErasures {
-    /// Moves the erasures out of an update.
-    pub(super) fn take_from(&mut self, entities: &mut Vec<wire::Entity>) {
-        let erasures = entities.extract_if(.., |it| it.kind == UserErasure::KIND);
-        self.0.extend(
-            erasures.filter_map(|it| Some((it.name, serde_json::from_str(&it.body?).ok()?))),
-        );
+    pub(super) fn extend(&mut self, erasures: Vec<wire::Entity>) {
+        let parse = |erasure: wire::Entity| {
+            Some((erasure.name, serde_json::from_str(&erasure.body?).ok()?))
+        };
+        self.0.extend(erasures.into_iter().filter_map(parse));
     }
 
     /// Keeps erasures that have failed for another attempt, unless their slots have newer ones.

@@ -116,7 +116,7 @@ impl Link {
         if has_changed {
             self.save_contact();
         }
-        if is_refused && let Err(status) = self.apply(Vec::new(), true).await {
+        if is_refused && let Err(status) = self.remove_bundle().await {
             tracing::error!(
                 error = status.message(),
                 "cannot remove the configuration of the hub"

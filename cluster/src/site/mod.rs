@@ -4,6 +4,7 @@
 //! store in step with the hub, `reporter` sends its usage records, and `lease_driver` does the I/O of
 //! the leases. All three reach the hub through `hub_calls`.
 
+mod bundle;
 mod client;
 mod connector;
 mod entities;
@@ -19,7 +20,6 @@ mod reporter;
 mod token;
 mod updates;
 
-use std::fmt::Debug;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -30,8 +30,10 @@ use policy::{Clock, CounterTable, KeyHash, Timestamp};
 pub use proto::site as wire;
 use tokio::sync::mpsc;
 
+pub use self::bundle::{BUNDLE_PROTOCOL, BundleStatus, BundleUpdate, RevisionMismatch, SiteConfig};
 pub use self::client::{BearerToken, HubAccess, HubClient, StallTimeout};
-pub use self::entities::SiteEntities;
+pub(crate) use self::entities::compress_entities;
+pub use self::entities::{BundleEntity, BundlePart, SiteEntities, decompress_entities};
 pub use self::erasures::UserErasure;
 use self::fleet_usage::FleetUsage;
 use self::hub_calls::HubCalls;
@@ -52,21 +54,6 @@ pub(crate) const UNKNOWN_TOKEN: &str = "the hub has no site with this token";
 const LEASE_TIMEOUT: Duration = Duration::from_secs(3);
 /// A clock that is further behind the last contact cannot tell how long the site has been offline.
 const CLOCK_TOLERANCE: Duration = Duration::from_secs(3_600);
-
-/// The running configuration of the site.
-pub trait SiteConfig: Send + Sync + Debug {
-    /// Stores and applies entities of the hub. `is_complete`: all others are removed. Blocks.
-    fn apply(
-        &self,
-        entities: Vec<wire::Entity>,
-        is_complete: bool,
-    ) -> Result<(), Box<dyn std::error::Error + Send + Sync>>;
-    /// Changes whenever `limits` does.
-    fn revision(&self) -> u64;
-    fn limits(&self) -> SiteLimits;
-    /// The token as of the last reload; `None` before the first one.
-    fn reloaded_token(&self) -> Option<BearerToken>;
-}
 
 /// What a site serves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -195,6 +182,7 @@ impl Site {
             tokio::select! {
                 _ = stopped => {}
                 () = link.run() => {}
+                () = Arc::clone(&link.context).follow_config() => {}
                 () = driver.run(requests, received) => {}
             }
             link.save_contact();

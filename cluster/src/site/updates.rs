@@ -6,13 +6,14 @@ use tonic::Status;
 
 use super::lease_driver::LinkEvent;
 use super::link::Link;
-use super::{Contact, wire};
+use super::{BUNDLE_PROTOCOL, BundleUpdate, Contact, UserErasure, decompress_entities, wire};
 
 impl Link {
     pub(super) fn watch_request(&self) -> wire::WatchRequest {
         wire::WatchRequest {
             installation: self.context.installation,
-            ..wire::WatchRequest::default()
+            protocol: BUNDLE_PROTOCOL,
+            revision: self.context.config.received_revision(),
         }
     }
 
@@ -27,8 +28,7 @@ impl Link {
             update.terms.is_some(),
         );
         if has_changed {
-            self.erasures.borrow_mut().take_from(&mut update.entities);
-            self.apply(update.entities, is_first).await?;
+            self.receive_bundle(&mut update, is_first).await?;
         }
         let terms = update.terms.unwrap_or_else(|| before.terms.clone());
         // A crash then costs at most 1 % of `offline_for`, and an idle site rarely writes to its disk.
@@ -52,12 +52,46 @@ impl Link {
         Ok(())
     }
 
-    pub(super) async fn apply(
+    async fn receive_bundle(
         &self,
-        entities: Vec<wire::Entity>,
-        is_complete: bool,
+        update: &mut wire::Update,
+        is_first: bool,
     ) -> Result<(), Status> {
-        self.blocking(move |context| context.config.apply(entities, is_complete))
-            .await
+        let compressed = std::mem::take(&mut update.compressed_entities);
+        let mut entities = self
+            .blocking(move |_| decompress_entities(&compressed))
+            .await?;
+        entities.append(&mut update.entities);
+        let has_erasures = entities
+            .iter()
+            .any(|entity| entity.kind == UserErasure::KIND);
+        let is_complete = is_first && update.base_revision == 0;
+        self.apply(BundleUpdate {
+            base_revision: (!is_complete).then_some(update.base_revision),
+            revision: update.revision,
+            entities,
+        })
+        .await?;
+        if is_first || has_erasures {
+            self.erasures
+                .borrow_mut()
+                .extend(self.context.config.erasures());
+        }
+        Ok(())
+    }
+
+    /// Deletes what the site has received, after the hub has refused its token.
+    pub(super) async fn remove_bundle(&self) -> Result<(), Status> {
+        self.apply(BundleUpdate::default()).await
+    }
+
+    async fn apply(&self, update: BundleUpdate) -> Result<(), Status> {
+        self.blocking(move |context| {
+            context
+                .config
+                .apply(update)
+                .map(|()| context.publish_bundle_status())
+        })
+        .await
     }
 }

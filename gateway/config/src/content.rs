@@ -97,12 +97,53 @@ impl ContentConfig {
         self.guardrails.get(name)
     }
 
+    fn checker_address(&self, guardrail: &str) -> Option<&CheckerAddress> {
+        match &self.guardrail(guardrail)?.checker {
+            Checker::External(external) => Some(&external.address),
+            Checker::Builtin(_) => None,
+        }
+    }
+
+    /// Returns the provider whose credentials a guardrail uses.
+    pub(crate) fn guardrail_provider(&self, guardrail: &str) -> Option<&str> {
+        match self.checker_address(guardrail)? {
+            CheckerAddress::Provider(name) => Some(name),
+            CheckerAddress::Url { .. } => None,
+        }
+    }
+
+    pub(crate) fn has_api_key(&self, guardrail: &str) -> bool {
+        matches!(
+            self.checker_address(guardrail),
+            Some(CheckerAddress::Url {
+                api_key: Some(_),
+                ..
+            })
+        )
+    }
+
     pub fn changes(&self, model: ModelId) -> Option<&Arc<RequestChanges>> {
         self.changes.get(model.0 as usize)?.as_ref()
     }
 }
 
 impl LiveConfig {
+    /// The global settings, and those of a key's customer and team.
+    pub(crate) fn content_settings_of_owners(
+        &self,
+        key: &VirtualKey,
+    ) -> impl Iterator<Item = &ContentSettings> {
+        let content = &*self.content;
+        let levels = [
+            content.global.as_ref(),
+            self.policy
+                .customer_of(key)
+                .and_then(|name| content.customers.get(&**name)),
+            key.team.as_deref().and_then(|name| content.teams.get(name)),
+        ];
+        levels.into_iter().flatten()
+    }
+
     /// Returns what applies to a key; `None` if nothing does. A key can add to the guardrails and the
     /// logging of its owners, but cannot turn them off.
     pub fn content_settings(&self, key: &VirtualKey) -> Option<ContentSettings> {
@@ -116,17 +157,15 @@ impl LiveConfig {
         if key.options.is_none() && global.is_none() && customers.is_empty() && teams.is_empty() {
             return None;
         }
-        let levels = [
-            global.as_ref(),
-            self.policy
-                .customer_of(key)
-                .and_then(|name| customers.get(&**name)),
-            key.team.as_deref().and_then(|name| teams.get(name)),
+        let own = [
             key.access_profile().and_then(|name| profiles.get(name)),
             key.options.as_ref().map(|it| &it.content),
         ];
         let mut all = ContentSettings::default();
-        for level in levels.into_iter().flatten() {
+        for level in self
+            .content_settings_of_owners(key)
+            .chain(own.into_iter().flatten())
+        {
             for name in &level.guardrails {
                 if !all.guardrails.contains(name) {
                     all.guardrails.push(name.clone());

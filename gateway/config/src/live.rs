@@ -108,7 +108,10 @@ impl LiveConfig {
 
     /// Returns true if every stored entity is in effect as it was written.
     pub fn has_all_entities(&self) -> bool {
-        self.entity_conflict.is_none() && self.unresolved.is_empty() && self.dangling.is_empty()
+        self.entity_conflict.is_none()
+            && self.unresolved.is_empty()
+            && self.dangling.is_empty()
+            && !self.entries.bundle().is_rejected()
     }
 
     /// Draws whether a request gets a line in the access log. A failed one always does.
@@ -198,7 +201,9 @@ impl LiveConfig {
             dialect: provider.dialect,
             upstream_name,
         };
-        self.pricing.list.find(&wanted)
+        let hub_list = self.entries.bundle().price_list(&provider.name);
+        let hub_list = hub_list.filter(|_| self.pricing.source.is_none());
+        hub_list.unwrap_or(&self.pricing.list).find(&wanted)
     }
 
     /// The models in use whose vendor has set the day of their retirement. In use is what

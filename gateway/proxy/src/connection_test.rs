@@ -66,7 +66,12 @@ pub async fn run(live: &LiveConfig, provider: ProviderId, now: Timestamp) -> Vec
             .unwrap_or_default();
         let account = ObjectAccount::at(Arc::clone(upstream), Arc::clone(&key), target);
         let started = clock::monotonic();
-        let outcome = tokio::time::timeout(TIMEOUT, list_models(live, &account, now)).await;
+        let outcome = if live.is_only_at_sites(provider) {
+            let detail = "only edge sites connect to this provider".to_owned();
+            Ok(Ok((ConnectionResult::Unverified, detail)))
+        } else {
+            tokio::time::timeout(TIMEOUT, list_models(live, &account, now)).await
+        };
         let (result, detail) = outcome
             .unwrap_or(Err(AttemptError::FirstByteTimeout))
             .unwrap_or_else(|error| (ConnectionResult::Failed, error.text()));

@@ -1,6 +1,7 @@
-//! What an edge site refuses when it has been offline for too long.
+//! What an edge site refuses when it has been offline for too long, or cannot apply its bundle.
 
 use cluster::site::SiteMode;
+use gateway_config::live::LiveConfig;
 use gateway_protocol::ErrorReason;
 use policy::Choice;
 
@@ -32,7 +33,15 @@ fn refusal(mode: SiteMode) -> ErrorReply {
     }
 }
 
-pub(crate) fn check_target(services: &Services, target: &RequestTarget) -> Result<(), ErrorReply> {
+pub(crate) fn check_target(
+    services: &Services,
+    live: &LiveConfig,
+    target: &RequestTarget,
+) -> Result<(), ErrorReply> {
+    if live.lacks_global_restriction() {
+        let message = "this site cannot apply a global limit or guardrail of its hub";
+        return Err(ErrorReply::new(ErrorReason::UnresolvedReference, message));
+    }
     match mode(services) {
         SiteMode::Everything => Ok(()),
         SiteMode::LocalModels
@@ -54,7 +63,7 @@ pub(crate) fn keep_usable(call: &CallContext, choices: &mut Vec<Choice>) -> Resu
         let model = call.live.policy.model(choice.model);
         mode == SiteMode::LocalModels
             && model.price.is_free()
-            && call.live.is_provider_of_file(model.provider)
+            && call.live.is_local_provider(model.provider)
     });
     if choices.is_empty() {
         Err(refusal(mode))

@@ -362,8 +362,10 @@ fn build(
     // Set before `/readyz` can be called.
     readiness.set_catching_up(node.cluster().is_some());
     let tls = Certificates::load(&started.startup)?;
-    let sites = sites::start(&node, &started, &tls, ports.hub.take(), &counters, &clock)?;
     let startup = started.startup;
+    if startup.site.is_some() {
+        started.ring.save_site_keys(&startup.data_dir);
+    }
     crate::hot_upgrade::clear_upgrade_socket(&upgrade_socket(&startup));
     let reloader = Arc::new(started.reloader);
     let prices = PriceSync::load(
@@ -373,6 +375,17 @@ fn build(
         &clock,
         &metrics,
     );
+    // After the prices, so that sites never receive the built-in list in place of the hub's own.
+    let entities = &started.entity_service;
+    let sites = sites::start(
+        &node,
+        &startup,
+        entities,
+        &tls,
+        ports.hub.take(),
+        &counters,
+        &clock,
+    )?;
     let [(cut, is_cut), (leave, leaving)] = [false, false].map(watch::channel);
     let (exporter, otlp) = start_otlp(&startup, &metrics)?.unzip();
     let services = Arc::new(Services {

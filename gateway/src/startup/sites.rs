@@ -7,8 +7,8 @@ use anyhow::Context;
 use cluster::hub::{Hub, HubPort};
 use cluster::site::Site;
 use cluster::{LeaseClient, Node, Worker};
-use gateway_config::InitialConfig;
 use gateway_config::entities::SiteExporter;
+use gateway_config::{EntityService, StartupConfig};
 use policy::{Clock, CounterTable};
 
 use super::certificates::Certificates;
@@ -22,18 +22,18 @@ pub(super) struct SiteRole {
 
 pub(super) fn start(
     node: &Node,
-    started: &InitialConfig,
+    startup: &StartupConfig,
+    entities: &Arc<EntityService>,
     tls: &Certificates,
     listener: Option<TcpListener>,
     counters: &Arc<CounterTable>,
     clock: &Arc<dyn Clock>,
 ) -> anyhow::Result<SiteRole> {
-    if let Some(access) = started.startup.site.clone() {
-        started.ring.save_site_keys(&started.startup.data_dir);
+    if let Some(access) = startup.site.clone() {
         let (site, worker) = Site::start(
             node,
             access,
-            started.entity_service.clone(),
+            entities.clone(),
             counters.clone(),
             clock.clone(),
         )
@@ -54,13 +54,8 @@ pub(super) fn start(
         .transpose()
         .context("hub.tls")?;
     let port = listener.map(|listener| HubPort { listener, tls });
-    let (hub, worker) = Hub::start(
-        node,
-        cluster,
-        Box::new(SiteExporter::new(&started.entity_service)),
-        port,
-    )
-    .context("hub")?;
+    let (hub, worker) =
+        Hub::start(node, cluster, Box::new(SiteExporter::new(entities)), port).context("hub")?;
     Ok(SiteRole {
         site: None,
         hub: Some(hub),

@@ -16,6 +16,8 @@ use crate::user_limits::UserLimits;
 pub struct BaseConfig {
     /// Providers, by `ProviderId`.
     pub providers: Vec<Provider>,
+    /// The names of the providers that no key may use on this node.
+    pub closed_providers: Vec<Arc<str>>,
     /// Models, by `ModelId`.
     pub models: Vec<Model>,
     /// Aliases, each with its models in order.
@@ -44,6 +46,7 @@ pub struct BaseConfig {
 #[derive(Debug, Default)]
 pub(super) struct IndexedBase {
     pub(super) providers: Vec<Provider>,
+    pub(super) closed_providers: Vec<Arc<str>>,
     pub(super) models: Vec<Model>,
     pub(super) provider_names: HashMap<Arc<str>, ProviderId>,
     pub(super) names: BTreeMap<Arc<str>, Vec<ModelId>>,
@@ -74,6 +77,7 @@ impl IndexedBase {
         Self {
             nearness: nearness(parts.region.as_ref(), &parts.providers),
             region: parts.region,
+            closed_providers: parts.closed_providers,
             provider_names,
             names,
             qualified,

@@ -287,16 +287,27 @@ impl Snapshot {
             .filter(|_| self.owners_allow(key, provider, |models| models.allows(&model.name)))
     }
 
-    /// Returns true if the key's team and customer allow a provider, and their lists of its models
-    /// pass `test`.
+    /// Returns true if no key may use this provider on this node.
+    #[must_use]
+    pub fn is_closed(&self, provider: &str) -> bool {
+        self.base
+            .closed_providers
+            .iter()
+            .any(|closed| **closed == *provider)
+    }
+
+    /// Returns true if the node and the key's team and customer allow a provider, and their lists of its
+    /// models pass `test`.
     pub fn owners_allow(
         &self,
         key: &VirtualKey,
         provider: &str,
         test: impl Fn(&AllowList) -> bool,
     ) -> bool {
-        self.restrictions(key.team.as_deref(), key.customer.as_deref())
-            .all(|it| it.allows(provider, &test))
+        !self.is_closed(provider)
+            && self
+                .restrictions(key.team.as_deref(), key.customer.as_deref())
+                .all(|it| it.allows(provider, &test))
     }
 
     /// The restrictions for a key of this team or customer.

@@ -16,7 +16,7 @@ pub struct Update {
     /// Present if the configuration has changed.
     #[prost(message, optional, tag = "1")]
     pub terms: ::core::option::Option<Terms>,
-    /// In the first update, all entities. Afterwards, those that have changed.
+    /// Those that differ from `base_revision`. A hub of 0.3.0 sends all in its first update.
     #[prost(message, repeated, tag = "2")]
     pub entities: ::prost::alloc::vec::Vec<Entity>,
     #[prost(message, repeated, tag = "3")]
@@ -30,6 +30,12 @@ pub struct Update {
     /// With `terms`: the revision of the bundle after this update. 0 from a hub of 0.3.0.
     #[prost(fixed64, tag = "6")]
     pub revision: u64,
+    /// With `terms`: the revision that the entities change. 0 if they are the whole bundle.
+    #[prost(fixed64, tag = "7")]
+    pub base_revision: u64,
+    /// Replaces `entities` in large updates from protocol 1 on: a JSON list of their fields, as zlib.
+    #[prost(bytes = "vec", tag = "8")]
+    pub compressed_entities: ::prost::alloc::vec::Vec<u8>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Terms {

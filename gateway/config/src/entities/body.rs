@@ -128,6 +128,9 @@ fn complete_provider(fields: &mut Map<String, Value>) {
     if fields.get("models") == Some(&Value::Array(Vec::new())) {
         fields.remove("models");
     }
+    if fields.get("site_local") == Some(&Value::Bool(false)) {
+        fields.remove("site_local");
+    }
     let keys = fields.get_mut("keys").and_then(Value::as_array_mut);
     for key in keys.into_iter().flatten().filter_map(Value::as_object_mut) {
         key.entry("name")

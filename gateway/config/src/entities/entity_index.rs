@@ -12,6 +12,7 @@ use std::sync::Arc;
 use rpds::RedBlackTreeMapSync;
 use serde_json::Value;
 
+use super::bundle::BundleState;
 use super::kind::{EntityKind, RecordKind};
 use super::records::{KeyEvent, UnsavedKeyEvents};
 use crate::load::Document;
@@ -62,16 +63,38 @@ struct FileEntities {
 }
 
 /// All entities.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub struct EntityIndex {
     file: Arc<FileEntities>,
     api: [Map; RecordKind::COUNT],
     /// The names in the running base that entities may refer to.
     names: Arc<EntityNames>,
     unsaved_key_events: Arc<UnsavedKeyEvents>,
+    bundle: Arc<BundleState>,
+}
+
+impl Default for EntityIndex {
+    fn default() -> Self {
+        Self {
+            file: Arc::default(),
+            api: std::array::from_fn(|_| Map::default()),
+            names: Arc::default(),
+            unsaved_key_events: Arc::default(),
+            bundle: Arc::default(),
+        }
+    }
 }
 
 impl EntityIndex {
+    /// At an edge site: which entities of its hub are in effect.
+    pub(crate) fn bundle(&self) -> &BundleState {
+        &self.bundle
+    }
+
+    pub(super) fn bundle_mut(&mut self) -> &mut BundleState {
+        Arc::make_mut(&mut self.bundle)
+    }
+
     /// The names that virtual keys may refer to.
     pub(crate) fn names(&self) -> &Arc<EntityNames> {
         &self.names

@@ -159,7 +159,7 @@ fn to_json(entity: &impl Serialize) -> Value {
 }
 
 /// What callers never see, by position after the kinds.
-static HIDDEN: [(RecordKind, StorageDescriptor); 11] = [
+static HIDDEN: [(RecordKind, StorageDescriptor); 16] = [
     (
         RecordKind::LimitReset,
         hidden("limit_reset", RebuildScope::Limit),
@@ -201,6 +201,26 @@ static HIDDEN: [(RecordKind, StorageDescriptor); 11] = [
         hidden(cluster::site::UserErasure::KIND, RebuildScope::Nothing),
     ),
     (RecordKind::Login, hidden("login", RebuildScope::Nothing)),
+    (
+        RecordKind::HubPrompt,
+        hidden("hub_prompt", RebuildScope::Base),
+    ),
+    (
+        RecordKind::HubPromptDeployment,
+        hidden("hub_prompt_deployment", RebuildScope::Base),
+    ),
+    (
+        RecordKind::HubSettings,
+        hidden("hub_settings", RebuildScope::Base),
+    ),
+    (
+        RecordKind::BundleRevision,
+        hidden("bundle_revision", RebuildScope::Nothing),
+    ),
+    (
+        RecordKind::LeadChoices,
+        hidden("lead_choices", RebuildScope::Nothing),
+    ),
 ];
 
 const fn hidden(store_word: &'static str, rebuilds: RebuildScope) -> StorageDescriptor {
@@ -350,7 +370,7 @@ pub(crate) enum RecordKind {
     KeyGenerations,
     /// The OAuth tokens that descend from a refresh token of an MCP server.
     McpGrant,
-    /// At a site: the limits in the section `governance` of its hub.
+    /// At a site: the section `governance` of its hub.
     HubGovernance,
     /// The last purge of the response cache, for a virtual key or for all.
     CachePurge,
@@ -358,6 +378,16 @@ pub(crate) enum RecordKind {
     UserErasure,
     /// The edits of a personal key that the next login keeps.
     Login,
+    /// At a site: a version of a prompt of its hub.
+    HubPrompt,
+    /// At a site: a prompt deployment of its hub.
+    HubPromptDeployment,
+    /// At a site: the prices and other settings of its hub.
+    HubSettings,
+    /// At a site: the revision of the last bundle that it has accepted.
+    BundleRevision,
+    /// The guardrails of a virtual key that the lead of its team has chosen.
+    LeadChoices,
 }
 
 impl RecordKind {
@@ -402,6 +432,11 @@ impl RecordKind {
             RecordKind::CachePurge => EntityKind::ALL.len() + 8,
             RecordKind::UserErasure => EntityKind::ALL.len() + 9,
             RecordKind::Login => EntityKind::ALL.len() + 10,
+            RecordKind::HubPrompt => EntityKind::ALL.len() + 11,
+            RecordKind::HubPromptDeployment => EntityKind::ALL.len() + 12,
+            RecordKind::HubSettings => EntityKind::ALL.len() + 13,
+            RecordKind::BundleRevision => EntityKind::ALL.len() + 14,
+            RecordKind::LeadChoices => EntityKind::ALL.len() + 15,
         }
     }
 }

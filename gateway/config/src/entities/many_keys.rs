@@ -132,6 +132,9 @@ fn resolve_one(
     }
     let key: file::VirtualKey = serde_json::from_str(&stored.body).ok()?;
     let plan = resolve::plan_stored_key(&key, entries.names(), resolve::Tolerate::NONE).ok()?;
+    if !plan.dangling.is_empty() {
+        return None;
+    }
     let like = Arc::new(resolve::build_key(plan, into, entries));
     kinds.insert(common, Arc::clone(&like));
     Some(ResolvedKey { hash, like })

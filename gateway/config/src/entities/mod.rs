@@ -15,9 +15,10 @@
 //! body), `write` (the steps of a change), `keys` and `limits` (operations that
 //! only these have), `remote_changes` (changes of other processes),
 //! `many_keys` (many of them at once), `notifier` (notifications to other nodes),
-//! `records` (what Tyr stores for itself).
+//! `records` (what Tyr stores for itself), `bundle` (what edge sites receive).
 
 mod body;
+mod bundle;
 mod entity_index;
 mod kept_secrets;
 mod keys;
@@ -33,8 +34,6 @@ mod prompts;
 mod records;
 mod remote_changes;
 mod restore;
-mod site_export;
-mod site_import;
 mod site_tokens;
 mod store;
 mod tombstones;
@@ -44,6 +43,7 @@ mod write;
 use std::fmt;
 use std::sync::Arc;
 
+pub use bundle::SiteExporter;
 pub use entity_index::EntityIndex;
 pub(crate) use entity_index::StoredEntity;
 use gateway_net::upstream::Secret;
@@ -56,7 +56,6 @@ pub(crate) use records::FileKeys;
 pub use records::{Holdings, KeyOffer, Lockout};
 pub use restore::kept_after_restore;
 use serde_json::Value;
-pub use site_export::SiteExporter;
 pub use site_tokens::SiteRotation;
 pub use store::{EntityStore, audit_key};
 pub(crate) use tombstones::EntityTombstones;

@@ -46,6 +46,7 @@ fn added_in_0_4(kind: EntityKind) -> &'static [&'static str] {
     match kind {
         EntityKind::VirtualKey => &["locked"],
         EntityKind::Site => &["retiring"],
+        EntityKind::Provider => &["site_local"],
         _ => &[],
     }
 }

@@ -20,18 +20,17 @@ use super::{
     Actor, ClusterNotifier, EntityService, EntityStore, EntityTombstones, EntityWriteError, limits,
 };
 use crate::active_config::ActiveConfigState;
-use crate::file;
 use crate::live::LiveConfig;
 use crate::problem::Problem;
 use crate::resolve::{self, Tolerate};
 
 /// What a batch of entities touches.
 #[derive(Clone, Default)]
-struct AffectedConfig {
-    base: bool,
-    keys: BTreeSet<Arc<str>>,
+pub(super) struct AffectedConfig {
+    pub(super) base: bool,
+    pub(super) keys: BTreeSet<Arc<str>>,
     revoked: Vec<(KeyHash, bool)>,
-    effects: Vec<SideEffect>,
+    pub(super) effects: Vec<SideEffect>,
     /// Number of entities in the batch that were new.
     many: usize,
 }
@@ -43,16 +42,14 @@ impl EntityService {
     pub fn open(
         &self,
         entity_store: Arc<dyn EntityStore>,
-        mut loaded: Vec<Entity>,
+        loaded: Vec<Entity>,
         notifier: Option<Arc<dyn ClusterNotifier>>,
     ) -> Result<(), Vec<Problem>> {
         let mut state = self.running.lock();
         let entity_store = self.running.entity_store.get_or_init(|| entity_store);
         if state.startup.site.is_some() {
-            // After a change of the token, the hub sends the credentials again.
-            loaded.retain(|entity| super::site_import::is_readable(entity, &state.ring));
-        }
-        if !loaded.is_empty() {
+            self.open_at_site(&mut state, loaded)?;
+        } else if !loaded.is_empty() {
             let live = self.running.live.load_full();
             let twice = in_both(&live, &loaded);
             if !twice.is_empty() {
@@ -256,7 +253,7 @@ impl EntityService {
 
     /// The same, but keeps the running base. Other changes wait until the
     /// configuration accepts them.
-    fn keys_only(
+    pub(super) fn keys_only(
         &self,
         state: &ActiveConfigState,
         live: &LiveConfig,
@@ -271,7 +268,7 @@ impl EntityService {
         next
     }
 
-    fn take_keys(
+    pub(super) fn take_keys(
         &self,
         state: &ActiveConfigState,
         next: &mut LiveConfig,
@@ -334,7 +331,7 @@ fn also_in_file(name: &str, place: &str) -> Problem {
 
 /// Writes the entities into the index and returns what must be resolved again.
 /// Ignores changes that are known or outdated.
-fn update_index(
+pub(super) fn update_index(
     tombstones: &mut EntityTombstones,
     entries: &mut EntityIndex,
     entities: Vec<Entity>,
@@ -374,7 +371,7 @@ fn update_index(
 
 impl AffectedConfig {
     /// Adds the parts that a change of this entity affects.
-    fn note(&mut self, class: RecordKind, name: &Arc<str>, there: bool) {
+    pub(super) fn note(&mut self, class: RecordKind, name: &Arc<str>, there: bool) {
         self.many += 1;
         let storage = class.storage();
         self.effects.extend(storage.effects);
@@ -411,10 +408,10 @@ fn refuse_key(live: &mut LiveConfig, name: &Arc<str>, revision: u64, problems: &
         .unwrap_or_default();
     tracing::error!(key = %name, problem = why, "a virtual key cannot be used on this node");
     let stored = live.entries.stored(EntityKind::VirtualKey, name);
-    let key = stored.and_then(|stored| serde_json::from_str::<file::VirtualKey>(&stored.body).ok());
-    let hash = key.and_then(|key| {
+    // The body may have a field of a later version. Its previous version must not stay in use then.
+    let hash = stored.and_then(|stored| {
         let mut hash = [0; 32];
-        hex::decode_to_slice(key.sha256?, &mut hash).ok()?;
+        hex::decode_to_slice(stored.value()["sha256"].as_str()?, &mut hash).ok()?;
         Some(KeyHash(hash))
     });
     live.dangling.set_key(name, &[]);

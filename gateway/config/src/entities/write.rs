@@ -251,7 +251,7 @@ impl EntityService {
         step: PendingChange<'_>,
         record: Option<RecordWrite>,
     ) -> Result<u64, EntityWriteError> {
-        if state.startup.site.is_some() && super::site_import::OF_HUB.contains(&step.class) {
+        if state.startup.site.is_some() && super::bundle::HUB_KINDS.contains(&step.class) {
             return Err(EntityWriteError::FileOwned {
                 place: "the hub".to_owned(),
             });

@@ -65,6 +65,10 @@ pub struct Provider {
     /// If true, the provider may have a loopback or private address.
     #[serde(default)]
     pub allow_private_addresses: bool,
+    /// If true, this is a server that each edge site runs itself, and its address is the one that the
+    /// site connects to. The sites that list it in `providers` receive it. The hub never calls it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub site_local: bool,
     /// The provider's region. Nodes in the same region prefer this provider.
     #[schemars(regex(pattern = ASCII_NAME))]
     pub region: Option<String>,

@@ -48,7 +48,7 @@ fn one_day() -> DurationText {
 #[serde(rename_all = "snake_case")]
 #[schemars(inline)]
 pub enum OnExpiry {
-    /// The free models of the providers in its own file.
+    /// The free models of the providers with `site_local`, and of those in its own file.
     #[default]
     LocalModels,
     /// Nothing.
@@ -65,7 +65,7 @@ pub struct Hub {
     /// Its certificate. Leave it out only if a load balancer terminates TLS. Read at startup only.
     pub tls: Option<HubTls>,
     /// The names of providers that sites define in their own files. Keys, teams, aliases and rules
-    /// may refer to them.
+    /// may refer to them. To define one at the hub instead, give it `site_local: true`.
     #[serde(default)]
     #[schemars(inner(regex(pattern = PROVIDER_NAME)))]
     pub local_providers: Vec<String>,

@@ -294,6 +294,30 @@ impl PriceList {
         })
     }
 
+    /// Returns the entries with these names, and all that a lookup for one of these vendors can reach.
+    /// The result has no source and no date, so it changes only with its entries.
+    pub(crate) fn excerpt(&self, vendors: &BTreeSet<String>, names: &BTreeSet<&str>) -> Self {
+        // Lookups cross between the vendors that the list has for one cloud.
+        fn cloud_of(vendor: &str) -> &str {
+            let mut clouds = ["azure", "bedrock", "vertex_ai"].into_iter();
+            clouds
+                .find(|cloud| vendor.starts_with(cloud))
+                .unwrap_or(vendor)
+        }
+        let clouds: BTreeSet<_> = vendors.iter().map(|vendor| cloud_of(vendor)).collect();
+        let models = self.models.iter().filter(|(name, entry)| {
+            names.contains(&***name)
+                || clouds.contains(cloud_of(&entry.vendor))
+                || vendors.iter().any(|vendor| entry.is_of(vendor))
+                || name
+                    .split_once('/')
+                    .is_some_and(|(prefix, _)| clouds.contains(cloud_of(prefix)))
+        });
+        // The original keeps what is parsed here, for the next excerpt.
+        let models = models.filter_map(|(name, entry)| Some((name.clone(), entry.get()?.clone())));
+        Self::new(models.collect(), [0; 32], None, Timestamp(0))
+    }
+
     /// The number of models.
     pub fn len(&self) -> usize {
         self.models.len()

@@ -21,7 +21,7 @@ use super::model::ModelPlan;
 use super::prices::PricePlan;
 use super::{BasePlan, ResolveContext, prices};
 use crate::entities::EntityIndex;
-use crate::file::Cluster;
+use crate::file::{Cluster, ConfigFile};
 use crate::load::Document;
 use crate::prices::Pricing;
 use crate::problem::{FieldPath, Problem};
@@ -115,10 +115,24 @@ pub(super) fn policy_base(
         tool_servers: tool_servers.map(|it| builder.tool_server(it)).collect(),
         region: region(&document.file.cluster.region),
         aliases: plan.aliases,
+        closed_providers: closed_providers(&document.file, entries),
         providers,
         models,
     };
     (base, delisted)
+}
+
+fn closed_providers(file: &ConfigFile, entries: &EntityIndex) -> Vec<Arc<str>> {
+    let closed = file.providers.iter().filter(|provider| {
+        if file.site.is_some() {
+            entries.is_closed_at_site(provider)
+        } else {
+            provider.site_local
+        }
+    });
+    closed
+        .map(|provider| provider.name.as_str().into())
+        .collect()
 }
 
 /// The node's region; `None` for the default, which means unknown.

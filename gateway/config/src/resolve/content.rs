@@ -106,9 +106,18 @@ pub(super) fn settings(
     ContentFields(guardrails, cache, log_content): ContentFields<'_>,
 ) -> ContentSettings {
     for (index, name) in guardrails.iter().enumerate() {
-        if !names.guardrails.contains(&**name) {
+        if names.guardrails.contains(&**name) {
+            continue;
+        }
+        let at = at.key("guardrails").index(index);
+        if checks.is_site {
+            let message = format!(
+                "the site lacks the guardrail '{name}'. If a lead chose it, lock the key's `guardrails` to approve it"
+            );
+            checks.missing_at_site(&at, name, message);
+        } else {
             checks.missing(
-                &at.key("guardrails").index(index),
+                &at,
                 name,
                 unknown("guardrail", name, names.guardrails.iter()),
             );

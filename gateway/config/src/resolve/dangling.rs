@@ -58,6 +58,14 @@ impl DanglingReferences {
         &self.base
     }
 
+    pub(crate) fn problems(&self) -> impl Iterator<Item = &Problem> {
+        let in_keys = self.keys.values().flatten();
+        self.base
+            .iter()
+            .chain(in_keys)
+            .map(|dangling| &dangling.problem)
+    }
+
     pub(crate) fn in_key(&self, name: &str) -> &[Dangling] {
         self.keys.get(name).map_or(&[], Vec::as_slice)
     }
@@ -88,6 +96,15 @@ fn log_new(found: &[Dangling], known: &[Dangling]) {
 }
 
 impl Checks<'_> {
+    /// Reports a name that an edge site needs. Most names that it lacks are just outside its scope.
+    pub(super) fn missing_at_site(&mut self, path: &FieldPath, name: &str, message: String) {
+        let problem = self.found(path, message);
+        self.dangling.push(Dangling {
+            name: name.to_owned(),
+            problem,
+        });
+    }
+
     /// Like [`Self::missing`] for `provider` or `provider/model`, unless sites define that provider.
     pub(super) fn missing_provider(
         &mut self,

@@ -242,7 +242,8 @@ fn signing_keys(checks: &mut Checks<'_>, at: &FieldPath, jwt: &Jwt) -> KeysPlan 
     let Some(text) = checks.read(at, &jwt.jwks.0) else {
         return KeysPlan::Unread;
     };
-    if in_file {
+    // A hub sends the content of its file.
+    if in_file || checks.is_site && text.trim_start().starts_with('{') {
         return match JwksCache::from_text(&text) {
             Ok(keys) => KeysPlan::Known(Arc::new(keys)),
             Err(error) => {

@@ -48,12 +48,15 @@ pub(super) fn guardrail(
         .as_ref()
         .filter(|name| !names.has_provider(name))
     {
-        checks.missing_provider(
-            names,
-            &at.key("provider"),
-            name,
-            unknown("provider", name, names.provider_names()),
-        );
+        let at = at.key("provider");
+        if checks.is_site {
+            let message =
+                format!("the site lacks the provider '{name}': add it to the site's `providers`");
+            checks.missing_at_site(&at, name, message);
+        } else {
+            let message = unknown("provider", name, names.provider_names());
+            checks.missing_provider(names, &at, name, message);
+        }
     }
     let timeout = written
         .timeout

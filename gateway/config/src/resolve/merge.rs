@@ -2,6 +2,9 @@
 //!
 //! In the merged tree, an entity of the API is an item in line 0 of a file named
 //! `api: kind/name`, so problems refer to it in the same way as to a line.
+//!
+//! An edge site merges the entities of its hub in the same way. It leaves out those that it has
+//! rejected, and those that a definition of its own replaces.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -22,6 +25,7 @@ const LEFT_OUT: &str = "virtual_keys";
 pub(super) fn merge(document: &Document, api: &EntityIndex) -> Result<Document, Vec<Problem>> {
     let mut merge = Merge {
         tree: without_keys(&document.tree),
+        own: &document.file,
         api,
         problems: Vec::new(),
     };
@@ -75,6 +79,7 @@ pub(super) fn merge(document: &Document, api: &EntityIndex) -> Result<Document, 
 
 struct Merge<'a> {
     tree: ConfigNode,
+    own: &'a ConfigFile,
     api: &'a EntityIndex,
     problems: Vec<Problem>,
 }
@@ -84,7 +89,10 @@ impl Merge<'_> {
         let Some((name, stored)) = self.api.all_stored(RecordKind::HubGovernance).next() else {
             return;
         };
-        let hub: Governance = match serde_json::from_str(&stored.body) {
+        if self.api.bundle().excludes(RecordKind::HubGovernance, name) {
+            return;
+        }
+        let mut hub: Governance = match serde_json::from_str(&stored.body) {
             Ok(hub) => hub,
             Err(error) => {
                 return self
@@ -92,6 +100,11 @@ impl Merge<'_> {
                     .push(unreadable(api_place("governance", name), &error));
             }
         };
+        if let Some(users) = &mut hub.users
+            && let Some(jwt) = self.api.bundle().jwt()
+        {
+            users.jwt = Some(jwt.clone());
+        }
         let users = match (file.governance.users.take(), hub.users) {
             (Some(own), Some(limits)) => Some(own.with_limits_of(limits)),
             (own, of_hub) => own.or(of_hub),
@@ -101,11 +114,19 @@ impl Merge<'_> {
 
     /// Adds the entities of a kind to their list, both typed and in the tree.
     fn add(&mut self, kind: EntityKind, file: &mut ConfigFile) {
-        for (name, stored) in self.api.all_stored(kind) {
-            // Otherwise a new name at the hub could keep a site from starting.
-            if file.site.is_some() && self.api.file_entity(kind, name).is_some() {
-                continue;
-            }
+        let Self { api, own, .. } = *self;
+        let hub_kind =
+            (own.site.is_some() && kind.is_sent_to_sites()).then(|| kind.kind_in_bundle());
+        let of_api = api.all_stored(kind).filter(|(name, _)| {
+            own.site.is_none()
+                || hub_kind != Some(kind.into()) && api.file_entity(kind, name).is_none()
+        });
+        let of_hub = hub_kind.into_iter().flat_map(|hub_kind| {
+            api.all_stored(hub_kind).filter(move |(name, _)| {
+                !api.bundle().excludes(hub_kind, name) && !api.is_replaced_at_site(own, kind, name)
+            })
+        });
+        for (name, stored) in of_api.chain(of_hub) {
             let place = api_place(kind.path(), name);
             match kind.add_to(file, &stored.body) {
                 Ok(()) => {

@@ -69,6 +69,7 @@ pub(crate) use names::EntityNames;
 use policy::{CounterTable, Timestamp};
 pub(crate) use removed_names::keys_losing_a_reference;
 use served::ListInUse;
+pub(crate) use served::price_vendors;
 pub use site::HubSettings;
 pub use store::{PostgresSettings, StoreSettings};
 pub(crate) use whole::{
@@ -366,8 +367,9 @@ fn base_plan(
     in_use: &ListInUse,
 ) -> BasePlan {
     checks.is_site = file.site.is_some();
-    let vendors = provider::vendors(checks, file);
+    let vendors = provider::vendors(checks, file, api);
     let mut names = names::names(checks, file);
+    names.has_bundle = names.is_site && api.is_some();
     let served = served::served(checks, &mut names, file, &vendors, in_use);
     let mut models = model::models(checks, &names, file, &vendors, in_use);
     models.extend(served);

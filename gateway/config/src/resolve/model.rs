@@ -114,7 +114,7 @@ fn look_up(
     }
     let mut wanted = vendor.query(&provider.name, dialect(provider), base_model(entry));
     wanted.catalogue_name = entry.catalogue_name.as_deref();
-    let listed = in_use.list.find(&wanted);
+    let listed = vendor.price_list(&in_use.list).find(&wanted);
     if let (Some(listed), Some(until)) = (listed, &in_use.warn_until)
         && let Some(day) = listed.retires.as_deref().filter(|day| *day <= &**until)
     {
@@ -168,7 +168,8 @@ pub(super) fn aliases(
         let at = FieldPath::root().key("models").index(index);
         refuse_model_fields(checks, &at, entry);
         checks.once(&mut seen, "alias", &entry.name, &at.key("name"));
-        if names.is_of_entry(&entry.name) {
+        // An alias of a site hides a model of its hub, which keeps its full name.
+        if names.is_of_entry(&entry.name) && !names.has_bundle {
             let message = format!("'{}' is also the name of a model", entry.name);
             checks.problem(&at.key("name"), message);
         }

@@ -22,7 +22,9 @@ pub(crate) struct EntityNames {
     aliases: BTreeSet<Arc<str>>,
     /// `hub.local_providers`
     pub(super) local_providers: BTreeSet<String>,
-    pub(super) is_site: bool,
+    pub(crate) is_site: bool,
+    /// True if these are the names of a site's file together with those of its hub.
+    pub(super) has_bundle: bool,
     pub(super) can_encrypt: bool,
     pub(super) guardrails: BTreeSet<Arc<str>>,
     pub(super) access_profiles: BTreeMap<Arc<str>, crate::file::AccessProfile>,

@@ -135,6 +135,7 @@ pub(super) fn from_list(
     list: &PriceList,
     now: Timestamp,
 ) -> bool {
+    let list = vendor.price_list(list);
     let mut wanted = vendor.query(&provider.name, provider.dialect, &model.base_model);
     match origin {
         PriceOrigin::List(name) => wanted.catalogue_name = name.as_deref(),

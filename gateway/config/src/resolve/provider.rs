@@ -22,12 +22,13 @@ use super::served::check_listed;
 use super::url::{PrivateNetworks, parse_url};
 use super::{Checks, retry, unknown};
 use crate::encryption::SecretContext;
+use crate::entities::EntityIndex;
 use crate::file::{
     self, AddressText, Balancing, ClientCredential, ConfigFile, OnDisconnect, UsageInStream,
 };
-use crate::prices::PriceQuery;
+use crate::prices::{PriceList, PriceQuery};
 use crate::problem::FieldPath;
-use crate::reference::ResolvedText;
+use crate::reference::{References, ResolvedText};
 
 /// A provider as `policy` and `upstream` need it, without its counters.
 pub(super) struct ProviderPlan {
@@ -53,17 +54,19 @@ pub(super) struct Vendor {
     pub(super) is_mantle: bool,
     /// The region of AWS in the address, or else in `auth`.
     pub(super) aws_region: Option<String>,
+    /// At an edge site: the hub's prices, if they apply to this provider.
+    hub_list: Option<Arc<PriceList>>,
 }
 
 impl Vendor {
-    fn of(checks: &Checks<'_>, provider: &file::Provider) -> Self {
+    pub(super) fn of(references: References<'_>, provider: &file::Provider) -> Self {
         let known = vendor::find(&provider.name);
         let first = provider.endpoints.first();
         let url = first.map_or(&provider.base_url, |endpoint| &endpoint.base_url);
         let text = match (url.is_empty(), known) {
             (true, Some(known)) => known.base_url.map(str::to_owned),
             // Problems are reported where the address is checked.
-            _ => match checks.references.read(&url.0) {
+            _ => match references.read(&url.0) {
                 Ok(ResolvedText::Text(text)) => Some(text),
                 _ => None,
             },
@@ -79,7 +82,7 @@ impl Vendor {
         };
         let stated_region = || {
             let region = provider.auth.as_ref()?.region.as_ref()?;
-            match checks.references.read(&region.0).ok()? {
+            match references.read(&region.0).ok()? {
                 ResolvedText::Text(region) => Some(region),
                 _ => None,
             }
@@ -98,7 +101,13 @@ impl Vendor {
             has_listed_apis: provider.responses_api.unwrap_or(at_address.is_some()),
             is_mantle,
             is_unread: text.is_none(),
+            hub_list: None,
         }
+    }
+
+    /// Returns the list that has its prices. `own` is that of the node.
+    pub(super) fn price_list<'a>(&'a self, own: &'a PriceList) -> &'a PriceList {
+        self.hub_list.as_deref().unwrap_or(own)
     }
 
     /// Returns true if the address, the protocol or the name is that of a vendor's service.
@@ -148,10 +157,20 @@ fn surcharge(url: &str, host: Option<&str>) -> Option<&'static str> {
 }
 
 /// Returns the vendors of all providers, in their order.
-pub(super) fn vendors(checks: &Checks<'_>, file: &ConfigFile) -> Vec<Vendor> {
+pub(super) fn vendors(
+    checks: &Checks<'_>,
+    file: &ConfigFile,
+    api: Option<&EntityIndex>,
+) -> Vec<Vendor> {
+    let bundle = api
+        .filter(|_| file.catalogue.is_none())
+        .map(EntityIndex::bundle);
     let providers = file.providers.iter();
     providers
-        .map(|provider| Vendor::of(checks, provider))
+        .map(|provider| Vendor {
+            hub_list: bundle.and_then(|bundle| bundle.price_list(&provider.name).cloned()),
+            ..Vendor::of(checks.references, provider)
+        })
         .collect()
 }
 
@@ -224,24 +243,25 @@ fn plan(
         ));
     }
     let server = provider.server().and_then(|it| it.server.as_ref());
-    let vendor = Vendor::of(checks, provider);
+    let vendor = Vendor::of(checks.references, provider);
+    let is_called = checks.is_site || !provider.site_local;
     let upstream = UpstreamConfig {
         name: Arc::clone(&name),
         dialect,
         endpoints,
-        health_check: health_check(checks, &at.key("health_check"), provider),
+        health_check: health_check(checks, &at.key("health_check"), provider).filter(|_| is_called),
         session_header: session_header(checks, at, provider),
         egress: node.private.egress_rule(provider.allow_private_addresses),
         credentials: secrets,
-        auth,
+        auth: auth.filter(|_| is_called),
         vendor: vendor.name.and_then(vendor::find),
         profile: profile(checks, at, provider),
         is_hosted: vendor.is_hosted(dialect),
         is_self_hosted: server.is_some()
             || provider.allow_private_addresses && !vendor.is_hosted(dialect),
         server,
-        discovers_models: server
-            .is_some_and(|it| it.truncation.is_some() || !provider.models.is_empty()),
+        discovers_models: is_called
+            && server.is_some_and(|it| it.truncation.is_some() || !provider.models.is_empty()),
         queue: queue(checks, &at.key("queue"), provider),
         timeouts: timeouts(checks, &at.key("timeouts"), &provider.timeouts),
         retries,
@@ -570,7 +590,7 @@ fn responses_api(checks: &Checks<'_>, provider: &file::Provider) -> ResponsesApi
         None => {}
     }
     // A server at another address may have the API that the vendor of this name lacks.
-    let vendor = Vendor::of(checks, provider);
+    let vendor = Vendor::of(checks.references, provider);
     let name = vendor.name.filter(|_| vendor.is_direct);
     let known = provider.profile.as_deref().or(name).and_then(vendor::find);
     provider

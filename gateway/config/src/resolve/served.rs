@@ -19,6 +19,7 @@ use super::provider::{Vendor, dialect};
 use crate::file::{self, ConfigFile};
 use crate::prices::{ListedModel, PriceList, builtin};
 use crate::problem::FieldPath;
+use crate::reference::References;
 use crate::validate::nearest;
 
 /// The price list by which names are resolved.
@@ -82,30 +83,31 @@ impl ListInUse {
 
     /// Returns the models of a provider. One with a name of its own is taken for the
     /// vendor of its protocol, unless it is a server of the operator.
-    fn models_of(&self, provider: &file::Provider, vendor: &Vendor) -> Listed<'_> {
+    fn models_of<'a>(&'a self, provider: &file::Provider, vendor: &'a Vendor) -> Listed<'a> {
         if let Some(models) = self.models_of_cloud(provider, vendor) {
             return models;
         }
-        let of_protocol = || {
-            let own = dialect(provider);
-            let found = PROTOCOLS.iter().find(|(dialect, _)| *dialect == own);
-            found.map(|(_, vendor)| *vendor)
-        };
+        let list = vendor.price_list(&self.list);
         let name = provider.name.as_str();
         let vendor = match vendor.name {
-            Some(vendor) if self.list.has_vendor(vendor) => Some(vendor),
-            _ if self.list.has_vendor(name) => Some(name),
+            Some(vendor) if list.has_vendor(vendor) => Some(vendor),
+            _ if list.has_vendor(name) => Some(name),
             // Only AWS has Converse, also at a private address.
             None if !provider.allow_private_addresses || dialect(provider) == Dialect::Bedrock => {
-                of_protocol()
+                vendor_of_protocol(provider)
             }
             _ => None,
         };
-        vendor.map_or_else(Listed::new, |vendor| self.list.models_of(vendor))
+        vendor.map_or_else(Listed::new, |vendor| list.models_of(vendor))
     }
 
     /// Returns the models of a cloud that has Claude in Anthropic's protocol and the others in OpenAI's.
-    fn models_of_cloud(&self, provider: &file::Provider, vendor: &Vendor) -> Option<Listed<'_>> {
+    fn models_of_cloud<'a>(
+        &'a self,
+        provider: &file::Provider,
+        vendor: &'a Vendor,
+    ) -> Option<Listed<'a>> {
+        let list = vendor.price_list(&self.list);
         let is_anthropic = dialect(provider) == Dialect::Anthropic;
         // Later lists win. That of Mantle may lack the newest models.
         let lists: &[&str] = match vendor.name? {
@@ -114,7 +116,7 @@ impl ListInUse {
             _ => return None,
         };
         let mut models = Listed::new();
-        models.extend(lists.iter().flat_map(|name| self.list.models_of(name)));
+        models.extend(lists.iter().flat_map(|name| list.models_of(name)));
         models.retain(|name, _| name.contains("claude") == is_anthropic);
         if vendor.is_mantle {
             // Profiles and versioned ids, such as `us.anthropic.…-v1:0`, are those of Converse.
@@ -127,6 +129,25 @@ impl ListInUse {
         }
         Some(models)
     }
+}
+
+fn vendor_of_protocol(provider: &file::Provider) -> Option<&'static str> {
+    let own = dialect(provider);
+    let found = PROTOCOLS.iter().find(|(dialect, _)| *dialect == own);
+    found.map(|(_, vendor)| *vendor)
+}
+
+/// Returns the vendors under which a price list may have models of a provider without references.
+pub(crate) fn price_vendors(provider: &file::Provider) -> Vec<String> {
+    let vendor = Vendor::of(References::Skip, provider);
+    let is_at_aws = vendor.is_mantle || vendor.aws_region.is_some();
+    let names = [
+        vendor.name,
+        Some(provider.name.as_str()),
+        vendor_of_protocol(provider),
+        is_at_aws.then_some(MANTLE),
+    ];
+    names.into_iter().flatten().map(str::to_owned).collect()
 }
 
 fn day(now: Timestamp) -> Box<str> {

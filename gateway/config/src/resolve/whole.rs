@@ -176,7 +176,7 @@ pub(crate) fn dry_run(
         ring,
         in_use,
     };
-    let (_, mut base) = check_base(
+    let (merged, mut base) = check_base(
         document,
         plan.base,
         &entries,
@@ -190,7 +190,7 @@ pub(crate) fn dry_run(
     }
     entries.set_names(Arc::new(std::mem::take(&mut base.names)));
     let policy = with_file_keys(
-        build::policy_base(document, base, into, &entries).0,
+        build::policy_base(merged.as_ref().unwrap_or(document), base, into, &entries).0,
         plan.keys,
         into,
         &entries,

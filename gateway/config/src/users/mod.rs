@@ -118,6 +118,11 @@ impl UserResolver {
         self
     }
 
+    /// Returns true if any client can name a user.
+    pub(crate) fn can_identify(&self) -> bool {
+        self.token.is_some() || !self.trusted_from.is_empty()
+    }
+
     /// Returns true if the body of a request from `peer` may name its user.
     pub fn reads_body(&self, peer: Option<IpAddr>) -> bool {
         self.from_body && self.trusts(peer)

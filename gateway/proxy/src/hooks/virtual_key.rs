@@ -21,7 +21,7 @@ pub(super) async fn authenticate(
 ) -> HookResult {
     let ctx = &mut request.ctx;
     check_readiness(ctx)?;
-    crate::site::check_target(&ctx.services, &request.target)?;
+    crate::site::check_target(&ctx.services, &ctx.live, &request.target)?;
     // Whether to trust headers that name a user depends on the peer, not on a forwarded address.
     let peer = origin::peer_address(session);
     let headers = &session.req_header().headers;

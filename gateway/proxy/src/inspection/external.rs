@@ -195,7 +195,10 @@ impl ExternalCheck<'_> {
                 };
                 let account = ObjectAccount::new(
                     live,
-                    live.policy.provider_named(name).ok_or_else(missing)?,
+                    live.policy
+                        .provider_named(name)
+                        .filter(|provider| !live.is_only_at_sites(*provider))
+                        .ok_or_else(missing)?,
                     0,
                     0,
                 );

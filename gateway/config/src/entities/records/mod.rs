@@ -10,6 +10,7 @@ mod file_keys;
 mod holders;
 mod key_generations;
 mod key_limits;
+mod lead_choices;
 mod lockouts;
 mod logins;
 mod mcp_grants;
@@ -115,6 +116,7 @@ impl EntityService {
                     now,
                 ));
             }
+            writes.extend(lead_choices::after(live, next, step));
             if matches!(step.action, "replace" | "delete") {
                 writes.extend(logins::after_edit(live, next, step.name));
             }

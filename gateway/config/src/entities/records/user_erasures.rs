@@ -7,7 +7,7 @@ use super::RecordWrite;
 use crate::entities::entity_index::EntityIndex;
 use crate::entities::{Actor, EntityService, EntityWriteError, RecordKind};
 
-/// How many are kept. A site receives all of them with each new connection.
+/// How many are kept. The bundle of each site has all of them.
 const SLOTS: usize = 1_000;
 
 impl EntityService {

@@ -115,6 +115,11 @@ fn cases() -> Vec<Case> {
         of(RecordKind::CachePurge, "all", [r#"{"at_ms":1}"#, r#"{"at_ms":2}"#], |live| live.cache_generation(None) > 0),
         of(RecordKind::UserErasure, "0", [r#"{"at_ms":1}"#, r#"{"at_ms":2}"#], |live| live.entries.stored(RecordKind::UserErasure, "0").is_some()),
         of(RecordKind::Login, "k", ["{}", r#"{"offered":[]}"#], |live| live.entries.stored(RecordKind::Login, "k").is_some()),
+        of(RecordKind::HubPrompt, "n", ["{}", r#"{"a":1}"#], |live| live.entries.stored(RecordKind::HubPrompt, "n").is_some()),
+        of(RecordKind::HubPromptDeployment, "n", ["{}", r#"{"a":1}"#], |live| live.entries.stored(RecordKind::HubPromptDeployment, "n").is_some()),
+        of(RecordKind::HubSettings, "n", ["{}", r#"{"a":1}"#], |live| live.entries.stored(RecordKind::HubSettings, "n").is_some()),
+        of(RecordKind::BundleRevision, "n", ["{}", r#"{"a":1}"#], |live| live.entries.stored(RecordKind::BundleRevision, "n").is_some()),
+        of(RecordKind::LeadChoices, "n", ["{}", r#"{"a":1}"#], |live| live.entries.stored(RecordKind::LeadChoices, "n").is_some()),
     ]
 }
 

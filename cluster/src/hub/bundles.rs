@@ -1,0 +1,128 @@
+//! Sends each site its bundle, and then the changes to it.
+//!
+//! A site names the revision that it has when it connects. If that is the current one or a recent one,
+//! it receives only the difference. Otherwise it receives the whole bundle. Large updates are
+//! compressed, which matters on slow links.
+//!
+//! A site of 0.3.0 knows neither revisions nor compression, and gets a bundle in its own format.
+
+use std::sync::Arc;
+
+use proto::site as wire;
+use tokio::sync::Semaphore;
+use tokio::task::spawn_blocking;
+use tonic::Status;
+
+use super::Hub;
+use super::session::Session;
+use crate::site::{BUNDLE_PROTOCOL, SiteEntities, compress_entities};
+
+/// The most earlier revisions that are kept for a site, and the most entities in them together.
+const MAX_EARLIER_REVISIONS: usize = 32;
+const MAX_EARLIER_ENTITIES: usize = 200_000;
+/// Smaller updates, such as a revocation, do not wait for a turn to be compressed.
+const MIN_COMPRESSED_BYTES: usize = 4 << 10;
+
+/// Hundreds of sites may connect at once, and must not take the cores that serve requests.
+static COMPRESSION_TURN: Semaphore = Semaphore::const_new(1);
+
+/// The bundles of one site.
+#[derive(Clone, Debug, Default)]
+pub struct SiteExport {
+    pub(super) current: Arc<SiteEntities>,
+    /// The same in the format of 0.3.0.
+    legacy: Arc<SiteEntities>,
+    /// Newest first.
+    earlier: Vec<Arc<SiteEntities>>,
+}
+
+/// What the site of a session has received.
+pub(super) struct SentBundle {
+    /// `None` before the first update.
+    terms: Option<wire::Terms>,
+    entities: Arc<SiteEntities>,
+}
+
+impl SiteExport {
+    /// Replaces the bundles, and remembers the previous revision.
+    pub fn advance(&mut self, current: Arc<SiteEntities>, legacy: Arc<SiteEntities>) {
+        self.legacy = legacy;
+        if current.revision() == self.current.revision() {
+            return;
+        }
+        let previous = std::mem::replace(&mut self.current, current);
+        let affordable = MAX_EARLIER_ENTITIES / previous.entity_count().max(1);
+        self.earlier.insert(0, previous);
+        self.earlier.truncate(affordable.min(MAX_EARLIER_REVISIONS));
+    }
+
+    fn at_revision(&self, revision: u64) -> Option<Arc<SiteEntities>> {
+        let mut known = std::iter::once(&self.current).chain(&self.earlier);
+        known.find(|bundle| bundle.revision() == revision).cloned()
+    }
+}
+
+impl Hub {
+    /// Returns the revision that a site should have. `None` on a node without `hub.listen`.
+    pub fn bundle_revision(&self, site: &str) -> Option<u64> {
+        Some(self.exports.borrow().get(site)?.current.revision())
+    }
+}
+
+impl Session {
+    fn export(&self) -> Result<SiteExport, Status> {
+        let export = self
+            .hub
+            .exports
+            .borrow()
+            .get(&self.caller.site_name)
+            .cloned();
+        export.ok_or_else(|| Status::unavailable("the site has changed"))
+    }
+
+    /// Returns the bundle that the site has from an earlier connection, or else an empty one.
+    pub(super) fn bundle_at_site(&self) -> Result<SentBundle, Status> {
+        let entities = self.export()?.at_revision(self.request.revision);
+        Ok(SentBundle {
+            terms: None,
+            entities: entities.unwrap_or_default(),
+        })
+    }
+
+    pub(super) async fn send_changes(&self, sent: &mut SentBundle) -> Result<(), Status> {
+        let terms = Some(self.hub.site(&self.caller.token)?.terms.clone());
+        let export = self.export()?;
+        let is_legacy = self.request.protocol < BUNDLE_PROTOCOL;
+        let entities = if is_legacy {
+            export.legacy
+        } else {
+            export.current
+        };
+        if terms == sent.terms && entities.revision() == sent.entities.revision() {
+            return Ok(());
+        }
+        let mut update = wire::Update {
+            terms: terms.clone(),
+            entities: entities.changes_since(&sent.entities),
+            revision: entities.revision(),
+            base_revision: sent.entities.revision(),
+            ..wire::Update::default()
+        };
+        *sent = SentBundle { terms, entities };
+        if !is_legacy {
+            compress(&mut update).await?;
+        }
+        self.send(update).await
+    }
+}
+
+async fn compress(update: &mut wire::Update) -> std::io::Result<()> {
+    let size =
+        |entity: &wire::Entity| entity.name.len() + entity.body.as_ref().map_or(0, String::len);
+    if update.entities.iter().map(size).sum::<usize>() >= MIN_COMPRESSED_BYTES {
+        let entities = std::mem::take(&mut update.entities);
+        let _turn = COMPRESSION_TURN.acquire().await;
+        update.compressed_entities = spawn_blocking(move || compress_entities(&entities)).await??;
+    }
+    Ok(())
+}
