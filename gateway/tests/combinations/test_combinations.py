@@ -21,11 +21,6 @@ ROWS = [row for row in generate(ROTATION) if ONLY <= set(row.values)]
 EXPECTED_FAILURES = [
     ({"batch", "dead endpoint"}, {"served"}, "a batch uses only the first endpoint"),
     ({"batch", "refused credential"}, {"served"}, "a batch tries only one credential"),
-    (
-        {"edge site", "end user"},
-        {"limits_hold", "feature_applied"},
-        "a site does not get `governance.users` from its hub",
-    ),
 ]
 
 

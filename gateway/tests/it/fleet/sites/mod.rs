@@ -1,6 +1,8 @@
 //! Edge sites: real processes that reach a cluster over TLS and a slow link.
 
 mod balancers;
+mod bundle;
+mod differential;
 mod erasure;
 mod guards;
 mod link;
@@ -8,6 +10,7 @@ mod offline;
 mod online;
 mod operations;
 mod previous_release;
+mod rejection;
 mod rotation;
 
 use std::path::PathBuf;
