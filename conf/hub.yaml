@@ -11,11 +11,17 @@ cluster: {enabled: true, gossip: {bind: 127.0.0.1}}
 hub:
   listen: 127.0.0.1:10103             # 0.0.0.0:10103 for sites on other machines
   tls: {cert: hub.crt, key: hub.key}
-  local_providers: [local]            # each site defines this provider in its own file
 
 providers:
   - {name: openai, base_url: "http://127.0.0.1:9001/v1", allow_private_addresses: true, keys: [{value: any-value-for-the-mock}]}
+  - name: local
+    site_local: true                  # each site runs this server; the hub never calls it
+    profile: ollama                   # or llama-cpp, vllm
+    base_url: http://127.0.0.1:11434/v1
+    allow_private_addresses: true
+    models: ["*"]
 models:
   - {name: gpt-6-luna, provider: openai, price: catalogue}
+  - {name: assistant, choices: [local/llama3.2, openai/gpt-6-luna]}
 teams:
   - {name: factory, budgets: [{limit_usd: 1000, every: 1M, enforcement: strict}]}

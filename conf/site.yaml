@@ -1,4 +1,4 @@
-# An edge site with Ollama. Keys, teams and cloud providers come from the hub. docs/sites.md uses this file.
+# An edge site. Keys, teams, providers and models come from the hub. docs/sites.md uses this file.
 # yaml-language-server: $schema=tyr.schema.json
 version: 1
 
@@ -15,13 +15,3 @@ site:
   hub: https://127.0.0.1:10103
   token: env.TYR_SITE_TOKEN           # from `tyr sites create`
   ca: file.hub.crt                    # not needed for a certificate of a public CA
-
-providers:
-  - name: local
-    profile: ollama                   # or llama-cpp, vllm
-    base_url: http://127.0.0.1:11434/v1
-    allow_private_addresses: true
-    models: ["*"]
-
-models:
-  - {name: assistant, choices: [local/llama3.2, openai/gpt-6-luna]}
