@@ -57,7 +57,7 @@ impl Hub {
             let overview = SiteOverview {
                 terms: site.terms.clone(),
                 now,
-                revision: None,
+                revision: self.bundle_revision(&site.terms.name),
                 is_stale: !self.fleet.is_current.load(Ordering::Acquire),
                 installations: Vec::new(),
             };

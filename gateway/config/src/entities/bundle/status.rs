@@ -118,10 +118,14 @@ fn replaced_definitions(live: &LiveConfig, own: &ConfigFile) -> Vec<String> {
     } else if !live.entries.has_stored(RecordKind::HubSettings) {
         warnings.push("the site has no prices from its hub, and uses the built-in list".to_owned());
     }
+    let site_local_providers = &live.entries.bundle().settings.site_local_providers;
     let kinds = EntityKind::ALL.into_iter();
     for kind in kinds.filter(|kind| kind.is_base() && kind.is_sent_to_sites()) {
         for (name, _) in live.entries.all_stored(kind.kind_in_bundle()) {
-            if live.entries.is_replaced_at_site(own, kind, name) {
+            // That is how a site gives its own server another address.
+            let is_expected =
+                kind == EntityKind::Provider && site_local_providers.contains(&**name);
+            if !is_expected && live.entries.is_replaced_at_site(own, kind, name) {
                 warnings.push(format!(
                     "the site's own definition replaces the hub's {kind} '{name}'"
                 ));
