@@ -40,7 +40,7 @@ pub(crate) fn check_target(
 ) -> Result<(), ErrorReply> {
     if live.lacks_global_restriction() {
         let message = "this site cannot apply a global limit or guardrail of its hub";
-        return Err(ErrorReply::new(ErrorReason::UnresolvedReference, message));
+        return Err(ErrorReply::new(ErrorReason::NotReady, message));
     }
     match mode(services) {
         SiteMode::Everything => Ok(()),

@@ -237,7 +237,7 @@ fn guardrails_bring_their_secrets_only_if_an_administrator_has_assigned_them() {
             &site,
             created.json()["value"].as_str().unwrap(),
             "gift",
-            503,
+            403,
         );
     }
     site.await_log(&[

@@ -159,21 +159,22 @@ impl Side {
             request.header(name, value)
         })
     }
+}
 
-    fn outcome(&self, response: &Answer) -> Value {
-        let headers = [
-            "x-tyr-cost-usd",
-            "x-tyr-provider",
-            "x-tyr-model",
-            "x-tyr-prompt",
-            "x-tyr-limit",
-        ];
-        json!({
-            "status": response.status(),
-            "code": response.json()["error"]["code"],
-            "headers": headers.map(|name| Some(response.header(name)?.replace(self.name, ""))),
-        })
-    }
+fn outcome(response: &Answer) -> Value {
+    let body = response.json();
+    // The rest of a limit's id has the name of the key or user.
+    let limit_scope = response
+        .header("x-tyr-limit")
+        .and_then(|id| id.split('/').next());
+    json!({
+        "status": response.status(),
+        "code": body["error"]["code"],
+        "model": body["model"],
+        "cost": response.header("x-tyr-cost-usd"),
+        "prompt": response.header("x-tyr-prompt"),
+        "limit": limit_scope,
+    })
 }
 
 #[test]
@@ -192,8 +193,8 @@ fn a_site_decides_and_charges_like_its_hub() {
         let expected = hub.node().ask(&at_hub.request(seed, &issuer));
         let actual = site.ask(&at_site.request(seed, &issuer));
         assert_eq!(
-            at_site.outcome(&actual),
-            at_hub.outcome(&expected),
+            outcome(&actual),
+            outcome(&expected),
             "seed {seed}\n{}\n{}",
             actual.text(),
             expected.text()

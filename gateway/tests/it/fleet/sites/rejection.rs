@@ -243,10 +243,10 @@ fn a_rejected_bundle_removes_access_and_leaves_the_rest_in_service() {
     assert_eq!((health.applied_revision, health.rejected_revision), (1, 2));
     assert_contains(&health.rejection, &["teams/two", "of_a_later_version"]);
     assert!(readiness(&trial.site).1.contains(&"entities".to_owned()));
-    assert_eq!(trial.statuses(), [200, 401, 503, 503, 503]);
+    assert_eq!(trial.statuses(), [200, 401, 403, 403, 403]);
     assert_eq!(trial.site.admin("POST", "/api/reload").status(), 200);
     assert_eq!(trial.restart(""), 0);
-    assert_eq!(trial.statuses(), [200, 401, 503, 503, 503]);
+    assert_eq!(trial.statuses(), [200, 401, 403, 403, 403]);
     assert_eq!(trial.send(3, trial.good_bundle()).rejection, "");
     assert_eq!(trial.statuses(), [200; 5]);
 
@@ -330,13 +330,14 @@ fn no_name_or_stored_entity_of_the_hub_keeps_a_site_from_starting() {
     // Version 0.3.0 stored whatever it received, and does not update the revision after a rollback.
     assert_eq!(trial.restart("DELETE FROM entity WHERE name = 'd'"), 0);
     trial.restart(r#"UPDATE entity SET body = '{"unknown": 1}' WHERE name IN ('two', 'late')"#);
-    assert_eq!(trial.statuses(), [200, 200, 200, 401, 503]);
+    assert_eq!(trial.statuses(), [200, 200, 200, 401, 403]);
 }
 
 #[test]
 fn a_bundle_that_cannot_be_stored_applies_and_is_stored_later() {
     let mut trial = Trial::start("");
-    trial.execute("CREATE TRIGGER no_room BEFORE INSERT ON entity BEGIN SELECT RAISE(ABORT, 'disk is full'); END");
+    // Each write fails, as with a full disk.
+    trial.execute("ALTER TABLE entity RENAME TO hidden");
     let health = trial.send(
         2,
         vec![
@@ -347,10 +348,7 @@ fn a_bundle_that_cannot_be_stored_applies_and_is_stored_later() {
         ],
     );
     assert_eq!(health.applied_revision, 1);
-    assert_contains(
-        &health.rejection,
-        &["cannot store the bundle", "disk is full"],
-    );
+    assert_contains(&health.rejection, &["cannot store the bundle"]);
     // The value of `d` moves to a key whose name sorts before it.
     let renamed = wire::Entity {
         name: "aa".to_owned(),
@@ -366,7 +364,7 @@ fn a_bundle_that_cannot_be_stored_applies_and_is_stored_later() {
     );
     assert_eq!(trial.statuses(), [200, 401, 403, 200, 403]);
 
-    trial.execute("DROP TRIGGER no_room");
+    trial.execute("ALTER TABLE hidden RENAME TO entity");
     trial.await_acceptance(3);
     assert_eq!(trial.restart(""), 3);
     assert_eq!(trial.statuses(), [200, 401, 403, 200, 403]);
