@@ -132,6 +132,14 @@ impl Service<http::Request<Body>> for StallTimeout {
         let head = timeout(RESPONSE_HEAD_TIMEOUT, self.0.call(request));
         Box::pin(async move {
             let response = head.await.map_err(|_| stalled())??;
+            if !response.status().is_success() {
+                // tonic would try to decode the error page, and complain about its format.
+                let message = format!(
+                    "the load balancer of the hub responds with {}",
+                    response.status()
+                );
+                return Err(Status::unavailable(message).into());
+            }
             Ok(response.map(with_stall_timeout))
         })
     }
