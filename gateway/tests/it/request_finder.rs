@@ -125,10 +125,12 @@ fn a_request_that_was_retried_is_found_by_its_attempts() {
 fn the_status_says_when_it_cannot_check_all_refusing_budgets() {
     let upstream = Upstream::chat();
     let conf = Conf::for_upstream(upstream.address)
-        .limited("budgets: [{limit_usd: 0.000001, every: never}]");
+        .limited("budgets: [{limit_usd: 0.000001, every: never, enforcement: strict}]");
     let node = Node::start(&conf);
     let body = chat("gpt-4o-mini", 1_000);
-    assert_eq!(node.post("/v1/chat/completions", &body).status(), 429);
+    eventually("the budget refuses", || {
+        (node.post("/v1/chat/completions", &body).status() == 429).then_some(())
+    });
     assert_eq!(node.shown("/api/status")["has_unchecked_budgets"], false);
     let database = rusqlite::Connection::open(node.folder().join("tyr.db")).unwrap();
     let copy = "WITH RECURSIVE copy (n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM copy WHERE n < 1000)

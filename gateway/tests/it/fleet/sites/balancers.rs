@@ -55,10 +55,11 @@ impl Balancer {
         let certificates = hub._certificates.path();
         std::fs::write(certificates.join("ca.crt"), &hub.ca).unwrap();
         let sample = match program {
-            Program::Nginx => include_str!("../../../../../conf/hub-nginx.conf"),
-            Program::Haproxy => include_str!("../../../../../conf/hub-haproxy.cfg"),
+            Program::Nginx => "../conf/hub-nginx.conf",
+            Program::Haproxy => "../conf/hub-haproxy.cfg",
         };
-        let mut conf = sample
+        let mut conf = std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(sample))
+            .unwrap()
             .replace("worker_processes auto", "worker_processes 1")
             .replace("listen 443", &format!("listen {address}"))
             .replace("bind :443", &format!("bind {address}"))

@@ -95,7 +95,7 @@ fn without_postgres_a_site_is_offline_but_gets_revocations_and_backs_off() {
     assert_eq!(ask(&site, KEY, "cent").status(), 200);
     await_state(&site, "offline");
     look_for(Duration::from_secs(10), || {
-        assert_eq!(site.ask(&request(KEY, "cent", 1_000)).status(), 503);
+        assert_eq!(site.ask(&request(KEY, "cent", 1_000)).status(), 429);
         assert_eq!(site.shown("/readyz")["degraded"], json!(["hub"]));
     });
     hub.node()

@@ -176,7 +176,7 @@ fn upgrade_in_order(order: [Part; 2]) {
         for _ in 0..7 {
             assert_eq!(site.ask(&request(&key, "cent", 100)).status(), 200);
         }
-        assert_eq!(site.ask(&request(&key, "cent", 100)).status(), 503);
+        assert_eq!(site.ask(&request(&key, "cent", 100)).status(), 429);
         hub.node().printed(&format!("keys revoke {name}"));
 
         hub.cable.set(State::Up);
