@@ -87,6 +87,8 @@ impl HubCalls {
         F: Future<Output = Result<Response<T>, Status>>,
     {
         let result = match self.connection().await {
+            // When a connection breaks, a call may notice that before the stream of updates does.
+            Ok(_) if !self.state().works(CallKind::Watch) => return None,
             Ok(connection) => send(connection.client.clone())
                 .await
                 .inspect_err(|status| connection.on_failure(status)),
