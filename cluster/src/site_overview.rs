@@ -175,7 +175,11 @@ impl fmt::Display for SiteProblem<'_> {
                 f.write_str("has been offline for longer than its offline_for")
             }
             Self::OfflineTimeLow { ends_at } => {
-                write!(f, "is offline, and its offline_for ends at {ends_at}")
+                write!(
+                    f,
+                    "is offline, and its offline_for ends at {}",
+                    utc_minute(*ends_at)
+                )
             }
             Self::AllowanceLow {
                 left,
@@ -192,7 +196,11 @@ impl fmt::Display for SiteProblem<'_> {
             }
             Self::TokenEnded => f.write_str("last used a token that is no longer valid"),
             Self::TokenRetiring { until } => {
-                write!(f, "still uses a former token, which ends at {until}")
+                write!(
+                    f,
+                    "still uses a former token, which ends at {}",
+                    utc_minute(*until)
+                )
             }
             Self::Degraded(parts) => write!(f, "is degraded: {}", parts.join(", ")),
             Self::BundleWarning(warning) => write!(f, "warns: {warning}"),
@@ -204,6 +212,10 @@ impl fmt::Display for SiteProblem<'_> {
             }
         }
     }
+}
+
+fn utc_minute(time: Timestamp) -> String {
+    format!("{:.16} UTC", time.to_rfc3339().replace('T', " "))
 }
 
 impl SiteOverview {
@@ -244,12 +256,14 @@ impl SiteOverview {
     pub fn health_of(&self, installation: &Installation) -> SiteHealth {
         let is_connected = installation.status.is_connected && !self.is_stale;
         let reported = installation.health.as_ref().filter(|_| is_connected);
-        let is_behind = |applied| self.revision.is_some_and(|latest| latest != applied);
-        match (self.problems_of(installation).first(), reported) {
+        let revisions = reported
+            .map(|health| health.applied_revision)
+            .zip(self.revision);
+        match (self.problems_of(installation).first(), revisions) {
             (Some(SiteProblem::BundleRejected(_)), _) => SiteHealth::Rejected,
             (Some(_), _) => SiteHealth::Degraded,
             (None, None) => SiteHealth::Unknown,
-            (None, Some(health)) if is_behind(health.applied_revision) => SiteHealth::Updating,
+            (None, Some((applied, latest))) if applied != latest => SiteHealth::Updating,
             (None, Some(_)) => SiteHealth::Healthy,
         }
     }

@@ -209,7 +209,7 @@ fn webhooks_report_each_problem_once_for_the_fleet() {
     });
     let go_offline = |installation: u64, hours: u64, usd_per_hour: u64| {
         hub.rows(&format!(
-            "UPDATE site_node SET seen_at = now() - interval '{hours} hours', recent_ms = 3600000, \
+            "UPDATE site_node SET seen_at = now() - interval '{hours} hours 5 seconds', recent_ms = 3600000, \
              recent_spend = {} WHERE node::text LIKE '%{installation}'",
             usd_per_hour * USD
         ))
