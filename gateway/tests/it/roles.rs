@@ -46,7 +46,7 @@ const ENTITIES: [(&str, May, May, May); 17] = [
 ];
 
 /// The other routes, and who may call them.
-const ROUTES: [(&str, &str, May); 34] = [
+const ROUTES: [(&str, &str, May); 37] = [
     ("GET", "/api/me", [true; 5]),
     ("GET", "/api/status", [true; 5]),
     ("GET", "/api/key-choices", KEYS),
@@ -80,6 +80,9 @@ const ROUTES: [(&str, &str, May); 34] = [
     ("GET", "/api/cluster", READ),
     ("POST", "/api/cluster/diagnose", CHANGE),
     ("GET", "/api/cluster/sites", READ),
+    ("GET", "/api/cluster/sites/x", READ),
+    ("POST", "/api/sites/x/rotate", ADMINS),
+    ("POST", "/api/sites/x/finish-rotation", ADMINS),
     ("POST", "/api/cluster/nodes/x/forget", CHANGE),
 ];
 

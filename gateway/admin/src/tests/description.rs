@@ -13,7 +13,8 @@ use crate::routes::{ApiRoute, table};
 const NONE: &[(&str, &str)] = &[];
 
 /// The integration tests make the calls of these routes that succeed.
-const NEED_A_DATA_PLANE: [&str; 5] = [
+const NEED_A_DATA_PLANE: [&str; 6] = [
+    "/cluster/sites/{name}",
     "/limits/opening-balance",
     "/content/erase",
     "/requests/{request_id}/content",
@@ -104,7 +105,7 @@ fn body_for(method: &Method, path: &str) -> Value {
         ("POST", "/lockouts") => json!({"owner": "board"}),
         ("POST", "/cache/purge" | "/content/erase") => json!({"key": "demo"}),
         ("POST", "/explain") => json!({"key": "demo", "model": "fast"}),
-        ("POST", "/virtual-keys/{name}/rotate") => json!({"grace": "1h"}),
+        ("POST", "/virtual-keys/{name}/rotate" | "/sites/{name}/rotate") => json!({"grace": "1h"}),
         ("POST", "/virtual-keys/{name}/chat") => {
             json!({"model": "fast", "message": "hi", "max_tokens": 1})
         }
