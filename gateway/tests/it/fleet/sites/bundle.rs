@@ -220,10 +220,13 @@ fn guardrails_bring_their_secrets_only_if_an_administrator_has_assigned_them() {
         "access-profiles",
         &json!({"name": "checked", "guardrails": ["foreign"]}),
     );
-    for mut key in [
-        json!({"name": "named", "guardrails": ["foreign"]}),
-        json!({"name": "inherited", "access_profile": "checked"}),
-        json!({"name": "borrower", "guardrails": ["borrowed"]}),
+    for (status, mut key) in [
+        (403, json!({"name": "named", "guardrails": ["foreign"]})),
+        (
+            403,
+            json!({"name": "inherited", "access_profile": "checked"}),
+        ),
+        (503, json!({"name": "borrower", "guardrails": ["borrowed"]})),
     ] {
         key["team"] = "factory".into();
         key["providers"] = json!([{"name": "openai"}]);
@@ -237,7 +240,7 @@ fn guardrails_bring_their_secrets_only_if_an_administrator_has_assigned_them() {
             &site,
             created.json()["value"].as_str().unwrap(),
             "gift",
-            403,
+            status,
         );
     }
     site.await_log(&[
