@@ -60,14 +60,23 @@ fn a_backlog_crosses_a_slow_link_behind_revocations_and_leases() {
     );
 }
 
+/// About 4 kB of text that compresses to 3 kB.
+fn noise(seed: u8) -> String {
+    let alphabet: Vec<char> = ('a'..='z').chain('A'..='Z').chain('.'..='9').collect();
+    (0..122)
+        .flat_map(|block| policy::KeyHash::new(&[seed, block]).0)
+        .map(|byte| alphabet[usize::from(byte) % alphabet.len()])
+        .collect()
+}
+
 /// The transfer takes over a minute, which is longer than any timeout of the site, nginx or the hub.
 #[test]
 fn a_large_first_bundle_crosses_a_slow_link() {
     let mut hub = Hub::start(1);
     let balancer = Balancer::start(Program::Nginx, &hub);
     hub.cable = satellite_to(balancer.address);
-    let condition = format!("model == '{}'", "x".repeat(3_900));
-    for number in 0..125 {
+    for number in 0..170 {
+        let condition = format!("model == '{}'", noise(number));
         let rule = json!({"name": format!("rule-{number}"), "scope": "team", "subject": "factory",
             "when": condition, "targets": [{"provider": "openai"}]});
         hub.node().made("routing-rules", &rule);
@@ -79,7 +88,8 @@ fn a_large_first_bundle_crosses_a_slow_link() {
     })
     .expect("the site connects");
     println!("the bundle took {:?}", start.elapsed());
-    site.shown("/api/routing-rules/rule-124");
+    assert!(start.elapsed().as_secs() >= 50, "the bundle is too small");
+    site.shown("/api/routing-rules/rule-169");
     assert_eq!(ask(&site, KEY, "cent").status(), 200);
     assert_eq!(hub.cable.connections(), 1);
 }
