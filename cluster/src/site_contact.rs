@@ -147,8 +147,6 @@ pub(crate) struct SiteChanges {
     /// Changes whenever the store may have lost data.
     pub(crate) store_id: u64,
     pub(crate) cells: Vec<(Origin, WireCell)>,
-    /// The holders and counters of recalled leases.
-    pub(crate) recalls: Vec<(Origin, String)>,
 }
 
 /// What the store has of one installation. `site_overview::Installation` describes the fields.

@@ -7,6 +7,7 @@ use std::time::Duration;
 use policy::Timestamp;
 
 use crate::origin::Origin;
+use crate::view::StrandedLease;
 
 /// The most that one process may have taken of one strict limit.
 ///
@@ -101,6 +102,48 @@ pub struct StrandedClaim {
     pub amount: u64,
 }
 
+/// The most that all edge sites together may have taken of one budget in one period.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SiteTotal {
+    pub counter: Arc<str>,
+    pub period: i64,
+    /// The store counts the changes of the amount.
+    pub version: u64,
+    pub amount: u64,
+}
+
+/// Where a read of the ledger has ended.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LedgerCursor {
+    /// As in [`LeaseGrants`].
+    pub store_id: u64,
+    pub snapshot: String,
+}
+
+/// What the store has of the leases whose holders a node cannot poll.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LedgerUpdate {
+    /// Those of nodes.
+    pub stranded: Vec<StrandedClaim>,
+    /// Those of sites that were deleted, or are offline for too long. Only for reports.
+    pub stranded_at_sites: Vec<StrandedLease>,
+    /// Those that have changed since the cursor; all of them if it belongs to another store.
+    pub site_totals: Vec<SiteTotal>,
+    pub cursor: LedgerCursor,
+    /// True if `stranded` or `site_totals` was too long to read.
+    pub is_truncated: bool,
+}
+
+/// What one node has read of the ledger, for a peer or for its next process.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LedgerView {
+    pub(crate) is_complete: bool,
+    /// True if sites hold leases of any budget. `site_totals` may have only the polled ones.
+    pub(crate) has_sites: bool,
+    /// Grouped by counter.
+    pub(crate) site_totals: Vec<SiteTotal>,
+}
+
 /// Asks a peer for the claims to some limits.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LeasePoll {
@@ -123,6 +166,7 @@ pub enum LeaseMessage {
         claims: Vec<Claim>,
         /// The names of the nodes that may be alive; empty if the sender does not know them.
         members: Vec<String>,
+        ledger: LedgerView,
     },
     /// The receiver makes this call for a sender that cannot reach the store.
     Call {
@@ -142,6 +186,7 @@ pub struct SavedLeases {
     pub(crate) claims: Vec<Claim>,
     /// The names of the nodes that may be alive; empty if they are unknown.
     pub(crate) members: Vec<String>,
+    pub(crate) ledger: LedgerView,
 }
 
 impl Claim {

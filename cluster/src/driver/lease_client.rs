@@ -5,6 +5,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use cluster_core::lease::LeaseInput;
+use cluster_core::lease_message::SiteTotal;
 use cluster_core::view::ForgottenLeases;
 use policy::{Clock, LeaseDenial, LeaseNeed};
 use tokio::sync::{mpsc, oneshot};
@@ -60,6 +61,31 @@ impl LeaseClient {
             Ok(Ok(result)) => result.map(|()| ticket),
             _ => Err(LeaseDenial::UNAVAILABLE),
         }
+    }
+
+    /// Runs `lease`, which leases these budgets to a site in the store and returns the new totals. Fails if
+    /// nodes have granted each other leases meanwhile, which it may not have seen. Blocks.
+    pub(crate) fn vouch_for_site<T>(
+        &self,
+        counters: Vec<Arc<str>>,
+        lease: impl FnOnce() -> Result<(T, Vec<SiteTotal>), StoreError>,
+    ) -> Result<T, StoreError> {
+        let ask = |input| {
+            let (waker, woken) = oneshot::channel();
+            let is_confirmed = self.inputs.try_send((input, Some(waker))).is_ok()
+                && woken.blocking_recv() == Ok(Ok(()));
+            is_confirmed
+                .then_some(())
+                .ok_or_else(|| StoreError::Unavailable {
+                    reason: "nodes lease strict limits without the store".to_owned(),
+                })
+        };
+        let id = self.last_id.fetch_add(1, Ordering::Relaxed);
+        let _ticket = LeaseTicket { client: self, id };
+        ask(LeaseInput::BeginSiteCall { id, counters })?;
+        let (grants, totals) = lease()?;
+        ask(LeaseInput::CommitSiteCall { id, totals })?;
+        Ok(grants)
     }
 
     /// Releases the stranded leases of the node with this name. Blocks on the store.

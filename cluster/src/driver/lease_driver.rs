@@ -8,10 +8,10 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use cluster_core::lease::{Caller, LeaseEffect, LeaseInput};
-use cluster_core::lease_message::{LeaseCall, SavedLeases};
+use cluster_core::lease_message::{LeaseCall, LedgerCursor, SavedLeases};
 use policy::Clock;
 use tokio::sync::mpsc;
 use tokio::task::{JoinHandle, spawn_blocking};
@@ -20,6 +20,7 @@ use super::lease_client::{LeaseClient, Waker};
 use super::store_worker::FailureLog;
 use crate::data_dir::replace_file;
 use crate::error::StartError;
+use crate::log_throttle::LogThrottle;
 use crate::store::Store;
 
 const THREAD: &str = "tyr-leases";
@@ -36,7 +37,7 @@ const STORE_QUEUE: usize = 256;
 #[derive(Debug)]
 enum Statement {
     Call(Caller, LeaseCall),
-    ReadStranded,
+    ReadLedger(Option<LedgerCursor>),
 }
 
 #[derive(Debug)]
@@ -130,7 +131,12 @@ impl LeaseDriver {
             else => std::future::pending().await,
         };
         match (&input, waker) {
-            (LeaseInput::Wait { id, .. }, Some(waker)) => drop(self.wakers.insert(*id, waker)),
+            (
+                LeaseInput::Wait { id, .. }
+                | LeaseInput::BeginSiteCall { id, .. }
+                | LeaseInput::CommitSiteCall { id, .. },
+                Some(waker),
+            ) => drop(self.wakers.insert(*id, waker)),
             (LeaseInput::Done { id }, _) => drop(self.wakers.remove(id)),
             _ => {}
         }
@@ -146,7 +152,7 @@ impl LeaseDriver {
                 }
             }
             LeaseEffect::Call { caller, call } => self.queue(Statement::Call(caller, call)),
-            LeaseEffect::ReadStranded => self.queue(Statement::ReadStranded),
+            LeaseEffect::ReadLedger(since) => self.queue(Statement::ReadLedger(since)),
             LeaseEffect::Save(state) => {
                 self.unsaved = Some(state);
                 self.continue_saving();
@@ -178,7 +184,7 @@ impl LeaseDriver {
                         let result = Err(());
                         LeaseInput::Called { caller, result }
                     }
-                    Statement::ReadStranded => LeaseInput::Stranded(Err(())),
+                    Statement::ReadLedger(_) => LeaseInput::Ledger(Err(())),
                 });
             }
         }
@@ -219,14 +225,23 @@ fn run_statements(
     results: &mpsc::Sender<LeaseInput>,
 ) {
     let mut failures = FailureLog::default();
+    let mut truncations = LogThrottle::default();
     for statement in statements {
         let input = match statement {
             Statement::Call(caller, call) => {
                 let result = failures.note(store.lease_limits(&call));
                 LeaseInput::Called { caller, result }
             }
-            Statement::ReadStranded => {
-                LeaseInput::Stranded(failures.note(store.stranded_leases(clock.now())))
+            Statement::ReadLedger(since) => {
+                let update = failures.note(store.read_ledger(since.as_ref(), clock.now()));
+                if update.as_ref().is_ok_and(|update| update.is_truncated)
+                    && truncations.allow(Instant::now()).is_some()
+                {
+                    tracing::warn!(
+                        "too many stranded leases or leases of sites: strict limits will refuse if the store fails"
+                    );
+                }
+                LeaseInput::Ledger(update)
             }
         };
         if results.blocking_send(input).is_err() {

@@ -120,6 +120,7 @@ impl Hub {
         let running = Arc::clone(&hub);
         let worker = Worker::start("tyr-hub", async move |stopped| {
             if let Some(port) = port {
+                tokio::spawn(Arc::clone(&running).follow_recalls());
                 tokio::spawn(Arc::clone(&running).follow_sites());
                 tokio::spawn(Arc::clone(&running).follow_entities());
                 tokio::spawn(listener::serve(Arc::clone(&running), port));
@@ -231,10 +232,6 @@ impl Hub {
         if !changes.cells.is_empty() {
             self.cluster
                 .send_command(Command::MergeSiteCells(changes.cells));
-        }
-        if !changes.recalls.is_empty() {
-            // Fails if no site is connected to this node.
-            let _ = self.recalls.send(changes.recalls.into());
         }
         Ok(changes.until)
     }

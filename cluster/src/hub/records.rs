@@ -4,7 +4,7 @@
 //! offline. It is booked on the site itself, and counts only against the limits that still apply there.
 
 use cluster_core::is_ahead;
-use policy::{Charge, CounterId, NanoUsd, ScopeKind, Snapshot, Timestamp};
+use policy::{Charge, CounterId, Enforcement, NanoUsd, ScopeKind, Snapshot, Timestamp, Unit};
 
 use super::SiteScope;
 use crate::UsageRecord;
@@ -67,17 +67,25 @@ pub(super) fn confine(
     record.first_byte_ms = record.first_byte_ms.map(|time| time.min(COUNT_MAX));
     let allowed = |charge: &Charge| {
         let id: CounterId = charge.counter.parse().ok()?;
-        policy.limit(&id, now)?;
+        let limit = policy.limit(&id, now)?;
+        // What a site has spent with a clock that was ahead counts now. A strict budget has counted it in
+        // the period of its lease.
+        let is_eventual_budget = id.unit == Unit::Usd && limit.enforcement == Enforcement::Eventual;
+        let epoch = if is_eventual_budget && is_ahead(&id, charge.epoch, now) {
+            id.epoch(now)
+        } else {
+            charge.epoch
+        };
         let is_own = site.covers(policy, id.scope, &id.entity)
             && (id.scope != ScopeKind::User || record.user.is_some());
-        if !is_own || charge.epoch < 0 || is_ahead(&id, charge.epoch, now) {
+        if !is_own || epoch < 0 || is_ahead(&id, epoch, now) {
             return None;
         }
         Some(Charge {
             counter: id.to_string().into(),
-            epoch: charge.epoch,
+            epoch,
             amount: charge.amount.min(COST_MAX.0),
-            expires_at: id.expires_at(charge.epoch)?,
+            expires_at: id.expires_at(epoch)?,
         })
     };
     record.charges = record.charges.iter().filter_map(allowed).collect();

@@ -1,9 +1,10 @@
 //! Tells a site what the rest of the fleet has spent.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::time::Duration;
 
-use policy::{Snapshot, Unit};
+use policy::{Snapshot, Timestamp, Unit};
 use proto::site as wire;
 use tokio::time::sleep;
 use tonic::Status;
@@ -16,27 +17,30 @@ use crate::site::SiteEntities;
 /// How often a site learns what the fleet has spent of the budgets that the site itself is not using.
 const USAGE_EVERY: Duration = Duration::from_secs(30);
 
+/// The period and the usage of the whole fleet, by counter.
+type SentTotals = HashMap<String, (i64, u64)>;
+
 impl Session {
     pub(super) async fn send_usage(&self) -> Result<(), Status> {
-        let mut sent = HashMap::new();
+        let mut sent = Arc::new(SentTotals::new());
         loop {
-            let (origin, entities) = (self.origin, self.entities().unwrap_or_default());
+            let origin = self.origin;
+            let entities = self.entities().unwrap_or_default();
+            let before = Arc::clone(&sent);
             let read = self.hub.with_store(self.caller.clone(), move |hub, site| {
-                let budgets = budgets(&site, &entities, &hub.source.policy());
+                let budgets =
+                    changed_budgets(&site, &entities, &hub.source.policy(), &before, hub.now());
                 hub.postgres()
-                    .and_then(|it| it.usage_of_others(origin, &budgets, hub.now()))
+                    .and_then(|store| store.usage_of_others(origin, &budgets, hub.now()))
                     .map_err(unavailable)
             });
             // Revocations must reach the site even without the store.
             if let Ok(mut usage) = read.await {
-                let before = std::mem::replace(
-                    &mut sent,
-                    usage
-                        .iter()
-                        .map(|it| (it.counter.clone(), (it.epoch, it.amount)))
-                        .collect(),
-                );
-                usage.retain(|it| before.get(&it.counter) != Some(&(it.epoch, it.amount)));
+                let sent = Arc::make_mut(&mut sent);
+                usage.retain(|usage| {
+                    let total = (usage.epoch, usage.amount.saturating_add(usage.own));
+                    sent.insert(usage.counter.clone(), total) != Some(total)
+                });
                 if !usage.is_empty() {
                     self.send(wire::Update {
                         usage,
@@ -50,7 +54,15 @@ impl Session {
     }
 }
 
-fn budgets(site: &SiteScope, entities: &SiteEntities, policy: &Snapshot) -> Vec<String> {
+/// Returns the budgets of which this node has counted more than the site was told, so that idle ones
+/// cost no query.
+fn changed_budgets(
+    site: &SiteScope,
+    entities: &SiteEntities,
+    policy: &Snapshot,
+    sent: &SentTotals,
+    now: Timestamp,
+) -> Vec<String> {
     let keys: Vec<_> = entities
         .names_of("virtual_key")
         .filter_map(|name| policy.seen_key(name))
@@ -59,10 +71,17 @@ fn budgets(site: &SiteScope, entities: &SiteEntities, policy: &Snapshot) -> Vec<
         .base_scopes()
         .chain(keys.iter().flat_map(|key| key.scopes()));
     let limits = scopes
-        .filter(|it| site.covers(policy, it.kind, &it.entity))
-        .flat_map(|it| &it.limits);
+        .filter(|scope| site.covers(policy, scope.kind, &scope.entity))
+        .flat_map(|scope| &scope.limits);
     limits
-        .filter(|it| it.id.unit == Unit::Usd)
-        .map(|it| it.id.to_string())
+        .filter(|limit| limit.id.unit == Unit::Usd)
+        .filter_map(|limit| {
+            let counter = limit.seen_counter();
+            let told = sent
+                .get(&**counter.text())
+                .filter(|(period, _)| *period == counter.period(now));
+            (counter.total(now) > told.map_or(0, |(_, total)| *total))
+                .then(|| counter.text().to_string())
+        })
         .collect()
 }

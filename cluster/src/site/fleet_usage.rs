@@ -1,4 +1,4 @@
-//! What the rest of the fleet has used of a site's limits, as far as the site has heard.
+//! What the fleet has used of a site's limits, as far as the site has heard.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -8,12 +8,27 @@ use policy::{CounterId, CounterTable, Timestamp, Unit};
 use super::wire;
 use crate::store::site::{SiteRow, SiteStore};
 
+#[derive(Clone, Copy, Debug, Default)]
+struct Totals {
+    others: u64,
+    own: u64,
+}
+
 #[derive(Debug)]
 pub(super) struct FleetUsage {
     counters: Arc<CounterTable>,
     store: SiteStore,
     /// By counter and epoch.
-    known: HashMap<(CounterId, i64), u64>,
+    known: HashMap<(CounterId, i64), Totals>,
+}
+
+/// Only the usage of budgets is kept for a start offline.
+fn row(id: &CounterId, epoch: i64, amount: u64) -> Option<SiteRow> {
+    (id.unit == Unit::Usd).then(|| SiteRow::Usage {
+        counter: id.to_string(),
+        epoch,
+        amount,
+    })
 }
 
 impl FleetUsage {
@@ -25,48 +40,58 @@ impl FleetUsage {
         }
     }
 
-    /// Totals only grow, so their order does not matter. Those of budgets are kept for a start offline.
+    /// Totals only grow, so their order does not matter.
     pub(super) fn raise(&mut self, usage: Vec<wire::Usage>, now: Timestamp) {
-        let row = |id: &CounterId, epoch, amount| {
-            (id.unit == Unit::Usd).then(|| SiteRow::Usage {
-                counter: id.to_string(),
-                epoch,
-                amount,
-            })
-        };
-        let is_over = |id: &CounterId, epoch| id.expires_at(epoch).is_none_or(|end| end <= now);
         let mut changed = Vec::new();
         for wire::Usage {
             counter,
             epoch,
             amount,
-            ..
+            own,
         } in usage
         {
             let Ok(id) = counter.parse::<CounterId>() else {
                 continue;
             };
+            let counter = self.counters.counter(&id);
             let known = self.known.entry((id.clone(), epoch)).or_default();
-            if amount > *known && !is_over(&id, epoch) {
-                self.counters.counter(&id).change_remote(
-                    epoch,
-                    std::mem::replace(known, amount),
-                    amount,
-                    now,
-                );
+            if amount > known.others {
+                counter.change_remote(epoch, known.others, amount, now);
+                known.others = amount;
                 changed.extend(row(&id, epoch, amount));
             }
+            known.own = known.own.max(own);
+            // A start with a clock that was ahead has removed this period from the site's store.
+            if id.unit == Unit::Usd && own > 0 && epoch == id.epoch(now) {
+                counter.raise(epoch, own);
+            }
         }
-        let ended: Vec<_> = self
+        if let Err(error) = self.store.save(&changed) {
+            tracing::warn!(%error, "cannot save the state of the site");
+        }
+    }
+
+    /// Gives the counters of budgets what they have dropped while they were in a later period.
+    pub(super) fn restore(&self, now: Timestamp) {
+        for ((id, epoch), known) in &self.known {
+            if id.unit == Unit::Usd && *epoch == id.epoch(now) {
+                let counter = self.counters.counter(id);
+                let counted = counter.total(now).saturating_sub(counter.own_total(now));
+                counter.change_remote(*epoch, counted.min(known.others), known.others, now);
+                counter.raise(*epoch, known.own);
+            }
+        }
+    }
+
+    /// Removes the windows that have ended by the hub's time.
+    pub(super) fn expire(&mut self, hub_time: Timestamp) {
+        let ended = self
             .known
-            .extract_if(|(id, epoch), _| is_over(id, *epoch))
-            .filter_map(|((id, epoch), amount)| row(&id, epoch, amount))
+            .extract_if(|(id, epoch), _| id.expires_at(*epoch).is_none_or(|end| end <= hub_time));
+        let rows: Vec<_> = ended
+            .filter_map(|((id, epoch), known)| row(&id, epoch, known.others))
             .collect();
-        if let Err(error) = self
-            .store
-            .remove(&ended)
-            .and_then(|()| self.store.save(&changed))
-        {
+        if let Err(error) = self.store.remove(&rows) {
             tracing::warn!(%error, "cannot save the state of the site");
         }
     }

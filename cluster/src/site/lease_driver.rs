@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use cluster_core::Now;
 use cluster_core::lease::LeaseInput;
 use cluster_core::site::{LeaseKey, SavedLease, SiteLeases};
-use policy::CounterTable;
+use policy::{CounterTable, Timestamp};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval};
@@ -18,6 +18,8 @@ use super::{Context, wire};
 use crate::driver::Waker;
 use crate::log_throttle::LogThrottle;
 
+/// After a start, requests wait this long for the time of the hub before they go by that of the machine.
+const HUB_TIME_WAIT: Duration = Duration::from_secs(2);
 pub(super) const REQUEST_QUEUE: usize = 16_384;
 const TICK: Duration = Duration::from_millis(100);
 
@@ -41,7 +43,9 @@ pub(super) struct LeaseDriver {
     generation: u64,
     wakers: HashMap<u64, Waker>,
     /// At most one.
-    call: JoinSet<Option<Vec<wire::Grant>>>,
+    call: JoinSet<Option<wire::LeaseResponse>>,
+    called_at: Instant,
+    has_hub_time: bool,
     complaints: LogThrottle,
 }
 
@@ -71,6 +75,8 @@ impl LeaseDriver {
             generation: 0,
             wakers: HashMap::new(),
             call: JoinSet::new(),
+            called_at: Instant::now(),
+            has_hub_time: false,
             complaints: LogThrottle::default(),
         }
     }
@@ -91,15 +97,13 @@ impl LeaseDriver {
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             self.step(&mut batch);
+            let has_time = self.has_hub_time || self.started.elapsed() >= HUB_TIME_WAIT;
             tokio::select! {
                 // In a batch, so that requests share a write to the disk.
-                _ = requests.recv_many(&mut batch, REQUEST_QUEUE) => {}
+                _ = requests.recv_many(&mut batch, REQUEST_QUEUE), if has_time => {}
                 Some(event) = events.recv() => self.on_event(event),
-                Some(grants) = self.call.join_next() => self.on_grants(grants.ok().flatten()),
-                _ = ticks.tick() => {
-                    let left = self.leases.allowance_left(self.now());
-                    self.context.site.allowance_left.store(left, Ordering::Relaxed);
-                }
+                Some(response) = self.call.join_next() => self.on_response(response.ok().flatten()),
+                _ = ticks.tick() => self.publish_state(),
             }
         }
     }
@@ -128,9 +132,30 @@ impl LeaseDriver {
         }
     }
 
-    fn on_grants(&mut self, grants: Option<Vec<wire::Grant>>) {
-        let now = self.now();
-        self.leases.finish_round(grants, now);
+    fn publish_state(&self) {
+        let site = &self.context.site;
+        site.allowance_left
+            .store(self.leases.allowance_left(self.now()), Ordering::Relaxed);
+        let missing = self.leases.missing_leases();
+        if site.health.load().missing_leases != missing {
+            site.update_health(|health| health.missing_leases = missing);
+        }
+        if site.contact.load().is_connected {
+            site.clock.measure_offset();
+        }
+    }
+
+    fn on_response(&mut self, response: Option<wire::LeaseResponse>) {
+        if let Some(response) = &response {
+            self.has_hub_time = true;
+            // A hub of 0.3.0 does not tell its time.
+            if response.now_ms != 0 {
+                self.context
+                    .set_time(Timestamp(response.now_ms), self.called_at.elapsed());
+            }
+            self.fleet_usage.expire(self.now().wall);
+        }
+        self.leases.finish_round(response, self.now());
     }
 
     fn step(&mut self, requests: &mut Vec<(LeaseInput, Option<Waker>)>) {
@@ -163,6 +188,12 @@ impl LeaseDriver {
             }
             saved.is_ok()
         });
+        if step.has_rewound {
+            self.fleet_usage.restore(now.wall);
+        }
+        if step.claims.is_some() {
+            self.called_at = Instant::now();
+        }
         for (id, result) in step.wakes {
             // The client may have left.
             let _ = self.wakers.remove(&id).map(|waker| waker.send(result));
@@ -174,7 +205,7 @@ impl LeaseDriver {
                 claims,
             };
             self.call
-                .spawn(async move { Some(site.hub.lease(request).await?.grants) });
+                .spawn(async move { site.hub.lease(request).await });
         }
     }
 }

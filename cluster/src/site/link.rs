@@ -24,7 +24,6 @@ use super::lease_driver::LinkEvent;
 use super::link_state::CallKind;
 use super::reporter::Reporter;
 use super::{BearerToken, Contact, Context, UNKNOWN_TOKEN, wire};
-use crate::store::site::SiteRow;
 
 const COUNT_UNSENT_EVERY: Duration = Duration::from_secs(1);
 /// A stream moves no more often, because a hub of 0.3.0 begins each one with all entities.
@@ -114,7 +113,7 @@ impl Link {
             is_connected: false,
         }));
         if has_changed {
-            self.save_contact();
+            self.context.save_contact();
         }
         if is_refused && let Err(status) = self.remove_bundle().await {
             tracing::error!(
@@ -147,16 +146,6 @@ impl Link {
             }
             // Counting the records of a week offline takes a while.
             sleep(COUNT_UNSENT_EVERY.max(began.elapsed() * 50)).await;
-        }
-    }
-
-    pub(super) fn save_contact(&self) {
-        let contact = self.context.site.contact.load();
-        if let Err(error) = self.context.store.save(&[SiteRow::Contact {
-            at_ms: contact.at.0,
-            terms: contact.terms.clone(),
-        }]) {
-            tracing::warn!(%error, "cannot save the state of the site");
         }
     }
 

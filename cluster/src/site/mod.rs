@@ -6,6 +6,7 @@
 
 mod bundle;
 mod client;
+mod clock;
 mod connector;
 mod entities;
 mod erasures;
@@ -17,6 +18,7 @@ mod link_state;
 mod overview;
 mod report_size;
 mod reporter;
+mod saved_state;
 mod token;
 mod updates;
 
@@ -32,6 +34,7 @@ use tokio::sync::mpsc;
 
 pub use self::bundle::{BUNDLE_PROTOCOL, BundleStatus, BundleUpdate, RevisionMismatch, SiteConfig};
 pub use self::client::{BearerToken, HubAccess, HubClient, StallTimeout};
+use self::clock::SiteClock;
 pub(crate) use self::entities::compress_entities;
 pub use self::entities::{BundleEntity, BundlePart, SiteEntities, decompress_entities};
 pub use self::erasures::UserErasure;
@@ -39,6 +42,7 @@ use self::fleet_usage::FleetUsage;
 use self::hub_calls::HubCalls;
 use self::lease_driver::LeaseDriver;
 use self::link::Link;
+use self::saved_state::SavedState;
 use crate::site_contact::SiteStatus;
 use crate::store::site::{SiteRow, SiteStore};
 use crate::{ContentStore, LeaseClient, Node, StartError, Worker};
@@ -54,6 +58,8 @@ pub(crate) const UNKNOWN_TOKEN: &str = "the hub has no site with this token";
 const LEASE_TIMEOUT: Duration = Duration::from_secs(3);
 /// A clock that is further behind the last contact cannot tell how long the site has been offline.
 const CLOCK_TOLERANCE: Duration = Duration::from_secs(3_600);
+/// A correction of the clock by this much is logged.
+const CLOCK_STEP_MS: u64 = 5_000;
 
 /// What a site serves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -81,6 +87,7 @@ struct Contact {
 pub struct Site {
     installation: u64,
     contact: ArcSwap<Contact>,
+    clock: Arc<SiteClock>,
     health: ArcSwap<wire::Health>,
     allowance_left: AtomicU64,
     unsent_records: AtomicU64,
@@ -99,6 +106,36 @@ struct Context {
     installation: u64,
 }
 
+impl Context {
+    fn set_time(&self, hub_time: Timestamp, round_trip: Duration) {
+        let step_ms = self.site.clock.synchronize(hub_time, round_trip);
+        if step_ms.unsigned_abs() >= CLOCK_STEP_MS {
+            tracing::warn!(
+                step_ms,
+                "the clock of this machine is wrong: the site uses the time of its hub"
+            );
+            self.site.clock.measure_offset();
+            self.site.contact.rcu(|contact| Contact {
+                at: hub_time,
+                ..Contact::clone(contact)
+            });
+            self.save_contact();
+        }
+    }
+
+    fn save_contact(&self) {
+        let contact = self.site.contact.load();
+        let row = SiteRow::Contact {
+            at_ms: contact.at.0,
+            terms: contact.terms.clone(),
+            clock_offset_ms: self.site.clock.offset_ms(),
+        };
+        if let Err(error) = self.store.save(&[row]) {
+            tracing::warn!(%error, "cannot save the state of the site");
+        }
+    }
+}
+
 impl Site {
     /// Starts the thread `tyr-site`. `counters` must have the usage of the store. Stop the thread after
     /// the last request, and before the node.
@@ -107,39 +144,28 @@ impl Site {
         access: HubAccess,
         config: Arc<dyn SiteConfig>,
         counters: Arc<CounterTable>,
-        clock: Arc<dyn Clock>,
+        machine_clock: Arc<dyn Clock>,
     ) -> Result<(Arc<Self>, Worker), StartError> {
         let store = SiteStore(Arc::clone(&node.store));
         let rows = store.load().map_err(StartError::Store)?;
         if rows.is_empty() && node.entities().revision() > 0 {
             return Err(StartError::SiteNeedsEmptyStore);
         }
-        let (mut installation, mut contact, mut saved, mut usage) =
-            (rand::random(), Contact::default(), Vec::new(), Vec::new());
-        for row in rows {
-            match row {
-                SiteRow::Installation(number) => installation = number,
-                SiteRow::Contact { at_ms, terms } => {
-                    (contact.at, contact.terms) = (Timestamp(at_ms), terms)
-                }
-                SiteRow::Lease {
-                    counter,
-                    period,
-                    lease,
-                } => saved.push(((counter.into(), period), lease)),
-                SiteRow::Erasure { .. } => {}
-                SiteRow::Usage {
-                    counter,
-                    epoch,
-                    amount,
-                } => usage.push(wire::Usage {
-                    own: 0,
-                    counter,
-                    epoch,
-                    amount,
-                }),
-            }
-        }
+        let SavedState {
+            installation,
+            contact,
+            clock_offset_ms,
+            leases: saved,
+            usage,
+        } = SavedState::from_rows(rows);
+        let offline_until = contact
+            .at
+            .plus(Duration::from_millis(contact.terms.offline_for_ms));
+        let clock = Arc::new(SiteClock::new(
+            machine_clock,
+            clock_offset_ms,
+            contact.at..=offline_until,
+        ));
         store
             .save(&[SiteRow::Installation(installation)])
             .map_err(StartError::Store)?;
@@ -151,11 +177,12 @@ impl Site {
             last_id: Arc::default(),
             timeout: LEASE_TIMEOUT,
             store: Arc::downgrade(&node.store),
-            clock: Arc::clone(&clock),
+            clock: clock.clone(),
         };
         let site = Arc::new(Self {
             installation,
             contact: ArcSwap::from_pointee(contact),
+            clock: Arc::clone(&clock),
             health: ArcSwap::default(),
             allowance_left: AtomicU64::new(0),
             unsent_records: AtomicU64::new(0),
@@ -185,7 +212,7 @@ impl Site {
                 () = Arc::clone(&link.context).follow_config() => {}
                 () = driver.run(requests, received) => {}
             }
-            link.save_contact();
+            link.context.save_contact();
             driver.close();
         })?;
         Ok((site, worker))
@@ -198,11 +225,14 @@ impl Site {
             at,
             is_connected,
         } = &**self.contact.load();
-        let is_recent = now.since(*at) < Duration::from_millis(terms.offline_for_ms)
-            && at.since(now) < CLOCK_TOLERANCE;
+        let is_recent = || {
+            let latest = now.max(self.clock.earliest_machine_time());
+            latest.since(*at) < Duration::from_millis(terms.offline_for_ms)
+                && at.since(now) < CLOCK_TOLERANCE
+        };
         match terms.keeps_local_models {
             _ if terms.name.is_empty() => SiteMode::Unregistered,
-            _ if *is_connected || is_recent => SiteMode::Everything,
+            _ if *is_connected || is_recent() => SiteMode::Everything,
             true => SiteMode::LocalModels,
             false => SiteMode::Expired,
         }
@@ -225,6 +255,7 @@ impl Site {
     pub fn health(&self) -> wire::Health {
         wire::Health {
             unsent_records: self.unsent_records(),
+            clock_offset_ms: self.clock.offset_ms(),
             ..wire::Health::clone(&self.health.load())
         }
     }
@@ -247,6 +278,12 @@ impl Site {
     #[must_use]
     pub fn leases(&self) -> LeaseClient {
         self.leases.clone()
+    }
+
+    /// The time of the hub.
+    #[must_use]
+    pub fn clock(&self) -> Arc<dyn Clock> {
+        self.clock.clone()
     }
 
     /// Turns a UUID into the id that its record will have at the hub.

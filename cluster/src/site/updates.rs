@@ -39,7 +39,7 @@ impl Link {
             is_connected: true,
         }));
         if has_changed || before.at.0 / save_every != now.0 / save_every {
-            self.save_contact();
+            self.context.save_contact();
         }
         self.notify(LinkEvent::Usage(update.usage)).await;
         if !update.recalled.is_empty() {

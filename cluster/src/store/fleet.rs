@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_core::heartbeat::HeartbeatRow;
-use cluster_core::lease_message::{LeaseCall, LeaseGrants, StrandedClaim};
+use cluster_core::lease_message::{LeaseCall, LeaseGrants, LedgerCursor, LedgerUpdate};
 use cluster_core::message::{Outcome, WireCell};
 use cluster_core::origin::Origin;
 use cluster_core::view::ForgottenLeases;
@@ -71,9 +71,13 @@ pub(crate) trait ClusterStore {
         ))
     }
 
-    /// Reads the leases of strict limits that count at `now` and are no longer renewed.
-    fn stranded_leases(&self, _now: Timestamp) -> Result<Vec<StrandedClaim>, StoreError> {
-        Ok(Vec::new())
+    /// Reads the leases of strict limits that count at `now` and whose holders cannot be polled.
+    fn read_ledger(
+        &self,
+        _since: Option<&LedgerCursor>,
+        _now: Timestamp,
+    ) -> Result<LedgerUpdate, StoreError> {
+        Ok(LedgerUpdate::default())
     }
 
     /// Releases the stranded leases of all processes of the node with this name.

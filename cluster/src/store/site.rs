@@ -19,6 +19,9 @@ pub(crate) enum SiteRow {
         at_ms: u64,
         #[serde(with = "Terms")]
         terms: proto::site::Terms,
+        /// How far the clock of the machine was ahead of the hub's.
+        #[serde(default)]
+        clock_offset_ms: i64,
     },
     Lease {
         counter: String,
@@ -55,7 +58,24 @@ struct Lease {
     limit: u64,
     ceiling: u64,
     high_water_mark: u64,
+    /// Version 0.3.0 requires it. The high-water mark includes this amount.
+    #[serde(getter = "no_amount")]
     unrecorded: u64,
+}
+
+fn no_amount(_: &SavedLease) -> u64 {
+    0
+}
+
+impl From<Lease> for SavedLease {
+    fn from(lease: Lease) -> Self {
+        Self {
+            version: lease.version,
+            limit: lease.limit,
+            ceiling: lease.ceiling,
+            high_water_mark: lease.high_water_mark.max(lease.unrecorded),
+        }
+    }
 }
 
 impl SiteRow {

@@ -358,7 +358,7 @@ fn build(
     } = load_config(conf, huge_pages)?;
     let mut ports = BoundPorts::bind(&started.startup, upgrade)?;
     let mut node = start_node(&started, upgrade, &counters, &time)?;
-    let clock: Arc<dyn Clock> = time;
+    let clock: Arc<dyn Clock> = time.clone();
     // Set before `/readyz` can be called.
     readiness.set_catching_up(node.cluster().is_some());
     let tls = Certificates::load(&started.startup)?;
@@ -384,7 +384,7 @@ fn build(
         &tls,
         ports.hub.take(),
         &counters,
-        &clock,
+        &time,
     )?;
     let [(cut, is_cut), (leave, leaving)] = [false, false].map(watch::channel);
     let (exporter, otlp) = start_otlp(&startup, &metrics)?.unzip();

@@ -9,7 +9,8 @@ use cluster::site::Site;
 use cluster::{LeaseClient, Node, Worker};
 use gateway_config::entities::SiteExporter;
 use gateway_config::{EntityService, StartupConfig};
-use policy::{Clock, CounterTable};
+use gateway_net::clock::NodeClock;
+use policy::CounterTable;
 
 use super::certificates::Certificates;
 
@@ -27,7 +28,7 @@ pub(super) fn start(
     tls: &Certificates,
     listener: Option<TcpListener>,
     counters: &Arc<CounterTable>,
-    clock: &Arc<dyn Clock>,
+    clock: &NodeClock,
 ) -> anyhow::Result<SiteRole> {
     if let Some(access) = startup.site.clone() {
         let (site, worker) = Site::start(
@@ -35,9 +36,10 @@ pub(super) fn start(
             access,
             entities.clone(),
             counters.clone(),
-            clock.clone(),
+            clock.wall(),
         )
         .context("site")?;
+        clock.follow(site.clock());
         return Ok(SiteRole {
             site: Some(site),
             hub: None,

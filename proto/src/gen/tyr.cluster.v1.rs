@@ -379,6 +379,34 @@ pub struct LeasePollReply {
     /// the nodes that may be alive; empty if the sender does not know
     #[prost(string, repeated, tag = "3")]
     pub members: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// absent from a node of 0.3.0
+    #[prost(message, optional, tag = "4")]
+    pub ledger: ::core::option::Option<LedgerView>,
+}
+/// What a node knows of the leases whose holders it cannot poll.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct LedgerView {
+    #[prost(bool, tag = "1")]
+    pub is_partial: bool,
+    /// on any limit, not only those below
+    #[prost(bool, tag = "2")]
+    pub has_sites: bool,
+    #[prost(message, repeated, tag = "3")]
+    pub site_totals: ::prost::alloc::vec::Vec<SiteTotals>,
+}
+/// The most that all edge sites together may have taken of one budget.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SiteTotals {
+    #[prost(string, tag = "1")]
+    pub counter: ::prost::alloc::string::String,
+    #[prost(sint64, repeated, tag = "2")]
+    pub periods: ::prost::alloc::vec::Vec<i64>,
+    /// one for each period
+    #[prost(uint64, repeated, tag = "3")]
+    pub versions: ::prost::alloc::vec::Vec<u64>,
+    /// one for each period
+    #[prost(uint64, repeated, tag = "4")]
+    pub amounts: ::prost::alloc::vec::Vec<u64>,
 }
 /// A statement that the receiver runs in the store for the sender.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -447,6 +475,8 @@ pub struct SavedLeases {
     pub claims: ::prost::alloc::vec::Vec<Claim>,
     #[prost(string, repeated, tag = "2")]
     pub members: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(message, optional, tag = "3")]
+    pub ledger: ::core::option::Option<LedgerView>,
 }
 /// Generated client implementations.
 pub mod peer_client {

@@ -11,8 +11,8 @@ use proto::v1::frame::Body;
 use super::values::{origin_from, origin_to};
 use super::{FrameError, MOST_ITEMS, NAME_BYTES, few};
 use crate::lease_message::{
-    Claim, LeaseCall, LeaseGrant, LeaseGrants, LeaseMessage, LeasePoll, LeaseRequest, OpenLease,
-    SavedLeases,
+    Claim, LeaseCall, LeaseGrant, LeaseGrants, LeaseMessage, LeasePoll, LeaseRequest, LedgerView,
+    OpenLease, SavedLeases, SiteTotal,
 };
 
 /// Most epochs of one claim. A sliding window has 31.
@@ -35,10 +35,12 @@ pub(super) fn body_of(message: LeaseMessage) -> Body {
             round,
             claims,
             members,
+            ledger,
         } => Body::LeasePollReply(wire::LeasePollReply {
             round,
             claims: claims.iter().map(claim_to).collect(),
             members,
+            ledger: Some(ledger_to(&ledger)),
         }),
         LeaseMessage::Call { round, call } => Body::LeaseCall(wire::LeaseCall {
             round,
@@ -73,6 +75,7 @@ pub(super) fn poll_reply_from(reply: wire::LeasePollReply) -> Result<LeaseMessag
         round: reply.round,
         claims: list_from(reply.claims, claim_from)?,
         members: few(reply.members, MOST_NODES, "nodes")?,
+        ledger: ledger_from(reply.ledger.unwrap_or_default()),
     })
 }
 
@@ -100,16 +103,66 @@ impl SavedLeases {
         let saved = wire::SavedLeases {
             claims: self.claims.iter().map(claim_to).collect(),
             members: self.members,
+            ledger: Some(ledger_to(&self.ledger)),
         };
         saved.encode_to_vec()
     }
 
     /// Returns `None` if the bytes are damaged.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
-        let wire::SavedLeases { claims, members } = Message::decode(bytes).ok()?;
+        let wire::SavedLeases {
+            claims,
+            members,
+            ledger,
+        } = Message::decode(bytes).ok()?;
         let claims = claims.into_iter().map(|claim| claim_from(claim).ok());
         let claims = claims.collect::<Option<_>>()?;
-        Some(Self { claims, members })
+        let ledger = ledger_from(ledger.unwrap_or_default());
+        Some(Self {
+            claims,
+            members,
+            ledger,
+        })
+    }
+}
+
+fn ledger_to(ledger: &LedgerView) -> wire::LedgerView {
+    let by_counter = ledger
+        .site_totals
+        .chunk_by(|left, right| left.counter == right.counter);
+    let site_totals = by_counter.map(|totals| wire::SiteTotals {
+        counter: totals[0].counter.to_string(),
+        periods: totals.iter().map(|total| total.period).collect(),
+        versions: totals.iter().map(|total| total.version).collect(),
+        amounts: totals.iter().map(|total| total.amount).collect(),
+    });
+    wire::LedgerView {
+        is_partial: !ledger.is_complete,
+        has_sites: ledger.has_sites,
+        site_totals: site_totals.collect(),
+    }
+}
+
+/// The default stands for 0.3.0, which has the leases of sites among its claims.
+fn ledger_from(ledger: wire::LedgerView) -> LedgerView {
+    let site_totals = ledger.site_totals.into_iter().flat_map(|totals| {
+        let counter: Arc<str> = totals.counter.into();
+        let rows = totals
+            .periods
+            .into_iter()
+            .zip(totals.versions)
+            .zip(totals.amounts);
+        rows.map(move |((period, version), amount)| SiteTotal {
+            counter: Arc::clone(&counter),
+            period,
+            version,
+            amount,
+        })
+    });
+    LedgerView {
+        is_complete: !ledger.is_partial,
+        has_sites: ledger.has_sites,
+        site_totals: site_totals.collect(),
     }
 }
 
@@ -248,6 +301,17 @@ mod tests {
             reports: claims.clone(),
             requests: vec![request],
         };
+        let totals = [("b", -1), ("b", 2), ("c", 2)].map(|(counter, period)| SiteTotal {
+            counter: counter.into(),
+            period,
+            version: 16,
+            amount: 17,
+        });
+        let ledger = LedgerView {
+            is_complete: false,
+            has_sites: true,
+            site_totals: totals.into(),
+        };
         for message in [
             LeaseMessage::Poll(LeasePoll {
                 round,
@@ -260,6 +324,7 @@ mod tests {
                 round,
                 claims: claims.clone(),
                 members: members.clone(),
+                ledger: ledger.clone(),
             },
             LeaseMessage::Call { round, call },
             LeaseMessage::CallReply {
@@ -281,7 +346,11 @@ mod tests {
             let received = wire::Frame::decode(&*sent.encode_to_vec()).unwrap();
             assert_eq!(FrameDecoder::default().decode(received), Ok(Some(frame)));
         }
-        let saved = SavedLeases { claims, members };
+        let saved = SavedLeases {
+            claims,
+            members,
+            ledger,
+        };
         let bytes = saved.clone().encode();
         assert_eq!(SavedLeases::decode(&bytes), Some(saved));
         assert_eq!(SavedLeases::decode(&bytes[..9]), None);

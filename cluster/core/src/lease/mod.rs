@@ -9,13 +9,18 @@
 //! its claim to every node that may be alive, and gets theirs in return. Each of them writes that
 //! claim to the store before it takes its next lease from there. So of any two leases, at least one
 //! was granted in view of the other, and nodes need not agree on whether the store is available.
+//!
+//! Failed nodes and edge sites cannot be polled. So each node keeps a copy of what the store knows of
+//! their leases (`ledger_copy`, `site_calls`), and a poll grants nothing unless some copy is complete.
 
 pub mod escrow;
 mod known_claims;
+mod ledger_copy;
 mod own_lease;
 mod peers;
 mod round;
 mod router;
+mod site_calls;
 mod waiters;
 mod work_queue;
 
@@ -27,6 +32,7 @@ use std::time::Duration;
 use policy::{Counter, CounterTable, LeaseDenial, LeaseNeed};
 
 use self::known_claims::KnownClaims;
+use self::ledger_copy::LedgerCopy;
 use self::own_lease::{Holder, OwnLease};
 use self::round::{BATCH, Round};
 pub use self::router::Fleet;
@@ -36,7 +42,8 @@ use self::work_queue::WorkQueue;
 use crate::cell::Amounts;
 use crate::config::{LeaseConfig, StrictFallback};
 use crate::lease_message::{
-    Claim, LeaseCall, LeaseGrants, LeaseMessage, LeasePoll, OpenLease, SavedLeases, StrandedClaim,
+    Claim, LeaseCall, LeaseGrants, LeaseMessage, LeasePoll, LedgerCursor, LedgerUpdate, OpenLease,
+    SavedLeases, SiteTotal,
 };
 use crate::origin::Origin;
 use crate::time::Now;
@@ -62,7 +69,7 @@ const LONGEST_POLL: Duration = Duration::from_secs(2);
 /// How often all leases are checked for renewal.
 const SWEEP_EVERY: Duration = Duration::from_millis(500);
 
-const READ_STRANDED_EVERY: Duration = Duration::from_secs(5);
+const READ_LEDGER_EVERY: Duration = Duration::from_secs(5);
 
 /// The number of calls and polls that belong to no round.
 const NO_ROUND: u64 = 0;
@@ -93,7 +100,17 @@ pub enum LeaseInput {
         caller: Caller,
         result: Result<LeaseGrants, ()>,
     },
-    Stranded(Result<Vec<StrandedClaim>, ()>),
+    Ledger(Result<LedgerUpdate, ()>),
+    /// The store is about to lease these budgets to a site; answered by [`LeaseEffect::Wake`].
+    BeginSiteCall {
+        id: u64,
+        counters: Vec<Arc<str>>,
+    },
+    /// It has done so. The site may learn of it if [`LeaseEffect::Wake`] says `Ok`.
+    CommitSiteCall {
+        id: u64,
+        totals: Vec<SiteTotal>,
+    },
     /// The process that has handed over to this one has exited, and has saved this.
     Returned(SavedLeases),
     /// An operator has released stranded leases.
@@ -120,18 +137,22 @@ pub enum LeaseEffect {
         caller: Caller,
         call: LeaseCall,
     },
-    /// Always answered by [`LeaseInput::Stranded`].
-    ReadStranded,
+    /// Always answered by [`LeaseInput::Ledger`].
+    ReadLedger(Option<LedgerCursor>),
     /// Replace what the disk has.
     Save(SavedLeases),
 }
 
 /// Identifies a call to the store.
 #[derive(Clone, Copy, Debug)]
-pub struct Caller {
-    /// The peer for which this node makes it.
-    peer: Option<Origin>,
-    round: u64,
+pub struct Caller(Purpose);
+
+#[derive(Clone, Copy, Debug)]
+enum Purpose {
+    Round(u64),
+    /// The round of a peer that cannot reach the store.
+    Relay(Origin, u64),
+    SiteCall(u64),
 }
 
 /// The replicated counters.
@@ -149,6 +170,9 @@ pub(crate) struct Leases {
     /// By counter.
     own: BTreeMap<Arc<str>, OwnLease>,
     known: KnownClaims,
+    ledger: LedgerCopy,
+    /// The running calls of sites during which no lease was confirmed without the store.
+    site_calls: BTreeSet<u64>,
     /// True if some of the known claims are due for the store.
     has_unstored: bool,
     waiters: BTreeMap<u64, Waiter>,
@@ -170,7 +194,10 @@ pub(crate) struct Leases {
     /// This node's own statements that the store has yet to answer.
     open_calls: usize,
     next_sweep: Duration,
-    next_stranded: Duration,
+    next_ledger_read: Duration,
+    is_reading_ledger: bool,
+    /// True if the store was replaced after the last read of the ledger.
+    has_new_store: bool,
     stranded: Arc<[StrandedLease]>,
     /// What the disk has.
     saved: SavedLeases,
@@ -201,6 +228,8 @@ impl Leases {
             },
             own: BTreeMap::new(),
             known: KnownClaims::default(),
+            ledger: LedgerCopy::default(),
+            site_calls: BTreeSet::new(),
             has_unstored: false,
             waiters: BTreeMap::new(),
             changed: BTreeSet::new(),
@@ -214,7 +243,9 @@ impl Leases {
             last_call: None,
             open_calls: 0,
             next_sweep: Duration::ZERO,
-            next_stranded: Duration::ZERO,
+            next_ledger_read: Duration::ZERO,
+            is_reading_ledger: false,
+            has_new_store: false,
             stranded: Arc::default(),
             saved: SavedLeases::default(),
             is_suspended: false,
@@ -232,13 +263,19 @@ impl Leases {
         self.known.set_stranded(stranded.into_iter(), now.mono);
         self.learn(returned, now);
         self.router.inherited = saved.members.iter().cloned().collect();
+        self.ledger
+            .merge(saved.ledger.site_totals.clone(), Duration::ZERO);
+        self.ledger.is_complete = saved.ledger.is_complete;
         self.saved = saved;
     }
 
     pub(crate) fn handle(&mut self, input: LeaseInput, usage: &dyn KnownUsage, now: Now) {
         match input {
             LeaseInput::Wait { id, needs, timeout } => self.add_waiter(id, &needs, timeout, now),
-            LeaseInput::Done { id } => self.remove_waiter(id),
+            LeaseInput::Done { id } => {
+                self.site_calls.remove(&id);
+                self.remove_waiter(id);
+            }
             LeaseInput::Changed(counters) => {
                 for counter in counters {
                     self.activate(&counter, now);
@@ -248,13 +285,16 @@ impl Leases {
             LeaseInput::Fleet(fleet) => self.router.set_fleet(fleet, now.mono),
             LeaseInput::Message { from, message } => self.on_message(from, message, usage, now),
             LeaseInput::Called { caller, result } => self.on_called(caller, result, usage, now),
-            LeaseInput::Stranded(result) => self.on_stranded(result, now),
+            LeaseInput::Ledger(result) => self.on_ledger(result, now),
+            LeaseInput::BeginSiteCall { id, counters } => self.begin_site_call(id, &counters, now),
+            LeaseInput::CommitSiteCall { id, totals } => self.commit_site_call(id, totals, now),
             LeaseInput::Returned(mut saved) => {
                 saved.claims.retain(|claim| !claim.can_strand());
                 self.learn(saved.claims, now);
+                self.ledger.merge(saved.ledger.site_totals, now.mono);
                 self.save();
             }
-            LeaseInput::Forgotten => self.next_stranded = now.mono,
+            LeaseInput::Forgotten => self.next_ledger_read = Duration::ZERO,
             LeaseInput::Drain => {
                 self.holder.is_draining = true;
                 // Peers cannot ask a process that has left what its requests have reserved.
@@ -292,9 +332,12 @@ impl Leases {
             }
         }
         self.begin_round(usage, now);
-        if now.mono >= self.next_stranded && !self.router.store_is_away {
-            self.next_stranded = Duration::MAX;
-            self.effects.push(LeaseEffect::ReadStranded);
+        let is_due = now.mono >= self.next_ledger_read || self.awaits_ledger();
+        if is_due && !self.is_reading_ledger && !self.router.store_is_away {
+            self.is_reading_ledger = true;
+            self.next_ledger_read = now.mono + READ_LEDGER_EVERY;
+            self.effects
+                .push(LeaseEffect::ReadLedger(self.ledger.begin_read(now.mono)));
         }
     }
 
@@ -316,14 +359,18 @@ impl Leases {
 
     fn on_called(
         &mut self,
-        Caller { peer, round }: Caller,
+        Caller(purpose): Caller,
         result: Result<LeaseGrants, ()>,
         usage: &dyn KnownUsage,
         now: Now,
     ) {
-        if let Some(peer) = peer {
-            return self.send(peer, LeaseMessage::CallReply { round, result });
-        }
+        let round = match purpose {
+            Purpose::Round(round) => round,
+            Purpose::Relay(peer, round) => {
+                return self.send(peer, LeaseMessage::CallReply { round, result });
+            }
+            Purpose::SiteCall(id) => return self.answer_site_call(id, result.is_ok()),
+        };
         self.open_calls = self.open_calls.saturating_sub(1);
         if round == LAST_ROUND && result.is_ok() {
             self.last_calls = self.last_calls.saturating_sub(1);
@@ -335,12 +382,24 @@ impl Leases {
         self.on_call_reply(Route::Store, round, result, usage, now);
     }
 
-    fn on_stranded(&mut self, result: Result<Vec<StrandedClaim>, ()>, now: Now) {
-        self.next_stranded = now.mono + READ_STRANDED_EVERY;
-        let Ok(stranded) = result else {
+    /// Returns true while the store may lack leases of sites that this node remembers.
+    fn awaits_ledger(&self) -> bool {
+        self.has_new_store && !self.router.store_is_away
+    }
+
+    fn on_ledger(&mut self, result: Result<LedgerUpdate, ()>, now: Now) {
+        self.is_reading_ledger = false;
+        self.has_new_store = false;
+        let Ok(mut update) = result else {
+            if !self.ledger.is_complete {
+                self.next_ledger_read = now.mono + SWEEP_EVERY;
+            }
             return self.router.note_failure(Route::Store);
         };
-        let (own, stranded): (Vec<_>, Vec<_>) = stranded
+        let lost = self.ledger.finish_read(&mut update, now);
+        self.learn(lost, now);
+        let (own, stranded): (Vec<_>, Vec<_>) = update
+            .stranded
             .into_iter()
             .partition(|it| it.claim.holder == self.holder.origin);
         // A restore has brought back leases that this process had returned.
@@ -354,7 +413,7 @@ impl Leases {
                 amount: it.amount,
             })
         });
-        self.stranded = shown.collect();
+        self.stranded = shown.chain(update.stranded_at_sites).collect();
         let claims = stranded.into_iter().map(|it| it.claim);
         self.known.set_stranded(claims, now.mono);
         self.save();
@@ -396,6 +455,7 @@ impl Leases {
         let state = SavedLeases {
             claims: self.known.lasting().cloned().collect(),
             members: self.router.members(),
+            ledger: self.ledger.view(),
         };
         if state != self.saved && !self.is_closed {
             self.saved = state.clone();

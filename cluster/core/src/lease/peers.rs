@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::own_lease::OwnLease;
 use super::router::Route;
-use super::{Caller, KnownUsage, LONGEST_POLL, LeaseEffect, Leases};
+use super::{Caller, KnownUsage, LONGEST_POLL, LeaseEffect, Leases, Purpose};
 use crate::lease_message::{Claim, LeaseMessage, LeasePoll};
 use crate::origin::Origin;
 use crate::time::Now;
@@ -26,11 +26,12 @@ impl Leases {
                 round,
                 claims,
                 members,
+                ledger,
             } => {
                 if round == self.rounds && self.round.is_some() {
                     self.learn(claims, now);
                 }
-                self.on_poll_reply(from, round, members);
+                self.on_poll_reply(from, round, members, ledger, now);
                 self.continue_after_poll(usage, now);
             }
             LeaseMessage::Call { round, .. } if self.router.store_is_away || self.is_closed => {
@@ -39,8 +40,7 @@ impl Leases {
             }
             LeaseMessage::Call { round, call } => {
                 self.stats.calls += 1;
-                let peer = Some(from);
-                let caller = Caller { peer, round };
+                let caller = Caller(Purpose::Relay(from, round));
                 self.effects.push(LeaseEffect::Call { caller, call });
             }
             LeaseMessage::CallReply { round, result } => {
@@ -60,6 +60,9 @@ impl Leases {
 
     fn answer_poll(&mut self, from: Origin, poll: LeasePoll, now: Now) {
         let is_without_store = !poll.claims.is_empty();
+        if is_without_store {
+            self.site_calls.clear();
+        }
         self.learn(poll.claims, now);
         // A lease from the store may rest on the claim of a peer that answered this poll before it made
         // that claim. Then none of the three would have seen both others.
@@ -76,8 +79,14 @@ impl Leases {
                 |it: &&Claim| it.holder != from && (tells_all || !poll.asked.contains(&it.holder));
             claims.extend(known.filter(is_news).cloned());
         }
+        let decided = if is_without_store {
+            &poll.counters[..]
+        } else {
+            &[]
+        };
         let reply = LeaseMessage::PollReply {
             round: poll.round,
+            ledger: self.ledger.view_of(decided, now.wall),
             claims,
             members: match is_without_store {
                 true => self.router.members(),
@@ -88,7 +97,13 @@ impl Leases {
     }
 
     /// Returns the claim of this process, after a recall without what it does not use.
-    fn own_claim(&mut self, from: Origin, counter: &str, recall: bool, now: Now) -> Option<Claim> {
+    pub(super) fn own_claim(
+        &mut self,
+        from: Origin,
+        counter: &str,
+        recall: bool,
+        now: Now,
+    ) -> Option<Claim> {
         if self.is_closed {
             let mut last = self.known.of(counter, now).map(|(claim, _)| claim);
             return last.find(|it| it.holder == self.holder.origin).cloned();

@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use super::escrow::{LeaseState, sum};
 use super::router::Route;
-use super::{Caller, KnownUsage, LONGEST_POLL, LeaseEffect, Leases};
+use super::{Caller, KnownUsage, LONGEST_POLL, LeaseEffect, Leases, Purpose};
 use crate::cell::Amounts;
 use crate::lease_message::{
-    Claim, LeaseCall, LeaseGrant, LeaseGrants, LeaseMessage, LeasePoll, LeaseRequest,
+    Claim, LeaseCall, LeaseGrant, LeaseGrants, LeaseMessage, LeasePoll, LeaseRequest, LedgerView,
 };
 use crate::origin::Origin;
 use crate::time::Now;
@@ -42,6 +42,8 @@ pub(super) struct Round {
     awaited: BTreeSet<Origin>,
     /// The members according to those that have.
     named: BTreeSet<String>,
+    /// True if one of them, or this node, has a complete copy of the ledger.
+    has_ledger: bool,
     /// True if the poll has asked about all limits of the round.
     is_verified: bool,
     counters: Vec<Arc<str>>,
@@ -78,7 +80,8 @@ impl Leases {
         let is_regular = now.mono >= self.last_round + INTERVAL && now.mono >= self.paced_until;
         let is_urgent = !self.urgent.is_empty() && now.mono + interval * BURST >= self.paced_until;
         let has_work = !self.due.is_empty() || self.has_unstored;
-        if self.round.is_some() || self.is_closed || !(is_urgent || is_regular && has_work) {
+        let is_blocked = self.round.is_some() || self.is_closed || self.awaits_ledger();
+        if is_blocked || !(is_urgent || is_regular && has_work) {
             return;
         }
         let Some(route) = self.router.choose(now.mono) else {
@@ -100,6 +103,7 @@ impl Leases {
             ..LeasePoll::default()
         };
         if route == Route::Peers {
+            self.site_calls.clear();
             let requests = self.requests(&counters, now).into_iter();
             poll.claims = requests.map(|request| request.claim).collect();
         }
@@ -114,6 +118,7 @@ impl Leases {
             awaited: poll.asked.iter().copied().collect(),
             poll,
             named: BTreeSet::new(),
+            has_ledger: self.ledger.is_complete,
             is_verified,
             counters,
             reports: None,
@@ -158,11 +163,23 @@ impl Leases {
         counters.iter().filter_map(request).collect()
     }
 
-    pub(super) fn on_poll_reply(&mut self, from: Origin, id: u64, members: Vec<String>) {
+    pub(super) fn on_poll_reply(
+        &mut self,
+        from: Origin,
+        id: u64,
+        members: Vec<String>,
+        ledger: LedgerView,
+        now: Now,
+    ) {
         self.router.silent.remove(&from);
         if let Some(round) = self.round.as_mut().filter(|round| round.poll.round == id) {
             round.awaited.remove(&from);
             round.named.extend(members);
+            round.has_ledger |= ledger.is_complete;
+            // Without sites there is nothing more to learn, so the peer may leave.
+            self.ledger.is_complete |=
+                round.route == Route::Peers && ledger.is_complete && !ledger.has_sites;
+            self.ledger.merge(ledger.site_totals, now.mono);
         }
     }
 
@@ -177,7 +194,10 @@ impl Leases {
         }
         if round.route == Route::Peers {
             let named = std::mem::take(&mut round.named).into_iter().collect();
-            return match self.router.confirm(&round.poll.asked, named, now.mono) {
+            return match self
+                .router
+                .confirm(&round.poll.asked, named, round.has_ledger, now.mono)
+            {
                 true => self.finish(&round, None, usage, now),
                 false => self.abandon(round, now),
             };
@@ -212,7 +232,7 @@ impl Leases {
         }
         self.stats.calls += 1;
         self.open_calls += 1;
-        let caller = Caller { peer: None, round };
+        let caller = Caller(Purpose::Round(round));
         self.effects.push(LeaseEffect::Call { caller, call });
     }
 
@@ -232,6 +252,7 @@ impl Leases {
             self.router.note_failure(route);
             return round.into_iter().for_each(|round| self.abandon(round, now));
         };
+        self.has_new_store = self.ledger.is_of_another_store(store_id);
         if self.router.note_response(store_id, route, now.mono) {
             tracing::info!(
                 "the store was restarted or replaced: leases are checked with all nodes"
@@ -271,7 +292,7 @@ impl Leases {
             let grant = match stored {
                 Some(grant) if round.is_verified => self.verify(round, request, grant, usage, now),
                 Some(grant) => grant,
-                None => request.decide(round.totals(request, usage), self.known.of(counter, now)),
+                None => self.decide_without_store(request, round.totals(request, usage), now),
             };
             if let Some(lease) = self.own.get_mut(counter) {
                 lease.accept(&pending, &grant, claimed, now);

@@ -52,6 +52,8 @@ pub(super) struct Router {
     store_id: Option<u64>,
     /// Until then the store may lack claims that peers have.
     verify_until: Duration,
+    /// After a start without the store: until then, peers are still storing their claims.
+    catching_up_until: Duration,
     /// Peers that have not answered a poll, and until when they are left out.
     pub(super) silent: BTreeMap<Origin, Duration>,
     /// After peers have named a node that this one does not reach: when to ask them again.
@@ -119,9 +121,15 @@ impl Router {
 
     /// Returns true if the peers that have answered a poll may grant leases. `named`: the members
     /// according to them.
-    pub(super) fn confirm(&mut self, peers: &[Origin], named: Vec<String>, now: Duration) -> bool {
+    pub(super) fn confirm(
+        &mut self,
+        peers: &[Origin],
+        named: Vec<String>,
+        has_ledger: bool,
+        now: Duration,
+    ) -> bool {
         let is_known = !named.is_empty() || !self.members().is_empty();
-        let is_unanimous = is_known && self.are_all(peers, &named);
+        let is_unanimous = is_known && has_ledger && self.are_all(peers, &named);
         match is_unanimous {
             true if !self.fleet.is_complete => self.inherited.extend(named),
             true => {}
@@ -136,9 +144,17 @@ impl Router {
         is_unsure || now < self.verify_until || self.fleet.has_old_nodes
     }
 
+    /// Returns true if peers may have confirmed leases before this process began, and not stored them.
+    pub(super) fn may_lack_claims(&self, now: Duration) -> bool {
+        self.store_id.is_none() && self.store_is_away || now < self.catching_up_until
+    }
+
     /// Records a response of the store. Returns true if it may have lost data since the last one.
     pub(super) fn note_response(&mut self, store_id: u64, route: Route, now: Duration) -> bool {
         let before = self.store_id.replace(store_id);
+        if before.is_none() && self.store_is_away {
+            self.catching_up_until = now + LONGEST_POLL;
+        }
         if before != Some(store_id) || self.store_is_away {
             // All leases are renewed within this time.
             self.verify_until = now + VALID_FOR;

@@ -9,6 +9,7 @@ use policy::{LeaseDenial, LeaseNeed, NodeRefusal};
 use super::escrow::sum;
 use super::{LeaseEffect, Leases};
 use crate::lease_message::{LeaseGrant, OpenLease};
+use crate::site::SITE_BOOT;
 use crate::time::Now;
 
 /// Most requests that wait at once. Further ones are refused.
@@ -77,6 +78,10 @@ impl WaitList {
             _ => None,
         })
     }
+}
+
+fn is_at_connected_site(lease: &OpenLease) -> bool {
+    lease.holder.boot == SITE_BOOT && !lease.is_stranded && lease.unused > 0
 }
 
 impl Leases {
@@ -185,6 +190,8 @@ impl Leases {
             let (total, part): (&mut u64, _) = match self.router.reaches(other.holder) {
                 true => (&mut recallable, if recalled { unused } else { amount }),
                 false if other.is_stranded => (&mut stranded, amount),
+                // The store has asked the site for it.
+                false if is_at_connected_site(other) => (&mut recallable, unused),
                 false => (&mut unreachable, unused),
             };
             *total = total.saturating_add(part);
@@ -219,22 +226,25 @@ impl Leases {
         let due = due.filter(|(_, it)| it.deadline <= now.mono || self.is_suspended);
         let due = due.map(|(id, waiter)| {
             let lease = waiter.counters.first().and_then(|it| self.own.get(it));
+            let awaits_site =
+                lease.is_some_and(|lease| lease.others.iter().any(is_at_connected_site));
             (
                 *id,
                 waiter.is_woken,
-                lease.is_some_and(|it| it.is_contended(now)),
+                lease.is_some_and(|lease| lease.is_contended(now)),
+                awaits_site,
             )
         });
         let is_stalled = !self.router.stalled_for(now.mono).is_zero();
-        for (id, is_woken, is_contended) in due.collect::<Vec<_>>() {
+        for (id, is_woken, is_contended, awaits_site) in due.collect::<Vec<_>>() {
             if is_woken {
                 self.remove_waiter(id);
             } else if self.is_suspended {
                 self.wake(id, now);
             } else if is_contended && !is_stalled {
-                // Other nodes have taken whatever became free.
-                let (left, cause) = (0, None);
-                self.deny(id, LeaseDenial { left, cause });
+                // A site is slow to return its lease, or other nodes have taken whatever became free.
+                let cause = awaits_site.then_some(NodeRefusal::LeasedElsewhere);
+                self.deny(id, LeaseDenial { left: 0, cause });
             } else {
                 self.deny(id, LeaseDenial::UNAVAILABLE);
             }

@@ -35,7 +35,10 @@ impl LeaseTable {
         }
         let decide = |request: &LeaseRequest| {
             let counter = &request.claim.counter;
-            let mut grant = request.decide(usage(counter, &request.epochs), self.of(counter, now));
+            let mut grant = request.decide(
+                usage(counter, &request.epochs),
+                self.in_periods(counter, request.claim.period..=request.claim.period, now),
+            );
             let claim = Claim {
                 leased: grant.amount.max(request.kept),
                 ..request.claim.clone()
@@ -64,11 +67,39 @@ impl LeaseTable {
         counter: &str,
         now: Duration,
     ) -> impl Iterator<Item = (&Claim, LeaseState)> {
+        self.in_periods(counter, i64::MIN..=i64::MAX, now)
+    }
+
+    /// Ends the leases that `is_lost` selects.
+    pub(super) fn forget(&mut self, is_lost: impl Fn(&Claim) -> bool) -> Vec<Claim> {
+        let claims = self
+            .rows
+            .values_mut()
+            .flat_map(BTreeMap::values_mut)
+            .map(|(claim, _)| claim);
+        claims
+            .filter(|claim| is_lost(claim))
+            .map(|claim| {
+                claim.ttl = Some(Duration::ZERO);
+                claim.clone()
+            })
+            .collect()
+    }
+
+    pub(super) fn in_periods(
+        &self,
+        counter: &str,
+        periods: RangeInclusive<i64>,
+        now: Duration,
+    ) -> impl Iterator<Item = (&Claim, LeaseState)> {
+        let keys = (*periods.start(), origin(0, 0))..=(*periods.end(), origin(u128::MAX, u64::MAX));
         let rows = self
             .rows
             .get(counter)
+            .map(|rows| rows.range(keys))
             .into_iter()
-            .flat_map(BTreeMap::values);
+            .flatten()
+            .map(|(_, row)| row);
         rows.map(move |(claim, written)| match now - *written {
             age if claim.ttl.is_some_and(|ttl| age >= ttl) => (claim, LeaseState::Expired),
             age if age >= STRANDED_AFTER => (claim, LeaseState::Stranded),

@@ -28,6 +28,7 @@ mod node;
 mod rng;
 mod run;
 mod scenario;
+mod site_ledger;
 mod sites;
 mod traffic;
 mod world;

@@ -1,8 +1,8 @@
 //! The lease of a site on one budget in one period.
 //!
 //! Requests are admitted up to the lower of two totals. The hub has granted the *ceiling*. The
-//! *high-water mark* is on disk before requests may reach it, so that a site that was killed knows the
-//! most that it can have spent.
+//! *high-water mark* is on disk before requests may reach it, so that a site knows the most that it can
+//! have spent after it was killed, or after a wrong clock has taken it out of the period.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,6 +24,10 @@ const IDLE_AFTER: Duration = Duration::from_secs(5);
 /// The wait between two refills. It doubles while the budget has too little left.
 const REFILL_WAIT_MIN: Duration = Duration::from_millis(250);
 const REFILL_WAIT_MAX: Duration = Duration::from_secs(600);
+/// The same for periods that have not begun, of which there are many.
+const FUTURE_REFILL_WAIT_MAX: Duration = Duration::from_secs(6 * 3_600);
+/// The wait between two claims for waiting requests, if the last one got too little.
+const SHORTAGE_WAIT: Duration = Duration::from_millis(100);
 
 /// The counter and the period.
 pub type LeaseKey = (Arc<str>, i64);
@@ -37,8 +41,6 @@ pub struct SavedLease {
     pub limit: u64,
     pub ceiling: u64,
     pub high_water_mark: u64,
-    /// What killed processes may have spent without a usage record.
-    pub unrecorded: u64,
 }
 
 /// What waiting requests need of a lease.
@@ -64,12 +66,17 @@ pub(super) struct SiteLease {
     /// return soon.
     pub(super) shortage: Option<u64>,
     pub(super) used_at: Duration,
+    /// True once the counter has been raised to the mark.
+    pub(super) is_resumed: bool,
+    /// As in the last grant.
+    pub(super) earned: u64,
     /// The total up to which requests are admitted.
     admitted: u64,
-    share: u64,
+    /// `u64::MAX` if it is not known.
+    pub(super) share: u64,
     /// The most that is leased in advance after a recall, and until when.
     recalled: (u64, Duration),
-    refill_at: Duration,
+    granted_at: Duration,
     refill_wait: Duration,
 }
 
@@ -84,10 +91,12 @@ impl SiteLease {
             is_stale: true,
             shortage: None,
             used_at: Duration::ZERO,
+            is_resumed: false,
+            earned: 0,
             admitted: 0,
             share: u64::MAX,
             recalled: (0, Duration::ZERO),
-            refill_at: Duration::ZERO,
+            granted_at: Duration::ZERO,
             refill_wait: REFILL_WAIT_MIN,
         }
     }
@@ -96,20 +105,50 @@ impl SiteLease {
         self.counter.period(now.wall) == self.period
     }
 
-    /// What requests have spent and reserved.
-    pub(super) fn total(&self, now: Now) -> u64 {
-        if self.is_current(now) {
-            self.counter.own_total(now.wall)
-        } else {
-            0
+    /// Lets the counter continue from the mark, if this is its period.
+    pub(super) fn resume(&mut self, now: Now) {
+        if !self.is_resumed && self.is_current(now) {
+            self.is_resumed = true;
+            self.refill_wait = Duration::ZERO;
+            self.raise_counter(self.saved.high_water_mark);
         }
     }
 
+    fn raise_counter(&self, settled: u64) {
+        if settled > 0 {
+            self.counter.raise(self.period, settled);
+        }
+    }
+
+    /// Returns true if the counter has the usage of this period.
+    pub(super) fn is_counting(&self, now: Now) -> bool {
+        self.is_resumed && self.is_current(now)
+    }
+
+    /// Returns the mark instead if the counter is in another period, which a request may begin at any time.
+    fn read_counter(&self, now: Now, read: impl FnOnce() -> u64) -> u64 {
+        let amount = self.is_resumed.then(read).filter(|_| self.is_current(now));
+        amount.unwrap_or(self.saved.high_water_mark)
+    }
+
+    /// What requests have spent and reserved.
+    pub(super) fn total(&self, now: Now) -> u64 {
+        self.read_counter(now, || self.counter.own_total(now.wall))
+    }
+
     pub(super) fn settled(&self, now: Now) -> u64 {
-        let mut settled = self.counter.settled_by_epoch(now.wall).into_iter();
-        settled
-            .find(|(epoch, _)| *epoch == self.period)
-            .map_or(0, |(_, amount)| amount)
+        self.read_counter(now, || {
+            self.counter
+                .settled_by_epoch(now.wall)
+                .iter()
+                .map(|(_, amount)| amount)
+                .sum()
+        })
+    }
+
+    /// Returns true unless the hub has said that the site uses the budget, or may lease its whole allowance.
+    pub(super) fn has_idle_share(&self, allowance: u64) -> bool {
+        self.earned == 0 && !(allowance..u64::MAX).contains(&self.share)
     }
 
     pub(super) fn ceiling(&self) -> u64 {
@@ -132,7 +171,7 @@ impl SiteLease {
     /// Admits requests up to this total. A later [`Self::total`] includes all that were admitted before.
     pub(super) fn admit_up_to(&mut self, total: u64, now: Now) {
         self.admitted = total.min(self.ceiling());
-        if self.is_current(now) {
+        if self.is_counting(now) {
             self.counter.set_lease(Some(Lease {
                 limit: self.limit.unwrap_or(u64::MAX),
                 period: self.period,
@@ -175,9 +214,9 @@ impl SiteLease {
         }
     }
 
-    pub(super) fn recall(&mut self, now: Now) {
+    pub(super) fn recall(&mut self, allowance: u64, now: Now) {
         let unused = self.unused(now);
-        let most = if unused > self.saved.limit / SMALL_DIVISOR {
+        let most = if unused > self.saved.limit / SMALL_DIVISOR && !self.has_idle_share(allowance) {
             unused / 2
         } else {
             0
@@ -195,10 +234,11 @@ impl SiteLease {
         let full = settled.saturating_add(target);
         let ceiling = self.ceiling().max(settled);
         let is_off = ceiling < full - target / REFILL_DIVISOR || ceiling > full.max(needed);
-        !self.is_local
-            && (self.is_stale
-                || waiting.least.is_some() && needed > ceiling
-                || is_off && now.mono >= self.refill_at)
+        let waited = now.mono.saturating_sub(self.granted_at);
+        let is_awaited = waiting.least.is_some()
+            && needed > ceiling
+            && (self.shortage.is_none() || waited >= SHORTAGE_WAIT);
+        !self.is_local && (self.is_stale || is_awaited || is_off && waited >= self.refill_wait)
     }
 
     /// Gives up what the site does not need, and returns the claim. Save the lease before sending it.
@@ -226,8 +266,15 @@ impl SiteLease {
     }
 
     pub(super) fn accept(&mut self, claim: &wire::Claim, grant: &wire::Grant, now: Now) {
-        (self.saved.limit, self.saved.ceiling) =
-            (grant.limit, claim.settled.saturating_add(grant.amount));
+        let settled = claim.settled.max(grant.settled);
+        self.saved.high_water_mark = self.saved.high_water_mark.max(grant.settled);
+        if self.is_counting(now) {
+            self.raise_counter(grant.settled);
+        }
+        self.saved.limit = grant.limit;
+        self.saved.ceiling = settled.saturating_add(grant.amount);
+        self.saved.version = self.saved.version.max(grant.version);
+        self.earned = grant.earned;
         self.admit_up_to(self.admitted, now);
         // A node that does not know the budget yet says nothing about the share.
         self.share = if grant.limit == 0 {
@@ -235,14 +282,17 @@ impl SiteLease {
         } else {
             grant.share
         };
-        self.shortage = (grant.amount < claim.needed).then_some(grant.recallable);
-        self.is_stale |= claim.kept > grant.amount.max(claim.needed);
-        let is_full = self.ceiling() >= claim.settled.saturating_add(claim.wanted.min(self.share));
-        self.refill_wait = if is_full {
+        let is_outdated = grant.version > claim.version;
+        self.shortage = (grant.amount < claim.needed && !is_outdated).then_some(grant.recallable);
+        self.is_stale |= is_outdated || claim.kept > grant.amount.max(claim.needed);
+        let longest = if self.ceiling() >= settled.saturating_add(claim.wanted.min(self.share)) {
             REFILL_WAIT_MIN
+        } else if self.is_resumed {
+            REFILL_WAIT_MAX
         } else {
-            (self.refill_wait * 2).min(REFILL_WAIT_MAX)
+            FUTURE_REFILL_WAIT_MAX
         };
-        self.refill_at = now.mono + self.refill_wait;
+        self.refill_wait = (self.refill_wait * 2).clamp(REFILL_WAIT_MIN, longest);
+        self.granted_at = now.mono;
     }
 }

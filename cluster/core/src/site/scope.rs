@@ -1,20 +1,13 @@
-//! The hub's rules for a site: which limits it may use, and how much of a budget it may lease.
+//! Which limits a site may use.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
-use std::time::Duration;
 
-use policy::{CounterId, Enforcement, KeyHash, ScopeKind, Snapshot, Timestamp, Unit};
+use policy::{KeyHash, ScopeKind, Snapshot};
 use proto::site as wire;
 
 use super::SITE_BOOT;
-use crate::lease_message::{Claim, LeaseRequest};
 use crate::origin::{NodeKey, Origin};
-
-/// What sites lease in advance of a budget that is smaller than their allowances, in percent.
-const OVERSUBSCRIBED_PERCENT: u128 = 90;
-/// How far the clock of a site may be ahead.
-const CLOCK_TOLERANCE: Duration = Duration::from_secs(3_600);
 
 /// One site, as the hub knows it.
 #[derive(Clone, Debug, PartialEq, Hash)]
@@ -94,85 +87,5 @@ impl SiteScope {
             },
             ScopeKind::McpServer => false,
         }
-    }
-}
-
-impl Sites {
-    /// Returns the request to the store for a claim, and the grant without its amounts. `None` if the
-    /// site may not lease this budget in this period.
-    #[must_use]
-    pub fn lease_request(
-        &self,
-        site: &SiteScope,
-        holder: Origin,
-        claim: &wire::Claim,
-        policy: &Snapshot,
-        now: Timestamp,
-    ) -> Option<(LeaseRequest, wire::Grant)> {
-        let id: CounterId = claim.counter.parse().ok()?;
-        let budget = policy
-            .limit(&id, now)
-            .filter(|it| id.unit == Unit::Usd && it.enforcement == Enforcement::Strict)?;
-        let horizon = now.plus(Duration::from_millis(site.terms.offline_for_ms) + CLOCK_TOLERANCE);
-        if !site.covers(policy, id.scope, &id.entity)
-            || !(id.epoch(now)..=id.epoch(horizon)).contains(&claim.period)
-        {
-            return None;
-        }
-        let limit = budget.amount_at(id.period?.start(claim.period).max(now));
-        let share = self.share(site, &id, limit, policy);
-        let kept = claim.kept.min(limit);
-        let leased = claim
-            .wanted
-            .min(share)
-            .max(claim.needed)
-            .min(limit)
-            .max(kept);
-        let request = LeaseRequest {
-            claim: Claim {
-                counter: id.to_string().into(),
-                holder,
-                node: site.holder_name().into(),
-                version: claim.version,
-                period: claim.period,
-                settled: vec![(claim.period, claim.settled)],
-                leased,
-                held: claim.needed.min(kept),
-                last_epoch: claim.period,
-                expires_at: id.expires_at(claim.period)?,
-                ttl: None,
-            },
-            kept,
-            needed: leased,
-            least: claim.least,
-            room: limit.saturating_sub(claim.settled),
-            nodes: 1,
-            epochs: claim.period..=claim.period,
-        };
-        Some((
-            request,
-            wire::Grant {
-                limit,
-                share,
-                ..wire::Grant::default()
-            },
-        ))
-    }
-
-    /// Returns the allowance of a site, or its proportional part of a budget that is too small for all.
-    fn share(&self, site: &SiteScope, id: &CounterId, limit: u64, policy: &Snapshot) -> u64 {
-        let sharing = self
-            .0
-            .values()
-            .filter(|it| it.covers(policy, id.scope, &id.entity));
-        let total: u128 = sharing
-            .map(|it| u128::from(it.terms.allowance_nano_usd))
-            .sum();
-        let own = site.terms.allowance_nano_usd;
-        if total <= u128::from(limit) {
-            return own;
-        }
-        u64::try_from(u128::from(limit) * OVERSUBSCRIBED_PERCENT / 100 * u128::from(own) / total)
-            .unwrap_or(own)
     }
 }

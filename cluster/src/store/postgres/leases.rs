@@ -5,13 +5,11 @@ use std::time::Duration;
 
 use cluster_core::lease::STRANDED_AFTER;
 use cluster_core::lease_message::{
-    Claim, LeaseCall, LeaseGrant, LeaseGrants, LeaseRequest, OpenLease, StrandedClaim,
+    Claim, LeaseCall, LeaseGrant, LeaseGrants, LeaseRequest, OpenLease,
 };
 use cluster_core::origin::Origin;
-use cluster_core::view::ForgottenLeases;
 use policy::{CounterId, Timestamp};
 use serde::Serialize;
-use tokio_postgres::Row;
 
 use super::cells::counter_name;
 use super::query::{Client, QueryError, QueryResult, clean, node_of, signed, unsigned};
@@ -24,34 +22,6 @@ const LEASE: &str = "
             + pg_relation_filenode('limit_lease')::bigint,
         coalesce(json_agg(json_build_array(granted, taken, others) ORDER BY ordinality), '[]')::text
     FROM lease_limits($1::text::json, make_interval(secs => $2)) WITH ORDINALITY";
-
-// The leases of edge sites are always included, because nodes cannot ask a site while Postgres is
-// unavailable. Their amount is 0 as long as the site may use them.
-const SELECT_STRANDED: &str = "
-    SELECT counter, period, node::text, boot, name, version, epochs, settled, leased, held,
-        last_epoch, expires_at_ms,
-        CASE WHEN offline_until > now() THEN 0 ELSE greatest(leased - (
-            SELECT coalesce(sum(greatest(greatest(amount, live)
-                - coalesce(settled[array_position(epochs, epoch)], 0), 0)), 0)
-            FROM counter_cells AS cell
-            WHERE cell.counter = lease.counter AND cell.boot = holder AND epoch <= last_epoch
-                AND cell.expires_at_ms > $2), 0) END::bigint
-    FROM limit_lease AS lease LEFT JOIN (SELECT node, offline_until FROM site_node) AS site USING (node)
-    WHERE leased > 0 AND lapses_at IS NULL AND expires_at_ms > $2
-        AND (renewed_at <= now() - make_interval(secs => $1) OR offline_until IS NOT NULL)
-    ORDER BY offline_until IS NULL DESC, expires_at_ms DESC, counter, holder LIMIT 10000";
-
-// The row keeps its version, so that no copy of the claim brings the lease back.
-const FORGET: &str = "
-    WITH open AS (
-        SELECT counter, period, holder, renewed_at <= now() - make_interval(secs => $1) AS is_stranded
-        FROM limit_lease WHERE name = $3 AND leased > 0 AND lapses_at IS NULL AND expires_at_ms > $2
-        FOR UPDATE SKIP LOCKED
-    ), released AS (
-        UPDATE limit_lease SET lapses_at = now()
-        WHERE (counter, period, holder) IN (SELECT counter, period, holder FROM open WHERE is_stranded)
-    )
-    SELECT count(*) FILTER (WHERE is_stranded), count(*) FILTER (WHERE NOT is_stranded) FROM open";
 
 // A returned lease is needed until the cells have its usage, and until no older claim can arrive.
 const EXPIRE: &str = "
@@ -96,13 +66,14 @@ struct RequestRecord {
     nodes: i64,
     from_epoch: i64,
     to_epoch: i64,
+    is_idle: Option<bool>,
 }
 
 /// The node, boot, amount and unused amount of a lease, and whether it is stranded.
 type OpenLeaseRecord<'a> = (&'a str, u64, u64, u64, bool);
 
 impl<'a> ClaimRecord<'a> {
-    fn new(claim: &'a Claim, request: Option<&LeaseRequest>) -> Self {
+    fn new(claim: &'a Claim, request: Option<&LeaseRequest>, is_idle: Option<bool>) -> Self {
         // Settled usage outlasts a lease that expires by time.
         let id = claim
             .ttl
@@ -131,15 +102,25 @@ impl<'a> ClaimRecord<'a> {
                 nodes: signed(request.nodes),
                 from_epoch: *request.epochs.start(),
                 to_epoch: *request.epochs.end(),
+                is_idle,
             }),
         }
     }
 }
 
-pub(super) async fn lease(client: &Client, call: &LeaseCall) -> QueryResult<LeaseGrants> {
-    let reports = call.reports.iter().map(|it| ClaimRecord::new(it, None));
-    let requests = call.requests.iter();
-    let requests = requests.map(|it| ClaimRecord::new(&it.claim, Some(it)));
+/// `are_idle` has one value for each request of a site, and none for a node.
+pub(super) async fn lease(
+    client: &Client,
+    call: &LeaseCall,
+    are_idle: &[bool],
+) -> QueryResult<LeaseGrants> {
+    let reports = call
+        .reports
+        .iter()
+        .map(|claim| ClaimRecord::new(claim, None, None));
+    let requests = call.requests.iter().enumerate().map(|(index, request)| {
+        ClaimRecord::new(&request.claim, Some(request), are_idle.get(index).copied())
+    });
     let claims: Vec<_> = reports.chain(requests).collect();
     let claims = serde_json::to_string(&claims).map_err(QueryError::content)?;
     let statement = client.prepare_cached(LEASE).await?;
@@ -151,7 +132,7 @@ pub(super) async fn lease(client: &Client, call: &LeaseCall) -> QueryResult<Leas
         .into_iter()
         .map(|(amount, taken, leases)| grant(amount, taken, leases));
     let mut grants = grants.collect::<QueryResult<Vec<_>>>()?;
-    super::site_leases::recall(client, &call.requests, &mut grants).await?;
+    super::site_recalls::recall(client, &call.requests, &mut grants).await?;
     Ok(LeaseGrants {
         store_id: unsigned(row.try_get(0)?),
         grants,
@@ -177,60 +158,10 @@ fn grant(amount: u64, taken: u64, leases: Vec<OpenLeaseRecord<'_>>) -> QueryResu
     })
 }
 
-pub(super) async fn stranded(client: &Client, now: Timestamp) -> QueryResult<Vec<StrandedClaim>> {
-    let select = client.prepare_cached(SELECT_STRANDED).await?;
-    let rows = client
-        .query(&select, &[&STRANDED_AFTER.as_secs_f64(), &signed(now.0)])
-        .await?;
-    rows.iter().map(stranded_claim).collect()
-}
-
-fn stranded_claim(row: &Row) -> QueryResult<StrandedClaim> {
-    let number = |column| row.try_get(column).map(unsigned);
-    let (epochs, settled): (Vec<i64>, Vec<i64>) = (row.try_get(6)?, row.try_get(7)?);
-    let claim = Claim {
-        counter: row.try_get::<_, &str>(0)?.into(),
-        period: row.try_get(1)?,
-        holder: Origin {
-            node: node_of(row.try_get(2)?)?,
-            boot: number(3)?,
-        },
-        node: row.try_get::<_, &str>(4)?.into(),
-        version: number(5)?,
-        settled: epochs
-            .into_iter()
-            .zip(settled.into_iter().map(unsigned))
-            .collect(),
-        leased: number(8)?,
-        held: number(9)?,
-        last_epoch: row.try_get(10)?,
-        expires_at: Timestamp(number(11)?),
-        ttl: None,
-    };
-    let amount = number(12)?;
-    Ok(StrandedClaim { claim, amount })
-}
-
-pub(super) async fn forget(
-    client: &Client,
-    node: &str,
-    now: Timestamp,
-) -> QueryResult<ForgottenLeases> {
-    let forget = client.prepare_cached(FORGET).await?;
-    let after = STRANDED_AFTER.as_secs_f64();
-    let row = client
-        .query_one(&forget, &[&after, &signed(now.0), &clean(node)])
-        .await?;
-    Ok(ForgottenLeases {
-        released: unsigned(row.try_get(0)?),
-        active: unsigned(row.try_get(1)?),
-    })
-}
-
 /// Removes the rows that are no longer needed.
 pub(super) async fn expire(client: &Client, now: Timestamp) -> QueryResult<()> {
     let expire = client.prepare_cached(EXPIRE).await?;
     let kept = Duration::from_millis(ENDED_KEPT_MS).as_secs_f64();
     client.execute(&expire, &[&signed(now.0), &kept]).await?;
-    Ok(())
+    super::site_leases::expire(client, now).await
 }

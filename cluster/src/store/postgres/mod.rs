@@ -26,9 +26,12 @@ mod seal;
 mod shared_database;
 mod site_holdings;
 mod site_leases;
+mod site_recalls;
+mod site_usage;
 mod sites;
 mod sqlite_import;
 mod statement;
+mod stranded_leases;
 mod summary;
 mod tls;
 mod url_parameters;
@@ -46,7 +49,7 @@ use std::time::Duration;
 
 use cluster_core::entity::{Change, Entity, EntityWrite};
 use cluster_core::heartbeat::HeartbeatRow;
-use cluster_core::lease_message::{LeaseCall, LeaseGrants, StrandedClaim};
+use cluster_core::lease_message::{LeaseCall, LeaseGrants, LedgerCursor, LedgerUpdate};
 use cluster_core::message::{self, WireCell};
 use cluster_core::origin::{NodeKey, Origin};
 use cluster_core::view::ForgottenLeases;
@@ -412,20 +415,22 @@ impl ClusterStore for PostgresStore {
 
     fn lease_limits(&self, call: &LeaseCall) -> Result<LeaseGrants, StoreError> {
         self.call("lease strict limits", async |client| {
-            leases::lease(client, call).await
+            leases::lease(client, call, &[]).await
         })
     }
 
-    fn stranded_leases(&self, now: Timestamp) -> Result<Vec<StrandedClaim>, StoreError> {
+    fn read_ledger(
+        &self,
+        since: Option<&LedgerCursor>,
+        now: Timestamp,
+    ) -> Result<LedgerUpdate, StoreError> {
         self.call("read stranded leases", async |client| {
-            leases::stranded(client, now).await
+            stranded_leases::read(client, since, now).await
         })
     }
 
     fn forget_leases(&self, node: &str, now: Timestamp) -> Result<ForgottenLeases, StoreError> {
-        self.call("release stranded leases", async |client| {
-            leases::forget(client, node, now).await
-        })
+        stranded_leases::forget(self, node, now)
     }
 
     fn reconnects(&self) -> u64 {

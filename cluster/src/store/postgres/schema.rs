@@ -22,7 +22,7 @@ struct Migration {
 }
 
 /// In order; the first is version 1.
-const MIGRATIONS: [Migration; 16] = [
+const MIGRATIONS: [Migration; 17] = [
     Migration {
         works_with: 1,
         sql: include_str!("../migrations/postgres/0001_usage_and_cells.sql"),
@@ -86,6 +86,10 @@ const MIGRATIONS: [Migration; 16] = [
     Migration {
         works_with: 1,
         sql: include_str!("../migrations/postgres/0016_site_health.sql"),
+    },
+    Migration {
+        works_with: 1,
+        sql: include_str!("../migrations/postgres/0017_site_ledger.sql"),
     },
 ];
 

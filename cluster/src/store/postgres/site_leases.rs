@@ -1,34 +1,67 @@
-//! The leases and the usage of edge sites in Postgres.
+//! The hub's ledger in Postgres: what decides the share of a site, and the leases that it gets.
 
-use cluster_core::lease_message::{LeaseGrant, LeaseRequest, OpenLease};
-use cluster_core::message::WireCell;
-use cluster_core::origin::{NodeKey, Origin};
-use cluster_core::site::SITE_BOOT;
+use std::sync::Arc;
+
+use cluster_core::lease_message::{LeaseCall, LeaseGrant, SiteTotal};
+use cluster_core::origin::Origin;
+use cluster_core::site::{
+    CLAIMS_PER_ROUND, IDLE_SITE_AFTER, LeaseKey, LedgerEntry, SiteRequest, USE_HALF_LIFE,
+};
 use policy::Timestamp;
 use proto::site as wire;
 use serde_json::json;
+use tokio_postgres::Row;
 
-use super::PostgresStore;
 use super::cells::counter_name;
-use super::query::{Client, QueryError, QueryResult, node_of, signed, unsigned};
+use super::query::{Client, QueryResult, signed, unsigned};
 use super::sites::CONNECTED_SECONDS;
+use super::{PostgresStore, leases};
 use crate::StoreError;
-use crate::site_contact::SiteChanges;
+use crate::store::fleet::ENDED_KEPT_MS;
 use crate::store::origin_id;
 
-const RECALL: &str = "
+// The columns are the fields of `LedgerEntry`. A site can claim any amount, so sums are capped.
+const SELECT_ENTRIES: &str = "
     WITH connected AS (
-        SELECT counter, period, holder, node, recalled_at FROM limit_lease JOIN site_node USING (node)
-        WHERE (counter, period) IN (SELECT * FROM unnest($1::text[], $2::bigint[]))
-            AND leased > held AND holder <> $3 AND seen_at > now() - make_interval(secs => $4)
-    ), recalled AS (
-        UPDATE limit_lease SET recalled_at = now() WHERE (counter, period, holder) IN (
-            SELECT counter, period, holder FROM limit_lease
-            WHERE (counter, period, holder) IN (SELECT counter, period, holder FROM connected
-                WHERE coalesce(recalled_at < now() - interval '1 second', true))
-            FOR UPDATE SKIP LOCKED)
+        SELECT ARRAY(SELECT node FROM site_node WHERE site = $3 AND node <> $5::text::uuid
+            AND seen_at > now() - make_interval(secs => $6)) AS siblings
     )
-    SELECT DISTINCT node::text FROM connected";
+    SELECT version, settled, recorded, least(coalesce(used, 0), 9e18)::bigint,
+        least(coalesce(idle, 0), 9e18)::bigint, least(coalesce(of_siblings, 0), 9e18)::bigint,
+        least(coalesce(of_offline, 0), 9e18)::bigint, cardinality(siblings)::bigint,
+        least(coalesce(own_use, 0), 9e18)::bigint, least(coalesce(other_use, 0), 9e18)::bigint
+    FROM connected, unnest($1::text[], $2::bigint[]) WITH ORDINALITY AS claim (counter, period), LATERAL (
+        SELECT max(version) FILTER (WHERE holder = $4) AS version,
+            max(settled[1]) FILTER (WHERE holder = $4) AS settled,
+            sum(leased) FILTER (WHERE is_other AND is_idle) AS idle,
+            sum(leased) FILTER (WHERE is_other AND is_of_site) AS of_siblings,
+            sum(leased) FILTER (WHERE is_other AND is_of_site AND node <> ALL(siblings)) AS of_offline
+        FROM (
+            SELECT *, holder <> $4 AND coalesce(lapses_at > now(), true) AS is_other,
+                name = 'site/' || $3 AS is_of_site
+            FROM limit_lease WHERE counter = claim.counter AND period = claim.period) AS lease
+    ) AS leases, LATERAL (
+        SELECT max(greatest(amount, live)) FILTER (WHERE boot = $4) AS recorded,
+            sum(greatest(amount, live)) FILTER (WHERE boot <> $4) AS used
+        FROM counter_cells WHERE counter = claim.counter AND epoch = claim.period
+    ) AS cells, LATERAL (
+        SELECT sum(recent) FILTER (WHERE site = $3) AS own_use, sum(recent) FILTER (WHERE site <> $3) AS other_use
+        FROM (
+            SELECT site, amount * power(0.5, greatest(date_part('epoch', now() - spent_at), 0) / $7) AS recent
+            FROM site_use WHERE counter = claim.counter AND spent_at > now() - make_interval(secs => $8)) AS site
+    ) AS uses
+    ORDER BY ordinality";
+
+const ADD_USE_AND_SELECT_TOTALS: &str = "
+    WITH claim AS (
+        SELECT * FROM unnest($1::text[], $2::bigint[], $3::bigint[]) WITH ORDINALITY AS claim (counter, period, spent)
+    ), added AS (
+        INSERT INTO site_use AS known
+        SELECT counter, $4, sum(spent), now() FROM claim WHERE spent > 0 GROUP BY counter ORDER BY counter
+        ON CONFLICT (counter, site) DO UPDATE SET spent_at = now(), amount = excluded.amount
+            + known.amount * power(0.5, least(greatest(date_part('epoch', now() - known.spent_at), 0) / $5, 64))
+    )
+    SELECT version, amount FROM claim LEFT JOIN site_total USING (counter, period) ORDER BY ordinality";
 
 // The settled usage only grows, and the sum with the lease only shrinks.
 const RETURN_LEASES: &str = "
@@ -38,153 +71,174 @@ const RETURN_LEASES: &str = "
     FROM json_to_recordset($2::text::json)
         AS claim (counter TEXT, period BIGINT, version BIGINT, settled BIGINT, kept BIGINT)
     WHERE (lease.counter, lease.period, holder) = (claim.counter, claim.period, $1)
-        AND lease.version < claim.version";
+        AND lease.version < claim.version
+    RETURNING lease.counter, lease.period";
 
-const SELECT_USAGE: &str = "
-    SELECT counter, epoch, least(sum(greatest(amount, live)), 9223372036854775807)::bigint FROM counter_cells
-    WHERE counter = ANY($1) AND boot <> $2 AND expires_at_ms > $3 GROUP BY counter, epoch";
+// In the order in which `lease_limits` takes its locks.
+const SUM_LEASES: &str = "
+    SELECT sum_site_leases(counter, period) FROM (
+        SELECT * FROM unnest($1::text[], $2::bigint[]) AS budget (counter, period)
+        ORDER BY hashtext(counter) & 63) AS budget";
 
-// A row gets its time before its transaction commits, so each poll overlaps with the previous ones.
-const SELECT_CHANGES: &str = "
-    SELECT (extract(epoch FROM now()) * 1000)::bigint,
-        (extract(epoch FROM pg_postmaster_start_time()) * 1000)::bigint + pg_relation_filenode('limit_lease')::bigint,
-        (SELECT coalesce(json_agg(json_build_array(node, counter, epoch, amount, expires_at_ms)), '[]')::text
-            FROM counter_cells AS cell JOIN origin ON number = cell.boot
-            WHERE site_changed_at > to_timestamp($1::bigint / 1000.0) - interval '5 seconds'),
-        (SELECT coalesce(json_agg(json_build_array(node, counter)), '[]')::text FROM limit_lease
-            WHERE recalled_at > greatest(to_timestamp($1::bigint / 1000.0), now() - interval '5 seconds'))";
+const EXPIRE: &str = "
+    WITH totals AS (
+        DELETE FROM site_total WHERE (counter, period) IN (
+            SELECT counter, period FROM site_total
+            WHERE expires_at_ms < least($1, (extract(epoch FROM now()) * 1000)::bigint) - $2
+            LIMIT 20000 FOR UPDATE SKIP LOCKED)
+    )
+    DELETE FROM site_use WHERE (counter, site) IN (
+        SELECT counter, site FROM site_use WHERE spent_at < now() - make_interval(secs => $3)
+        LIMIT 20000 FOR UPDATE SKIP LOCKED)";
 
-/// Asks the connected sites for the leases that these requests lack. Sites do not renew their leases,
-/// so this also corrects which of them are stranded.
-pub(super) async fn recall(
-    client: &Client,
-    requests: &[LeaseRequest],
-    grants: &mut [LeaseGrant],
-) -> QueryResult<()> {
-    let is_of_site = |lease: &OpenLease| lease.holder.boot == SITE_BOOT;
-    let short = requests.iter().zip(&*grants).filter(|(request, grant)| {
-        grant.amount < request.least && grant.others.iter().any(is_of_site)
-    });
-    let (counters, periods): (Vec<_>, Vec<_>) = short
-        .map(|(it, _)| (counter_name(&it.claim.counter), it.claim.period))
-        .unzip();
-    let Some(first) = requests.first().filter(|_| !counters.is_empty()) else {
-        return Ok(());
-    };
-    let recall = client.prepare_cached(RECALL).await?;
-    let rows = client
-        .query(
-            &recall,
+pub(super) async fn expire(client: &Client, now: Timestamp) -> QueryResult<()> {
+    client
+        .execute(
+            EXPIRE,
             &[
-                &counters,
-                &periods,
-                &origin_id::derive(first.claim.holder),
-                &CONNECTED_SECONDS,
+                &signed(now.0),
+                &signed(ENDED_KEPT_MS),
+                &IDLE_SITE_AFTER.as_secs_f64(),
             ],
         )
         .await?;
-    let connected = rows
-        .iter()
-        .map(|row| node_of(row.try_get(0)?))
-        .collect::<QueryResult<Vec<NodeKey>>>()?;
-    for lease in grants
-        .iter_mut()
-        .flat_map(|it| &mut it.others)
-        .filter(|it| is_of_site(it))
-    {
-        lease.is_stranded = !connected.contains(&lease.holder.node);
-    }
     Ok(())
 }
 
+fn ledger_entry(row: &Row) -> QueryResult<LedgerEntry> {
+    let number = |column: usize| {
+        row.try_get::<_, Option<i64>>(column)
+            .map(|number| number.map_or(0, unsigned))
+    };
+    Ok(LedgerEntry {
+        version: number(0)?,
+        settled: number(1)?,
+        recorded: number(2)?,
+        used_by_others: number(3)?,
+        leased_by_idle_others: number(4)?,
+        leased_by_siblings: number(5)?,
+        leased_by_offline_siblings: number(6)?,
+        connected_siblings: number(7)?,
+        recent_use: number(8)?,
+        recent_use_of_others: number(9)?,
+    })
+}
+
 impl PostgresStore {
+    /// Returns one entry for each claim.
+    pub(crate) fn ledger_entries(
+        &self,
+        site: &str,
+        holder: Origin,
+        claims: &[LeaseKey],
+    ) -> Result<Vec<LedgerEntry>, StoreError> {
+        let (counters, periods): (Vec<_>, Vec<_>) = claims
+            .iter()
+            .map(|(counter, period)| (counter_name(counter), *period))
+            .unzip();
+        self.call("read the ledger for a site", async |client| {
+            let rows = client
+                .query(
+                    SELECT_ENTRIES,
+                    &[
+                        &counters,
+                        &periods,
+                        &site,
+                        &origin_id::derive(holder),
+                        &holder.node.to_string(),
+                        &CONNECTED_SECONDS,
+                        &USE_HALF_LIFE.as_secs_f64(),
+                        &IDLE_SITE_AFTER.as_secs_f64(),
+                    ],
+                )
+                .await?;
+            rows.iter().map(ledger_entry).collect()
+        })
+    }
+
+    /// Returns one grant for each request, and the totals of all sites with these grants.
+    pub(crate) fn lease_to_site(
+        &self,
+        site: &str,
+        requests: &[SiteRequest],
+    ) -> Result<(Vec<LeaseGrant>, Vec<SiteTotal>), StoreError> {
+        let (plain, are_idle): (_, Vec<_>) = requests
+            .iter()
+            .map(|asked| (asked.request.clone(), asked.is_idle))
+            .unzip();
+        let call = LeaseCall {
+            reports: Vec::new(),
+            requests: plain,
+        };
+        let columns = requests.iter().map(|SiteRequest { request, spent, .. }| {
+            (
+                counter_name(&request.claim.counter),
+                request.claim.period,
+                signed(*spent),
+            )
+        });
+        let (counters, periods, spent): (Vec<_>, Vec<_>, Vec<_>) = columns.collect();
+        self.call("lease budgets to a site", async |client| {
+            let grants = leases::lease(client, &call, &are_idle).await?.grants;
+            let rows = client
+                .query(
+                    ADD_USE_AND_SELECT_TOTALS,
+                    &[
+                        &counters,
+                        &periods,
+                        &spent,
+                        &site,
+                        &USE_HALF_LIFE.as_secs_f64(),
+                    ],
+                )
+                .await?;
+            let mut totals = Vec::new();
+            for (request, row) in call.requests.iter().zip(rows) {
+                // The allowance has no total.
+                if let Some(version) = row.try_get(0)? {
+                    totals.push(SiteTotal {
+                        counter: Arc::clone(&request.claim.counter),
+                        period: request.claim.period,
+                        version: unsigned(version),
+                        amount: unsigned(row.try_get(1)?),
+                    });
+                }
+            }
+            Ok((grants, totals))
+        })
+    }
+
     /// Lowers existing leases, of budgets that the site may no longer lease.
     pub(crate) fn return_site_leases(
         &self,
         holder: Origin,
         claims: &[&wire::Claim],
     ) -> Result<(), StoreError> {
-        let claims = claims.iter().map(|it| json!({
-            "counter": counter_name(&it.counter), "period": it.period, "version": signed(it.version),
-            "settled": signed(it.settled), "kept": signed(it.kept),
+        let claims = claims.iter().map(|claim| json!({
+            "counter": counter_name(&claim.counter), "period": claim.period, "version": signed(claim.version),
+            "settled": signed(claim.settled), "kept": signed(claim.kept),
         }));
         let claims = serde_json::Value::from_iter(claims).to_string();
-        self.call("return leases of a site", async |client| {
-            client
-                .execute(RETURN_LEASES, &[&origin_id::derive(holder), &claims])
-                .await?;
-            Ok(())
-        })
-    }
-
-    /// Reads what all but one site have used of these counters.
-    pub(crate) fn usage_of_others(
-        &self,
-        site: Origin,
-        counters: &[String],
-        now: Timestamp,
-    ) -> Result<Vec<wire::Usage>, StoreError> {
-        if counters.is_empty() {
-            return Ok(Vec::new());
-        }
-        self.call("read the usage for a site", async |client| {
-            let select = client.prepare_cached(SELECT_USAGE).await?;
+        let lowered: Vec<_> = self.call("return leases of a site", async |client| {
             let rows = client
-                .query(
-                    &select,
-                    &[&counters, &origin_id::derive(site), &signed(now.0)],
-                )
+                .query(RETURN_LEASES, &[&origin_id::derive(holder), &claims])
                 .await?;
             rows.iter()
-                .map(|row| {
-                    Ok(wire::Usage {
-                        counter: row.try_get(0)?,
-                        epoch: row.try_get(1)?,
-                        amount: unsigned(row.try_get(2)?),
-                        own: 0,
-                    })
-                })
+                .map(|row| Ok((row.try_get(0)?, row.try_get(1)?)))
                 .collect()
-        })
+        })?;
+        self.sum_site_leases(&lowered)
     }
 
-    /// `since` is [`SiteChanges::until`] of the previous call.
-    pub(crate) fn site_changes(&self, since: Timestamp) -> Result<SiteChanges, StoreError> {
-        self.call("read the usage of sites", async |client| {
-            let select = client.prepare_cached(SELECT_CHANGES).await?;
-            let row = client.query_one(&select, &[&signed(since.0)]).await?;
-            let origin = |node| {
-                node_of(node).map(|node| Origin {
-                    node,
-                    boot: SITE_BOOT,
-                })
-            };
-            let cells: Vec<(&str, String, i64, u64, u64)> =
-                serde_json::from_str(row.try_get(2)?).map_err(QueryError::content)?;
-            let cells = cells.into_iter().map(|(node, counter, epoch, used, end)| {
-                Ok((
-                    origin(node)?,
-                    WireCell {
-                        counter: counter.into(),
-                        epoch,
-                        ver: 0,
-                        used,
-                        held: 0,
-                        expires_at: Timestamp(end),
-                    },
-                ))
-            });
-            let recalls: Vec<(&str, String)> =
-                serde_json::from_str(row.try_get(3)?).map_err(QueryError::content)?;
-            Ok(SiteChanges {
-                until: Timestamp(unsigned(row.try_get(0)?)),
-                store_id: unsigned(row.try_get(1)?),
-                cells: cells.collect::<QueryResult<_>>()?,
-                recalls: recalls
-                    .into_iter()
-                    .map(|(node, counter)| Ok((origin(node)?, counter)))
-                    .collect::<QueryResult<_>>()?,
-            })
-        })
+    /// Updates the totals of these counters and periods after leases were lowered. Requests of nodes wait
+    /// for the same locks, so it does so in batches.
+    pub(super) fn sum_site_leases(&self, budgets: &[(String, i64)]) -> Result<(), StoreError> {
+        for batch in budgets.chunks(CLAIMS_PER_ROUND) {
+            let (counters, periods): (Vec<_>, Vec<_>) = batch.iter().cloned().unzip();
+            self.call("sum up the leases of sites", async |client| {
+                Ok(client.execute(SUM_LEASES, &[&counters, &periods]).await?)
+            })?;
+        }
+        Ok(())
     }
 }

@@ -14,6 +14,7 @@ use crate::config::StrictFallback;
 use crate::core::{Input, StoreReply};
 use crate::lease::escrow::LeaseState;
 use crate::lease::{LeaseEffect, LeaseInput};
+use crate::lease_message::LedgerUpdate;
 
 /// How long after the end of a request its part of a lease may still be open.
 const RETURNED_WITHIN: Duration = Duration::from_millis(150);
@@ -86,7 +87,13 @@ impl World {
                 let result = result.filter(|_| answers).ok_or(());
                 LeaseInput::Called { caller, result }
             }
-            _ => LeaseInput::Stranded(answers.then(|| self.database.stranded(now)).ok_or(())),
+            _ => {
+                let read = || LedgerUpdate {
+                    stranded: self.database.stranded(now),
+                    ..LedgerUpdate::default()
+                };
+                LeaseInput::Ledger(answers.then(read).ok_or(()))
+            }
         });
         // A connection is refused at once, or it times out.
         let delay = match answers || self.rng.gen_bool(0.5) {

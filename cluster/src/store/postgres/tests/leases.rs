@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use cluster_core::lease::STRANDED_AFTER;
-use cluster_core::lease_message::{Claim, LeaseGrant, LeaseRequest};
+use cluster_core::lease_message::{Claim, LeaseGrant, LeaseRequest, StrandedClaim};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
@@ -133,19 +133,19 @@ fn a_lease_that_is_not_renewed_counts_until_its_node_is_forgotten() {
         (forgotten.released, forgotten.active)
     };
     assert_eq!(
-        (forget(), store.stranded_leases(NOW).unwrap()),
+        (forget(), store.read_ledger(None, NOW).unwrap().stranded),
         ((0, 1), Vec::new())
     );
     age(3_600);
     store.expire_windows(NOW).unwrap();
     let (claim, amount) = (lost.claim.clone(), 18);
     assert_eq!(
-        store.stranded_leases(NOW).unwrap(),
+        store.read_ledger(None, NOW).unwrap().stranded,
         [StrandedClaim { claim, amount }]
     );
     assert_eq!(ask(&store, lease_request(2, 100)).amount, 70);
     assert_eq!(
-        (forget(), store.stranded_leases(NOW).unwrap()),
+        (forget(), store.read_ledger(None, NOW).unwrap().stranded),
         ((1, 0), Vec::new())
     );
     // A peer still has a copy of the claim.

@@ -89,12 +89,11 @@ fn the_allowance_is_usable_and_the_budget_holds_across_restarts() {
 
 #[test]
 fn after_offline_for_a_site_serves_local_models_or_nothing() {
-    let hub = Hub::start(1);
     let in_days = |days: i64| {
         policy::Timestamp(now_ms().saturating_add_signed(days * 86_400_000)).to_rfc3339()
     };
     for (on_expiry, local) in [("local_models", 200), ("refuse", 503)] {
-        hub.cable.set(State::Up);
+        let hub = Hub::start(1);
         let mut site = hub.site(10, &format!("--offline-for 7d --on-expiry {on_expiry}"));
         eventually("it has its lease", || {
             (site.metric("tyr_site_allowance_left_usd", "") > 9.0).then_some(())
@@ -112,6 +111,5 @@ fn after_offline_for_a_site_serves_local_models_or_nothing() {
                 "{on_expiry}, day {day}"
             );
         }
-        hub.node().printed("sites delete plant-7");
     }
 }

@@ -1,0 +1,83 @@
+//! Keeps the leases that the store grants to sites in view of those that nodes grant without it.
+//!
+//! The node that serves a site's call vouches for it. Before the call, it stores the claims that it has
+//! confirmed to peers. After the call, and before the site learns of its lease, it takes the new totals
+//! into its copy of the ledger, where every later poll finds them. If it has confirmed another claim in
+//! between, neither lease has seen the other, and the site has to ask again.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use policy::LeaseDenial;
+
+use super::escrow::{LeaseState, sum};
+use super::router::Route;
+use super::{Caller, LeaseEffect, Leases, Purpose};
+use crate::lease_message::{LeaseCall, LeaseGrant, LeaseRequest, SiteTotal};
+use crate::origin::Origin;
+use crate::site::SITE_BOOT;
+use crate::time::Now;
+
+impl Leases {
+    pub(super) fn begin_site_call(&mut self, id: u64, counters: &[Arc<str>], now: Now) {
+        if self.is_closed || self.router.may_lack_claims(now.mono) {
+            return self.answer_site_call(id, false);
+        }
+        let asks_peers = self
+            .round
+            .as_ref()
+            .is_some_and(|round| round.route == Route::Peers);
+        let mut call = LeaseCall::default();
+        for counter in counters {
+            call.reports
+                .extend(self.known.unstored_of(counter).cloned());
+            if self
+                .own
+                .get(counter)
+                .is_some_and(|lease| asks_peers || !lease.is_stored)
+            {
+                call.reports
+                    .extend(self.own_claim(self.holder.origin, counter, false, now));
+            }
+        }
+        self.site_calls.insert(id);
+        if call.reports.is_empty() {
+            return self.answer_site_call(id, true);
+        }
+        let caller = Caller(Purpose::SiteCall(id));
+        self.effects.push(LeaseEffect::Call { caller, call });
+    }
+
+    pub(super) fn commit_site_call(&mut self, id: u64, totals: Vec<SiteTotal>, now: Now) {
+        self.ledger.merge(totals, now.mono);
+        let is_undisturbed = self.site_calls.remove(&id) && !self.is_closed;
+        self.answer_site_call(id, is_undisturbed);
+    }
+
+    pub(super) fn answer_site_call(&mut self, id: u64, may_continue: bool) {
+        let result = may_continue.then_some(()).ok_or(LeaseDenial::UNAVAILABLE);
+        self.effects.push(LeaseEffect::Wake { id, result });
+    }
+
+    /// Decides a request by the claims of the peers and the copy of the ledger.
+    pub(super) fn decide_without_store(
+        &self,
+        request: &LeaseRequest,
+        mut usage: BTreeMap<Origin, u64>,
+        now: Now,
+    ) -> LeaseGrant {
+        let claims = self.known.of(&request.claim.counter, now);
+        let Some(sites) = self
+            .ledger
+            .claim(&request.claim.counter, request.claim.period)
+        else {
+            return request.decide(usage, claims);
+        };
+        // The total includes the usage of each site, and the claims that nodes of 0.3.0 pass on.
+        let of_sites = usage.extract_if(.., |holder, _| holder.boot == SITE_BOOT);
+        let used = sum(of_sites.map(|(_, amount)| amount));
+        usage.insert(sites.holder, used);
+        let claims = claims.filter(|(claim, _)| claim.holder.boot != SITE_BOOT);
+        request.decide(usage, claims.chain([(&sites, LeaseState::Stranded)]))
+    }
+}
