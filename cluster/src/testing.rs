@@ -8,6 +8,9 @@ pub(crate) mod postgres;
 #[allow(dead_code, reason = "the simulation uses it too")]
 pub(crate) mod lease_table;
 
+#[path = "../core/src/simulation/site_ledger.rs"]
+pub(crate) mod site_ledger;
+
 #[path = "../tests/wait/mod.rs"]
 mod wait;
 use std::net::SocketAddr;

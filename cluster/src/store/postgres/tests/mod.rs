@@ -7,6 +7,7 @@ mod outage;
 mod restored;
 mod schema;
 mod shared_database;
+mod site_ledger;
 mod tls;
 
 use std::thread;

@@ -5,6 +5,7 @@ mod bundle;
 mod differential;
 mod erasure;
 mod guards;
+mod ledger;
 mod link;
 mod offline;
 mod online;
