@@ -7,12 +7,15 @@ import hashlib
 import os
 import pathlib
 import signal
-import socket
 import subprocess
 import time
 import urllib.error
 import urllib.request
 from collections.abc import Mapping, Sequence
+
+import ports
+
+free_port = ports.free_port
 
 HERE = pathlib.Path(__file__).resolve().parent
 ROOT = HERE.parent
@@ -25,20 +28,6 @@ KEYS = {"load": "sk-tyr-loadtest-load", "limited": "sk-tyr-loadtest-limited"}
 
 class Missing(Exception):
     """A program that is needed is not there."""
-
-
-_taken_ports: set[int] = set()
-
-
-def free_port() -> int:
-    """An unused port. The kernel may offer the same one twice until it is bound."""
-    while True:
-        with socket.socket() as probe:
-            probe.bind(("127.0.0.1", 0))
-            port: int = probe.getsockname()[1]
-        if port not in _taken_ports:
-            _taken_ports.add(port)
-            return port
 
 
 def origin(server: int | str) -> str:

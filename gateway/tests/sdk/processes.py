@@ -5,9 +5,9 @@ Waits poll a condition until a deadline; processes are ended by their id.
 
 import json
 import os
-import socket
 import sqlite3
 import subprocess
+import sys
 import tempfile
 import time
 import urllib.error
@@ -17,6 +17,9 @@ from pathlib import Path
 import httpx2
 
 ROOT = Path(__file__).resolve().parents[3]
+sys.path.append(str(ROOT / "loadtest"))
+from ports import free_port  # noqa: E402
+
 KEY = "sk-tyr-sdk-000000000000000001"
 NARROW_KEY = "sk-tyr-sdk-000000000000000002"
 LIMITED_KEY = "sk-tyr-sdk-000000000000000003"
@@ -31,20 +34,6 @@ def binary(variable, name):
     path = Path(given) if given else folder / "debug" / name
     assert path.exists(), f"{path} is missing: build it, or set {variable}"
     return path
-
-
-_taken_ports: set[int] = set()
-
-
-def free_port() -> int:
-    """An unused port. The kernel may offer the same one twice until it is bound."""
-    while True:
-        with socket.socket() as probe:
-            probe.bind(("127.0.0.1", 0))
-            port: int = probe.getsockname()[1]
-        if port not in _taken_ports:
-            _taken_ports.add(port)
-            return port
 
 
 def eventually(what, condition, seconds=15):
@@ -235,8 +224,6 @@ class Stack:
 if __name__ == "__main__":
     # For suites in other languages: prints the addresses as one line of JSON
     # and runs until standard input ends.
-    import sys
-
     stack = Stack()
     facts = {
         "tyr": stack.tyr.url,
