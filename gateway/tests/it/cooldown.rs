@@ -195,8 +195,9 @@ fn a_provider_that_sends_only_keep_alives_fails() {
         if client_leaves {
             clients.drain(..).for_each(Connection::leave);
         }
+        // A target is failed for only two seconds, and no other state leads to a recovery.
         eventually(timeout, || {
-            (health(&node)[0]["state"] == "failed").then_some(())
+            matches!(health(&node)[0]["state"].as_str()?, "failed" | "recovering").then_some(())
         });
     }
 }
