@@ -2,13 +2,13 @@
 //!
 //! Messages never contain secrets.
 
+use cluster_net::transport::keys::KeyError;
+use cluster_net::transport::tls::TlsError;
+
 use std::error::Error;
 use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-
-use crate::transport::keys::KeyError;
-use crate::transport::tls::TlsError;
 
 /// A call to the store failed. The transaction may have been committed; every call can be repeated
 /// as it is.

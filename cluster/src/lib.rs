@@ -35,11 +35,9 @@
 
 mod archive;
 pub mod audit;
-mod broker;
 mod cell_log;
 mod counter_log;
 mod data_dir;
-mod discovery;
 mod driver;
 mod entity_log;
 mod error;
@@ -49,12 +47,10 @@ pub mod hub;
 mod journal;
 mod log_throttle;
 mod node;
-mod outbound_proxy;
 mod record;
 mod refusal_log;
 mod restore;
 mod retention;
-mod root_certificates;
 pub mod site;
 mod site_contact;
 pub mod site_overview;
@@ -63,14 +59,11 @@ mod store;
 mod stored_objects;
 #[cfg(test)]
 mod testing;
-mod tls_advice;
-mod transport;
 mod usage_log;
 mod worker;
 mod yielding;
 
 pub use archive::Archive;
-pub use broker::{BrokerConfig, BrokerError, serve_broker};
 pub use cluster_core::config::{
     BrokerAccess, ClusterConfig, ConsulConfig, DiscoveryConfig, DiscoveryMethod, EtcdConfig,
     KubernetesConfig, KubernetesResource, LeaseConfig, PartitionPolicy, StrictFallback, Task,
@@ -89,6 +82,11 @@ pub use cluster_core::view::{
     StrandedLease,
 };
 pub use cluster_core::{ClusterEvent, Command, Diagnosis, view};
+pub use cluster_net::broker::{BrokerConfig, BrokerError, serve_broker};
+pub use cluster_net::outbound_proxy::{InvalidProxy, OutboundProxy, ProxyRules};
+pub use cluster_net::tls_advice::with_tls_advice;
+pub use cluster_net::transport::keys::{KeyError, MOST_SECRETS, SHORTEST_SECRET};
+pub use cluster_net::transport::tls::TlsError;
 pub use data_dir::replace_file;
 pub use driver::{ClusterEventReceiver, ClusterHandle, LeaseClient, LeaseTicket, RecvError};
 pub use entity_log::{EntityLog, Persisted};
@@ -97,7 +95,6 @@ pub use journal::{COMMIT_INTERVAL, Recorder};
 pub use node::{
     Node, NodeConfig, Predecessor, StandaloneStore, StoreConfig, copy_store, open_store, start,
 };
-pub use outbound_proxy::{InvalidProxy, OutboundProxy, ProxyRules};
 pub use record::RefusingLimit;
 pub use record::{
     AttemptDetails, Basis, EndReason, ModelUsage, OBJECT_TEXT_BYTES, StoredObject, UnknownWord,
@@ -119,8 +116,5 @@ pub use store::{
     UsageTotals, back_up_sqlite,
 };
 pub use stored_objects::StoredObjects;
-pub use tls_advice::with_tls_advice;
-pub use transport::keys::{KeyError, MOST_SECRETS, SHORTEST_SECRET};
-pub use transport::tls::TlsError;
 pub use usage_log::{DailyTokens, DailyUsage, TokenCounts, UsageLog};
 pub use worker::Worker;

@@ -16,12 +16,12 @@ use cluster_core::message::{ConfigurationMark, NOTICE_BYTES, Notice, Outcome};
 use cluster_core::reachability::MemberState;
 use cluster_core::view::{AppliedOn, ClusterView, DegradedReason, MemberView};
 use cluster_core::{ClusterEvent, Command, Diagnosis};
+use cluster_net::transport::keys::{ClusterKeys, KeyError};
+use cluster_net::transport::tls::TlsCredentials;
 use policy::Clock;
 use tokio::sync::mpsc;
 
 use crate::driver::{ClusterClock, ClusterEventQueue, ClusterEventReceiver, LeaseClient};
-use crate::transport::keys::{ClusterKeys, KeyError};
-use crate::transport::tls::TlsCredentials;
 
 /// Most queued requests. The driver takes them within milliseconds, so a full queue means that it
 /// hangs or has not started. Only revocations are kept then.

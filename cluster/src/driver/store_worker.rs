@@ -17,6 +17,7 @@ use cluster_core::heartbeat::{DEPARTED_NAME, HeartbeatRow};
 use cluster_core::message::WireCell;
 use cluster_core::origin::Origin;
 use cluster_core::{StoreReply, StoreRequest};
+use cluster_net::transport::keys::ClusterKeys;
 use policy::{Cell, Clock, Timestamp};
 use tokio::sync::mpsc::Sender;
 
@@ -25,7 +26,6 @@ use crate::error::{StartError, StoreError};
 use crate::log_throttle::LogThrottle;
 use crate::status::NodeStatus;
 use crate::store::{SEAL_AFTER_MS, SEALED_KEPT_MS, Store, WindowSealRequest, WindowSealResult};
-use crate::transport::keys::ClusterKeys;
 
 const THREAD: &str = "tyr-cluster-store";
 

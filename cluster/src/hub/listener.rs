@@ -5,6 +5,9 @@ use std::net::Shutdown;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cluster_net::transport::connection_limiter::ConnectionLimiter;
+use cluster_net::transport::liveness::{MonitoredStream, PING_TIMEOUT, SilenceLimit};
+use cluster_net::transport::network::{Connection, ServedConnection};
 use proto::site::hub_server::HubServer;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc};
@@ -17,9 +20,6 @@ use tonic::transport::Server;
 use super::service::HubService;
 use super::{Hub, HubPort};
 use crate::site::REQUEST_BYTES;
-use crate::transport::connection_limiter::ConnectionLimiter;
-use crate::transport::liveness::{MonitoredStream, PING_TIMEOUT, SilenceLimit};
-use crate::transport::network::{Connection, ServedConnection};
 
 const BACKLOG: i32 = 4_096;
 const CONNECTIONS: usize = 10_000;

@@ -7,6 +7,10 @@
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use cluster_net::transport::goaway::GoawayDetector;
+use cluster_net::transport::liveness::{MonitoredStream, PING_TIMEOUT, SilenceLimit};
+use cluster_net::transport::network::SingleUseConnector;
+use cluster_net::transport::outbound;
 use futures_util::future::BoxFuture;
 use futures_util::stream;
 use http::Uri;
@@ -23,10 +27,6 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status};
 use tower_service::Service;
 
-use crate::transport::goaway::GoawayDetector;
-use crate::transport::liveness::{MonitoredStream, PING_TIMEOUT, SilenceLimit};
-use crate::transport::network::SingleUseConnector;
-use crate::transport::outbound;
 use crate::with_tls_advice;
 
 const CONNECT_WITHIN: Duration = Duration::from_secs(10);

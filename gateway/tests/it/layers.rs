@@ -7,8 +7,9 @@ use regex::Regex;
 use crate::tidy::{none, product_files};
 
 /// Crates, and the most modules that one of their cycles may span.
-const LARGEST_CYCLE: [(&str, usize); 5] = [
+const LARGEST_CYCLE: [(&str, usize); 6] = [
     ("cluster/core", 0),
+    ("cluster/net", 0),
     ("cluster", 0),
     ("gateway/net", 0),
     // Tool loops and WebSockets send subrequests through the service that calls them.

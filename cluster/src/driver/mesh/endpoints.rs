@@ -5,15 +5,16 @@ use std::net::SocketAddr;
 
 use cluster_core::config::ClusterConfig;
 use cluster_core::origin::Origin;
+use cluster_net::discovery::{Discovery, Registration};
+use cluster_net::transport::broker_network::{
+    BrokerInputs, BrokerNetwork, BrokerPorts, broker_address,
+};
+use cluster_net::transport::network::{DatagramSocket, Found, Listener, Network};
+use cluster_net::transport::seal::Sealer;
+use cluster_net::transport::socket::Sockets;
+use cluster_net::transport::traffic::TrafficCounters;
 use tokio::net::{TcpListener, UdpSocket};
 use tokio::sync::{mpsc, watch};
-
-use crate::discovery::{Discovery, Registration};
-use crate::transport::broker_network::{BrokerInputs, BrokerNetwork, BrokerPorts, broker_address};
-use crate::transport::network::{DatagramSocket, Found, Listener, Network};
-use crate::transport::seal::Sealer;
-use crate::transport::socket::Sockets;
-use crate::transport::traffic::TrafficCounters;
 
 /// Most datagrams, and most connections, that the brokers have delivered and that wait.
 const DATAGRAMS: usize = 1_024;

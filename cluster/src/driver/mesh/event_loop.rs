@@ -13,6 +13,13 @@ use cluster_core::origin::{NodeKey, Origin};
 use cluster_core::reachability::{ExchangeFailure, ProbeOutcome};
 use cluster_core::view::DegradedReason;
 use cluster_core::{ClusterEvent, Command, Core, Diagnosis, Effect, Input, Now};
+use cluster_net::discovery::Discovery;
+use cluster_net::transport::grpc::{FRAMES, LinkContext, LinkEvent, ReceiveBudget, dial, probe};
+use cluster_net::transport::network::Network;
+use cluster_net::transport::seal::Sealer;
+use cluster_net::transport::socket::Sockets;
+use cluster_net::transport::tcp::{ExchangeRequest, ask};
+use cluster_net::transport::traffic::TrafficCounters;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 
@@ -25,17 +32,10 @@ use super::seeds::{OwnAddresses, Seeds};
 use super::sources::{BackgroundResult, DriverEvent, DriverInputs, EventSources};
 use super::{DriverOutputs, Mesh};
 use crate::cell_log::CellLog;
-use crate::discovery::Discovery;
 use crate::driver::DriverRequest;
 use crate::driver::{ClusterClock, LeaseDriver, StoreWorker};
 use crate::entity_log::EntityLog;
 use crate::handover_log::HandoverLog;
-use crate::transport::grpc::{FRAMES, LinkContext, LinkEvent, ReceiveBudget, dial, probe};
-use crate::transport::network::Network;
-use crate::transport::seal::Sealer;
-use crate::transport::socket::Sockets;
-use crate::transport::tcp::{ExchangeRequest, ask};
-use crate::transport::traffic::TrafficCounters;
 
 /// Longest interval between two published views.
 const VIEW_EVERY: Duration = Duration::from_millis(100);

@@ -4,9 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cluster_core::message::Frame;
 use cluster_core::origin::NodeKey;
-
-use crate::transport::grpc::{EstablishedLink, LinkSender};
-use crate::transport::traffic::TrafficCounters;
+use cluster_net::transport::grpc::{EstablishedLink, LinkSender};
+use cluster_net::transport::traffic::TrafficCounters;
 
 /// Links by number, and the nodes that are being dialled.
 #[derive(Debug)]

@@ -26,6 +26,10 @@ use std::time::Duration;
 use cluster_core::StoreReply;
 use cluster_core::config::ClusterConfig;
 use cluster_core::origin::Origin;
+use cluster_net::transport::keys::ClusterKeys;
+use cluster_net::transport::seal::Sealer;
+use cluster_net::transport::socket::Sockets;
+use cluster_net::transport::tls::TlsCredentials;
 use policy::CounterTable;
 use tokio::sync::{mpsc, oneshot};
 
@@ -35,10 +39,6 @@ use crate::driver::{ClusterHandle, DriverRequest, ViewPublisher};
 use crate::entity_log::EntityLog;
 use crate::error::ClusterError;
 use crate::status::NodeStatus;
-use crate::transport::keys::ClusterKeys;
-use crate::transport::seal::Sealer;
-use crate::transport::socket::Sockets;
-use crate::transport::tls::TlsCredentials;
 
 /// How often the driver retries to bind addresses that the previous process still uses.
 const BIND_EVERY: Duration = Duration::from_millis(100);

@@ -10,8 +10,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use cluster_core::config::ClusterConfig;
-
-use crate::transport::network::Found;
+use cluster_net::transport::network::Found;
 
 /// How long a registry may take to list a new node.
 const LISTING_DELAY: Duration = Duration::from_secs(15);

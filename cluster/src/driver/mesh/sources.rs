@@ -8,6 +8,11 @@ use cluster_core::lease_message::SavedLeases;
 use cluster_core::origin::{NodeKey, Origin};
 use cluster_core::reachability::{ExchangeFailure, ProbeOutcome};
 use cluster_core::{Input, StoreReply, TICK};
+use cluster_net::transport::grpc::{LinkContext, serve as serve_links};
+use cluster_net::transport::network::Found;
+use cluster_net::transport::seal::Sealer;
+use cluster_net::transport::tcp::{ExchangeRequest, serve as serve_exchanges};
+use cluster_net::transport::udp::GossipSocket;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Interval, MissedTickBehavior, interval};
@@ -16,11 +21,6 @@ use super::endpoints::Endpoints;
 use super::handover::HandoverReader;
 use super::seeds::LookupResults;
 use crate::driver::DriverRequest;
-use crate::transport::grpc::{LinkContext, serve as serve_links};
-use crate::transport::network::Found;
-use crate::transport::seal::Sealer;
-use crate::transport::tcp::{ExchangeRequest, serve as serve_exchanges};
-use crate::transport::udp::GossipSocket;
 
 /// How often the peers' names are resolved and the operator's certificates are read.
 const REFRESH_EVERY: Duration = Duration::from_secs(10);

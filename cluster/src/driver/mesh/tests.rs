@@ -8,6 +8,7 @@ use cluster_core::ClusterEvent;
 use cluster_core::entity::Entity;
 use cluster_core::reachability::MemberState;
 use cluster_core::view::{AppliedOn, ClusterView};
+use cluster_net::transport::keys::KeyError;
 use policy::{Cell, CounterId, ManualClock, Timestamp};
 
 use super::*;
@@ -17,7 +18,6 @@ use crate::driver::StoreWorkerConfig;
 use crate::status::NodeStatus;
 use crate::store::Store;
 use crate::testing::{FlakyStore, change, cluster_config, origin};
-use crate::transport::keys::KeyError;
 
 /// Timeout of all waits, far longer than any of them takes.
 const PATIENCE: Duration = Duration::from_secs(60);

@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use cluster_net::root_certificates::root_certificates;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::CryptoProvider;
@@ -15,7 +16,6 @@ use rustls::{
 
 use super::config::{PostgresConfig, TlsMode};
 use crate::error::StoreError;
-use crate::root_certificates::root_certificates;
 
 /// Returns `None` for a connection without TLS.
 pub(super) fn client_config(config: &PostgresConfig) -> Result<Option<ClientConfig>, StoreError> {

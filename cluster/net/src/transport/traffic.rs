@@ -7,7 +7,7 @@ use cluster_core::view::ClusterStats;
 
 /// Traffic counters of one node. Clones share them.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct TrafficCounters {
+pub struct TrafficCounters {
     counts: Arc<Counts>,
 }
 
@@ -27,47 +27,47 @@ struct Counts {
 
 impl TrafficCounters {
     /// Counts a datagram, or one direction of an exchange.
-    pub(crate) fn gossip_sent(&self, bytes: usize) {
+    pub fn gossip_sent(&self, bytes: usize) {
         add(&self.counts.gossip_packets_sent, 1);
         add(&self.counts.gossip_bytes_sent, bytes);
     }
 
-    pub(crate) fn gossip_received(&self, bytes: usize) {
+    pub fn gossip_received(&self, bytes: usize) {
         add(&self.counts.gossip_packets_received, 1);
         add(&self.counts.gossip_bytes_received, bytes);
     }
 
     /// Counts a received message that was rejected.
-    pub(crate) fn gossip_refused(&self) {
+    pub fn gossip_refused(&self) {
         add(&self.counts.gossip_packets_refused, 1);
     }
 
     /// Counts bytes on the wire, including encryption.
-    pub(crate) fn link_sent(&self, bytes: usize) {
+    pub fn link_sent(&self, bytes: usize) {
         add(&self.counts.link_bytes_sent, bytes);
     }
 
-    pub(crate) fn link_received(&self, bytes: usize) {
+    pub fn link_received(&self, bytes: usize) {
         add(&self.counts.link_bytes_received, bytes);
     }
 
     /// Counts a frame that could not be queued because its link is too slow or closed.
-    pub(crate) fn frame_dropped(&self) {
+    pub fn frame_dropped(&self) {
         add(&self.counts.link_frames_dropped, 1);
     }
 
     /// Counts a failed attempt to discover nodes.
-    pub(crate) fn discovery_failed(&self) {
+    pub fn discovery_failed(&self) {
         add(&self.counts.discovery_failures, 1);
     }
 
     /// Counts discovered addresses that are not used.
-    pub(crate) fn discovery_ignored(&self, addresses: usize) {
+    pub fn discovery_ignored(&self, addresses: usize) {
         add(&self.counts.discovery_ignored, addresses);
     }
 
     /// Writes the counters into `figures`.
-    pub(crate) fn fill(&self, figures: &mut ClusterStats) {
+    pub fn fill(&self, figures: &mut ClusterStats) {
         let counts = &*self.counts;
         figures.gossip_bytes_sent = read(&counts.gossip_bytes_sent);
         figures.gossip_bytes_received = read(&counts.gossip_bytes_received);

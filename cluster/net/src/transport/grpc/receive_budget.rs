@@ -22,14 +22,14 @@ pub(super) const SHARE: usize = 16 << 20;
 const LEAST: usize = 64 << 10;
 
 /// Most queued frames of all nodes.
-pub(crate) const FRAMES: usize = ROOM / LEAST;
+pub const FRAMES: usize = ROOM / LEAST;
 
 /// Most links of one node: the current one, its successor, and some that have failed unnoticed.
 pub(super) const LINKS: usize = 8;
 
 /// The budget of all nodes. Clones share it.
 #[derive(Clone, Debug)]
-pub(crate) struct ReceiveBudget {
+pub struct ReceiveBudget {
     all: Arc<Semaphore>,
     /// By the URI in the certificate. Unused entries are removed.
     nodes: Arc<Mutex<BTreeMap<String, Weak<NodeBudget>>>>,
@@ -52,7 +52,7 @@ pub(super) struct LinkBudget {
 
 /// The budget that one frame uses. Dropping it frees the budget.
 #[derive(Debug)]
-pub(crate) struct ReceivePermit {
+pub struct ReceivePermit {
     _of_node: OwnedSemaphorePermit,
     _of_all: OwnedSemaphorePermit,
     /// Keeps the node's budget alive, so that a new link of the node shares it.

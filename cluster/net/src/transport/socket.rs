@@ -12,15 +12,15 @@ const BACKLOG: i32 = 128;
 /// The two gossip sockets, which share a port number, and the listener for links. They are not
 /// registered with a runtime yet.
 #[derive(Debug)]
-pub(crate) struct Sockets {
-    pub(crate) datagrams: UdpSocket,
-    pub(crate) exchanges: TcpListener,
-    pub(crate) links: TcpListener,
+pub struct Sockets {
+    pub datagrams: UdpSocket,
+    pub exchanges: TcpListener,
+    pub links: TcpListener,
 }
 
 impl Sockets {
     /// Binds all three sockets or none. Port 0 selects any free port.
-    pub(crate) fn bind(gossip: SocketAddr, links: SocketAddr) -> io::Result<Self> {
+    pub fn bind(gossip: SocketAddr, links: SocketAddr) -> io::Result<Self> {
         let (datagrams, exchanges) = both(gossip)?;
         let links = tcp(links)?;
         Ok(Self {
@@ -74,7 +74,7 @@ fn tcp(address: SocketAddr) -> io::Result<TcpListener> {
 }
 
 /// Connects to `to`, from `local` unless that is unspecified or of another address family.
-pub(crate) async fn connect(local: IpAddr, to: SocketAddr) -> io::Result<TcpStream> {
+pub async fn connect(local: IpAddr, to: SocketAddr) -> io::Result<TcpStream> {
     let socket = match to {
         SocketAddr::V4(_) => TcpSocket::new_v4()?,
         SocketAddr::V6(_) => TcpSocket::new_v6()?,

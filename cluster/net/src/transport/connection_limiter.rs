@@ -11,14 +11,14 @@ use tokio::task::{Id, JoinError, JoinSet};
 
 /// The tasks that serve connections, each with the IP address of its peer.
 #[derive(Debug)]
-pub(crate) struct ConnectionLimiter<T> {
+pub struct ConnectionLimiter<T> {
     tasks: JoinSet<T>,
     sources: HashMap<Id, IpAddr>,
     most: usize,
 }
 
 impl<T: Send + 'static> ConnectionLimiter<T> {
-    pub(crate) fn new(most: usize) -> Self {
+    pub fn new(most: usize) -> Self {
         Self {
             tasks: JoinSet::new(),
             sources: HashMap::new(),
@@ -27,23 +27,19 @@ impl<T: Send + 'static> ConnectionLimiter<T> {
     }
 
     /// Returns true if one more connection from `source` is allowed.
-    pub(crate) fn has_capacity_for(&self, source: IpAddr) -> bool {
+    pub fn has_capacity_for(&self, source: IpAddr) -> bool {
         let same = self.sources.values().filter(|other| **other == source);
         self.sources.len() < self.most && same.count() < self.most / 4
     }
 
     /// Spawns the task that serves a connection from `source`.
-    pub(crate) fn serve(
-        &mut self,
-        source: IpAddr,
-        serving: impl Future<Output = T> + Send + 'static,
-    ) {
+    pub fn serve(&mut self, source: IpAddr, serving: impl Future<Output = T> + Send + 'static) {
         let id = self.tasks.spawn(serving).id();
         self.sources.insert(id, source);
     }
 
     /// Waits until a task ends. Returns `None` at once if there are none. Cancel safe.
-    pub(crate) async fn next(&mut self) -> Option<Result<T, JoinError>> {
+    pub async fn next(&mut self) -> Option<Result<T, JoinError>> {
         let ended = self.tasks.join_next_with_id().await?;
         let id = match &ended {
             Ok((id, _)) => *id,

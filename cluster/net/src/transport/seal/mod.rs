@@ -21,8 +21,8 @@ use chacha20poly1305::aead::{Aead, Payload};
 use cluster_core::key_id::KeyId;
 use cluster_core::origin::{NodeKey, Origin};
 
-pub(crate) use self::replay::ReplayFilter;
-pub(crate) use self::sources::SourceLimiter;
+pub use self::replay::ReplayFilter;
+pub use self::sources::SourceLimiter;
 use super::keys::{ClusterKeys, Purpose, SEAL_VERSION};
 
 const NONCE: usize = 24;
@@ -33,14 +33,14 @@ const OPEN_PART: usize = 1 + 4 + NONCE;
 const SENDER_PART: usize = 16 + 8 + 8;
 
 /// Bytes that sealing adds to a message.
-pub(crate) const OVERHEAD: usize = OPEN_PART + SENDER_PART + TAG;
+pub const OVERHEAD: usize = OPEN_PART + SENDER_PART + TAG;
 
 /// The nonce of a sealed message. Random for each message.
-pub(crate) type Nonce = [u8; NONCE];
+pub type Nonce = [u8; NONCE];
 
 /// Why a message is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum OpenError {
+pub enum OpenError {
     /// Its source has sent so many invalid messages within this second that it was not decrypted.
     #[error("the source sent too many invalid messages")]
     Limited,
@@ -66,7 +66,7 @@ pub(crate) enum OpenError {
 
 /// Seals messages of this node. Clones share the message numbers.
 #[derive(Clone, Debug)]
-pub(crate) struct Sealer {
+pub struct Sealer {
     keys: ClusterKeys,
     me: Origin,
     sent: Arc<AtomicU64>,
@@ -74,7 +74,7 @@ pub(crate) struct Sealer {
 
 /// Opens datagrams and rejects replays.
 #[derive(Debug)]
-pub(crate) struct Opener {
+pub struct Opener {
     keys: ClusterKeys,
     me: Origin,
     senders: ReplayFilter,
@@ -83,16 +83,16 @@ pub(crate) struct Opener {
 
 /// An authentic message.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct OpenedMessage {
-    pub(crate) sender: Origin,
-    pub(crate) number: u64,
-    pub(crate) key: KeyId,
-    pub(crate) nonce: Nonce,
-    pub(crate) content: Vec<u8>,
+pub struct OpenedMessage {
+    pub sender: Origin,
+    pub number: u64,
+    pub key: KeyId,
+    pub nonce: Nonce,
+    pub content: Vec<u8>,
 }
 
 impl Sealer {
-    pub(crate) fn new(keys: ClusterKeys, me: Origin) -> Self {
+    pub fn new(keys: ClusterKeys, me: Origin) -> Self {
         Self {
             keys,
             me,
@@ -100,17 +100,17 @@ impl Sealer {
         }
     }
 
-    pub(crate) fn keys(&self) -> &ClusterKeys {
+    pub fn keys(&self) -> &ClusterKeys {
         &self.keys
     }
 
-    pub(crate) fn datagram(&self, content: &[u8]) -> Vec<u8> {
+    pub fn datagram(&self, content: &[u8]) -> Vec<u8> {
         self.seal(Purpose::Datagram, &[], content).0
     }
 
     /// Seals `content` with the first secret. To open it, the receiver needs the same `bound`. Also
     /// returns the nonce, to which a response can be bound.
-    pub(crate) fn seal(&self, purpose: Purpose, bound: &[u8], content: &[u8]) -> (Vec<u8>, Nonce) {
+    pub fn seal(&self, purpose: Purpose, bound: &[u8], content: &[u8]) -> (Vec<u8>, Nonce) {
         let number = self.sent.fetch_add(1, Ordering::Relaxed) + 1;
         let mut plain = Vec::with_capacity(SENDER_PART + content.len() + TAG);
         plain.extend(self.me.node.0.to_be_bytes());
@@ -141,7 +141,7 @@ impl Sealer {
 
 /// Opens one message with the secret that it names. It does not detect replays: either `bound` has
 /// to be fresh, or the caller is [`Opener`].
-pub(crate) fn open(
+pub fn open(
     keys: &ClusterKeys,
     purpose: Purpose,
     bound: &[u8],
@@ -193,7 +193,7 @@ fn sender_of(plain: &[u8]) -> Option<(Origin, u64)> {
 }
 
 impl Opener {
-    pub(crate) fn new(keys: ClusterKeys, me: Origin) -> Self {
+    pub fn new(keys: ClusterKeys, me: Origin) -> Self {
         Self {
             keys,
             me,
@@ -203,7 +203,7 @@ impl Opener {
     }
 
     /// Opens a datagram that arrived from `source`. `now` is the time since the start.
-    pub(crate) fn open(
+    pub fn open(
         &mut self,
         source: IpAddr,
         bytes: &[u8],
@@ -229,7 +229,7 @@ impl Opener {
     }
 
     /// Returns for each key the number of nodes that encrypted with it within the last minute.
-    pub(crate) fn keys_in_use(&self, now: Duration) -> Vec<(KeyId, usize)> {
+    pub fn keys_in_use(&self, now: Duration) -> Vec<(KeyId, usize)> {
         self.senders.keys_in_use(now)
     }
 }

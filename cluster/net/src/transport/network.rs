@@ -21,16 +21,16 @@ use super::socket::connect;
 
 /// The gossip addresses of the nodes that discovery or the brokers know. `None` until the first
 /// reply.
-pub(crate) type Found = Option<Vec<SocketAddr>>;
+pub type Found = Option<Vec<SocketAddr>>;
 
 /// A connection to another node.
-pub(crate) trait Connection: AsyncRead + AsyncWrite + Debug + Send + Unpin {}
+pub trait Connection: AsyncRead + AsyncWrite + Debug + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Debug + Send + Unpin> Connection for T {}
 
 /// Opens connections.
 #[derive(Clone, Debug)]
-pub(crate) enum Network {
+pub enum Network {
     /// From this local address.
     Direct(IpAddr),
     Brokers(BrokerNetwork),
@@ -38,14 +38,14 @@ pub(crate) enum Network {
 
 /// Accepts connections to one port.
 #[derive(Debug)]
-pub(crate) enum Listener {
+pub enum Listener {
     Direct(TcpListener),
     Brokers(mpsc::Receiver<(Box<dyn Connection>, SocketAddr)>),
 }
 
 /// Sends and receives datagrams.
 #[derive(Debug)]
-pub(crate) enum DatagramSocket {
+pub enum DatagramSocket {
     Direct(UdpSocket),
     Brokers {
         network: BrokerNetwork,
@@ -55,16 +55,16 @@ pub(crate) enum DatagramSocket {
 
 /// A connection for a gRPC server, with what is known about the peer.
 #[derive(Debug)]
-pub(crate) struct ServedConnection<I> {
-    pub(crate) stream: Box<dyn Connection>,
-    pub(crate) peer: I,
+pub struct ServedConnection<I> {
+    pub stream: Box<dyn Connection>,
+    pub peer: I,
 }
 
 /// Hands out an established connection once, so that tonic cannot reconnect by itself.
-pub(crate) struct SingleUseConnector(Option<TokioIo<Box<dyn Connection>>>);
+pub struct SingleUseConnector(Option<TokioIo<Box<dyn Connection>>>);
 
 impl Network {
-    pub(crate) async fn connect(&self, to: SocketAddr) -> io::Result<Box<dyn Connection>> {
+    pub async fn connect(&self, to: SocketAddr) -> io::Result<Box<dyn Connection>> {
         Ok(match self {
             Network::Direct(local) => Box::new(connect(*local, to).await?),
             Network::Brokers(brokers) => brokers.connect(to).await?,
@@ -74,7 +74,7 @@ impl Network {
 
 impl Listener {
     /// Waits for the next connection. Cancel safe.
-    pub(crate) async fn accept(&mut self) -> io::Result<(Box<dyn Connection>, SocketAddr)> {
+    pub async fn accept(&mut self) -> io::Result<(Box<dyn Connection>, SocketAddr)> {
         match self {
             Listener::Direct(listener) => {
                 let (stream, from) = listener.accept().await?;
@@ -92,7 +92,7 @@ impl Listener {
 
 impl DatagramSocket {
     /// Sends a datagram, or returns an error if that would have to wait.
-    pub(crate) fn try_send(&self, to: SocketAddr, bytes: &[u8]) -> io::Result<usize> {
+    pub fn try_send(&self, to: SocketAddr, bytes: &[u8]) -> io::Result<usize> {
         match self {
             DatagramSocket::Direct(socket) => socket.try_send_to(bytes, as_seen_by(socket, to)),
             DatagramSocket::Brokers { network, .. } => network.try_send(to, bytes),
@@ -100,7 +100,7 @@ impl DatagramSocket {
     }
 
     /// Waits for a datagram. Cancel safe.
-    pub(crate) async fn receive(&mut self, buffer: &mut [u8]) -> io::Result<(usize, SocketAddr)> {
+    pub async fn receive(&mut self, buffer: &mut [u8]) -> io::Result<(usize, SocketAddr)> {
         match self {
             DatagramSocket::Direct(socket) => socket.recv_from(buffer).await,
             DatagramSocket::Brokers { received, .. } => match received.recv().await {
@@ -126,8 +126,14 @@ fn as_seen_by(socket: &UdpSocket, to: SocketAddr) -> SocketAddr {
     }
 }
 
+impl std::fmt::Debug for SingleUseConnector {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("SingleUseConnector")
+    }
+}
+
 impl SingleUseConnector {
-    pub(crate) fn new(stream: impl Connection + 'static) -> Self {
+    pub fn new(stream: impl Connection + 'static) -> Self {
         Self(Some(TokioIo::new(Box::new(stream))))
     }
 }

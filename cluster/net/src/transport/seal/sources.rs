@@ -22,7 +22,7 @@ const KNOWN_FOR: Duration = Duration::from_secs(120);
 
 /// The counters of the current second, and the known members.
 #[derive(Debug, Default)]
-pub(crate) struct SourceLimiter {
+pub struct SourceLimiter {
     second: u64,
     bad: BTreeMap<IpAddr, u32>,
     others: u32,
@@ -30,7 +30,7 @@ pub(crate) struct SourceLimiter {
 }
 
 impl SourceLimiter {
-    pub(crate) fn allows(&mut self, source: IpAddr, now: Duration) -> bool {
+    pub fn allows(&mut self, source: IpAddr, now: Duration) -> bool {
         self.turn(now);
         let bad = match self.bad.get(&source) {
             Some(&bad) => bad,
@@ -40,7 +40,7 @@ impl SourceLimiter {
         bad < MOST_BAD
     }
 
-    pub(crate) fn note_bad(&mut self, source: IpAddr, now: Duration) {
+    pub fn note_bad(&mut self, source: IpAddr, now: Duration) {
         self.turn(now);
         let by_itself = self.counts_by_itself(source);
         let bad = match self.bad.get_mut(&source) {
@@ -52,7 +52,7 @@ impl SourceLimiter {
     }
 
     /// Records an authentic message from `source`.
-    pub(crate) fn note_good(&mut self, source: IpAddr, now: Duration) {
+    pub fn note_good(&mut self, source: IpAddr, now: Duration) {
         if self.members.len() >= MOST_MEMBERS && !self.members.contains_key(&source) {
             self.members
                 .retain(|_, heard| now.saturating_sub(*heard) < KNOWN_FOR);

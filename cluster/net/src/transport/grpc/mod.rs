@@ -28,10 +28,10 @@ use cluster_core::message::{Frame, Hello};
 use cluster_core::origin::NodeKey;
 use tokio::sync::mpsc;
 
-pub(crate) use self::client::{dial, probe};
-pub(crate) use self::link::{EstablishedLink, LinkSender};
-pub(crate) use self::receive_budget::{FRAMES, ReceiveBudget, ReceivePermit};
-pub(crate) use self::server::serve;
+pub use self::client::{dial, probe};
+pub use self::link::{EstablishedLink, LinkSender};
+pub use self::receive_budget::{FRAMES, ReceiveBudget, ReceivePermit};
+pub use self::server::serve;
 use super::network::Network;
 use super::tls::TlsCredentials;
 use super::traffic::TrafficCounters;
@@ -57,7 +57,7 @@ const CONNECTION_WINDOW: u32 = 2 << 20;
 
 /// An event of a link, for the driver.
 #[derive(Debug)]
-pub(crate) enum LinkEvent {
+pub enum LinkEvent {
     Up(EstablishedLink),
     Frame {
         link: u64,
@@ -79,18 +79,18 @@ pub(crate) enum LinkEvent {
 
 /// The context that all links of this node share.
 #[derive(Clone, Debug)]
-pub(crate) struct LinkContext {
-    pub(crate) credentials: TlsCredentials,
+pub struct LinkContext {
+    pub credentials: TlsCredentials,
     /// The first frame that this node sends.
-    pub(crate) hello: Hello,
-    pub(crate) network: Network,
-    pub(crate) dial_timeout: Duration,
-    pub(crate) link_events: mpsc::Sender<LinkEvent>,
+    pub hello: Hello,
+    pub network: Network,
+    pub dial_timeout: Duration,
+    pub link_events: mpsc::Sender<LinkEvent>,
     /// Bounds the frames that are queued in `link_events`.
-    pub(crate) receive_budget: ReceiveBudget,
-    pub(crate) traffic: TrafficCounters,
+    pub receive_budget: ReceiveBudget,
+    pub traffic: TrafficCounters,
     /// The last link number. Numbers are never reused.
-    pub(crate) numbers: Arc<AtomicU64>,
+    pub numbers: Arc<AtomicU64>,
 }
 
 impl LinkContext {

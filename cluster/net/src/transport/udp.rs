@@ -18,11 +18,11 @@ use super::traffic::TrafficCounters;
 const LONGEST: usize = 1_472;
 
 /// Longest content of a datagram in bytes, so that it fits after sealing.
-pub(crate) const MOST_CONTENT: usize = LONGEST - super::seal::OVERHEAD;
+pub const MOST_CONTENT: usize = LONGEST - super::seal::OVERHEAD;
 
 /// The gossip socket, which seals what it sends and opens what it receives.
 #[derive(Debug)]
-pub(crate) struct GossipSocket {
+pub struct GossipSocket {
     socket: DatagramSocket,
     sealer: Sealer,
     opener: Opener,
@@ -32,7 +32,7 @@ pub(crate) struct GossipSocket {
 }
 
 impl GossipSocket {
-    pub(crate) fn new(
+    pub fn new(
         socket: DatagramSocket,
         sealer: Sealer,
         me: Origin,
@@ -50,7 +50,7 @@ impl GossipSocket {
     }
 
     /// Seals and sends `content`. Drops it if the socket buffer is full.
-    pub(crate) fn send(&self, to: SocketAddr, content: &[u8]) {
+    pub fn send(&self, to: SocketAddr, content: &[u8]) {
         if content.len() > MOST_CONTENT {
             tracing::error!(bytes = content.len(), "datagram dropped: too long to send");
             return;
@@ -63,7 +63,7 @@ impl GossipSocket {
     }
 
     /// Waits for the next authentic datagram. Cancel safe.
-    pub(crate) async fn receive(&mut self) -> Bytes {
+    pub async fn receive(&mut self) -> Bytes {
         loop {
             let (length, from) = match self.socket.receive(&mut self.buffer).await {
                 Ok(received) => received,
@@ -96,7 +96,7 @@ impl GossipSocket {
     }
 
     /// Returns for each secret the number of nodes that encrypted with it within the last minute.
-    pub(crate) fn keys_in_use(&self) -> Vec<(KeyId, usize)> {
+    pub fn keys_in_use(&self) -> Vec<(KeyId, usize)> {
         self.opener.keys_in_use(self.started.elapsed())
     }
 }

@@ -27,7 +27,7 @@ use super::traffic::TrafficCounters;
 const DEADLINE: Duration = Duration::from_secs(5);
 
 /// Largest content of a request or a response, in bytes.
-pub(crate) const LARGEST: usize = 1 << 20;
+pub const LARGEST: usize = 1 << 20;
 
 /// Most concurrent connections, at most a quarter of them from one IP address. Further ones are
 /// closed at once.
@@ -41,14 +41,14 @@ const CHALLENGE: usize = 32;
 
 /// A request from a peer.
 #[derive(Debug)]
-pub(crate) struct ExchangeRequest {
-    pub(crate) content: Bytes,
+pub struct ExchangeRequest {
+    pub content: Bytes,
     /// Takes the response. If it is dropped, the peer gets none.
-    pub(crate) answer: oneshot::Sender<Vec<u8>>,
+    pub answer: oneshot::Sender<Vec<u8>>,
 }
 
 /// Serves exchanges for ever. The receiver of `asked` gives the responses.
-pub(crate) async fn serve(
+pub async fn serve(
     mut listener: Listener,
     sealer: Sealer,
     asked: mpsc::Sender<ExchangeRequest>,
@@ -119,7 +119,7 @@ async fn answer(
 }
 
 /// Sends a request to the node at `to` and returns the response.
-pub(crate) async fn ask(
+pub async fn ask(
     sealer: &Sealer,
     network: &Network,
     to: SocketAddr,

@@ -46,11 +46,11 @@ const DEREGISTRATION_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How this node registers itself.
 #[derive(Clone, Debug)]
-pub(crate) struct Registration {
+pub struct Registration {
     /// Unique among all nodes.
-    pub(crate) id: String,
-    pub(crate) cluster: String,
-    pub(crate) gossip: SocketAddr,
+    pub id: String,
+    pub cluster: String,
+    pub gossip: SocketAddr,
 }
 
 /// Why a method failed. It is tried again.
@@ -88,14 +88,14 @@ struct Candidates<'a> {
 
 /// Discovery in the background. Dropping it keeps the registration, for a process that takes over.
 #[derive(Debug)]
-pub(crate) struct Discovery {
+pub struct Discovery {
     config: DiscoveryConfig,
     own: Registration,
     task: JoinHandle<()>,
 }
 
 impl Discovery {
-    pub(crate) fn start(
+    pub fn start(
         config: DiscoveryConfig,
         own: Registration,
         sealer: Sealer,
@@ -107,7 +107,7 @@ impl Discovery {
     }
 
     /// Removes this node from its registry, where a planned stop would otherwise look like a crash.
-    pub(crate) async fn deregister(self) {
+    pub async fn deregister(self) {
         self.task.abort();
         let (own, timeout) = (&self.own, self.config.timeout);
         let removal = async {

@@ -29,7 +29,7 @@ const PROBE: Duration = Duration::from_secs(1);
 const NO_NAME: &str = "tyr";
 
 /// Dials the node `node` with the name `name` at `to`, and runs the link until it closes.
-pub(crate) async fn dial(links: LinkContext, node: NodeKey, name: String, to: SocketAddr) {
+pub async fn dial(links: LinkContext, node: NodeKey, name: String, to: SocketAddr) {
     let (queue, frames) = SendQueue::new();
     let opening = async {
         let stream = secured(&links, &name, to).await?;
@@ -85,7 +85,7 @@ const PROBE_MESSAGE: &[u8] = b"tyr: are you there?\r\n";
 
 /// Checks if a live process listens at `to`. An accepted connection is not enough, because the
 /// kernel accepts connections for a paused process too: the process itself has to react.
-pub(crate) async fn probe(network: &Network, to: SocketAddr) -> ProbeOutcome {
+pub async fn probe(network: &Network, to: SocketAddr) -> ProbeOutcome {
     let asking = async {
         let mut stream = network.connect(to).await?;
         // If the write fails, the process has closed the connection, so it is alive.

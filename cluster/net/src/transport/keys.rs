@@ -30,7 +30,7 @@ pub const SHORTEST_SECRET: usize = 16;
 const LOOPBACK_SECRET: &[u8] = b"tyr cluster on one machine without a secret";
 
 /// The version of the format of sealed messages.
-pub(crate) const SEAL_VERSION: u8 = 1;
+pub const SEAL_VERSION: u8 = 1;
 
 /// Why the configured secrets are rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -48,14 +48,14 @@ pub enum KeyError {
 
 /// The purpose of a key, so that one kind of message is never accepted as another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Purpose {
+pub enum Purpose {
     Datagram,
     Exchange,
 }
 
 /// The cluster's name and its key ring. Cheap to clone; clones share the ring.
 #[derive(Clone)]
-pub(crate) struct ClusterKeys {
+pub struct ClusterKeys {
     cluster: Arc<str>,
     /// True if the nodes communicate through brokers.
     through_brokers: bool,
@@ -63,12 +63,12 @@ pub(crate) struct ClusterKeys {
 }
 
 /// The keys of all secrets, in the order of the configuration. Never empty.
-pub(crate) struct KeyRing {
+pub struct KeyRing {
     derived: Vec<DerivedKeys>,
 }
 
 /// The keys that are derived from one secret.
-pub(crate) struct DerivedKeys {
+pub struct DerivedKeys {
     id: KeyId,
     datagram: XChaCha20Poly1305,
     exchange: XChaCha20Poly1305,
@@ -79,11 +79,7 @@ pub(crate) struct DerivedKeys {
 impl ClusterKeys {
     /// Derives the keys of `secrets`. Without a secret it uses a well-known key, which is allowed
     /// only if all of `addresses` (bound, advertised and peers) are loopback addresses.
-    pub(crate) fn new(
-        cluster: &str,
-        secrets: &[Vec<u8>],
-        addresses: &[IpAddr],
-    ) -> Result<Self, KeyError> {
+    pub fn new(cluster: &str, secrets: &[Vec<u8>], addresses: &[IpAddr]) -> Result<Self, KeyError> {
         if secrets.is_empty()
             && !addresses
                 .iter()
@@ -100,7 +96,7 @@ impl ClusterKeys {
     }
 
     /// Makes heartbeats foreign to nodes that use no brokers: the two kinds cannot reach each other.
-    pub(crate) fn through_brokers(self) -> Self {
+    pub fn through_brokers(self) -> Self {
         Self {
             through_brokers: true,
             ..self
@@ -108,7 +104,7 @@ impl ClusterKeys {
     }
 
     /// Replaces the secrets. On an error, or if `secrets` is empty, the old ones stay in use.
-    pub(crate) fn replace(&self, secrets: &[Vec<u8>]) -> Result<(), KeyError> {
+    pub fn replace(&self, secrets: &[Vec<u8>]) -> Result<(), KeyError> {
         if secrets.is_empty() {
             return Err(KeyError::Missing);
         }
@@ -116,22 +112,22 @@ impl ClusterKeys {
         Ok(())
     }
 
-    pub(crate) fn cluster(&self) -> &str {
+    pub fn cluster(&self) -> &str {
         &self.cluster
     }
 
-    pub(crate) fn ring(&self) -> Arc<KeyRing> {
+    pub fn ring(&self) -> Arc<KeyRing> {
         self.ring.load_full()
     }
 
     /// Returns the tag that authenticates a member's heartbeat in the store.
-    pub(crate) fn heartbeat_tag(&self, of: Origin, name: &str) -> Vec<u8> {
+    pub fn heartbeat_tag(&self, of: Origin, name: &str) -> Vec<u8> {
         let mac = self.heartbeat_mac(self.ring().first(), of, name);
         mac.finalize().into_bytes().to_vec()
     }
 
     /// Returns true if `tag` was made for this heartbeat with one of the secrets.
-    pub(crate) fn is_heartbeat_tag(&self, tag: &[u8], of: Origin, name: &str) -> bool {
+    pub fn is_heartbeat_tag(&self, tag: &[u8], of: Origin, name: &str) -> bool {
         let ring = self.ring();
         let mut secrets = ring.all().iter();
         secrets.any(|derived| {
@@ -158,7 +154,7 @@ impl ClusterKeys {
 
     /// Returns the associated data of a sealed message: the version, its purpose, the cluster's
     /// name and `more`.
-    pub(crate) fn bound_to(&self, purpose: Purpose, more: &[u8]) -> Vec<u8> {
+    pub fn bound_to(&self, purpose: Purpose, more: &[u8]) -> Vec<u8> {
         let kind = match purpose {
             Purpose::Datagram => b'd',
             Purpose::Exchange => b'x',
@@ -201,7 +197,7 @@ impl KeyRing {
     }
 
     /// The key that encrypts.
-    pub(crate) fn first(&self) -> &DerivedKeys {
+    pub fn first(&self) -> &DerivedKeys {
         self.derived
             .first()
             .expect("a ring is never empty: `from_secrets` puts a key into it")
@@ -209,16 +205,16 @@ impl KeyRing {
 
     /// The keys that may decrypt a message with the key ID `id`. IDs are short, so two secrets may
     /// share one.
-    pub(crate) fn named(&self, id: KeyId) -> impl Iterator<Item = &DerivedKeys> {
+    pub fn named(&self, id: KeyId) -> impl Iterator<Item = &DerivedKeys> {
         self.derived.iter().filter(move |derived| derived.id == id)
     }
 
     /// All keys. The first one encrypts.
-    pub(crate) fn all(&self) -> &[DerivedKeys] {
+    pub fn all(&self) -> &[DerivedKeys] {
         &self.derived
     }
 
-    pub(crate) fn ids(&self) -> Vec<KeyId> {
+    pub fn ids(&self) -> Vec<KeyId> {
         self.derived.iter().map(|derived| derived.id).collect()
     }
 }
@@ -251,11 +247,11 @@ impl DerivedKeys {
         }
     }
 
-    pub(crate) fn id(&self) -> KeyId {
+    pub fn id(&self) -> KeyId {
         self.id
     }
 
-    pub(crate) fn cipher(&self, purpose: Purpose) -> &XChaCha20Poly1305 {
+    pub fn cipher(&self, purpose: Purpose) -> &XChaCha20Poly1305 {
         match purpose {
             Purpose::Datagram => &self.datagram,
             Purpose::Exchange => &self.exchange,
@@ -263,8 +259,14 @@ impl DerivedKeys {
     }
 
     /// The seed of the certificate authority's Ed25519 key.
-    pub(crate) fn authority(&self) -> &[u8; 32] {
+    pub fn authority(&self) -> &[u8; 32] {
         &self.authority
+    }
+}
+
+impl fmt::Debug for DerivedKeys {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("DerivedKeys")
     }
 }
 

@@ -20,17 +20,17 @@
 //!   of that address. The node's gossip then goes over TCP.
 //! - Every node with the secret is a full member, and is trusted in what it forwards about others.
 
-pub(crate) mod broker_network;
-pub(crate) mod connection_limiter;
-pub(crate) mod goaway;
-pub(crate) mod grpc;
-pub(crate) mod keys;
-pub(crate) mod liveness;
-pub(crate) mod network;
-pub(crate) mod outbound;
-pub(crate) mod seal;
-pub(crate) mod socket;
-pub(crate) mod tcp;
-pub(crate) mod tls;
-pub(crate) mod traffic;
-pub(crate) mod udp;
+pub mod broker_network;
+pub mod connection_limiter;
+pub mod goaway;
+pub mod grpc;
+pub mod keys;
+pub mod liveness;
+pub mod network;
+pub mod outbound;
+pub mod seal;
+pub mod socket;
+pub mod tcp;
+pub mod tls;
+pub mod traffic;
+pub mod udp;

@@ -26,7 +26,7 @@ const RECENT: Duration = Duration::from_secs(60);
 
 /// The replay windows of all senders.
 #[derive(Debug, Default)]
-pub(crate) struct ReplayFilter {
+pub struct ReplayFilter {
     known: BTreeMap<NodeKey, SenderWindow>,
 }
 

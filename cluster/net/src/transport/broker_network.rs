@@ -31,10 +31,10 @@ use tonic::{Request, Status, Streaming};
 use super::network::{Connection, Found};
 
 /// Largest message in bytes.
-pub(crate) const MESSAGE_BYTES: usize = 64 << 10;
+pub const MESSAGE_BYTES: usize = 64 << 10;
 
 /// Interval and timeout of the HTTP/2 pings that detect a dead connection.
-pub(crate) const PING: Duration = Duration::from_secs(5);
+pub const PING: Duration = Duration::from_secs(5);
 
 /// Most datagrams in each direction, and most connections, that wait.
 const QUEUE: usize = 1_024;
@@ -55,7 +55,7 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(5);
 
 /// A node's way to the others. Clones share it.
 #[derive(Clone)]
-pub(crate) struct BrokerNetwork {
+pub struct BrokerNetwork {
     shared: Arc<Shared>,
 }
 
@@ -73,19 +73,19 @@ struct Shared {
 
 /// The ports of a node.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct BrokerPorts {
-    pub(crate) gossip: u16,
-    pub(crate) links: u16,
+pub struct BrokerPorts {
+    pub gossip: u16,
+    pub links: u16,
 }
 
 /// Takes what arrives through the brokers.
 #[derive(Clone, Debug)]
-pub(crate) struct BrokerInputs {
-    pub(crate) datagrams: mpsc::Sender<(Bytes, SocketAddr)>,
-    pub(crate) exchanges: mpsc::Sender<(Box<dyn Connection>, SocketAddr)>,
-    pub(crate) links: mpsc::Sender<(Box<dyn Connection>, SocketAddr)>,
+pub struct BrokerInputs {
+    pub datagrams: mpsc::Sender<(Bytes, SocketAddr)>,
+    pub exchanges: mpsc::Sender<(Box<dyn Connection>, SocketAddr)>,
+    pub links: mpsc::Sender<(Box<dyn Connection>, SocketAddr)>,
     /// The nodes that are attached to any broker.
-    pub(crate) nodes: watch::Sender<Found>,
+    pub nodes: watch::Sender<Found>,
 }
 
 /// A broker that this node is attached to.
@@ -110,13 +110,13 @@ enum AttachError {
 }
 
 /// The address of a node, within the range that RFC 6666 reserves for addresses without a route.
-pub(crate) fn broker_address(node: NodeKey) -> Ipv6Addr {
+pub fn broker_address(node: NodeKey) -> Ipv6Addr {
     const PREFIX: u128 = 0x0100 << 112;
     Ipv6Addr::from(PREFIX | u128::from(node.0 as u64))
 }
 
 impl BrokerNetwork {
-    pub(crate) fn new(
+    pub fn new(
         access: BrokerAccess,
         cluster: &str,
         me: Origin,
@@ -140,12 +140,12 @@ impl BrokerNetwork {
         })
     }
 
-    pub(crate) fn brokers(&self) -> usize {
+    pub fn brokers(&self) -> usize {
         self.shared.access.addresses.len()
     }
 
     /// Keeps this node attached to one of the brokers, for ever.
-    pub(crate) async fn keep_attached(self, index: usize) {
+    pub async fn keep_attached(self, index: usize) {
         let broker = &self.shared.access.addresses[index];
         let mut pause = FIRST_PAUSE;
         let mut failing = false;
@@ -298,7 +298,7 @@ impl BrokerNetwork {
         fit.cloned().collect()
     }
 
-    pub(crate) fn try_send(&self, to: SocketAddr, bytes: &[u8]) -> io::Result<usize> {
+    pub fn try_send(&self, to: SocketAddr, bytes: &[u8]) -> io::Result<usize> {
         let node = node_of(to)?;
         for broker in self.towards(node) {
             let datagram = FromNodeBody::Datagram(wire::Datagram {
@@ -315,7 +315,7 @@ impl BrokerNetwork {
         Err(unreachable())
     }
 
-    pub(crate) async fn connect(&self, to: SocketAddr) -> io::Result<Box<dyn Connection>> {
+    pub async fn connect(&self, to: SocketAddr) -> io::Result<Box<dyn Connection>> {
         let node = node_of(to)?;
         let mut last = unreachable();
         for mut broker in self.towards(node) {

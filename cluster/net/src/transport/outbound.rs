@@ -11,11 +11,11 @@ use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
 use super::network::Connection;
-use crate::OutboundProxy;
+use crate::outbound_proxy::OutboundProxy;
 use crate::root_certificates::root_certificates;
 
 /// Connects through the proxy of the process, if there is one. `ca_pem` replaces the public CAs.
-pub(crate) async fn connect(
+pub async fn connect(
     uri: &Uri,
     ca_pem: Option<&str>,
     within: Duration,

@@ -6,7 +6,7 @@ use rustls::pki_types::pem::{Error as PemError, PemObject};
 
 /// Why a PEM text cannot be used as a list of certificate authorities.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum RootCertificatesError {
+pub enum RootCertificatesError {
     #[error(transparent)]
     Pem(#[from] PemError),
     #[error(transparent)]
@@ -16,9 +16,7 @@ pub(crate) enum RootCertificatesError {
 }
 
 /// Returns the authorities of `ca_pem`, or the public ones without it.
-pub(crate) fn root_certificates(
-    ca_pem: Option<&str>,
-) -> Result<RootCertStore, RootCertificatesError> {
+pub fn root_certificates(ca_pem: Option<&str>) -> Result<RootCertStore, RootCertificatesError> {
     let Some(pem) = ca_pem else {
         return Ok(RootCertStore {
             roots: webpki_roots::TLS_SERVER_ROOTS.to_vec(),

@@ -22,7 +22,7 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 
 /// The URI of a node whose certificate was verified, and its certificate chain.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct PeerIdentity {
+pub struct PeerIdentity {
     uri: String,
     /// The node's own certificate first.
     chain: Arc<[CertificateDer<'static>]>,
@@ -30,7 +30,7 @@ pub(crate) struct PeerIdentity {
 
 impl PeerIdentity {
     /// Reads the identity from the certificates of a verified peer.
-    pub(crate) fn from_certificates(certificates: Option<&[CertificateDer<'_>]>) -> Option<Self> {
+    pub fn from_certificates(certificates: Option<&[CertificateDer<'_>]>) -> Option<Self> {
         let certificates = certificates?;
         let uri = uri_in(certificates.first()?)?;
         let chain = certificates.iter().cloned();
@@ -39,12 +39,12 @@ impl PeerIdentity {
     }
 
     #[cfg(test)]
-    pub(crate) fn named(cluster: &str, node: &str) -> Self {
+    pub fn named(cluster: &str, node: &str) -> Self {
         let (uri, chain) = (node_uri(cluster, node), Arc::default());
         Self { uri, chain }
     }
 
-    pub(crate) fn uri(&self) -> &str {
+    pub fn uri(&self) -> &str {
         &self.uri
     }
 
@@ -67,13 +67,13 @@ impl PeerIdentity {
     }
 
     /// Returns true if this is the node with the name `node` in `cluster`.
-    pub(crate) fn is(&self, cluster: &str, node: &str) -> bool {
+    pub fn is(&self, cluster: &str, node: &str) -> bool {
         self.uri == node_uri(cluster, node)
     }
 }
 
 /// Returns the URI of a node.
-pub(crate) fn node_uri(cluster: &str, node: &str) -> String {
+pub fn node_uri(cluster: &str, node: &str) -> String {
     format!("spiffe://{}/node/{}", encoded(cluster), encoded(node))
 }
 

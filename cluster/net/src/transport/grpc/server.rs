@@ -35,7 +35,7 @@ const STREAMS: u32 = 4;
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// Accepts links until `stopped` is dropped, then shuts down gracefully.
-pub(crate) async fn serve(listener: Listener, links: LinkContext, stopped: oneshot::Receiver<()>) {
+pub async fn serve(listener: Listener, links: LinkContext, stopped: oneshot::Receiver<()>) {
     let (accepted, connections) = mpsc::channel::<io::Result<VerifiedConnection>>(1);
     let service = PeerServer::new(PeerService {
         links: links.clone(),

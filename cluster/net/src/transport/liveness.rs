@@ -18,20 +18,20 @@ use tokio::time::{Interval, MissedTickBehavior, interval};
 use super::network::Connection;
 
 /// For hyper, which sends no pings without a timeout. [`MonitoredStream`] decides earlier.
-pub(crate) const PING_TIMEOUT: Duration = Duration::from_secs(7_200);
+pub const PING_TIMEOUT: Duration = Duration::from_secs(7_200);
 const TICK: Duration = Duration::from_secs(1);
 /// What a link of 16 kbit/s carries in one tick.
 const DRAINED_BYTES_PER_TICK: usize = 2_000;
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct SilenceLimit {
-    pub(crate) timeout: Duration,
+pub struct SilenceLimit {
+    pub timeout: Duration,
     /// The most that buffers on the way can hold. The timeout begins once these may have drained.
-    pub(crate) buffered_bytes: usize,
+    pub buffered_bytes: usize,
 }
 
 /// Sees all bytes that a connection receives.
-pub(crate) trait ReadObserver: Debug + Unpin {
+pub trait ReadObserver: Debug + Unpin {
     fn on_read(&mut self, bytes: &[u8]);
 }
 
@@ -40,7 +40,7 @@ impl ReadObserver for () {
 }
 
 #[derive(Debug)]
-pub(crate) struct MonitoredStream<O> {
+pub struct MonitoredStream<O> {
     stream: Box<dyn Connection>,
     limit: SilenceLimit,
     observer: O,
@@ -51,7 +51,7 @@ pub(crate) struct MonitoredStream<O> {
 }
 
 impl<O> MonitoredStream<O> {
-    pub(crate) fn new(stream: Box<dyn Connection>, limit: SilenceLimit, observer: O) -> Self {
+    pub fn new(stream: Box<dyn Connection>, limit: SilenceLimit, observer: O) -> Self {
         let mut ticks = interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         Self {

@@ -33,7 +33,7 @@ use rustls::{ClientConfig, RootCertStore, ServerConfig, version};
 use tokio::sync::watch;
 
 use self::peer::{ClusterClientVerifier, ClusterServerVerifier};
-pub(crate) use self::peer::{PeerIdentity, node_uri};
+pub use self::peer::{PeerIdentity, node_uri};
 use super::keys::ClusterKeys;
 
 /// Why certificates are rejected.
@@ -62,7 +62,7 @@ pub enum TlsError {
 
 /// This node's certificate and the authorities it trusts. Clones share them.
 #[derive(Clone)]
-pub(crate) struct TlsCredentials {
+pub struct TlsCredentials {
     shared: Arc<Shared>,
 }
 
@@ -86,11 +86,7 @@ pub(super) struct TlsMaterial {
 
 impl TlsCredentials {
     /// Reads `files`, or derives certificates from `keys` for the node with the name `node`.
-    pub(crate) fn new(
-        keys: ClusterKeys,
-        node: &str,
-        files: Option<TlsFiles>,
-    ) -> Result<Self, TlsError> {
+    pub fn new(keys: ClusterKeys, node: &str, files: Option<TlsFiles>) -> Result<Self, TlsError> {
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let material = match &files {
             None => authority::material(&keys, node, &provider)?,
@@ -112,7 +108,7 @@ impl TlsCredentials {
     }
 
     /// Derives new certificates after the secrets changed.
-    pub(crate) fn renew(&self) {
+    pub fn renew(&self) {
         let shared = &self.shared;
         if shared.files.is_some() {
             return;
@@ -125,7 +121,7 @@ impl TlsCredentials {
 
     /// Reads the operator's files and uses them if they changed. If they are invalid, it logs the
     /// error and keeps the old ones. Blocks on the disk.
-    pub(crate) fn reload_files(&self) {
+    pub fn reload_files(&self) {
         let shared = &self.shared;
         let Some(files) = &shared.files else { return };
         let fresh = files::read(files).and_then(|contents| {
@@ -153,7 +149,7 @@ impl TlsCredentials {
     }
 
     /// Waits until this node no longer trusts the certificates of `peer`. Cancel safe.
-    pub(crate) async fn wait_until_untrusted(&self, peer: &PeerIdentity) {
+    pub async fn wait_until_untrusted(&self, peer: &PeerIdentity) {
         let mut swapped = self.shared.swapped.subscribe();
         while self.trusts(peer) {
             if swapped.changed().await.is_err() {
@@ -183,7 +179,7 @@ impl TlsCredentials {
     }
 
     /// The client configuration to dial the node with the name `node`. Other nodes are rejected.
-    pub(crate) fn client(&self, node: &str) -> Result<Arc<ClientConfig>, TlsError> {
+    pub fn client(&self, node: &str) -> Result<Arc<ClientConfig>, TlsError> {
         let (shared, material) = (&self.shared, self.shared.material.load());
         let called = ClusterServerVerifier::new(
             Arc::clone(&material.roots),
@@ -203,7 +199,7 @@ impl TlsCredentials {
     }
 
     /// The server configuration. It accepts any node of the cluster.
-    pub(crate) fn server(&self) -> Result<Arc<ServerConfig>, TlsError> {
+    pub fn server(&self) -> Result<Arc<ServerConfig>, TlsError> {
         let (shared, material) = (&self.shared, self.shared.material.load());
         let chain = self.callers(&material.roots)?;
         let callers = ClusterClientVerifier::new(chain, shared.keys.cluster());
@@ -233,4 +229,4 @@ impl fmt::Debug for TlsCredentials {
 }
 
 #[cfg(test)]
-pub(crate) mod tests;
+pub mod tests;

@@ -20,15 +20,15 @@ use crate::transport::tls::PeerIdentity;
 
 /// A link that is up.
 #[derive(Debug)]
-pub(crate) struct EstablishedLink {
-    pub(crate) link: u64,
-    pub(crate) hello: Hello,
-    pub(crate) out: LinkSender,
+pub struct EstablishedLink {
+    pub link: u64,
+    pub hello: Hello,
+    pub out: LinkSender,
 }
 
 /// The sending half. Dropping it closes the link.
 #[derive(Debug)]
-pub(crate) struct LinkSender {
+pub struct LinkSender {
     outbound: FrameEncoder,
     queue: SendQueue,
     _stop: oneshot::Sender<()>,
@@ -36,7 +36,7 @@ pub(crate) struct LinkSender {
 
 /// A link cannot accept a frame because it is closed or too slow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct LinkUnavailable;
+pub struct LinkUnavailable;
 
 /// The queue of frames to send.
 #[derive(Clone, Debug)]
@@ -72,7 +72,7 @@ pub(super) enum LinkError {
 
 impl LinkSender {
     /// Queues a frame. A frame that is too large for any link is dropped and logged.
-    pub(crate) fn send(&mut self, frame: Frame) -> Result<(), LinkUnavailable> {
+    pub fn send(&mut self, frame: Frame) -> Result<(), LinkUnavailable> {
         for frame in self.outbound.encode(frame) {
             self.queue.put(frame)?;
         }

@@ -12,7 +12,7 @@ const HEADER_BYTES: usize = 9;
 const GOAWAY: u8 = 0x7;
 
 #[derive(Debug, Default)]
-pub(crate) struct GoawayDetector {
+pub struct GoawayDetector {
     header: Vec<u8>,
     payload_left: usize,
     has_goaway: watch::Sender<bool>,
@@ -20,7 +20,7 @@ pub(crate) struct GoawayDetector {
 
 impl GoawayDetector {
     /// The value becomes true with a GOAWAY. The channel closes with the connection.
-    pub(crate) fn subscribe(&self) -> watch::Receiver<bool> {
+    pub fn subscribe(&self) -> watch::Receiver<bool> {
         self.has_goaway.subscribe()
     }
 }

@@ -1,0 +1,12 @@
+//! How the nodes of a cluster find and reach each other, and how a site reaches its hub.
+//!
+//! This crate moves bytes. It knows no store, and leaves all decisions to `cluster_core`.
+
+pub mod broker;
+pub mod discovery;
+pub mod outbound_proxy;
+pub mod root_certificates;
+#[cfg(test)]
+mod testing;
+pub mod tls_advice;
+pub mod transport;
