@@ -58,8 +58,8 @@ pub(crate) const UNKNOWN_TOKEN: &str = "the hub has no site with this token";
 const LEASE_TIMEOUT: Duration = Duration::from_secs(3);
 /// A clock that is further behind the last contact cannot tell how long the site has been offline.
 const CLOCK_TOLERANCE: Duration = Duration::from_secs(3_600);
-/// A correction of the clock by this much is logged.
-const CLOCK_STEP_MS: u64 = 5_000;
+/// A smaller correction of the clock is only drift.
+pub const CLOCK_STEP_MS: u64 = 5_000;
 
 /// What a site serves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

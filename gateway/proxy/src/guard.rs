@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use cluster::site::CLOCK_STEP_MS;
 use cluster::{Basis, EndReason, RefusingLimit, StoredObject, UsageDetails, UsageRecord};
 use gateway_config::live::LiveConfig;
 use gateway_protocol::{Endpoint, ErrorReason};
@@ -283,6 +284,24 @@ impl RequestGuard {
         }
     }
 
+    /// A site's first requests wait for the hub, whose response may correct the clock.
+    fn start_time(&self) -> Timestamp {
+        if self.services.site.is_none() {
+            return self.started_at;
+        }
+        let corrected = self
+            .services
+            .clock
+            .now()
+            .0
+            .saturating_sub(millis(self.started.elapsed()));
+        if corrected.abs_diff(self.started_at.0) > CLOCK_STEP_MS {
+            Timestamp(corrected)
+        } else {
+            self.started_at
+        }
+    }
+
     /// The usage record for the outcome so far, without details, objects and charges.
     pub(crate) fn record(&self) -> UsageRecord {
         let outcome = &self.outcome;
@@ -305,7 +324,7 @@ impl RequestGuard {
             cost: outcome.cost,
             basis: outcome.basis.unwrap_or(Basis::None),
             status: self.status,
-            started_at: self.started_at,
+            started_at: self.start_time(),
             first_byte_ms: outcome.first_byte.map(millis),
             duration_ms: millis(self.duration()),
             attempts: outcome.attempts,
