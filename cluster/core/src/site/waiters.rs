@@ -23,7 +23,7 @@ pub(super) struct Waiter {
 }
 
 impl SiteLeases {
-    /// A request waits for the first of these leases; answered in [`Step::wakes`].
+    /// A request waits for the first of these leases; answered in [`super::Step::wakes`].
     pub fn wait(&mut self, id: u64, needs: &[LeaseNeed], timeout: Duration, now: Now) {
         let needs = needs
             .iter()

@@ -1,6 +1,6 @@
 //! Limits the connections of peers that are not authenticated yet.
 //!
-//! At most [`ConnectionLimiter::most`] connections are served at a time, and at most a quarter of
+//! At most `ConnectionLimiter::most` connections are served at a time, and at most a quarter of
 //! them from one IP address, so that idle connections of one host cannot lock out the others.
 //! Dropping the limiter aborts the tasks that serve them.
 

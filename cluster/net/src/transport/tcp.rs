@@ -1,7 +1,7 @@
 //! Exchanges over TCP: one request and one response, both sealed.
 //!
-//! An exchange takes at most [`DEADLINE`] and [`LARGEST`] bytes in each direction, and at most
-//! [`MOST_CONNECTIONS`] are served at a time. The server starts with a random challenge. The
+//! An exchange takes at most `DEADLINE` and [`LARGEST`] bytes in each direction, and at most
+//! `MOST_CONNECTIONS` are served at a time. The server starts with a random challenge. The
 //! request is bound to the challenge, and the response to both, so neither can be replayed.
 //!
 //! On the wire: the challenge (32 bytes), then the request and the response, each as a length (4

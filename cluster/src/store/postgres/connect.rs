@@ -25,7 +25,7 @@ use super::config::{PasswordSource, PostgresConfig, TlsMode};
 use super::{pooler, tls};
 use crate::error::StoreError;
 use crate::store::{EntityChangeNotifier, damage};
-use crate::tls_advice::with_tls_advice;
+use crate::with_tls_advice;
 
 /// Time limit for a complete connection to one host: address, TLS, password, session.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);

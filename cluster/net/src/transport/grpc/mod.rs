@@ -4,9 +4,9 @@
 //! cluster and allows a common protocol. Frames arrive in order. A link closes if:
 //!
 //! - either side closes it;
-//! - the peer is silent for [`SILENCE`] (HTTP/2 pings are sent every [`PING`]);
+//! - the peer is silent for `SILENCE` (HTTP/2 pings are sent every `PING`);
 //! - a frame is invalid or larger than [`FRAME_BYTES`];
-//! - more than [`MOST_QUEUED`] bytes are queued, which means that the peer is too slow. The next
+//! - more than `MOST_QUEUED` bytes are queued, which means that the peer is too slow. The next
 //!   link sends what it missed;
 //! - this node no longer trusts the peer's certificate.
 //!
