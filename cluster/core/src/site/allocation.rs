@@ -11,7 +11,7 @@
 //! Shares only decide who is served. The store then applies the same rule as for nodes (`escrow`), so
 //! no mistake here can exceed a budget.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -106,7 +106,7 @@ impl Sites {
         now: Timestamp,
     ) -> Vec<Option<PermittedClaim<'a>>> {
         let horizon = now.plus(Duration::from_millis(site.terms.offline_for_ms) + CLOCK_TOLERANCE);
-        let mut allowances = HashMap::new();
+        let mut allowances = BTreeMap::new();
         let permit = |claim: &'a wire::Claim| {
             let mut id: CounterId = claim.counter.parse().ok()?;
             if !(id.epoch(now)..=id.epoch(horizon)).contains(&claim.period) {

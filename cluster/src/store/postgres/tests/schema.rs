@@ -86,7 +86,7 @@ fn a_node_that_may_not_migrate_says_what_is_missing() {
     assert!(matches!(
         refused,
         StoreError::SchemaTooOld {
-            found: 15,
+            found: 16,
             known: 17
         }
     ));

@@ -1,6 +1,6 @@
 //! The statements about the leases of edge sites.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use cluster_core::site::{LedgerEntry, SITE_BOOT, SiteRequest};
 use rand::rngs::StdRng;
@@ -109,7 +109,7 @@ fn postgres_keeps_the_ledger_like_its_model() {
         let update = store.read_ledger(cursor.as_ref(), NOW).unwrap();
         assert_eq!(
             update.site_totals.len(),
-            std::mem::take(&mut model.changes).len(),
+            BTreeSet::from_iter(model.changes.drain(..).map(|total| total.period)).len(),
             "only changes are read"
         );
         copy.extend(
