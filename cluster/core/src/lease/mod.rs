@@ -335,7 +335,6 @@ impl Leases {
         let is_due = now.mono >= self.next_ledger_read || self.awaits_ledger();
         if is_due && !self.is_reading_ledger && !self.router.store_is_away {
             self.is_reading_ledger = true;
-            self.next_ledger_read = now.mono + READ_LEDGER_EVERY;
             self.effects
                 .push(LeaseEffect::ReadLedger(self.ledger.begin_read(now.mono)));
         }
@@ -390,6 +389,7 @@ impl Leases {
     fn on_ledger(&mut self, result: Result<LedgerUpdate, ()>, now: Now) {
         self.is_reading_ledger = false;
         self.has_new_store = false;
+        self.next_ledger_read = now.mono + READ_LEDGER_EVERY;
         let Ok(mut update) = result else {
             if !self.ledger.is_complete {
                 self.next_ledger_read = now.mono + SWEEP_EVERY;
