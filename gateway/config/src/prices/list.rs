@@ -95,7 +95,8 @@ pub(super) struct ListEntry {
     vendor: Box<str>,
     /// An object of LiteLLM's list; empty if it was parsed at once.
     raw: &'static str,
-    parsed: OnceLock<Option<ListedModel>>,
+    /// Boxed, so that the unparsed entries take no room for it.
+    parsed: OnceLock<Option<Box<ListedModel>>>,
 }
 
 /// The models of a price list by name. The default is empty.
@@ -470,7 +471,7 @@ impl ListEntry {
         Self {
             vendor: model.vendor.clone(),
             raw: "",
-            parsed: OnceLock::from(Some(model)),
+            parsed: OnceLock::from(Some(Box::new(model))),
         }
     }
 
@@ -485,8 +486,10 @@ impl ListEntry {
 
     /// The model; `None` if it has no price.
     fn get(&self) -> Option<&ListedModel> {
-        let parsed = self.parsed.get_or_init(|| litellm::read_model(self.raw));
-        parsed.as_ref()
+        let parsed = self
+            .parsed
+            .get_or_init(|| litellm::read_model(self.raw).map(Box::new));
+        parsed.as_deref()
     }
 
     fn is_of(&self, vendor: &str) -> bool {
