@@ -54,7 +54,7 @@ impl Session {
     }
 }
 
-/// Returns the budgets of which this node has counted more than the site was told, so that idle ones
+/// Returns the budgets whose usage has grown since the last update to the site, so that idle ones
 /// cost no query.
 fn changed_budgets(
     site: &SiteScope,

@@ -4,7 +4,7 @@
 //! balancer may give to a better node. A retired connection stays open for the calls that still run on
 //! it. So revocations keep arriving on the stream of updates while all other calls fail.
 //!
-//! If the hub's Postgres is down, every node responds with errors, and new connections help nobody.
+//! If the hub's Postgres is down, every node responds with errors, and reconnecting does not help.
 //! Therefore each error response that retires a connection gives the next one a longer minimum age. A
 //! connection that is itself broken is always retired.
 

@@ -272,7 +272,7 @@ impl PermittedClaim<'_> {
 }
 
 impl SiteRequest {
-    /// Returns what the site is told of the store's decision.
+    /// Builds the response to the site from the store's grant.
     #[must_use]
     pub fn response(&self, stored: &LeaseGrant) -> wire::Grant {
         let reachable = stored.others.iter().filter(|lease| !lease.is_stranded);

@@ -24,7 +24,7 @@ const IDLE_AFTER: Duration = Duration::from_secs(5);
 /// The wait between two refills. It doubles while the budget has too little left.
 const REFILL_WAIT_MIN: Duration = Duration::from_millis(250);
 const REFILL_WAIT_MAX: Duration = Duration::from_secs(600);
-/// The same for periods that have not begun, of which there are many.
+/// The longest wait for a future period. It is higher because a site leases many of them.
 const FUTURE_REFILL_WAIT_MAX: Duration = Duration::from_secs(6 * 3_600);
 /// The wait between two claims for waiting requests, if the last one got too little.
 const SHORTAGE_WAIT: Duration = Duration::from_millis(100);

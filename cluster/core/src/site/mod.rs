@@ -6,7 +6,7 @@
 //! *installation*, one disk of the site. `scope` and `allocation` are the hub's rules.
 //!
 //! The other modules run at the site. `schedule` decides which periods it leases, `rounds` claims them,
-//! and `waiters` holds the requests that need more. A site lowers a lease on its disk before it tells the
+//! and `waiters` holds the requests that need more. A site lowers a lease on its disk before it calls the
 //! hub, and raises it only after the hub's response, so the ledger never has less than it may spend.
 //!
 //! The site's own clock proves nothing. It keeps what it has spent in a period until the hub's time has

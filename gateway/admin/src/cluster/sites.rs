@@ -339,7 +339,7 @@ pub(crate) async fn site_details(
     }))
 }
 
-/// At a site: keeps `degraded` in its reports equal to that of `/readyz`, even if nobody calls that.
+/// At a site: keeps `degraded` in its reports equal to that of `/readyz`, even without probes.
 pub async fn report_degraded_to_hub(state: AdminState) {
     let shared = AdminContext::new(state);
     let Some(site) = shared.site() else {
