@@ -24,6 +24,8 @@ use ring::hmac;
 
 /// The bytes before a value that decide whether it is one.
 const CONTEXT: usize = 2;
+/// The longest label of a secret, with its `=`.
+const LONGEST_LABEL: usize = "subscription_key=".len();
 /// Bounds the search for an incomplete value. If it runs out, more text waits.
 const STEPS_PER_BYTE: usize = 64;
 
@@ -279,6 +281,10 @@ impl Pattern {
             let value = value.start()..value.start() + length.unwrap_or(0);
             from = if self.may_overlap {
                 value.end
+            } else if self.group > 0 {
+                // A value may end with the label of the next one. Searching all of it again
+                // would take quadratic time.
+                whole.end().saturating_sub(LONGEST_LABEL)
             } else {
                 whole.end()
             }

@@ -84,6 +84,18 @@ fn a_placeholder_depends_only_on_the_value_and_the_key() {
 }
 
 #[test]
+fn a_label_at_the_end_of_a_value_is_found() {
+    let secret = "aB3dE6gH9jK2mN5pQ8sT1v";
+    for value in [
+        "self.configuration.password",
+        "self.settings2.subscription_key",
+    ] {
+        let text = format!("api_key = {value} = '{secret}'");
+        assert_eq!(whole(&text).pop().unwrap().value, secret, "{text}");
+    }
+}
+
+#[test]
 fn only_the_last_word_of_prose_waits() {
     let mut cursor = Cursor::default();
     ALL.scan("Die größte Stadt ist Ber", &mut cursor, false);
