@@ -24,7 +24,7 @@ use crate::virtual_key::VirtualKey;
 pub use lease::{LeaseDenial, LeaseDenials, LeaseNeed, LeaseShortfall};
 pub use preview::{AdmissionPreview, preview};
 use take::{force_limits, refusal_kind};
-pub(crate) use take::{reserve_limits, top_up_rejection};
+pub(crate) use take::{reserve_limits, reserve_selected_limits, top_up_rejection};
 
 /// An upstream choice and what the request would use there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

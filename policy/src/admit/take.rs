@@ -32,9 +32,25 @@ pub(crate) fn reserve_limits<'a>(
     now: Timestamp,
     shadowed: &mut Vec<Rejection>,
 ) -> Result<ReservationSet, Rejection> {
+    reserve_selected_limits(scopes, |_| true, demand, now, shadowed)
+}
+
+/// The same for those limits of `scopes` that `is_selected` accepts.
+#[expect(
+    clippy::result_large_err,
+    reason = "a refusal is moved once, into the verdict"
+)]
+pub(crate) fn reserve_selected_limits<'a>(
+    scopes: impl Iterator<Item = &'a Arc<Scope>>,
+    is_selected: impl Fn(&Limit) -> bool,
+    demand: &Demand,
+    now: Timestamp,
+    shadowed: &mut Vec<Rejection>,
+) -> Result<ReservationSet, Rejection> {
     let mut reservations = ReservationSet::empty(now);
     for scope in scopes {
-        for (index, limit) in scope.limits.iter().enumerate() {
+        let limits = scope.limits.iter().enumerate();
+        for (index, limit) in limits.filter(|(_, limit)| is_selected(limit)) {
             match reserve_limit(limit, demand, now) {
                 Ok(reservation) => reservations.push(scope, index, reservation),
                 Err(kind) => {

@@ -13,14 +13,14 @@ use std::sync::Arc;
 
 pub(crate) use reservation_set::ReservationSet;
 
-use crate::admit::{Candidate, reserve_limits};
+use crate::admit::{Candidate, reserve_limits, reserve_selected_limits};
 use crate::applicable_scopes;
 use crate::counter::Charge;
 use crate::decision::Rejection;
 use crate::demand::{ActualUsage, Demand};
 use crate::limit::{Enforcement, Limit};
 use crate::money::{NanoUsd, Tokens};
-use crate::scope::Unit;
+use crate::scope::{ScopeKind, Unit};
 use crate::snapshot::Snapshot;
 use crate::standing::Standing;
 use crate::time::Timestamp;
@@ -35,6 +35,8 @@ pub struct Reservation {
     common: ReservationSet,
     /// Reserved for the upstream choice; empty after a refused move.
     choice: ReservationSet,
+    /// Reserved for the latest retry, on the request limits of the provider and the model.
+    retry: Option<ReservationSet>,
     /// Charges of earlier upstream choices.
     charges: Vec<Charge>,
     /// Refusals by shadow limits since the last `take_shadowed`.
@@ -102,6 +104,7 @@ impl Reservation {
         Self {
             common,
             choice,
+            retry: None,
             charges: Vec::new(),
             shadowed: Vec::new(),
             spent: Amounts::default(),
@@ -184,11 +187,63 @@ impl Reservation {
         Ok(())
     }
 
+    /// Reserves one more request at the provider and the model of `choice`, which have received an
+    /// attempt already. Their limits stand for the provider's quota, which counts every attempt. The
+    /// caller's own limits count the request once.
+    ///
+    /// # Errors
+    /// A limit has no room, so the retry must not be sent.
+    #[expect(
+        clippy::result_large_err,
+        reason = "a refusal is moved once, to the caller"
+    )]
+    pub fn reserve_retry(
+        &mut self,
+        snapshot: &Snapshot,
+        key: &VirtualKey,
+        choice: &Candidate,
+        now: Timestamp,
+    ) -> Result<(), Rejection> {
+        self.charge_retry(now);
+        let counts_attempts = |limit: &Limit| {
+            limit.id.unit == Unit::Requests
+                && matches!(limit.id.scope, ScopeKind::Provider | ScopeKind::Model)
+        };
+        let scopes = applicable_scopes::for_model(snapshot, key, choice.model);
+        let retry = reserve_selected_limits(
+            scopes,
+            counts_attempts,
+            &choice.demand,
+            now,
+            &mut self.shadowed,
+        )?;
+        self.retry = Some(retry);
+        Ok(())
+    }
+
+    /// Undoes the latest `reserve_retry`, because the provider cannot have received that attempt.
+    pub fn release_retry(&mut self, now: Timestamp) {
+        if let Some(retry) = self.retry.take() {
+            retry.release(now);
+        }
+    }
+
+    fn charge_retry(&mut self, now: Timestamp) {
+        if let Some(retry) = self.retry.take() {
+            let one_request = ActualUsage {
+                requests: 1,
+                ..ActualUsage::default()
+            };
+            retry.settle(&one_request, now, &mut self.charges);
+        }
+    }
+
     /// Ends the reservations of the current choice. Its limits are charged with
     /// one request if it was `reached`, and with what was spent there. Call this
     /// before the request ends without an answer, so that a choice that was never
     /// reached is not charged.
     pub fn leave_choice(&mut self, reached: bool, now: Timestamp) {
+        self.charge_retry(now);
         let left = std::mem::replace(&mut self.choice, ReservationSet::empty(now));
         let used = std::mem::take(&mut self.spent_here).beside(&ActualUsage {
             requests: u64::from(reached),
@@ -261,6 +316,7 @@ impl Reservation {
     /// those of earlier choices. Amounts of 0 make no charge.
     #[must_use = "charges have to be recorded, or a restart forgets them"]
     pub fn settle(mut self, actual: &ActualUsage, now: Timestamp) -> Vec<Charge> {
+        self.charge_retry(now);
         let mut charges = std::mem::take(&mut self.charges);
         let common = std::mem::replace(&mut self.common, ReservationSet::empty(now));
         let choice = std::mem::replace(&mut self.choice, ReservationSet::empty(now));

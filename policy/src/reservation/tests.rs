@@ -307,3 +307,24 @@ fn a_session_stays_in_flight_while_its_parts_are_reserved() {
     assert_eq!(session.release(NOW), []);
     assert_eq!(world.levels(NOW), [(0, 0); 4]);
 }
+
+#[test]
+fn a_retry_counts_at_the_provider_only_if_it_is_sent() {
+    let limits: &[&str] = &["3 requests/1m"];
+    let world = World::new(&[("key", limits), ("openai", limits)]);
+    let mut held = admitted(world.ask(&demand()));
+    let retry = |held: &mut Reservation| {
+        held.reserve_retry(&world.snapshot, &world.key, &to(0), NOW)
+            .is_ok()
+    };
+    assert!(retry(&mut held));
+    held.release_retry(NOW);
+    assert_eq!([(); 3].map(|()| retry(&mut held)), [true, true, false]);
+    let actual = ActualUsage {
+        requests: 1,
+        ..ActualUsage::default()
+    };
+    let charges = held.settle(&actual, NOW);
+    assert_eq!(charges.iter().map(|charge| charge.amount).sum::<u64>(), 4);
+    assert_eq!(world.levels(NOW), [(1, 0), (3, 0)]);
+}
