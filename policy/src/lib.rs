@@ -57,7 +57,7 @@ pub use counter::{
 };
 pub use decision::{AdmissionDecision, Admitted, Rejection, RejectionKind};
 pub use demand::{ActualUsage, Demand};
-pub use health::{FULL_LOAD, HealthEvaluator, HealthSample, HealthState};
+pub use health::{FULL_LOAD, HealthState};
 pub use limit::{Enforcement, Limit, LimitCounter, LimitQueue, OnTight, Override};
 pub use model::{CredentialRef, Dialect, Model, ModelId, Provider, ProviderId};
 pub use money::{MoneyError, NanoUsd, Tokens};

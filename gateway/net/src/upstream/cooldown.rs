@@ -45,6 +45,10 @@ pub enum CooldownReason {
     RateLimited,
     /// The provider refuses the credential, or its account.
     CredentialRefused,
+    /// The account has no credit or quota left.
+    QuotaExhausted,
+    /// The provider does not offer the model to the credential.
+    ModelNotFound,
     /// The provider has failed and asked for a pause.
     Overloaded,
     /// The provider does not respond.
@@ -107,7 +111,10 @@ impl CooldownReason {
     pub fn as_str(self) -> &'static str {
         match self {
             CooldownReason::RateLimited => "rate_limited",
-            CooldownReason::CredentialRefused => "credential_refused",
+            CooldownReason::ModelNotFound => "model_not_found",
+            CooldownReason::CredentialRefused | CooldownReason::QuotaExhausted => {
+                "credential_refused"
+            }
             CooldownReason::Overloaded => "overloaded",
             CooldownReason::Unreachable => "unreachable",
             CooldownReason::Errors => "errors",

@@ -1,11 +1,13 @@
 //! Counts what requests show about an endpoint or a credential. A background task
-//! evaluates it (`policy::HealthEvaluator`); requests only read the result.
+//! evaluates it (`HealthEvaluator`); requests only read the result.
 
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU16, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use policy::{FULL_LOAD, HealthEvaluator, HealthSample, HealthState};
+use policy::{FULL_LOAD, HealthState};
+
+use super::evaluator::{HealthEvaluator, HealthSample};
 
 /// Below this part of its rate limit, in thousandths, a credential gets fewer requests.
 const SCARCE: u16 = 100;
