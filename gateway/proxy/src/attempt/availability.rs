@@ -9,10 +9,10 @@ use gateway_net::upstream::{
 };
 use gateway_protocol::PriceTerms;
 use http::StatusCode;
-use policy::{FULL_LOAD, Model, Provider};
+use policy::FULL_LOAD;
 
-use crate::account::AttemptTarget;
 use crate::attempt::error::AttemptError;
+use crate::attempt::target_query::TargetQuery;
 use crate::provider_error::{ErrorCategory, ProviderError};
 
 /// Where an attempt went, and on which terms.
@@ -21,7 +21,10 @@ pub(crate) struct SentAttempt<'a> {
     pub endpoint: &'a Endpoint,
     pub active: &'a ActiveRequest,
     pub credential: usize,
-    pub served: &'a AttemptTarget,
+    pub credential_name: &'a str,
+    /// The provider's name of the model. Without one, a failure that is specific to a model or an
+    /// API, such as a 403 or a 429, must not count against the provider's models.
+    pub model: Option<&'a str>,
     pub terms: &'a PriceTerms,
 }
 
@@ -40,18 +43,15 @@ pub(crate) struct UsableCredentials {
 
 impl UsableCredentials {
     /// `is_last_resort`: only those are left out whose provider asked for a pause.
-    pub(crate) fn new(
-        upstream: &Upstream,
-        endpoint: &Endpoint,
-        model: &Model,
-        is_last_resort: bool,
-    ) -> Self {
+    pub(crate) fn new(query: &TargetQuery<'_>, endpoint: &Endpoint, is_last_resort: bool) -> Self {
+        let upstream = query.upstream;
+        let model = query.model.unwrap_or_default();
         let now = clock::monotonic();
         let mut usable = UsableCredentials::default();
         let credentials = upstream.credential_ids.iter().zip(&upstream.credentials);
         for (place, (id, state)) in credentials.enumerate() {
             let cooldowns = &endpoint.state.cooldowns;
-            let health = match cooldowns.availability(*id, &model.upstream_name, now) {
+            let health = match cooldowns.availability(*id, model, now) {
                 Availability::Available if is_last_resort => state.part().max(1),
                 Availability::Available => state.part(),
                 Availability::Unlikely => u16::from(is_last_resort),
@@ -72,14 +72,8 @@ impl UsableCredentials {
     }
 
     /// Whether one of the allowed credentials is left.
-    pub(crate) fn leave_any(
-        &self,
-        provider: &Provider,
-        model: &Model,
-        pinned: Option<&str>,
-    ) -> bool {
-        self.health.is_empty()
-            || policy::credential(provider, &model.name, pinned, &[], &self.health, 0).is_some()
+    pub(crate) fn leave_any(&self, query: &TargetQuery<'_>) -> bool {
+        self.health.is_empty() || query.credential(&[], &self.health, 0).is_some()
     }
 }
 
@@ -95,19 +89,19 @@ pub(crate) fn record_attempt(
         endpoint,
         active,
         credential,
-        served,
+        credential_name,
+        model,
         terms,
     } = attempt;
     let cooldowns = &endpoint.state.cooldowns;
     let Some(id) = upstream.credential_ids.get(credential).copied() else {
         return;
     };
-    let model = served.live.policy.model(served.model);
     let now = clock::monotonic();
     let error = match failure {
         None => {
             active.succeeded();
-            return cooldowns.succeeded(id, &model.upstream_name, began);
+            return cooldowns.succeeded(id, model.unwrap_or_default(), began);
         }
         Some(AttemptError::ErrorResponse(error)) => error,
         Some(AttemptError::Send(SendError::EgressDenied { .. } | SendError::Credential(_))) => {
@@ -118,7 +112,7 @@ pub(crate) fn record_attempt(
                 true => active.unreachable(),
                 false => active.failed(),
             }
-            return record_silence(served, endpoint, began, now);
+            return record_silence(upstream, endpoint, began, now);
         }
         Some(AttemptError::StreamLost(_) | AttemptError::Slow) => return active.failed(),
         Some(_) => return,
@@ -140,14 +134,17 @@ pub(crate) fn record_attempt(
     if error.category == ErrorCategory::Credential {
         upstream.note_refused_credential();
     }
+    if is_of_model && model.is_none() {
+        return;
+    }
     let cause = CooldownCause {
         credential: (reason != CooldownReason::Overloaded).then_some(id),
-        model: is_of_model.then(|| model.upstream_name.clone()),
+        model: model.filter(|_| is_of_model).map(Into::into),
         reason,
     };
-    let credential = cause.credential.map(|_| &*served.credential);
+    let credential = cause.credential.map(|_| credential_name);
     if cooldowns.begin(cause, error.retry_after, began, now) {
-        warn(served, endpoint, credential, reason);
+        warn(upstream, endpoint, credential, reason);
     }
 }
 
@@ -158,7 +155,7 @@ pub(crate) fn record_attempt(
 /// It counts only if no other request got a response meanwhile, so that an impatient client cannot
 /// take a working provider from the others.
 pub(crate) fn record_disconnect(
-    served: &AttemptTarget,
+    upstream: &Upstream,
     endpoint: &Endpoint,
     responses: u32,
     began: Instant,
@@ -166,19 +163,14 @@ pub(crate) fn record_disconnect(
     let now = clock::monotonic();
     if now >= began + LONG_WAIT && endpoint.state.cooldowns.responses() == responses {
         endpoint.drain_connections();
-        record_silence(served, endpoint, began, now);
+        record_silence(upstream, endpoint, began, now);
     }
 }
 
-fn record_silence(served: &AttemptTarget, endpoint: &Endpoint, began: Instant, now: Instant) {
-    let longest = served
-        .live
-        .destination(served.model)
-        .upstream
-        .config
-        .longest_pause();
+fn record_silence(upstream: &Upstream, endpoint: &Endpoint, began: Instant, now: Instant) {
+    let longest = upstream.config.longest_pause();
     if endpoint.state.cooldowns.silent(began, now, longest) {
-        warn(served, endpoint, None, CooldownReason::Unreachable);
+        warn(upstream, endpoint, None, CooldownReason::Unreachable);
     }
 }
 
@@ -203,13 +195,13 @@ fn cooldown_reason(error: &ProviderError, terms: &PriceTerms) -> Option<(Cooldow
 }
 
 fn warn(
-    served: &AttemptTarget,
+    upstream: &Upstream,
     endpoint: &Endpoint,
     credential: Option<&str>,
     reason: CooldownReason,
 ) {
     tracing::warn!(
-        provider = %served.provider,
+        provider = %upstream.config.name,
         endpoint = %endpoint.config.base_url,
         credential,
         reason = reason.as_str(),

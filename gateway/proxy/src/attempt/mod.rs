@@ -6,7 +6,7 @@
 //! provider's error, or a reply that describes the last failure.
 
 mod amend;
-mod availability;
+pub(crate) mod availability;
 mod capacity;
 mod changed;
 mod choice_queue;
@@ -14,6 +14,7 @@ pub(crate) mod error;
 mod final_error;
 mod opening;
 pub(crate) mod target;
+pub(crate) mod target_query;
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -41,6 +42,7 @@ use self::error::AttemptError;
 use self::final_error::{FailedChoice, final_response};
 use self::opening::Opening;
 use self::target::{NextTarget, Target, TargetSelector};
+use self::target_query::TargetQuery;
 use crate::account::{AttemptTarget, RequestAccount};
 use crate::context::RequestContext;
 use crate::headers::{self, UpstreamHeaderOptions};
@@ -86,7 +88,8 @@ pub(crate) async fn send_with_failover(
         let upstream = live.upstreams[usize::from(provider.0)].clone();
         let is_last_resort = priority != Priority::Planned;
         if !is_last_resort {
-            let targets = TargetSelector::new(&live, outgoing, choice, &upstream, false);
+            let query = TargetQuery::for_choice(&live, outgoing, choice, &upstream);
+            let targets = TargetSelector::new(query, false);
             if let Some(priority) = targets.lowered_priority() {
                 queue.defer(index, priority);
                 continue;
@@ -180,7 +183,8 @@ async fn try_choice(
     if written.body.as_ptr() != outgoing.body.as_ptr() {
         ctx.hold_bytes(written.body.len())?;
     }
-    let mut targets = TargetSelector::new(&live, outgoing, choice, upstream, is_last_resort);
+    let query = TargetQuery::for_choice(&live, outgoing, choice, upstream);
+    let mut targets = TargetSelector::new(query, is_last_resort);
     let mut last = AttemptError::NoCredential;
     let mut attempt = 0;
     while attempt <= upstream.config.retries.max {
@@ -332,8 +336,8 @@ async fn send_once(
     let must_complete = || send.started() && account.must_complete();
     let responses = endpoint.state.cooldowns.responses();
     let on_disconnect = || {
-        if has_own_credential && let Some((served, _)) = target_and_terms(account) {
-            record_disconnect(served, endpoint, responses, now);
+        if has_own_credential {
+            record_disconnect(upstream, endpoint, responses, now);
         }
         must_complete()
     };
@@ -379,7 +383,8 @@ async fn send_once(
             endpoint,
             active: &active,
             credential: target.credential,
-            served,
+            credential_name: &served.credential,
+            model: Some(&ctx.live.policy.model(choice.choice.model).upstream_name),
             terms,
         };
         record_attempt(attempt, failure, now);

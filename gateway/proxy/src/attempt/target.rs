@@ -3,18 +3,15 @@
 use std::cell::OnceCell;
 use std::time::{Duration, Instant};
 
-use gateway_config::live::LiveConfig;
 use gateway_net::clock;
-use gateway_net::upstream::Upstream;
-use policy::{Affinity, Choice, EndpointCandidate, Model, Provider};
+use policy::{Affinity, EndpointCandidate};
 use rand::RngExt;
 
 use crate::affinity::{conversation, is_first_turn};
 use crate::attempt::availability::UsableCredentials;
 use crate::attempt::choice_queue::Priority;
 use crate::attempt::error::AttemptError;
-use crate::auth::TYR_KEY_HEADER;
-use crate::translate::OutgoingRequest;
+use crate::attempt::target_query::TargetQuery;
 
 /// After so many attempts, a request without another choice also uses endpoints in a cooldown.
 const ATTEMPTS_BEFORE_AVOIDED: usize = 2;
@@ -52,15 +49,9 @@ pub(crate) enum NextTarget {
 
 /// The attempts of one request at one upstream choice.
 pub(crate) struct TargetSelector<'a> {
-    outgoing: &'a OutgoingRequest<'a>,
-    upstream: &'a Upstream,
-    provider: &'a Provider,
-    model: &'a Model,
-    pinned: Option<&'a str>,
+    query: TargetQuery<'a>,
     /// Targets that are likely to fail are used, because there is nothing else.
     is_last_resort: bool,
-    /// The request carries the client's credential, not one of ours.
-    is_passed: bool,
     /// A requested pause was waited for.
     has_waited: bool,
     tried: Vec<Target>,
@@ -74,23 +65,10 @@ pub(crate) struct TargetSelector<'a> {
 }
 
 impl<'a> TargetSelector<'a> {
-    pub(crate) fn new(
-        live: &'a LiveConfig,
-        outgoing: &'a OutgoingRequest<'a>,
-        choice: &'a Choice,
-        upstream: &'a Upstream,
-        is_last_resort: bool,
-    ) -> Self {
-        let model = live.policy.model(choice.model);
-        let passes = upstream.config.pass_client_credential;
+    pub(crate) fn new(query: TargetQuery<'a>, is_last_resort: bool) -> Self {
         TargetSelector {
-            outgoing,
-            upstream,
-            provider: live.policy.provider(model.provider),
-            model,
-            pinned: choice.credential.as_deref(),
+            query,
             is_last_resort,
-            is_passed: passes && outgoing.client_headers.contains_key(TYR_KEY_HEADER),
             has_waited: false,
             tried: Vec::new(),
             failed_endpoints: Vec::new(),
@@ -105,7 +83,7 @@ impl<'a> TargetSelector<'a> {
     /// choice keeps its place. A provider that recovers keeps it for only a part of the requests.
     pub(crate) fn lowered_priority(&self) -> Option<Priority> {
         let now = clock::monotonic();
-        let endpoints = self.upstream.endpoints.iter().enumerate();
+        let endpoints = self.query.upstream.endpoints.iter().enumerate();
         let available = endpoints.filter(|(place, endpoint)| {
             endpoint.state.cooldowns.is_open(now) && self.have_credential(*place)
         });
@@ -130,7 +108,7 @@ impl<'a> TargetSelector<'a> {
             if candidates.is_empty() && !self.failed_endpoints.is_empty() {
                 (candidates, resumes_at) = self.candidates(&[], now);
             }
-            if !self.remove_full(&mut candidates) {
+            if self.query.needs_slot && !self.remove_full(&mut candidates) {
                 return NextTarget::Full;
             }
             self.prefer_zone(&mut candidates);
@@ -145,14 +123,14 @@ impl<'a> TargetSelector<'a> {
                     None => NextTarget::None,
                 };
             };
-            let endpoint = &self.upstream.endpoints[place];
+            let endpoint = &self.query.upstream.endpoints[place];
             let is_new_endpoint = self.tried.iter().all(|it| it.endpoint != place);
             // After a cooldown, one request shows if the endpoint responds again. If this one has
             // failed there, its failure says if it may be repeated.
             let needs_leave = is_new_endpoint && !self.is_last_resort && !uses_avoided;
             if needs_leave && !endpoint.state.cooldowns.admits(now) {
                 self.avoided_endpoints.push(place);
-                match self.avoided_endpoints.len() == self.upstream.endpoints.len() {
+                match self.avoided_endpoints.len() == self.query.upstream.endpoints.len() {
                     true => return NextTarget::Avoided,
                     false => continue,
                 }
@@ -182,15 +160,12 @@ impl<'a> TargetSelector<'a> {
     /// Prefers a credential that has failed at no endpoint, then one that is not in `tried`.
     fn pick_credential(&self, place: usize, tried: &[usize]) -> Option<usize> {
         let health = self.credentials(place).health;
-        let pick = |tried: &[usize]| {
-            let name = &self.model.name;
-            let random = rand::rng().random();
-            policy::credential(self.provider, name, self.pinned, tried, &health, random)
-        };
+        let pick = |tried: &[usize]| self.query.credential(tried, &health, rand::rng().random());
         let used = [tried, &self.failed_credentials].concat();
         // One failure may be the endpoint's, which is no reason to use a credential with weight 0.
         let is_due = |credential: usize| {
-            self.provider.credentials[credential].weight > 0 || self.failed_credentials.len() > 1
+            self.query.provider.credentials[credential].weight > 0
+                || self.failed_credentials.len() > 1
         };
         let unused = pick(&used).filter(|found| !used.contains(found) && is_due(*found));
         unused.or_else(|| pick(tried))
@@ -221,7 +196,7 @@ impl<'a> TargetSelector<'a> {
         left_out: &[usize],
         now: Instant,
     ) -> (Vec<EndpointCandidate>, Option<Instant>) {
-        let endpoints = &self.upstream.endpoints;
+        let endpoints = &self.query.upstream.endpoints;
         let mut resumes_at: Option<Instant> = None;
         let mut candidates = Vec::with_capacity(endpoints.len());
         for (place, endpoint) in endpoints.iter().enumerate() {
@@ -232,7 +207,7 @@ impl<'a> TargetSelector<'a> {
                 continue;
             }
             let credentials = self.credentials(place);
-            if !credentials.leave_any(self.provider, self.model, self.pinned) {
+            if !credentials.leave_any(&self.query) {
                 resumes_at = resumes_at.into_iter().chain(credentials.resumes_at).min();
                 continue;
             }
@@ -256,17 +231,17 @@ impl<'a> TargetSelector<'a> {
 
     /// Returns true if another endpoint has the objects that the request refers to.
     fn held_elsewhere(&self, endpoint: u64) -> bool {
-        let Some(held_at) = self.outgoing.held_at else {
+        let Some(held_at) = self.query.pinned_endpoint else {
             return false;
         };
-        let mut endpoints = self.upstream.endpoints.iter();
+        let mut endpoints = self.query.upstream.endpoints.iter();
         endpoint != held_at && endpoints.any(|known| known.id == held_at)
     }
 
     /// Leaves out endpoints that are as good as one in the node's zone but for the zone.
     fn prefer_zone(&self, candidates: &mut Vec<EndpointCandidate>) {
         let is_near =
-            |one: &EndpointCandidate| self.upstream.endpoints[one.place].config.is_in_zone;
+            |one: &EndpointCandidate| self.query.upstream.endpoints[one.place].config.is_in_zone;
         if !candidates.iter().any(is_near) {
             return;
         }
@@ -282,12 +257,11 @@ impl<'a> TargetSelector<'a> {
 
     fn credentials(&self, place: usize) -> UsableCredentials {
         // What is known of ours does not apply to the client's.
-        if self.is_passed || self.has_waited {
+        if self.query.has_client_credential || self.has_waited {
             return UsableCredentials::default();
         }
-        let endpoint = &self.upstream.endpoints[place];
-        let mut usable =
-            UsableCredentials::new(self.upstream, endpoint, self.model, self.is_last_resort);
+        let endpoint = &self.query.upstream.endpoints[place];
+        let mut usable = UsableCredentials::new(&self.query, endpoint, self.is_last_resort);
         // If one that has failed for this request may be tried again, the failure says so.
         for tried in self.tried.iter().filter(|tried| tried.endpoint == place) {
             if let Some(health) = usable.health.get_mut(tried.credential) {
@@ -299,14 +273,14 @@ impl<'a> TargetSelector<'a> {
 
     fn have_credential(&self, place: usize) -> bool {
         let usable = self.credentials(place);
-        usable.leave_any(self.provider, self.model, self.pinned)
+        usable.leave_any(&self.query)
     }
 
     /// Returns false if the request has to wait, because only failed endpoints or none have room.
     fn remove_full(&self, candidates: &mut Vec<EndpointCandidate>) -> bool {
         let works = |one: &EndpointCandidate| one.weight > 0 && one.health > 0;
         let (before, any_works) = (candidates.len(), candidates.iter().any(works));
-        candidates.retain(|one| !self.upstream.endpoints[one.place].is_full());
+        candidates.retain(|one| !self.query.upstream.endpoints[one.place].is_full());
         candidates.len() == before || candidates.iter().any(|one| works(one) || !any_works)
     }
 
@@ -317,21 +291,26 @@ impl<'a> TargetSelector<'a> {
 
     /// A hosted endpoint is never busy, so the hash alone decides there, which is the same on all nodes.
     fn affinity(&self) -> Option<Affinity> {
+        if let Some(hash) = self.query.affinity_hash {
+            return Some(Affinity::from(hash));
+        }
         let mut affinity = Affinity::from(self.conversation()?);
-        if self.upstream.config.is_self_hosted {
+        if self.query.upstream.config.is_self_hosted {
             affinity.cached_at = self
+                .query
                 .upstream
                 .endpoints
                 .iter()
                 .position(|it| it.state.conversations.contains(affinity.conversation));
-            affinity.is_new = is_first_turn(self.outgoing.body, &self.outgoing.facts.index);
+            let prompt = self.query.prompt?;
+            affinity.is_new = is_first_turn(prompt.body, prompt.index);
         }
         Some(affinity)
     }
 
     fn remember(&self, chosen: usize) {
-        let endpoints = &self.upstream.endpoints;
-        if self.upstream.config.is_self_hosted
+        let endpoints = &self.query.upstream.endpoints;
+        if self.query.upstream.config.is_self_hosted
             && endpoints.len() > 1
             && let Some(conversation) = self.conversation()
         {
@@ -346,12 +325,9 @@ impl<'a> TargetSelector<'a> {
 
     fn conversation(&self) -> Option<u64> {
         *self.conversation.get_or_init(|| {
-            let header = self.upstream.config.session_header.as_ref()?;
-            conversation(
-                self.outgoing.body,
-                &self.outgoing.facts.index,
-                self.outgoing.client_headers.get(header),
-            )
+            let header = self.query.upstream.config.session_header.as_ref()?;
+            let prompt = self.query.prompt?;
+            conversation(prompt.body, prompt.index, prompt.headers.get(header))
         })
     }
 }
