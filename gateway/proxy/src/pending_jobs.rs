@@ -8,7 +8,10 @@ use std::time::{Duration, Instant};
 use cluster::{StoredObject, UsageRecord};
 use policy::{Demand, NanoUsd, Reservation, Usage};
 use serde::{Deserialize, Serialize};
-/// Most jobs that a node watches. Further ones wait in the store.
+
+use crate::error_reply::{ErrorReason, ErrorReply};
+
+/// A node that watches so many jobs admits no new ones, and takes none from the store.
 pub(crate) const WATCHED_MAX: usize = 10_000;
 
 /// Pauses between two polls: the first one, and the longest.
@@ -106,16 +109,26 @@ impl Job {
 }
 
 impl PendingJobs {
-    /// Watches a job from now on. If there are too many, its reservation ends here, and a node takes
-    /// it from the store later.
+    /// Refuses a request that would start a job if the node has no room for it.
+    pub(crate) fn check_room(&self) -> Result<(), ErrorReply> {
+        if self.lock().watched.len() < WATCHED_MAX {
+            return Ok(());
+        }
+        let message = format!(
+            "this gateway node already has {WATCHED_MAX} unfinished batches and background \
+             responses; retry when some have ended"
+        );
+        Err(ErrorReply {
+            retry_after: Some(LONGEST_PAUSE),
+            ..ErrorReply::new(ErrorReason::Overloaded, message)
+        })
+    }
+
+    /// Watches a job from now on. The provider has started it, so it keeps its reservation even if the
+    /// table has filled up since `check_room`. The requests in flight bound that excess.
     pub(crate) fn add(&self, job: Job, reservation: Reservation) {
         let now = Instant::now();
         let mut table = self.lock();
-        if table.watched.len() >= WATCHED_MAX {
-            drop(table);
-            tracing::warn!(id = job.object.id, "too many jobs are pending on this node");
-            return;
-        }
         if let Entry::Vacant(free) = table.watched.entry(job.key()) {
             free.insert(WatchedJob {
                 job,
@@ -253,6 +266,18 @@ mod tests {
             object: Arc::new(serde_json::from_value(object).unwrap()),
             details: Arc::new(serde_json::from_value(details).unwrap()),
         }
+    }
+
+    #[test]
+    fn a_full_node_refuses_new_jobs_and_keeps_admitted_ones() {
+        let jobs = PendingJobs::default();
+        let mut job = job();
+        for number in 0..=WATCHED_MAX {
+            assert_eq!(jobs.check_room().is_ok(), number < WATCHED_MAX);
+            Arc::make_mut(&mut job.object).id = number.to_string();
+            jobs.add(job.clone(), Reservation::of_nothing(Timestamp(0)));
+        }
+        assert!(jobs.take(&job).is_some());
     }
 
     #[test]

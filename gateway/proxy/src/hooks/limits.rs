@@ -142,6 +142,9 @@ async fn admit(
     route: RouteDecision,
 ) -> Result<(Estimate<'_>, Admitted), ErrorReply> {
     let services = call.services.clone();
+    if request.facts()?.stored.is_background {
+        services.jobs.check_room()?;
+    }
     let mut admission = Admission::new(&services);
     let mut estimate = Estimate::new(call, request, route).await?;
     loop {
