@@ -8,10 +8,10 @@ use arc_swap::ArcSwap;
 use futures_util::future::join_all;
 use gateway_config::Reloader;
 use gateway_config::live::{DiscoveredModels, LiveConfig};
-use gateway_net::upstream::{Endpoint, Secret, SendProgress, Upstream};
+use gateway_net::upstream::{ResponseBody, SendError, SendProgress, Upstream};
 use gateway_protocol::vendor::ModelServer;
-use http::{Request, header};
-use http_body_util::{BodyExt, Full, Limited};
+use http::Response;
+use http_body_util::{BodyExt, Limited};
 use serde_json::Value;
 
 const EVERY: Duration = Duration::from_secs(3);
@@ -60,13 +60,15 @@ async fn models_of(
     upstream: &Upstream,
     before: Option<&BTreeMap<String, Option<u64>>>,
 ) -> Option<BTreeMap<String, Option<u64>>> {
-    let (server, key) = (upstream.config.server?, upstream.config.credentials.first());
+    let server = upstream.config.server?;
     let lists = join_all(upstream.endpoints.iter().map(async |endpoint| {
-        let listed = fetch(endpoint, None, "/models", key)
+        let progress = SendProgress::default();
+        let fetch = |prefix, path| read_json(upstream.probe(endpoint, prefix, path, &progress));
+        let listed = fetch(None, upstream.models_path())
             .await
             .filter(|it| it.get("data").is_some())?;
         let loaded = match &server.truncation {
-            Some(truncation) => fetch(endpoint, Some(""), truncation.path, key).await,
+            Some(truncation) => fetch(Some(""), truncation.path).await,
             None => None,
         };
         Some((listed, loaded.unwrap_or_default()))
@@ -116,26 +118,15 @@ pub(crate) fn model_names<'a>(
         .take(MODELS_MAX)
 }
 
-/// `prefix` replaces the path of the base URL.
-pub(crate) async fn fetch(
-    endpoint: &Endpoint,
-    prefix: Option<&str>,
-    path: &str,
-    key: Option<&Secret>,
+/// Returns the body of a response; `None` unless it is successful, JSON and in time.
+pub(crate) async fn read_json(
+    sending: impl Future<Output = Result<Response<ResponseBody>, SendError>>,
 ) -> Option<Value> {
-    let mut request = Request::new(Full::default());
-    if let Some(key) = key {
-        request.headers_mut().insert(
-            header::AUTHORIZATION,
-            format!("Bearer {}", key.expose()).parse().ok()?,
-        );
-    }
     let fetching = async {
-        let response = endpoint
-            .send_to(request, prefix, path, None, &SendProgress::default())
+        let response = sending
             .await
             .ok()
-            .filter(|it| it.status().is_success())?;
+            .filter(|response| response.status().is_success())?;
         serde_json::from_slice(
             &Limited::new(response.into_body(), RESPONSE_BYTES)
                 .collect()

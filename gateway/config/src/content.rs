@@ -11,7 +11,7 @@ use gateway_content::parameters::ParameterRules;
 use gateway_net::upstream::{self, Secret};
 use gateway_protocol::Endpoint;
 use http::HeaderName;
-use policy::{ContentSettings, ModelId, VirtualKey};
+use policy::{ContentSettings, CredentialRef, ModelId, Provider, VirtualKey};
 
 use crate::encryption::KeyRing;
 use crate::file::GuardrailAction;
@@ -92,6 +92,25 @@ impl RequestChanges {
     }
 }
 
+impl ExternalChecker {
+    /// The name of the model, or of the provider's own guardrail, that gives the verdict.
+    pub fn model(&self) -> &str {
+        match &self.api {
+            CheckerApi::Moderation { model } => model,
+            CheckerApi::Bedrock { id, .. } => id,
+            CheckerApi::Generic { .. } => "",
+        }
+    }
+}
+
+/// Returns a test for the credentials that may serve a call that is not routed, such as a guardrail's
+/// check with `model`. Credentials that are confined to other models pass only if all are.
+pub fn side_call_filter(provider: &Provider, model: &str) -> impl Fn(&CredentialRef) -> bool {
+    let allows_model = move |credential: &CredentialRef| credential.models.allows(model);
+    let are_all_confined = !provider.credentials.iter().any(allows_model);
+    move |credential: &CredentialRef| are_all_confined || allows_model(credential)
+}
+
 impl ContentConfig {
     pub fn guardrail(&self, name: &str) -> Option<&Arc<Guardrail>> {
         self.guardrails.get(name)
@@ -109,6 +128,14 @@ impl ContentConfig {
         match self.checker_address(guardrail)? {
             CheckerAddress::Provider(name) => Some(name),
             CheckerAddress::Url { .. } => None,
+        }
+    }
+
+    /// Returns the model that an external guardrail asks.
+    pub(crate) fn guardrail_model(&self, guardrail: &str) -> Option<&str> {
+        match &self.guardrail(guardrail)?.checker {
+            Checker::External(external) => Some(external.model()),
+            Checker::Builtin(_) => None,
         }
     }
 

@@ -1,22 +1,23 @@
 //! Tests a provider's endpoints and credentials with a request for its list of models, which is free.
+//!
+//! Each test pins its target and makes one attempt, because a failover would hide the fault that
+//! the operator looks for. The result does not change the provider's health.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
 use gateway_config::live::LiveConfig;
 use gateway_net::clock;
-use gateway_net::upstream::SendProgress;
-use http::{HeaderMap, HeaderValue, Method, StatusCode};
-use policy::{Dialect, ProviderId, Timestamp};
+use gateway_net::upstream::{Endpoint, Secret, SendProgress, Upstream, own_headers};
+use http::{HeaderValue, Method, StatusCode};
+use policy::{ProviderId, Timestamp};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::attempt::error::AttemptError;
-use crate::attempt::target::Target;
 use crate::guard::millis;
-use crate::objects::ObjectAccount;
+use crate::headers::REQUEST_ID;
 use crate::provider_error::ProviderError;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -56,28 +57,25 @@ pub async fn run(live: &LiveConfig, provider: ProviderId, now: Timestamp) -> Vec
     let upstream = &live.upstreams[usize::from(provider.0)];
     let credentials = &live.policy.provider(provider).credentials;
     let tests = (0..upstream.endpoints.len().max(credentials.len())).map(|index| async move {
-        let target = Target {
-            endpoint: index % upstream.endpoints.len(),
-            credential: index % credentials.len().max(1),
-        };
+        let endpoint = &upstream.endpoints[index % upstream.endpoints.len()];
+        let place = index % credentials.len().max(1);
         let key = credentials
-            .get(target.credential)
-            .map(|it| Arc::clone(&it.name))
-            .unwrap_or_default();
-        let account = ObjectAccount::at(Arc::clone(upstream), Arc::clone(&key), target);
+            .get(place)
+            .map_or("", |credential| &*credential.name);
+        let secret = upstream.config.credentials.get(place);
         let started = clock::monotonic();
         let outcome = if live.is_only_at_sites(provider) {
             let detail = "only edge sites connect to this provider".to_owned();
             Ok(Ok((ConnectionResult::Unverified, detail)))
         } else {
-            tokio::time::timeout(TIMEOUT, list_models(live, &account, now)).await
+            tokio::time::timeout(TIMEOUT, list_models(upstream, endpoint, secret, now)).await
         };
         let (result, detail) = outcome
             .unwrap_or(Err(AttemptError::FirstByteTimeout))
             .unwrap_or_else(|error| (ConnectionResult::Failed, error.text()));
         ConnectionTest {
-            endpoint: account.endpoint().config.base_url.to_string(),
-            key: key.to_string(),
+            endpoint: endpoint.config.base_url.to_string(),
+            key: key.to_owned(),
             result,
             detail,
             duration_ms: millis(started.elapsed()),
@@ -87,25 +85,23 @@ pub async fn run(live: &LiveConfig, provider: ProviderId, now: Timestamp) -> Vec
 }
 
 async fn list_models(
-    live: &LiveConfig,
-    account: &ObjectAccount,
+    upstream: &Upstream,
+    endpoint: &Endpoint,
+    secret: Option<&Secret>,
     now: Timestamp,
 ) -> Result<(ConnectionResult, String), AttemptError> {
-    let mut headers = HeaderMap::new();
-    if account.upstream.config.dialect == Dialect::Anthropic {
-        headers.insert("anthropic-version", HeaderValue::from_static("2023-06-01"));
-    }
-    let request = account.request(
-        Method::GET,
-        &headers,
-        "connection-test",
-        &live.users,
-        Bytes::new(),
-    );
+    let mut headers = own_headers();
+    headers.insert(REQUEST_ID, HeaderValue::from_static("connection-test"));
+    let request = upstream.request(Method::GET, headers, secret, Bytes::new());
     let request = request.map_err(|_| AttemptError::BadHeader)?;
-    let response = account
-        .endpoint()
-        .send_to(request, None, "/models", None, &SendProgress::default())
+    let response = endpoint
+        .send_to(
+            request,
+            None,
+            upstream.models_path(),
+            None,
+            &SendProgress::default(),
+        )
         .await;
     let response = response.map_err(AttemptError::Send)?;
     if response.status().is_success() {
@@ -114,7 +110,7 @@ async fn list_models(
             "the provider lists its models".to_owned(),
         ));
     }
-    let error = ProviderError::read(response, &account.upstream, true, now).await;
+    let error = ProviderError::read(response, upstream, true, now).await;
     let (result, cause) = match error.status {
         _ if error.is_credential_error() => (
             ConnectionResult::Failed,

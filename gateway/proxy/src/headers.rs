@@ -9,12 +9,10 @@ mod personal;
 use std::borrow::Cow;
 
 use gateway_config::users::UserResolver;
-use gateway_net::upstream::Secret;
-use gateway_protocol::anthropic;
+use gateway_net::upstream::UpstreamConfig;
 use http::Method;
 use http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use pingora::http::RequestHeader;
-use policy::Dialect;
 
 use self::personal::PersonalHeader;
 use crate::auth::{KEY_HEADERS, SentKey, TYR_KEY_HEADER, is_key_header};
@@ -97,11 +95,8 @@ const PASSED_BACK: [&str; 15] = [
 /// How a request is sent to one provider.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct UpstreamHeaderOptions<'a> {
-    pub dialect: Dialect,
     /// The client uses another protocol.
     pub is_translated: bool,
-    /// Our own credential.
-    pub credential: Option<&'a str>,
     pub pass_client_credential: bool,
     pub forward_identity_headers: bool,
     pub request_id: &'a str,
@@ -109,7 +104,30 @@ pub(crate) struct UpstreamHeaderOptions<'a> {
     pub users: &'a UserResolver,
 }
 
-impl UpstreamHeaderOptions<'_> {
+/// The part of a request's headers that comes from its client.
+#[derive(Debug)]
+pub(crate) struct ForwardedHeaders {
+    pub headers: HeaderMap,
+    /// They contain the client's own credential, so the request gets none of ours.
+    pub has_client_credential: bool,
+}
+
+impl<'a> UpstreamHeaderOptions<'a> {
+    /// The options for a request in the provider's own protocol.
+    pub(crate) fn new(
+        provider: &UpstreamConfig,
+        request_id: &'a str,
+        users: &'a UserResolver,
+    ) -> Self {
+        Self {
+            is_translated: false,
+            pass_client_credential: provider.pass_client_credential,
+            forward_identity_headers: provider.forward_identity_headers,
+            request_id,
+            users,
+        }
+    }
+
     fn forwards(&self, header: &HeaderName) -> bool {
         let name = header.as_str();
         if !is_end_to_end(name) || self.is_translated && is_of_protocol(name) {
@@ -123,12 +141,12 @@ impl UpstreamHeaderOptions<'_> {
     }
 }
 
-/// Builds the headers for the provider: those of the client that may be
-/// forwarded, plus the credential.
+/// Returns the client's headers that may be forwarded, and the request id. `Upstream::request` adds
+/// those of the provider.
 pub(crate) fn towards_provider(
     client: &HeaderMap,
     sender: UpstreamHeaderOptions<'_>,
-) -> Result<HeaderMap, header::InvalidHeaderValue> {
+) -> Result<ForwardedHeaders, header::InvalidHeaderValue> {
     let mut headers = HeaderMap::with_capacity(client.len() + 6);
     let named = named_by_connection(client);
     let key = SentKey::new(client);
@@ -138,43 +156,12 @@ pub(crate) fn towards_provider(
         }
     }
     let pass = sender.pass_client_credential;
-    let passed = pass && copy_credential(client, sender.users, &mut headers);
-    if let (false, Some(credential)) = (passed, sender.credential) {
-        add_credential(&mut headers, sender.dialect, credential)?;
-    }
-    if sender.dialect == Dialect::Anthropic && !headers.contains_key(anthropic::VERSION_HEADER) {
-        let version = HeaderValue::from_static(anthropic::DEFAULT_VERSION);
-        headers.insert(anthropic::VERSION_HEADER, version);
-    }
-    let json = HeaderValue::from_static("application/json");
-    headers.entry(header::CONTENT_TYPE).or_insert(json);
-    headers.insert(
-        header::ACCEPT_ENCODING,
-        HeaderValue::from_static("identity"),
-    );
+    let has_client_credential = pass && copy_credential(client, sender.users, &mut headers);
     headers.insert(REQUEST_ID, HeaderValue::from_str(sender.request_id)?);
-    Ok(headers)
-}
-
-/// Sets the `headers` of a provider or model. Beta features are added to those of the client.
-pub(crate) fn add_configured(
-    headers: &mut HeaderMap,
-    configured: &[(HeaderName, Secret)],
-) -> Result<(), header::InvalidHeaderValue> {
-    for (name, value) in configured {
-        let kept = headers
-            .get_all(name)
-            .iter()
-            .filter(|_| name == "anthropic-beta")
-            .map(HeaderValue::as_bytes);
-        let mut value = HeaderValue::from_bytes(
-            &Vec::from_iter(kept.chain([value.expose().as_bytes()])).join(&b','),
-        )?;
-        // The flag marks the header of Tyr's own credential.
-        value.set_sensitive(headers.get(name).is_some_and(HeaderValue::is_sensitive));
-        headers.insert(name, value);
-    }
-    Ok(())
+    Ok(ForwardedHeaders {
+        headers,
+        has_client_credential,
+    })
 }
 
 /// Returns true for headers that belong to the protocol of the client or describe its SDK.
@@ -231,17 +218,6 @@ fn copy_credential(client: &HeaderMap, users: &UserResolver, headers: &mut Heade
         }
     }
     any
-}
-
-fn add_credential(
-    headers: &mut HeaderMap,
-    dialect: Dialect,
-    credential: &str,
-) -> Result<(), header::InvalidHeaderValue> {
-    let (name, mut value) = gateway_protocol::credential(dialect, credential)?;
-    value.set_sensitive(true);
-    headers.insert(name, value);
-    Ok(())
 }
 
 /// The response headers that reach the client.

@@ -58,6 +58,7 @@ mod route_lookup;
 mod rule_input;
 mod service;
 mod services;
+mod side_call;
 mod site;
 mod subrequest;
 mod tokenizer;

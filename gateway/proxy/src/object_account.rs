@@ -1,30 +1,43 @@
 //! The account of a provider that has an object: its address and its credential.
+//!
+//! A new object may go to any working account (`targets_for_new`), so its account is known only from
+//! the response. All later calls about the object are pinned to that account.
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use cluster::StoredObject;
 use gateway_config::live::LiveConfig;
-use gateway_config::users::UserResolver;
-use gateway_net::upstream::{Endpoint, ResponseBody, Secret, SendProgress, Upstream};
+use gateway_net::upstream::{ResponseBody, Upstream};
 use gateway_protocol::vendor::ResponsesApi;
-use http::{HeaderMap, Method, Request, Response};
-use http_body_util::Full;
-use policy::{Dialect, ProviderId, Timestamp, VirtualKey};
-use rand::RngExt;
+use http::{Response, StatusCode};
+use policy::{Dialect, Timestamp, VirtualKey};
 
 use crate::attempt::error::AttemptError;
-use crate::attempt::target::Target;
+use crate::auth::CallerIdentity;
 use crate::error_reply::{ErrorReason, ErrorReply};
-use crate::headers::{self, UpstreamHeaderOptions};
 use crate::route::ObjectKind;
+use crate::services::Services;
+use crate::side_call::{SideCall, SideTargets, UsedTarget};
 
 /// See the module.
 #[derive(Debug)]
 pub(crate) struct ObjectAccount {
     pub(crate) upstream: Arc<Upstream>,
     pub(crate) credential: Arc<str>,
-    target: Target,
+    /// Pinned to this account.
+    pub(crate) targets: SideTargets,
+    endpoint: u64,
+}
+
+impl From<UsedTarget> for ObjectAccount {
+    fn from(target: UsedTarget) -> Self {
+        Self {
+            upstream: Arc::clone(target.pinned.upstream()),
+            credential: target.credential,
+            targets: target.pinned,
+            endpoint: target.endpoint,
+        }
+    }
 }
 
 impl ObjectAccount {
@@ -33,7 +46,7 @@ impl ObjectAccount {
     /// # Errors
     /// It is not configured any more, or the key may not use the provider any more.
     pub(crate) fn of(
-        live: &LiveConfig,
+        live: &Arc<LiveConfig>,
         key: &VirtualKey,
         object: &StoredObject,
     ) -> Result<Self, ErrorReply> {
@@ -57,27 +70,25 @@ impl ObjectAccount {
     }
 
     /// Returns the account that has an object, if it is configured.
-    pub(crate) fn configured(live: &LiveConfig, object: &StoredObject) -> Option<Self> {
-        let id = live.policy.provider_named(&object.provider)?;
-        let mut credentials = live.policy.provider(id).credentials.iter();
-        let credential = credentials.position(|known| *known.name == *object.credential)?;
-        let upstream = &live.upstreams[usize::from(id.0)];
-        let mut endpoints = upstream.endpoints.iter();
-        // A provider with one address keeps its objects when that changes.
-        let endpoint = endpoints.position(|known| known.id == object.endpoint);
-        Some(Self::new(live, id, endpoint.unwrap_or(0), credential))
+    pub(crate) fn configured(live: &Arc<LiveConfig>, object: &StoredObject) -> Option<Self> {
+        Some(Self::from(UsedTarget {
+            credential: object.credential.as_str().into(),
+            endpoint: object.endpoint,
+            pinned: SideTargets::of_object(live, object)?,
+        }))
     }
 
-    /// Returns the account for an object that no model decides about: the first provider of the key
-    /// that has OpenAI's Responses API, and one of its credentials by their weight.
+    /// Returns the targets for a new object that no model decides about: those of the key's first
+    /// provider that has OpenAI's Responses API.
     ///
     /// # Errors
     /// The key may use no such provider.
-    pub(crate) fn for_new(
-        live: &LiveConfig,
-        key: &VirtualKey,
+    pub(crate) fn targets_for_new(
+        live: &Arc<LiveConfig>,
+        caller: &CallerIdentity,
         kind: ObjectKind,
-    ) -> Result<Self, ErrorReply> {
+    ) -> Result<SideTargets, ErrorReply> {
+        let key = &caller.key;
         let granted = key
             .grants
             .iter()
@@ -98,37 +109,9 @@ impl ObjectAccount {
             let message = "this key may use no provider that keeps such objects";
             return Err(ErrorReply::new(ErrorReason::UnsupportedEndpoint, message));
         };
-        let provider = live.policy.provider(id);
-        let random = rand::rng().random();
-        // Credentials for some models only are used if there is no other.
-        let drawn = policy::credential(provider, "", None, &[], &[], random);
-        match drawn.or((!provider.credentials.is_empty()).then_some(0)) {
-            Some(credential) => Ok(Self::new(live, id, 0, credential)),
-            None => Err(AttemptError::NoCredential.reply("")),
-        }
-    }
-
-    /// `endpoint` and `credential`: their places at the provider.
-    pub(crate) fn new(
-        live: &LiveConfig,
-        id: ProviderId,
-        endpoint: usize,
-        credential: usize,
-    ) -> Self {
-        ObjectAccount {
-            upstream: live.upstreams[usize::from(id.0)].clone(),
-            credential: live.policy.provider(id).credentials[credential]
-                .name
-                .clone(),
-            target: Target {
-                endpoint,
-                credential,
-            },
-        }
-    }
-
-    pub(crate) fn endpoint(&self) -> &Endpoint {
-        &self.upstream.endpoints[self.target.endpoint]
+        let targets = SideTargets::any(live, id, "")
+            .ok_or_else(|| AttemptError::NoCredential.reply(&live.policy.provider(id).name))?;
+        Ok(targets.for_owner(caller.owner()))
     }
 
     /// Returns a new object in this account.
@@ -145,7 +128,7 @@ impl ObjectAccount {
             owner: owner.to_owned(),
             provider: self.upstream.config.name.to_string(),
             credential: self.credential.to_string(),
-            endpoint: self.endpoint().id,
+            endpoint: self.endpoint,
             created_at: now,
             expires_at: kind.expiry(now),
             body: None,
@@ -154,83 +137,15 @@ impl ObjectAccount {
         }
     }
 
-    /// Builds a request with the account's credential. `client`: the headers of the caller.
-    pub(crate) fn request(
-        &self,
-        method: Method,
-        client: &HeaderMap,
-        request_id: &str,
-        users: &UserResolver,
-        body: Bytes,
-    ) -> Result<Request<Full<Bytes>>, ErrorReply> {
-        let config = &self.upstream.config;
-        let secret = config.credentials.get(self.target.credential);
-        let sender = UpstreamHeaderOptions {
-            dialect: config.dialect,
-            is_translated: false,
-            credential: secret.map(Secret::expose),
-            pass_client_credential: config.pass_client_credential,
-            forward_identity_headers: config.forward_identity_headers,
-            request_id,
-            users,
-        };
-        let headers = headers::towards_provider(client, sender)
-            .and_then(|mut all| headers::add_configured(&mut all, &config.headers).map(|()| all));
-        let headers = headers.map_err(|_| AttemptError::BadHeader.reply(&config.name))?;
-        let mut request = Request::new(Full::new(body));
-        *request.method_mut() = method;
-        *request.headers_mut() = headers;
-        Ok(request)
-    }
-
-    /// Reads a path for Tyr itself. `None`: the provider does not answer. The caller bounds the time
-    /// for the body.
+    /// Reads a path for Tyr itself. Returns a successful response or the status of an error; `None` if
+    /// the provider does not respond. The caller bounds the time for the body.
     pub(crate) async fn get(
         &self,
-        services: &crate::Services,
+        services: &Services,
         request_id: &str,
         path: &str,
-    ) -> Option<Response<ResponseBody>> {
-        let live = services.live.load_full();
-        let request = self.request(
-            Method::GET,
-            &HeaderMap::new(),
-            request_id,
-            &live.users,
-            Bytes::new(),
-        );
-        self.send(request.ok()?, path, None).await.ok()
-    }
-
-    /// Sends a request to a path and query below the provider's address.
-    pub(crate) async fn send(
-        &self,
-        request: Request<Full<Bytes>>,
-        path: &str,
-        query: Option<&str>,
-    ) -> Result<Response<ResponseBody>, ErrorReply> {
-        let config = &self.upstream.config;
-        let is_upload = request.method() == Method::POST;
-        let progress = SendProgress::default();
-        let sending = self
-            .endpoint()
-            .send_to(request, None, path, query, &progress);
-        // An upload takes as long as a response that is not streamed.
-        let limit = config.timeouts.first_byte.select(!is_upload);
-        match tokio::time::timeout(limit, sending).await {
-            Ok(Ok(response)) => Ok(response),
-            Ok(Err(error)) => Err(AttemptError::Send(error).reply(&config.name)),
-            Err(_) => Err(AttemptError::FirstByteTimeout.reply(&config.name)),
-        }
-    }
-}
-
-impl ObjectAccount {
-    pub(crate) fn at(upstream: Arc<Upstream>, credential: Arc<str>, target: Target) -> Self {
-        Self {
-            upstream,
-            credential,
-            target,
-        }
+    ) -> Option<Result<Response<ResponseBody>, StatusCode>> {
+        let call = SideCall::get(services, &self.targets, request_id, path);
+        Some(call.send().await.ok()?.result.map_err(|error| error.status))
     }
 }

@@ -4,8 +4,10 @@ use std::time::Duration;
 
 use gateway_net::upstream::ClientPool;
 use gateway_protocol::vendor::{self, Vendor};
+use http::Request;
+use http_body_util::Full;
 
-use crate::model_discovery::{fetch, model_names};
+use crate::model_discovery::{model_names, read_json};
 
 #[derive(Clone, Debug)]
 pub(super) struct LocalServer {
@@ -51,7 +53,10 @@ async fn probe(
             Duration::from_secs(1),
         )
         .ok()?;
-    let listed = fetch(&endpoint, Some("/v1"), "/models", None).await?;
+    let request = Request::get(endpoint.server_uri("/v1/models"))
+        .body(Full::default())
+        .ok()?;
+    let listed = read_json(endpoint.send(request)).await?;
     let is_program = listed.get("data").is_some()
         && server
             .model_owner

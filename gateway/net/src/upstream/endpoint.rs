@@ -46,6 +46,8 @@ pub struct EndpointState {
     pub conversations: super::CachedConversations,
     /// The used part of its capacity.
     pub(super) slots: std::sync::atomic::AtomicU32,
+    /// The place of the credential with which the next probe starts.
+    pub(super) probe_credential: std::sync::atomic::AtomicUsize,
 }
 
 /// The client of one endpoint. Created by `ClientPool`.
@@ -163,21 +165,13 @@ impl Endpoint {
     /// its end.
     pub async fn send(
         &self,
-        request: Request<Full<Bytes>>,
-    ) -> Result<Response<ResponseBody>, SendError> {
-        self.send_with(request, SendProgress::default()).await
-    }
-
-    pub(super) async fn send_with(
-        &self,
         mut request: Request<Full<Bytes>>,
-        progress: SendProgress,
     ) -> Result<Response<ResponseBody>, SendError> {
         // Web application firewalls refuse requests without one.
         let agent = request.headers_mut().entry(header::USER_AGENT);
         agent.or_insert(http::HeaderValue::from_static("tyr"));
         // Boxed: the futures of its callers are large already.
-        Box::pin(self.dispatch(request, &progress)).await
+        Box::pin(self.dispatch(request, &SendProgress::default())).await
     }
 
     async fn dispatch(

@@ -3,15 +3,18 @@
 //! Each address of an endpoint is checked. `pingora-load-balancing` runs the checks and counts them: an
 //! address fails after two failures in a row, and works again after one success. An endpoint works
 //! while one of its addresses does.
+//!
+//! A check has the provider's `headers`. It gets a credential only if the server asks for one.
 
 use std::collections::{BTreeSet, HashMap};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use futures_util::future::join_all;
-use http::{Method, Request};
-use http_body_util::{BodyExt, Full, Limited};
+use http::Response;
+use http_body_util::{BodyExt, Limited};
 use pingora::lb::discovery::ServiceDiscovery;
 use pingora::lb::health_check::HealthCheck;
 use pingora::lb::{Backend, Backends};
@@ -19,7 +22,8 @@ use pingora_core::{Error, ErrorType, OkOrErr, OrErr};
 
 use super::client::Address;
 use super::endpoint::Endpoint;
-use super::{SendProgress, locked};
+use super::probe::is_refusal;
+use super::{ResponseBody, SendError, SendProgress, Upstream, locked};
 
 /// Failures in a row after which an endpoint gets no requests.
 const FAILURES: usize = 2;
@@ -50,16 +54,22 @@ pub struct HealthChecks {
 
 #[derive(Clone)]
 struct EndpointCheck {
+    upstream: Arc<Upstream>,
     endpoint: Endpoint,
     config: HealthCheckConfig,
+    /// The server has refused a check without a credential, and not one with it.
+    needs_credential: Arc<AtomicBool>,
 }
 
 impl HealthChecks {
-    pub(super) fn new(endpoints: &[Endpoint], config: &HealthCheckConfig) -> Self {
-        let endpoints = endpoints.iter().map(|endpoint| {
+    pub(super) fn new(upstream: &Upstream, config: &HealthCheckConfig) -> Self {
+        let upstream = Arc::new(upstream.clone());
+        let endpoints = upstream.endpoints.iter().map(|endpoint| {
             let check = Box::new(EndpointCheck {
+                upstream: Arc::clone(&upstream),
                 endpoint: endpoint.clone(),
                 config: config.clone(),
+                needs_credential: Arc::default(),
             });
             let mut backends = Backends::new(check.clone());
             backends.set_health_check(check);
@@ -99,6 +109,32 @@ impl HealthChecks {
     }
 }
 
+impl EndpointCheck {
+    async fn send(&self, progress: &SendProgress) -> Result<Response<ResponseBody>, SendError> {
+        let Self {
+            upstream,
+            endpoint,
+            config,
+            needs_credential,
+        } = self;
+        // The path is not below the base URL.
+        let prefix = Some("");
+        if !needs_credential.load(Ordering::Relaxed) {
+            let result = upstream
+                .probe_with(None, endpoint, prefix, &config.path, progress)
+                .await;
+            if !is_refusal(&result) {
+                return result;
+            }
+        }
+        let result = upstream
+            .probe(endpoint, prefix, &config.path, progress)
+            .await;
+        needs_credential.store(!is_refusal(&result), Ordering::Relaxed);
+        result
+    }
+}
+
 #[async_trait]
 impl ServiceDiscovery for EndpointCheck {
     async fn discover(&self) -> pingora_core::Result<(BTreeSet<Backend>, HashMap<u64, bool>)> {
@@ -123,17 +159,12 @@ impl std::fmt::Debug for HealthChecks {
 #[async_trait]
 impl HealthCheck for EndpointCheck {
     async fn check(&self, target: &Backend) -> pingora_core::Result<()> {
-        let endpoint = &self.endpoint;
         let address = target
             .as_inet()
             .or_err(ErrorType::InternalError, "no IP address")?;
-        let mut request = Request::new(Full::default());
-        *request.method_mut() = Method::GET;
-        *request.uri_mut() = endpoint.server_uri(&self.config.path);
+        let progress = SendProgress::only(*address);
         let checking = async {
-            let response = endpoint
-                .send_with(request, SendProgress::only(*address))
-                .await;
+            let response = self.send(&progress).await;
             let response = response.or_err(ErrorType::ConnectError, "health check")?;
             let status = response.status();
             // Read to its end, so that the connection can be reused.

@@ -20,7 +20,9 @@ mod notice;
 mod oauth;
 mod outage;
 mod pool;
+mod probe;
 mod renewal;
+mod request;
 mod response_body;
 mod secret;
 mod send_progress;
@@ -50,6 +52,7 @@ pub use outage::Outage;
 use policy::RetryPolicy;
 pub use pool::ClientPool;
 pub use renewal::{Renewal, token_seconds};
+pub use request::{add_configured_headers, own_headers};
 pub use response_body::{ResponseBody, ResponseError};
 pub use secret::{SECRET_MIN, Secret, mask_secrets};
 pub use send_progress::SendProgress;
@@ -242,12 +245,11 @@ impl Upstream {
         config: UpstreamConfig,
         endpoints: Vec<Endpoint>,
         credentials: Vec<Arc<TargetHealth>>,
-        checks: Option<HealthChecks>,
         cloud: Option<Arc<CloudCredential>>,
     ) -> Self {
         Upstream {
             cloud,
-            checks: checks.map(Arc::new),
+            checks: None,
             endpoints: endpoints.into(),
             credential_ids: config.credentials.iter().map(Secret::id).collect(),
             credentials,

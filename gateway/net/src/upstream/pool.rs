@@ -63,11 +63,11 @@ impl ClientPool {
         });
         let credentials = credentials.collect();
         drop(known);
-        let checks = config
-            .health_check
-            .as_ref()
-            .map(|it| HealthChecks::new(&endpoints, it));
-        Ok(Upstream::new(config, endpoints, credentials, checks, cloud))
+        let mut upstream = Upstream::new(config, endpoints, credentials, cloud);
+        if let Some(check) = &upstream.config.health_check {
+            upstream.checks = Some(Arc::new(HealthChecks::new(&upstream, check)));
+        }
+        Ok(upstream)
     }
 
     /// Returns the credential of a provider that signs in to a cloud. The known one is kept if

@@ -92,6 +92,27 @@ fn post(upstream: &Endpoint, body: impl Into<Bytes>) -> Request<Full<Bytes>> {
     request
 }
 
+#[test]
+fn a_request_has_the_headers_of_its_provider() {
+    let mut config = config("http://localhost");
+    config.dialect = policy::Dialect::Anthropic;
+    let upstream = ClientPool::new().upstream(config).unwrap();
+    let mut headers = own_headers();
+    headers.insert("anthropic-version", "2099-01-01".parse().unwrap());
+    let secret = Secret::new("real".to_owned());
+    let request = upstream
+        .request(Method::POST, headers, Some(&secret), Bytes::new())
+        .unwrap();
+    for (name, value) in [
+        ("x-api-key", "real"),
+        ("anthropic-version", "2099-01-01"),
+        ("accept-encoding", "identity"),
+        ("content-type", "application/json"),
+    ] {
+        assert_eq!(request.headers()[name], value);
+    }
+}
+
 async fn listen() -> (TcpListener, SocketAddr) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();

@@ -3,8 +3,9 @@
 
 use std::time::Duration;
 
-use gateway_net::upstream::{Retries, SendError};
+use gateway_net::upstream::{Retries, SendError, Upstream};
 use gateway_protocol::conversation::TranslationError;
+use gateway_telemetry::metrics::Metrics;
 use http::StatusCode;
 use http::response::Parts;
 use policy::{FailedAttempt, Fault, RetryAction, RetryPolicy};
@@ -77,6 +78,17 @@ impl AttemptError {
             self,
             AttemptError::Send(Connect(_) | ConnectTimeout | EgressDenied { .. } | Credential(_))
         )
+    }
+
+    /// Returns true if the provider cannot have acted on the request. A server error does not show
+    /// that, because it may come from a proxy that has lost the response.
+    pub(crate) fn is_unaccepted(&self) -> bool {
+        match self {
+            AttemptError::ErrorResponse(error) => {
+                error.is_credential_error() || error.needs_other_account()
+            }
+            _ => self.is_before_sending(),
+        }
     }
 
     /// Returns true if the request itself is at fault. No other provider is
@@ -194,6 +206,28 @@ impl AttemptError {
             Some(asked) => (asked <= retries.backoff_max).then(|| asked.max(backoff)),
             None => Some(backoff),
         }
+    }
+
+    /// Logs the failure and counts that of a credential, unless the request itself is at fault.
+    pub(crate) fn report(
+        &self,
+        metrics: &Metrics,
+        request_id: &str,
+        upstream: &Upstream,
+        credential: Option<&str>,
+    ) {
+        if self.is_request_error() {
+            return;
+        }
+        let provider = &upstream.config.name;
+        let outcome = self.label();
+        if let (AttemptError::ErrorResponse(error), Some(credential)) = (self, credential)
+            && error.is_credential_error()
+        {
+            metrics.credentials().failed(provider, credential, outcome);
+        }
+        tracing::warn!(%request_id, %provider, credential, outcome, detail = %self.text(),
+            "an upstream attempt failed");
     }
 
     /// The cause, for the log.

@@ -23,7 +23,9 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use gateway_config::live::LiveConfig;
 use gateway_net::clock;
-use gateway_net::upstream::{ResponseBody, SendError, SendProgress, Upstream};
+use gateway_net::upstream::{
+    ResponseBody, SendError, SendProgress, Upstream, add_configured_headers,
+};
 use gateway_protocol::conversation::Parameter;
 use gateway_protocol::{Endpoint, PriceTerms};
 use gateway_telemetry::otlp::TRACEPARENT;
@@ -407,7 +409,7 @@ async fn send_once(
 }
 
 /// Returns the failure of an attempt whose time is over. Its connection may be broken, like the others.
-fn on_timeout(
+pub(crate) fn on_timeout(
     endpoint: &gateway_net::upstream::Endpoint,
     send: &SendProgress,
     is_total: bool,
@@ -503,20 +505,13 @@ fn on_failure(
         AttemptError::StreamLost(_) => account.on_broken_response(),
         other => account.on_failure(!other.is_before_sending()),
     }
-    if failure.is_request_error() {
-        return;
-    }
-    let outcome = failure.label();
-    let served = account.served.as_ref();
-    let credential = served.map(|served| &*served.credential);
-    if let (AttemptError::ErrorResponse(error), Some(credential)) = (failure, credential)
-        && error.is_credential_error()
-    {
-        let failures = ctx.services.metrics.credentials();
-        failures.failed(&upstream.config.name, credential, outcome);
-    }
-    tracing::warn!(request_id = %ctx.origin.request_id, provider = %upstream.config.name,
-        credential, outcome, detail = %failure.text(), "an upstream attempt failed");
+    let credential = account.served.as_ref().map(|served| &*served.credential);
+    failure.report(
+        &ctx.services.metrics,
+        &ctx.origin.request_id,
+        upstream,
+        credential,
+    );
 }
 
 fn prepare(
@@ -530,18 +525,22 @@ fn prepare(
     let upstream = choice.upstream;
     let secret = upstream.config.credentials.get(target.credential)?;
     let sender = UpstreamHeaderOptions {
-        dialect: upstream.config.dialect,
         is_translated: written.translation.is_some(),
-        credential: Some(secret.expose()),
-        pass_client_credential: upstream.config.pass_client_credential,
-        forward_identity_headers: upstream.config.forward_identity_headers,
-        request_id: &ctx.origin.request_id,
-        users: &ctx.live.users,
+        ..UpstreamHeaderOptions::new(&upstream.config, &ctx.origin.request_id, &ctx.live.users)
     };
-    let mut headers = headers::towards_provider(outgoing.client_headers, sender).ok()?;
-    headers::add_configured(&mut headers, &upstream.config.headers).ok()?;
+    let forwarded = headers::towards_provider(outgoing.client_headers, sender).ok()?;
+    let secret = (!forwarded.has_client_credential).then_some(secret);
+    let mut request = upstream
+        .request(
+            Method::POST,
+            forwarded.headers,
+            secret,
+            written.body.clone(),
+        )
+        .ok()?;
+    let headers = request.headers_mut();
     if let Some(changes) = ctx.live.content.changes(choice.choice.model) {
-        headers::add_configured(&mut headers, &changes.headers).ok()?;
+        add_configured_headers(headers, &changes.headers).ok()?;
     }
     if let Some(tier) = written.vertex_tier.map(HeaderValue::from_static) {
         headers
@@ -552,9 +551,6 @@ fn prepare(
         let number = account.next_attempt();
         headers.insert(TRACEPARENT, trace.header_of_attempt(number)?);
     }
-    let mut request = Request::new(Full::new(written.body.clone()));
-    *request.method_mut() = Method::POST;
-    *request.headers_mut() = headers;
     if written.endpoint == Endpoint::Realtime {
         headers::make_handshake(&mut request);
     }

@@ -47,15 +47,20 @@ pub(super) async fn serve(
         _ => from_file(ctx, caller, body).await?,
     };
     let PlannedBatch {
-        account,
+        targets,
         body,
         estimate,
     } = planned;
-    let cost = admit(ctx.call()?, guard, &account, &estimate);
+    let cost = admit(
+        ctx.call()?,
+        guard,
+        &targets.upstream().config.name,
+        &estimate,
+    );
     let cost = until_disconnect(session, cost).await??;
     // Even if the client leaves, because the provider may have started the batch.
-    let response = exchange(ctx, &account, &client, request, body).await?;
-    objects::on_response(guard, &account, response.status());
+    let sent = exchange(ctx, &targets, &client, request, body).await?;
+    let (account, response) = sent.record(guard);
     guard.outcome.charge.requests = 1;
     let Some(id) = id_of(&response) else {
         guard.settle();
@@ -133,9 +138,9 @@ async fn from_file(
     })?;
     // The virtual key may have changed since the upload.
     authorize(&ctx.call()?, &file.provider, &estimate).map_err(|reply| reply.param(field))?;
-    let account = ObjectAccount::of(&ctx.live, &caller.key, &file)?;
+    let targets = ObjectAccount::of(&ctx.live, &caller.key, &file)?.targets;
     Ok(PlannedBatch {
-        account,
+        targets,
         body,
         estimate,
     })
@@ -166,11 +171,11 @@ fn authorize(
 async fn admit(
     mut call: CallContext,
     guard: &mut RequestGuard,
-    account: &ObjectAccount,
+    provider: &str,
     estimate: &BatchEstimate,
 ) -> Result<Reservation, ErrorReply> {
-    let provider = &account.upstream.config.name;
     let services = call.services.clone();
+    services.jobs.check_room()?;
     let mut admission = Admission::new(&services);
     loop {
         let model = charged_model(&call.live.policy, provider, estimate)?;

@@ -8,24 +8,30 @@ use crate::context::RequestContext;
 use crate::encoding::Coding;
 use crate::error_reply::{ErrorReason, ErrorReply};
 use crate::held_bytes::{self, HeldBytes};
-use crate::objects::{self, ClientHead, ObjectAccount};
+use crate::objects::{self, ClientHead, ObjectAccount, ObjectResponse};
 use crate::request_error::RequestError;
 use crate::route::ObjectRequest;
+use crate::side_call::SideTargets;
 use crate::upstream_response::Body;
 
 /// Longest document, in bytes. A batch may list an error for each of its requests.
 const DOCUMENT_MAX: usize = 16 * 1024 * 1024;
 
-/// Sends a request to an account and reads the response, which may be an error for the client.
+/// Sends a request to one of the targets and reads the response, which may be an error for the client.
 pub(super) async fn exchange(
     ctx: &RequestContext,
-    account: &ObjectAccount,
+    targets: &SideTargets,
     client: &ClientHead,
     request: &ObjectRequest,
     body: Bytes,
-) -> Result<Response<Bytes>, ErrorReply> {
-    let response = objects::send(ctx, account, client, request, body).await?;
-    read_whole(ctx, account, response, DOCUMENT_MAX).await
+) -> Result<ObjectResponse<Bytes>, ErrorReply> {
+    let sent = objects::send(ctx, targets, client, request, body).await?;
+    let response = read_whole(ctx, &sent.account, sent.response, DOCUMENT_MAX).await?;
+    Ok(ObjectResponse {
+        account: sent.account,
+        attempts: sent.attempts,
+        response,
+    })
 }
 
 /// Reads and decodes a response of at most `most` bytes.

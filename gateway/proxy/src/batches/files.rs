@@ -63,8 +63,7 @@ pub(crate) async fn described_file(
 
 async fn description(services: &Services, account: &ObjectAccount, id: &str) -> Option<Bytes> {
     let path = format!("/files/{id}");
-    let response = account.get(services, id, &path).await;
-    let response = response.filter(|it| it.status().is_success())?;
+    let response = account.get(services, id, &path).await?.ok()?;
     let body = Limited::new(response.into_body(), OBJECT_TEXT_BYTES);
     Some(body.collect().await.ok()?.to_bytes())
 }

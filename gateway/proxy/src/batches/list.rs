@@ -192,11 +192,9 @@ async fn latest(
         headers: client.headers.clone(),
         query: None,
     };
-    let response = exchange(ctx, &account, &client, &request, Bytes::new()).await;
-    let response = response
-        .ok()
-        .filter(|response| response.status().is_success());
-    response.map(http::Response::into_body)
+    let sent = exchange(ctx, &account.targets, &client, &request, Bytes::new()).await;
+    let response = sent.ok()?.response;
+    response.status().is_success().then(|| response.into_body())
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Chooses the account for a batch and estimates what it will cost.
+//! Chooses the provider for a batch and estimates what it will cost.
 
 use std::collections::BTreeMap;
 
@@ -8,19 +8,19 @@ use gateway_protocol::request::batch::{BatchGroup, BatchItem, BatchRequests};
 use http::HeaderMap;
 use pingora_core::protocols::http::ServerSession;
 use policy::{
-    Candidate, Choice, Demand, Enforcement, LimitCheck, ModelId, NanoUsd, ProviderId, Unit,
+    Candidate, Choice, CredentialRef, Demand, Enforcement, LimitCheck, ModelId, NanoUsd, Unit,
 };
-use rand::RngExt;
 
 use crate::context::CallContext;
 use crate::demand::RequestProfile;
 use crate::error_reply::{ErrorReason, ErrorReply, invalid_body};
 use crate::named_models::NamedModels;
-use crate::objects::{ObjectAccount, ObjectHolder};
+use crate::objects::ObjectHolder;
 use crate::offload::Offload;
 use crate::pending_jobs::BatchEstimate;
 use crate::route_lookup::find_route;
 use crate::rule_input::RuleInput;
+use crate::side_call::SideTargets;
 use crate::{named_models, output_bound};
 
 /// Most models of a batch. The store keeps their names.
@@ -38,7 +38,7 @@ pub(super) struct Planner {
 
 /// A batch that is ready for its provider.
 pub(super) struct PlannedBatch {
-    pub(super) account: ObjectAccount,
+    pub(super) targets: SideTargets,
     /// The client's body with the provider's names of the models.
     pub(super) body: Bytes,
     pub(super) estimate: BatchEstimate,
@@ -72,7 +72,7 @@ impl Planner {
         let routes = requests.groups.iter().map(|group| self.route(group));
         let routes = routes.collect::<Result<Vec<_>, _>>()?;
         let chosen = self.choose_within_budget(requests, routes);
-        let (provider, credential, models) = chosen.ok_or_else(|| {
+        let (targets, models) = chosen.ok_or_else(|| {
             let message = "no provider serves all models of this batch; send a batch for each";
             ErrorReply::new(ErrorReason::UnsupportedEndpoint, message).param(Some("model"))
         })?;
@@ -119,7 +119,10 @@ impl Planner {
             is_strict.then(|| output_bound::for_request(&profile(requests, item), destination))?
         };
         Ok(PlannedBatch {
-            account: ObjectAccount::new(&self.call.live, provider, 0, credential),
+            targets: match &self.holder {
+                Some(holder) => targets.at_endpoint_of(&holder.object),
+                None => targets.for_owner(self.owner()),
+            },
             body: requests
                 .written(body, &names, bound_of)
                 .map_err(invalid_body)?,
@@ -155,7 +158,7 @@ impl Planner {
         &self,
         requests: &BatchRequests,
         mut routes: Vec<Vec<Choice>>,
-    ) -> Option<(ProviderId, usize, Vec<ModelId>)> {
+    ) -> Option<(SideTargets, Vec<ModelId>)> {
         let preferred = self.choose(&routes)?;
         for choices in &mut routes {
             choices.retain(|choice| self.call.live.policy.model(choice.model).price.is_free());
@@ -163,7 +166,7 @@ impl Planner {
         let Some(free) = self.choose(&routes) else {
             return Some(preferred);
         };
-        let (_, _, models) = &preferred;
+        let (_, models) = &preferred;
         let demand = self.estimate(requests, models).demand();
         let fits = models
             .iter()
@@ -200,9 +203,9 @@ impl Planner {
         Ok(routed.choices)
     }
 
-    /// Returns the first provider that has a model and a credential for each of `routes`, the
-    /// credential, and these models.
-    fn choose(&self, routes: &[Vec<Choice>]) -> Option<(ProviderId, usize, Vec<ModelId>)> {
+    /// Returns the targets at the first provider that has a model for each of `routes` and a
+    /// credential for all of them, and these models.
+    fn choose(&self, routes: &[Vec<Choice>]) -> Option<(SideTargets, Vec<ModelId>)> {
         let policy = &self.call.live.policy;
         let provider_of = |choice: &Choice| policy.model(choice.model).provider;
         routes.first()?.iter().find_map(|first| {
@@ -214,20 +217,18 @@ impl Planner {
                     .cloned()
             };
             let choices: Vec<Choice> = routes.iter().map(at_provider).collect::<Option<_>>()?;
-            let provider_config = policy.provider(provider);
-            let usable = provider_config.credentials.iter().map(|credential| {
-                u16::from(choices.iter().all(|choice| {
+            let is_allowed = |credential: &CredentialRef| {
+                choices.iter().all(|choice| {
                     let pinned = choice.credential.as_deref();
                     pinned.is_none_or(|name| *name == *credential.name)
                         && credential.models.allows(&policy.model(choice.model).name)
-                }))
-            });
-            let usable: Vec<u16> = usable.collect();
+                })
+            };
             let name = &policy.model(first.model).name;
-            let random = rand::rng().random();
-            let credential = policy::credential(provider_config, name, None, &[], &usable, random)?;
+            let targets =
+                SideTargets::with_credentials(&self.call.live, provider, name, is_allowed)?;
             let models = choices.iter().map(|choice| choice.model).collect();
-            Some((provider, credential, models))
+            Some((targets, models))
         })
     }
 

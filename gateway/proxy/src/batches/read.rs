@@ -37,15 +37,16 @@ pub(super) async fn serve(
     let batch = objects::find(ctx, owner, kind, id).await?;
     let account = ObjectAccount::of(&ctx.live, &caller.key, &batch)?;
     let asking = async {
-        let response = exchange(ctx, &account, &client, request, body).await?;
+        let sent = exchange(ctx, &account.targets, &client, request, body).await?;
+        let response = &sent.response;
         let files = match response.status().is_success() {
-            true => result_files(ctx, &account, owner, kind, response.body()).await,
+            true => result_files(ctx, &sent.account, owner, kind, response.body()).await,
             false => Vec::new(),
         };
-        Ok::<_, RequestError>((response, files))
+        Ok::<_, RequestError>((sent, files))
     };
-    let (response, files) = until_disconnect(session, asking).await??;
-    objects::on_response(guard, &account, response.status());
+    let (sent, files) = until_disconnect(session, asking).await??;
+    let (account, response) = sent.record(guard);
     let has_ended = response.status().is_success() && state_of(kind, response.body()).has_ended;
     if has_ended && ctx.services.jobs.hasten(&batch) {
         // The client may delete the results next, which say what the batch has cost.

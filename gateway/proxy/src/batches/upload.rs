@@ -19,10 +19,11 @@ use crate::objects::{self, ClientHead, ObjectAccount};
 use crate::pending_jobs::BatchEstimate;
 use crate::request_error::{RequestError, until_disconnect};
 use crate::route::{ObjectKind, ObjectRequest};
+use crate::side_call::SideTargets;
 
 /// A file for a provider.
 struct PreparedUpload {
-    account: ObjectAccount,
+    targets: SideTargets,
     body: Bytes,
     batch: Option<BatchEstimate>,
 }
@@ -54,7 +55,7 @@ pub(super) async fn serve(
         }
     });
     let PreparedUpload {
-        account,
+        targets,
         body,
         batch,
     } = match reading.await? {
@@ -63,7 +64,7 @@ pub(super) async fn serve(
             plan(ctx, planner, requests, body).await?
         }
         None => PreparedUpload {
-            account: ObjectAccount::for_new(&ctx.live, &caller.key, ObjectKind::File)?,
+            targets: ObjectAccount::targets_for_new(&ctx.live, caller, ObjectKind::File)?,
             body,
             batch: None,
         },
@@ -72,9 +73,8 @@ pub(super) async fn serve(
         // The copy with other names of the models.
         ctx.hold_bytes(body.len())?;
     }
-    let sending = exchange(ctx, &account, &client, request, body);
-    let response = until_disconnect(session, sending).await??;
-    objects::on_response(guard, &account, response.status());
+    let sending = exchange(ctx, &targets, &client, request, body);
+    let (account, response) = until_disconnect(session, sending).await??.record(guard);
     if let Some(id) = id_of(&response) {
         let owner = caller.owner();
         let file = StoredObject {
@@ -86,7 +86,7 @@ pub(super) async fn serve(
     reply(session, ctx, &account, response).await
 }
 
-/// Chooses the account for a file with the requests of a batch.
+/// Chooses the provider for a file with the requests of a batch.
 async fn plan(
     ctx: &RequestContext,
     mut planner: Planner,
@@ -101,7 +101,7 @@ async fn plan(
     let planning = READERS.run_if_large(body.len(), move || planner.plan(&requests, &body));
     let planned = planning.await?;
     Ok(PreparedUpload {
-        account: planned.account,
+        targets: planned.targets,
         body: planned.body,
         batch: Some(planned.estimate),
     })

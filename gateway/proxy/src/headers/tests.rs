@@ -10,17 +10,10 @@ fn map(pairs: &[(&'static str, &'static str)]) -> HeaderMap {
     headers
 }
 
-fn outgoing(
-    client: &HeaderMap,
-    dialect: Dialect,
-    credential: &str,
-    pass_client_credential: bool,
-) -> HeaderMap {
+fn outgoing(client: &HeaderMap, pass_client_credential: bool) -> ForwardedHeaders {
     let users = UserResolver::new("x-who".parse().unwrap(), Vec::new(), None, false);
     let sender = UpstreamHeaderOptions {
         is_translated: false,
-        dialect,
-        credential: Some(credential),
         pass_client_credential,
         forward_identity_headers: false,
         request_id: "r",
@@ -55,23 +48,19 @@ fn what_names_a_hop_or_a_credential_stays_here() {
         ("traceparent", "00-1-2-3"),
         ("x-unknown", "kept"),
     ]);
-    let sent = outgoing(&client, Dialect::Anthropic, "real", false);
+    let sent = outgoing(&client, false).headers;
     let mut names: Vec<_> = sent.keys().map(HeaderName::as_str).collect();
     names.sort_unstable();
     assert_eq!(
         names,
         [
-            "accept-encoding",
             "anthropic-beta",
             "anthropic-version",
-            "content-type",
             "traceparent",
-            "x-api-key",
             "x-request-id",
             "x-unknown",
         ]
     );
-    assert_eq!(sent["x-api-key"], "real");
     assert_eq!(sent["anthropic-version"], "2099-01-01");
     assert_eq!(sent.get_all("anthropic-beta").iter().count(), 2);
 }
@@ -79,18 +68,19 @@ fn what_names_a_hop_or_a_credential_stays_here() {
 #[test]
 fn a_clients_credential_passes_only_beside_our_own_header() {
     let client = map(&[("authorization", "Bearer oauth"), ("x-tyr-key", "k")]);
-    let sent = outgoing(&client, Dialect::OpenAi, "ours", true);
-    assert_eq!(sent["authorization"], "Bearer oauth");
-    let sent = outgoing(&client, Dialect::OpenAi, "ours", false);
-    assert_eq!(sent["authorization"], "Bearer ours");
+    let sent = outgoing(&client, true);
+    assert!(sent.has_client_credential);
+    assert_eq!(sent.headers["authorization"], "Bearer oauth");
+    let sent = outgoing(&client, false);
+    assert!(!sent.has_client_credential && !sent.headers.contains_key("authorization"));
     for own in ["", "sk-tyr-key"] {
         let client = map(&[("authorization", "Bearer sk-tyr-key"), ("x-tyr-key", own)]);
-        let sent = outgoing(&client, Dialect::OpenAi, "ours", true);
-        assert_eq!(sent["authorization"], "Bearer ours");
+        let sent = outgoing(&client, true);
+        assert!(!sent.has_client_credential && !sent.headers.contains_key("authorization"));
     }
     let client = map(&[("authorization", "Bearer sk-tyr-key")]);
-    let sent = outgoing(&client, Dialect::OpenAi, "ours", true);
-    assert_eq!(sent["authorization"], "Bearer ours");
+    let sent = outgoing(&client, true);
+    assert!(!sent.has_client_credential && !sent.headers.contains_key("authorization"));
 }
 
 #[test]

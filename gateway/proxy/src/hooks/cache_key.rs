@@ -3,6 +3,9 @@
 //! The key covers everything that a provider may receive, except what is known not to shape a
 //! response. An unknown header thus costs a miss, and never serves another person's response.
 
+use bytes::Bytes;
+use gateway_net::upstream::add_configured_headers;
+use http::Method;
 use http::header::{HeaderMap, InvalidHeaderValue};
 use policy::{Choice, RuleOutcome};
 
@@ -96,20 +99,14 @@ fn of_choice(
 ) -> Result<Digest, InvalidHeaderValue> {
     let destination = call.live.destination(choice.model);
     let provider = &destination.upstream.config;
-    let options = UpstreamHeaderOptions {
-        dialect: provider.dialect,
-        // A translation may act on the headers that it drops.
-        is_translated: false,
-        credential: None,
-        pass_client_credential: provider.pass_client_credential,
-        forward_identity_headers: provider.forward_identity_headers,
-        request_id: "",
-        users: &call.live.users,
-    };
-    let mut forwarded = headers::towards_provider(client, options)?;
-    headers::add_configured(&mut forwarded, &provider.headers)?;
+    // As if it were not translated, because a translation may act on the headers that it drops.
+    let options = UpstreamHeaderOptions::new(provider, "", &call.live.users);
+    let forwarded = headers::towards_provider(client, options)?.headers;
+    let mut request = destination
+        .upstream
+        .request(Method::POST, forwarded, None, Bytes::new())?;
     if let Some(changes) = destination.changes {
-        headers::add_configured(&mut forwarded, &changes.headers)?;
+        add_configured_headers(request.headers_mut(), &changes.headers)?;
     }
     let parameters = destination
         .changes
@@ -122,7 +119,7 @@ fn of_choice(
             .map(|rules| rules.to_string())
             .unwrap_or_default()
             .as_bytes(),
-        &of_headers(&forwarded),
+        &of_headers(request.headers()),
     ]))
 }
 

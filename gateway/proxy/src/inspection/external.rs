@@ -3,21 +3,23 @@
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use gateway_config::content::{CheckerAddress, ExternalChecker, Guardrail};
 use gateway_config::file::GuardrailAction;
 use gateway_content::body::Body;
 use gateway_content::checker::{Direction, Subject, Verdict};
+use gateway_net::clock;
 use gateway_net::upstream::{ResponseBody, SendError};
-use http::{HeaderMap, Method, Request, Response, StatusCode, header};
+use http::{Method, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt, Full, Limited};
 use moka::sync::Cache;
+use tokio::time::timeout_at;
 
 use super::Guardrails;
 use crate::cache::{Digest, digest};
-use crate::object_account::ObjectAccount;
+use crate::side_call::{SideCall, SideTargets};
 
 const CACHE_BYTES: u64 = 64 * 1024 * 1024;
 /// A change of the service's own rules applies after this time at the latest.
@@ -104,7 +106,8 @@ impl ExternalCheck<'_> {
         let mut result = Ok(None);
         for batch in new.chunks(self.checker.api.batch_size()) {
             let sent = Vec::from_iter(batch.iter().map(|(_, text)| *text));
-            let verdict = tokio::time::timeout(self.checker.timeout, self.ask(&sent)).await;
+            let deadline = clock::monotonic() + self.checker.timeout;
+            let verdict = timeout_at(deadline.into(), self.ask(&sent, deadline)).await;
             let returned = match verdict.unwrap_or(Err(CheckError::Timeout)) {
                 Ok(Verdict::Pass) => Vec::new(),
                 Ok(Verdict::Replace(texts)) => texts,
@@ -146,7 +149,7 @@ impl ExternalCheck<'_> {
         }
     }
 
-    async fn ask(&self, texts: &[&str]) -> Result<Verdict, CheckError> {
+    async fn ask(&self, texts: &[&str], deadline: Instant) -> Result<Verdict, CheckError> {
         let call = &self.owner.call;
         let subject = Subject {
             request_id: &call.origin.request_id,
@@ -162,7 +165,7 @@ impl ExternalCheck<'_> {
             .to_string();
         // Texts may return with an escape for each character.
         let limit = 6 * request.len() + 1024 * 1024;
-        let response = self.send(request.into()).await?;
+        let response = self.send(request.into(), deadline).await?;
         if !response.status().is_success() {
             return Err(CheckError::Status(response.status()));
         }
@@ -174,8 +177,12 @@ impl ExternalCheck<'_> {
             .ok_or(CheckError::Invalid)
     }
 
-    async fn send(&self, body: Bytes) -> Result<Response<ResponseBody>, CheckError> {
-        let (live, path) = (&self.owner.call.live, self.checker.api.path());
+    async fn send(
+        &self,
+        body: Bytes,
+        deadline: Instant,
+    ) -> Result<Response<ResponseBody>, CheckError> {
+        let path = self.checker.api.path();
         match &self.checker.address {
             CheckerAddress::Url {
                 endpoint,
@@ -193,26 +200,29 @@ impl ExternalCheck<'_> {
                 let missing = || {
                     CheckError::Provider(format!("this node does not have the provider '{name}'"))
                 };
-                let account = ObjectAccount::new(
-                    live,
-                    live.policy
-                        .provider_named(name)
-                        .filter(|provider| !live.is_only_at_sites(*provider))
-                        .ok_or_else(missing)?,
-                    0,
-                    0,
-                );
-                let request = account.request(
-                    Method::POST,
-                    &HeaderMap::new(),
-                    &self.owner.call.origin.request_id,
-                    &live.users,
+                let call = &self.owner.call;
+                let model = self.checker.model();
+                let targets = call
+                    .live
+                    .policy
+                    .provider_named(name)
+                    .filter(|provider| !call.live.is_only_at_sites(*provider))
+                    .and_then(|provider| SideTargets::any(&call.live, provider, model))
+                    .ok_or_else(missing)?;
+                let check = SideCall {
+                    method: Method::POST,
                     body,
-                );
-                let response = async { account.send(request?, &path, None).await };
-                response
-                    .await
-                    .map_err(|reply| CheckError::Provider(reply.message))
+                    model: Some(model),
+                    deadline: Some(deadline),
+                    ..SideCall::get(&call.services, &targets, &call.origin.request_id, &path)
+                };
+                match check.send().await {
+                    Ok(sent) => sent
+                        .result
+                        .map_err(|error| CheckError::Status(error.status)),
+                    Err(_) if clock::monotonic() >= deadline => Err(CheckError::Timeout),
+                    Err(failure) => Err(CheckError::Provider(failure.reply(name).message)),
+                }
             }
         }
     }

@@ -125,16 +125,17 @@ fn batch_terms() -> PriceTerms {
 /// Reads the results line by line. Returns false if their owner has deleted them, or if the credential may
 /// not read them and there are sums. `None`: they are not complete, or the provider does not send them.
 async fn read_results(
-    response: http::Response<gateway_net::upstream::ResponseBody>,
+    response: Result<http::Response<gateway_net::upstream::ResponseBody>, StatusCode>,
     kind: ObjectKind,
     state: &BatchState,
     bill: &mut BatchBill<'_>,
 ) -> Option<bool> {
-    if !response.status().is_success() {
-        let is_refused = response.status() == StatusCode::FORBIDDEN && state.usage.is_some();
-        return (response.status() == StatusCode::NOT_FOUND || is_refused).then_some(false);
-    }
-    let mut body = response.into_body();
+    let mut body = match response {
+        Ok(response) => response.into_body(),
+        Err(StatusCode::NOT_FOUND) => return Some(false),
+        Err(StatusCode::FORBIDDEN) if state.usage.is_some() => return Some(false),
+        Err(_) => return None,
+    };
     let mut lines = Lines::default();
     while let Some(frame) = body.frame().await {
         let data = frame.ok()?.into_data().unwrap_or_default();

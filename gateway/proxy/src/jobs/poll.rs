@@ -84,7 +84,10 @@ pub(super) async fn get(
     path: &str,
 ) -> Option<(StatusCode, Bytes)> {
     let id = &job.details.record.request_id;
-    let response = account.get(services, id, path).await?;
+    let response = match account.get(services, id, path).await? {
+        Ok(response) => response,
+        Err(status) => return Some((status, Bytes::new())),
+    };
     let (parts, body) = response.into_parts();
     let body = Limited::new(body, BODY_MAX).collect().await.ok()?;
     Some((parts.status, body.to_bytes()))

@@ -26,7 +26,7 @@ use bytes::Bytes;
 use cluster::{EndReason, StoredObject};
 use gateway_protocol::meter::Meter;
 use gateway_protocol::request::StoredState;
-use http::{HeaderMap, Method, Response, StatusCode};
+use http::{HeaderMap, Method, Response};
 use pingora_core::protocols::http::ServerSession;
 
 pub(crate) use self::reference::{ObjectHolder, holder};
@@ -38,9 +38,9 @@ use crate::guard::RequestGuard;
 use crate::jobs;
 pub(crate) use crate::object_account::ObjectAccount;
 use crate::object_directory::{FoundObject, LookupError};
-use crate::provider_error::ProviderError;
 use crate::request_error::{RequestError, until_disconnect};
 use crate::route::{ObjectEffect, ObjectKind, ObjectRequest};
+use crate::side_call::{SideCall, SideTargets};
 use crate::upstream_response::Body;
 
 /// Retry delay while the store does not answer.
@@ -64,6 +64,31 @@ impl ClientHead {
     }
 }
 
+/// The response of a provider about an object. It may be an error that the client may see.
+pub(crate) struct ObjectResponse<B> {
+    /// The account that has responded, and has the object if it is new.
+    pub(crate) account: ObjectAccount,
+    pub(crate) attempts: u32,
+    pub(crate) response: Response<B>,
+}
+
+impl<B> ObjectResponse<B> {
+    /// Records the response as the outcome of the request.
+    pub(crate) fn record(self, guard: &mut RequestGuard) -> (ObjectAccount, Response<B>) {
+        let status = self.response.status();
+        guard.status = status.as_u16();
+        guard.end = if status.is_success() {
+            EndReason::Success
+        } else {
+            EndReason::UpstreamError
+        };
+        guard.outcome.provider = Some(self.account.upstream.config.name.clone());
+        guard.outcome.credential = Some(self.account.credential.clone());
+        guard.outcome.attempts = self.attempts;
+        (self.account, self.response)
+    }
+}
+
 /// Serves a request about an object.
 pub(crate) async fn serve(
     session: &mut ServerSession,
@@ -79,9 +104,9 @@ pub(crate) async fn serve(
     };
     let named = StoredState::from_object_body(&body).map_err(invalid_body)?;
     let holder = holder(ctx, caller.owner(), &named).await?;
-    let account = match object.as_ref().or(holder.as_ref().map(|it| &it.object)) {
-        Some(object) => ObjectAccount::of(&ctx.live, &caller.key, object)?,
-        None => ObjectAccount::for_new(&ctx.live, &caller.key, request.kind)?,
+    let targets = match object.as_ref().or(holder.as_ref().map(|it| &it.object)) {
+        Some(object) => ObjectAccount::of(&ctx.live, &caller.key, object)?.targets,
+        None => ObjectAccount::targets_for_new(&ctx.live, caller, request.kind)?,
     };
     let client = ClientHead::of(session);
     let pending = object.as_ref().filter(|object| object.job.is_some());
@@ -89,9 +114,8 @@ pub(crate) async fn serve(
         // Afterwards nobody can learn what it has cost.
         until_disconnect(session, jobs::poll_now(&ctx.services, object)).await?;
     }
-    let response = send(ctx, &account, &client, request, body);
-    let response = until_disconnect(session, response).await??;
-    on_response(guard, &account, response.status());
+    let sending = send(ctx, &targets, &client, request, body);
+    let (account, response) = until_disconnect(session, sending).await??.record(guard);
     if request.effect == ObjectEffect::Delete
         && let Some(object) = &object
     {
@@ -148,49 +172,49 @@ pub(crate) fn store_error(error: LookupError) -> ErrorReply {
     }
 }
 
-/// Sends a request. Returns the response, which may be an error that the client may see.
+/// Sends a client's request to one of the targets.
 pub(crate) async fn send(
     ctx: &RequestContext,
-    account: &ObjectAccount,
+    targets: &SideTargets,
     client: &ClientHead,
     request: &ObjectRequest,
     body: Bytes,
-) -> Result<Response<Body>, ErrorReply> {
-    let outgoing = account.request(
-        client.method.clone(),
-        &client.headers,
-        &ctx.origin.request_id,
-        &ctx.live.users,
-        body,
-    )?;
+) -> Result<ObjectResponse<Body>, ErrorReply> {
+    let provider = &targets.upstream().config.name;
     let query = client.query.as_deref().and_then(upstream_query);
-    let response = account
-        .send(outgoing, &request.path, query.as_deref())
-        .await?;
-    if response.status().is_success() {
-        return Ok(response.map(Body::Flowing));
-    }
-    let now = ctx.services.clock.now();
-    let mut error = ProviderError::read(response, &account.upstream, true, now).await;
-    crate::inspection::errors::check(ctx, &mut error).await;
-    // The provider's error as it came, unless it is about our account.
-    let provider = &account.upstream.config.name;
-    match error.into_response(provider, true) {
-        Ok((parts, body)) => Ok(Response::from_parts(parts, Body::Whole(Some(body)))),
-        Err(reply) => Err(*reply),
-    }
-}
-
-/// Records the response of a provider account as the outcome of the request.
-pub(crate) fn on_response(guard: &mut RequestGuard, account: &ObjectAccount, status: StatusCode) {
-    guard.status = status.as_u16();
-    guard.end = match status.is_success() {
-        true => EndReason::Success,
-        false => EndReason::UpstreamError,
+    let call = SideCall {
+        method: client.method.clone(),
+        query: query.as_deref(),
+        client_headers: Some(&client.headers),
+        body,
+        is_repeatable: client.method.is_safe(),
+        ..SideCall::get(
+            &ctx.services,
+            targets,
+            &ctx.origin.request_id,
+            &request.path,
+        )
     };
-    guard.outcome.provider = Some(account.upstream.config.name.clone());
-    guard.outcome.credential = Some(account.credential.clone());
-    guard.outcome.attempts = 1;
+    let sent = call
+        .send()
+        .await
+        .map_err(|failure| failure.reply(provider))?;
+    let response = match sent.result {
+        Ok(response) => response.map(Body::Flowing),
+        Err(mut error) => {
+            crate::inspection::errors::check(ctx, &mut error).await;
+            // The provider's error as it came, unless it is about our account.
+            let (parts, body) = error
+                .into_response(provider, true)
+                .map_err(|reply| *reply)?;
+            Response::from_parts(parts, Body::Whole(Some(body)))
+        }
+    };
+    Ok(ObjectResponse {
+        account: sent.target.into(),
+        attempts: sent.attempts,
+        response,
+    })
 }
 
 /// Settles the request, and stores the new state of objects if it has succeeded. Call it before the

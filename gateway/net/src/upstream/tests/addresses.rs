@@ -183,7 +183,11 @@ async fn health_checks_steer_requests_away_from_one_address() {
             every: PATIENCE,
             timeout: PATIENCE,
         };
-        let checks = HealthChecks::new(std::slice::from_ref(&endpoint), &config);
+        let mut upstream = ClientPool::new()
+            .upstream(super::config("http://localhost"))
+            .unwrap();
+        upstream.endpoints = [endpoint.clone()].into();
+        let checks = HealthChecks::new(&upstream, &config);
         for _ in 0..2 {
             checks.run(Duration::ZERO).await;
         }
