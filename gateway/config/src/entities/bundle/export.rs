@@ -20,6 +20,7 @@ use serde_json::{Value, json};
 use super::GENERAL_SETTINGS;
 use super::catalog::{BaseEntity, Catalog, CatalogKey, bundle_entity, remove_field};
 use crate::active_config::ActiveConfig;
+use crate::content::side_call_filter;
 use crate::entities::records::purge_name;
 use crate::entities::{EntityKind, EntityService, RecordKind};
 use crate::live::LiveConfig;
@@ -59,7 +60,8 @@ struct LimitAdjustments {
 struct TeamExport {
     part: Arc<BundlePart>,
     references: BTreeSet<(EntityKind, Arc<str>)>,
-    guardrail_providers: BTreeSet<String>,
+    /// The guardrails that may bring credentials of their providers along.
+    approved_guardrails: BTreeSet<Arc<str>>,
 }
 
 impl SiteExporter {
@@ -233,7 +235,7 @@ fn select_for_team(
 ) -> TeamExport {
     let mut entities = Vec::with_capacity(keys.len());
     let mut references = BTreeSet::new();
-    let mut guardrail_providers = BTreeSet::new();
+    let mut approved_guardrails = BTreeSet::new();
     for (name, listed) in keys {
         let Some(key) = live.policy.seen_key(name) else {
             continue;
@@ -271,7 +273,7 @@ fn select_for_team(
                 || listed.has_locked_guardrails
                 || !live.is_chosen_by_lead(&key, &guardrail)
             {
-                guardrail_providers.extend(provider.map(str::to_owned));
+                approved_guardrails.insert(Arc::clone(&guardrail));
             } else if provider.is_none() {
                 // The secret is in the guardrail itself. The site refuses the key, and reports why.
                 continue;
@@ -282,7 +284,7 @@ fn select_for_team(
     TeamExport {
         part: parts.intern(entities),
         references,
-        guardrail_providers,
+        approved_guardrails,
     }
 }
 
@@ -307,11 +309,9 @@ fn select_for_site(
                     .insert(entity.name.to_string());
             }
         } else if entity.kind == EntityKind::Provider
-            && teams
-                .iter()
-                .any(|team| team.guardrail_providers.contains(&*entity.name))
+            && let Some(provider) = provider_for_guardrails(live, entity, teams)
         {
-            selection.current.push(provider_for_guardrails(entity));
+            selection.current.push(provider);
             settings.guardrail_providers.insert(entity.name.to_string());
         }
     }
@@ -385,16 +385,48 @@ fn without_other_teams(entity: &BaseEntity, site: &SiteScope) -> Arc<BundleEntit
     )
 }
 
-/// Reduces a provider to what a guardrail uses: its connection and its first credential.
-fn provider_for_guardrails(provider: &BaseEntity) -> Arc<BundleEntity> {
+/// Reduces a provider to what the guardrails of these teams use: its connection, and the credentials
+/// among which their checks fail over. Returns `None` if none of them calls it.
+fn provider_for_guardrails(
+    live: &LiveConfig,
+    provider: &BaseEntity,
+    teams: &[&TeamExport],
+) -> Option<Arc<BundleEntity>> {
+    let resolved = live
+        .policy
+        .provider(live.policy.provider_named(&provider.name)?);
+    let filters: Vec<_> = teams
+        .iter()
+        .flat_map(|team| &team.approved_guardrails)
+        .filter(|guardrail| live.content.guardrail_provider(guardrail) == Some(&*provider.name))
+        .filter_map(|guardrail| live.content.guardrail_model(guardrail))
+        .map(|model| side_call_filter(resolved, model))
+        .collect();
+    if filters.is_empty() {
+        return None;
+    }
     let mut body = provider.body.clone();
     for field in ["models", "budgets", "rate_limits", "site_local"] {
         remove_field(&mut body, field);
     }
     if let Some(Value::Array(keys)) = body.get_mut("keys") {
-        keys.truncate(1);
+        // Both lists have the order of the configuration.
+        let mut credentials = resolved.credentials.iter();
+        keys.retain(|_| {
+            credentials
+                .next()
+                .is_some_and(|credential| filters.iter().any(|is_used| is_used(credential)))
+        });
+        // The site does not have the models that they name.
+        for key in keys {
+            remove_field(key, "models");
+        }
     }
-    bundle_entity(provider.kind, &provider.name, &body.to_string())
+    Some(bundle_entity(
+        provider.kind,
+        &provider.name,
+        &body.to_string(),
+    ))
 }
 
 /// The catalog has credentials.

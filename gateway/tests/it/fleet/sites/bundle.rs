@@ -185,9 +185,17 @@ fn a_local_provider_is_defined_once_at_the_hub() {
 fn guardrails_bring_their_secrets_only_if_an_administrator_has_assigned_them() {
     let hub = Hub::start(1);
     let admin = hub.node();
-    let moderation =
-        Upstream::start(|exchange| exchange.json(200, &json!({"results": [{"flagged": false}]})));
-    admin.made("providers", &provider_at("moderation", &moderation));
+    let moderation = Upstream::start(|exchange| match exchange.seen.header("authorization") {
+        Some("Bearer spare-credential") => {
+            exchange.json(200, &json!({"results": [{"flagged": false}]}))
+        }
+        _ => exchange.fail(401, &[]),
+    });
+    let mut provider = provider_at("moderation", &moderation);
+    provider["keys"][1]["weight"] = 0.into();
+    let confined = json!({"name": "confined", "value": "confined-credential", "models": []});
+    provider["keys"].as_array_mut().unwrap().insert(0, confined);
+    admin.made("providers", &provider);
     for guardrail in [
         json!({"name": "polite", "type": "openai_moderation", "provider": "moderation", "global": true}),
         json!({"name": "borrowed", "type": "openai_moderation", "provider": "anthropic"}),
@@ -201,12 +209,13 @@ fn guardrails_bring_their_secrets_only_if_an_administrator_has_assigned_them() {
     let site = bare_site(&hub, &token);
     assert_eq!(
         (ask(&site, KEY, "gift").status(), moderation.count()),
-        (200, 1)
+        (200, 2),
+        "the check fails over to the spare credential"
     );
     site.ask(&Ask::post("/v1/conversations", &json!({})).bearer(&direct));
     assert_eq!(
         moderation.count(),
-        1,
+        2,
         "keys cannot use the provider of a guardrail"
     );
 
@@ -255,7 +264,7 @@ fn guardrails_bring_their_secrets_only_if_an_administrator_has_assigned_them() {
     assert!(readiness(&site).1.contains(&"entities".to_owned()));
     let sent = bundle_text(&hub, &token);
     assert_contains(&sent, &["first-credential"]);
-    for secret in ["spare-credential", "foreign-secret", ANTHROPIC_SECRET] {
+    for secret in ["confined-credential", "foreign-secret", ANTHROPIC_SECRET] {
         assert!(!sent.contains(secret), "{secret}");
     }
 
