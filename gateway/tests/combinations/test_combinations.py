@@ -18,10 +18,7 @@ ROWS = [row for row in generate(ROTATION) if ONLY <= set(row.values)]
 
 # Known defects: the values of the rows, the checks that they fail, and the cause. All other checks
 # apply to these rows too. An entry must be removed once its rows pass.
-EXPECTED_FAILURES = [
-    ({"batch", "dead endpoint"}, {"served"}, "a batch uses only the first endpoint"),
-    ({"batch", "refused credential"}, {"served"}, "a batch tries only one credential"),
-]
+EXPECTED_FAILURES: list[tuple[set[str], set[str], str]] = []
 
 
 @functools.cache

@@ -92,6 +92,7 @@ mod plan;
 mod postgres_hosts;
 mod pressure;
 mod prompts;
+mod provider_callers;
 mod provider_errors;
 mod provider_report;
 mod queries;
