@@ -7,7 +7,7 @@ use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, State};
 use gateway_config::live::LiveConfig;
 use gateway_net::clock;
-use gateway_net::upstream::{Cooldown, Endpoint, HealthReport, Upstream};
+use gateway_net::upstream::{Cooldown, Endpoint, HealthCause, HealthReport, Scope, Upstream};
 use gateway_proxy::connection_test::{self, ConnectionTest};
 use policy::{HealthState, Timestamp};
 use schemars::JsonSchema;
@@ -87,7 +87,7 @@ struct TargetHealthResponse {
 #[derive(Debug, Serialize, JsonSchema)]
 #[schemars(rename = "Cooldown")]
 struct CooldownResponse {
-    /// `rate_limited`, `credential_refused`, `overloaded` or `unreachable`.
+    /// `rate_limited`, `credential_refused`, `model_not_found`, `overloaded`, `unreachable` or `errors`.
     reason: &'static str,
     /// The address, if the provider has several.
     endpoint: Option<String>,
@@ -180,7 +180,7 @@ pub(crate) fn all(live: &LiveConfig, wall: Timestamp) -> Vec<ProviderHealth> {
 }
 
 /// Provider, credential and reason of each cooldown. The credential is empty if
-/// the whole provider is avoided.
+/// the cooldown applies to all.
 pub(crate) fn avoided(all: &[ProviderHealth]) -> impl Iterator<Item = [&str; 3]> {
     all.iter().flat_map(|provider| {
         let endpoints = provider.endpoints.iter();
@@ -208,10 +208,12 @@ pub(crate) fn loads(all: &[ProviderHealth]) -> impl Iterator<Item = ([&str; 3], 
 fn health(live: &LiveConfig, upstream: &Upstream, now: Instant, wall: Timestamp) -> ProviderHealth {
     let has_several = upstream.endpoints.len() > 1;
     let about = |endpoint: &Endpoint, credential: Option<u64>| {
-        let all = endpoint.state.cooldowns.current(now);
-        let found = all.iter().filter(|one| one.cause.credential == credential);
+        let all = endpoint.cooldowns(now);
+        let found = all
+            .iter()
+            .filter(|(scope, _)| scope.credential == credential);
         let at = has_several.then(|| endpoint.config.base_url.to_string());
-        let found = found.map(|one| response(one, at.clone(), now, wall));
+        let found = found.map(|(scope, cooldown)| response(scope, cooldown, at.clone(), now, wall));
         found.collect::<Vec<_>>()
     };
     let endpoints = upstream.endpoints.iter().map(|endpoint| {
@@ -219,11 +221,7 @@ fn health(live: &LiveConfig, upstream: &Upstream, now: Instant, wall: Timestamp)
         EndpointHealth {
             base_url: endpoint.config.base_url.to_string(),
             priority: endpoint.config.priority,
-            health: target(
-                &endpoint.state.health.report(),
-                !cooldowns.is_empty(),
-                false,
-            ),
+            health: target(&endpoint.health_report(now), "health_check"),
             cooldowns,
         }
     });
@@ -231,24 +229,21 @@ fn health(live: &LiveConfig, upstream: &Upstream, now: Instant, wall: Timestamp)
     let mut providers = live.policy.providers().iter();
     let provider = providers.find(|provider| provider.name == upstream.config.name);
     let credentials = provider.map_or(&[][..], |provider| &provider.credentials);
-    let keys = upstream.credential_ids.iter().zip(&upstream.credentials);
+    let keys = upstream
+        .credential_ids
+        .iter()
+        .zip(upstream.credential_reports(now));
     let keys = credentials
         .iter()
         .zip(keys)
-        .map(|(credential, (id, state))| {
+        .map(|(credential, (id, report))| {
             let all = upstream.endpoints.iter();
             let cooldowns: Vec<_> = all
                 .flat_map(|endpoint| about(endpoint, Some(*id)))
                 .collect();
-            let is_whole = |one: &&CooldownResponse| one.model.is_none();
-            let avoided = cooldowns.iter().filter(is_whole).count() >= upstream.endpoints.len();
-            let mut health = target(&state.report(), avoided, !cooldowns.is_empty());
-            if health.reason == Some("health_check") {
-                health.reason = Some("no_credential");
-            }
             KeyHealth {
                 name: credential.name.as_ref().to_owned(),
-                health,
+                health: target(&report, "no_credential"),
                 cooldowns,
             }
         });
@@ -272,33 +267,21 @@ const STATES: [HealthState; 4] = [
     HealthState::Failed,
 ];
 
-/// `is_avoided`: by all requests; `is_partly_avoided`: by some.
-fn target(
-    report: &HealthReport,
-    is_avoided: bool,
-    is_partly_avoided: bool,
-) -> TargetHealthResponse {
-    let state = match report.state {
-        _ if is_avoided => HealthState::Failed,
-        HealthState::Healthy if is_partly_avoided => HealthState::Degraded,
-        state => state,
-    };
-    let is_scarce = report.rate_limit_left.is_some_and(|left| left < 100);
-    let reason = match report.state {
-        _ if state == HealthState::Healthy => None,
-        _ if is_avoided => Some("cooldown"),
-        _ if !report.passes_checks => Some("health_check"),
-        HealthState::Healthy => Some("cooldown"),
-        HealthState::Degraded if is_scarce => Some("rate_limit"),
-        HealthState::Degraded if report.latency > 1.5 && report.error_rate < 300 => Some("latency"),
-        _ => Some("errors"),
-    };
+/// `failed_check` is the reason that stands for a failed check of this kind of target.
+fn target(report: &HealthReport, failed_check: &'static str) -> TargetHealthResponse {
+    let reason = report.cause.map(|cause| match cause {
+        HealthCause::Errors => "errors",
+        HealthCause::Cooldown => "cooldown",
+        HealthCause::Latency => "latency",
+        HealthCause::RateLimit => "rate_limit",
+        HealthCause::Check => failed_check,
+    });
     let part = |thousandths: u16| f64::from(thousandths) / 1_000.0;
     TargetHealthResponse {
-        state: state.as_str(),
+        state: report.state.as_str(),
         reason,
-        load: if is_avoided { 0.0 } else { part(report.part) },
-        error_rate: part(report.error_rate),
+        load: part(report.traffic_permille),
+        error_rate: part(report.error_permille),
         latency: (report.latency * 100.0).round() / 100.0,
         rate_limit_left: report.rate_limit_left.map(part),
         in_flight: report.in_flight,
@@ -306,6 +289,7 @@ fn target(
 }
 
 fn response(
+    scope: &Scope,
     cooldown: &Cooldown,
     endpoint: Option<String>,
     now: Instant,
@@ -314,9 +298,9 @@ fn response(
     let passed = u64::try_from((now - cooldown.since).as_millis()).unwrap_or(u64::MAX);
     let left = cooldown.until.saturating_duration_since(now);
     CooldownResponse {
-        reason: cooldown.cause.reason.as_str(),
+        reason: cooldown.reason.as_str(),
         endpoint,
-        model: cooldown.cause.model.as_deref().map(str::to_owned),
+        model: scope.model.as_deref().map(str::to_owned),
         requested: cooldown.is_requested,
         since: Timestamp(wall.0.saturating_sub(passed)).to_rfc3339(),
         until: wall.plus(left).to_rfc3339(),

@@ -183,7 +183,11 @@ impl ClusterEventHandler {
                 }
             }
             ClusterEvent::Notice(notice) => {
-                apply_notice(&self.live.load().upstreams, &notice, clock::monotonic());
+                apply_notice(
+                    &self.live.load().upstreams,
+                    &notice.body,
+                    clock::monotonic(),
+                );
             }
         }
     }

@@ -219,6 +219,11 @@ impl ProviderError {
         }
     }
 
+    /// Returns true if the provider does not offer the model, or not to this account.
+    pub(crate) fn is_model_unknown(&self) -> bool {
+        self.said.is_about_unknown_model(self.status)
+    }
+
     /// Returns true if the quota of the account is spent. Waiting does not restore
     /// it.
     pub(crate) fn is_quota_spent(&self) -> bool {

@@ -9,7 +9,7 @@ use gateway_config::live::LiveConfig;
 use gateway_net::clock;
 use gateway_net::edge::TlsIdentity;
 use gateway_telemetry::budgets;
-use policy::{HealthState, Limit, Timestamp};
+use policy::{Limit, Timestamp};
 
 /// The used percentages of a budget that are reported. Most budgets never reach 100: they refuse
 /// the request that does not fit the rest.
@@ -93,13 +93,10 @@ fn budget(limit: &Limit, now: Timestamp) -> Option<Alert> {
 /// Providers whose endpoints all fail.
 pub(super) fn providers(live: &LiveConfig) -> Vec<Alert> {
     let now = clock::monotonic();
-    let failed = live.upstreams.iter().filter(|upstream| {
-        upstream.endpoints.iter().all(|endpoint| {
-            let cooldowns = endpoint.state.cooldowns.current(now);
-            endpoint.state.health.report().state == HealthState::Failed
-                || cooldowns.iter().any(|one| one.cause.credential.is_none())
-        })
-    });
+    let failed = live
+        .upstreams
+        .iter()
+        .filter(|upstream| upstream.is_down(now));
     let alert = |name: &str| {
         let text = format!("Provider {name} fails. Requests go to others if there are any.");
         Alert::new(AlertKind::Provider, format!("provider {name}"), text)

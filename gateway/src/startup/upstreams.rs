@@ -7,7 +7,7 @@ use std::thread;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use cluster::{ClusterHandle, ProxyRules};
+use cluster::{ClusterHandle, Notice, ProxyRules};
 use gateway_config::Environment;
 use gateway_config::live::LiveConfig;
 use gateway_net::clock;
@@ -19,7 +19,7 @@ use tokio::time::MissedTickBehavior;
 /// The other nodes hear of a cooldown after this time at the latest.
 const SHARE_EVERY: Duration = Duration::from_millis(50);
 
-/// Interval of the evaluations. Load shifts away from a failing endpoint after a few.
+/// Interval at which weights are updated and due health checks begin.
 const EVALUATE_EVERY: Duration = Duration::from_millis(250);
 
 /// How long a start waits for the credentials of clouds, and how often it looks.
@@ -28,7 +28,7 @@ const LOOK: Duration = Duration::from_millis(10);
 
 /// Runs until it is dropped. Must not run on a thread that serves requests.
 pub(super) async fn maintain_upstreams(services: Arc<Services>, cluster: Option<ClusterHandle>) {
-    let mut sharing = cluster.map(CooldownSharing::new);
+    let mut sharing = CooldownSharing::default();
     let began = clock::monotonic();
     let mut evaluated = Duration::ZERO;
     let mut tick = tokio::time::interval(SHARE_EVERY);
@@ -38,23 +38,27 @@ pub(super) async fn maintain_upstreams(services: Arc<Services>, cluster: Option<
         // Requests of other nodes may have ended.
         services.queues.wake();
         let upstreams = Arc::clone(&services.live.load().upstreams);
-        if let Some(sharing) = &mut sharing {
-            sharing.share(&upstreams, clock::monotonic());
+        if let Some(cluster) = &cluster {
+            for notice in sharing.changes(&upstreams, clock::monotonic()) {
+                if let Ok(body) = serde_json::to_vec(&notice) {
+                    cluster.notify(Notice {
+                        about: notice.subject(),
+                        body: body.into(),
+                    });
+                }
+            }
         }
         let now = began.elapsed();
         if now < evaluated + EVALUATE_EVERY {
             continue;
         }
+        let elapsed = now - evaluated;
         evaluated = now;
         services
             .overload
             .set_memory(resident_bytes().unwrap_or_default());
         for upstream in upstreams.iter() {
-            for failed in upstream.evaluate(now) {
-                if let Some(sharing) = &sharing {
-                    sharing.share_failure(upstream, failed);
-                }
-            }
+            upstream.maintain_health(elapsed, clock::monotonic());
             if let Some(checks) = upstream.due_checks(now) {
                 tokio::spawn(async move { checks.run(now).await });
             }

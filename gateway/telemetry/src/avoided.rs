@@ -17,9 +17,9 @@ pub(crate) struct AvoidedMetrics {
 impl AvoidedMetrics {
     pub(crate) fn new(make: &MetricFactory) -> Self {
         let labels = ["provider", "credential", "reason"];
-        let help = "1 while requests avoid a credential, or the whole provider if `credential` is empty. \
-             `reason` is `rate_limited`, `credential_refused`, `overloaded`, `unreachable` or, as \
-             reported by another node, `errors`.";
+        let help = "1 while requests avoid a credential, or an endpoint if `credential` is empty, for at least one model. \
+             `reason` is `rate_limited`, `credential_refused`, `model_not_found`, `overloaded`, \
+             `unreachable` or `errors`.";
         AvoidedMetrics {
             avoided: make.gauges("tyr_upstream_avoided", help, &labels),
             load: make.real_gauges(

@@ -122,6 +122,7 @@ pub struct Metrics {
     scrape: Mutex<()>,
     pairs: Mutex<usize>,
     refusals: IntCounterVec,
+    skipped_retries: IntCounterVec,
     governance: GovernanceMetrics,
     avoided: AvoidedMetrics,
     budgets: BudgetMetrics,
@@ -206,6 +207,7 @@ impl Metrics {
             shards: Default::default(),
             scrape: Mutex::new(()),
             pairs: Mutex::new(0),
+            skipped_retries: make.counters("tyr_upstream_retries_skipped_total", "Retries that were not sent. `reason` is `retry_budget`, or `limit` if a rate limit or budget had no room.", &["provider", "reason"]),
             refusals: make.counters("tyr_refusals_total", "Requests refused by Tyr itself.", &["reason"]),
             governance: GovernanceMetrics::new(&make),
             avoided: AvoidedMetrics::new(&make),
@@ -303,6 +305,13 @@ impl Metrics {
     /// Counts one attempt at a provider.
     pub fn attempt(&self, provider: &str, outcome: &'static str) {
         self.series(provider, OTHER).attempt(outcome);
+    }
+
+    /// Counts a retry that was due and was not sent.
+    pub fn skipped_retry(&self, provider: &str, reason: &'static str) {
+        self.skipped_retries
+            .with_label_values(&[provider, reason])
+            .inc();
     }
 
     /// Counts one request that Tyr itself refused.

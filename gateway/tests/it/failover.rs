@@ -283,7 +283,11 @@ fn the_pool_stays_healthy_after_retries() {
             exchange.json(200, &chat_completion("pong", 1, 1));
         }
     });
-    let node = Node::start(&chain(&[upstream.address]));
+    let mut conf = chain(&[upstream.address]);
+    conf.providers = conf
+        .providers
+        .replace("retries: {", "retries: {budget: {enabled: false}, ");
+    let node = Node::start(&conf);
     let mut connection = Connection::open(node.data);
     for _ in 0..40 {
         assert_eq!(

@@ -55,7 +55,7 @@ pub use provider::{
     Balancing, ClientCredential, HealthCheck, Http2, ModelEntry, OnDisconnect, Price, Provider,
     ProviderEndpoint, ProviderKey, ProviderKind, ProviderTls, Timeouts, UsageInStream,
 };
-pub use retry::{Retries, RetryAction, RetryRule, Texts};
+pub use retry::{Retries, RetryAction, RetryBudget, RetryRule, Texts};
 pub use rule::{RoutingRule, RuleScope, RuleTarget};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -28,6 +28,39 @@ pub struct Retries {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 100))]
     pub rules: Vec<RetryRule>,
+    /// Bounds the retries of all requests together. Failover is not limited by it.
+    #[serde(skip_serializing_if = "RetryBudget::is_default")]
+    pub budget: RetryBudget,
+}
+
+/// The retries that each node may send to a provider.
+#[derive(Clone, Copy, Debug, PartialEq, Deserialize, Serialize, JsonSchema)]
+#[serde(deny_unknown_fields, default)]
+pub struct RetryBudget {
+    /// If false, each request may use all its retries, also in an outage.
+    pub enabled: bool,
+    /// Retries for each request of about the last ten seconds.
+    #[schemars(range(min = 0, max = 10))]
+    pub ratio: f64,
+    /// Retries that are allowed however few requests there are, except in a lasting outage.
+    #[schemars(range(min = 0, max = 100_000))]
+    pub min_per_second: u32,
+}
+
+impl RetryBudget {
+    fn is_default(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+impl Default for RetryBudget {
+    fn default() -> Self {
+        RetryBudget {
+            enabled: true,
+            ratio: 0.2,
+            min_per_second: 1,
+        }
+    }
 }
 
 impl Default for Retries {
@@ -38,6 +71,7 @@ impl Default for Retries {
             backoff_max: DurationText::seconds(2),
             after_timeout: false,
             rules: Vec::new(),
+            budget: RetryBudget::default(),
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use gateway_net::upstream::Retries;
+use gateway_net::upstream::{Retries, RetryBudgetConfig};
 use policy::{Fault, RetryAction, RetryPolicy, RetryRule, StatusRange};
 
 use super::Checks;
@@ -34,6 +34,10 @@ pub(super) fn retries(checks: &mut Checks<'_>, at: &FieldPath, retries: &file::R
         backoff_min: least,
         backoff_max: most,
         policy: RetryPolicy::new(rules, retries.after_timeout),
+        budget: retries.budget.enabled.then(|| RetryBudgetConfig {
+            ratio_permille: (retries.budget.ratio * 1_000.0).round() as u32,
+            min_per_second: retries.budget.min_per_second,
+        }),
     }
 }
 

@@ -13,9 +13,8 @@ use sha2::{Digest, Sha256};
 use super::base_path::BasePath;
 use super::client::Client;
 use super::cloud::CloudCredential;
-use super::cooldown::Cooldowns;
 use super::error::SendError;
-use super::health::TargetHealth;
+use super::health::{Circuits, TargetHealth};
 use super::response_body::ResponseBody;
 use super::send_progress::SendProgress;
 
@@ -39,9 +38,7 @@ pub struct EndpointConfig {
 /// What is known of an endpoint. It outlives a change of the configuration.
 #[derive(Debug, Default)]
 pub struct EndpointState {
-    /// When it, or a credential at it, is unavailable.
-    pub cooldowns: Cooldowns,
-    /// How healthy it is.
+    pub circuits: Circuits,
     pub health: TargetHealth,
     pub conversations: super::CachedConversations,
     /// The used part of its capacity.

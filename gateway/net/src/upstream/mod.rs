@@ -8,22 +8,19 @@ mod base_path;
 mod capacity;
 mod client;
 pub mod cloud;
-mod cooldown;
 mod egress;
 mod endpoint;
 mod error;
-mod evaluator;
 mod grpc;
 mod health;
 mod health_check;
-mod notice;
 mod oauth;
-mod outage;
 mod pool;
 mod probe;
 mod renewal;
 mod request;
 mod response_body;
+mod retry_budget;
 mod secret;
 mod send_progress;
 #[cfg(test)]
@@ -36,28 +33,28 @@ use std::time::Duration;
 pub use capacity::{CachedConversations, EndpointSlot};
 pub use client::{ClientIdentity, ClientTls, ProxyChoice, trust_cas_in};
 use cloud::{CloudAuth, CloudCredential};
-pub use cooldown::{Availability, Cooldown, CooldownCause, CooldownReason, Cooldowns};
 pub use egress::{EgressRule, is_loopback_host};
 pub use endpoint::{Endpoint, EndpointConfig, EndpointState};
 pub use error::{Causes, SendError, UpstreamError};
 use gateway_protocol::vendor::{Profile, ProviderFacts, ResponsesApi, Vendor};
 pub use grpc::grpc_channel;
 use health::ExpectedLatency;
-pub use health::{ActiveRequest, HealthReport, TargetHealth};
+pub use health::{
+    ActiveRequest, AttemptFacts, Availability, CircuitStatus, Circuits, Cooldown, CooldownNotice,
+    CooldownReason, CooldownSharing, Culprit, FailureHistory, HealthCause, HealthReport, Outage,
+    RequestTraits, Scope, TargetHealth, apply_notice,
+};
 pub use health_check::{HealthCheckConfig, HealthChecks};
 use http::HeaderName;
-pub use notice::{CooldownSharing, apply_notice};
 pub use oauth::{oauth_error_code, oauth_token_request};
-pub use outage::Outage;
 use policy::RetryPolicy;
 pub use pool::ClientPool;
 pub use renewal::{Renewal, token_seconds};
 pub use request::{add_configured_headers, own_headers};
 pub use response_body::{ResponseBody, ResponseError};
+pub use retry_budget::{RetryBudget, RetryBudgetConfig};
 pub use secret::{SECRET_MIN, Secret, mask_secrets};
 pub use send_progress::SendProgress;
-
-use crate::clock;
 
 /// Connection settings of one provider, resolved from the configuration.
 #[derive(Clone, Debug)]
@@ -174,6 +171,8 @@ pub struct Retries {
     pub backoff_max: Duration,
     /// What follows a failed attempt.
     pub policy: RetryPolicy,
+    /// `None` if only `max` bounds them.
+    pub budget: Option<RetryBudgetConfig>,
 }
 
 /// The HTTP version for a provider.
@@ -187,15 +186,6 @@ pub enum Http2 {
     Never,
 }
 
-/// An endpoint, or a credential at an endpoint, that has failed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct FailedTarget {
-    /// `Endpoint::id`
-    pub endpoint: u64,
-    /// The number of the credential; `None` = the whole endpoint.
-    pub credential: Option<u64>,
-}
-
 /// The client of one provider. Created by `ClientPool::upstream`.
 #[derive(Clone, Debug)]
 pub struct Upstream {
@@ -207,6 +197,7 @@ pub struct Upstream {
     pub credential_ids: Vec<u64>,
     /// The health of each credential.
     pub credentials: Vec<Arc<TargetHealth>>,
+    pub retry_budget: Arc<RetryBudget>,
     /// The latency that is expected of it.
     latency: Arc<ExpectedLatency>,
     /// Regular checks of its endpoints, if they are configured.
@@ -245,6 +236,7 @@ impl Upstream {
         config: UpstreamConfig,
         endpoints: Vec<Endpoint>,
         credentials: Vec<Arc<TargetHealth>>,
+        retry_budget: Arc<RetryBudget>,
         cloud: Option<Arc<CloudCredential>>,
     ) -> Self {
         Upstream {
@@ -253,6 +245,7 @@ impl Upstream {
             endpoints: endpoints.into(),
             credential_ids: config.credentials.iter().map(Secret::id).collect(),
             credentials,
+            retry_budget,
             latency: Arc::default(),
             config,
         }
@@ -285,68 +278,10 @@ impl Upstream {
         }
     }
 
-    /// Counts a request as in flight at an endpoint. `credential`: the place of ours, if
-    /// the request has one.
-    pub fn begin(&self, endpoint: &Endpoint, credential: Option<usize>) -> ActiveRequest {
-        let credential = credential.and_then(|place| self.credentials.get(place));
-        ActiveRequest {
-            endpoint: Arc::clone(&endpoint.state),
-            credential: credential.cloned(),
-            expected: Arc::clone(&self.latency),
-            latency: Duration::ZERO,
-            slot: None,
-        }
-        .begin()
-    }
-
-    /// Returns true if requests of this node to an endpoint, or with a credential, have
-    /// succeeded lately.
-    fn works(&self, endpoint: &Endpoint, credential: Option<u64>) -> bool {
-        let Some(credential) = credential else {
-            return endpoint.state.health.works();
-        };
-        let place = self.credential_ids.iter().position(|id| *id == credential);
-        let health = place.and_then(|place| self.credentials.get(place));
-        health.is_some_and(|health| health.works())
-    }
-
     /// The checks of its endpoints, if they are due. `now`: a monotonic time.
     pub fn due_checks(&self, now: Duration) -> Option<Arc<HealthChecks>> {
         let checks = self.checks.as_ref()?;
         checks.take_due(now).then(|| Arc::clone(checks))
-    }
-
-    /// Evaluates the health of all endpoints and credentials. `now`: a monotonic time.
-    /// Returns those that get no requests from now on.
-    pub fn evaluate(&self, now: Duration) -> Vec<FailedTarget> {
-        if let Some(cloud) = &self.cloud {
-            // The first lookup decides; requests may begin before the next evaluation.
-            let is_valid = cloud.is_valid(clock::monotonic()) || !cloud.has_tried();
-            let credentials = self.credentials.iter();
-            credentials.for_each(|credential| credential.set_passes_checks(is_valid));
-        }
-        let endpoints = self.endpoints.iter().map(|it| &it.state.health);
-        for health in endpoints.chain(self.credentials.iter().map(|it| &**it)) {
-            health.resume_by(now + self.config.longest_pause());
-        }
-        let mut failed = Vec::new();
-        for endpoint in self.endpoints.iter() {
-            if endpoint.state.health.evaluate(now) {
-                failed.push(FailedTarget {
-                    endpoint: endpoint.id,
-                    credential: None,
-                });
-            }
-        }
-        for (credential, id) in self.credentials.iter().zip(&self.credential_ids) {
-            if credential.evaluate(now) {
-                failed.extend(self.endpoints.iter().map(|endpoint| FailedTarget {
-                    endpoint: endpoint.id,
-                    credential: Some(*id),
-                }));
-            }
-        }
-        failed
     }
 }
 

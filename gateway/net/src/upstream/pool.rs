@@ -21,7 +21,7 @@ use super::endpoint::{Endpoint, EndpointConfig, EndpointState};
 use super::error::UpstreamError;
 use super::health::TargetHealth;
 use super::health_check::HealthChecks;
-use super::{Upstream, UpstreamConfig, locked};
+use super::{RetryBudget, Upstream, UpstreamConfig, locked};
 use crate::clock;
 
 /// The states of endpoints, by the provider's name and the base URL.
@@ -39,6 +39,7 @@ pub struct ClientPool {
     clients: Mutex<HashMap<ClientKey, Arc<Client>>>,
     endpoints: Mutex<EndpointStates>,
     credentials: Mutex<CredentialStates>,
+    retry_budgets: Mutex<HashMap<Arc<str>, Arc<RetryBudget>>>,
     cloud_credentials: Mutex<CloudCredentials>,
 }
 
@@ -63,7 +64,12 @@ impl ClientPool {
         });
         let credentials = credentials.collect();
         drop(known);
-        let mut upstream = Upstream::new(config, endpoints, credentials, cloud);
+        let retry_budget = Arc::clone(
+            locked(&self.retry_budgets)
+                .entry(config.name.clone())
+                .or_default(),
+        );
+        let mut upstream = Upstream::new(config, endpoints, credentials, retry_budget, cloud);
         if let Some(check) = &upstream.config.health_check {
             upstream.checks = Some(Arc::new(HealthChecks::new(&upstream, check)));
         }
@@ -174,6 +180,7 @@ impl ClientPool {
         });
         locked(&self.endpoints).retain(|_, state| Arc::strong_count(state) > 1);
         locked(&self.credentials).retain(|_, state| Arc::strong_count(state) > 1);
+        locked(&self.retry_budgets).retain(|_, budget| Arc::strong_count(budget) > 1);
         locked(&self.cloud_credentials).retain(|_, credential| Arc::strong_count(credential) > 1);
     }
 

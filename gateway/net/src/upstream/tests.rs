@@ -57,6 +57,7 @@ fn config(base_url: &str) -> UpstreamConfig {
             total: ResponseTimeout::both(Duration::from_secs(5)),
         },
         retries: Retries {
+            budget: None,
             max: 0,
             backoff_min: Duration::ZERO,
             backoff_max: Duration::ZERO,

@@ -196,6 +196,9 @@ impl RequestAccount {
         self.in_attempt = false;
         if !left {
             self.reach = self.reach_before;
+            if let Some(reservation) = &mut self.guard.reservation {
+                reservation.release_retry(self.guard.services.clock.now());
+            }
         }
     }
 

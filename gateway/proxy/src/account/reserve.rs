@@ -66,20 +66,42 @@ impl RequestAccount {
         self.reserve_attempt().await
     }
 
-    /// Reserves another attempt at the current choice. Returns false if a strict limit has no room
-    /// for it beside what earlier attempts have cost.
-    pub(crate) async fn reserve_attempt(&mut self) -> bool {
+    /// Reserves a repetition at the current choice. Returns false if a limit has no room for it.
+    pub(crate) async fn reserve_retry(&mut self) -> bool {
+        let is_reserved = self.reserve_attempt().await;
+        if !is_reserved && let Some(served) = &self.served {
+            self.guard
+                .services
+                .metrics
+                .skipped_retry(&served.provider, "limit");
+        }
+        is_reserved
+    }
+
+    /// Reserves another attempt at the current choice. Returns false if a limit has no room for it
+    /// beside the earlier attempts.
+    async fn reserve_attempt(&mut self) -> bool {
         let candidate = self.request.candidates.get(self.choice);
         let (Some(candidate), Some(reservation)) = (candidate, &mut self.guard.reservation) else {
             return false;
         };
         let reserved = with_leases(&self.guard.services, || {
-            Ok(reservation.reserve_attempt(&candidate.demand, self.guard.services.clock.now())?)
+            let now = self.guard.services.clock.now();
+            reservation.reserve_attempt(&candidate.demand, now)?;
+            if self.reach.here {
+                reservation.reserve_retry(
+                    &self.guard.live.policy,
+                    &self.request.caller.key,
+                    candidate,
+                    now,
+                )?;
+            }
+            Ok(())
         });
         let reserved = Box::pin(reserved).await;
         if let Err(rejection) = &reserved {
             tracing::warn!(request_id = %self.guard.origin.request_id, limit = %rejection.limit_label(),
-                "a strict limit has no room for another attempt");
+                "a limit has no room for another attempt");
         }
         reserved.is_ok()
     }

@@ -1,11 +1,10 @@
-//! Which credentials and providers a request should avoid, and what an attempt
-//! shows about them.
+//! Which credentials a request should avoid, and which part of a provider a failed attempt points to.
 
 use std::time::{Duration, Instant};
 
 use gateway_net::clock;
 use gateway_net::upstream::{
-    ActiveRequest, Availability, CooldownCause, CooldownReason, Endpoint, SendError, Upstream,
+    ActiveRequest, Availability, CooldownReason, Culprit, Endpoint, SendError, Upstream,
 };
 use gateway_protocol::PriceTerms;
 use http::StatusCode;
@@ -16,15 +15,12 @@ use crate::attempt::target_query::TargetQuery;
 use crate::provider_error::{ErrorCategory, ProviderError};
 
 /// Where an attempt went, and on which terms.
+#[derive(Clone, Copy)]
 pub(crate) struct SentAttempt<'a> {
     pub upstream: &'a Upstream,
     pub endpoint: &'a Endpoint,
     pub active: &'a ActiveRequest,
-    pub credential: usize,
     pub credential_name: &'a str,
-    /// The provider's name of the model. Without one, a failure that is specific to a model or an
-    /// API, such as a 403 or a 429, must not count against the provider's models.
-    pub model: Option<&'a str>,
     pub terms: &'a PriceTerms,
 }
 
@@ -45,21 +41,23 @@ impl UsableCredentials {
     /// `is_last_resort`: only those are left out whose provider asked for a pause.
     pub(crate) fn new(query: &TargetQuery<'_>, endpoint: &Endpoint, is_last_resort: bool) -> Self {
         let upstream = query.upstream;
-        let model = query.model.unwrap_or_default();
         let now = clock::monotonic();
         let mut usable = UsableCredentials::default();
         let credentials = upstream.credential_ids.iter().zip(&upstream.credentials);
         for (place, (id, state)) in credentials.enumerate() {
-            let cooldowns = &endpoint.state.cooldowns;
-            let health = match cooldowns.availability(*id, model, now) {
-                Availability::Available if is_last_resort => state.part().max(1),
-                Availability::Available => state.part(),
-                Availability::Unlikely => u16::from(is_last_resort),
+            let status = endpoint
+                .state
+                .circuits
+                .status(Some(*id), query.model, query.request, now);
+            let health = match status.availability {
                 Availability::Paused(until) => {
                     let first = usable.resumes_at.map_or(until, |first| first.min(until));
                     usable.resumes_at = Some(first);
                     0
                 }
+                _ => status
+                    .scale(state.weight_permille())
+                    .max(u16::from(is_last_resort)),
             };
             if health < FULL_LOAD && usable.health.is_empty() {
                 usable.health = vec![FULL_LOAD; upstream.credential_ids.len()];
@@ -77,134 +75,99 @@ impl UsableCredentials {
     }
 }
 
-/// Records what an attempt that began at `began` shows about the endpoint and the
-/// credential, which must be one of the gateway.
-pub(crate) fn record_attempt(
-    attempt: SentAttempt<'_>,
-    failure: Option<&AttemptError>,
-    began: Instant,
-) {
-    let SentAttempt {
-        upstream,
-        endpoint,
-        active,
-        credential,
-        credential_name,
-        model,
-        terms,
-    } = attempt;
-    let cooldowns = &endpoint.state.cooldowns;
-    let Some(id) = upstream.credential_ids.get(credential).copied() else {
-        return;
-    };
-    let now = clock::monotonic();
-    let error = match failure {
-        None => {
-            active.succeeded();
-            return cooldowns.succeeded(id, model.unwrap_or_default(), began);
+/// Records what an attempt shows about the health of its provider.
+pub(crate) fn record_attempt(attempt: SentAttempt<'_>, failure: Option<&AttemptError>) {
+    let (culprit, reason) = match failure {
+        None => return attempt.active.succeeded(),
+        Some(AttemptError::ErrorResponse(error)) => return attempt.record_error_response(error),
+        Some(AttemptError::Send(
+            SendError::Connect(_) | SendError::ConnectTimeout | SendError::EgressDenied { .. },
+        )) => (Culprit::Endpoint, CooldownReason::Unreachable),
+        Some(
+            AttemptError::Send(SendError::Closed(_) | SendError::Protocol(_))
+            | AttemptError::FirstByteTimeout
+            | AttemptError::TotalTimeout,
+        ) => (Culprit::Model, CooldownReason::Unreachable),
+        Some(AttemptError::StreamLost(_) | AttemptError::Slow) => {
+            (Culprit::Model, CooldownReason::Errors)
         }
-        Some(AttemptError::ErrorResponse(error)) => error,
-        Some(AttemptError::Send(SendError::EgressDenied { .. } | SendError::Credential(_))) => {
-            return;
-        }
-        Some(error @ (AttemptError::Send(_) | AttemptError::FirstByteTimeout)) => {
-            match error.is_before_sending() {
-                true => active.unreachable(),
-                false => active.failed(),
-            }
-            return record_silence(upstream, endpoint, began, now);
-        }
-        Some(AttemptError::StreamLost(_) | AttemptError::Slow) => return active.failed(),
         Some(_) => return,
     };
-    cooldowns.responded(began);
-    match error.category {
-        ErrorCategory::Request => active.succeeded(),
-        // Model servers return 500 for many bad requests, so their health check decides.
-        ErrorCategory::Provider
-            if error.status == StatusCode::INTERNAL_SERVER_ERROR
-                && upstream.config.is_self_hosted
-                && upstream.config.health_check.is_some() => {}
-        ErrorCategory::Provider => active.failed(),
-        _ => {}
-    }
-    let Some((reason, is_of_model)) = cooldown_reason(error, terms) else {
-        return;
-    };
-    if error.category == ErrorCategory::Credential {
-        upstream.note_refused_credential();
-    }
-    if is_of_model && model.is_none() {
-        return;
-    }
-    let cause = CooldownCause {
-        credential: (reason != CooldownReason::Overloaded).then_some(id),
-        model: model.filter(|_| is_of_model).map(Into::into),
-        reason,
-    };
-    let credential = cause.credential.map(|_| credential_name);
-    if cooldowns.begin(cause, error.retry_after, began, now) {
-        warn(upstream, endpoint, credential, reason);
-    }
+    attempt.blame(culprit, reason, None);
 }
 
-/// Records that a client has disconnected before the head of a response. `responses`: those of the
-/// endpoint when the attempt began.
+/// Records that a client has disconnected before the head of a response.
 ///
-/// No timeout expires if clients give up first, so this is the only sign of a provider that hangs.
-/// It counts only if no other request got a response meanwhile, so that an impatient client cannot
-/// take a working provider from the others.
-pub(crate) fn record_disconnect(
-    upstream: &Upstream,
-    endpoint: &Endpoint,
-    responses: u32,
-    began: Instant,
-) {
-    let now = clock::monotonic();
-    if now >= began + LONG_WAIT && endpoint.state.cooldowns.responses() == responses {
-        endpoint.drain_connections();
-        record_silence(upstream, endpoint, began, now);
+/// No timeout expires if clients give up first, so this is the only sign of a model that hangs.
+/// It counts only if the model has served no other request meanwhile, so that an impatient client
+/// cannot take a working model from the others.
+pub(crate) fn record_disconnect(attempt: SentAttempt<'_>) {
+    let began = attempt.active.began();
+    if clock::monotonic() < began + LONG_WAIT || attempt.active.was_overtaken() {
+        return;
+    }
+    if attempt.endpoint.state.health.last_success() < Some(began) {
+        attempt.endpoint.drain_connections();
+    }
+    attempt.blame(Culprit::Model, CooldownReason::Unreachable, None);
+}
+
+impl SentAttempt<'_> {
+    fn record_error_response(self, error: &ProviderError) {
+        self.active.responded();
+        let Some((culprit, reason)) = diagnose(error) else {
+            return;
+        };
+        let config = &self.upstream.config;
+        // Model servers return 500 for many bad requests, so their health check decides.
+        let is_left_to_checks = error.status == StatusCode::INTERNAL_SERVER_ERROR
+            && config.is_self_hosted
+            && config.health_check.is_some();
+        if is_left_to_checks || error.spares_others(self.terms) {
+            return self.active.mark_target_failed();
+        }
+        if error.category == ErrorCategory::Credential {
+            self.upstream.note_refused_credential();
+        }
+        self.blame(culprit, reason, error.retry_after);
+    }
+
+    fn blame(self, culprit: Culprit, reason: CooldownReason, retry_after: Option<Duration>) {
+        if let Some(scope) = self.active.failed(culprit, reason, retry_after) {
+            tracing::warn!(
+                provider = %self.upstream.config.name,
+                endpoint = %self.endpoint.config.base_url,
+                credential = scope.credential.map(|_| self.credential_name),
+                model = scope.model.as_deref(),
+                reason = reason.as_str(),
+                "requests avoid this provider or credential for a while"
+            );
+        }
     }
 }
 
-fn record_silence(upstream: &Upstream, endpoint: &Endpoint, began: Instant, now: Instant) {
-    let longest = upstream.config.longest_pause();
-    if endpoint.state.cooldowns.silent(began, now, longest) {
-        warn(upstream, endpoint, None, CooldownReason::Unreachable);
-    }
-}
-
-/// Returns why an error begins a cooldown, and true if that is only for the model of the request.
-fn cooldown_reason(error: &ProviderError, terms: &PriceTerms) -> Option<(CooldownReason, bool)> {
-    // Limits are per model, and a credential may lack access to one.
+/// Returns the narrowest cause of an error response; `None` if that is the request itself.
+fn diagnose(error: &ProviderError) -> Option<(Culprit, CooldownReason)> {
+    use CooldownReason::{
+        CredentialRefused, Errors, ModelNotFound, Overloaded, QuotaExhausted, RateLimited,
+    };
+    let is_unpaid = || error.is_quota_spent() || error.status == StatusCode::PAYMENT_REQUIRED;
     Some(match error.category {
-        _ if error.spares_others(terms) => return None,
-        ErrorCategory::Limit if error.is_quota_spent() => {
-            (CooldownReason::CredentialRefused, false)
+        ErrorCategory::Request if error.is_model_unknown() => {
+            (Culprit::ModelWithCredential, ModelNotFound)
         }
-        ErrorCategory::Limit => (CooldownReason::RateLimited, true),
-        ErrorCategory::Credential => {
-            let is_of_model = error.status == StatusCode::FORBIDDEN;
-            (CooldownReason::CredentialRefused, is_of_model)
+        ErrorCategory::Request => return None,
+        ErrorCategory::Limit | ErrorCategory::Credential if is_unpaid() => {
+            (Culprit::Credential, QuotaExhausted)
         }
-        ErrorCategory::Provider if error.retry_after.is_some() => {
-            (CooldownReason::Overloaded, false)
+        // Limits are per model, and a credential may lack access to one.
+        ErrorCategory::Limit => (Culprit::ModelWithCredential, RateLimited),
+        ErrorCategory::Credential if error.status == StatusCode::FORBIDDEN => {
+            (Culprit::ModelWithCredential, CredentialRefused)
         }
-        _ => return None,
+        ErrorCategory::Credential => (Culprit::Credential, CredentialRefused),
+        ErrorCategory::Provider if error.retry_after.is_some() => (Culprit::Model, Overloaded),
+        ErrorCategory::Provider => (Culprit::ModelOrCredential, Errors),
+        ErrorCategory::Address => (Culprit::Model, Errors),
     })
-}
-
-fn warn(
-    upstream: &Upstream,
-    endpoint: &Endpoint,
-    credential: Option<&str>,
-    reason: CooldownReason,
-) {
-    tracing::warn!(
-        provider = %upstream.config.name,
-        endpoint = %endpoint.config.base_url,
-        credential,
-        reason = reason.as_str(),
-        "requests avoid this provider or credential for a while"
-    );
 }

@@ -104,16 +104,14 @@ impl AttemptError {
     }
 
     /// Returns true if no other model of the provider may be tried: it asked
-    /// for a pause or for no retry, or it may still process the request.
+    /// for no retry, or it may still process the request.
     pub(crate) fn closes_provider(&self) -> bool {
         match self {
             AttemptError::FirstByteTimeout | AttemptError::TotalTimeout | AttemptError::Slow => {
                 true
             }
             AttemptError::ErrorResponse(error) if error.is_credential_error() => false,
-            AttemptError::ErrorResponse(error) => {
-                error.retry_after.is_some() || error.should_retry == Some(false)
-            }
+            AttemptError::ErrorResponse(error) => error.should_retry == Some(false),
             _ => false,
         }
     }

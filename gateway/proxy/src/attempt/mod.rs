@@ -24,10 +24,10 @@ use bytes::Bytes;
 use gateway_config::live::LiveConfig;
 use gateway_net::clock;
 use gateway_net::upstream::{
-    ResponseBody, SendError, SendProgress, Upstream, add_configured_headers,
+    ActiveRequest, ResponseBody, SendError, SendProgress, Upstream, add_configured_headers,
 };
+use gateway_protocol::Endpoint;
 use gateway_protocol::conversation::Parameter;
-use gateway_protocol::{Endpoint, PriceTerms};
 use gateway_telemetry::otlp::TRACEPARENT;
 use http::header::CONTENT_LENGTH;
 use http::response::Parts;
@@ -43,7 +43,7 @@ use self::choice_queue::{ChoiceQueue, Priority};
 use self::error::AttemptError;
 use self::final_error::{FailedChoice, final_response};
 use self::opening::Opening;
-use self::target::{NextTarget, Target, TargetSelector};
+use self::target::{NextTarget, PlannedAttempt, Target, TargetSelector};
 use self::target_query::TargetQuery;
 use crate::account::{AttemptTarget, RequestAccount};
 use crate::context::RequestContext;
@@ -90,7 +90,13 @@ pub(crate) async fn send_with_failover(
         let upstream = live.upstreams[usize::from(provider.0)].clone();
         let is_last_resort = priority != Priority::Planned;
         if !is_last_resort {
-            let query = TargetQuery::for_choice(&live, outgoing, choice, &upstream);
+            let query = TargetQuery::for_choice(
+                &live,
+                outgoing,
+                choice,
+                &upstream,
+                &account.request.caller.key,
+            );
             let targets = TargetSelector::new(query, false);
             if let Some(priority) = targets.lowered_priority() {
                 queue.defer(index, priority);
@@ -185,7 +191,13 @@ async fn try_choice(
     if written.body.as_ptr() != outgoing.body.as_ptr() {
         ctx.hold_bytes(written.body.len())?;
     }
-    let query = TargetQuery::for_choice(&live, outgoing, choice, upstream);
+    let query = TargetQuery::for_choice(
+        &live,
+        outgoing,
+        choice,
+        upstream,
+        &account.request.caller.key,
+    );
     let mut targets = TargetSelector::new(query, is_last_resort);
     let mut last = AttemptError::NoCredential;
     let mut attempt = 0;
@@ -205,28 +217,21 @@ async fn try_choice(
             NextTarget::Full if attempt == 0 => return Ok(Err(AttemptError::Full)),
             _ => break,
         };
-        if attempt > 0 {
-            let retries = &upstream.config.retries;
-            let Some(delay) = last.retry_delay(retries, attempt, &next) else {
-                break;
-            };
-            wait(session, delay).await?;
-            if !account.reserve_attempt().await {
-                break;
-            }
+        let delay = match attempt {
+            0 => Some(Duration::ZERO),
+            _ => last.retry_delay(&upstream.config.retries, attempt, &next),
+        };
+        let Some(delay) = delay else { break };
+        let Some(plan) = targets.plan(&next, &ctx.services.metrics) else {
+            attempt += 1;
+            continue;
+        };
+        wait(session, delay).await?;
+        if attempt > 0 && !account.reserve_retry().await {
+            break;
         }
         attempt += 1;
-        match try_target(
-            session,
-            ctx,
-            account,
-            outgoing,
-            &target,
-            next.target,
-            &mut written,
-        )
-        .await?
-        {
+        match try_target(session, ctx, account, outgoing, &target, plan, &mut written).await? {
             Ok(mut response) => {
                 if let Some(active) = &mut response.active {
                     active.slot = slot;
@@ -258,12 +263,12 @@ async fn try_target(
     account: &mut RequestAccount,
     outgoing: &OutgoingRequest<'_>,
     choice: &ChoiceTarget<'_>,
-    target: Target,
+    plan: PlannedAttempt<'_>,
     written: &mut ProviderRequest,
 ) -> Result<AttemptResult, RequestError> {
     let mut amendments = 0;
     loop {
-        let result = send_once(session, ctx, account, outgoing, choice, target, written).await?;
+        let result = send_once(session, ctx, account, outgoing, choice, plan, written).await?;
         let Err(AttemptError::ErrorResponse(error)) = result else {
             return Ok(result);
         };
@@ -273,6 +278,7 @@ async fn try_target(
         if account.is_client_gone
             || amendments == AMENDMENTS_MAX
             || !Box::pin(outgoing.amend(ctx, account, destination, written, &error)).await
+            || !account.reserve_retry().await
         {
             return Ok(Err(AttemptError::ErrorResponse(error)));
         }
@@ -312,9 +318,10 @@ async fn send_once(
     account: &mut RequestAccount,
     outgoing: &OutgoingRequest<'_>,
     choice: &ChoiceTarget<'_>,
-    target: Target,
+    plan: PlannedAttempt<'_>,
     written: &ProviderRequest,
 ) -> Result<AttemptResult, RequestError> {
+    let PlannedAttempt { target, mut facts } = plan;
     let upstream = choice.upstream;
     let deadline = choice.deadline;
     let Some(request) = prepare(ctx, account, outgoing, choice, target, written) else {
@@ -330,16 +337,16 @@ async fn send_once(
     let send = &choice.progress;
     let has_own_credential = request.headers().values().any(HeaderValue::is_sensitive);
     let endpoint = &upstream.endpoints[target.endpoint];
-    let mut active = upstream.begin(endpoint, has_own_credential.then_some(target.credential));
+    facts.credential = facts.credential.filter(|_| has_own_credential);
+    let mut active = upstream.begin(endpoint, facts, now);
     let query = written.query.as_deref();
     let calling = endpoint.send_to(request, written.prefix, &written.path, query, send);
     let sending = tokio::time::timeout_at(first_byte.min(deadline).into(), calling);
     let mut is_gone = false;
     let must_complete = || send.started() && account.must_complete();
-    let responses = endpoint.state.cooldowns.responses();
     let on_disconnect = || {
-        if has_own_credential {
-            record_disconnect(upstream, endpoint, responses, now);
+        if let Some(attempt) = sent_attempt(account, upstream, target, &active) {
+            record_disconnect(attempt);
         }
         must_complete()
     };
@@ -379,17 +386,8 @@ async fn send_once(
     ctx.services.metrics.attempt(&upstream.config.name, outcome);
     account.end_attempt(outcome, failure.and_then(AttemptError::provider_codes));
     account.is_client_gone = is_gone;
-    if has_own_credential && let Some((served, terms)) = target_and_terms(account) {
-        let attempt = SentAttempt {
-            upstream,
-            endpoint,
-            active: &active,
-            credential: target.credential,
-            credential_name: &served.credential,
-            model: Some(&ctx.live.policy.model(choice.choice.model).upstream_name),
-            terms,
-        };
-        record_attempt(attempt, failure, now);
+    if let Some(attempt) = sent_attempt(account, upstream, target, &active) {
+        record_attempt(attempt, failure);
     }
     if let Some(failure) = failure {
         on_failure(ctx, account, upstream, failure);
@@ -423,9 +421,20 @@ pub(crate) fn on_timeout(
     }
 }
 
-fn target_and_terms(account: &RequestAccount) -> Option<(&AttemptTarget, &PriceTerms)> {
+fn sent_attempt<'a>(
+    account: &'a RequestAccount,
+    upstream: &'a Upstream,
+    target: Target,
+    active: &'a ActiveRequest,
+) -> Option<SentAttempt<'a>> {
     let served = account.served.as_ref()?;
-    Some((served, served.terms(&account.request.profile)))
+    Some(SentAttempt {
+        upstream,
+        endpoint: &upstream.endpoints[target.endpoint],
+        active,
+        credential_name: &served.credential,
+        terms: served.terms(&account.request.profile),
+    })
 }
 
 /// Returns true for a response without an error, or the upgrade that a session asked for.

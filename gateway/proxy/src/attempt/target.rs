@@ -4,6 +4,8 @@ use std::cell::OnceCell;
 use std::time::{Duration, Instant};
 
 use gateway_net::clock;
+use gateway_net::upstream::{AttemptFacts, Availability, CircuitStatus, Endpoint, FailureHistory};
+use gateway_telemetry::Metrics;
 use policy::{Affinity, EndpointCandidate};
 use rand::RngExt;
 
@@ -31,6 +33,13 @@ pub(crate) struct NextAttempt {
     pub(crate) is_new: bool,
     /// No credential was.
     pub(crate) is_new_endpoint: bool,
+}
+
+/// An attempt that is about to be sent.
+#[derive(Clone, Copy)]
+pub(crate) struct PlannedAttempt<'a> {
+    pub(crate) target: Target,
+    pub(crate) facts: AttemptFacts<'a>,
 }
 
 /// What to do next at an upstream choice.
@@ -85,14 +94,19 @@ impl<'a> TargetSelector<'a> {
         let now = clock::monotonic();
         let endpoints = self.query.upstream.endpoints.iter().enumerate();
         let available = endpoints.filter(|(place, endpoint)| {
-            endpoint.state.cooldowns.is_open(now) && self.have_credential(*place)
+            endpoint.state.health.weight_permille() > 0 && self.have_credential(*place)
         });
-        let kept = available.map(|(_, endpoint)| endpoint.state.health.kept_part());
-        match kept.max() {
-            None | Some(0) => Some(Priority::LastResort),
-            Some(policy::FULL_LOAD) => None,
-            Some(part) if rand::rng().random_range(0..policy::FULL_LOAD) < part => None,
-            Some(_) => Some(Priority::Recovering),
+        let best = available
+            .map(|(_, endpoint)| self.status(endpoint, now).availability)
+            .min();
+        match best {
+            Some(Availability::Available) => None,
+            Some(Availability::SlowStart { diverted_permille }) => {
+                let is_diverted =
+                    rand::rng().random_range(0..policy::FULL_LOAD) < diverted_permille;
+                is_diverted.then_some(Priority::Recovering)
+            }
+            _ => Some(Priority::LastResort),
         }
     }
 
@@ -120,15 +134,17 @@ impl<'a> TargetSelector<'a> {
             let Some(place) = policy::endpoint(&candidates, affinity, random) else {
                 return match resumes_at {
                     Some(at) => NextTarget::Paused(at.saturating_duration_since(now)),
+                    // Another request may have taken the probe since `lowered_priority`.
+                    None if !self.is_last_resort && self.has_failures() => NextTarget::Avoided,
                     None => NextTarget::None,
                 };
             };
             let endpoint = &self.query.upstream.endpoints[place];
             let is_new_endpoint = self.tried.iter().all(|it| it.endpoint != place);
-            // After a cooldown, one request shows if the endpoint responds again. If this one has
-            // failed there, its failure says if it may be repeated.
-            let needs_leave = is_new_endpoint && !self.is_last_resort && !uses_avoided;
-            if needs_leave && !endpoint.state.cooldowns.admits(now) {
+            // If this request has failed there, its failure decides whether it may be repeated.
+            let obeys_circuit = is_new_endpoint && !self.is_last_resort && !uses_avoided;
+            if obeys_circuit && self.status(endpoint, now).availability >= Availability::LastResort
+            {
                 self.avoided_endpoints.push(place);
                 match self.avoided_endpoints.len() == self.query.upstream.endpoints.len() {
                     true => return NextTarget::Avoided,
@@ -155,6 +171,63 @@ impl<'a> TargetSelector<'a> {
                 is_new_endpoint,
             });
         }
+    }
+
+    /// Commits to the attempt that `next` has returned. Returns `None` for a retry that the provider's
+    /// budget does not cover. The caller may go on, because another target may need no budget.
+    pub(crate) fn plan(
+        &mut self,
+        next: &NextAttempt,
+        metrics: &Metrics,
+    ) -> Option<PlannedAttempt<'a>> {
+        let target = next.target;
+        if !self.charge_retry_budget(next) {
+            metrics.skipped_retry(&self.query.upstream.config.name, "retry_budget");
+            self.failed_endpoints.push(target.endpoint);
+            self.failed_credentials.push(target.credential);
+            return None;
+        }
+        let facts = AttemptFacts {
+            credential: Some(target.credential),
+            model: self.query.model,
+            request: self.query.request,
+            repeats_endpoint: !next.is_new_endpoint,
+            repeats_credential: !next.is_new,
+        };
+        Some(PlannedAttempt { target, facts })
+    }
+
+    fn charge_retry_budget(&self, next: &NextAttempt) -> bool {
+        let upstream = self.query.upstream;
+        let Some(config) = upstream.config.retries.budget else {
+            return true;
+        };
+        let credential = upstream.credential_ids.get(next.target.credential).copied();
+        let circuits = &upstream.endpoints[next.target.endpoint].state.circuits;
+        let history = circuits.history(credential, self.query.model, clock::monotonic());
+        if self.tried.len() == 1 {
+            upstream.retry_budget.deposit(config, history);
+            return true;
+        }
+        // Moving to a credential or endpoint that works is failover, and adds no load to an outage.
+        next.is_new && history == FailureHistory::None
+            || upstream.retry_budget.try_withdraw(config, history)
+    }
+
+    /// The status of the model at an endpoint, whatever the credential.
+    fn status(&self, endpoint: &Endpoint, now: Instant) -> CircuitStatus {
+        endpoint
+            .state
+            .circuits
+            .status(None, self.query.model, self.query.request, now)
+    }
+
+    fn has_failures(&self) -> bool {
+        self.query
+            .upstream
+            .endpoints
+            .iter()
+            .any(|endpoint| !endpoint.state.circuits.is_empty())
     }
 
     /// Prefers a credential that has failed at no endpoint, then one that is not in `tried`.
@@ -211,18 +284,15 @@ impl<'a> TargetSelector<'a> {
                 resumes_at = resumes_at.into_iter().chain(credentials.resumes_at).min();
                 continue;
             }
-            let is_open = endpoint.state.cooldowns.is_open(now);
             candidates.push(EndpointCandidate {
                 place,
                 id: endpoint.id,
                 priority: endpoint.config.priority,
                 nearness: endpoint.config.nearness,
                 weight: endpoint.config.weight,
-                health: if is_open {
-                    endpoint.state.health.part()
-                } else {
-                    0
-                },
+                health: self
+                    .status(endpoint, now)
+                    .scale(endpoint.state.health.weight_permille()),
                 in_flight: endpoint.state.health.in_flight(),
             });
         }

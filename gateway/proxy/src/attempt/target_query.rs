@@ -5,13 +5,15 @@
 //! upload or a guardrail's check, may have no model or several, so it lists its credentials itself.
 
 use gateway_config::live::LiveConfig;
-use gateway_net::upstream::Upstream;
+use gateway_net::upstream::{RequestTraits, Upstream};
 use gateway_protocol::json_index::JsonIndex;
 use http::HeaderMap;
-use policy::{Choice, Provider};
+use policy::{Choice, Provider, VirtualKey};
 
 use crate::auth::TYR_KEY_HEADER;
 use crate::translate::OutgoingRequest;
+
+const BYTES_PER_TOKEN: u64 = 4;
 
 /// The targets that may serve a call.
 #[derive(Clone, Copy)]
@@ -20,6 +22,8 @@ pub(crate) struct TargetQuery<'a> {
     pub provider: &'a Provider,
     /// The provider's name of the model, under which its health is kept.
     pub model: Option<&'a str>,
+    /// Decides whether the call may probe during a cooldown.
+    pub request: RequestTraits,
     pub credentials: AllowedCredentials<'a>,
     /// The id of the only endpoint that may be used, for example because it has a stored object.
     /// It is ignored if the provider no longer has that endpoint.
@@ -61,12 +65,27 @@ impl<'a> TargetQuery<'a> {
         outgoing: &'a OutgoingRequest<'a>,
         choice: &'a Choice,
         upstream: &'a Upstream,
+        key: &VirtualKey,
     ) -> Self {
+        // Some providers count the requested output against a rate limit.
+        let output_bytes = outgoing
+            .facts
+            .reserved_bound()
+            .unwrap_or(0)
+            .saturating_mul(BYTES_PER_TOKEN);
         let model = live.policy.model(choice.model);
         TargetQuery {
             upstream,
             provider: live.policy.provider(model.provider),
             model: Some(&model.upstream_name),
+            request: RequestTraits {
+                size: Some(output_bytes.saturating_add(outgoing.body.len() as u64)),
+                caller: key
+                    .hash
+                    .0
+                    .first_chunk()
+                    .map(|bytes| u32::from_le_bytes(*bytes).into()),
+            },
             credentials: AllowedCredentials::ForModel {
                 name: &model.name,
                 pinned: choice.credential.as_deref(),

@@ -16,7 +16,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use gateway_net::clock;
-use gateway_net::upstream::{Endpoint, ResponseBody, SendProgress, own_headers};
+use gateway_net::upstream::{Endpoint, RequestTraits, ResponseBody, SendProgress, own_headers};
 use gateway_protocol::PriceTerms;
 use http::{HeaderMap, Method, Request, Response, StatusCode};
 use http_body_util::Full;
@@ -26,7 +26,7 @@ pub(crate) use self::targets::{SideTargets, UsedTarget};
 use crate::attempt::availability::{SentAttempt, record_attempt};
 use crate::attempt::error::AttemptError;
 use crate::attempt::on_timeout;
-use crate::attempt::target::{NextTarget, Target, TargetSelector};
+use crate::attempt::target::{NextAttempt, NextTarget, PlannedAttempt, TargetSelector};
 use crate::attempt::target_query::{AllowedCredentials, TargetQuery};
 use crate::headers::{self, ForwardedHeaders, UpstreamHeaderOptions};
 use crate::provider_error::ProviderError;
@@ -134,33 +134,44 @@ impl<'a> SideCall<'a> {
             pinned_endpoint,
             has_client_credential: forwarded.has_client_credential,
             prompt: None,
+            request: RequestTraits {
+                size: Some(self.body.len() as u64),
+                caller: None,
+            },
             affinity_hash: self.targets.affinity_hash,
             needs_slot: false,
         };
-        let (mut selector, mut target) = first_target(query).await?;
+        let metrics = &self.services.metrics;
+        let (mut selector, first) = first_target(query).await?;
+        let mut plan = selector
+            .plan(&first, metrics)
+            .ok_or(AttemptError::Avoided)?;
         let progress = SendProgress::default();
+        let mut result = self.attempt(plan, &forwarded, &progress).await;
         let mut attempts = 1;
-        let result = loop {
-            let failure = match self.attempt(target, &forwarded, &progress).await {
-                Err(failure) if attempts <= retries.max && self.may_repeat_after(&failure) => {
-                    failure
-                }
-                result => break result,
+        for number in 1..=retries.max {
+            let failure = match &result {
+                Err(failure) if self.may_repeat_after(failure) => failure,
+                _ => break,
             };
-            selector.note_failure(target, &failure);
+            selector.note_failure(plan.target, failure);
             let NextTarget::Attempt(next) = selector.next(false) else {
-                break Err(failure);
+                break;
             };
-            let delay = failure.retry_delay(retries, attempts, &next);
-            match delay.filter(|delay| self.has_time_at(clock::monotonic() + *delay)) {
-                Some(delay) => tokio::time::sleep(delay).await,
-                None => break Err(failure),
+            let delay = failure.retry_delay(retries, number, &next);
+            let Some(delay) = delay.filter(|delay| self.has_time_at(clock::monotonic() + *delay))
+            else {
+                break;
+            };
+            if let Some(retry) = selector.plan(&next, metrics) {
+                tokio::time::sleep(delay).await;
+                plan = retry;
+                result = self.attempt(plan, &forwarded, &progress).await;
+                attempts += 1;
             }
-            target = next.target;
-            attempts += 1;
-        };
+        }
         Ok(SideResponse {
-            target: self.targets.used(target),
+            target: self.targets.used(plan.target),
             attempts,
             result: match result {
                 Ok(response) => Ok(response),
@@ -188,11 +199,12 @@ impl<'a> SideCall<'a> {
     /// Makes one attempt, and records what it shows about the provider.
     async fn attempt(
         &self,
-        target: Target,
+        plan: PlannedAttempt<'_>,
         forwarded: &ForwardedHeaders,
         progress: &SendProgress,
     ) -> Result<Response<ResponseBody>, AttemptError> {
         let upstream = self.targets.upstream();
+        let PlannedAttempt { target, mut facts } = plan;
         let endpoint = &upstream.endpoints[target.endpoint];
         let credential_name = &*self.targets.provider().credentials[target.credential].name;
         let has_own_credential = !forwarded.has_client_credential;
@@ -206,8 +218,8 @@ impl<'a> SideCall<'a> {
             )
             .map_err(|_| AttemptError::BadHeader)?;
 
-        let began = clock::monotonic();
-        let active = upstream.begin(endpoint, has_own_credential.then_some(target.credential));
+        facts.credential = facts.credential.filter(|_| has_own_credential);
+        let active = upstream.begin(endpoint, facts, clock::monotonic());
         let result = match self.response_head(endpoint, request, progress).await {
             Ok(response) if !response.status().is_success() => {
                 let now = self.services.clock.now();
@@ -218,22 +230,14 @@ impl<'a> SideCall<'a> {
         };
 
         let failure = result.as_ref().err();
-        // A key may lack the permission for files and still serve models, or read files with an
-        // empty account. So a call without a model shows only that an endpoint is unreachable.
-        let shows_health =
-            self.model.is_some() || failure.is_some_and(AttemptError::is_before_sending);
-        if has_own_credential && shows_health {
-            let attempt = SentAttempt {
-                upstream,
-                endpoint,
-                active: &active,
-                credential: target.credential,
-                credential_name,
-                model: self.model,
-                terms: &PriceTerms::default(),
-            };
-            record_attempt(attempt, failure, began);
-        }
+        let attempt = SentAttempt {
+            upstream,
+            endpoint,
+            active: &active,
+            credential_name,
+            terms: &PriceTerms::default(),
+        };
+        record_attempt(attempt, failure);
         if let Some(failure) = failure {
             failure.report(
                 &self.services.metrics,
@@ -284,7 +288,7 @@ impl<'a> SideCall<'a> {
 /// choice, so it also takes a target that is likely to fail, and waits for the end of a short pause.
 async fn first_target(
     query: TargetQuery<'_>,
-) -> Result<(TargetSelector<'_>, Target), AttemptError> {
+) -> Result<(TargetSelector<'_>, NextAttempt), AttemptError> {
     let mut selector = TargetSelector::new(query, false);
     let mut next = selector.next(false);
     if !matches!(next, NextTarget::Attempt(_)) {
@@ -299,7 +303,7 @@ async fn first_target(
         next = selector.next(false);
     }
     match next {
-        NextTarget::Attempt(next) => Ok((selector, next.target)),
+        NextTarget::Attempt(next) => Ok((selector, next)),
         NextTarget::Paused(pause) => Err(AttemptError::Paused(pause)),
         _ => Err(AttemptError::NoCredential),
     }

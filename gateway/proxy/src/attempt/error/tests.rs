@@ -10,6 +10,7 @@ use crate::error_reply::SHOULD_RETRY;
 
 fn retries(rules: Vec<RetryRule>, after_timeout: bool) -> Retries {
     Retries {
+        budget: None,
         max: 2,
         backoff_min: Duration::from_millis(100),
         backoff_max: Duration::from_secs(2),
@@ -50,8 +51,8 @@ fn providers_are_asked_again_as_they_say() {
         (429, "retry-after", "30", NEVER, AT_ONCE, false),
         (429, "x-should-retry", "false", NEVER, AT_ONCE, false),
         (401, "x", "", NEVER, AT_ONCE, false),
-        (503, "retry-after", "1", second, second, true),
-        (503, "retry-after", "30", NEVER, NEVER, true),
+        (503, "retry-after", "1", second, second, false),
+        (503, "retry-after", "30", NEVER, NEVER, false),
         (500, "x-should-retry", "false", NEVER, NEVER, true),
         (308, "location", "https://a.example", NEVER, NEVER, false),
         (400, "x", "", NEVER, NEVER, false),

@@ -1,0 +1,302 @@
+//! Charges the result of an attempt to the circuit breakers that it is evidence about.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use super::circuits::{Circuit, Scope};
+use super::failure::{CooldownReason, Failure, RequestTraits};
+use super::target::{ExpectedLatency, TargetHealth};
+use crate::clock;
+use crate::upstream::{Endpoint, EndpointSlot, EndpointState, Upstream};
+
+/// The time before the first token of a response is about that of so many tokens.
+const TOKENS_OF_HEAD: u64 = 32;
+
+/// The narrowest part of a provider that explains a failure.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Culprit {
+    /// The endpoint, for all models and credentials.
+    Endpoint,
+    /// The credential, for all models.
+    Credential,
+    /// The model, with all credentials.
+    Model,
+    /// The model with this credential.
+    ModelWithCredential,
+    /// The same, unless the model fails with another credential too.
+    ModelOrCredential,
+}
+
+/// What health needs to know of an attempt before it is sent.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct AttemptFacts<'a> {
+    /// The index of the gateway's credential; `None` if the client's own is used.
+    pub credential: Option<usize>,
+    /// The provider's name of the model. A call without one, such as an upload, shows only whether
+    /// the endpoint is reachable: its API may have permissions and outages of its own.
+    pub model: Option<&'a str>,
+    pub request: RequestTraits,
+    /// The request has already failed at this endpoint, or there with this credential. Its failures
+    /// count once, because it may be their cause.
+    pub repeats_endpoint: bool,
+    pub repeats_credential: bool,
+}
+
+/// An attempt at an endpoint, which counts as in flight until this is dropped.
+#[derive(Debug)]
+pub struct ActiveRequest {
+    endpoint: Arc<EndpointState>,
+    credential: Option<Arc<TargetHealth>>,
+    expected_latency: Arc<ExpectedLatency>,
+    /// Its credential and model.
+    scope: Scope,
+    request: RequestTraits,
+    repeats_endpoint: bool,
+    repeats_credential: bool,
+    has_other_credentials: bool,
+    max_backoff: Duration,
+    began: Instant,
+    /// How long the response, or the first output of a stream, took.
+    pub latency: Duration,
+    /// Its part of the endpoint's capacity, if there is one.
+    pub slot: Option<EndpointSlot>,
+}
+
+impl Upstream {
+    /// Counts an attempt as in flight, and as the probe of the circuits that wait for one.
+    pub fn begin(
+        &self,
+        endpoint: &Endpoint,
+        facts: AttemptFacts<'_>,
+        now: Instant,
+    ) -> ActiveRequest {
+        let credential_id = facts
+            .credential
+            .and_then(|index| self.credential_ids.get(index).copied());
+        let active = ActiveRequest {
+            endpoint: Arc::clone(&endpoint.state),
+            credential: facts
+                .credential
+                .and_then(|index| self.credentials.get(index).cloned()),
+            expected_latency: Arc::clone(&self.latency),
+            scope: Scope {
+                credential: credential_id.filter(|_| facts.model.is_some()),
+                model: facts.model.map(Arc::from),
+            },
+            request: facts.request,
+            repeats_endpoint: facts.repeats_endpoint,
+            repeats_credential: facts.repeats_credential,
+            has_other_credentials: credential_id.is_some() && self.credentials.len() > 1,
+            max_backoff: self.config.longest_pause(),
+            began: now,
+            latency: Duration::ZERO,
+            slot: None,
+        };
+        active.targets().for_each(TargetHealth::begin_request);
+        active.for_each_circuit(|circuit| {
+            if circuit.breaker().admits_probe(facts.request, now) {
+                circuit.update(|breaker| breaker.record_probe(now));
+            }
+        });
+        active
+    }
+}
+
+impl ActiveRequest {
+    pub fn began(&self) -> Instant {
+        self.began
+    }
+
+    /// Records that a successful response has begun.
+    pub fn succeeded(&self) {
+        let now = clock::monotonic();
+        if self.scope.model.is_some() {
+            self.targets().for_each(|target| target.note_success(now));
+        }
+        self.for_each_circuit(|circuit| self.record_success(circuit, now));
+    }
+
+    /// Records that the endpoint is reachable, although it has returned an error.
+    pub fn responded(&self) {
+        if let Some(circuit) = self.endpoint.circuits.get(&Scope::default()) {
+            self.record_success(&circuit, clock::monotonic());
+        }
+    }
+
+    /// Records a failure. Returns the part whose outage begins with it, if any.
+    pub fn failed(
+        &self,
+        culprit: Culprit,
+        reason: CooldownReason,
+        retry_after: Option<Duration>,
+    ) -> Option<Scope> {
+        let mut failure = Failure {
+            retry_after,
+            ..self.failure(reason)
+        };
+        if culprit == Culprit::Endpoint {
+            // The endpoint has not seen the request.
+            failure.request = RequestTraits::default();
+        }
+        let outage = self.charge(culprit, &failure);
+        self.mark_target_failed();
+        outage
+    }
+
+    /// Makes retries with this credential and model subject to the budget, without blaming any part.
+    pub fn mark_target_failed(&self) {
+        let now = clock::monotonic();
+        if self.scope.model.is_some() {
+            self.circuit(&self.scope, now)
+                .update(|breaker| breaker.record_inconclusive(now));
+        }
+    }
+
+    /// Records that a response which had begun has failed.
+    pub fn broke_off(&self) {
+        let failure = Failure {
+            follows_success: true,
+            // The head of a probe's response would prove nothing.
+            request: RequestTraits::default(),
+            ..self.failure(CooldownReason::Errors)
+        };
+        self.charge(Culprit::Model, &failure);
+    }
+
+    /// Returns true if the model may have served another request since this one began. Its
+    /// successes are tracked from now on, so the answer is exact for later attempts.
+    pub fn was_overtaken(&self) -> bool {
+        let circuit = self.circuit(&self.model_scope(), clock::monotonic());
+        circuit.breaker().last_success > Some(self.began)
+    }
+
+    /// Records what is left of the credential's rate limit, in thousandths.
+    pub fn note_rate_limit(&self, left_permille: u16) {
+        if let Some(credential) = &self.credential {
+            credential.note_rate_limit(left_permille);
+        }
+    }
+
+    /// Compares the latency with that of other responses of the model. A response that is
+    /// not streamed takes longer the more tokens it has.
+    pub fn compare_latency(&self, model: &Arc<str>, stream: bool, output_tokens: u64) {
+        let tokens = if stream {
+            1
+        } else {
+            output_tokens.saturating_add(TOKENS_OF_HEAD)
+        };
+        let latency = self.latency / u32::try_from(tokens).unwrap_or(u32::MAX);
+        let log_ratio = self.expected_latency.compare(model, stream, latency);
+        self.targets()
+            .for_each(|target| target.note_latency(log_ratio));
+    }
+
+    fn failure(&self, reason: CooldownReason) -> Failure {
+        Failure {
+            reason,
+            retry_after: None,
+            request: self.request,
+            began: self.began,
+            follows_success: false,
+            max_backoff: self.max_backoff,
+        }
+    }
+
+    fn charge(&self, culprit: Culprit, failure: &Failure) -> Option<Scope> {
+        let (scope, is_repeat) = match culprit {
+            Culprit::Endpoint => (Scope::default(), false),
+            _ if self.scope.model.is_none() => return None,
+            Culprit::ModelOrCredential if self.has_other_credentials => {
+                return self.charge_model_or_credential(failure);
+            }
+            Culprit::Model | Culprit::ModelOrCredential => {
+                (self.model_scope(), self.repeats_endpoint)
+            }
+            // The client's own credential is its own concern.
+            _ if self.scope.credential.is_none() => return None,
+            Culprit::ModelWithCredential => (self.scope.clone(), self.repeats_credential),
+            Culprit::Credential => (
+                Scope {
+                    credential: self.scope.credential,
+                    model: None,
+                },
+                self.repeats_credential,
+            ),
+        };
+        let now = clock::monotonic();
+        let circuit = self.circuit(&scope, now);
+        let before = circuit.update(|breaker| {
+            if is_repeat && !failure.reason.is_conclusive() {
+                breaker.record_inconclusive(now);
+            } else {
+                breaker.record_failure(failure, now);
+            }
+        });
+        (before.outage(now).is_none() && circuit.breaker().outage(now).is_some()).then_some(scope)
+    }
+
+    fn charge_model_or_credential(&self, failure: &Failure) -> Option<Scope> {
+        let circuits = &self.endpoint.circuits;
+        let is_model_open = || {
+            let circuit = circuits.get(&self.model_scope());
+            circuit.is_some_and(|circuit| circuit.breaker().cooldown().is_some())
+        };
+        let is_failing_credential = |circuit: &Circuit| {
+            let breaker = circuit.breaker();
+            circuit.scope.credential.is_some()
+                && circuit.scope.model == self.scope.model
+                && breaker.is_failing()
+                && breaker
+                    .cooldown()
+                    .is_none_or(|cooldown| cooldown.reason == failure.reason)
+        };
+        let has_witness = circuits
+            .all()
+            .iter()
+            .any(|circuit| circuit.scope != self.scope && is_failing_credential(circuit));
+        if has_witness || is_model_open() {
+            let outage = self.charge(Culprit::Model, failure);
+            if is_model_open() {
+                // The model's outage explains their failures, and one probe should end it.
+                circuits.remove(is_failing_credential);
+                return outage;
+            }
+        }
+        self.charge(Culprit::ModelWithCredential, failure)
+    }
+
+    fn record_success(&self, circuit: &Circuit, now: Instant) {
+        circuit.update(|breaker| breaker.record_success(self.request, self.began, now));
+    }
+
+    fn model_scope(&self) -> Scope {
+        Scope {
+            credential: None,
+            model: self.scope.model.clone(),
+        }
+    }
+
+    fn circuit(&self, scope: &Scope, now: Instant) -> Arc<Circuit> {
+        self.endpoint
+            .circuits
+            .find_or_insert(scope, self.endpoint.health.last_success(), now)
+    }
+
+    fn for_each_circuit(&self, visit: impl FnMut(&Circuit)) {
+        self.endpoint.circuits.for_each_covering(
+            self.scope.credential,
+            self.scope.model.as_deref(),
+            visit,
+        );
+    }
+
+    fn targets(&self) -> impl Iterator<Item = &TargetHealth> {
+        std::iter::once(&self.endpoint.health).chain(self.credential.as_deref())
+    }
+}
+
+impl Drop for ActiveRequest {
+    fn drop(&mut self) {
+        self.targets().for_each(TargetHealth::end_request);
+    }
+}

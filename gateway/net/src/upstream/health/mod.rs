@@ -1,0 +1,70 @@
+//! Which parts of a provider work. `docs/health.md` explains the model step by step.
+//!
+//! Real outages are partial, so a failure is charged to the narrowest part that explains it: the
+//! endpoint, a credential, a model, or a model with one credential. Each such part gets a circuit
+//! breaker (`breaker`) in the list of its endpoint (`circuits`). Attempts update the breakers as they
+//! end (`attempt`), and the nodes of a region exchange the resulting cooldowns (`notice`).
+//!
+//! What is not a failure only changes the weight of an endpoint or credential (`target`): latency, a
+//! rate limit that is nearly used up, and active health checks. `report` and `outage` describe both for
+//! operators. The addresses of an endpoint are the concern of its connection pool.
+
+mod attempt;
+mod breaker;
+mod circuits;
+mod error_rate;
+mod failure;
+mod notice;
+mod outage;
+mod report;
+mod target;
+
+pub use attempt::{ActiveRequest, AttemptFacts, Culprit};
+pub use breaker::{Availability, Cooldown};
+pub use circuits::{CircuitStatus, Circuits, FailureHistory, Scope};
+pub use failure::{CooldownReason, RequestTraits};
+pub use notice::{CooldownNotice, CooldownSharing, apply_notice};
+pub use outage::Outage;
+pub use report::{HealthCause, HealthReport};
+pub(super) use target::ExpectedLatency;
+pub use target::TargetHealth;
+
+use std::time::{Duration, Instant};
+
+use super::Upstream;
+
+/// The least factor for the weight of a part that works, so that its recovery is noticed.
+const MIN_WEIGHT: f64 = 0.02;
+
+impl Upstream {
+    /// Updates weights and forgets old failures, `elapsed` after the previous call.
+    pub fn maintain_health(&self, elapsed: Duration, now: Instant) {
+        self.retry_budget.decay(elapsed);
+        for credential in &self.credentials {
+            if let Some(cloud) = &self.cloud {
+                // Requests may begin before the first lookup has ended.
+                credential.set_passes_checks(cloud.is_valid(now) || !cloud.has_tried());
+            }
+            credential.update_weight(elapsed);
+        }
+        for endpoint in self.endpoints.iter() {
+            endpoint.state.health.update_weight(elapsed);
+            endpoint.state.circuits.remove(|circuit| {
+                let is_replaced = |id| !self.credential_ids.contains(&id);
+                circuit.scope.credential.is_some_and(is_replaced)
+                    || circuit.breaker().expires_at(now) <= now
+            });
+        }
+    }
+
+    fn credential_index(&self, id: Option<u64>) -> Option<usize> {
+        self.credential_ids
+            .iter()
+            .position(|known| Some(*known) == id)
+    }
+}
+
+/// Converts a share from 0 to 1 to thousandths.
+fn permille(share: f64) -> u16 {
+    (share.clamp(0.0, 1.0) * f64::from(policy::FULL_LOAD)).round() as u16
+}

@@ -1,0 +1,87 @@
+//! What fails at a provider, for conditions and alerts.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use policy::HealthState;
+
+use super::{CooldownReason, TargetHealth};
+use crate::upstream::Upstream;
+
+/// A part of a provider at which this node's own requests fail.
+///
+/// It begins with the first cooldown, and ends when requests have succeeded and no further cooldown
+/// has begun for ten seconds. So a part that fails again and again has one long outage. Without
+/// requests, it is forgotten after an hour.
+#[derive(Clone, Debug)]
+pub struct Outage {
+    /// The index in `Upstream::endpoints`.
+    pub endpoint: usize,
+    /// The index of the credential; `None` if all are affected.
+    pub credential: Option<usize>,
+    /// The model, as the provider names it; `None` if all are affected.
+    pub model: Option<Arc<str>>,
+    /// The cause of the latest cooldown. A failed health check is `Unreachable`, and a failed
+    /// sign-in to a cloud is `CredentialRefused`.
+    pub reason: CooldownReason,
+    /// When the first of the failures happened that led to the first cooldown.
+    pub since: Instant,
+    /// The latest failure that began a cooldown or happened during one.
+    pub last_failure: Instant,
+}
+
+impl Upstream {
+    /// The outages that have not ended.
+    pub fn outages(&self, now: Instant) -> Vec<Outage> {
+        let mut outages = Vec::new();
+        for (index, endpoint) in self.endpoints.iter().enumerate() {
+            let failed_check = |target: &TargetHealth, credential, reason| {
+                Some(Outage {
+                    endpoint: index,
+                    credential,
+                    model: None,
+                    reason,
+                    since: target.checks_fail_since()?,
+                    last_failure: now,
+                })
+            };
+            outages.extend(failed_check(
+                &endpoint.state.health,
+                None,
+                CooldownReason::Unreachable,
+            ));
+            for (credential, target) in self.credentials.iter().enumerate() {
+                outages.extend(failed_check(
+                    target,
+                    Some(credential),
+                    CooldownReason::CredentialRefused,
+                ));
+            }
+            for circuit in endpoint.state.circuits.all().iter() {
+                let credential = self.credential_index(circuit.scope.credential);
+                // A reload may just have replaced the credential.
+                if credential.is_some() == circuit.scope.credential.is_some()
+                    && let Some(record) = circuit.breaker().outage(now)
+                {
+                    outages.push(Outage {
+                        endpoint: index,
+                        credential,
+                        model: circuit.scope.model.clone(),
+                        reason: record.reason,
+                        since: record.since,
+                        last_failure: record.last_failure,
+                    });
+                }
+            }
+        }
+        outages
+    }
+
+    /// Returns true if every endpoint is unreachable or fails with server errors, and has served no
+    /// model since then.
+    pub fn is_down(&self, now: Instant) -> bool {
+        self.endpoints
+            .iter()
+            .all(|endpoint| endpoint.health_report(now).state == HealthState::Failed)
+    }
+}
