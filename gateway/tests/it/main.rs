@@ -87,6 +87,7 @@ mod output_bound;
 mod own_servers;
 mod own_usage;
 mod parsed_size;
+mod partial_outage;
 mod passthrough;
 mod plan;
 mod postgres_hosts;
