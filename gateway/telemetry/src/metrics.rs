@@ -154,6 +154,7 @@ pub struct Metrics {
     journal_up: IntGauge,
     ready: IntGauge,
     degraded: IntGaugeVec,
+    conditions: IntGaugeVec,
     admin_auth_failures: IntCounter,
     panics: IntCounter,
     certificates: GaugeVec,
@@ -242,6 +243,7 @@ impl Metrics {
             journal_up: make.gauge("tyr_usage_file_up", "1 when the last write to the usage file succeeded, else 0."),
             ready: make.gauge("tyr_ready", "1 when /readyz returns 200, else 0."),
             degraded: make.gauges("tyr_degraded", "1 while the node is degraded for this reason, else 0; the reasons are those of `/readyz`.", &["reason"]),
+            conditions: make.gauges("tyr_conditions", "Number of current conditions, as in `GET /api/status`. Each node also counts those that other nodes observe, so aggregate with `max`. `provider` is empty for other types.", &["type", "reason", "provider"]),
             admin_auth_failures: make.counter("tyr_admin_auth_failures_total", "Requests to the admin API with an invalid token."),
             certificates: make.real_gauges("tyr_certificate_expiry_timestamp_seconds", "Unix time at which a certificate of `server.tls`, `server.admin_tls` or `cluster.tls` expires.", &["file"]),
             panics: make.counter("tyr_panics_total", "Panics caught; each ended one request at most."),
@@ -469,6 +471,15 @@ impl Metrics {
         for (reason, holds) in reasons {
             let gauge = self.degraded.with_label_values(&[reason]);
             gauge.set(i64::from(holds));
+        }
+    }
+
+    /// Replaces the counts of conditions. Each item has the type, reason and provider of one.
+    pub fn observe_conditions<'a>(&self, conditions: impl IntoIterator<Item = [&'a str; 3]>) {
+        let _one_at_a_time = locked(&self.scrape);
+        self.conditions.reset();
+        for labels in conditions {
+            self.conditions.with_label_values(&labels).inc();
         }
     }
 

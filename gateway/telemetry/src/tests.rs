@@ -67,6 +67,7 @@ fn exercised() -> Metrics {
     metrics.certificate_expires("tls.crt", Timestamp(1_800_000_000_000));
     metrics.reload(Ok(7), Timestamp(1_700_000_000_500));
     metrics.observe_readiness(true, [("store", false)]);
+    metrics.observe_conditions([["provider", "provider_down", "openai"]]);
     metrics.observe_usage(UsageStatus {
         store_ok: true,
         written: 3,

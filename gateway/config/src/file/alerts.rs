@@ -34,16 +34,20 @@ pub struct AlertWebhook {
 #[serde(rename_all = "lowercase")]
 #[schemars(inline)]
 pub enum AlertKind {
-    /// A budget is used by 50, 80, 95, 99 or 100 %.
+    /// A budget is used by 50, 80, 95, 99 or 100 %, or refuses requests.
     Budget,
-    /// No endpoint of a provider works.
+    /// A provider fails, or one of its endpoints, credentials or models.
     Provider,
-    /// A node of the cluster does not respond.
+    /// A node of the cluster does not respond or has left stranded leases, or a node cannot apply its configuration.
     Node,
     /// A certificate ends within 14 days.
     Certificate,
     /// An edge site rejects its bundle, or nears the end of its allowance, offline time or token.
     Site,
+    /// The database or the disk for usage records fails.
+    Store,
+    /// A virtual key expires within 7 days.
+    Key,
 }
 
 impl AlertKind {
@@ -55,6 +59,8 @@ impl AlertKind {
             AlertKind::Node => "node",
             AlertKind::Certificate => "certificate",
             AlertKind::Site => "site",
+            AlertKind::Store => "store",
+            AlertKind::Key => "key",
         }
     }
 }
@@ -66,5 +72,7 @@ fn all() -> Vec<AlertKind> {
         AlertKind::Node,
         AlertKind::Certificate,
         AlertKind::Site,
+        AlertKind::Store,
+        AlertKind::Key,
     ]
 }
