@@ -56,6 +56,14 @@ pub(crate) async fn readyz(State(shared): State<AdminContext>) -> Response {
             body["members"][&warning.reason] = warning.nodes.len().into();
         }
     }
+    // Callers have no token, so they get no names.
+    let mut counts = BTreeMap::<String, usize>::new();
+    for condition in shared.conditions(&health) {
+        *counts.entry(condition.reason).or_default() += 1;
+    }
+    if !counts.is_empty() {
+        body["conditions"] = json!(counts);
+    }
     (status, Json(body)).into_response()
 }
 
@@ -75,7 +83,7 @@ fn concerned(view: &ClusterView) -> BTreeMap<&'static str, usize> {
 /// Renders all metrics after an update from the store and the cluster.
 pub(crate) async fn metrics(State(shared): State<AdminContext>) -> Response {
     let readiness = &shared.state.readiness;
-    shared.refresh();
+    let conditions = shared.conditions(&shared.health());
     let observed = shared.state.cluster.as_ref().map(|cluster| cluster.view());
     if let Some(view) = observed {
         shared.state.metrics.observe_cluster(&view);
@@ -105,6 +113,10 @@ pub(crate) async fn metrics(State(shared): State<AdminContext>) -> Response {
     let servers = shared.state.mcp.status();
     metrics.observe_mcp_servers(servers.iter().map(mcp_health::sample));
     metrics.observe_readiness(readiness.wants_traffic(), parts);
+    metrics.observe_conditions(conditions.iter().map(|condition| {
+        let provider = condition.provider().unwrap_or_default();
+        [condition.kind.as_str(), condition.reason.as_str(), provider]
+    }));
     let content_type = "text/plain; version=0.0.4; charset=utf-8";
     ([(header::CONTENT_TYPE, content_type)], metrics.render()).into_response()
 }

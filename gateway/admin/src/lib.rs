@@ -16,6 +16,7 @@ mod auth;
 mod choices;
 pub mod client;
 mod cluster;
+pub mod conditions;
 mod configuration;
 mod console;
 mod content;
@@ -114,6 +115,8 @@ pub struct AdminState {
     pub clock: Arc<dyn Clock>,
     /// Readiness of this node.
     pub readiness: Arc<Readiness>,
+    /// The conditions that background tasks have found.
+    pub conditions: Arc<conditions::ConditionBoard>,
     /// Called by `POST /api/reload`.
     pub reload: Reload,
     /// Called by `POST /api/plan`.

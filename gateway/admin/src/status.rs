@@ -1,4 +1,4 @@
-//! The health of a node, for `/readyz`, `GET /api/cluster` and `GET /api/status`, which the console shows.
+//! `GET /api/status`: the conditions that the caller may see. The console and `tyr status` show it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,25 +7,28 @@ use axum::extract::State;
 use axum::{Extension, Json};
 use cluster::UsageRecord;
 use cluster::site_overview::SiteHealth;
+use gateway_config::file::AlertKind;
 use gateway_config::permissions::{AdminOperation, AdminResource};
 use gateway_proxy::limit_status::LimitStanding;
-use policy::{CounterId, Limit, Snapshot, Timestamp, Unit};
+use policy::{Limit, Snapshot, Timestamp};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::auth::AdminCaller;
-use crate::cluster::{ClusterResponse, DegradedResponse, cluster_response};
-use crate::scope::AccessScope;
+use crate::cluster::DegradedResponse;
+use crate::conditions::{Condition, budgets};
 use crate::{AdminContext, Degraded, provider_health, usage};
 
 /// The budgets of further keys show once they have refused a request.
 const KEYS_CHECKED: usize = 10_000;
-const REFUSALS_FOR_MS: u64 = 3_600_000;
 const STORE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// What needs attention. A part is empty if the caller may not read it.
 #[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct Status {
+    /// The conditions of all nodes, as webhooks and metrics report them.
+    #[serde(default)]
+    pub(crate) conditions: Vec<Condition>,
     /// False while reports, searches and changes are unavailable.
     pub(crate) has_store: bool,
     /// The `detail` and the `warnings` of `GET /api/cluster`.
@@ -43,85 +46,6 @@ pub(crate) struct Status {
     pub(crate) delisted_models: Vec<String>,
 }
 
-impl AdminContext {
-    /// Returns the cluster with every problem of this node and of the others. Reads only memory.
-    pub(crate) fn health(&self) -> ClusterResponse {
-        self.refresh();
-        let mut health = match &self.state.cluster {
-            Some(cluster) => cluster_response(&cluster.view()),
-            None => ClusterResponse::alone(&self.state.node),
-        };
-        let problem = |reason: &str, nodes, message: &str| DegradedResponse {
-            reason: reason.to_owned(),
-            nodes,
-            message: message.to_owned(),
-        };
-        let readiness = &self.state.readiness;
-        for (reason, message) in [
-            (
-                Degraded::Store,
-                "the store is unreachable or fails; the log has the cause",
-            ),
-            (
-                Degraded::StoreDamaged,
-                "the database is damaged; restore a backup",
-            ),
-            (
-                Degraded::UsageFile,
-                "the disk of data_dir accepts no usage records",
-            ),
-            (
-                Degraded::Configuration,
-                "the last edit of the file was refused; the previous one stays in use",
-            ),
-            (
-                Degraded::Entities,
-                "a stored entity does not fit this node's file; the log names it",
-            ),
-            (
-                Degraded::Hub,
-                "this site has no connection to its hub; the log has the cause",
-            ),
-            (
-                Degraded::Jwks,
-                "user tokens are refused: their issuer's keys are missing; the log has the cause",
-            ),
-            (
-                Degraded::ClusterStalled,
-                "the cluster thread does not respond: this view is out of date",
-            ),
-        ] {
-            if readiness.is_degraded(reason)
-                && !health.degraded.iter().any(|it| it == reason.as_str())
-            {
-                health.degraded.push(reason.as_str().to_owned());
-                health
-                    .detail
-                    .push(problem(reason.as_str(), Vec::new(), message));
-            }
-        }
-        let down = health.members.iter().filter(|it| it.state == "down");
-        let down: Vec<String> = down.map(|it| it.node.clone()).collect();
-        if !down.is_empty() {
-            health.warnings.push(problem(
-                "node_down",
-                down,
-                "no response, and no shutdown was announced",
-            ));
-        }
-        for reason in readiness.reasons() {
-            if !health.degraded.iter().any(|it| it == reason) {
-                health.warnings.push(problem(
-                    reason,
-                    Vec::new(),
-                    "this node is not ready for traffic",
-                ));
-            }
-        }
-        health
-    }
-}
-
 pub(crate) async fn show(
     State(shared): State<AdminContext>,
     Extension(caller): Extension<AdminCaller>,
@@ -136,11 +60,27 @@ pub(crate) async fn show(
             .scope(&live.policy, resource, AdminOperation::Read)
             .ok()
     };
+    let keys = readable(AdminResource::VirtualKeys);
+    let sees_providers = readable(AdminResource::Providers).is_some();
+    let sees_cluster = readable(AdminResource::Cluster).is_some();
+    let mut conditions = shared.conditions(&health);
+    conditions.retain(|condition| match condition.kind {
+        // Evaluated again below, so that a raise shows at once.
+        AlertKind::Budget => false,
+        AlertKind::Key => keys
+            .as_ref()
+            .is_some_and(|scope| scope.has_key_named(&live.policy, &condition.subject)),
+        AlertKind::Provider => sees_providers,
+        AlertKind::Node | AlertKind::Store | AlertKind::Certificate | AlertKind::Site => {
+            sees_cluster
+        }
+    });
     let mut status = Status {
+        conditions,
         has_store: !shared.state.readiness.is_degraded(Degraded::Store),
         ..Status::default()
     };
-    if readable(AdminResource::Cluster).is_some() {
+    if sees_cluster {
         status.nodes = [health.detail, health.warnings].concat();
         let sites = shared.state.hub.iter().flat_map(|hub| hub.overview());
         status.sites = sites
@@ -148,7 +88,7 @@ pub(crate) async fn show(
             .map(|site| site.terms.name)
             .collect();
     }
-    if readable(AdminResource::Providers).is_some() {
+    if sees_providers {
         for (provider, problem) in provider_health::problems(&live, now) {
             status.providers.entry(provider).or_default().push(problem);
         }
@@ -164,7 +104,10 @@ pub(crate) async fn show(
             .map(|it| it.refusals.pending())
             .unwrap_or_default();
         if status.has_store {
-            let since = Timestamp(now.0.saturating_sub(REFUSALS_FOR_MS));
+            let since = Timestamp(
+                now.0
+                    .saturating_sub(budgets::REFUSAL_WINDOW.as_secs() * 1_000),
+            );
             match tokio::time::timeout(
                 STORE_TIMEOUT,
                 usage::read(&shared, move |it| it.budget_refusals(since)),
@@ -181,43 +124,33 @@ pub(crate) async fn show(
                 Err(_) => {}
             }
         }
-        status.refusing_budgets = refusing_budgets(&live.policy, &scope, &refusals, now);
+        for limit in refusing_budgets(&live.policy, &refusals, now) {
+            if scope.has_limit(&live.policy, &limit.id) {
+                status.conditions.push(budgets::refusing(&limit, now));
+                status
+                    .refusing_budgets
+                    .push(LimitStanding::from(&limit.standing(now)));
+            }
+        }
+        if status.has_unchecked_budgets {
+            status
+                .conditions
+                .push(Condition::overflow(AlertKind::Budget));
+        }
     }
     Json(status)
 }
 
-/// A budget refuses before it is spent: as soon as the reservation of a request does not fit.
-fn refusing_budgets(
-    policy: &Snapshot,
-    scope: &AccessScope,
-    refusals: &[UsageRecord],
-    now: Timestamp,
-) -> Vec<LimitStanding> {
-    let mut found = BTreeMap::new();
-    let mut check = |limit: &Limit, needed: u64| {
-        if limit.id.unit == Unit::Usd && !limit.shadow && scope.has_limit(policy, &limit.id) {
-            let standing = limit.standing(now);
-            if standing.limit.saturating_sub(standing.used) < needed {
-                found.insert(standing.id_text(), LimitStanding::from(&standing));
-            }
-        }
-    };
+fn refusing_budgets(policy: &Snapshot, refusals: &[UsageRecord], now: Timestamp) -> Vec<Limit> {
     let keys: Vec<_> = policy.keys().take(KEYS_CHECKED).collect();
-    for owner in policy
+    let owners = policy
         .base_scopes()
-        .chain(keys.iter().flat_map(|key| key.scopes()))
-    {
-        owner.limits.iter().for_each(|limit| check(limit, 1));
-    }
-    for refusal in refusals.iter().filter_map(UsageRecord::refusing_limit) {
-        let Ok(id) = refusal.id.parse::<CounterId>() else {
-            continue;
-        };
-        let owner = policy.scope(id.scope, &id.entity, now);
-        let limits = owner.iter().flat_map(|it| &it.limits);
-        limits
-            .filter(|it| it.id.without_generation() == id.without_generation())
-            .for_each(|limit| check(limit, refusal.needed));
-    }
-    found.into_values().collect()
+        .chain(keys.iter().flat_map(|key| key.scopes()));
+    let refusals = refusals.iter().filter_map(UsageRecord::refusing_limit);
+    budgets::find_refusing(
+        policy,
+        owners.flat_map(|owner| &owner.limits),
+        refusals.map(|limit| (&*limit.id, limit.needed)),
+        now,
+    )
 }

@@ -24,6 +24,7 @@ mod providers;
 mod rotate;
 mod sites;
 mod starter;
+mod status;
 mod usage;
 
 use std::io::Write;
@@ -51,6 +52,11 @@ use crate::startup::store_config;
 /// The commands for daily work with a running gateway.
 #[derive(Debug, clap::Subcommand)]
 pub enum AdminCommand {
+    /// List what needs attention: failing providers and nodes, refusing budgets, expiring keys.
+    Status {
+        #[command(flatten)]
+        node: NodeArgs,
+    },
     /// List, create, rotate and revoke virtual keys.
     Keys {
         #[command(subcommand)]
@@ -98,7 +104,8 @@ pub enum AdminCommand {
 impl AdminCommand {
     /// `token` is an admin token, or the session of `tyr login`.
     pub fn run(&self, token: Option<String>) -> ExitCode {
-        let (Self::Keys { node, .. }
+        let (Self::Status { node }
+        | Self::Keys { node, .. }
         | Self::Limits { node, .. }
         | Self::Usage { node, .. }
         | Self::Requests { node, .. }
@@ -106,6 +113,7 @@ impl AdminCommand {
         | Self::Providers { node, .. }) = self;
         let client = AdminClient::new(&node.admin, token).map_err(CommandError::from);
         print_outcome(client.and_then(|client| match self {
+            Self::Status { .. } => status::run(node, &client),
             Self::Keys { command, .. } => keys::run(command, node, &client),
             Self::Limits { command, .. } => limits::run(command, node, &client),
             Self::Usage { arguments, .. } => usage::usage(arguments, node, &client),

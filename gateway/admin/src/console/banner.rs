@@ -1,16 +1,18 @@
 //! What needs attention, each with a link to its remedy.
 
+use gateway_config::file::AlertKind;
 use maud::{Markup, html};
 
 use super::api::Api;
 use super::limits;
 use super::page::title;
 use super::widgets::entity_url;
+use crate::conditions::Condition;
 use crate::display;
 use crate::status::Status;
 
-/// Further budgets are behind a click.
-const BUDGETS_SHOWN: usize = 5;
+/// Further budgets and keys are behind a click.
+const MAX_SHOWN: usize = 5;
 
 pub(super) fn render(api: &Api, status: &Status) -> Markup {
     let delisted = &status.delisted_models;
@@ -27,54 +29,77 @@ pub(super) fn render(api: &Api, status: &Status) -> Markup {
 
 fn problems(api: &Api, status: &Status) -> Markup {
     let Status {
-        nodes,
+        conditions,
         sites,
         providers,
         refusing_budgets,
         has_store,
         ..
     } = status;
-    if nodes.is_empty()
-        && sites.is_empty()
-        && providers.is_empty()
-        && refusing_budgets.is_empty()
-        && !status.has_unchecked_budgets
-    {
+    if conditions.is_empty() && sites.is_empty() && providers.is_empty() {
         // A reader who cannot see a part must not be told that it works.
         let sees_all = ["cluster:read", "providers:read", "limits:read"]
             .iter()
             .all(|it| api.me.may_everywhere(it));
         return html! { @if sees_all && *has_store { p.fine { "All nodes and providers are healthy, and no budget refuses requests." } } };
     }
-    let mut budgets = refusing_budgets.iter().map(|limit| html! {
+    let budgets = refusing_budgets.iter().map(|limit| html! {
         li {
             strong { (title(&limit.scope)) " " (limit.name) } ": " (limits::name(&limit.id).to_lowercase())
             " refuses requests (" (display::used(limit)) " used). "
             a href=(limits::page_url(&limit.id)) { "Open the budget" }
         }
     });
+    let keys = conditions
+        .iter()
+        .filter(|condition| condition.kind == AlertKind::Key);
+    let budgets_and_keys: Vec<Markup> = budgets.chain(keys.map(item)).collect();
+    let (shown, folded) = budgets_and_keys.split_at(budgets_and_keys.len().min(MAX_SHOWN));
+    let faults = conditions.iter().filter(|condition| {
+        !matches!(
+            condition.kind,
+            AlertKind::Budget | AlertKind::Key | AlertKind::Site
+        )
+    });
+    // What this node sees at a provider before it has lasted long enough to be a condition.
+    let symptoms = providers.iter().filter(|(name, _)| {
+        conditions
+            .iter()
+            .all(|condition| condition.provider() != Some(name.as_str()))
+    });
     html! {
         section.problems aria-label="What needs attention" {
             h2 { "Needs attention" }
             ul {
-                @for problem in nodes {
-                    li {
-                        strong { (title(&problem.reason)) @if !problem.nodes.is_empty() { " (" (problem.nodes.join(", ")) ")" } }
-                        ": " (problem.message) ". " a href={ "/runbook#" (problem.reason) } { "What to do" }
-                    }
-                }
+                @for condition in faults { (item(condition)) }
                 @if !sites.is_empty() {
                     li { strong { "Problems at " (display::counted(sites.len() as u64, "edge site")) } ". " a href="/sites" { "Open the list" } }
                 }
-                @for (name, problems) in providers {
+                @for (name, problems) in symptoms {
                     li { strong { "Provider " (name) } ": " (problems.join("; ")) ". " a href=(entity_url("providers", name)) { "Test it" } }
                 }
-                @for budget in budgets.by_ref().take(BUDGETS_SHOWN) { (budget) }
+                @for entry in shown { (entry) }
                 @if status.has_unchecked_budgets { li { "Too many budgets have refused requests in the last hour to check them all." } }
             }
-            @if refusing_budgets.len() > BUDGETS_SHOWN {
-                details { summary { (refusing_budgets.len() - BUDGETS_SHOWN) " more" } ul { @for budget in budgets { (budget) } } }
+            @if !folded.is_empty() {
+                details { summary { (folded.len()) " more" } ul { @for entry in folded { (entry) } } }
             }
+        }
+    }
+}
+
+fn item(condition: &Condition) -> Markup {
+    let Condition {
+        reason,
+        nodes,
+        text,
+        ..
+    } = condition;
+    html! {
+        li {
+            strong { (title(reason)) @if !nodes.is_empty() { " (" (nodes.join(", ")) ")" } }
+            ": " (text) " " a href={ "/runbook#" (reason) } { "What to do" }
+            @if let Some(provider) = condition.provider() { " · " a href=(entity_url("providers", provider)) { "Test it" } }
         }
     }
 }

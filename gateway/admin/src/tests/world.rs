@@ -233,6 +233,7 @@ impl World {
         let ledger = Arc::new(ledger());
         let router = router(AdminState {
             hub: None,
+            conditions: Arc::default(),
             preview: Arc::new(|_| Err(Vec::new())),
             services: None,
             live: Arc::clone(&live),

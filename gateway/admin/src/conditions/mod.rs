@@ -1,0 +1,141 @@
+//! The list of conditions: everything that needs an operator's attention.
+//!
+//! `/readyz`, `GET /api/status`, the console, the metrics and the webhooks all show these conditions.
+//! The state of this node is cheap to read, so each call reads it anew. Everything else takes a scan
+//! or reports of other nodes, so background tasks publish it on the [`ConditionBoard`].
+
+pub mod budgets;
+mod node;
+
+use std::collections::BTreeSet;
+
+use arc_swap::{ArcSwap, ArcSwapOption};
+use gateway_config::file::AlertKind;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+pub use self::node::{LEASES_STRANDED, NODE_DOWN, NodeConditions, shares_conditions};
+use crate::AdminContext;
+use crate::cluster::ClusterResponse;
+
+/// Something that needs attention.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Condition {
+    /// The same on every node, as long as the condition holds. It is unique within `region`.
+    pub id: String,
+    /// What it is about.
+    #[serde(rename = "type")]
+    pub kind: AlertKind,
+    /// Its name in the runbook.
+    pub reason: String,
+    /// The provider, limit, key, site, node or file; empty if there is none.
+    pub subject: String,
+    /// A description.
+    pub text: String,
+    /// The region in which a provider fails; empty for nodes without one. Absent for other types.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub region: Option<String>,
+    /// The part of the provider that fails; absent if all of it does.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub part: Option<ProviderPart>,
+    /// The nodes that it affects, if it does not affect all alike.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub nodes: Vec<String>,
+    /// The beginnings of the ids of conditions that include this one.
+    #[serde(skip)]
+    pub included_in: Vec<String>,
+    /// True if webhooks do not receive it.
+    #[serde(skip)]
+    pub is_silent: bool,
+}
+
+/// A part of a provider.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum ProviderPart {
+    /// The base URL of an endpoint.
+    Endpoint(String),
+    /// The name of a credential.
+    Credential(String),
+    /// A model, as the provider names it.
+    Model(String),
+}
+
+impl Condition {
+    /// Creates a condition that is not tied to a region or to nodes.
+    pub fn new(kind: AlertKind, reason: &str, subject: &str, id: String, text: String) -> Self {
+        Condition {
+            id,
+            kind,
+            reason: reason.to_owned(),
+            subject: subject.to_owned(),
+            text,
+            region: None,
+            part: None,
+            nodes: Vec::new(),
+            included_in: Vec::new(),
+            is_silent: false,
+        }
+    }
+
+    /// Stands for the conditions of one kind that exceed the bound of their list.
+    pub fn overflow(kind: AlertKind) -> Self {
+        let name = kind.as_str();
+        let text = format!("There are too many conditions of type {name} to list them all.");
+        Condition::new(
+            kind,
+            "too_many_conditions",
+            "",
+            format!("too_many_conditions {name}"),
+            text,
+        )
+    }
+
+    /// Identifies the condition in the whole cluster.
+    pub fn key(&self) -> String {
+        match self.named_region() {
+            Some(region) => format!("{} @{region}", self.id),
+            None => self.id.clone(),
+        }
+    }
+
+    /// Returns its region, if that has a name.
+    pub fn named_region(&self) -> Option<&str> {
+        self.region.as_deref().filter(|region| !region.is_empty())
+    }
+
+    /// Returns the provider that it is about.
+    pub fn provider(&self) -> Option<&str> {
+        (self.kind == AlertKind::Provider && !self.subject.is_empty()).then_some(&self.subject)
+    }
+}
+
+/// The conditions that background tasks have found.
+#[derive(Debug, Default)]
+pub struct ConditionBoard {
+    /// Lasting failures that any node of the cluster observes.
+    pub incidents: ArcSwap<Vec<Condition>>,
+    /// The incidents that a webhook has received, and whose end it has not.
+    pub announced: ArcSwap<Vec<Condition>>,
+    /// Conditions of budgets, keys, certificates and sites; `None` before the first scan.
+    pub scanned: ArcSwapOption<Vec<Condition>>,
+}
+
+impl AdminContext {
+    /// Returns all conditions that need attention. Reads only memory.
+    pub(crate) fn conditions(&self, health: &ClusterResponse) -> Vec<Condition> {
+        let board = &self.state.conditions;
+        let mut conditions = board.incidents.load().to_vec();
+        conditions.extend(self.node_conditions(health));
+        if let Some(scanned) = board.scanned.load_full() {
+            // A budget that is half used is worth a message, but it is not a fault.
+            let faults = scanned
+                .iter()
+                .filter(|condition| condition.reason != budgets::THRESHOLD);
+            conditions.extend(faults.cloned());
+        }
+        let mut keys = BTreeSet::new();
+        conditions.retain(|condition| keys.insert(condition.key()));
+        conditions
+    }
+}

@@ -1,0 +1,222 @@
+//! The conditions of this node, and of the other nodes as it sees them.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use cluster::view::MemberState;
+use cluster::{CAP_ENTITIES_0_4, MemberView};
+use gateway_config::file::AlertKind;
+
+use super::Condition;
+use crate::cluster::{ClusterResponse, DegradedResponse, cluster_response};
+use crate::{AdminContext, AdminState, Degraded};
+
+/// The reason for a node that has gone without announcing it.
+pub const NODE_DOWN: &str = "node_down";
+
+/// The reason for the leases that such a node has left.
+pub const LEASES_STRANDED: &str = "leases_stranded";
+
+/// The `degraded` values that webhooks receive. Most others accompany `node_down` or a rollout.
+const ALERTED: [(Degraded, AlertKind); 6] = [
+    (Degraded::Store, AlertKind::Store),
+    (Degraded::StoreDamaged, AlertKind::Store),
+    (Degraded::UsageFile, AlertKind::Store),
+    (Degraded::Configuration, AlertKind::Node),
+    (Degraded::Entities, AlertKind::Node),
+    (Degraded::Jwks, AlertKind::Node),
+];
+
+/// Reads these conditions for background tasks.
+#[derive(Clone)]
+pub struct NodeConditions(AdminContext);
+
+impl NodeConditions {
+    /// Creates a reader.
+    pub fn new(state: AdminState) -> Self {
+        NodeConditions(AdminContext::new(state))
+    }
+
+    /// Returns the conditions that hold now. Reads only memory.
+    pub fn current(&self) -> Vec<Condition> {
+        self.0.node_conditions(&self.0.health())
+    }
+}
+
+impl fmt::Debug for NodeConditions {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("NodeConditions").finish_non_exhaustive()
+    }
+}
+
+/// Returns true if a member exchanges its conditions with the others, which began with version 0.4.
+pub fn shares_conditions(member: &MemberView) -> bool {
+    member.is_self || member.capabilities & CAP_ENTITIES_0_4 != 0
+}
+
+impl AdminContext {
+    /// Returns the cluster with every problem of this node and of the others. Reads only memory.
+    pub(crate) fn health(&self) -> ClusterResponse {
+        self.refresh();
+        let mut health = match &self.state.cluster {
+            Some(cluster) => cluster_response(&cluster.view()),
+            None => ClusterResponse::alone(&self.state.node),
+        };
+        let problem = |reason: &str, nodes, message: &str| DegradedResponse {
+            reason: reason.to_owned(),
+            nodes,
+            message: message.to_owned(),
+        };
+        let readiness = &self.state.readiness;
+        for (reason, message) in [
+            (
+                Degraded::Store,
+                "the store is unreachable or fails; the log has the cause",
+            ),
+            (
+                Degraded::StoreDamaged,
+                "the database is damaged; restore a backup",
+            ),
+            (
+                Degraded::UsageFile,
+                "the disk of data_dir accepts no usage records",
+            ),
+            (
+                Degraded::Configuration,
+                "the last edit of the file was refused; the previous one stays in use",
+            ),
+            (
+                Degraded::Entities,
+                "a stored entity does not fit this node's file; the log names it",
+            ),
+            (
+                Degraded::Hub,
+                "this site has no connection to its hub; the log has the cause",
+            ),
+            (
+                Degraded::Jwks,
+                "user tokens are refused: their issuer's keys are missing; the log has the cause",
+            ),
+            (
+                Degraded::ClusterStalled,
+                "the cluster thread does not respond: this view is out of date",
+            ),
+        ] {
+            if readiness.is_degraded(reason)
+                && !health.degraded.iter().any(|it| it == reason.as_str())
+            {
+                health.degraded.push(reason.as_str().to_owned());
+                health
+                    .detail
+                    .push(problem(reason.as_str(), Vec::new(), message));
+            }
+        }
+        let down = health.members.iter().filter(|it| it.state == "down");
+        let down: Vec<String> = down.map(|it| it.node.clone()).collect();
+        if !down.is_empty() {
+            health.warnings.push(problem(
+                NODE_DOWN,
+                down,
+                "no response, and no shutdown was announced",
+            ));
+        }
+        for reason in readiness.reasons() {
+            if !health.degraded.iter().any(|it| it == reason) {
+                health.warnings.push(problem(
+                    reason,
+                    Vec::new(),
+                    "this node is not ready for traffic",
+                ));
+            }
+        }
+        health
+    }
+
+    pub(super) fn node_conditions(&self, health: &ClusterResponse) -> Vec<Condition> {
+        let problems = health.detail.iter().chain(&health.warnings);
+        let mut conditions: Vec<_> = problems
+            .filter(|problem| problem.reason != NODE_DOWN)
+            .map(|problem| degraded(problem, &health.node))
+            .collect();
+        let holders: BTreeSet<&str> = health.stranded.iter().map(|lease| &*lease.node).collect();
+        conditions.extend(holders.into_iter().map(stranded_leases));
+        if let Some(cluster) = &self.state.cluster {
+            let view = cluster.view();
+            let down = view
+                .members
+                .iter()
+                .filter(|member| member.state == MemberState::Down);
+            conditions.extend(down.map(node_down));
+            conditions.extend(earlier_versions(&view.members));
+        }
+        conditions
+    }
+}
+
+fn degraded(problem: &DegradedResponse, own_name: &str) -> Condition {
+    let DegradedResponse {
+        reason,
+        nodes,
+        message,
+    } = problem;
+    let alerted = ALERTED
+        .iter()
+        .find(|(degraded, _)| degraded.as_str() == reason);
+    let kind = alerted.map_or(AlertKind::Node, |(_, kind)| *kind);
+    let id = format!("degraded {reason} {}", nodes.join(","));
+    let mut text = format!("{message}.");
+    if let Some(initial) = text.get_mut(..1) {
+        initial.make_ascii_uppercase();
+    }
+    Condition {
+        nodes: if nodes.is_empty() {
+            vec![own_name.to_owned()]
+        } else {
+            nodes.clone()
+        },
+        is_silent: alerted.is_none(),
+        ..Condition::new(kind, reason, "", id.trim_end().to_owned(), text)
+    }
+}
+
+fn node_down(member: &MemberView) -> Condition {
+    let node = &member.node;
+    let id = format!("node {node} {}", member.boot);
+    let text = format!("Node {node} at {} does not respond.", member.address);
+    Condition {
+        nodes: vec![node.clone()],
+        ..Condition::new(AlertKind::Node, NODE_DOWN, node, id, text)
+    }
+}
+
+fn stranded_leases(node: &str) -> Condition {
+    let text =
+        format!("Node {node} has left stranded leases, which count as used in strict limits.");
+    Condition::new(
+        AlertKind::Node,
+        LEASES_STRANDED,
+        node,
+        format!("leases {node}"),
+        text,
+    )
+}
+
+fn earlier_versions(members: &[MemberView]) -> Option<Condition> {
+    let earlier = members
+        .iter()
+        .filter(|member| member.state == MemberState::Up && !shares_conditions(member));
+    let nodes: Vec<String> = earlier.map(|member| member.node.clone()).collect();
+    let reason = "conditions_unknown";
+    let text = "Nodes of an earlier version do not report the failures that they see.";
+    (!nodes.is_empty()).then(|| Condition {
+        nodes,
+        is_silent: true,
+        ..Condition::new(
+            AlertKind::Node,
+            reason,
+            "",
+            reason.to_owned(),
+            text.to_owned(),
+        )
+    })
+}
