@@ -2,9 +2,10 @@
 //!
 //! The crates in the directories beside this one do the work. `startup` connects them.
 
-pub mod alerts;
+mod alerts;
 mod budget_warnings;
 pub mod commands;
+mod conditions;
 pub mod config_watcher;
 pub mod hot_upgrade;
 mod model_discovery;

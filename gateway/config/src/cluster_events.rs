@@ -11,7 +11,7 @@ use std::time::Duration;
 use std::{fmt, io};
 
 use arc_swap::ArcSwap;
-use cluster::{ClusterEvent, ClusterEventReceiver, ClusterHandle, Outcome, RecvError};
+use cluster::{ClusterEvent, ClusterEventReceiver, ClusterHandle, Notice, Outcome, RecvError};
 use gateway_net::clock;
 use gateway_net::upstream::apply_notice;
 use tokio::sync::{mpsc, watch};
@@ -108,6 +108,15 @@ impl TaskReporter for ClusterHandle {
     }
 }
 
+/// Receives the notices whose subject begins with `prefix`. They are dropped while its queue is full.
+#[derive(Debug)]
+pub struct NoticeSubscriber {
+    /// The beginning of `Notice::about`.
+    pub prefix: &'static str,
+    /// Its queue.
+    pub notices: mpsc::Sender<Notice>,
+}
+
 /// The running thread.
 #[derive(Debug)]
 pub struct ClusterEventListener {
@@ -124,6 +133,8 @@ pub struct ClusterEventHandler {
     pub live: Arc<ArcSwap<LiveConfig>>,
     /// The tasks that this node can run.
     pub tasks: Vec<TaskChannel>,
+    /// Receivers of the notices that are not about cooldowns.
+    pub subscribers: Vec<NoticeSubscriber>,
 }
 
 impl fmt::Debug for ClusterEventHandler {
@@ -183,6 +194,13 @@ impl ClusterEventHandler {
                 }
             }
             ClusterEvent::Notice(notice) => {
+                let mut subscribers = self.subscribers.iter();
+                if let Some(subscriber) =
+                    subscribers.find(|subscriber| notice.about.starts_with(subscriber.prefix))
+                {
+                    let _ = subscriber.notices.try_send(notice);
+                    return;
+                }
                 apply_notice(
                     &self.live.load().upstreams,
                     &notice.body,

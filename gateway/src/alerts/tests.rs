@@ -1,8 +1,14 @@
 use std::collections::BTreeSet;
 
+use gateway_admin::conditions::Condition;
 use gateway_config::file::AlertKind;
+use gateway_config::live::AlertChannel;
+use policy::Timestamp;
 
-use super::*;
+use super::deliveries::DeliveryLog;
+use super::leader_task::{MESSAGES, SentAlerts, key};
+use super::webhook::AlertStatus;
+use crate::conditions::{Ending, Incident, IncidentState};
 
 fn channel(on: &[AlertKind]) -> AlertChannel {
     AlertChannel {
@@ -14,12 +20,10 @@ fn channel(on: &[AlertKind]) -> AlertChannel {
     }
 }
 
-fn alert(id: &str, beyond: &[&str]) -> Alert {
-    Alert {
-        id: id.to_owned(),
-        kind: AlertKind::Budget,
-        text: String::new(),
-        beyond: beyond.iter().map(ToString::to_string).collect(),
+fn alert(id: &str, beyond: &[&str]) -> Condition {
+    Condition {
+        included_in: beyond.iter().map(ToString::to_string).collect(),
+        ..Condition::new(AlertKind::Budget, "", "", id.to_owned(), String::new())
     }
 }
 
@@ -29,7 +33,7 @@ fn a_condition_is_sent_once_and_again_after_a_pause() {
     let (half, most) = ([alert("50", &["80"])], [alert("80", &[])]);
     let mut sent = SentAlerts::default();
     let at = |minutes: u64| Timestamp(1 + minutes * 60_000);
-    let mut new = |current: &[Alert], now: Timestamp| {
+    let mut new = |current: &[Condition], now: Timestamp| {
         let new = sent.new_ones(&channels, current, now);
         let ids: Vec<String> = new.iter().map(|(_, alert)| alert.id.clone()).collect();
         for id in &ids {
@@ -49,7 +53,7 @@ fn a_condition_is_sent_once_and_again_after_a_pause() {
 
 #[test]
 fn a_webhook_gets_its_kinds_and_few_messages_at_a_time() {
-    let all: Vec<Alert> = (0..50).map(|id| alert(&id.to_string(), &[])).collect();
+    let all: Vec<Condition> = (0..50).map(|id| alert(&id.to_string(), &[])).collect();
     let channels = [channel(&[AlertKind::Node]), channel(&[AlertKind::Budget])];
     let mut sent = SentAlerts::default();
     let new = sent.new_ones(&channels, &all, Timestamp(1));
@@ -60,20 +64,65 @@ fn a_webhook_gets_its_kinds_and_few_messages_at_a_time() {
     );
 }
 
+const RECOVERED: IncidentState = IncidentState::Ended(Ending::Recovered);
+
+/// Sends what is due at a second, and returns its status and its key for deduplication.
+fn report(
+    log: &mut DeliveryLog,
+    state: IncidentState,
+    failed_at: u64,
+    second: u64,
+) -> Option<(AlertStatus, String)> {
+    let channel = channel(&[AlertKind::Budget]);
+    let incident = Incident {
+        condition: alert("a", &[]),
+        state,
+        last_failure: Timestamp(failed_at * 1_000),
+    };
+    let now = Timestamp(second * 1_000);
+    let message = log.due(&channel, &incident, now)?;
+    log.record(&message, now);
+    Some((message.status, message.deduplication_key))
+}
+
 #[test]
-fn a_certificate_is_reported_before_it_ends() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let (certificate, key) = (folder.path().join("c.pem"), folder.path().join("k.pem"));
-    let pair = rcgen::KeyPair::generate().expect("a key");
-    let mut params = rcgen::CertificateParams::new(vec!["a.example".to_owned()]).expect("a name");
-    params.not_after = rcgen::date_time_ymd(2030, 1, 31);
-    let signed = params.self_signed(&pair).expect("a certificate");
-    std::fs::write(&certificate, signed.pem()).expect("written");
-    std::fs::write(&key, pair.serialize_pem()).expect("written");
-    let served = [TlsIdentity::load(&certificate, &key, None).expect("they fit")];
-    // Seconds of 2030-01-10 and 2030-01-20.
-    for (now, count) in [(1_894_233_600, 0), (1_895_097_600, 1)] {
-        let found = condition::certificates(&served, Timestamp(now * 1_000));
-        assert_eq!(found.len(), count, "{found:?}");
-    }
+fn the_next_leader_sends_only_the_recovery() {
+    let mut first = DeliveryLog::default();
+    assert_eq!(
+        report(&mut first, RECOVERED, 1, 2),
+        None,
+        "it was never announced"
+    );
+    assert_eq!(
+        report(&mut first, IncidentState::Firing, 3, 3),
+        Some((AlertStatus::Firing, "a".to_owned()))
+    );
+    let mut next = DeliveryLog::default();
+    next.merge(first.0.into_iter().collect());
+    assert_eq!(report(&mut next, IncidentState::Firing, 4, 4), None);
+    assert_eq!(report(&mut next, IncidentState::Unconfirmed, 4, 5), None);
+    assert!(matches!(
+        report(&mut next, RECOVERED, 4, 6),
+        Some((AlertStatus::Resolved, _))
+    ));
+    assert_eq!(
+        report(&mut next, IncidentState::Firing, 4, 7),
+        None,
+        "an outdated view"
+    );
+}
+
+#[test]
+fn a_flapping_incident_stays_announced() {
+    let mut log = DeliveryLog::default();
+    let states = [IncidentState::Firing, RECOVERED].into_iter().cycle();
+    let sent = states
+        .zip(1..=40)
+        .filter_map(|(state, second)| report(&mut log, state, second, second));
+    let keys: BTreeSet<String> = sent.map(|(_, key)| key).collect();
+    assert_eq!(keys.len(), 7);
+    assert!(matches!(
+        report(&mut log, RECOVERED, 40, 640),
+        Some((AlertStatus::Resolved, _))
+    ));
 }

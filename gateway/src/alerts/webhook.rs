@@ -1,4 +1,4 @@
-//! Sends one alert to one webhook.
+//! Sends messages to webhooks.
 //!
 //! The body suits Slack and compatible chats, which show `text`. Signatures are those of the Standard
 //! Webhooks specification.
@@ -8,23 +8,41 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use futures_util::future::join_all;
+use gateway_admin::conditions::Condition;
 use gateway_config::live::AlertChannel;
 use gateway_net::upstream::{ClientPool, Secret, SendError, UpstreamError};
 use http::{HeaderValue, Method, Request, header};
 use http_body_util::Full;
 use policy::Timestamp;
 use ring::hmac;
+use serde::Serialize;
 use serde_json::json;
 use sha2::{Digest, Sha256};
-
-use super::Alert;
 
 /// Maximum time for one message.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
+/// One message for one webhook.
+pub(super) struct Message<'a> {
+    pub(super) channel: &'a AlertChannel,
+    pub(super) condition: &'a Condition,
+    pub(super) status: AlertStatus,
+    pub(super) text: String,
+    /// The source of `webhook-id`: equal for a retry, or if two nodes send the same message.
+    pub(super) deduplication_key: String,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum AlertStatus {
+    Firing,
+    Resolved,
+}
+
 /// Why an alert was not delivered.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum WebhookError {
+enum WebhookError {
     /// The URL cannot be used.
     #[error("the URL of the webhook cannot be used")]
     Url(#[from] UpstreamError),
@@ -39,15 +57,56 @@ pub(super) enum WebhookError {
     Status(u16),
 }
 
-pub(super) async fn send(
-    channel: &AlertChannel,
-    alert: &Alert,
+/// Returns the messages that were accepted. A webhook that hangs does not delay the others.
+pub(super) async fn deliver<'a>(
+    channels: &[AlertChannel],
+    messages: &'a [Message<'a>],
     node: &str,
     now: Timestamp,
-) -> Result<(), WebhookError> {
+) -> Vec<&'a Message<'a>> {
+    let mut deliveries = Vec::new();
+    for channel in channels {
+        deliveries.push(deliver_to(&channel.name, messages, node, now));
+    }
+    join_all(deliveries).await.concat()
+}
+
+async fn deliver_to<'a>(
+    channel: &str,
+    messages: &'a [Message<'a>],
+    node: &str,
+    now: Timestamp,
+) -> Vec<&'a Message<'a>> {
+    let mut delivered = Vec::new();
+    for message in messages {
+        if *message.channel.name != *channel {
+            continue;
+        }
+        let alert = message.condition.id.as_str();
+        match send(message, node, now).await {
+            Ok(()) => {
+                let resolved = message.status == AlertStatus::Resolved;
+                tracing::info!(%channel, alert, resolved, "alert sent");
+                delivered.push(message);
+            }
+            Err(error) => {
+                let cause = std::error::Error::source(&error).map(ToString::to_string);
+                tracing::warn!(%channel, alert, %error, cause, "cannot send an alert; it is sent again soon");
+                // Without a response, each further alert would wait for the timeout, too.
+                if !matches!(error, WebhookError::Status(_)) {
+                    break;
+                }
+            }
+        }
+    }
+    delivered
+}
+
+async fn send(message: &Message<'_>, node: &str, now: Timestamp) -> Result<(), WebhookError> {
+    let channel = message.channel;
     let clients = ClientPool::new();
     let endpoint = clients.documents(&channel.url, channel.allow_private, TIMEOUT)?;
-    let mut request = request(channel, alert, node, now);
+    let mut request = request(message, node, now);
     *request.uri_mut() = channel.url.clone();
     let sent = tokio::time::timeout(TIMEOUT, endpoint.send(request)).await;
     let status = sent.map_err(|_| WebhookError::TimedOut)??.status();
@@ -57,21 +116,29 @@ pub(super) async fn send(
     }
 }
 
-fn request(
-    channel: &AlertChannel,
-    alert: &Alert,
-    node: &str,
-    now: Timestamp,
-) -> Request<Full<Bytes>> {
+fn request(message: &Message<'_>, node: &str, now: Timestamp) -> Request<Full<Bytes>> {
+    let Message {
+        channel, condition, ..
+    } = message;
     let body = json!({
-        "text": alert.text,
-        "type": alert.kind.as_str(),
-        "id": alert.id,
+        // Team leads choose the names of keys, and chats read `<…>` as a mention or a link.
+        "text": message.text.replace('<', "‹").replace('>', "›"),
+        "type": condition.kind.as_str(),
+        "id": condition.id,
+        "status": message.status,
+        "reason": condition.reason,
+        "subject": condition.subject,
+        "part": condition.part,
+        "region": condition.named_region(),
+        "nodes": condition.nodes,
         "at": now.to_rfc3339(),
         "node": node,
     });
     let body = body.to_string();
-    let id = format!("msg_{}", hex::encode(&Sha256::digest(&alert.id)[..12]));
+    let id = format!(
+        "msg_{}",
+        hex::encode(&Sha256::digest(&message.deduplication_key)[..12])
+    );
     let seconds = (now.0 / 1_000).to_string();
     let sign = |secret: &Secret| signatures(secret.expose(), &format!("{id}.{seconds}.{body}"));
     let signature = channel.secret.as_ref().map(sign);

@@ -53,7 +53,7 @@ pub(super) fn state(parts: &NodeComponents) -> AdminState {
         metrics: parts.metrics.clone(),
         clock: parts.clock.clone(),
         readiness: parts.readiness.clone(),
-        conditions: Arc::default(),
+        conditions: parts.conditions.clone(),
         reload: Arc::new(move || {
             let reloaded = reloader.reload();
             crate::config_watcher::reload_tls(&certificates);

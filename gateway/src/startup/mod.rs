@@ -17,6 +17,7 @@ mod data_port;
 mod huge_pages;
 mod listening;
 mod mcp;
+mod monitoring;
 mod open_files;
 mod recording;
 mod sites;
@@ -33,7 +34,10 @@ use ::cluster::{ClusterHandle, Node, NodeConfig};
 use anyhow::Context;
 use arc_swap::ArcSwap;
 use certificates::Certificates;
-use gateway_config::cluster_events::{ClusterEventHandler, ClusterEventListener, TaskChannel};
+use gateway_admin::conditions::ConditionBoard;
+use gateway_config::cluster_events::{
+    ClusterEventHandler, ClusterEventListener, NoticeSubscriber, TaskChannel,
+};
 use gateway_config::entities::ClusterNotifier;
 pub(crate) use gateway_config::entities::audit_key;
 use gateway_config::live::LiveConfig;
@@ -62,7 +66,6 @@ use tokio::sync::watch;
 use self::cluster::{ClusterHandleNotifier, LiveLimits, cluster_config};
 use self::data_port::{BoundPorts, DataPort};
 use self::recording::{start_otlp, tool_audit};
-use crate::alerts::AlertSender;
 use crate::budget_warnings::BudgetWarnings;
 use crate::config_watcher::{ConfigWatcher, StoreRecovery, WatchTargets};
 use crate::hot_upgrade::PredecessorUsage;
@@ -85,6 +88,7 @@ struct NodeComponents {
     services: Arc<Services>,
     metrics: Arc<Metrics>,
     readiness: Arc<Readiness>,
+    conditions: Arc<ConditionBoard>,
     clock: Arc<dyn Clock>,
     predictor: Arc<OutputLengthPredictor>,
     reloader: Arc<Reloader>,
@@ -136,8 +140,14 @@ impl NodeComponents {
 
 impl NodeComponents {
     /// The background tasks for users, providers, prices, alerts and pending jobs, and the channels that give
-    /// them commands of the cluster.
-    fn background_tasks(&self) -> (impl Future<Output = ()> + Send + 'static, Vec<TaskChannel>) {
+    /// them commands and notices of the cluster.
+    fn background_tasks(
+        &self,
+    ) -> (
+        impl Future<Output = ()> + Send + 'static,
+        Vec<TaskChannel>,
+        Vec<NoticeSubscriber>,
+    ) {
         let users = users::maintain_users(
             self.live.clone(),
             self.counters.clone(),
@@ -153,17 +163,7 @@ impl NodeComponents {
         let (price_task, price_commands) = channel(gateway_config::price_sync::TASK);
         let (alert_task, alert_commands) = channel(crate::alerts::TASK);
         let tasks = price_task.into_iter().chain(alert_task).collect();
-        let alerts = AlertSender {
-            live: self.live.clone(),
-            clock: self.clock.clone(),
-            cluster: self.cluster.clone(),
-            hub: self.sites.hub.clone(),
-            site: self.sites.site.clone(),
-            certificates: self.tls.all(),
-            data_dir: self.startup.data_dir.clone(),
-            node: self.node_id.clone(),
-        };
-        let alerts = alerts.run(alert_commands);
+        let (alerts, subscribers) = monitoring::tasks(self, alert_commands);
         let prices = self.prices.clone().run(price_commands);
         let upstreams = upstreams::maintain_upstreams(self.services.clone(), self.cluster.clone());
         let price_schedule = PriceSchedule {
@@ -194,7 +194,7 @@ impl NodeComponents {
                 expiry
             );
         };
-        (all, tasks)
+        (all, tasks, subscribers)
     }
 }
 
@@ -211,10 +211,10 @@ fn run(conf: &Path, upgrade: bool) -> anyhow::Result<()> {
     let mut parts = build(conf, upgrade, huge_pages)?;
     let (stop, stopped) = watch::channel(false);
     let (close_admin, admin_closed) = watch::channel(false);
-    let (background_tasks, tasks) = parts.background_tasks();
+    let (background_tasks, tasks, subscribers) = parts.background_tasks();
     let side = ConfigWatcher::start(parts.watched(), background_tasks, stopped)?;
     upstreams::await_credentials(&parts.live);
-    let peers = start_cluster_listener(&parts, tasks, stop.subscribe())?;
+    let peers = start_cluster_listener(&parts, tasks, subscribers, stop.subscribe())?;
     let (open, may_open) = watch::channel(false);
     let caught_up = catch_up::serve_when_caught_up(&parts, open.clone(), stop.subscribe())?;
     let (mut server, data, admin_ports) = data_port::prepare(&mut parts, may_open.clone())?;
@@ -425,6 +425,7 @@ fn build(
         live: started.live,
         predictor: services.predictor.clone(),
         services,
+        conditions: Arc::default(),
         metrics,
         readiness,
         clock,
@@ -517,6 +518,7 @@ fn wall_clock() -> anyhow::Result<Arc<dyn Clock>> {
 fn start_cluster_listener(
     parts: &NodeComponents,
     tasks: Vec<TaskChannel>,
+    subscribers: Vec<NoticeSubscriber>,
     stopped: watch::Receiver<bool>,
 ) -> anyhow::Result<Option<ClusterEventListener>> {
     let Some(handle) = parts.cluster.as_ref() else {
@@ -528,6 +530,7 @@ fn start_cluster_listener(
         entity_service: parts.entity_service.clone(),
         live: parts.live.clone(),
         tasks,
+        subscribers,
     };
     Ok(Some(ClusterEventListener::start(parts, stopped)?))
 }

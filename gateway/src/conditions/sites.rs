@@ -1,4 +1,4 @@
-//! The alerts about edge sites.
+//! The conditions of edge sites.
 //!
 //! The hub sends them, because an offline site often cannot. Their ids come from the store, so each
 //! leader makes the same ones. A site sends only what the hub cannot know: its real allowance while it
@@ -7,47 +7,51 @@
 use std::time::Duration;
 
 use cluster::site_overview::{Installation, SiteOverview, SiteProblem};
+use gateway_admin::conditions::Condition;
 use gateway_config::file::AlertKind;
-
-use super::Alert;
 
 /// How long before its end a former token is reported, if an installation still uses it.
 const TOKEN_NOTICE: Duration = Duration::from_secs(86_400);
 
-pub(super) fn at_hub(site: &SiteOverview) -> Vec<Alert> {
-    alerts(site, |_| true)
+pub(super) fn at_hub(site: &SiteOverview) -> Vec<Condition> {
+    conditions(site, |_| true)
 }
 
-pub(super) fn at_site(site: &SiteOverview) -> Vec<Alert> {
-    alerts(site, |problem| {
+pub(super) fn at_site(site: &SiteOverview) -> Vec<Condition> {
+    conditions(site, |problem| {
         matches!(problem, SiteProblem::AllowanceLow { .. })
     })
 }
 
-fn alerts(site: &SiteOverview, is_wanted: fn(&SiteProblem<'_>) -> bool) -> Vec<Alert> {
-    let mut alerts = Vec::new();
+fn conditions(site: &SiteOverview, is_wanted: fn(&SiteProblem<'_>) -> bool) -> Vec<Condition> {
+    let mut conditions = Vec::new();
     for installation in &site.installations {
         let problems = site.problems_of(installation).into_iter().filter(is_wanted);
-        alerts.extend(problems.filter_map(|problem| alert(site, installation, problem)));
+        conditions.extend(problems.map(|problem| condition(site, installation, problem)));
     }
-    alerts
+    conditions
 }
 
-fn alert(
+fn condition(
     site: &SiteOverview,
     installation: &Installation,
     problem: SiteProblem<'_>,
-) -> Option<Alert> {
-    // Tells one occurrence of a problem from the next.
+) -> Condition {
+    // Distinguishes one occurrence of a problem from the next. Webhooks receive only these problems.
     let occurrence = match problem {
         // Not the rejected revision, which changes with every edit at the hub.
-        SiteProblem::BundleRejected(_) => installation.health.as_ref()?.applied_revision,
-        SiteProblem::AllowanceLow { .. } if installation.status.is_connected => 0,
+        SiteProblem::BundleRejected(_) => installation
+            .health
+            .as_ref()
+            .map(|health| health.applied_revision),
+        SiteProblem::AllowanceLow { .. } if installation.status.is_connected => Some(0),
         SiteProblem::AllowanceLow { .. }
         | SiteProblem::OfflineTimeLow { .. }
-        | SiteProblem::OfflineTimeEnded => installation.status.last_contact.0,
-        SiteProblem::TokenRetiring { until } if until <= site.now.plus(TOKEN_NOTICE) => until.0,
-        _ => return None,
+        | SiteProblem::OfflineTimeEnded => Some(installation.status.last_contact.0),
+        SiteProblem::TokenRetiring { until } if until <= site.now.plus(TOKEN_NOTICE) => {
+            Some(until.0)
+        }
+        _ => None,
     };
     let name = &site.terms.name;
     let id = installation.id_text();
@@ -63,11 +67,15 @@ fn alert(
         ),
         _ => format!("{subject} {problem}."),
     };
-    Some(Alert::new(
-        AlertKind::Site,
-        format!("site {name} {id} {} {occurrence}", problem.reason()),
-        text,
-    ))
+    let reason = problem.reason();
+    let id = format!(
+        "site {name} {id} {reason} {}",
+        occurrence.unwrap_or_default()
+    );
+    Condition {
+        is_silent: occurrence.is_none(),
+        ..Condition::new(AlertKind::Site, reason, name, id, text)
+    }
 }
 
 /// Quotes the text of a site, so that a chat finds no link or mention in it.

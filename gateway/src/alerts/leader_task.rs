@@ -1,0 +1,191 @@
+//! Reports the conditions that every node knows: budgets, keys, certificates, sites and lost nodes.
+//!
+//! A leader task sends what is new. Its outcome, which all nodes get and the store keeps, lists what
+//! was sent, so that the next leader does not send it again. Earlier versions read the same list. What
+//! could not be delivered is sent with the next run, as long as its condition holds.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use cluster::{Outcome, Task, TaskScope};
+use gateway_admin::AdminState;
+use gateway_admin::conditions::{Condition, NODE_DOWN, NodeConditions};
+use gateway_config::cluster_events::{TaskCommand, TaskCommands};
+use gateway_config::live::AlertChannel;
+use policy::Timestamp;
+use tokio::time::MissedTickBehavior;
+
+use super::state_file;
+use super::webhook::{self, AlertStatus, Message};
+
+/// The task's name in a cluster.
+pub(crate) const TASK: &str = "alerts";
+
+/// How often a cluster looks for conditions.
+const CLUSTER_EVERY: Duration = Duration::from_secs(15);
+/// How often a single node does. It has no outcome to store.
+const NODE_EVERY: Duration = Duration::from_secs(2);
+
+/// A condition that returns within this time is the same one.
+const REMEMBERED: Duration = Duration::from_secs(3_600);
+
+/// Maximum number of messages of one run. The others follow with the next one.
+pub(super) const MESSAGES: usize = 20;
+
+/// Maximum number of alerts that are remembered; the oldest are forgotten.
+const MAX_SENT: usize = 20_000;
+
+/// What a single node remembers of sent alerts.
+const FILE: &str = "alerts.json";
+
+/// Describes the task to the cluster. A second run sends nothing twice, but for a crash between.
+pub(crate) fn task() -> Task {
+    Task {
+        name: TASK.to_owned(),
+        every: CLUSTER_EVERY,
+        scope: TaskScope::Cluster,
+        idempotent: true,
+    }
+}
+
+/// Runs the task.
+pub(crate) struct AlertTask {
+    pub(crate) state: AdminState,
+    /// The directory in which a single node remembers what was sent.
+    pub(crate) data_dir: PathBuf,
+}
+
+/// The alerts that were sent, by webhook and id, and when their condition last held.
+#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[serde(transparent)]
+pub(super) struct SentAlerts(pub(super) BTreeMap<String, u64>);
+
+impl AlertTask {
+    /// Sends alerts until the future is dropped. Must not run on a thread that serves requests.
+    pub(crate) async fn run(self, orders: Option<TaskCommands>) {
+        let Some((reporter, mut orders)) = orders else {
+            return self.run_alone().await;
+        };
+        let mut sent = SentAlerts::default();
+        while let Some(order) = orders.recv().await {
+            match order {
+                TaskCommand::Outcome(outcome) => {
+                    sent = serde_json::from_slice(&outcome.body).unwrap_or(sent);
+                }
+                TaskCommand::Run { scope, term } => {
+                    self.send_new(&mut sent).await;
+                    // A map of texts can always be written.
+                    let body = serde_json::to_vec(&sent).unwrap_or_default();
+                    reporter.done(Outcome {
+                        task: TASK.to_owned(),
+                        scope,
+                        term,
+                        hash: Outcome::hash_of(&body),
+                        at: self.state.clock.now(),
+                        body: body.into(),
+                    });
+                }
+            }
+        }
+        // The cluster has stopped; the process is shutting down.
+        std::future::pending().await
+    }
+
+    async fn run_alone(self) {
+        let file = self.data_dir.join(FILE);
+        let mut sent: SentAlerts = state_file::load(&file);
+        let mut ticks = tokio::time::interval(NODE_EVERY);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            ticks.tick().await;
+            if self.send_new(&mut sent).await {
+                state_file::save(&file, &sent);
+            }
+        }
+    }
+
+    /// Sends what is new. Returns true if anything was sent.
+    async fn send_new(&self, sent: &mut SentAlerts) -> bool {
+        let live = self.state.live.load_full();
+        let scanned = self.state.conditions.scanned.load_full();
+        let Some(scanned) = scanned.filter(|_| !live.alerts.is_empty()) else {
+            return false;
+        };
+        let mut current = NodeConditions::new(self.state.clone()).current();
+        current.retain(|condition| condition.reason == NODE_DOWN);
+        current.extend(
+            scanned
+                .iter()
+                .filter(|condition| !condition.is_silent)
+                .cloned(),
+        );
+        let now = self.state.clock.now();
+        let new = sent.new_ones(&live.alerts, &current, now).into_iter();
+        let messages: Vec<_> = new
+            .map(|(channel, condition)| Message {
+                channel,
+                condition,
+                status: AlertStatus::Firing,
+                text: condition.text.clone(),
+                deduplication_key: condition.id.clone(),
+            })
+            .collect();
+        let delivered = webhook::deliver(&live.alerts, &messages, &self.state.node, now).await;
+        for message in &delivered {
+            sent.0
+                .insert(key(message.channel, &message.condition.id), now.0);
+        }
+        !delivered.is_empty()
+    }
+}
+
+pub(super) fn key(channel: &AlertChannel, id: &str) -> String {
+    format!("{} {id}", channel.name)
+}
+
+impl SentAlerts {
+    /// The first key that begins with `start`.
+    fn starting(&self, start: &str) -> Option<String> {
+        let (key, _) = self.0.range(start.to_owned()..).next()?;
+        key.starts_with(start).then(|| key.clone())
+    }
+
+    /// Returns what has to be sent, and forgets conditions that ended long ago.
+    pub(super) fn new_ones<'a>(
+        &mut self,
+        channels: &'a [AlertChannel],
+        current: &'a [Condition],
+        now: Timestamp,
+    ) -> Vec<(&'a AlertChannel, &'a Condition)> {
+        let mut new = Vec::new();
+        for channel in channels {
+            let first = new.len();
+            for alert in current.iter().filter(|it| channel.on.contains(&it.kind)) {
+                // A budget at 80 % is past 50 %, too, so nothing is sent if its limit is raised.
+                let own = Some(key(channel, &alert.id)).filter(|key| self.0.contains_key(key));
+                let mut beyond = alert.included_in.iter();
+                let known = own.or_else(|| beyond.find_map(|id| self.starting(&key(channel, id))));
+                match known {
+                    Some(known) => {
+                        self.0.insert(known, now.0);
+                    }
+                    None => new.push((new.len() - first, (channel, alert))),
+                }
+            }
+        }
+        // Last, so that a condition that held while no node ran is still the same one.
+        self.0
+            .retain(|_, seen| now.since(Timestamp(*seen)) < REMEMBERED);
+        while self.0.len() > MAX_SENT {
+            let oldest = self.0.iter().min_by_key(|(_, seen)| **seen);
+            let Some(oldest) = oldest.map(|(key, _)| key.clone()) else {
+                break;
+            };
+            self.0.remove(&oldest);
+        }
+        // Webhooks take turns, so that one that fails does not use up the messages of a run.
+        new.sort_by_key(|(turn, _)| *turn);
+        new.into_iter().take(MESSAGES).map(|(_, it)| it).collect()
+    }
+}
