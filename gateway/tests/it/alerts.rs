@@ -1,14 +1,17 @@
 //! Alerts at a webhook of the test.
 
+use std::process::Command;
 use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use gateway_net::clock::SystemClock;
+use policy::Clock;
 use ring::hmac;
 use serde_json::{Value, json};
 
 use crate::harness::upstream::{Seen, chat_completion};
-use crate::harness::{Ask, Conf, Node, Upstream, eventually};
+use crate::harness::{Ask, Conf, Node, Upstream, client, eventually, tyr_binary};
 
 const CHAT: &str = "/v1/chat/completions";
 const SECRET: &str = "a-secret-of-16-characters";
@@ -212,5 +215,71 @@ fn a_budget_that_refuses_below_its_limit_is_reported() {
             .expect("text")
             .contains("is 99 % used"),
         "{alert}"
+    );
+}
+
+#[test]
+fn a_raised_budget_is_reported_when_it_refuses_again() {
+    let provider =
+        Upstream::start(|exchange| exchange.json(200, &chat_completion("pong", 6_660, 0)));
+    let webhook = Upstream::start(|exchange| exchange.reply(200, &[], b"ok"));
+    let node = Node::start(&conf(&provider, &webhook));
+    let use_up = |alerts: usize| {
+        for status in [200, 429] {
+            assert_eq!(node.post(CHAT, &chat()).status(), status);
+        }
+        eventually("the refusal is reported", || {
+            let mut all = received(&webhook, "budget");
+            all.retain(|alert| alert["reason"] == "budget_refusing");
+            (all.len() == alerts).then_some(())
+        });
+    };
+    use_up(1);
+    node.made(
+        "limit-overrides",
+        &json!({"limit": "virtual_key/demo/usd/1Y/calendar", "limit_usd": "0.002"}),
+    );
+    assert_eq!(node.shown("/api/status")["conditions"], json!([]));
+    use_up(2);
+}
+
+#[test]
+fn an_expiring_key_shows_everywhere_but_only_to_its_team() {
+    let webhook = Upstream::start(|exchange| exchange.reply(200, &[], b"ok"));
+    let node = Node::start(&conf(&Upstream::chat(), &webhook));
+    for (name, days) in [("web", 2), ("payroll", 3), ("later", 30)] {
+        let end = SystemClock.now().plus(Duration::from_secs(days * 86_400));
+        node.made("teams", &json!({"name": name}));
+        node.made_key(&json!({"name": name, "team": name, "providers": [{"name": "openai"}], "expires_at": end.to_rfc3339()}));
+    }
+    eventually("two keys are reported", || {
+        (received(&webhook, "key").len() == 2).then_some(())
+    });
+    assert_eq!(
+        node.admin("GET", "/readyz").json()["conditions"],
+        json!({"key_expiring": 2})
+    );
+    assert!(
+        node.metrics()
+            .contains(r#"tyr_conditions{provider="",reason="key_expiring",type="key"} 2"#)
+    );
+    let page = Ask::get("/").header("cookie", &crate::console::sign_in(&node));
+    assert!(
+        client::ask(node.admin, &page)
+            .text()
+            .contains("Virtual key payroll expires")
+    );
+
+    node.made("roles", &json!({"name": "lead", "teams": ["web"], "permissions": [{"resource": "*", "operations": ["*"]}]}));
+    let token = node.made("admin-tokens", &json!({"name": "lead", "role": "lead"}));
+    let output = Command::new(tyr_binary())
+        .args(["status", "--admin", &format!("http://{}", node.admin)])
+        .env("TYR_ADMIN_TOKEN", token["value"].as_str().expect("a token"))
+        .output()
+        .expect("tyr runs");
+    let table = String::from_utf8_lossy(&output.stdout);
+    assert!(
+        table.contains("Virtual key web expires") && !table.contains("payroll"),
+        "{output:?}"
     );
 }

@@ -59,6 +59,7 @@ fn requests_in_flight_of_a_killed_node_count_until_it_is_forgotten() {
 
     let is_stranded = || node.metric("tyr_cluster_stranded_leases", "demo") > 9.0;
     within(WHOLE, || is_stranded().then_some(())).expect("the lease is reported");
+    assert!(node.metric("tyr_conditions", "leases_stranded") > 0.0);
     let status = cluster_command(node, &["status"]);
     assert!(
         status.contains("stranded virtual_key/demo/requests/12h/sliding: 10 on n2"),
