@@ -117,7 +117,7 @@ pub enum Frame {
     Lease(LeaseMessage),
 }
 
-/// What a node tells the others of its region at once. It is neither stored nor repeated.
+/// What a node tells the others at once. It is neither stored nor repeated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Notice {
     /// A newer notice about the same replaces an older one.

@@ -134,6 +134,13 @@ impl ClusterHandle {
         }
     }
 
+    /// Like `notify`, but for the nodes of all regions.
+    pub fn broadcast(&self, notice: Notice) {
+        if notice.about.len() + notice.body.len() <= NOTICE_BYTES {
+            self.send_command(Command::Broadcast(notice));
+        }
+    }
+
     /// Makes all members reject the virtual key with this hash (hexadecimal digits). This node must
     /// reject it already.
     pub fn revoke(&self, hash: &str, change: &Change) {

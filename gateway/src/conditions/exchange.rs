@@ -70,7 +70,7 @@ impl PeerExchange {
         let subject = format!("{}{}/", self.topic, self.node);
         let page_bytes = NOTICE_BYTES.saturating_sub(subject.len() + PAGE_NUMBER_BYTES);
         for (number, page) in paginate(items, page_bytes).into_iter().enumerate() {
-            cluster.notify(Notice {
+            cluster.broadcast(Notice {
                 about: format!("{subject}{number}"),
                 body: page.into(),
             });

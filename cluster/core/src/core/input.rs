@@ -100,6 +100,8 @@ pub enum Command {
     Configuration(ConfigurationMark),
     /// Tell the other nodes of this region.
     Notify(Notice),
+    /// Send a notice to the other nodes of all regions.
+    Broadcast(Notice),
     /// Count these cells of the store, which edge sites have changed.
     MergeSiteCells(Vec<(Origin, WireCell)>),
     /// Announce to the others that this node is about to leave.

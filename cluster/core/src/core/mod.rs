@@ -249,6 +249,7 @@ impl Core {
             Command::Configuration(mark) => {
                 self.entity_sync.set_configuration(mark, &mut self.local)
             }
+            Command::Broadcast(notice) => self.local.send_all(&Frame::Notice(notice), None),
             Command::Notify(notice) => self.local.send_region(&Frame::Notice(notice)),
             Command::MergeSiteCells(cells) => {
                 self.counter_sync

@@ -151,7 +151,7 @@ fn failures_on_a_follower_are_reported_without_postgres() {
 
     fleet.database.server.crash();
     await_alerts(&fleet, "firing");
-    for node in &fleet.nodes[1..] {
+    for node in &fleet.nodes {
         let lists_all = || {
             let ready = node.admin("GET", "/readyz").json();
             ready["ready"] == true
