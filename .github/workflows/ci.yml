@@ -4,6 +4,8 @@ on:
   push:
     branches: [main]
   pull_request:
+  schedule:
+    - cron: "43 2 * * *"
   workflow_call:
 
 permissions:
@@ -26,3 +28,5 @@ jobs:
       - run: rustup component add clippy rustfmt
       - uses: Swatinem/rust-cache@v2
       - run: .ci/run
+        env:
+          PROPTEST_RNG_SEED: ${{ github.event_name == 'schedule' && github.run_id || 1 }}
