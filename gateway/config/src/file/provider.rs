@@ -313,16 +313,20 @@ impl ProviderKey {
 pub struct Timeouts {
     /// DNS lookup, TCP connection and TLS handshake together.
     pub connect: DurationText,
+    /// A connection fails within this time if the server stops responding to TCP or to HTTP/2 pings.
+    /// From `5s` to `1h`; raise it for links that stall. Default: `30s`.
+    pub dead_connection: Option<DurationText>,
     /// From sending the request to receiving the response headers; default: `60s`
-    /// for streams, `600s` for other responses.
+    /// for streams, and see `first_byte_unary` for other responses.
     pub first_byte: Option<DurationText>,
     /// Replaces `first_byte` for responses that are not streamed, whose headers arrive only when
-    /// they are complete. Default: `first_byte`, else `600s`.
+    /// they are complete. Default: `first_byte`, else `600s`, or `300s` if `total` is not set and
+    /// another provider can take over.
     pub first_byte_unary: Option<DurationText>,
     /// Longest pause between two parts of a response. A keep-alive of the provider counts as a part
     /// while the client is connected.
     pub idle: DurationText,
-    /// The whole request with all its attempts; default: none for streams, `600s`
+    /// The whole request with all its attempts; default: none for streams, `600s` per choice
     /// for other responses, or their `first_byte` timeout if that is longer.
     pub total: Option<DurationText>,
     /// A stream that begins with fewer tokens per second goes to the next choice, if there is
@@ -334,6 +338,7 @@ impl Default for Timeouts {
     fn default() -> Self {
         Timeouts {
             connect: DurationText::seconds(5),
+            dead_connection: None,
             first_byte: None,
             first_byte_unary: None,
             idle: DurationText::seconds(300),

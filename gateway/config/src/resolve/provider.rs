@@ -1,6 +1,7 @@
 //! `providers`.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -368,6 +369,11 @@ pub(super) fn allow_list(
 const STREAM_HEAD: Duration = Duration::from_secs(60);
 /// Default timeout of a response that is not streamed, and so of its headers.
 const WHOLE_RESPONSE: Duration = Duration::from_secs(600);
+/// The official SDKs give up after 600 s, so this leaves half of their time for the next choice.
+const UNARY_HEAD_WITH_FALLBACK: Duration = Duration::from_secs(300);
+/// TCP keepalive counts in whole seconds, and needs several probes.
+const DEAD_CONNECTION_RANGE: RangeInclusive<Duration> =
+    Duration::from_secs(5)..=Duration::from_secs(3_600);
 
 fn timeouts(checks: &mut Checks<'_>, at: &FieldPath, timeouts: &file::Timeouts) -> Timeouts {
     let mut given = |name: &str, length: &Option<file::DurationText>| {
@@ -378,13 +384,29 @@ fn timeouts(checks: &mut Checks<'_>, at: &FieldPath, timeouts: &file::Timeouts) 
     let first_byte = given("first_byte", &timeouts.first_byte);
     let unary = given("first_byte_unary", &timeouts.first_byte_unary);
     let total = given("total", &timeouts.total);
+    let dead_connection = given("dead_connection", &timeouts.dead_connection)
+        .unwrap_or(Timeouts::DEFAULT_DEAD_CONNECTION);
+    if !DEAD_CONNECTION_RANGE.contains(&dead_connection) {
+        checks.problem(&at.key("dead_connection"), "must be between 5s and 1h");
+    }
+    let has_unary_defaults = unary.or(first_byte).or(total).is_none();
     let first_byte = ResponseTimeout {
         stream: first_byte.unwrap_or(STREAM_HEAD),
         unary: unary.or(first_byte).unwrap_or(WHOLE_RESPONSE),
     };
     Timeouts {
         connect: checks.positive(&at.key("connect"), &timeouts.connect),
+        dead_connection,
         first_byte,
+        first_byte_with_fallback: if has_unary_defaults {
+            ResponseTimeout {
+                unary: UNARY_HEAD_WITH_FALLBACK,
+                ..first_byte
+            }
+        } else {
+            first_byte
+        },
+        is_total_per_choice: total.is_none(),
         idle: checks.positive(&at.key("idle"), &timeouts.idle),
         min_tokens_per_second: timeouts.min_tokens_per_second,
         total: match total {

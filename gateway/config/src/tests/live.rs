@@ -106,6 +106,14 @@ fn timeouts_that_are_not_set_differ_by_the_kind_of_answer() {
             (first_byte, total),
             "{given}"
         );
+        let with_fallback = if given == "{}" {
+            seconds(60, 300)
+        } else {
+            first_byte
+        };
+        assert_eq!(timeouts.first_byte_with_fallback, with_fallback, "{given}");
+        assert_eq!(timeouts.is_total_per_choice, !given.contains("total"));
+        assert_eq!(timeouts.dead_connection, Duration::from_secs(30));
         assert_eq!(timeouts.connect, Duration::from_secs(5));
         assert_eq!(timeouts.idle, Duration::from_secs(300));
     }

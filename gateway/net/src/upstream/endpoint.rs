@@ -1,6 +1,7 @@
 //! One address of a provider: its connections, and what is known of its health.
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use bytes::Bytes;
 use gateway_protocol::bedrock::StreamOperation;
@@ -180,16 +181,19 @@ impl Endpoint {
             cloud.authorize(&mut request)?;
         }
         let operation = StreamOperation::of_path(request.uri().path());
-        let response = self.client.send(&mut request, progress).await;
-        if let Err(SendError::Closed(_)) = response {
-            self.drain_connections();
-        }
-        Ok(ResponseBody::from_response(operation, response?))
+        let response = self.client.send(&mut request, progress).await?;
+        Ok(ResponseBody::from_response(operation, response))
     }
 
     /// Makes later requests open new connections, because a request has got no response.
     pub fn drain_connections(&self) {
         self.client.drain();
+    }
+
+    /// Drains the connections that have delivered no response since `since`, when a request began
+    /// that has now timed out. The others work, so a model that hangs does not close them.
+    pub fn drain_silent_connections(&self, since: Instant) {
+        self.client.drain_silent(since.into());
     }
 
     /// Returns the URI of `path` (with its leading slash) below the base URL. An

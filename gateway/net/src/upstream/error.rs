@@ -87,6 +87,12 @@ impl SendError {
         }
     }
 
+    /// Returns true if the whole connection has ended, and not only one HTTP/2 stream.
+    pub(super) fn is_connection_lost(&self) -> bool {
+        matches!(self, SendError::Closed(_))
+            && !find::<h2::Error>(self).is_some_and(h2::Error::is_reset)
+    }
+
     /// A short constant for metrics.
     pub fn label(&self) -> &'static str {
         match self {

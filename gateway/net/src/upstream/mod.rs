@@ -115,19 +115,30 @@ pub struct UpstreamConfig {
     pub http2: Http2,
 }
 
-/// Timeouts of one attempt. The caller applies all except `connect`.
+/// Timeouts of one attempt. The caller applies all except `connect` and `dead_connection`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timeouts {
     /// DNS, TCP and TLS together.
     pub connect: Duration,
+    /// A connection whose peer has vanished fails within this time.
+    pub dead_connection: Duration,
     /// From the start of the request to the head of the response.
     pub first_byte: ResponseTimeout,
+    /// Replaces `first_byte` while another provider could take over.
+    pub first_byte_with_fallback: ResponseTimeout,
     /// Maximum time between two parts of a response.
     pub idle: Duration,
     /// The whole request.
     pub total: ResponseTimeout,
+    /// True if `total` starts again with each choice, as its default does.
+    pub is_total_per_choice: bool,
     /// A stream whose output begins more slowly is given up for another choice.
     pub min_tokens_per_second: Option<NonZeroU32>,
+}
+
+impl Timeouts {
+    /// The default of `dead_connection`, which also applies to services other than providers.
+    pub const DEFAULT_DEAD_CONNECTION: Duration = Duration::from_secs(30);
 }
 
 /// A timeout for each kind of response.

@@ -107,6 +107,7 @@ impl ClientPool {
             tls: config.tls.clone(),
             proxy: config.proxy.clone(),
             http2: config.http2,
+            dead_connection_timeout: config.timeouts.dead_connection,
             ..ClientKey::new(url, config.egress.clone(), config.timeouts.connect)?
         };
         if url.query().is_some() {

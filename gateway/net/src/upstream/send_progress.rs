@@ -15,9 +15,19 @@ pub struct SendProgress {
     failed: Mutex<Vec<SocketAddr>>,
     /// The one address that the request is for.
     pub(super) only: Option<SocketAddr>,
+    /// The model that its failures count for, as the provider names it.
+    pub(super) model: Option<Arc<str>>,
 }
 
 impl SendProgress {
+    /// For a request whose failures must not affect other models.
+    pub fn for_model(model: Arc<str>) -> Self {
+        SendProgress {
+            model: Some(model),
+            ..Self::default()
+        }
+    }
+
     pub(super) fn only(address: SocketAddr) -> Self {
         SendProgress {
             only: Some(address),
@@ -30,11 +40,11 @@ impl SendProgress {
         locked(&self.current).is_some()
     }
 
-    /// Counts the current attempt as a failure of its address. The client does so itself for a lost
-    /// connection or a status from 500.
+    /// Counts the current attempt as a failure of its model at its address. The client does so itself
+    /// for a lost connection or a status from 500.
     pub fn note_failure(&self) {
         if let Some(address) = &*locked(&self.current) {
-            address.record(true);
+            address.record_failure(self);
             locked(&self.failed).push(address.socket);
         }
     }

@@ -38,6 +38,13 @@ impl ChoiceQueue {
         self.0.retain(|(index, _)| !is_removed(*index));
     }
 
+    /// Returns true if `accepts` a choice that has not been put back as likely to fail.
+    pub(crate) fn has_promising(&self, accepts: impl Fn(usize) -> bool) -> bool {
+        self.0
+            .iter()
+            .any(|(index, priority)| *priority != Priority::LastResort && accepts(*index))
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

@@ -42,6 +42,15 @@ pub(crate) enum AttemptError {
 }
 
 impl AttemptError {
+    /// `is_total` is true if no time is left for another choice.
+    pub(super) fn timeout(is_total: bool) -> Self {
+        if is_total {
+            Self::TotalTimeout
+        } else {
+            Self::FirstByteTimeout
+        }
+    }
+
     pub(crate) fn provider_codes(&self) -> Option<String> {
         match self {
             Self::ErrorResponse(error) => Some(error.codes()),

@@ -15,6 +15,7 @@ mod final_error;
 mod opening;
 pub(crate) mod target;
 pub(crate) mod target_query;
+mod time_limits;
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -45,6 +46,7 @@ use self::final_error::{FailedChoice, final_response};
 use self::opening::Opening;
 use self::target::{NextTarget, PlannedAttempt, Target, TargetSelector};
 use self::target_query::TargetQuery;
+use self::time_limits::TimeLimits;
 use crate::account::{AttemptTarget, RequestAccount};
 use crate::context::RequestContext;
 use crate::headers::{self, UpstreamHeaderOptions};
@@ -57,7 +59,7 @@ use crate::upstream_response::{Body, UpstreamResponse};
 struct ChoiceTarget<'a> {
     choice: &'a Choice,
     upstream: &'a Arc<Upstream>,
-    deadline: Instant,
+    time_limits: TimeLimits,
     is_last_resort: bool,
     /// Another choice is left, so a slow one can be given up.
     has_alternative: bool,
@@ -111,14 +113,23 @@ pub(crate) async fn send_with_failover(
                 continue;
             }
         }
-        let deadline = start + upstream.config.timeouts.total.select(outgoing.facts.stream);
+        let config = &upstream.config;
+        // A timeout rules out the other models of the same provider.
+        let has_fallback = queue.has_promising(|other| provider_of(other) != provider)
+            && AttemptError::FirstByteTimeout.action(&config.retries.policy) != RetryAction::Stop;
+        let is_stream = outgoing.facts.stream;
+        let now = clock::monotonic();
+        let time_limits = TimeLimits::new(&config.timeouts, is_stream, has_fallback, start, now);
+        let deadline = time_limits.deadline;
         let target = ChoiceTarget {
             choice,
             upstream: &upstream,
-            deadline,
+            time_limits,
             is_last_resort,
             has_alternative: !queue.is_empty(),
-            progress: SendProgress::default(),
+            progress: SendProgress::for_model(
+                live.policy.model(choice.model).upstream_name.clone(),
+            ),
         };
         let result = match live.content.changes(choice.model) {
             None => try_choice(session, ctx, account, outgoing, target, &mut Vec::new()).await,
@@ -323,17 +334,16 @@ async fn send_once(
 ) -> Result<AttemptResult, RequestError> {
     let PlannedAttempt { target, mut facts } = plan;
     let upstream = choice.upstream;
-    let deadline = choice.deadline;
+    let deadline = choice.time_limits.deadline;
     let Some(request) = prepare(ctx, account, outgoing, choice, target, written) else {
         return Ok(Err(AttemptError::BadHeader));
     };
     let now = clock::monotonic();
+    let is_total = choice.time_limits.ends_request(now);
     if now >= deadline {
-        return Ok(Err(AttemptError::TotalTimeout));
+        return Ok(Err(AttemptError::timeout(is_total)));
     }
     account.begin_attempt(served(&ctx.live, choice.choice.model, upstream, target));
-    let stream = account.request.stream;
-    let first_byte = now + upstream.config.timeouts.first_byte.select(stream);
     let send = &choice.progress;
     let has_own_credential = request.headers().values().any(HeaderValue::is_sensitive);
     let endpoint = &upstream.endpoints[target.endpoint];
@@ -341,7 +351,7 @@ async fn send_once(
     let mut active = upstream.begin(endpoint, facts, now);
     let query = written.query.as_deref();
     let calling = endpoint.send_to(request, written.prefix, &written.path, query, send);
-    let sending = tokio::time::timeout_at(first_byte.min(deadline).into(), calling);
+    let sending = tokio::time::timeout_at(choice.time_limits.head_deadline(now).into(), calling);
     let mut is_gone = false;
     let must_complete = || send.started() && account.must_complete();
     let on_disconnect = || {
@@ -379,7 +389,7 @@ async fn send_once(
             Err(AttemptError::ErrorResponse(Box::new(error)))
         }
         Ok(Err(error)) => Err(AttemptError::Send(error)),
-        Err(_) => Err(on_timeout(endpoint, send, deadline <= first_byte)),
+        Err(_) => Err(on_timeout(endpoint, send, now, is_total)),
     };
     let failure = tried.as_ref().err();
     let outcome = failure.map_or("answered", AttemptError::label);
@@ -410,14 +420,15 @@ async fn send_once(
 pub(crate) fn on_timeout(
     endpoint: &gateway_net::upstream::Endpoint,
     send: &SendProgress,
+    began: Instant,
     is_total: bool,
 ) -> AttemptError {
     send.note_failure();
-    endpoint.drain_connections();
-    match (send.started(), is_total) {
-        (false, _) => AttemptError::Send(SendError::ConnectTimeout),
-        (true, true) => AttemptError::TotalTimeout,
-        (true, false) => AttemptError::FirstByteTimeout,
+    endpoint.drain_silent_connections(began);
+    if send.started() {
+        AttemptError::timeout(is_total)
+    } else {
+        AttemptError::Send(SendError::ConnectTimeout)
     }
 }
 

@@ -146,7 +146,10 @@ impl<'a> SideCall<'a> {
         let mut plan = selector
             .plan(&first, metrics)
             .ok_or(AttemptError::Avoided)?;
-        let progress = SendProgress::default();
+        let progress = self
+            .model
+            .map(|model| SendProgress::for_model(model.into()))
+            .unwrap_or_default();
         let mut result = self.attempt(plan, &forwarded, &progress).await;
         let mut attempts = 1;
         for number in 1..=retries.max {
@@ -279,7 +282,7 @@ impl<'a> SideCall<'a> {
         if sent.is_err() && progress.started() {
             sent = timeout_at(head_by.into(), sending).await;
         }
-        sent.map_err(|_| on_timeout(endpoint, progress, false))?
+        sent.map_err(|_| on_timeout(endpoint, progress, now, false))?
             .map_err(AttemptError::Send)
     }
 }

@@ -2,11 +2,14 @@
 //!
 //! `pingora-load-balancing` keeps the last successful lookup and spreads new connections over it.
 //! No address is ever excluded: a request takes the best ones by [`Rank`], even if all have failed.
+//!
+//! Only a failed connection attempt or health check counts against an address for all requests.
+//! Other failures count for their model, in [`FailureStreaks`].
 
 use std::collections::{BTreeSet, HashMap};
 use std::net::SocketAddr;
+use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicU32};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -18,15 +21,12 @@ use pingora::lb::{Backend, Backends, Extensions, LoadBalancer};
 use pingora_core::{ErrorType, OrErr};
 use tokio::time::Instant;
 
+use super::failure_streaks::FailureStreaks;
 use crate::upstream::error::{ConnectError, find};
 use crate::upstream::{SendProgress, locked};
 
 /// Most addresses of a name that are used.
 const ADDRESSES_MAX: usize = 256;
-/// Consecutive failures that eject an address, and for how long: the defaults of Envoy's outlier
-/// detection.
-const FAILURES_MAX: u32 = 5;
-const EJECTION_TIME: Duration = Duration::from_secs(30);
 
 /// Looks up the addresses that a client may dial.
 #[async_trait]
@@ -42,7 +42,7 @@ pub(in crate::upstream) struct Address {
     pub(super) is_removed: AtomicBool,
     /// The last connection attempt failed, or was slow.
     pub(super) is_unreachable: AtomicBool,
-    failures: AtomicU32,
+    pub(super) streaks: FailureStreaks,
     ejected_until: ArcSwapOption<Instant>,
 }
 
@@ -52,6 +52,7 @@ struct Rank {
     is_excluded: bool,
     is_unreachable: bool,
     is_ejected: bool,
+    is_ejected_for_model: bool,
     /// How many attempts of this request have failed there.
     failed_attempts: usize,
 }
@@ -61,16 +62,8 @@ impl Address {
         backend.ext.get()
     }
 
-    /// Records the result of a request.
-    pub(in crate::upstream) fn record(&self, has_failed: bool) {
-        if !has_failed {
-            // All threads read this cache line, so the common case does not write to it.
-            if self.failures.load(Relaxed) > 0 {
-                self.failures.store(0, Relaxed);
-            }
-        } else if self.failures.fetch_add(1, Relaxed) >= FAILURES_MAX - 1 {
-            self.eject_for(EJECTION_TIME);
-        }
+    pub(in crate::upstream) fn record_failure(&self, request: &SendProgress) {
+        self.streaks.record_failure(request);
     }
 
     /// Makes requests prefer other addresses for at least this long.
@@ -87,6 +80,7 @@ impl Address {
             is_ejected: ejected_until
                 .as_deref()
                 .is_some_and(|it| Instant::now() < *it),
+            is_ejected_for_model: self.streaks.is_ejected(request),
             failed_attempts: request.failures_at(self.socket),
         }
     }
@@ -183,7 +177,7 @@ impl ServiceDiscovery for Discovery {
                     socket,
                     is_removed: false.into(),
                     is_unreachable: false.into(),
-                    failures: 0.into(),
+                    streaks: FailureStreaks::default(),
                     ejected_until: None.into(),
                 })
             });

@@ -124,6 +124,13 @@ impl ConnectionPool {
         }
     }
 
+    /// Drops the connections that have delivered no response since `since`.
+    pub(super) fn drain_silent(&mut self, since: Instant) {
+        self.http1.retain(|idle| idle.used_at > since);
+        self.http2
+            .retain(|shared| shared.connection.responded_at() > since);
+    }
+
     /// Drops the connections that no request would take. Returns true if the pool is in use.
     pub(super) fn expire(&mut self) -> bool {
         let now = Instant::now();

@@ -10,15 +10,14 @@ use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use http::uri::Scheme;
 use rustls_pki_types::ServerName;
-use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
-use super::ClientKey;
 use super::addresses::{Address, Addresses, Resolve};
 use super::socket::{BufferedSocket, Cork};
+use super::{ClientKey, liveness};
 use crate::upstream::error::ConnectError;
 use crate::upstream::{Http2, SendProgress, UpstreamError};
 
@@ -27,8 +26,6 @@ const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 /// The age at which a lookup is repeated for a new connection, and for those in use.
 const LOOKUP_AGE_FOR_NEW: Duration = Duration::from_secs(1);
 const LOOKUP_AGE_IN_USE: Duration = Duration::from_secs(4);
-/// Idle time before TCP keepalive probes, which detect that a firewall has dropped the connection.
-const KEEPALIVE_AFTER: Duration = Duration::from_secs(30);
 
 /// A byte stream to a server, with or without TLS.
 pub(in crate::upstream) trait Io:
@@ -142,8 +139,8 @@ impl Connector {
     async fn handshake(&self, address: Arc<Address>, purpose: Purpose) -> io::Result<Transport> {
         let mut tcp = TcpStream::connect(address.socket).await?;
         tcp.set_nodelay(true)?;
-        let keepalive = TcpKeepalive::new().with_time(KEEPALIVE_AFTER);
-        SockRef::from(&tcp).set_tcp_keepalive(&keepalive.with_interval(KEEPALIVE_AFTER / 3))?;
+        let detection_time = self.key.dead_connection_timeout;
+        liveness::configure(&tcp, detection_time)?;
         let has_tls = self.key.scheme == Scheme::HTTPS;
         let offered: &[&[u8]] = match (purpose, self.key.http2) {
             (Purpose::Upgrade, _) | (_, Http2::Never) => &[b"http/1.1"],
@@ -164,6 +161,7 @@ impl Connector {
             }
         }
         let (socket, cork) = BufferedSocket::new(tcp);
+        tokio::spawn(liveness::watch_window(socket.downgrade(), detection_time));
         let io: Box<dyn Io> = if has_tls {
             let host = self.key.authority.host().trim_matches(['[', ']']);
             let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;

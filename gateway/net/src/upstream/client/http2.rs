@@ -2,13 +2,23 @@
 //!
 //! It uses `h2` directly. Hyper hides the server's stream limit, and takes `RST_STREAM(NO_ERROR)` for
 //! the end of a body, so that a truncated response would pass for a complete one.
+//!
+//! `h2` has counters that close a connection with all its streams. Review this list with each upgrade:
+//!
+//! | counter in `h2` 0.4.20 | precaution |
+//! |---|---|
+//! | empty DATA frames | [`FrameFilter`] hides them |
+//! | budget of small DATA frames | [`FrameFilter`] retires the connection at half of it |
+//! | streams reset for a protocol error | the limit is off |
+//! | streams reset before they are accepted | none exist, because server push is off |
+//! | stream identifiers | `poll_ready` fails after the last one, which retires the connection |
 
 use std::future::poll_fn;
 use std::io;
 use std::pin::{Pin, pin};
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
@@ -18,11 +28,12 @@ use h2::{Ping, PingPong, Reason, SendStream};
 use http::header::{CONNECTION, HeaderName, TE};
 use http::{Request, Version};
 use http_body_util::Full;
-use tokio::time::{sleep, timeout};
-use tokio_util::io::InspectReader;
+use tokio::time::{Instant, sleep, timeout};
 
 use super::connector::Io;
+use super::frame_filter::{FrameFilter, ReadSignals, SMALL_FRAME_BUDGET};
 use super::socket::Cork;
+use crate::upstream::locked;
 
 /// Most concurrent requests on a connection, unless the server allows fewer.
 pub(super) const STREAMS_MAX: usize = 64;
@@ -32,11 +43,8 @@ const CANCELLATIONS_MAX: usize = 100;
 /// Most unread bytes of one response. No more arrive in one round trip.
 const STREAM_WINDOW: u32 = 512 * 1024;
 /// It covers all streams, so that clients that do not read cannot block the responses of others.
-/// `h2` closes a connection whose unread small frames take more than half of it in memory.
 const CONNECTION_WINDOW: u32 = 512 * STREAM_WINDOW;
 const HEAD_MAX: u32 = 64 * 1024;
-/// The silence before a ping, and the time for its response.
-const PING_AFTER: Duration = Duration::from_secs(10);
 
 /// Headers that HTTP/2 forbids (RFC 9113, section 8.2.2).
 static HTTP1_ONLY: [HeaderName; 4] = [
@@ -49,20 +57,21 @@ static HTTP1_ONLY: [HeaderName; 4] = [
 /// It closes when it has been dropped and its streams have ended.
 pub(super) struct Http2Connection {
     sender: SendRequest<Bytes>,
-    counts: Arc<Counts>,
+    activity: Arc<Activity>,
+    signals: Arc<ReadSignals>,
 }
 
-#[derive(Default)]
-struct Counts {
+struct Activity {
     streams: AtomicUsize,
     cancellations: AtomicUsize,
+    responded_at: Mutex<Instant>,
 }
 
 /// One of the concurrent streams of a connection. Dropping it cancels an unfinished request.
 pub(super) struct Http2Stream {
     sender: SendRequest<Bytes>,
     upload: Option<SendStream<Bytes>>,
-    counts: Arc<Counts>,
+    activity: Arc<Activity>,
     pub(super) is_complete: bool,
 }
 
@@ -73,15 +82,16 @@ impl Http2Connection {
         io: Box<dyn Io>,
         cork: Cork,
         expected_limit: usize,
+        detection_time: Duration,
     ) -> io::Result<Self> {
-        let has_read = Arc::new(AtomicBool::new(false));
-        let on_read = Arc::clone(&has_read);
-        let io = InspectReader::new(io, move |_| on_read.store(true, Relaxed));
+        let signals = Arc::new(ReadSignals::default());
+        let io = FrameFilter::new(io, Arc::clone(&signals));
         let handshake = Builder::new()
             .enable_push(false)
             .initial_max_send_streams(expected_limit)
             .initial_window_size(STREAM_WINDOW)
             .initial_connection_window_size(CONNECTION_WINDOW)
+            .data_frame_budget(SMALL_FRAME_BUDGET)
             .max_header_list_size(HEAD_MAX)
             // Events that were on their way at a cancellation are no errors.
             .max_concurrent_reset_streams(CANCELLATIONS_MAX + STREAMS_MAX)
@@ -98,41 +108,53 @@ impl Http2Connection {
             Poll::Pending => Poll::Ready(Ok(())),
         });
         settings.await?;
+        let reads = Arc::clone(&signals);
         tokio::spawn(async move {
             tokio::select! {
                 biased;
                 // The streams report its error.
                 _ = poll_fn(drive) => {}
-                () = until_silent(pings, &has_read) => {
+                () = until_silent(pings, &reads.has_read, detection_time) => {
                     tracing::warn!("an upstream HTTP/2 connection does not respond to pings");
                 }
             }
         });
         Ok(Http2Connection {
             sender,
-            counts: Arc::default(),
+            activity: Arc::new(Activity {
+                streams: 0.into(),
+                cancellations: 0.into(),
+                responded_at: Instant::now().into(),
+            }),
+            signals,
         })
     }
 
-    pub(super) fn has_room(&self) -> bool {
-        self.counts.streams.load(Relaxed) < stream_limit(&self.sender)
+    /// When the head of its last response arrived, or else when it was opened.
+    pub(super) fn responded_at(&self) -> Instant {
+        *locked(&self.activity.responded_at)
     }
 
-    /// Returns false after an error, a `GOAWAY` or too many cancellations.
+    pub(super) fn has_room(&self) -> bool {
+        self.activity.streams.load(Relaxed) < stream_limit(&self.sender)
+    }
+
+    /// Returns false after an error, a `GOAWAY` or too many cancellations, or if it is retired.
     pub(super) fn is_reusable(&mut self) -> bool {
         let state = self
             .sender
             .poll_ready(&mut Context::from_waker(Waker::noop()));
         matches!(state, Poll::Ready(Ok(())))
-            && self.counts.cancellations.load(Relaxed) < CANCELLATIONS_MAX
+            && self.activity.cancellations.load(Relaxed) < CANCELLATIONS_MAX
+            && !self.signals.is_retired.load(Relaxed)
     }
 
     pub(super) fn open_stream(&self) -> Http2Stream {
-        self.counts.streams.fetch_add(1, Relaxed);
+        self.activity.streams.fetch_add(1, Relaxed);
         Http2Stream {
             sender: self.sender.clone(),
             upload: None,
-            counts: Arc::clone(&self.counts),
+            activity: Arc::clone(&self.activity),
             is_complete: false,
         }
     }
@@ -142,6 +164,10 @@ impl Http2Stream {
     /// The stream limit of its connection.
     pub(super) fn limit(&self) -> usize {
         stream_limit(&self.sender)
+    }
+
+    pub(super) fn note_response(&self) {
+        *locked(&self.activity.responded_at) = Instant::now();
     }
 
     pub(super) fn send(
@@ -168,11 +194,11 @@ impl Http2Stream {
 
 impl Drop for Http2Stream {
     fn drop(&mut self) {
-        self.counts.streams.fetch_sub(1, Relaxed);
+        self.activity.streams.fetch_sub(1, Relaxed);
         if let Some(upload) = &mut self.upload {
             // It also ends the upload after an early response. A closed stream sends nothing.
             upload.send_reset(Reason::CANCEL);
-            self.counts
+            self.activity
                 .cancellations
                 .fetch_add(usize::from(!self.is_complete), Relaxed);
         }
@@ -185,14 +211,20 @@ fn stream_limit(sender: &SendRequest<Bytes>) -> usize {
 
 /// Returns when the server sends nothing, not even the response to a ping. Any byte counts, because
 /// a ping may wait behind an upload.
-async fn until_silent(mut pings: Option<PingPong>, has_read: &AtomicBool) {
+async fn until_silent(
+    mut pings: Option<PingPong>,
+    has_read: &AtomicBool,
+    detection_time: Duration,
+) {
+    // Noticing the silence takes up to two intervals, and the ping gets the third.
+    let interval = detection_time / 3;
     loop {
-        sleep(PING_AFTER).await;
+        sleep(interval).await;
         let Some(pings) = pings.as_mut().filter(|_| !has_read.swap(false, Relaxed)) else {
             continue;
         };
         let mut pong = pin!(pings.ping(Ping::opaque()));
-        while timeout(PING_AFTER, &mut pong).await.is_err() {
+        while timeout(interval, &mut pong).await.is_err() {
             if !has_read.swap(false, Relaxed) {
                 return;
             }

@@ -7,7 +7,7 @@ use http::uri::{Authority, Scheme};
 use http::{HeaderValue, Uri};
 
 use super::ClientTls;
-use crate::upstream::{EgressRule, Http2, UpstreamError};
+use crate::upstream::{EgressRule, Http2, Timeouts, UpstreamError};
 
 /// Everything that makes two connections interchangeable.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -16,6 +16,7 @@ pub(in crate::upstream) struct ClientKey {
     pub authority: Authority,
     pub rule: EgressRule,
     pub connect_timeout: Duration,
+    pub dead_connection_timeout: Duration,
     pub tls: ClientTls,
     pub proxy: ProxyChoice,
     pub http2: Http2,
@@ -59,6 +60,7 @@ impl ClientKey {
             authority: authority.clone(),
             rule,
             connect_timeout,
+            dead_connection_timeout: Timeouts::DEFAULT_DEAD_CONNECTION,
             tls: ClientTls::default(),
             proxy: ProxyChoice::Default,
             http2: Http2::Auto,

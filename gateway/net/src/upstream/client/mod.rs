@@ -7,9 +7,12 @@ mod addresses;
 mod body;
 mod connection_pool;
 mod connector;
+mod failure_streaks;
+mod frame_filter;
 mod http1;
 mod http2;
 mod key;
+mod liveness;
 mod resolver;
 mod socket;
 mod tls;
@@ -121,7 +124,13 @@ impl Client {
                     resends += 1;
                     continue;
                 }
-                Ok(head) if !head.status().is_server_error() => address.record(false),
+                Ok(head) if !head.status().is_server_error() => {
+                    address.streaks.record_success(progress)
+                }
+                Err(error) if error.is_connection_lost() => {
+                    progress.note_failure();
+                    self.drain_if(|| address.streaks.claim_drain(progress));
+                }
                 _ => progress.note_failure(),
             }
             return response;
@@ -147,7 +156,9 @@ impl Client {
                 let response = stream.send(request.clone())?.await;
                 // The connection has the server's settings by now.
                 self.capacity.store(stream.limit(), Relaxed);
-                response?.map(|body| Source::Http2(body, stream))
+                let response = response?;
+                stream.note_response();
+                response.map(|body| Source::Http2(body, stream))
             }
         };
         Ok(response.map(WireBody::new))
@@ -205,8 +216,12 @@ impl Client {
             Protocol::Http1 => None,
             Protocol::Forwarded(proxy) => Some(proxy),
             Protocol::Http2 => {
-                let connection =
-                    Http2Connection::new(transport.io, transport.cork, self.capacity.load(Relaxed));
+                let connection = Http2Connection::new(
+                    transport.io,
+                    transport.cork,
+                    self.capacity.load(Relaxed),
+                    self.key().dead_connection_timeout,
+                );
                 let connection = connection.await.map_err(failed)?;
                 let stream = connection.open_stream();
                 self.capacity.store(stream.limit(), Relaxed);
@@ -237,8 +252,20 @@ impl Client {
     /// Closes the idle connections; requests in flight continue. A NAT gateway or firewall that loses
     /// its state breaks all connections unnoticed, and each of them would fail one attempt.
     pub(super) fn drain(&self) {
+        self.drain_if(|| true);
+    }
+
+    /// Drains only the connections that have delivered no response since `since`.
+    pub(super) fn drain_silent(&self, since: Instant) {
+        for pool in self.pools.pin().values() {
+            locked(pool).drain_silent(since);
+        }
+    }
+
+    /// Calls `is_wanted` only if a drain is allowed now.
+    fn drain_if(&self, is_wanted: impl FnOnce() -> bool) {
         let mut last = locked(&self.drained_at);
-        if last.is_none_or(|last| last.elapsed() >= DRAIN_INTERVAL) {
+        if last.is_none_or(|last| last.elapsed() >= DRAIN_INTERVAL) && is_wanted() {
             *last = Some(Instant::now());
             for pool in self.pools.pin().values() {
                 *locked(pool) = ConnectionPool::default();

@@ -5,7 +5,7 @@
 
 use std::io::{self, IoSlice};
 use std::pin::{Pin, pin};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Weak};
 use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, BytesMut};
@@ -33,6 +33,9 @@ pub(super) struct BufferedSocket {
 /// Batches the writes to a socket, like `TCP_CORK`.
 pub(super) struct Cork(Arc<Mutex<Writer>>);
 
+/// Refers to a socket without keeping it open.
+pub(super) struct WeakSocket(Weak<Mutex<Writer>>);
+
 struct Writer {
     half: OwnedWriteHalf,
     unsent: BytesMut,
@@ -58,6 +61,18 @@ impl BufferedSocket {
             },
             cork,
         )
+    }
+
+    pub(super) fn downgrade(&self) -> WeakSocket {
+        WeakSocket(Arc::downgrade(&self.writer))
+    }
+}
+
+impl WeakSocket {
+    /// Returns `None` if the socket has been dropped.
+    pub(super) fn with<T>(&self, work: impl FnOnce(&TcpStream) -> T) -> Option<T> {
+        let writer = self.0.upgrade()?;
+        Some(work(locked(&writer).half.as_ref()))
     }
 }
 

@@ -34,6 +34,9 @@ fn plain(addresses: &[SocketAddr]) -> (Endpoint, Arc<Dns>) {
     named("http://localhost", ClientTls::default(), addresses)
 }
 
+/// In place of a status: the server closes the connection.
+const HANG_UP: u16 = 0;
+
 struct Server {
     address: SocketAddr,
     status: AtomicU16,
@@ -59,6 +62,9 @@ fn serve(listener: TcpListener, status: u16) -> Arc<Server> {
             tokio::spawn(async move {
                 while read_request(&mut stream).await.is_some() {
                     let status = server.status.load(Ordering::SeqCst);
+                    if status == HANG_UP {
+                        return;
+                    }
                     let response = format!("HTTP/1.1 {status} X\r\ncontent-length: 0\r\n\r\n");
                     stream.write_all(response.as_bytes()).await.unwrap();
                 }
@@ -193,5 +199,42 @@ async fn health_checks_steer_requests_away_from_one_address() {
         }
         let statuses = futures_util::future::join_all((0..8).map(|_| status(&endpoint)));
         assert_eq!(statuses.await, [200; 8]);
+    }
+}
+
+#[tokio::test]
+async fn a_model_ejects_an_address_only_for_itself() {
+    let servers = [server(200).await, server(201).await];
+    let (endpoint, _) = plain(&servers.each_ref().map(|server| server.address));
+    let ask = async |model: &str| attempt(&endpoint, &SendProgress::for_model(model.into())).await;
+    let healthy = ask("small").await;
+    let status = &servers[usize::from(healthy - 200)].status;
+    status.store(503, Ordering::SeqCst);
+    for _ in 0..5 {
+        assert_eq!(ask("large").await, 503);
+    }
+    status.store(healthy, Ordering::SeqCst);
+    assert_eq!(ask("small").await, healthy);
+    assert_ne!(ask("large").await, healthy);
+}
+
+#[tokio::test]
+async fn a_failing_model_does_not_keep_draining_connections() {
+    let server = server(200).await;
+    let (endpoint, _) = plain(&[server.address]);
+    // The first failure drains all four connections. Later ones cost only their own.
+    for connections in [4, 8, 9, 10] {
+        let began = tokio::time::Instant::now().into_std();
+        server.status.store(200, Ordering::SeqCst);
+        futures_util::future::join_all((0..4).map(|_| status(&endpoint))).await;
+        assert_eq!(server.connections.load(Ordering::SeqCst), connections);
+        endpoint.drain_silent_connections(began);
+        server.status.store(HANG_UP, Ordering::SeqCst);
+        let progress = SendProgress::for_model("large".into());
+        endpoint
+            .send_with(post(&endpoint, "{}"), progress)
+            .await
+            .unwrap_err();
+        skip_seconds(6).await;
     }
 }

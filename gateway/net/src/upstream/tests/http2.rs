@@ -218,3 +218,51 @@ async fn a_server_that_ignores_pings_fails_its_requests() {
         "{response:?}"
     );
 }
+
+#[tokio::test]
+async fn any_number_of_empty_frames_leaves_a_response_whole() {
+    let head = b"\0\0\x01\x01\x04\0\0\0\x01\x88";
+    let end = b"\0\0\x01\0\x01\0\0\0\x01x";
+    for empty in [&b"\0\0\0\0\0\0\0\0\x01"[..], b"\0\0\x01\0\x08\0\0\0\x01\0"] {
+        let frames = [&head[..], &empty.repeat(5_000), end].concat();
+        let (listener, address) = listen().await;
+        tokio::spawn(async move { answer_with(listener.accept().await?.0, frames).await });
+        let client = http2_client(address);
+        let body = client.send(post(&client, "{}")).await.unwrap().into_body();
+        assert_eq!(body.collect().await.unwrap().to_bytes(), "x");
+    }
+}
+
+#[tokio::test]
+async fn a_timeout_drains_a_shared_connection_only_if_it_was_silent() {
+    let (address, connections) = http2_server(100, Arc::new(tokio::sync::Semaphore::new(4))).await;
+    let client = http2_client(address);
+    client.send(post(&client, "{}")).await.unwrap();
+    let began = clock::monotonic();
+    client.send(post(&client, "{}")).await.unwrap();
+    client.drain_silent_connections(began);
+    client.send(post(&client, "{}")).await.unwrap();
+    assert_eq!(connections.load(Ordering::SeqCst), 1);
+    client.drain_silent_connections(clock::monotonic());
+    client.send(post(&client, "{}")).await.unwrap();
+    assert_eq!(connections.load(Ordering::SeqCst), 2);
+}
+
+#[tokio::test]
+async fn a_reset_stream_keeps_its_connection() {
+    let (listener, address) = listen().await;
+    // It accepts only one connection.
+    tokio::spawn(async move {
+        let (socket, _) = listener.accept().await.unwrap();
+        drop(listener);
+        let mut connection = h2::server::handshake(socket).await.unwrap();
+        while let Some(Ok((_request, mut response))) = connection.accept().await {
+            response.send_reset(h2::Reason::INTERNAL_ERROR);
+        }
+    });
+    let client = http2_client(address);
+    for _ in 0..3 {
+        let error = client.send(post(&client, "{}")).await.unwrap_err();
+        assert!(matches!(error, SendError::Closed(_)), "{error}");
+    }
+}

@@ -1,0 +1,92 @@
+//! How long a request may wait for one choice.
+//!
+//! A configured `total` covers all choices, and ends the request. The default starts again with each
+//! choice, so a provider that hangs cannot use up the time of the next one. The default wait for a
+//! response is also shorter while a fallback is left, because the client has a timeout of its own.
+
+use std::time::{Duration, Instant};
+
+use gateway_net::upstream::Timeouts;
+
+/// The time limits of all attempts at one choice.
+pub(super) struct TimeLimits {
+    /// When the response must be complete.
+    pub(super) deadline: Instant,
+    first_byte: Duration,
+    /// No other choice is tried after the deadline.
+    is_deadline_final: bool,
+}
+
+impl TimeLimits {
+    /// `has_fallback` is true if a timeout would lead to another choice.
+    pub(super) fn new(
+        timeouts: &Timeouts,
+        is_stream: bool,
+        has_fallback: bool,
+        request_start: Instant,
+        now: Instant,
+    ) -> Self {
+        let start = if timeouts.is_total_per_choice {
+            now
+        } else {
+            request_start
+        };
+        let first_byte = if has_fallback {
+            timeouts.first_byte_with_fallback
+        } else {
+            timeouts.first_byte
+        };
+        TimeLimits {
+            deadline: start + timeouts.total.select(is_stream),
+            first_byte: first_byte.select(is_stream),
+            is_deadline_final: !(timeouts.is_total_per_choice && has_fallback),
+        }
+    }
+
+    /// When an attempt that began at `began` must have the head of its response.
+    pub(super) fn head_deadline(&self, began: Instant) -> Instant {
+        self.deadline.min(began + self.first_byte)
+    }
+
+    /// Returns true if an attempt that misses its [`Self::head_deadline`] ends the whole request.
+    pub(super) fn ends_request(&self, began: Instant) -> bool {
+        self.is_deadline_final && self.head_deadline(began) == self.deadline
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use gateway_net::clock;
+    use gateway_net::upstream::ResponseTimeout;
+
+    use super::*;
+
+    #[test]
+    fn only_a_configured_total_or_the_last_choice_ends_the_request() {
+        let seconds = Duration::from_secs;
+        let start = clock::monotonic();
+        // The choice begins 100 s into the request, and its attempt at `began`.
+        for (is_total_per_choice, has_fallback, began, expiry, ends_request) in [
+            (true, true, 100, 400, false),
+            (true, true, 500, 700, false),
+            (true, false, 100, 700, true),
+            (false, true, 500, 600, true),
+        ] {
+            let timeouts = Timeouts {
+                connect: seconds(5),
+                dead_connection: seconds(30),
+                first_byte: ResponseTimeout::both(seconds(600)),
+                first_byte_with_fallback: ResponseTimeout::both(seconds(300)),
+                idle: seconds(300),
+                total: ResponseTimeout::both(seconds(600)),
+                is_total_per_choice,
+                min_tokens_per_second: None,
+            };
+            let limits =
+                TimeLimits::new(&timeouts, false, has_fallback, start, start + seconds(100));
+            let began = start + seconds(began);
+            assert_eq!(limits.head_deadline(began), start + seconds(expiry));
+            assert_eq!(limits.ends_request(began), ends_request);
+        }
+    }
+}
