@@ -24,11 +24,7 @@ MODELS = {"small": (0.15, 0.6), "medium": (3, 15), "large": (15, 75)}
 OUTPUT_TOKENS = 20
 JSON = {"content-type": "application/json"}
 
-CONFIGURATION = """version: 1
-server: {{listen: "{address}:{data}", admin_listen: "{address}:{admin}", data_dir: {folder}/data, shutdown_delay: 0s}}
-admin: {{tokens: [{{name: proof, role: viewer, value: {token}}}]}}
-store: {{type: postgres, url: "{postgres}"}}
-providers:
+ENTITIES = """providers:
   - name: mock
     kind: openai
     base_url: http://{provider}/v1
@@ -37,7 +33,13 @@ providers:
 models:
 {models}
 virtual_keys:
-{keys}
+{keys}"""
+
+CONFIGURATION = """version: 1
+server: {{listen: "{address}:{data}", admin_listen: "{address}:{admin}", data_dir: {folder}/data, shutdown_delay: 0s}}
+admin: {{tokens: [{{name: proof, role: viewer, value: {token}}}]}}
+store: {{type: postgres, url: "{postgres}"}}
+{entities}
 cluster:
   enabled: true
   node_id: n{number}
@@ -80,13 +82,15 @@ class Cluster:
         self,
         processes: harness.Processes,
         network: Loopback,
-        limit: str,
+        limit: str = "",
         keys: Mapping[str, str] | None = None,
         record: bool = False,
+        entities: Callable[[str], str] | None = None,
     ) -> None:
         """`limit` is the limit of each virtual key, as in a configuration.
 
         `keys` maps their names to their values. With `record`, the provider keeps single requests.
+        `entities` takes the address of the provider, and replaces providers, models and keys.
         """
         self.processes, self.network = processes, network
         self.folder = Path(processes.folder)
@@ -108,6 +112,9 @@ class Cluster:
             f"  - {{name: {name}, value: {value}, providers: [{{name: mock}}], {limit}}}"
             for name, value in (keys or {"proof": KEY}).items()
         )
+        standard = ENTITIES.format(
+            provider=self.provider, models=models, keys=virtual_keys
+        )
         self.nodes = list[harness.Process]()
         for node, address in enumerate(network.nodes):
             folder = self.folder / f"n{node + 1}"
@@ -120,9 +127,7 @@ class Cluster:
                 admin=self.admin,
                 token=fleet.ADMIN,
                 postgres=self.postgres_url,
-                provider=self.provider,
-                models=models,
-                keys=virtual_keys,
+                entities=entities(self.provider) if entities else standard,
                 secret=fleet.SECRET,
                 peers=peers,
                 gossip=gossip,
