@@ -79,7 +79,8 @@ class Figures:
         if not self.scenario.has_fallback:
             middle = (self.began_at + self.repaired_at) / 2
             calls = [call for call in calls if call.sent_at >= middle]
-        return sum(call.attempts for call in calls) / max(len(calls), 1)
+        # Rounded, because each node carries a fraction of a retry into this time.
+        return round(sum(call.attempts for call in calls) / max(len(calls), 1), 2)
 
     def diverted(self) -> float | None:
         healthy = [call for call in self.during_fault() if call.is_healthy]

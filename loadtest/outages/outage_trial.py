@@ -24,6 +24,9 @@ class Trial:
         self.figures = Figures(scenario, rate)
         # Long enough for a request on each of the three nodes.
         self.round_seconds = max(5, 3 / rate)
+        # Five requests earn a node one retry, and only the second half is judged.
+        rounds = 0 if scenario.has_fallback else 10
+        self.fault_seconds = max(ALERT_SECONDS_MAX, rounds * self.round_seconds)
 
     def models(self) -> list[dict[str, object]]:
         provider = self.provider.name
@@ -69,7 +72,7 @@ class Trial:
         for node in nodes:
             if self.scenario.scope is Scope.PROMPT:
                 await self.call(node, MODELS[0], "word" * (OVERSIZED_BYTES // 4), False)
-            await asyncio.sleep(ALERT_SECONDS_MAX / len(nodes))
+            await asyncio.sleep(self.fault_seconds / len(nodes))
         self.figures.repaired_at = time.monotonic()
         await self.provider.set_failing(False)
 
