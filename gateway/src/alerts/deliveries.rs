@@ -117,7 +117,14 @@ impl DeliveryLog {
             Some(delivery) => format!("{} after {}", condition.key(), delivery.sent_at),
             None => condition.key(),
         };
-        let text = format!("{prefix}{}", condition.text);
+        let mut text = format!("{prefix}{}", condition.text);
+        // Chats show only the text.
+        if status == AlertStatus::Firing
+            && condition.provider().is_none()
+            && !condition.nodes.is_empty()
+        {
+            text = format!("{text} Seen on {}.", condition.nodes.join(", "));
+        }
         Some(Message {
             channel,
             condition,

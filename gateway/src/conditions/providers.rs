@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use gateway_admin::AdminState;
-use gateway_admin::conditions::{Condition, ProviderPart};
+use gateway_admin::conditions::{Condition, ProviderPart, UNKNOWN_REGION};
 use gateway_config::file::AlertKind;
 use gateway_config::live::LiveConfig;
 use gateway_net::clock;
@@ -139,7 +139,8 @@ impl ProviderObserver {
             .iter()
             .flat_map(|view| &view.members)
             .find(|member| member.is_self);
-        own.map(|member| member.region.clone()).unwrap_or_default()
+        own.map_or(UNKNOWN_REGION, |member| &member.region)
+            .to_owned()
     }
 
     /// With little traffic, one failing model must not pass for the whole provider while others are in use.
@@ -380,16 +381,13 @@ impl<'a> ProviderView<'a> {
 
     fn condition(&self, reason: &str, id: String, problem: &str, region: &str) -> Condition {
         let name = self.name();
-        let place = if region.is_empty() {
-            String::new()
-        } else {
-            format!(" in region {region}")
+        let mut condition = Condition::new(AlertKind::Provider, reason, name, id, String::new());
+        condition.region = Some(region.to_owned());
+        condition.text = match condition.named_region() {
+            Some(region) => format!("Provider {name} {problem} in region {region}."),
+            None => format!("Provider {name} {problem}."),
         };
-        let text = format!("Provider {name} {problem}{place}.");
-        Condition {
-            region: Some(region.to_owned()),
-            ..Condition::new(AlertKind::Provider, reason, name, id, text)
-        }
+        condition
     }
 }
 

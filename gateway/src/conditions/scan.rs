@@ -113,7 +113,8 @@ impl Scanner {
             .iter()
             .map(|(id, (_, needed))| (id.as_str(), *needed));
         let refusing = budgets::find_refusing(&live.policy, limits.clone(), refusals, now);
-        let is_full = cache.refusals.len() >= UsageLog::BUDGET_REFUSALS_MAX;
+        let is_full =
+            cache.refusals.len() >= UsageLog::BUDGET_REFUSALS_MAX || refusing.len() >= MAX_BUDGETS;
         limits
             .filter_map(|limit| budgets::threshold(limit, now))
             .chain(refusing.iter().map(|limit| budgets::refusing(limit, now)))

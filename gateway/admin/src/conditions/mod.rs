@@ -18,6 +18,9 @@ pub use self::node::{LEASES_STRANDED, NODE_DOWN, NodeConditions, shares_conditio
 use crate::AdminContext;
 use crate::cluster::ClusterResponse;
 
+/// The region of a single node, and the default of `cluster.region`.
+pub const UNKNOWN_REGION: &str = "unknown";
+
 /// Something that needs attention.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Condition {
@@ -32,7 +35,7 @@ pub struct Condition {
     pub subject: String,
     /// A description.
     pub text: String,
-    /// The region in which a provider fails; empty for nodes without one. Absent for other types.
+    /// The region in which a provider fails; `unknown` for nodes without one. Absent for other types.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub region: Option<String>,
     /// The part of the provider that fails; absent if all of it does.
@@ -101,7 +104,9 @@ impl Condition {
 
     /// Returns its region, if that has a name.
     pub fn named_region(&self) -> Option<&str> {
-        self.region.as_deref().filter(|region| !region.is_empty())
+        self.region
+            .as_deref()
+            .filter(|region| !matches!(*region, "" | UNKNOWN_REGION))
     }
 
     /// Returns the provider that it is about.
