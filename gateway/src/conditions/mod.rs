@@ -43,11 +43,22 @@ pub(crate) async fn track_incidents(
 ) {
     let mut observer = Observer::new(state.clone());
     let mut table = IncidentTable::default();
+    let mut open_before = 0;
     loop {
         tokio::time::sleep(OBSERVE_INTERVAL).await;
         let now = state.clock.now();
         let own = observer.observe(now);
-        peers.repeat(&own);
+        let open = own
+            .iter()
+            .filter(|observation| observation.end.is_none())
+            .count();
+        // An end that arrives late could join two separate blips into one incident.
+        if open == open_before {
+            peers.repeat(&own);
+        } else {
+            peers.send(&own);
+        }
+        open_before = open;
         table.record(&state.node, own, now);
         while let Some((node, observations)) = peers.receive() {
             table.record(&node, observations, now);

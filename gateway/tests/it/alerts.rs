@@ -1,6 +1,8 @@
 //! Alerts at a webhook of the test.
 
 use std::process::Command;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use base64::Engine;
@@ -136,14 +138,30 @@ fn a_raised_budget_is_reported_when_it_is_used_up_again() {
 }
 
 #[test]
-fn a_provider_that_fails_is_reported() {
-    let provider = Upstream::start(|exchange| exchange.fail(500, &[]));
+fn a_provider_that_fails_is_reported_and_so_is_its_recovery() {
+    let is_repaired = Arc::new(AtomicBool::new(false));
+    let works = Arc::clone(&is_repaired);
+    let provider = Upstream::start(move |exchange| {
+        if works.load(Ordering::Relaxed) {
+            exchange.json(200, &chat_completion("pong", 1, 0));
+        } else {
+            exchange.fail(500, &[]);
+        }
+    });
     let webhook = Upstream::start(|exchange| exchange.reply(200, &[], b"ok"));
     let node = Node::start(&conf(&provider, &webhook));
-    eventually("the provider is reported", || {
-        node.post(CHAT, &chat());
-        received(&webhook, "provider").pop()
-    });
+    for status in ["firing", "resolved"] {
+        let alert = eventually(status, || {
+            node.post(CHAT, &chat());
+            received(&webhook, "provider")
+                .into_iter()
+                .find(|alert| alert["status"] == status)
+        });
+        assert_eq!(alert["id"], "provider openai");
+        assert!(alert["region"].is_null(), "{alert}");
+        assert_eq!(node.readyz(), Some(200));
+        is_repaired.store(true, Ordering::Relaxed);
+    }
 }
 
 #[test]
