@@ -30,6 +30,7 @@ pub mod price_sync;
 pub mod prices;
 mod problem;
 pub mod prompts;
+mod redaction;
 mod reference;
 mod resolve;
 mod schema;
@@ -44,6 +45,7 @@ mod watch;
 pub use entities::{EntityIndex, EntityService};
 pub use load::{Document, load, load_parts, parse_all, read_sources};
 pub use problem::Problem;
+pub use redaction::redacted;
 pub use reference::{Environment, References, host_name, user_directory};
 pub use resolve::{
     ClusterSettings, ClusterTlsFiles, DanglingReferences, HubSettings, PostgresSettings,
@@ -64,10 +66,4 @@ pub fn counter_table(path: &std::path::Path) -> policy::CounterTable {
         Ok(file) if file.site.is_some() => policy::CounterTable::for_site(),
         _ => policy::CounterTable::new(),
     }
-}
-
-/// The document with all defaults, secrets as `***` and references as written.
-pub fn redacted(document: &Document) -> serde_json::Value {
-    serde_json::to_value(&document.file)
-        .expect("the configuration serializes to JSON: all map keys are strings")
 }

@@ -36,7 +36,7 @@ pub struct McpServer {
     #[serde(default, skip_serializing_if = "McpTransport::is_default")]
     pub transport: McpTransport,
     /// The URL of its endpoint: `https://mcp.example.com/mcp`. The admin API shows it to viewers
-    /// and in the audit log, so put secrets in `headers`.
+    /// and in the audit log, and masks its query only if it is in the file. Put secrets in `headers`.
     #[serde(default, skip_serializing_if = "AddressText::is_empty")]
     pub url: AddressText,
     /// The program that is started for `transport: stdio`. It must be in
