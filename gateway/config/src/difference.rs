@@ -22,6 +22,9 @@ pub struct ConfigChange {
     pub before: Value,
     /// Null if it is removed.
     pub after: Value,
+    /// The names in `path`, without the items of lists.
+    #[serde(skip)]
+    pub fields: Vec<String>,
 }
 
 /// A part of one document.
@@ -38,7 +41,7 @@ pub(crate) fn between(before: &Document, after: &Document) -> Vec<ConfigChange> 
         .each_ref()
         .map(|(masked, written)| Part { masked, written });
     let mut changes = Vec::new();
-    compare("", before, after, &mut changes);
+    compare("", &[], before, after, &mut changes);
     changes
 }
 
@@ -70,12 +73,19 @@ fn masked(document: &Document) -> Value {
     file
 }
 
-fn compare(path: &str, before: Part<'_>, after: Part<'_>, changes: &mut Vec<ConfigChange>) {
+fn compare(
+    path: &str,
+    fields: &[&str],
+    before: Part<'_>,
+    after: Part<'_>,
+    changes: &mut Vec<ConfigChange>,
+) {
     let mut note = |path: &str, before: Value, after: Value| {
         changes.push(ConfigChange {
             path: path.to_owned(),
             before,
             after,
+            fields: fields.iter().copied().map(str::to_owned).collect(),
         })
     };
     match (before.masked, after.masked) {
@@ -84,6 +94,7 @@ fn compare(path: &str, before: Part<'_>, after: Part<'_>, changes: &mut Vec<Conf
             for field in old.keys().chain(new.keys()).collect::<BTreeSet<_>>() {
                 compare(
                     format!("{path}.{field}").trim_start_matches('.'),
+                    &[fields, &[field.as_str()]].concat(),
                     before.at(field),
                     after.at(field),
                     changes,
@@ -114,6 +125,7 @@ fn compare(path: &str, before: Part<'_>, after: Part<'_>, changes: &mut Vec<Conf
                     [&old, &new].map(|places| *places.get(name).unwrap_or(&usize::MAX));
                 compare(
                     &format!("{path}[{name}]"),
+                    fields,
                     before.at(old),
                     after.at(new),
                     changes,

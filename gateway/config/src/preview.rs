@@ -1,20 +1,31 @@
 //! What would happen if a node loaded another configuration file.
 //!
-//! That file may come from a pull request that nobody has reviewed yet. So no value of a reference
-//! reaches the checks, whose messages could quote it, and nothing connects to an address in the file.
+//! The file passes the checks of a reload, with counters and clients of its own. Nothing connects to an
+//! address in it.
+//!
+//! It may come from a pull request that nobody has reviewed yet, and the message of a check can quote the
+//! value of a reference. So the checks first run without references, and only these messages are shown.
+//! Of a problem that appears only with the values, the preview reports just the place.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use policy::{CounterTable, Snapshot, Timestamp, VirtualKey};
+use gateway_net::upstream::ClientPool;
+use policy::{CounterId, CounterTable, Snapshot, Timestamp, VirtualKey};
 
 use crate::active_config::ActiveConfig;
 use crate::difference::{self, ConfigChange};
+use crate::encryption::KeyRing;
 use crate::entities::EntityKind;
+use crate::live::LiveConfig;
 use crate::reference::is_reference;
 use crate::resolve::{self, DryRun, ResolveContext, Tolerate};
-use crate::{Document, Problem, Reloader, parse_all};
+use crate::schema::takes_references;
+use crate::{Document, Problem, References, Reloader, Resolved, parse_all};
+
+/// The most that the references of a proposed file may make the node read.
+const REFERENCED_BYTES_MAX: usize = 64 << 20;
 
 /// A valid file, compared with the one in use.
 #[derive(Debug)]
@@ -29,6 +40,8 @@ pub struct Preview {
 
 /// The policy of a configuration, with counters of its own that start at zero.
 pub struct PolicySandbox {
+    /// The whole configuration, only to be read: its limits may count the node's real requests.
+    pub config: Arc<LiveConfig>,
     running: Arc<ActiveConfig>,
     counters: Arc<CounterTable>,
     resolved: DryRun,
@@ -38,53 +51,118 @@ impl Reloader {
     /// Checks files, given by name and text, together with the stored entities. Changes nothing. Blocks.
     pub fn preview(&self, files: &[(PathBuf, String)]) -> Result<Preview, Vec<Problem>> {
         let document = parse_all(files)?;
-        let (in_use, ring, live) = {
-            let state = self.running.lock();
-            (
-                state.document.clone(),
-                state.ring.clone(),
-                self.running.live.load_full(),
-            )
-        };
-        let sandbox = |document| {
-            let (running, counters) = (Arc::clone(&self.running), Arc::new(CounterTable::new()));
-            resolve::dry_run(document, &live, &ring, &context(&running, &counters)).map(
-                |resolved| PolicySandbox {
-                    running,
-                    counters,
-                    resolved,
-                },
-            )
-        };
-        let proposed = sandbox(&document)?;
-        let current = sandbox(&in_use)?;
-        let changes = difference::between(&in_use, &document);
-        let mut warnings: Vec<String> = proposed
+        let environment = &self.running.parts.environment;
+        let state = self.running.lock();
+        let in_use = state.document.clone();
+        let environment_in_use = environment.with_files(state.file_values.clone());
+        let startup = state.startup.clone();
+        let ring = state.ring.clone();
+        let live = self.running.live.load_full();
+        drop(state);
+
+        let warnings = self
+            .sandbox(&document, References::Skip, &live, &ring)?
             .resolved
-            .warnings
-            .iter()
-            .map(Problem::to_string)
-            .collect();
-        for reference in references(&document).difference(&references(&in_use)) {
-            if self.running.parts.environment.secret(reference).is_err() {
-                warnings.push(format!(
-                    "this node cannot read `{reference}`, and would refuse the file"
-                ));
+            .warnings;
+        let resolved = self.try_reload(&document, &live)?;
+        let proposed = self
+            .sandbox(
+                &document,
+                References::Resolve(environment),
+                &live,
+                &resolved.ring,
+            )
+            .map_err(|problems| self.without_values(&document, problems))?;
+        // The proposed file may be the repair for a certificate that has disappeared.
+        let current = self
+            .sandbox(
+                &in_use,
+                References::Resolve(&environment_in_use),
+                &live,
+                &ring,
+            )
+            .or_else(|_| self.sandbox(&in_use, References::Skip, &live, &ring))?;
+        Ok(Preview {
+            changes: difference::between(&in_use, &document),
+            needs_restart: startup.changed(&resolved.startup),
+            warnings: warnings.iter().map(Problem::to_string).collect(),
+            current,
+            proposed: PolicySandbox {
+                config: Arc::new(resolved.live),
+                ..proposed
+            },
+        })
+    }
+
+    fn sandbox(
+        &self,
+        document: &Document,
+        references: References<'_>,
+        live: &Arc<LiveConfig>,
+        ring: &KeyRing,
+    ) -> Result<PolicySandbox, Vec<Problem>> {
+        let counters = Arc::new(CounterTable::new());
+        let resolved = resolve::dry_run(
+            document,
+            references,
+            live,
+            ring,
+            &context(&self.running, &counters),
+        )?;
+        Ok(PolicySandbox {
+            config: Arc::clone(live),
+            running: Arc::clone(&self.running),
+            counters,
+            resolved,
+        })
+    }
+
+    /// Resolves a document as a reload does, but does not activate it.
+    fn try_reload(&self, document: &Document, live: &LiveConfig) -> Result<Resolved, Vec<Problem>> {
+        let mut bytes = 0;
+        for (field, reference) in references(document) {
+            bytes += self
+                .running
+                .parts
+                .environment
+                .secret(&reference)
+                .map_or(0, |value| value.len());
+            if bytes > REFERENCED_BYTES_MAX {
+                let message = "a plan reads at most 64 MiB of referenced values".to_owned();
+                return Err(vec![Problem { message, ..field }]);
             }
         }
-        if changes.iter().any(|it| it.path.starts_with("encryption")) {
-            warnings.push(
-                "not checked: whether the new encryption keys open the stored secrets".to_owned(),
-            );
+        let counters = Arc::new(CounterTable::new());
+        let context = ResolveContext {
+            clients: &ClientPool::new(),
+            previous: Some(live),
+            ..context(&self.running, &counters)
+        };
+        resolve::resolve(document, &context)
+            .map_err(|problems| self.without_values(document, problems))
+    }
+
+    /// Replaces each message by one that cannot quote the value of a reference.
+    fn without_values(&self, document: &Document, mut problems: Vec<Problem>) -> Vec<Problem> {
+        const ADVICE: &str = "`tyr check --resolve` or a reload on the node shows the reason";
+        let references: BTreeMap<_, _> = references(document)
+            .into_iter()
+            .map(|(field, reference)| ((field.file, field.path), reference))
+            .collect();
+        for problem in &mut problems {
+            problem.message = match references.get(&(problem.file.clone(), problem.path.clone())) {
+                Some(reference) if self.running.parts.environment.secret(reference).is_err() => {
+                    format!("this node cannot read `{reference}`, and would refuse the file")
+                }
+                Some(reference) => {
+                    format!("this node would refuse the value of `{reference}`; {ADVICE}")
+                }
+                None => format!(
+                    "this node would refuse it, because a file, certificate or key that it needs is missing or invalid; {ADVICE}"
+                ),
+            };
         }
-        let needs_restart = current.resolved.startup.changed(&proposed.resolved.startup);
-        Ok(Preview {
-            changes,
-            needs_restart,
-            warnings,
-            current,
-            proposed,
-        })
+        problems
     }
 }
 
@@ -93,8 +171,36 @@ impl PolicySandbox {
         &self.resolved.policy
     }
 
+    /// Returns the key that accepts the clients of the running key `name`. They go on sending the same
+    /// value, so a renamed key serves them, and a key with a new value does not.
+    pub fn authenticate(&mut self, name: &str, now: Timestamp) -> Option<Arc<VirtualKey>> {
+        let namesake = self.key(name);
+        // A file cannot change the value of a stored key.
+        let key = if self
+            .resolved
+            .entries
+            .stored(EntityKind::VirtualKey, name)
+            .is_some()
+        {
+            namesake?
+        } else {
+            self.running
+                .live
+                .load()
+                .policy
+                .seen_key(name)
+                .or(namesake)?
+        };
+        self.policy().authenticate(&key.hash, now).ok().cloned()
+    }
+
+    /// Returns the counters in use whose windows last a day or longer.
+    pub fn long_counters(&self) -> Vec<CounterId> {
+        self.counters.ids(CounterId::is_long)
+    }
+
     /// Returns a key. Those of the API are built at their first use, because there may be millions.
-    pub fn key(&mut self, name: &str) -> Option<Arc<VirtualKey>> {
+    fn key(&mut self, name: &str) -> Option<Arc<VirtualKey>> {
         let DryRun {
             policy, entries, ..
         } = &mut self.resolved;
@@ -129,10 +235,13 @@ fn context<'a>(running: &'a ActiveConfig, counters: &'a Arc<CounterTable>) -> Re
     }
 }
 
-fn references(document: &Document) -> BTreeSet<String> {
-    let mut found = BTreeSet::new();
-    document
-        .tree
-        .for_each_text(&mut |_, text| found.extend(is_reference(text).then(|| text.to_owned())));
+/// Returns each reference with its place, as a problem without a message.
+fn references(document: &Document) -> Vec<(Problem, String)> {
+    let mut found = Vec::new();
+    document.tree.for_each_text(&mut |path, text| {
+        if is_reference(text) && takes_references(path) {
+            found.push((document.problem(path, ""), text.to_owned()));
+        }
+    });
     found
 }

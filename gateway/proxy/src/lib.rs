@@ -59,6 +59,7 @@ mod rule_input;
 mod service;
 mod services;
 mod side_call;
+pub mod simulation;
 mod site;
 mod subrequest;
 mod tokenizer;

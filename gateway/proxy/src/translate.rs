@@ -106,6 +106,15 @@ impl ParsedRequest {
     }
 }
 
+/// Returns true if a prompt of this length should go to another choice than `model`.
+pub(crate) fn is_prompt_too_long(model: &Model, endpoint: Endpoint, prompt_bytes: u64) -> bool {
+    model.checks_prompt_length
+        && endpoint != Endpoint::Embeddings
+        && model
+            .max_input_tokens
+            .is_some_and(|most| model.estimate.estimate_strict(prompt_bytes).0 > most)
+}
+
 /// Refuses media and tools that the model is known not to take.
 fn check_capabilities(request: &Request, model: &Model) -> Result<(), TranslationError> {
     let lacks = |capability| model.capabilities.lacks(capability);
@@ -314,12 +323,7 @@ impl OutgoingRequest<'_> {
 
     /// Refuses a request that the model is known not to serve, even if it needs no translation.
     pub(crate) async fn check_model(&self, model: &Model) -> Result<(), TranslationError> {
-        if model.checks_prompt_length
-            && self.endpoint != Endpoint::Embeddings
-            && model.max_input_tokens.is_some_and(|most| {
-                model.estimate.estimate_strict(self.facts.prompt_bytes).0 > most
-            })
-        {
+        if is_prompt_too_long(model, self.endpoint, self.facts.prompt_bytes) {
             return Err(TranslationError::Unsupported {
                 field: "messages".to_owned(),
                 reason: "the prompt is too long".to_owned(),

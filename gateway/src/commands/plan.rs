@@ -21,8 +21,8 @@ const UNKNOWN: [&str; 5] = [
     "Limits start empty, so usage from before the replay does not count.",
     "Requests that were refused at the time are not replayed, and clients do not retry or queue.",
     "Routing rules see no headers or query parameters, and no provider fails.",
-    "A request reserves only what it used. Strict limits reserve more, and refuse earlier.",
-    "Another model is assumed to use the same tokens and cache. Prompts, tools and batches are not replayed.",
+    "A request reserves only the output that it used, so a real limit may refuse a little earlier.",
+    "Another model is assumed to accept the request, with the same tokens and cache. Prompts, tools and batches are not replayed.",
 ];
 
 #[derive(Debug, clap::Args)]
@@ -150,6 +150,16 @@ fn sections(plan: &Plan) -> Vec<Section> {
         sections.extend((!lines.is_empty()).then(|| (title.to_owned(), lines.clone())));
     }
     if let Some(replay) = &plan.replay {
+        if !replay.not_predicted.is_empty() {
+            let gaps = replay
+                .not_predicted
+                .iter()
+                .map(|(subject, reason)| format!("! {subject}: {reason}"));
+            sections.push((
+                "Not predicted: the real effect may differ by any amount".to_owned(),
+                gaps.collect(),
+            ));
+        }
         let title = format!(
             "Replay of {} from {} to {} UTC",
             counted(replay.requests, "request"),
@@ -167,8 +177,8 @@ fn sections(plan: &Plan) -> Vec<Section> {
 
 fn effects(replay: &Replay) -> Vec<String> {
     let (before, after) = (replay.current_cost_nano_usd, replay.proposed_cost_nano_usd);
-    let change =
-        (before > 0).then(|| format!(" ({:+.1} %)", (after as f64 / before as f64 - 1.0) * 100.0));
+    let change = (before > 0 && replay.not_predicted.is_empty())
+        .then(|| format!(" ({:+.1} %)", (after as f64 / before as f64 - 1.0) * 100.0));
     let mut lines = vec![
         format!(
             "cost: {} -> {}{}",
@@ -203,16 +213,17 @@ fn effects(replay: &Replay) -> Vec<String> {
             format!("  {key}: {}", Vec::from_iter(models.clone()).join(", "))
         }));
     }
+    // On each line, because people and scripts quote single lines.
+    if !replay.not_predicted.is_empty() {
+        for line in &mut lines {
+            line.push_str(" [partial: without what is not predicted]");
+        }
+    }
     if replay.skipped > 0 {
         lines.push(format!(
             "{} skipped: no request to a model, or the key or model is gone",
             counted(replay.skipped, "record")
         ));
-    }
-    if !replay.is_complete {
-        lines.push(
-            "incomplete: the replay ran out of time before it reached the present".to_owned(),
-        );
     }
     lines
 }

@@ -1,6 +1,13 @@
 //! `POST /api/plan`: what another configuration file would change.
+//!
+//! The node checks the file as a reload would, lists the differences, and warns of budgets that would be
+//! spent at once. On request, it also replays its usage records. That can take minutes, so the response is
+//! a stream of JSON lines that report progress and end with the result.
 
+mod fields;
+mod gaps;
 mod replay;
+mod spent_budgets;
 
 use std::convert::Infallible;
 use std::path::PathBuf;
@@ -20,6 +27,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
+pub use self::fields::{FIELD_CLASSES, FieldClass};
 pub use self::replay::Replay;
 use crate::auth::AdminCaller;
 use crate::entities::parse;
@@ -89,6 +97,9 @@ pub(crate) async fn run(
     if since.is_some() {
         caller.needs(AdminResource::Usage, AdminOperation::Read)?;
     }
+    let shows_spend = caller
+        .needs(AdminResource::Usage, AdminOperation::Read)
+        .is_ok();
     if request.files.is_empty() {
         return Err(ApiError::invalid("there is no *.yaml file"));
     }
@@ -107,12 +118,32 @@ pub(crate) async fn run(
         let send = |line: PlanLine| sender.send(format!("{}\n", json!(line)).into()).is_ok();
         let last = match (shared.state.preview)(&Vec::from_iter(request.files)) {
             Err(problems) => PlanLine::Invalid(problems.iter().map(Problem::to_string).collect()),
-            Ok(mut preview) => {
+            Ok(Preview {
+                changes,
+                needs_restart,
+                mut warnings,
+                current,
+                proposed,
+            }) => {
+                warnings.extend(spent_budgets::warnings(
+                    &current.config,
+                    &proposed.config.policy,
+                    shows_spend,
+                    now,
+                ));
                 let replay = since
                     .zip(shared.state.usage.as_deref())
-                    .map(|(since, usage)| replay::run(&mut preview, usage, since..now, send));
+                    .map(|(since, usage)| {
+                        replay::run([current, proposed], &changes, usage, since..now, send)
+                    });
                 match replay.transpose() {
-                    Ok(replay) => PlanLine::Plan(Box::new(plan(&shared, preview, replay))),
+                    Ok(replay) => PlanLine::Plan(Box::new(plan(
+                        &shared,
+                        changes,
+                        &needs_restart,
+                        warnings,
+                        replay,
+                    ))),
                     Err(error) => PlanLine::Failed(error.to_string()),
                 }
             }
@@ -132,12 +163,18 @@ pub(crate) async fn run(
         .into_response())
 }
 
-fn plan(shared: &AdminContext, preview: Preview, replay: Option<Replay>) -> Plan {
-    let (health, mut warnings) = (shared.health(), preview.warnings);
+fn plan(
+    shared: &AdminContext,
+    changes: Vec<ConfigChange>,
+    needs_restart: &[&str],
+    mut warnings: Vec<String>,
+    replay: Option<Replay>,
+) -> Plan {
+    let health = shared.health();
     for mismatch in health
         .detail
         .iter()
-        .filter(|it| it.reason == crate::Degraded::ConfigurationMismatch.as_str())
+        .filter(|detail| detail.reason == crate::Degraded::ConfigurationMismatch.as_str())
     {
         warnings.push(format!(
             "node {}: {}, so it would see other changes",
@@ -157,7 +194,7 @@ fn plan(shared: &AdminContext, preview: Preview, replay: Option<Replay>) -> Plan
     for member in health
         .members
         .iter()
-        .filter(|it| it.linked && it.version != version)
+        .filter(|member| member.linked && member.version != version)
     {
         warnings.push(format!(
             "node {} runs version {}, but version {version} has checked the file",
@@ -166,12 +203,8 @@ fn plan(shared: &AdminContext, preview: Preview, replay: Option<Replay>) -> Plan
     }
     Plan {
         node: health.node,
-        changes: preview.changes,
-        needs_restart: preview
-            .needs_restart
-            .into_iter()
-            .map(str::to_owned)
-            .collect(),
+        changes,
+        needs_restart: needs_restart.iter().copied().map(str::to_owned).collect(),
         warnings,
         replay,
     }

@@ -1,23 +1,27 @@
 //! Runs past requests through the routing and admission of two configurations.
 //!
 //! The proposed one is compared with a replay of the current one, not with what happened. So whatever
-//! the records cannot tell affects both sides alike.
+//! the records lack affects both sides alike.
+//!
+//! That also hides the effect of a change that acts through what they lack. `fields` and `gaps` find these
+//! changes, and the result names them in `not_predicted`. Its figures stand alone only if that is empty.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 
 use cluster::UsageRecord;
-use gateway_config::preview::{PolicySandbox, Preview};
+use gateway_config::difference::ConfigChange;
+use gateway_config::preview::PolicySandbox;
 use gateway_net::clock;
 use gateway_protocol::Endpoint;
-use policy::{
-    ActualUsage, Candidate, Demand, NanoUsd, PriceTermsRef, Reservation, RouteRequest, Timestamp,
-};
+use gateway_proxy::simulation::{SimulatedOutcome, SimulatedRefusal, Simulation, qualified_name};
+use policy::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{PlanLine, ReplayProgress};
+use super::gaps::{Calibration, Gaps};
+use super::{PlanLine, ReplayProgress, fields};
 use crate::{UsageReader, UsageUnavailable};
 
 /// Less than the life of a connection to the admin port.
@@ -52,41 +56,43 @@ pub struct Replay {
     pub lost_models: BTreeMap<String, BTreeSet<String>>,
     pub current_cost_nano_usd: u64,
     pub proposed_cost_nano_usd: u64,
+    /// The fields, limits and models whose effect the figures lack, each with the reason. Unless this is
+    /// empty, the figures are no prediction.
+    #[serde(default = "gaps_of_older_node")]
+    pub not_predicted: BTreeMap<String, String>,
 }
 
-enum Refusal {
-    Key,
-    Model,
-    Limit(String),
+fn gaps_of_older_node() -> BTreeMap<String, String> {
+    let reason = "nodes before 0.4.0 do not report what they cannot predict";
+    BTreeMap::from([("any change".to_owned(), reason.to_owned())])
 }
 
-struct Served {
-    model: policy::ModelId,
-    cost: NanoUsd,
-}
-
-/// One configuration, and the requests that are in flight there.
-struct Simulation<'a> {
-    sandbox: &'a mut PolicySandbox,
-    /// By their end and their number.
-    in_flight: BTreeMap<(Timestamp, u64), (Reservation, ActualUsage)>,
-    count: u64,
+/// A replay in progress.
+struct Comparison {
+    /// The current configuration, and the proposed one.
+    sides: [Simulation; 2],
+    replay: Replay,
+    gaps: Gaps,
+    calibration: Calibration,
 }
 
 /// `report` returns false if nobody waits for the result any more.
 pub(super) fn run(
-    preview: &mut Preview,
+    sandboxes: [PolicySandbox; 2],
+    changes: &[ConfigChange],
     usage: &dyn UsageReader,
     period: Range<Timestamp>,
     report: impl Fn(PlanLine) -> bool,
 ) -> Result<Replay, UsageUnavailable> {
     let deadline = clock::monotonic() + TIME_MAX;
-    let mut sides = [&mut preview.current, &mut preview.proposed].map(|sandbox| Simulation {
-        sandbox,
-        in_flight: BTreeMap::new(),
-        count: 0,
-    });
-    let mut replay = Replay {
+    let mut gaps = Gaps::default();
+    let is_relevant = fields::review(changes, &mut gaps);
+    gaps.check_inputs(sandboxes[0].policy(), sandboxes[1].policy());
+    let mut sides = sandboxes.map(Simulation::new);
+    if is_relevant {
+        gaps.check_refusals(&mut sides, usage, &period)?;
+    }
+    let replay = Replay {
         from: period.start.to_rfc3339(),
         records_from: usage
             .records_from()?
@@ -94,74 +100,203 @@ pub(super) fn run(
             .map(Timestamp::to_rfc3339),
         ..Replay::default()
     };
-    let mut after = None;
-    for page in 1_u64.. {
-        let records = usage.oldest(&period, after.as_deref())?;
-        let Some(last) = records.last() else {
-            break;
-        };
-        for record in &records {
-            replay.add(record, &mut sides);
-        }
-        if page.is_multiple_of(PAGES_PER_SWEEP) {
-            sides
-                .iter()
-                .for_each(|it| it.sandbox.drop_idle(last.started_at));
-        }
-        after = Some(last.request_id.clone());
-        replay.to = last.started_at.to_rfc3339();
-        if !report(PlanLine::Progress(ReplayProgress {
-            requests: replay.requests,
-            at: replay.to.clone(),
-        })) || clock::monotonic() > deadline
-        {
-            return Ok(replay);
-        }
+    let mut comparison = Comparison {
+        sides,
+        replay,
+        gaps,
+        calibration: Calibration::default(),
+    };
+    comparison.add_period(usage, &period, |progress| {
+        report(PlanLine::Progress(progress)) && clock::monotonic() <= deadline
+    })?;
+    if is_relevant {
+        comparison.check_totals(period.end);
     }
     Ok(Replay {
-        to: period.end.to_rfc3339(),
-        is_complete: true,
-        ..replay
+        not_predicted: comparison.gaps.0,
+        ..comparison.replay
     })
 }
 
-impl Replay {
-    fn add(&mut self, record: &UsageRecord, [current, proposed]: &mut [Simulation<'_>; 2]) {
-        // The records of abandoned attempts and of later results have a suffix.
-        let endpoint = Endpoint::ALL
-            .into_iter()
-            .find(|it| it.as_str() == record.endpoint && !record.request_id.contains('.'));
-        let (before, after) =
-            match endpoint.map(|it| (current.send(record, it), proposed.send(record, it))) {
-                None | Some((Err(Refusal::Key | Refusal::Model), Err(_))) => {
-                    self.skipped += 1;
-                    return;
-                }
-                Some(both) => both,
+/// Returns the endpoint of a request. The records of abandoned attempts and of later results have a
+/// suffix, and are no requests.
+pub(super) fn model_endpoint(record: &UsageRecord) -> Option<Endpoint> {
+    Endpoint::ALL
+        .into_iter()
+        .find(|endpoint| endpoint.as_str() == record.endpoint && !record.request_id.contains('.'))
+}
+
+impl Comparison {
+    fn add_period(
+        &mut self,
+        usage: &dyn UsageReader,
+        period: &Range<Timestamp>,
+        may_continue: impl Fn(ReplayProgress) -> bool,
+    ) -> Result<(), UsageUnavailable> {
+        let mut after = None;
+        for page in 1_u64.. {
+            let records = usage.oldest(period, after.as_deref())?;
+            let Some(last) = records.last() else {
+                break;
             };
-        self.requests += 1;
-        for (sum, result) in [
-            (&mut self.current_cost_nano_usd, &before),
-            (&mut self.proposed_cost_nano_usd, &after),
-        ] {
-            *sum = sum.saturating_add(result.as_ref().map_or(0, |it| it.cost.0));
-        }
-        match (before, after) {
-            (Ok(before), Ok(after)) => {
-                self.rerouted +=
-                    u64::from(current.destination(&before) != proposed.destination(&after))
+            for record in &records {
+                self.add(record);
             }
-            (Ok(_), Err(refusal)) => self.add_refusal(record, refusal),
-            (Err(_), after) => self.admitted += u64::from(after.is_ok()),
+            if page.is_multiple_of(PAGES_PER_SWEEP) {
+                for side in &self.sides {
+                    side.sandbox.drop_idle(last.started_at);
+                }
+            }
+            after = Some(last.request_id.clone());
+            self.replay.to = last.started_at.to_rfc3339();
+            if !may_continue(ReplayProgress {
+                requests: self.replay.requests,
+                at: self.replay.to.clone(),
+            }) {
+                self.gaps.add(
+                    "later requests",
+                    "the replay ran out of time before it reached the present",
+                );
+                return Ok(());
+            }
+        }
+        self.replay.to = period.end.to_rfc3339();
+        self.replay.is_complete = true;
+        Ok(())
+    }
+
+    fn add(&mut self, record: &UsageRecord) {
+        self.calibration.recorded_cost =
+            self.calibration.recorded_cost.saturating_add(record.cost.0);
+        let Some(endpoint) = model_endpoint(record) else {
+            self.replay.skipped += 1;
+            return;
+        };
+        let [before, after] = self
+            .sides
+            .each_mut()
+            .map(|side| side.send(record, endpoint));
+        if let (Err(SimulatedRefusal::Key | SimulatedRefusal::Model), Err(_)) =
+            (&before.result, &after.result)
+        {
+            self.replay.skipped += 1;
+            return;
+        }
+        let is_rerouted =
+            destination(&self.sides[0], &before) != destination(&self.sides[1], &after);
+        let [old_cost, new_cost] = [&before, &after].map(|outcome| {
+            outcome
+                .result
+                .as_ref()
+                .map_or(0, |response| response.cost.0)
+        });
+        // An uncertainty that both sides share cancels out if they treat the request alike.
+        if is_rerouted || old_cost != new_cost || before.uncertainties != after.uncertainties {
+            for uncertainty in before.uncertainties.iter().chain(&after.uncertainties) {
+                self.gaps.add_uncertainty(uncertainty);
+            }
+        }
+        self.calibrate(record, &before);
+        if before.result.is_ok() && after.result.is_ok() {
+            self.check_content_settings(record);
+            if is_rerouted {
+                self.check_parameters([&before, &after]);
+            }
+        }
+
+        let replay = &mut self.replay;
+        replay.requests += 1;
+        replay.current_cost_nano_usd = replay.current_cost_nano_usd.saturating_add(old_cost);
+        replay.proposed_cost_nano_usd = replay.proposed_cost_nano_usd.saturating_add(new_cost);
+        match (before.result, after.result) {
+            (Ok(_), Ok(_)) => replay.rerouted += u64::from(is_rerouted),
+            (Ok(_), Err(refusal)) => replay.add_refusal(record, refusal),
+            (Err(_), after) => replay.admitted += u64::from(after.is_ok()),
         }
     }
 
-    fn add_refusal(&mut self, record: &UsageRecord, refusal: Refusal) {
+    fn calibrate(&mut self, record: &UsageRecord, replayed: &SimulatedOutcome) {
+        let (Some(provider), Some(model)) = (&record.provider, &record.model_served) else {
+            return;
+        };
+        let requests = &mut self.calibration.requests;
+        bounded_entry(requests, format!("{provider}/{model}")).recorded += 1;
+        if let Some(model) = replayed.model() {
+            let policy = self.sides[0].sandbox.policy();
+            bounded_entry(requests, qualified_name(policy, policy.model(model))).replayed += 1;
+        }
+    }
+
+    /// A key also gets guardrails and a cache from its team, customer and access profile.
+    fn check_content_settings(&mut self, record: &UsageRecord) {
+        let [before, after] = self.sides.each_mut().map(|side| {
+            let key = side.sandbox.authenticate(&record.key, record.started_at);
+            key.and_then(|key| side.sandbox.config.content_settings(&key))
+                .unwrap_or_default()
+        });
+        if before.guardrails != after.guardrails || before.cache_ttl != after.cache_ttl {
+            self.gaps.add(
+                "guardrails and cache",
+                "they change for keys in use, and records have no content",
+            );
+        }
+    }
+
+    /// The `parameters` of a model can change the length and the service tier of its responses.
+    fn check_parameters(&mut self, outcomes: [&SimulatedOutcome; 2]) {
+        for (side, outcome) in self.sides.iter().zip(outcomes) {
+            let policy = side.sandbox.policy();
+            let config = &side.sandbox.config;
+            if let Some(model) = outcome.model().map(|id| policy.model(id))
+                && let Some(id) = config
+                    .policy
+                    .model_of(&policy.provider(model.provider).name, &model.name)
+                && config.content.changes(id).is_some()
+            {
+                self.gaps.add(
+                    &format!("models[{}].parameters", qualified_name(policy, model)),
+                    "requests move to or from this model, which changes their parameters or headers",
+                );
+            }
+        }
+    }
+
+    fn check_totals(&mut self, now: Timestamp) {
+        for side in &mut self.sides {
+            side.settle_until(now);
+        }
+        self.gaps.check_earlier_usage(&self.sides, now);
+        self.gaps.check_calibration(
+            &self.calibration,
+            self.replay.current_cost_nano_usd,
+            &self.sides,
+        );
+        if self.replay.requests == 0 {
+            self.gaps
+                .add("any change", "the period has no request to replay");
+        }
+    }
+}
+
+/// Returns the provider that serves a request, and its name for the model.
+fn destination<'a>(side: &'a Simulation, outcome: &SimulatedOutcome) -> Option<[&'a str; 2]> {
+    let policy = side.sandbox.policy();
+    let model = policy.model(outcome.model()?);
+    Some([
+        &*policy.provider(model.provider).name,
+        &*model.upstream_name,
+    ])
+}
+
+impl Replay {
+    fn add_refusal(&mut self, record: &UsageRecord, refusal: SimulatedRefusal) {
         self.refused += 1;
         let cause = match refusal {
-            Refusal::Key => format!("key {} is removed or not valid", record.key),
-            Refusal::Limit(id) => format!("limit {id}"),
-            Refusal::Model => {
+            SimulatedRefusal::Key => {
+                format!("key {} is removed, replaced or not valid", record.key)
+            }
+            SimulatedRefusal::Limit(id) => format!("limit {id}"),
+            SimulatedRefusal::Model => {
                 bounded_entry(&mut self.lost_models, record.key.clone())
                     .insert(record.model_requested.clone());
                 format!("model {} is not available", record.model_requested)
@@ -175,101 +310,8 @@ impl Replay {
     }
 }
 
-fn bounded_entry<T: Default>(map: &mut BTreeMap<String, T>, name: String) -> &mut T {
+pub(super) fn bounded_entry<T: Default>(map: &mut BTreeMap<String, T>, name: String) -> &mut T {
     let has_room = map.len() < ENTRIES_MAX || map.contains_key(&name);
     map.entry(if has_room { name } else { "others".to_owned() })
         .or_default()
-}
-
-impl Simulation<'_> {
-    fn send(&mut self, record: &UsageRecord, endpoint: Endpoint) -> Result<Served, Refusal> {
-        let now = record.started_at;
-        self.count += 1;
-        while let Some(ended) = self.in_flight.first_entry().filter(|it| it.key().0 <= now) {
-            let ((end, _), (reservation, usage)) = ended.remove_entry();
-            drop(reservation.settle(&usage, end));
-        }
-        let key = self.sandbox.key(&record.key).ok_or(Refusal::Key)?;
-        let policy = self.sandbox.policy();
-        policy
-            .authenticate(&key.hash, now)
-            .map_err(|_| Refusal::Key)?;
-        let user = record
-            .user
-            .as_deref()
-            .and_then(|user| policy.users()?.scope(user, now));
-        let request = RouteRequest {
-            model: &record.model_requested,
-            request_type: endpoint.as_str(),
-            dialect: endpoint.dialect(),
-            is_translated: endpoint.is_translated(),
-            unit: endpoint.unit(),
-            headers: &[],
-            params: &[],
-            user: record.user.as_deref(),
-            user_scope: user.as_ref(),
-            // Evenly spread, and the same on both sides.
-            random: self.count.wrapping_mul(0x9e37_79b9_7f4a_7c15),
-            now,
-        };
-        let route = policy::route(policy, &key, &request).map_err(|_| Refusal::Model)?;
-        let candidates = route.choices.iter().map(|choice| Candidate {
-            model: choice.model,
-            demand: demand(record, policy.model(choice.model)),
-        });
-        let candidates: Vec<_> = candidates.collect();
-        let admitted = policy::admit(policy, &key, user.as_ref(), &candidates, now).into_result();
-        let admitted = admitted.map_err(|rejection| Refusal::Limit(rejection.id_text()))?;
-        let Candidate {
-            model,
-            demand:
-                Demand {
-                    requests,
-                    tokens,
-                    cost,
-                    ..
-                },
-        } = candidates[admitted.chosen];
-        let end = now.plus(Duration::from_millis(record.duration_ms));
-        self.in_flight.insert(
-            (end, self.count),
-            (
-                admitted.reservation,
-                ActualUsage {
-                    requests,
-                    tokens,
-                    cost,
-                },
-            ),
-        );
-        Ok(Served { model, cost })
-    }
-
-    fn destination(&self, served: &Served) -> [&str; 2] {
-        let policy = self.sandbox.policy();
-        let model = policy.model(served.model);
-        [&policy.provider(model.provider).name, &model.upstream_name]
-    }
-}
-
-/// A request reserves exactly what it went on to use.
-fn demand(record: &UsageRecord, model: &policy::Model) -> Demand {
-    let terms = record.details.as_deref().map(|it| PriceTermsRef {
-        tier: it.service_tier.as_deref(),
-        speed: it.speed.as_deref(),
-        region: it.inference_geo.as_deref(),
-        picture: None,
-    });
-    let (tokens, cost) = (
-        record.usage.counted_tokens(),
-        model.price.cost(&record.usage, terms.unwrap_or_default()),
-    );
-    Demand {
-        requests: 1,
-        tokens,
-        cost,
-        strict_tokens: tokens,
-        strict_cost: cost,
-        ..Demand::default()
-    }
 }

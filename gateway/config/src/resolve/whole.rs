@@ -150,20 +150,19 @@ pub(crate) struct DryRun {
     /// It has the keys of the document, but not those of the API.
     pub(crate) policy: Snapshot,
     pub(crate) entries: EntityIndex,
-    pub(crate) startup: StartupConfig,
     pub(crate) warnings: Vec<Problem>,
 }
 
-/// Makes the checks of [`resolve`] against `live`, but reads no reference and prepares no connection.
+/// Makes the checks of [`resolve`] against `live`, but prepares no connection.
 pub(crate) fn dry_run(
     document: &Document,
+    references: References<'_>,
     live: &LiveConfig,
     ring: &KeyRing,
     into: &ResolveContext<'_>,
 ) -> Result<DryRun, Vec<Problem>> {
-    let (references, file) = (References::Skip, &document.file);
     let in_use = &list_in_use(
-        file,
+        &document.file,
         &ResolveContext {
             previous: Some(live),
             ..*into
@@ -198,7 +197,6 @@ pub(crate) fn dry_run(
     Ok(DryRun {
         policy,
         entries,
-        startup: plan.startup,
         warnings,
     })
 }

@@ -1,0 +1,67 @@
+//! Warns of budgets that a proposed file lowers to their spend or below.
+//!
+//! A counter keeps its usage when its limit changes, so such a budget refuses requests as soon as the
+//! file is applied. The check reads the node's own counters, and needs no replay.
+
+use gateway_config::live::LiveConfig;
+use policy::{Limit, LimitCounter, Snapshot, Timestamp, Unit};
+
+use crate::display::money;
+
+/// One edit of an access profile can lower the budgets of a million keys.
+const WARNINGS_MAX: usize = 20;
+
+/// Returns the warnings, the largest spend first. They state the spend only with `shows_spend`.
+pub(super) fn warnings(
+    live: &LiveConfig,
+    proposed: &Snapshot,
+    shows_spend: bool,
+    now: Timestamp,
+) -> Vec<String> {
+    let mut spent = Vec::new();
+    for id in live.counters.ids(|id| id.unit == Unit::Usd) {
+        let Some(budget) = proposed.limit(&id, now).filter(|budget| !budget.shadow) else {
+            continue;
+        };
+        let amount = budget.amount;
+        let is_lowered = live
+            .policy
+            .limit(&id, now)
+            .is_none_or(|old| old.shadow || old.amount > amount);
+        let standing = Limit {
+            counter: LimitCounter::new(&live.counters),
+            ..budget
+        }
+        .standing(now);
+        if is_lowered && standing.used >= amount {
+            spent.push((
+                standing.used,
+                standing.id_text(),
+                amount,
+                standing.overridden,
+            ));
+        }
+    }
+    spent.sort_unstable();
+    let mut warnings = Vec::new();
+    for (used, id, amount, is_overridden) in spent.iter().rev().take(WARNINGS_MAX) {
+        let spend = if shows_spend {
+            money(*used)
+        } else {
+            "at least that".to_owned()
+        };
+        let start = if *is_overridden {
+            "when its override ends"
+        } else {
+            "at once"
+        };
+        warnings.push(format!("the budget {id} would be {}, but {spend} is already spent: it would refuse requests {start}", money(*amount)));
+    }
+    if spent.len() > WARNINGS_MAX {
+        warnings.push(format!(
+            "the same applies to {} more of the lowered budgets",
+            spent.len() - WARNINGS_MAX
+        ));
+    }
+    warnings
+}
