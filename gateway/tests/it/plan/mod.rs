@@ -1,5 +1,8 @@
 //! `tyr plan` against a running node.
 
+mod differential;
+
+use std::collections::BTreeSet;
 use std::fs;
 
 use serde_json::{Value, json};
@@ -41,8 +44,26 @@ fn the_exit_code_tells_no_change_from_a_change_and_an_invalid_file() {
         ((OPENAI_SECRET, "upstream-secret-that-is-new"), 2, "***"),
         (
             (OPENAI_SECRET, "env.NOT_SET_ANYWHERE"),
-            2,
+            1,
             "NOT_SET_ANYWHERE",
+        ),
+        (
+            ("base_url: ", "base_url: file.tyr.yaml # "),
+            1,
+            "would refuse the value",
+        ),
+        (
+            (
+                "server:\n",
+                "server:\n  tls: {cert: none.pem, key: none.pem}\n",
+            ),
+            1,
+            "server.tls.cert",
+        ),
+        (
+            ("kind: openai", "kind: openai\n    tls: {ca: file.tyr.yaml}"),
+            1,
+            "providers[0]",
         ),
         (("budgets:", "budget:"), 1, "did you mean `budgets`"),
         (("  - {name: spare}\n", ""), 1, "stored"),
@@ -153,4 +174,124 @@ fn a_replay_says_who_is_refused_and_what_it_costs() {
         );
         assert_eq!(node.limits(), limits, "a replay counts nothing");
     }
+}
+
+#[test]
+fn every_field_of_the_schema_is_modelled_or_irrelevant_or_not_predicted() {
+    let schema = gateway_config::schema();
+    let types = schema["$defs"].as_object().unwrap().iter();
+    let types = types.map(|(name, definition)| (name.as_str(), definition));
+    let mut fields = BTreeSet::new();
+    for (name, definition) in types.chain([("ConfigFile", &schema)]) {
+        let properties = definition["properties"].as_object().into_iter().flatten();
+        fields.extend(properties.map(|(field, _)| (name, field.as_str())));
+    }
+    let classified = gateway_admin::plan::FIELD_CLASSES.keys().copied().collect();
+    let mismatches: Vec<_> = fields.symmetric_difference(&classified).collect();
+    assert!(
+        mismatches.is_empty(),
+        "add these fields to gateway/admin/src/plan/fields.txt, or remove them: {mismatches:?}"
+    );
+}
+
+#[test]
+fn secrets_in_free_text_are_masked() {
+    let mock = Mock::start();
+    let mut conf = conf(&mock);
+    conf.more = "mcp: {allowed_commands: [/bin/true]}
+mcp_servers:
+  - {name: web, url: 'http://MOCK/mcp?key=hidden-1'}
+  - {name: local, transport: stdio, command: /bin/true, args: [--token, hidden-1, --key=hidden-1, -phidden-1]}
+guardrails:
+  - {name: vendor, type: generic, url: 'http://MOCK', allow_private_addresses: true, parameters: {auth: [{key: hidden-1}]}}
+".replace("MOCK", &mock.address.to_string());
+    let node = Node::start(&conf);
+    let changed = plan(&node, &[("hidden-1", "hidden-2")], "").stdout;
+    assert_contains(
+        &changed,
+        &[
+            "3 changes",
+            "/mcp?***",
+            r#"["--token","***","--key=***","***"]"#,
+        ],
+    );
+    let removed = plan(&node, &[(&conf.more, "")], "--json").stdout;
+    for shown in [changed, removed, node.shown("/api/config").to_string()] {
+        assert!(
+            shown.contains("vendor") && !shown.contains("hidden"),
+            "{shown}"
+        );
+    }
+}
+
+#[test]
+fn a_plan_reports_the_spend_and_refusals_that_a_changed_budget_meets() {
+    let mock = Mock::with(&["--directives", "input=1000000 output=0"]);
+    let node = Node::start(
+        &conf(&mock).limited("team: search\nbudgets: [{limit_usd: 1.5, every: never}]"),
+    );
+    for status in [200, 200, 429] {
+        assert_eq!(
+            node.post("/v1/chat/completions", &chat("claude-haiku-4-5", 5))
+                .status(),
+            status
+        );
+    }
+    node.records_exactly(2);
+    let lowered = plan(&node, &[("limit_usd: 100", "limit_usd: 1")], "").stdout;
+    assert_contains(&lowered, &["would be $1.00, but $2.00 is already spent"]);
+    assert!(
+        !plan(&node, &[("limit_usd: 100", "limit_usd: 3")], "")
+            .stdout
+            .contains("already spent")
+    );
+    eventually("the raised budget is named", || {
+        let raised = plan(&node, &[("limit_usd: 1.5", "limit_usd: 50")], "--replay 1h");
+        raised
+            .stdout
+            .contains("refused requests may now be served")
+            .then_some(())
+    });
+
+    let opening = json!({"limit": "team/search/usd/never/fixed", "amount_usd": 90});
+    assert_eq!(
+        node.call("POST", "/api/limits/opening-balance", &opening)
+            .status(),
+        200
+    );
+    let exhausted = plan(&node, &[("limit_usd: 100", "limit_usd: 50")], "--replay 1h").stdout;
+    assert_contains(&exhausted, &["Not predicted", "would exhaust it"]);
+    for figure in ["cost: $", "newly refused"] {
+        let line = exhausted
+            .lines()
+            .find(|line| line.contains(figure))
+            .unwrap();
+        assert!(line.contains("partial") && !line.contains('%'), "{line}");
+    }
+}
+
+#[test]
+fn a_dearer_fallback_is_not_reported_as_free_of_effect() {
+    let broken = Mock::with(&["--directives", "status=503"]);
+    let mock = Mock::start();
+    let mut conf = conf(&mock);
+    conf.providers =
+        conf.providers
+            .replacen(&mock.address.to_string(), &broken.address.to_string(), 1);
+    conf.models +=
+        "  - {name: assistant, choices: [openai/gpt-4o-mini, anthropic/claude-haiku-4-5]}\n";
+    let node = Node::start(&conf);
+    assert_eq!(
+        node.post("/v1/chat/completions", &chat("assistant", 5))
+            .status(),
+        200
+    );
+    node.requests_exactly(1);
+    assert_contains(
+        &plan(&node, &[("output: 5.00", "output: 50")], "--replay 1h").stdout,
+        &[
+            "model anthropic/claude-haiku-4-5: it served 1 request",
+            "partial",
+        ],
+    );
 }
