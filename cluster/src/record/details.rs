@@ -1,6 +1,6 @@
-//! The details of a request: what else determined its cost, and why it failed.
+//! The details of a request: what else determined its cost, when its output began, and why it failed.
 //!
-//! Most requests have none. The store keeps them in one JSON column, together with the usage
+//! Many requests have none. The store keeps them in one JSON column, together with the usage
 //! buckets that have no column of their own.
 
 use policy::{NanoUsd, Usage};
@@ -20,6 +20,9 @@ pub struct UsageDetails {
     /// For a response from the cache: what the original has cost. Reports expect it as the first field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub saved_nano_usd: Option<u64>,
+    /// For a stream: milliseconds from the start until the client got generated output.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub first_token_ms: Option<u64>,
     /// What guardrails have found, without the values.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub guardrails: Vec<String>,
@@ -78,7 +81,7 @@ pub struct AttemptDetails {
     /// From the start of the request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub began_ms: Option<u64>,
-    /// Until the head of the response, the first output of a stream or the failure.
+    /// Until the response was accepted for the client, or until the failure.
     pub duration_ms: u64,
     /// What the provider may bill for it beside the response. Also included in the total.
     #[serde(with = "wire::nano_usd", rename = "cost_nano_usd")]

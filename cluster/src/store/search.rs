@@ -11,7 +11,7 @@ use policy::Timestamp;
 use super::statement::{SqlDialect, SqlStore, Statement};
 use super::{UsageGroup, UsagePage, first_request_id, refusals};
 use crate::error::StoreError;
-use crate::record::{EndReason, UsageRecord};
+use crate::record::{EndReason, UsageDetails, UsageRecord};
 
 /// The latencies of a period are sampled from the first records of each of its parts.
 const SAMPLE_PARTS: u64 = 10;
@@ -46,6 +46,8 @@ pub struct RequestFilter {
 #[derive(Clone, Copy, Debug)]
 pub struct LatencySample {
     pub first_byte_ms: u64,
+    /// Only streams have it.
+    pub first_token_ms: Option<u64>,
     pub duration_ms: u64,
 }
 
@@ -262,17 +264,21 @@ pub(crate) fn latencies(
     for part in 0..SAMPLE_PARTS {
         select
             .push(if part == 0 { "" } else { " UNION ALL " })
-            .push("SELECT first_byte_ms || ' ' || duration_ms FROM (")
-            .push("SELECT first_byte_ms, duration_ms, end_reason FROM usage_record")
+            .push("SELECT first_byte_ms || ' ' || duration_ms || ' ' || coalesce(details, '{}')")
+            .push(" FROM (")
+            .push("SELECT first_byte_ms, duration_ms, details, end_reason FROM usage_record")
             .push_ids(&(start_of(part)..start_of(part + 1)))
             .push(" ORDER BY request_id LIMIT ")
             .push_number(SAMPLE_SIZE)
             .push(") AS part WHERE end_reason = 'success' AND first_byte_ms IS NOT NULL");
     }
     let sample = |text: String| {
-        let (first_byte, duration) = text.split_once(' ')?;
+        let (first_byte, rest) = text.split_once(' ')?;
+        let (duration, details) = rest.split_once(' ')?;
+        let details: UsageDetails = serde_json::from_str(details).ok()?;
         Some(LatencySample {
             first_byte_ms: first_byte.parse().ok()?,
+            first_token_ms: details.first_token_ms,
             duration_ms: duration.parse().ok()?,
         })
     };

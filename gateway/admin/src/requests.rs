@@ -126,6 +126,8 @@ pub(crate) struct PeriodLatency {
     /// The size of the sample, at most 1,000.
     samples: usize,
     pub(crate) first_byte_ms: Option<[u64; 3]>,
+    /// Until the first generated output, for the streams in the sample.
+    pub(crate) first_token_ms: Option<[u64; 3]>,
     pub(crate) duration_ms: Option<[u64; 3]>,
 }
 
@@ -148,6 +150,12 @@ pub(crate) async fn latency(
             from,
             samples: sample.len(),
             first_byte_ms: percentiles(sample.iter().map(|it| it.first_byte_ms).collect()),
+            first_token_ms: percentiles(
+                sample
+                    .iter()
+                    .filter_map(|times| times.first_token_ms)
+                    .collect(),
+            ),
             duration_ms: percentiles(sample.iter().map(|it| it.duration_ms).collect()),
         });
     }

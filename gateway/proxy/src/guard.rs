@@ -59,6 +59,8 @@ pub(crate) struct Outcome {
     /// The stored objects that the request has created or changed.
     pub objects: Vec<StoredObject>,
     pub first_byte: Option<Duration>,
+    /// Until the client got the first output of a stream.
+    pub first_token: Option<Duration>,
     /// The time spent in the gateway.
     pub overhead: Option<Duration>,
     pub trace: TraceDetails,
@@ -233,6 +235,9 @@ impl RequestGuard {
         // Stored objects reach the store inside a usage record.
         if self.is_admitted || !self.outcome.objects.is_empty() {
             let mut details = self.outcome.details.take();
+            if let Some(time) = self.outcome.first_token {
+                details.get_or_insert_default().first_token_ms = Some(millis(time));
+            }
             if self.log_content() {
                 details.get_or_insert_default().has_content = true;
             }
@@ -359,6 +364,7 @@ impl RequestGuard {
             end: self.end.as_str(),
             total: self.duration(),
             first_byte: outcome.first_byte,
+            first_token: outcome.first_token,
             overhead: outcome.overhead,
         });
         series.tokens(&outcome.usage);
@@ -399,6 +405,7 @@ impl RequestGuard {
             tokens = self.is_admitted.then_some(tokens),
             cost_nano_usd = self.is_admitted.then_some(self.total_cost().0),
             first_byte_ms = outcome.first_byte.map(millis),
+            first_token_ms = outcome.first_token.map(millis),
             duration_ms = is_served.then_some(millis(self.duration())),
             "{}",
             if is_served { "request" } else { "refused" },
@@ -437,6 +444,7 @@ impl RequestGuard {
             usage: outcome.usage,
             cost,
             first_byte: outcome.first_byte,
+            first_token: outcome.first_token,
             finish_reason: outcome.trace.finish_reason,
             response_model: outcome.trace.response_model,
             content: outcome

@@ -61,6 +61,7 @@ mod services;
 mod side_call;
 pub mod simulation;
 mod site;
+mod stream_timing;
 mod subrequest;
 mod tokenizer;
 mod tool_loop;

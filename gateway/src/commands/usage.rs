@@ -245,6 +245,7 @@ fn details(record: &UsageRecord) -> String {
         details.node,
         record.provider.clone(),
         record.first_byte_ms.map(duration),
+        details.first_token_ms.map(duration),
         details.limit.map(|it| it.id),
         record.upstream_request_id.clone(),
     ];
@@ -253,6 +254,7 @@ fn details(record: &UsageRecord) -> String {
             "NODE",
             "PROVIDER",
             "FIRST BYTE",
+            "FIRST TOKEN",
             "REFUSED BY",
             "PROVIDER'S ID",
         ],

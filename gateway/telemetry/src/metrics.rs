@@ -8,6 +8,7 @@
 //! |---|---|
 //! | `tyr_request_duration_seconds` | `DURATION_BUCKETS`, 25 ms to 10 min |
 //! | `tyr_time_to_first_byte_seconds` | `FIRST_BYTE_BUCKETS`, 5 ms to 60 s |
+//! | `tyr_time_to_first_token_seconds` | `FIRST_TOKEN_BUCKETS`, 25 ms to 300 s |
 //! | `tyr_overhead_seconds` | `OVERHEAD_BUCKETS`, 50 µs to 1 s |
 //!
 //! Label values come from the configuration ([`Metrics::configure`]) or from
@@ -48,6 +49,10 @@ pub(crate) const DURATION_BUCKETS: [f64; 16] = [
 pub(crate) const FIRST_BYTE_BUCKETS: [f64; 16] = [
     0.005, 0.01, 0.025, 0.05, 0.1, 0.2, 0.3, 0.5, 0.75, 1.0, 1.5, 2.5, 5.0, 10.0, 30.0, 60.0,
 ];
+/// Queues and hidden reasoning can delay the first token by minutes.
+const FIRST_TOKEN_BUCKETS: [f64; 16] = [
+    0.025, 0.1, 0.2, 0.3, 0.5, 0.75, 1.0, 1.5, 2.5, 5.0, 10.0, 20.0, 30.0, 60.0, 120.0, 300.0,
+];
 /// Bounds of the histogram of the time in Tyr itself, in seconds.
 pub(crate) const OVERHEAD_BUCKETS: [f64; 17] = [
     0.000_05, 0.000_1, 0.000_15, 0.000_2, 0.000_25, 0.000_3, 0.000_4, 0.000_5, 0.000_75, 0.001,
@@ -69,6 +74,7 @@ pub(crate) struct Families {
     pub(crate) requests: IntCounterVec,
     pub(crate) durations: HistogramVec,
     pub(crate) first_byte: HistogramVec,
+    pub(crate) first_token: HistogramVec,
     /// By position in `Endpoint::ALL`.
     pub(crate) overhead: [Histogram; Endpoint::ALL.len()],
     pub(crate) tokens: IntCounterVec,
@@ -540,6 +546,7 @@ impl Families {
             requests: make.counters("tyr_requests_total", "Completed requests. `status` is the code sent to the client (`other`: none was sent), `end` the reason, as in the usage record: `success`, `upstream_error`, `client_gone`, `timeout`, `refused`, `shutdown`, `panic`.", &["endpoint", "provider", "model", "status", "end"]),
             durations: make.histograms("tyr_request_duration_seconds", "Time from the first byte of the request to the last byte of the response. `status` is the class: `2xx`, `4xx`, … Buckets from 25 ms to 10 min.", &["endpoint", "provider", "model", "status", "end"], &DURATION_BUCKETS),
             first_byte: make.histograms("tyr_time_to_first_byte_seconds", "Time from the first byte of the request to the first byte of the response. Buckets from 5 ms to 60 s.", &["endpoint", "provider", "model"], &FIRST_BYTE_BUCKETS),
+            first_token: make.histograms("tyr_time_to_first_token_seconds", "Time from the first byte of the request to the first generated output of a stream. Buckets from 25 ms to 300 s.", &["endpoint", "provider", "model"], &FIRST_TOKEN_BUCKETS),
             overhead: Endpoint::ALL.map(|endpoint| overhead.with_label_values(&[endpoint.as_str()])),
             tokens: make.counters("tyr_tokens_total", "Tokens, reported or estimated. `kind` is `input`, `cache_read`, `cache_write`, `cache_write_1h`, `output`, `reasoning`, `audio_input`, `image_input`, `image_cache_read`, `audio_output`, `image_output`, `video_input` or `video_output`; the kinds are disjoint.", &["provider", "model", "kind"]),
             cost: make.counters("tyr_cost_nano_usd_total", "Cost in nano-dollars; divide by 1e9 for dollars.", &["provider", "model"]),

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use gateway_protocol::Endpoint;
 use policy::{NanoUsd, Usage};
-use prometheus::{Histogram, IntCounter};
+use prometheus::{Histogram, HistogramVec, IntCounter};
 
 use crate::metrics::Families;
 
@@ -57,6 +57,8 @@ pub struct FinishedRequest {
     pub total: Duration,
     /// From the first byte of the request to the first byte of the response.
     pub first_byte: Option<Duration>,
+    /// From the first byte of the request to the first generated output of a stream.
+    pub first_token: Option<Duration>,
     /// Time spent in Tyr itself: `total` without the time of waiting for client
     /// and provider; `None` if the request was refused before it was measured.
     pub overhead: Option<Duration>,
@@ -76,6 +78,7 @@ pub struct ModelSeries {
 struct EndpointSeries {
     durations: [[OnceLock<Histogram>; COMMON_ENDS.len()]; CLASSES.len()],
     first_byte: OnceLock<Histogram>,
+    first_token: OnceLock<Histogram>,
     /// Status 200 and `success`: nearly every request.
     succeeded: OnceLock<IntCounter>,
 }
@@ -114,15 +117,18 @@ impl ModelSeries {
         self.count(series, finished);
         self.duration(series, finished)
             .observe(finished.total.as_secs_f64());
-        if let Some(first_byte) = finished.first_byte {
-            let [provider, model, endpoint] = self.labels(finished.endpoint);
-            series
-                .first_byte
-                .get_or_init(|| {
-                    let labels = [endpoint, provider, model];
-                    self.families.first_byte.with_label_values(&labels)
-                })
-                .observe(first_byte.as_secs_f64());
+        let observe = |histogram: &OnceLock<Histogram>, family: &HistogramVec, time: Duration| {
+            let histogram = histogram.get_or_init(|| {
+                let [provider, model, endpoint] = self.labels(finished.endpoint);
+                family.with_label_values(&[endpoint, provider, model])
+            });
+            histogram.observe(time.as_secs_f64());
+        };
+        if let Some(time) = finished.first_byte {
+            observe(&series.first_byte, &self.families.first_byte, time);
+        }
+        if let Some(time) = finished.first_token {
+            observe(&series.first_token, &self.families.first_token, time);
         }
         if let Some(overhead) = finished.overhead {
             self.families.overhead[index].observe(overhead.as_secs_f64());

@@ -20,6 +20,7 @@ fn finished(status: u16, end: &'static str) -> FinishedRequest {
         end,
         total: Duration::from_millis(1_200),
         first_byte: Some(Duration::from_millis(80)),
+        first_token: Some(Duration::from_millis(90)),
         overhead: Some(Duration::from_micros(120)),
     }
 }

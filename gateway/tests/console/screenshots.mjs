@@ -56,6 +56,7 @@ for (let at = Date.now() - 30 * 864e5; at < Date.now(); at += about(12_000 / (1.
   const end = Math.random() < 0.012 ? [502, "upstream_error"] : [200, "success"];
   insert.run(id, key, team, provider, model, model, at, input, about(300), input * (3_000 >> index), firstByte, firstByte + about(2_500), ...end);
 }
+store.exec("UPDATE usage_record SET details = json_object('first_token_ms', first_byte_ms) WHERE status = 200");
 store.exec("COMMIT");
 
 const post = async (url, token, body, headers = {}) => {

@@ -52,6 +52,7 @@ mod explain;
 mod failover;
 mod fault_matrix;
 mod first_start;
+mod first_token;
 mod fleet;
 mod forms;
 mod framing;

@@ -176,6 +176,7 @@ fn check(otlp: &str, received: &Received) {
     assert_eq!(hex::encode(&server.parent_span_id), &SENT[36..52]);
     assert_eq!(server.name, "POST /v1/chat/completions");
     assert_eq!(text(server, "tyr.virtual_key"), "demo");
+    assert_ne!(text(server, "tyr.time_to_first_token"), "");
     assert_eq!(text(server, "tyr.tag.project"), "search");
     assert_eq!(text(server, "tyr.cost_nano_usd"), "15000");
     for attempt in [failed, answered] {
@@ -201,6 +202,7 @@ fn check(otlp: &str, received: &Received) {
     node.process.signal("INT");
     assert!(node.process.wait(Duration::from_secs(30)).is_some());
     let metrics = received.metrics();
+    assert!(metrics.contains(&"gen_ai.server.time_to_first_token".to_owned()));
     for name in [
         "operation.duration",
         "token.usage",

@@ -135,6 +135,18 @@ fn question(path: &str, text: &str, stream: bool) -> Ask {
 }
 
 #[test]
+fn a_stream_of_several_rounds_has_one_timing_comment() {
+    let world = world("max_rounds: 3");
+    for path in ["/v1/chat/completions", "/v1/messages", "/v1/responses"] {
+        let response = world
+            .node
+            .ask(&question(path, "hi", true).header("x-tyr-timing", "1"));
+        assert!(response.text().contains("read_file of"), "{path}");
+        assert!(crate::first_token::first_token_ms(&response).is_some());
+    }
+}
+
+#[test]
 fn the_model_gets_its_results_and_the_client_one_response() {
     for path in ["/v1/chat/completions", "/v1/messages", "/v1/responses"] {
         for stream in [false, true] {

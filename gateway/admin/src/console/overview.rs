@@ -142,7 +142,7 @@ async fn traffic(api: &Api, status: &Status, range: TimeRange) -> Result<Markup,
             (requests.render())
             (chart::cost("Cost by model", &series, periods))
             @if let Ok(latency) = &latency {
-                (percentiles("Time to first byte", periods, latency, |it| it.first_byte_ms))
+                (percentiles("Time to first token of streams", periods, latency, |period| period.first_token_ms))
                 (percentiles("Duration", periods, latency, |it| it.duration_ms))
             }
         }

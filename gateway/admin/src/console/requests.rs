@@ -196,6 +196,7 @@ fn summary(api: &Api, record: &UsageRecord) -> Markup {
             html! { (money(record.cost.0)) @if is_estimate { " (estimated)" } },
         ),
         ("First byte", text(&record.first_byte_ms.map(duration))),
+        ("First token", text(&details.first_token_ms.map(duration))),
         ("Duration", duration(record.duration_ms).render()),
         ("Began (UTC)", time(&record.started_at.to_rfc3339())),
         ("Node", text(&details.node)),
@@ -246,6 +247,7 @@ fn timeline(api: &Api, record: &UsageRecord) -> Markup {
         (rows.is_empty(), &record.provider, &record.model_served)
     {
         let waited = record.first_byte_ms.unwrap_or(record.duration_ms);
+        end = waited;
         let result = if record.status == 200 {
             "answered"
         } else {
@@ -262,7 +264,19 @@ fn timeline(api: &Api, record: &UsageRecord) -> Markup {
             bar(0, waited, "series-0")
         ]);
     }
-    if let Some(first) = record.first_byte_ms {
+    let first_token = record
+        .details
+        .as_ref()
+        .and_then(|details| details.first_token_ms);
+    if let Some(token) = first_token.filter(|token| *token > end) {
+        rows.push(row![
+            "Wait for the first token",
+            "",
+            duration(token - end),
+            bar(end, token - end, "series-2")
+        ]);
+    }
+    if let Some(first) = first_token.or(record.first_byte_ms) {
         let length = record.duration_ms.saturating_sub(first);
         rows.push(row![
             "Response to the client",

@@ -16,6 +16,7 @@ use crate::guard::RequestGuard;
 mod abandoned;
 mod copy;
 mod disconnect;
+mod first_output;
 mod media;
 mod request_cost;
 mod reserve;
@@ -25,6 +26,7 @@ mod trace;
 mod trail;
 
 use abandoned::AbandonedAttempt;
+use first_output::FirstOutput;
 use gateway_config::live::LiveConfig;
 use gateway_net::upstream::ActiveRequest;
 use gateway_protocol::PriceTerms;
@@ -116,6 +118,7 @@ pub(crate) struct RequestAccount {
     /// Output tokens at which the reservation is checked next.
     top_up_at: u64,
     pub first_byte: Option<Duration>,
+    first_output: FirstOutput,
     pub overhead: Duration,
     /// The fields of the request that did not reach the provider as they were sent.
     pub ignored: Option<String>,
@@ -146,6 +149,11 @@ impl RequestAccount {
         guard.outcome.model = Some(request.model_requested.clone());
         guard.outcome.rule.clone_from(&request.rule);
         guard.outcome.stream = request.stream;
+        let first_output = if request.stream {
+            FirstOutput::Awaited
+        } else {
+            FirstOutput::NotStreamed
+        };
         let mut account = RequestAccount {
             guard,
             request,
@@ -163,6 +171,7 @@ impl RequestAccount {
             abandoned: Vec::new(),
             top_up_at: TOP_UP_EVERY,
             first_byte: None,
+            first_output,
             overhead: Duration::ZERO,
             ignored: None,
             is_translated: false,
@@ -312,6 +321,7 @@ impl RequestAccount {
     fn describe_attempts(&mut self, details: Option<Box<UsageDetails>>) {
         self.record_abandoned();
         self.describe_trace();
+        self.guard.outcome.first_token = self.first_token();
         let outcome = &mut self.guard.outcome;
         if let Some(served) = &self.served {
             outcome.served_model = Some(served.model().name.clone());
@@ -380,12 +390,17 @@ impl RequestAccount {
 
     /// Records how the response ended, for the health of its endpoint and credential.
     fn judge_upstream(&mut self, usage: &Usage, basis: Basis, end: EndReason) {
-        let (Some(active), Some(served)) = (self.active.take(), &self.served) else {
+        let (Some(mut active), Some(served)) = (self.active.take(), &self.served) else {
             return;
         };
+        if matches!(self.first_output, FirstOutput::Awaited) {
+            // An early head must not make a stream without output look fast.
+            active.latency = active.began().elapsed();
+        }
+        let is_measured = basis == Basis::Reported || self.first_token().is_some();
         match end {
             EndReason::UpstreamError => active.broke_off(),
-            _ if basis == Basis::Reported && !self.is_media() => {
+            _ if is_measured && !self.is_media() => {
                 let model = &served.model().upstream_name;
                 active.compare_latency(model, self.request.stream, usage.answer());
             }

@@ -17,7 +17,7 @@ use crate::error_reply::ErrorReply;
 use crate::guard::RequestGuard;
 use crate::request::{ModelRequest, ProxyRequest};
 use crate::request_error::{RequestError, until_disconnect};
-use crate::{guardrails, response};
+use crate::{guardrails, response, stream_timing};
 
 /// LiteLLM's clients have their directives in this field of the body.
 const FIELD: &str = "cache";
@@ -227,9 +227,22 @@ async fn replay(
     outcome.stream = facts.stream;
     outcome.charge.requests = 1;
     outcome.first_byte = Some(ctx.started.elapsed());
+    let stream_endpoint = ctx.endpoint.filter(|_| events);
+    let has_output =
+        stream_endpoint.is_some_and(|endpoint| stream_timing::has_output(endpoint, &found.body));
+    let first_token = outcome.first_byte.filter(|_| has_output);
+    outcome.first_token = first_token;
     outcome.details.get_or_insert_default().saved_nano_usd = Some(found.cost.0);
     guard.settle();
     response::write_head(session, head).await?;
-    response::write_body(session, found.body, true).await?;
+    let mut body = found.body;
+    if stream_endpoint.is_some_and(|endpoint| {
+        stream_timing::is_requested(&session.req_header().headers, endpoint)
+    }) {
+        let comment =
+            stream_timing::comment(body.last().copied(), first_token, ctx.started.elapsed());
+        body = [body, comment].concat().into();
+    }
+    response::write_body(session, body, true).await?;
     Ok(Flow::Responded)
 }

@@ -42,7 +42,7 @@ use crate::encoding::{Coding, ResponseDecoder};
 use crate::error_reply::{ErrorReason, ErrorReply};
 use crate::request_error::RequestError;
 use crate::upstream_response::{Body, UpstreamResponse};
-use crate::{provider_error, response};
+use crate::{provider_error, response, stream_timing};
 
 /// If a client disconnects between the finish reason and the usage, the rest of
 /// the stream is read for this long and this far, to learn the usage.
@@ -84,8 +84,10 @@ struct ResponseRelay<'a> {
     last_sent: Instant,
     /// A keep-alive comment was sent.
     commented: bool,
-    /// The last byte sent to the client is CR.
-    after_cr: bool,
+    /// The last byte sent to the client.
+    last_byte: Option<u8>,
+    /// The stream ends with a comment that has its timing.
+    reports_timing: bool,
     /// Becomes `true` when the grace period of a drain is over.
     cut: watch::Receiver<bool>,
 }
@@ -130,7 +132,8 @@ pub(crate) async fn relay(
         keep_alive: Duration::ZERO,
         last_sent: from.head_at,
         commented: false,
-        after_cr: false,
+        last_byte: None,
+        reports_timing: false,
         cut,
     };
     let mut ours_since = from.head_at;
@@ -157,6 +160,13 @@ pub(crate) async fn relay(
     let has_end = events || is_json(&parts.headers);
     let length = content_length(&parts.headers);
     drop(parts);
+    // No comment can be added to a compressed stream.
+    relay.reports_timing = events
+        && stream_timing::is_requested(
+            &relay.session.req_header().headers,
+            relay.account.request.profile.endpoint,
+        )
+        && (document.is_some() || coding == Some(Coding::Identity));
     if ctx.services.readiness.is_draining() {
         relay.session.set_keepalive(None);
     }
@@ -503,6 +513,7 @@ impl ResponseRelay<'_> {
             Some(tap) => tap.push(chunk, take),
             None => take(chunk),
         }
+        self.account.note_received_output();
     }
 
     /// Relays anything else in chunks. Closes the connection if the provider
@@ -530,6 +541,7 @@ impl ResponseRelay<'_> {
                     }
                     self.account.note_response();
                     self.first_byte();
+                    self.account.note_relayed_output();
                     bytes_left = bytes_left.map(|left| left.saturating_sub(chunk.len()));
                     // A client that knows the length takes this chunk for the end.
                     if bytes_left == Some(0) {
@@ -599,6 +611,7 @@ impl ResponseRelay<'_> {
             bytes = provider_error::masked(&self.upstream, bytes);
         }
         self.account.note_response();
+        self.account.note_received_output();
         match &mut self.translator {
             Some(translator) => translator.push(bytes, is_part),
             None => bytes,

@@ -180,6 +180,7 @@ impl ResponseRelay<'_> {
             if let Some(meter) = &mut self.account.meter {
                 meter.on_chunk(&document[before..]);
             }
+            self.account.note_received_output();
         }
         self.end_meter();
         Ok(document)

@@ -15,7 +15,7 @@ use pingora::http::ResponseHeader;
 use super::guarded::StreamFilter;
 use super::{KEEP_ALIVE, ResponseRelay};
 use crate::request_error::RequestError;
-use crate::response;
+use crate::{response, stream_timing};
 
 /// How long a write may take after the deadline, so that an error event still
 /// reaches the client.
@@ -44,10 +44,10 @@ impl ResponseRelay<'_> {
 
     pub(super) async fn write_comment(&mut self) -> Result<(), RequestError> {
         self.commented = true;
-        let comment = match self.after_cr {
+        let comment = match self.last_byte {
             _ if self.account.request.profile.endpoint == Endpoint::GenerateContent => BLANK_LINE,
-            true => KEEP_ALIVE_AFTER_CR,
-            false => KEEP_ALIVE,
+            Some(b'\r') => KEEP_ALIVE_AFTER_CR,
+            _ => KEEP_ALIVE,
         };
         self.send(comment).await
     }
@@ -63,6 +63,10 @@ impl ResponseRelay<'_> {
 
     fn queue_checked(&mut self, bytes: Bytes) {
         self.account.copy_response(&bytes);
+        match (&self.translator, &self.filter) {
+            (None, StreamFilter::None) => self.account.note_relayed_output(),
+            _ => self.account.note_rewritten_output(&bytes),
+        }
         if self.queued.is_empty() {
             self.queued = bytes;
         } else if !bytes.is_empty() {
@@ -79,7 +83,7 @@ impl ResponseRelay<'_> {
         let Some(last) = bytes.last().filter(|_| !self.account.is_client_gone) else {
             return Ok(());
         };
-        self.after_cr = *last == b'\r';
+        self.last_byte = Some(*last);
         // After the deadline there is still a moment to send an error event.
         let deadline = self.deadline;
         let limit = || (deadline - clock::monotonic()).max(FINAL_WRITE_TIMEOUT);
@@ -106,6 +110,14 @@ impl ResponseRelay<'_> {
     pub(super) async fn finish(&mut self, end: EndReason) -> Result<(), RequestError> {
         self.conclude(end).await;
         self.send_queued().await?;
+        if self.reports_timing {
+            let comment = stream_timing::comment(
+                self.last_byte,
+                self.account.first_token(),
+                self.account.elapsed(),
+            );
+            self.send(comment).await?;
+        }
         if self.account.is_client_gone {
             return Err(RequestError::ClientGone);
         }

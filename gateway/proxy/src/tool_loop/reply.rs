@@ -17,7 +17,7 @@ use crate::context::RequestContext;
 use crate::error_reply::{ErrorReason, ErrorReply};
 use crate::relay::KEEP_ALIVE;
 use crate::request_error::{RequestError, until_disconnect};
-use crate::response;
+use crate::{response, stream_timing};
 
 /// The response to the client.
 pub(super) struct Reply {
@@ -40,6 +40,9 @@ pub(super) struct Reply {
     has_run_tools: bool,
     keep_alive: Duration,
     last_sent: Instant,
+    started: Instant,
+    /// Until the client got output, which may be several rounds after the start.
+    first_token: Option<Duration>,
     /// The usage of the earlier rounds; null in the first.
     usage: Value,
     /// The cost of all rounds so far; `None` if that of one is unknown.
@@ -70,6 +73,8 @@ impl Reply {
             has_run_tools: false,
             keep_alive: ctx.live.bounds.keep_alive,
             last_sent: Instant::now(),
+            started: ctx.started.into(),
+            first_token: None,
             usage: Value::Null,
             cost: Some(NanoUsd::ZERO),
         }
@@ -126,7 +131,7 @@ impl Reply {
     pub(super) async fn send(&mut self, session: &mut ServerSession) -> Result<(), RequestError> {
         let is_silent = !self.keep_alive.is_zero() && self.last_sent.elapsed() >= self.keep_alive;
         let out = match self.wants_json || self.pending.is_empty() {
-            false => std::mem::take(&mut self.pending).into(),
+            false => self.take_pending(),
             true if self.is_stream && is_silent => KEEP_ALIVE,
             true => return Ok(()),
         };
@@ -134,6 +139,15 @@ impl Reply {
         self.last_sent = Instant::now();
         self.send_head(session, None).await?;
         response::write_body(session, out, false).await
+    }
+
+    /// Returns the events that wait, for sending them now.
+    fn take_pending(&mut self) -> Bytes {
+        let events = std::mem::take(&mut self.pending).into();
+        if self.first_token.is_none() && stream_timing::has_output(self.endpoint, &events) {
+            self.first_token = Some(self.started.elapsed());
+        }
+        events
     }
 
     async fn send_head(
@@ -209,7 +223,16 @@ impl Reply {
         session: &mut ServerSession,
     ) -> Result<(), RequestError> {
         self.send_head(session, None).await?;
-        response::write_body(session, std::mem::take(&mut self.pending).into(), true).await
+        let mut events = self.take_pending();
+        if stream_timing::is_requested(&session.req_header().headers, self.endpoint) {
+            let comment = stream_timing::comment(
+                events.last().copied(),
+                self.first_token,
+                self.started.elapsed(),
+            );
+            events = [events, comment].concat().into();
+        }
+        response::write_body(session, events, true).await
     }
 
     /// Sends a response that is not streamed.

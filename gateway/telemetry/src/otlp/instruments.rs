@@ -95,6 +95,7 @@ impl PushMetricExporter for InRuntime {
 pub(super) struct Instruments {
     duration: Histogram<f64>,
     first_chunk: Histogram<f64>,
+    first_token: Histogram<f64>,
     tokens: Histogram<u64>,
 }
 
@@ -118,6 +119,11 @@ impl Instruments {
             first_chunk: seconds(
                 "gen_ai.client.operation.time_to_first_chunk",
                 "Time to receive the first chunk of a stream.",
+                &FIRST_CHUNK,
+            ),
+            first_token: seconds(
+                "gen_ai.server.time_to_first_token",
+                "Time from the start of a request to the first generated output of its stream.",
                 &FIRST_CHUNK,
             ),
             tokens: meter
@@ -155,6 +161,9 @@ impl Instruments {
         if let Some(first) = request.first_byte.filter(|_| request.stream) {
             let first = first.saturating_sub(last.began);
             self.first_chunk.record(first.as_secs_f64(), &labels);
+        }
+        if let Some(time) = request.first_token {
+            self.first_token.record(time.as_secs_f64(), &labels);
         }
         if let Some(error) = request.error() {
             labels.push(KeyValue::new("error.type", error));

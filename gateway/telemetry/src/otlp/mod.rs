@@ -140,8 +140,10 @@ pub struct FinishedRequest {
     pub usage: Usage,
     /// The cost of all attempts.
     pub cost: NanoUsd,
-    /// From the beginning until the first output.
+    /// From the beginning until the first byte of the response body.
     pub first_byte: Option<Duration>,
+    /// From the beginning until the first generated output of a stream.
+    pub first_token: Option<Duration>,
     /// Why the model stopped, in the provider's word.
     pub finish_reason: Option<String>,
     /// The model that the response names.

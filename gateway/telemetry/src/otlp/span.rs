@@ -135,6 +135,9 @@ fn server_span(request: &FinishedRequest) -> SpanData {
     if let Some(first) = request.first_byte {
         own.push(KeyValue::new("tyr.time_to_first_byte", first.as_secs_f64()));
     }
+    if let Some(time) = request.first_token {
+        own.push(KeyValue::new("tyr.time_to_first_token", time.as_secs_f64()));
+    }
     for (name, value) in &request.tags {
         own.push(KeyValue::new(format!("tyr.tag.{name}"), value.clone()));
     }

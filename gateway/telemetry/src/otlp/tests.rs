@@ -27,6 +27,7 @@ fn request(content: Option<Content>) -> FinishedRequest {
         usage: Usage::default(),
         cost: NanoUsd::ZERO,
         first_byte: None,
+        first_token: None,
         finish_reason: None,
         response_model: None,
         content,

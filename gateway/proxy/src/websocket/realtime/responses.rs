@@ -200,6 +200,8 @@ impl Responses {
                 account.first_byte.get_or_insert(elapsed);
             }
         }
+        account.note_received_output();
+        account.note_relayed_output();
         account.top_up();
         if stage == ResponseStage::Ends {
             let end = match account.guard.status {
