@@ -16,6 +16,7 @@ mod openai;
 mod request;
 mod routes;
 mod server;
+mod slots;
 mod sse;
 mod stats;
 

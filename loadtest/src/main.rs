@@ -5,7 +5,7 @@
 
 use std::io::Write;
 use std::net::SocketAddr;
-use std::num::NonZeroU32;
+use std::num::{NonZeroU16, NonZeroU32};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
@@ -38,6 +38,9 @@ struct Args {
     /// Output tokens per response.
     #[arg(long, default_value_t = 20)]
     tokens: u64,
+    /// Most responses that are generated at once. Further requests wait for their first token.
+    #[arg(long)]
+    capacity: Option<NonZeroU16>,
     /// Fraction of requests that fail, from 0 to 1.
     #[arg(long, default_value_t = 0.0)]
     error_rate: f64,
@@ -92,6 +95,7 @@ async fn run(args: Args) -> anyhow::Result<()> {
             None => Duration::from_millis(args.token_ms),
         },
         tokens: args.tokens,
+        capacity: args.capacity,
         error_rate: args.error_rate,
         error_status: args.error_status,
         seed: args.seed,

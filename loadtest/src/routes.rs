@@ -330,9 +330,13 @@ impl EndpointCall {
     ) -> Response<MockBody> {
         let options = &self.shared.options;
         let shape = &directives.shape;
-        let ttft = shape.ttft.unwrap_or(options.ttft);
+        let mut ttft = shape.ttft.unwrap_or(options.ttft);
         let interval = shape.token_interval.unwrap_or(options.token_interval);
         let answer = MockAnswer::plan(parsed, shape, options.tokens, self.entry.seq());
+        let generation = interval * u32::try_from(answer.tokens.output).unwrap_or(u32::MAX);
+        if let Some(slots) = &self.shared.slots {
+            ttft += slots.reserve(ttft + generation);
+        }
         let events = if parsed.stream {
             self.events(&answer, parsed, value, &directives)
         } else {
@@ -346,7 +350,7 @@ impl EndpointCall {
         let pause = match (&events, shape.head_first) {
             (Some(_), true) => Default::default(),
             (Some(_), false) => ttft,
-            (None, _) => ttft + interval * u32::try_from(answer.tokens.output).unwrap_or(u32::MAX),
+            (None, _) => ttft + generation,
         };
         if !pause.is_zero() {
             tokio::time::sleep(pause).await;

@@ -2,6 +2,7 @@
 //! port.
 
 use std::net::SocketAddr;
+use std::num::NonZeroU16;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -21,6 +22,7 @@ use crate::batches::Batches;
 use crate::faults::Chance;
 use crate::openai::objects::Objects;
 use crate::routes;
+use crate::slots::Slots;
 use crate::sse::MockBody;
 use crate::stats::Stats;
 
@@ -33,6 +35,8 @@ pub struct Options {
     pub token_interval: Duration,
     /// Output tokens per response.
     pub tokens: u64,
+    /// Most responses that are generated at once; `None` is unlimited.
+    pub capacity: Option<NonZeroU16>,
     /// Fraction of requests that fail with `error_status`, from 0 to 1.
     pub error_rate: f64,
     pub error_status: u16,
@@ -52,6 +56,7 @@ impl Default for Options {
             ttft: Duration::ZERO,
             token_interval: Duration::ZERO,
             tokens: 20,
+            capacity: None,
             error_rate: 0.0,
             error_status: 500,
             seed: 1,
@@ -70,6 +75,7 @@ pub(crate) struct MockState {
     pub batches: Batches,
     pub chance: Chance,
     pub objects: Objects,
+    pub slots: Option<Slots>,
 }
 
 impl MockState {
@@ -79,6 +85,7 @@ impl MockState {
             batches: Batches::default(),
             chance: Chance::new(options.error_rate, options.error_status, options.seed),
             objects: Objects::default(),
+            slots: options.capacity.map(|count| Slots::new(count.get().into())),
             options,
         }
     }
