@@ -2,11 +2,12 @@
 import { sleep } from 'k6';
 import exec from 'k6/execution';
 import { Counter } from 'k6/metrics';
-import { chat, get, PROMPT } from './lib/gateway.js';
+import { format, stat } from './lib/figures.js';
+import { chat, get } from './lib/gateway.js';
 import { cost, probe, reportedCost } from './lib/probe.js';
+import { PROMPT } from './lib/prompts.js';
 import { byNode, fixedRate, scenario } from './lib/scenario.js';
 import { count, number, settings } from './lib/settings.js';
-import { format, stat } from './lib/summary.js';
 
 /**
  * @typedef {'requests' | 'tokens' | 'usd'} Unit
@@ -98,6 +99,8 @@ export const { options, handleSummary } = run;
 export default function (model) {
   const result = run.measure(model, chat(model, false));
   if (result.outcome !== 'served') return;
+  // A cache hit counts only as a request.
+  if (result.isCacheHit && model.limit.unit !== 'requests') return;
   const usd = reportedCost(result) || cost(result.tokens, model.price);
   const amount = { requests: 1, tokens: result.tokens.input + result.tokens.output, usd }[model.limit.unit];
   granted.add(amount);

@@ -6,6 +6,7 @@ import subprocess
 import sys
 import tempfile
 import urllib.request
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from pathlib import Path
 
@@ -16,6 +17,8 @@ import fleet
 import harness
 
 THRESHOLD_FAILED, ABORTED = 99, 108
+# Longer than Tyr holds back the beginning of a stream.
+DELAY_MS = 2500
 
 
 @pytest.fixture(scope="module")
@@ -37,9 +40,11 @@ def nodes(new_processes):
 
 @pytest.fixture
 def single_node(new_processes):
-    def start(directives=""):
+    def start(directives="", *flags):
         processes = new_processes()
-        _, mock = harness.start_mock(processes, "dev", "--directives", directives)
+        _, mock = harness.start_mock(
+            processes, "dev", "--directives", directives, *flags
+        )
         return harness.origin(harness.start_tyr(processes, "dev", mock, limit=20)[1])
 
     return start
@@ -96,12 +101,9 @@ def new_key(nodes, tmp_path):
     return create
 
 
-def figure(summary, title):
-    return float(
-        re.search(rf"(?m)^  {re.escape(title)} +\$?([\d.,]+)", summary)[1].replace(
-            ",", ""
-        )
-    )
+def figure(summary, title, column=0):
+    row = re.search(rf"(?m)^  {re.escape(title)} +\$?(\d.*)", summary)[1]
+    return float(row.split()[column].replace(",", ""))
 
 
 @pytest.mark.parametrize(
@@ -121,6 +123,78 @@ def test_a_healthy_cluster_passes(k6, scenario, tmp_path):
     report = (tmp_path / f"tyr-report-{scenario}.html").read_text()
     assert report.count("<svg") >= 3
     assert not re.search(f"NaN|undefined|src=|href=|{harness.KEYS['load']}", report)
+
+
+@pytest.mark.parametrize("scenario", ["smoke", "streaming", "agent", "ramp", "soak"])
+def test_a_late_first_token_is_measured(k6, single_node, scenario):
+    """A busy machine only adds time, so the upper bound is the end of the stream, one second later."""
+    url = single_node(f"stall_after=1 stall_ms={DELAY_MS} tokens=21 token_ms=50")
+    load = {"BASE_URL": url, "TURNS": 1, "RATE": 3}
+    with ThreadPoolExecutor() as pool:
+        lenient_run = pool.submit(k6, scenario, **load, MAX_FIRST_TOKEN_MS=30_000)
+        failed = k6(scenario, THRESHOLD_FAILED, **load, MAX_FIRST_TOKEN_MS=DELAY_MS - 1)
+    passed = lenient_run.result()
+    assert f"{scenario}: passed." in passed
+    assert f"{scenario}: FAILED. The first token took" in failed
+    assert "Not saturated" not in failed
+    generation_times = []
+    for summary in (passed, failed):
+        first_token = figure(summary, "Time to first token (ms)")
+        assert first_token >= DELAY_MS
+        generation_times.append(
+            figure(summary, "Whole response (ms)", -1) - first_token
+        )
+    assert max(generation_times) > 500
+
+
+def test_slow_unary_responses_fail(k6, single_node):
+    url = single_node("ttft=500")
+    summary = k6("unary", THRESHOLD_FAILED, BASE_URL=url, MAX_FIRST_TOKEN_MS=499)
+    assert "FAILED. The whole response took" in summary
+    assert re.search("time_to_first_token.* no data", summary)
+
+
+def test_the_ramp_finds_a_known_capacity(k6, single_node):
+    """Five slots serve two requests per second. Further ones get their head at once, and wait."""
+    url = single_node(f"head_first ttft={DELAY_MS}", "--capacity=5")
+    assert "passed. Not saturated" in k6("ramp", BASE_URL=url, RATE=2, SECONDS=10)
+    summary = k6(
+        "ramp",
+        THRESHOLD_FAILED,
+        BASE_URL=url,
+        RATE=6,
+        SECONDS=10,
+        MAX_FIRST_TOKEN_MS=7000,
+    )
+    assert float(re.search(r"(?:Saturated|Too slow) at ([\d.]+)", summary)[1]) > 2
+
+
+@pytest.mark.parametrize("scenario", ["smoke", "agent"])
+def test_no_conversation_repeats_within_a_run_or_in_the_next(
+    k6, nodes, new_key, scenario
+):
+    key = new_key(cache={"ttl": "1h"})
+    for _ in range(2):
+        summary = k6(
+            scenario, API_KEY=key, BASE_URL=harness.origin(nodes[0].listen), TURNS=1
+        )
+        assert figure(summary, "Cache hits") == 0
+        assert "$0.15 per million input tokens" in summary
+
+
+def test_cache_hits_are_reported_apart(k6, nodes, new_key):
+    key = new_key(cache={"ttl": "1h"})
+    summary = k6(
+        "smoke", API_KEY=key, BASE_URL=harness.origin(nodes[0].listen), CONVERSATIONS=1
+    )
+    assert "2 of 4 responses came from Tyr's cache" in summary
+    assert figure(summary, "Time to first token (ms)") >= 100
+    assert figure(summary, "Output tokens") == 2 * 20
+
+
+def test_tokens_from_the_prompt_cache_of_a_provider_are_counted(k6, single_node):
+    summary = k6("smoke", BASE_URL=single_node("cached=10"))
+    assert figure(summary, "Cached input tokens") == 4 * 10
 
 
 @pytest.mark.parametrize("model", ["gpt-4o-mini", "claude-haiku-4-5"])
@@ -187,13 +261,15 @@ def test_the_ramp_finds_saturation(k6, new_key):
 def test_broken_streams_fail(k6, single_node, fault, tmp_path):
     summary = k6("smoke", THRESHOLD_FAILED, BASE_URL=single_node(fault))
     assert (figure(summary, "Served"), figure(summary, "Failed")) == (2, 2)
+    assert "FAILED. 2 of 4 requests were not served, most often failed: " in summary
     assert "<b>" not in (tmp_path / "tyr-report-smoke.html").read_text()
 
 
 @pytest.mark.parametrize(
     ("variables", "status", "message"),
     [
-        ({"MAX_FIRST_TOKEN_MS": 50}, THRESHOLD_FAILED, "FAILED"),
+        ({"MAX_FIRST_TOKEN_MS": 50}, THRESHOLD_FAILED, "FAILED. The first token took"),
+        ({"MAX_OVERHEAD_MS": 0}, THRESHOLD_FAILED, "FAILED. The gateway itself took"),
         ({"API_KEY": "sk-tyr-wrong"}, ABORTED, "401 invalid_api_key"),
         ({"MODEL": ""}, ABORTED, "MODEL is missing"),
         ({"MAX_USD": "1,5"}, 107, "MAX_USD must be a number"),

@@ -1,5 +1,7 @@
 // Sends requests to the gateway, and reads its responses.
+import exec from 'k6/execution';
 import http from 'k6/http';
+import { firstMessage } from './prompts.js';
 import { settings } from './settings.js';
 
 /**
@@ -9,21 +11,19 @@ import { settings } from './settings.js';
  * @property {'served' | 'refused' | 'failed'} outcome
  * @property {string} detail the provider and model that served the request, or why none did
  * @property {import('k6/http').Response} response
- * @property {Tokens} tokens
- * @property {boolean} isStream
+ * @property {Tokens & {cached: number}} tokens `cached` is the part of the input that the provider read from its prompt cache
+ * @property {boolean} isCacheHit Tyr has served the request without calling a provider
  */
-
-export const PROMPT = 'Describe the sea in plain words, and go on for as long as you may. '.repeat(4);
 
 // Limits, budgets and load shedding. All other errors are failures.
 const REFUSALS = [402, 429, 503, 529];
 
 /**
- * @param {{outputBound: string}} model
+ * @param {{outputBound: string, runId: string}} model
  * @param {boolean} stream
  * @returns {Request}
  */
-export function chat(model, stream, content = PROMPT, maxTokens = settings.maxTokens) {
+export function chat(model, stream, content = firstMessage(model.runId, exec.scenario.iterationInTest), maxTokens = settings.maxTokens) {
   const body = { messages: [{ role: 'user', content }], [model.outputBound]: maxTokens };
   const streaming = stream ? { stream, stream_options: { include_usage: true } } : {};
   return { path: '/v1/chat/completions', body: { ...body, ...streaming } };
@@ -34,6 +34,7 @@ const parameters = {
     authorization: `Bearer ${settings.key}`,
     'content-type': 'application/json',
     'x-tyr-attempts': '1',
+    'x-tyr-timing': '1',
   },
   timeout: settings.timeout,
 };
@@ -56,14 +57,24 @@ export function send({ path, body }, node = 0) {
   const problem = problemOf(response, parts, isStream) ?? (tokens.output ? undefined : 'no output tokens reported');
   const lastChoice = response.headers['X-Tyr-Attempts']?.split(', ').pop()?.replace(/ \S+ \S+$/, '');
   const unserved = REFUSALS.includes(response.status) ? 'refused' : 'failed';
-  const detail = problem ?? lastChoice ?? settings.model;
-  return { outcome: problem ? unserved : 'served', detail, response, tokens, isStream };
+  const isCacheHit = /\btyr;[^,]*\b(hit|collapsed)\b/.test(response.headers['Cache-Status'] ?? '');
+  const detail = problem ?? (isCacheHit ? 'from the cache' : (lastChoice ?? settings.model));
+  return { outcome: problem ? unserved : 'served', detail, response, tokens, isCacheHit };
+}
+
+/**
+ * The milliseconds from the first token of a stream to its end, if Tyr's closing comment has them. k6 sees only whole responses.
+ * @param {import('k6/http').Response} response
+ */
+export function generationTime(response) {
+  const timing = /^: tyr-timing first_token_ms=([\d.]+) duration_ms=([\d.]+)/m.exec(String(response.body).slice(-200));
+  return timing ? Number(timing[2]) - Number(timing[1]) : undefined;
 }
 
 /**
  * @typedef {object} Part a response or an event, of OpenAI or Anthropic
  * @property {{code?: string, type?: string}} [error]
- * @property {Record<string, number>} [usage]
+ * @property {Record<string, number> & {prompt_tokens_details?: {cached_tokens?: number}}} [usage]
  * @property {Part} [message]
  */
 
@@ -96,6 +107,7 @@ function tokensOf(parts) {
   return {
     input: most('prompt_tokens') || most('input_tokens') + cached,
     output: most('completion_tokens') || most('output_tokens'),
+    cached: Math.max(most('cache_read_input_tokens'), ...parts.map((part) => part.usage?.prompt_tokens_details?.cached_tokens ?? 0)),
   };
 }
 

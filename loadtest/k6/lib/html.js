@@ -1,5 +1,5 @@
 // The report as one HTML file, with SVG charts and without scripts or outside resources.
-import { format } from './summary.js';
+import { format } from './figures.js';
 
 /** @typedef {import('./summary.js').Chart} Chart */
 
@@ -11,7 +11,7 @@ h1 { margin: 0; font-size: 1.6rem; } h2 { margin: 0; font-size: 1rem; }
 .passed { color: light-dark(#16753a, #5bd17f); } .FAILED { color: light-dark(#c21f30, #ff7b86); }
 .muted, dt, th { color: var(--muted); }
 dl, main { display: grid; gap: 1rem; margin: 1rem 0; }
-dl { grid-template-columns: repeat(auto-fit, minmax(9rem, 1fr)); }
+dl { grid-template-columns: repeat(auto-fit, minmax(12rem, 1fr)); }
 main { grid-template-columns: repeat(auto-fit, minmax(min(28rem, 100%), 1fr)); }
 section, dl div { background: light-dark(#fff, #1b2027); border: 1px solid var(--line); border-radius: 8px; padding: .8rem 1rem; }
 dl div { display: grid; align-content: space-between; } dt { font-size: .85rem; } dd { margin: 0; font-size: 1.4rem; font-weight: 600; }
@@ -21,7 +21,7 @@ tr > :first-child { text-align: left; padding-left: 0; overflow-wrap: anywhere; 
 svg { width: 100%; font-size: 11px; } text { fill: var(--muted); } line { stroke: var(--line); }
 small { margin-right: 1rem; white-space: nowrap; }`;
 
-const COLORS = ['#3478d4', '#1fa892', '#e0960f', '#d63c4a'];
+const COLORS = ['#3478d4', '#1fa892', '#e0960f', '#d63c4a', '#8a63d2'];
 const PLOT = { left: 52, top: 12, width: 496, height: 170 };
 
 /** @param {string} text */

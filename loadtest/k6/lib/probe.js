@@ -1,15 +1,18 @@
 // Learns the prices of the model from two small requests, because streams do not report their cost.
 import exec from 'k6/execution';
-import { chat, PROMPT, send } from './gateway.js';
+import { chat, send } from './gateway.js';
+import { newRunId, PROMPT } from './prompts.js';
 import { number, settings } from './settings.js';
 
 /**
  * @typedef {import('./gateway.js').Result} Result
  * @typedef {object} Model
  * @property {string} outputBound the field that limits the output
+ * @property {string} runId distinguishes the prompts from those of other runs
  * @property {string} choice the provider and model that served the probes
  * @property {{input: number, output: number}} price US dollars per million tokens
  * @property {number} probeUsd
+ * @property {number} probedAt when the probes ended and the load began
  */
 
 // High on purpose: the spending cap relies on it.
@@ -28,8 +31,9 @@ export const reportedCost = (result) => Number(result.response.headers['X-Tyr-Co
 /** @returns {Model} */
 export function probe() {
   if (!settings.model) exec.test.abort('MODEL is missing: pass -e MODEL=NAME');
-  const model = { outputBound: 'max_tokens' };
-  const ask = (/** @type {string} */ prompt) => send(chat(model, false, prompt, PROBE_TOKENS));
+  const model = { outputBound: 'max_tokens', runId: newRunId() };
+  // Each probe has its own beginning, so that no cache lowers its cost.
+  const ask = (/** @type {string} */ prompt) => send(chat(model, false, `${newRunId()}. ${prompt}`, PROBE_TOKENS));
   let short = ask(PROMPT);
   if (short.response.status === 400 && String(short.response.body).includes('max_completion_tokens')) {
     model.outputBound = 'max_completion_tokens';
@@ -39,8 +43,7 @@ export function probe() {
     const body = String(short.response.body ?? '').slice(0, 300);
     exec.test.abort(`the first request to ${settings.nodes[0]} was not served: ${short.detail} ${body}`);
   }
-  // Another beginning, so that no prompt cache lowers its cost.
-  const long = ask(`${Date.now()} ${PROMPT.repeat(3)}`);
+  const long = ask(PROMPT.repeat(3));
   const found = solvePrice(short, long);
   const price = {
     input: number('PRICE_INPUT', (found ?? ASSUMED_PRICE).input),
@@ -49,7 +52,8 @@ export function probe() {
   if (!found && !__ENV.PRICE_OUTPUT) {
     console.warn('the prices of the model are unknown, so high ones are assumed: set PRICE_INPUT and PRICE_OUTPUT');
   }
-  return { ...model, choice: short.detail, price, probeUsd: cost(short.tokens, price) + cost(long.tokens, price) };
+  const probeUsd = cost(short.tokens, price) + cost(long.tokens, price);
+  return { ...model, choice: short.detail, price, probeUsd, probedAt: Date.now() };
 }
 
 /**

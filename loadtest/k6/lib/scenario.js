@@ -2,7 +2,7 @@
 import { check } from 'k6';
 import exec from 'k6/execution';
 import { Counter, Rate, Trend } from 'k6/metrics';
-import { send } from './gateway.js';
+import { generationTime, send } from './gateway.js';
 import { html } from './html.js';
 import { cost, reportedCost } from './probe.js';
 import { count, number, settings } from './settings.js';
@@ -19,23 +19,28 @@ import { summarize, text } from './summary.js';
  * @property {import('k6/options').Scenario} load
  * @property {Axis} axis
  * @property {number} [largestBody] in bytes, if requests differ in size
+ * @property {number} [maxResponseMs] the default of MAX_RESPONSE_MS
  * @property {Record<string, import('k6/options').Threshold[]>} [thresholds]
  * @property {(data: import('./summary.js').Data) => string} [conclusion]
  */
 
 const outcomes = { served: new Counter('served'), refused: new Counter('refused'), failed: new Counter('failed') };
 const failedOver = new Counter('failed_over');
+const cacheHits = new Counter('cache_hits');
+const cacheHitTime = new Trend('cache_hit_time', true);
+const untimedStreams = new Counter('untimed_streams');
 const unserved = new Rate('unserved');
 const firstToken = new Trend('time_to_first_token', true);
 const responseTime = new Trend('response_time', true);
 const overhead = new Trend('gateway_overhead', true);
 const tokenRate = new Trend('tokens_per_second');
 const inputTokens = new Counter('input_tokens');
+const cachedTokens = new Counter('cached_input_tokens');
 const outputTokens = new Counter('output_tokens');
 const spent = new Counter('cost_usd');
 const capReached = new Counter('spending_cap_reached');
 
-const CHARTED = [...Object.values(outcomes), failedOver, firstToken, responseTime, overhead, tokenRate];
+const CHARTED = [...Object.values(outcomes), failedOver, cacheHits, cacheHitTime, firstToken, responseTime, overhead, tokenRate];
 // Prose has about four bytes per token, and source code about three.
 const BYTES_PER_TOKEN = 2.5;
 
@@ -85,11 +90,13 @@ export const fixedRate = (rate, seconds) => ({
 export function scenario(plan) {
   // k6 summarizes a tagged series only if `thresholds` names it.
   const series = CHARTED.flatMap(({ name }) => plan.axis.labels.map((_, step) => [`${name}{step:${step}}`, []]));
+  const maxResponseMs = number('MAX_RESPONSE_MS', plan.maxResponseMs ?? 0);
   const thresholds = {
     ...Object.fromEntries(series),
     served: ['count>0'],
     unserved: [`rate<=${number('MAX_UNSERVED_PERCENT', 1) / 100}`],
-    time_to_first_token: [`p(95)<=${number('MAX_FIRST_TOKEN_MS', 10_000)}`],
+    time_to_first_token: [`p(95)<=${settings.maxFirstTokenMs}`],
+    response_time: maxResponseMs ? [`p(95)<=${maxResponseMs}`] : [],
     gateway_overhead: [`p(95)<=${number('MAX_OVERHEAD_MS', 50)}`],
     dropped_iterations: ['count==0'],
     spending_cap_reached: ['count==0'],
@@ -112,7 +119,9 @@ export function scenario(plan) {
       enforceCap(model, plan.largestBody ?? JSON.stringify(request.body).length);
       const step = Math.min(plan.axis.step(), plan.axis.labels.length - 1);
       const result = send(request, currentNode());
-      record(model, result, { step: String(step) });
+      const tags = { step: String(step) };
+      record(model, result, tags);
+      if (request.body.stream && result.outcome === 'served' && !result.isCacheHit) recordStream(result, tags);
       return result;
     },
 
@@ -152,18 +161,31 @@ function record(model, result, tags) {
   // Checks are the only series of the summary whose names need not be known in advance.
   check(outcome, { [`${outcome} ${detail.replace(/:+/g, ':')}`]: (it) => it === 'served' });
   if (outcome !== 'served') return;
+  if (result.isCacheHit) {
+    cacheHits.add(1, tags);
+    cacheHitTime.add(response.timings.duration, tags);
+    return;
+  }
 
   failedOver.add(Number(detail !== model.choice), tags);
   inputTokens.add(tokens.input);
+  cachedTokens.add(tokens.cached);
   outputTokens.add(tokens.output);
   spent.add(reportedCost(result) || cost(tokens, model.price));
-  const { sending, waiting, receiving, duration } = response.timings;
-  responseTime.add(duration, tags);
+  responseTime.add(response.timings.duration, tags);
   const timing = /\btyr;dur=([\d.]+)/.exec(response.headers['Server-Timing'] ?? '');
   if (timing) overhead.add(Number(timing[1]), tags);
-  if (result.isStream) {
-    // Tyr holds the head of a stream until its first token.
-    firstToken.add(sending + waiting, tags);
-    if (tokens.output > 1 && receiving > 0) tokenRate.add(((tokens.output - 1) * 1000) / receiving, tags);
-  }
+}
+
+/**
+ * @param {import('./gateway.js').Result} result
+ * @param {Record<string, string>} tags
+ */
+function recordStream({ response, tokens }, tags) {
+  const { duration, receiving } = response.timings;
+  const generation = generationTime(response);
+  if (generation === undefined) untimedStreams.add(1);
+  // Counting back from the end includes the network. No token arrives before the head, which a buffering proxy delays.
+  firstToken.add(duration - Math.min(generation ?? 0, receiving), tags);
+  if (generation && tokens.output > 1) tokenRate.add(((tokens.output - 1) * 1000) / generation, tags);
 }

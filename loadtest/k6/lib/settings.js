@@ -26,5 +26,6 @@ export const settings = {
   model: __ENV.MODEL?.trim() ?? '',
   maxTokens: count('MAX_TOKENS', count('TOKENS', 64)),
   maxUsd: number('MAX_USD', 1),
+  maxFirstTokenMs: number('MAX_FIRST_TOKEN_MS', 10_000),
   timeout: `${count('TIMEOUT_SECONDS', 120)}s`,
 };

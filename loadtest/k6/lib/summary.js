@@ -1,11 +1,12 @@
 // Turns the metrics of a run into the tables and series of its report.
+import { format, stat } from './figures.js';
+import { headline } from './headline.js';
 import { settings } from './settings.js';
 
 /**
  * @typedef {object} Data what k6 passes to `handleSummary`
  * @property {Record<string, {values: Record<string, number>, thresholds?: Record<string, {ok: boolean}>}>} metrics
  * @property {{checks: {name: string, passes: number, fails: number}[]}} root_group
- * @property {{testRunDurationMs: number}} state
  * @property {import('./probe.js').Model & {limit?: import('../limits.js').Allowance}} setup_data
  * @typedef {{name: string, values: (number | undefined)[]}} Series
  * @typedef {{title: string, isStacked: boolean, series: Series[]}} Chart
@@ -17,42 +18,34 @@ const TRENDS = {
   gateway_overhead: 'Gateway overhead (ms)',
   response_time: 'Whole response (ms)',
   tokens_per_second: 'Tokens per second of a stream',
+  cache_hit_time: 'Response from the cache (ms)',
 };
 const PERCENTILES = { med: 'median', 'p(95)': 'p95', 'p(99)': 'p99' };
-
-/** @param {number} value */
-export function format(value) {
-  if (value < 100) return value.toFixed(Math.min(9, 2 - Math.floor(Math.log10(value)))).replace(/\.?0+$/, '');
-  return String(Math.round(value)).replace(/\B(?=(\d{3})+$)/g, ',');
-}
-
-/**
- * @param {Data} data
- * @param {string} metric
- */
-export const stat = (data, metric, name = 'count') => data.metrics[metric]?.values[name] ?? 0;
 
 /**
  * @param {import('./scenario.js').Plan} plan
  * @param {Data} data
  */
 export function summarize(plan, data) {
-  const seconds = data.state.testRunDurationMs / 1000;
-  const { price, probeUsd } = data.setup_data;
+  const { price, probeUsd, probedAt } = data.setup_data;
+  const seconds = (Date.now() - probedAt) / 1000;
   const trends = Object.entries(TRENDS).filter(([metric]) => stat(data, metric) > 0);
-  const thresholds = thresholdRows(data);
+  const thresholds = thresholdsOf(data);
+  const failed = thresholds.filter(({ result }) => result === 'FAILED');
   return {
     name: plan.name,
-    hasPassed: thresholds.every((row) => row.includes('passed')),
-    conclusion: plan.conclusion?.(data) ?? '',
+    hasPassed: failed.length === 0,
+    conclusion: headline(data, failed, plan.conclusion?.(data)),
     about:
       `Model ${settings.model} ($${format(price.input)} per million input tokens, $${format(price.output)} for output) ` +
       `at ${settings.nodes.join(', ').replace(/\/\/[^/]*@/g, '//')}, for ${format(seconds)} s.`,
     totals: [
       ['Served', format(stat(data, 'served'))],
+      ['Cache hits', format(stat(data, 'cache_hits'))],
       ['Refused', format(stat(data, 'refused'))],
       ['Failed', format(stat(data, 'failed'))],
       ['Input tokens', format(stat(data, 'input_tokens'))],
+      ['Cached input tokens', format(stat(data, 'cached_input_tokens'))],
       ['Output tokens', format(stat(data, 'output_tokens'))],
       ['Output tokens per second', format(stat(data, 'output_tokens') / seconds)],
       ['Estimated cost', `$${format(stat(data, 'cost_usd') + probeUsd)}`],
@@ -66,7 +59,10 @@ export function summarize(plan, data) {
         ]),
       ],
       [['Outcome', 'requests'], ...outcomeRows(data)],
-      [['Threshold', 'value', 'result'], ...thresholds],
+      [
+        ['Threshold', 'value', 'result'],
+        ...thresholds.map(({ metric, rule, value, result }) => [`${metric}: ${rule}`, result === 'no data' ? '' : format(value), result]),
+      ],
     ],
     axis: plan.axis,
     charts: charts(data, plan.axis.labels, trends),
@@ -81,16 +77,22 @@ function outcomeRows(data) {
     .map(({ name, requests }) => [name.replace(' ', ': '), format(requests)]);
 }
 
-/** @param {Data} data */
-function thresholdRows(data) {
-  const rows = Object.entries(data.metrics).flatMap(([metric, { thresholds = {} }]) =>
-    Object.entries(thresholds).map(([rule, { ok }]) => [
-      `${metric}: ${rule}`,
-      format(stat(data, metric, rule.split(/[<=>]/)[0])),
-      ok ? 'passed' : 'FAILED',
-    ]),
-  );
-  return rows.sort();
+/**
+ * @param {Data} data
+ * @returns {import('./headline.js').Threshold[]}
+ */
+function thresholdsOf(data) {
+  const metrics = Object.keys(data.metrics).sort();
+  return metrics.flatMap((metric) => {
+    // k6 passes a threshold on a percentile of no samples.
+    const success = metric in TRENDS && !stat(data, metric) ? 'no data' : 'passed';
+    return Object.entries(data.metrics[metric].thresholds ?? {}).map(([rule, { ok }]) => ({
+      metric,
+      rule,
+      value: stat(data, metric, rule.split(/[<=>]/)[0]),
+      result: ok ? success : 'FAILED',
+    }));
+  });
 }
 
 /**
@@ -103,11 +105,13 @@ function charts(data, labels, trends) {
   const steps = (/** @type {string} */ metric) => labels.map((_, step) => `${metric}{step:${step}}`);
   const counts = (/** @type {string} */ metric) => steps(metric).map((it) => stat(data, it));
   const failedOver = counts('failed_over');
+  const cacheHits = counts('cache_hits');
   const requests = [
-    { name: 'served', values: counts('served').map((all, step) => all - failedOver[step]) },
+    { name: 'served', values: counts('served').map((all, step) => all - failedOver[step] - cacheHits[step]) },
     { name: 'served by another provider', values: failedOver },
     { name: 'refused', values: counts('refused') },
     { name: 'failed', values: counts('failed') },
+    { name: 'served from the cache', values: cacheHits },
   ];
   const percentiles = (/** @type {string} */ metric) =>
     Object.entries(PERCENTILES).map(([key, name]) => ({
