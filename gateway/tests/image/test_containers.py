@@ -143,6 +143,7 @@ def send(url: str, body: Any = None, key: str = "") -> int | None:
     request = urllib.request.Request(url, data, headers)
     try:
         with urllib.request.urlopen(request, timeout=10) as answer:
+            answer.read()
             return int(answer.status)
     except urllib.error.HTTPError as error:
         return error.code
@@ -150,10 +151,12 @@ def send(url: str, body: Any = None, key: str = "") -> int | None:
         return None
 
 
-def ask(text: str, key: str = "sk-tyr-demo-0000000000000000") -> int | None:
+def ask(
+    text: str, key: str = "sk-tyr-demo-0000000000000000", stream: bool = False
+) -> int | None:
     """Sends a request as a client does, through HAProxy."""
     messages = [{"role": "user", "content": text}]
-    body = {"model": "gpt-6-luna", "messages": messages}
+    body = {"model": "gpt-6-luna", "messages": messages, "stream": stream}
     return send("http://haproxy/v1/chat/completions", body, key)
 
 
@@ -188,6 +191,7 @@ def test_the_nodes_are_one_cluster(image: Image, cluster: None) -> None:
 def test_the_dashboard_has_data(cluster: None) -> None:
     """Requests with every outcome that a panel shows."""
     assert ask("hello") == 200
+    assert ask("hello", stream=True) == 200
     assert ask("hello", key="sk-tyr-unknown") == 401
     assert ask("[[mock status=500]]") == 500
     while ask("hello") == 200:  # until the limit of the key
