@@ -108,6 +108,7 @@ pub use store::content::{ContentBlob, ContentStore};
 pub use store::coverage::UsageCoverage;
 pub use store::erasure::{ErasedUser, ErasureScope, new_pseudonym};
 pub use store::expiry::RetainedData;
+pub use store::key_usage::{KeyMeasure, KeyUsageQuery};
 pub use store::search::{LatencySample, RequestFilter};
 pub use store::{
     CounterFilter, CounterPeriod, CounterUsage, ObjectQuery, PasswordSource, PostgresConfig,

@@ -1,7 +1,7 @@
 //! Reads usage records and totals from the store, for reports.
 
 use crate::store::search::{self, LatencySample, RequestFilter, Search};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
@@ -12,6 +12,7 @@ use crate::error::StoreError;
 use crate::record::{Basis, UsageRecord};
 use crate::retention::Retention;
 use crate::store::coverage::{self, UsageCoverage};
+use crate::store::key_usage::{self, KeyUsageQuery};
 use crate::store::{
     ReconciliationQuery, SqlStore, Store, StoredUsage, SummaryQuery, UsagePage, UsageQuery,
     UsageSummary, first_request_id, refusals,
@@ -98,6 +99,11 @@ impl UsageLog {
             deadline: Instant::now() + SEARCH_FOR,
         }
         .run()
+    }
+
+    /// Reads the spend or the last use of keys. Keys without usage are absent.
+    pub fn key_usage(&self, query: KeyUsageQuery<'_>) -> Result<HashMap<String, u64>, StoreError> {
+        key_usage::read(self.sql()?, query)
     }
 
     /// Reads the next records of a period, oldest first. `after` is the id of the previous one.

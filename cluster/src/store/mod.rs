@@ -15,6 +15,7 @@ pub(crate) mod damage;
 pub(crate) mod erasure;
 pub(crate) mod expiry;
 mod fleet;
+pub(crate) mod key_usage;
 #[cfg(test)]
 mod memory;
 mod objects;

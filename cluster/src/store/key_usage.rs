@@ -1,0 +1,94 @@
+//! The spend and the last use of virtual keys, by which lists of keys are sorted.
+//!
+//! Neither needs a write on the request path. Spend comes from the daily sums, and the last use
+//! from one lookup per key in the index `usage_record_by_key`.
+
+use std::collections::HashMap;
+
+use policy::Timestamp;
+
+use super::UsageGroup;
+use super::statement::{SqlStore, Statement};
+use super::summary::SummaryResolution;
+use crate::error::StoreError;
+
+/// The most names in one statement.
+const BATCH_KEYS: usize = 250;
+
+/// A number that the store has for each key.
+#[derive(Clone, Copy, Debug)]
+pub enum KeyMeasure {
+    /// The cost in nano-dollars, on the UTC days that begin at this time or later.
+    SpendSince(Timestamp),
+    /// The start of the newest recorded request, in Unix milliseconds.
+    LastUse,
+}
+
+/// Selects one measure of some keys.
+#[derive(Clone, Copy, Debug)]
+pub struct KeyUsageQuery<'a> {
+    pub measure: KeyMeasure,
+    pub keys: &'a [String],
+    /// Only usage with at least one of these values.
+    pub any_of: Option<&'a [(UsageGroup, String)]>,
+}
+
+/// Returns the measure by the name of the key. The result may include other keys.
+pub(crate) fn read(
+    store: &dyn SqlStore,
+    query: KeyUsageQuery<'_>,
+) -> Result<HashMap<String, u64>, StoreError> {
+    let statements = match query.measure {
+        _ if query.keys.is_empty() => Vec::new(),
+        KeyMeasure::SpendSince(since) => vec![spend(query.keys, since)],
+        KeyMeasure::LastUse => query.keys.chunks(BATCH_KEYS).map(last_use).collect(),
+    };
+    let mut measures = HashMap::new();
+    for mut statement in statements {
+        if let Some(filters) = query.any_of {
+            statement.push_any_of(filters, store.dialect());
+        }
+        let rows = store.texts(statement.push(" GROUP BY virtual_key"))?;
+        measures.extend(rows.iter().filter_map(|row| {
+            let (number, key) = row.split_once(' ')?;
+            Some((key.to_owned(), number.parse::<u64>().ok()?))
+        }));
+    }
+    Ok(measures)
+}
+
+fn spend(keys: &[String], since: Timestamp) -> Statement {
+    let mut select =
+        Statement::new("SELECT sum(cost_nano_usd) || ' ' || virtual_key FROM usage_summary");
+    select
+        .push(" WHERE length_ms = ")
+        .push_number(SummaryResolution::Day.length_ms())
+        .push(" AND began_ms >= ")
+        .push_number(since.0);
+    // The sums have no index by key, so each further batch would read them all again.
+    if keys.len() <= BATCH_KEYS {
+        select
+            .push(" AND virtual_key IN ")
+            .push_list(keys.iter().map(String::as_str));
+    }
+    select
+}
+
+fn last_use(keys: &[String]) -> Statement {
+    // With `=` in place of the range, Postgres may walk the primary key, to its end for an unused key.
+    let mut select = Statement::new(
+        "SELECT max(started_at_ms) || ' ' || virtual_key FROM usage_record WHERE request_id IN (
+            SELECT (SELECT request_id FROM usage_record
+                WHERE virtual_key BETWEEN wanted.column1 AND wanted.column1
+                ORDER BY virtual_key DESC, request_id DESC LIMIT 1)
+            FROM (VALUES ",
+    );
+    for (index, key) in keys.iter().enumerate() {
+        select
+            .push(if index == 0 { "(CAST(" } else { ", (CAST(" })
+            .push_text(key)
+            .push(" AS TEXT))");
+    }
+    select.push(") AS wanted)");
+    select
+}
