@@ -131,7 +131,11 @@ impl ConfigNode {
         self.for_each_text_below(&FieldPath::root(), see);
     }
 
-    fn for_each_text_below(&self, at: &FieldPath, see: &mut impl FnMut(&FieldPath, &str)) {
+    pub(crate) fn for_each_text_below(
+        &self,
+        at: &FieldPath,
+        see: &mut impl FnMut(&FieldPath, &str),
+    ) {
         match &self.value {
             Value::Text(text) => see(at, text),
             Value::List(items) => {

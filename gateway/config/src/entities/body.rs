@@ -371,7 +371,7 @@ fn fields_below<'a>(body: &'a Value, object: &'a str) -> impl Iterator<Item = St
 }
 
 /// A body as the tree that a file becomes.
-fn node(place: &Arc<Path>, value: &Value) -> ConfigNode {
+pub(super) fn node(place: &Arc<Path>, value: &Value) -> ConfigNode {
     let below = |value: &Value| node(place, value);
     ConfigNode {
         file: Arc::clone(place),

@@ -247,7 +247,7 @@ impl EntityKind {
     }
 
     /// The word in the store.
-    pub(crate) fn store_word(self) -> &'static str {
+    pub fn store_word(self) -> &'static str {
         self.descriptor().storage.store_word
     }
 

@@ -38,6 +38,7 @@ mod site_tokens;
 mod store;
 mod tombstones;
 mod value;
+mod warnings;
 mod write;
 
 use std::fmt;

@@ -4,11 +4,13 @@ use std::collections::BTreeSet;
 use std::path::{Component, Path, PathBuf};
 
 use super::{Checks, StartupConfig, StoreSettings};
+use crate::encryption::MASK;
 use crate::load::Document;
 use crate::placeholder;
 use crate::problem::{FieldPath, PathSegment, Problem};
 use crate::reference::{TextSource, text_source};
 use crate::schema::takes_references;
+use crate::tree::ConfigNode;
 
 pub(super) fn lint(checks: &mut Checks<'_>, document: &Document, startup: &StartupConfig) {
     document.tree.for_each_text(&mut |at, text| {
@@ -20,6 +22,38 @@ pub(super) fn lint(checks: &mut Checks<'_>, document: &Document, startup: &Start
     });
     ignored_files(checks, document);
     database_outside_data_dir(checks, startup);
+}
+
+/// Checks the texts of a body that the API has received. `section` is where a file would have it.
+pub(crate) fn lint_entity(section: &[&str], body: &ConfigNode) -> Vec<Problem> {
+    let list = section
+        .iter()
+        .fold(FieldPath::root(), |path, name| path.key(name));
+    let mut warnings = Vec::new();
+    body.for_each_text_below(&list.index(0), &mut |at, text| {
+        // The API accepts no references, so the advice for files does not apply to these fields.
+        let message = if takes_references(at) {
+            let is_secret = at
+                .segments()
+                .last()
+                .is_some_and(|field| is_key(field, "value") || is_key(field, "api_key"));
+            let found = if is_secret {
+                placeholder::find_in_secret(text)
+            } else {
+                placeholder::find(text)
+            };
+            found.map(|found| {
+                format!("looks like {found}, but is used literally: give the value itself")
+            })
+        } else {
+            unresolved_reference(at, text).or_else(|| budget_in_minutes(at, text))
+        };
+        warnings.extend(message.filter(|_| text != MASK).map(|message| Problem {
+            path: at.within_item().pointer(),
+            ..Problem::of_file(&body.file, message)
+        }));
+    });
+    warnings
 }
 
 fn is_key(segment: &PathSegment, name: &str) -> bool {

@@ -17,6 +17,7 @@ use super::model::{ModelPlan, PriceOrigin};
 use super::names::EntityNames;
 use super::provider::{Vendor, dialect};
 use crate::file::{self, ConfigFile};
+use crate::live::LiveConfig;
 use crate::prices::{ListedModel, PriceList, builtin};
 use crate::problem::FieldPath;
 use crate::reference::References;
@@ -31,9 +32,9 @@ pub(super) struct ListInUse {
     pub(super) today: Box<str>,
     /// Models that retire by this day are warned of.
     pub(super) warn_until: Option<Box<str>>,
-    /// True unless the file names another list. `tyr check` does not read that one, so
-    /// it cannot tell what it lacks.
-    pub(super) is_of_binary: bool,
+    /// False if the file names another list that may be unread, as in `tyr check`. A check then
+    /// cannot tell what the list lacks.
+    pub(super) is_known: bool,
 }
 
 /// Protocols with the vendors that made them.
@@ -63,7 +64,7 @@ impl ListInUse {
         Self {
             list,
             discovered: Arc::default(),
-            is_of_binary: file.catalogue.is_none(),
+            is_known: file.catalogue.is_none(),
             today: day(now),
             warn_until: None,
         }
@@ -75,9 +76,20 @@ impl ListInUse {
         Self {
             list: builtin(),
             discovered: Arc::default(),
-            is_of_binary: file.catalogue.is_none(),
+            is_known: file.catalogue.is_none(),
             today: now.map(day).unwrap_or_default(),
             warn_until: now.map(|now| day(now.plus(AHEAD))),
+        }
+    }
+
+    /// The list of a running node, for the same check.
+    pub(super) fn of_node(live: &LiveConfig, now: Timestamp) -> Self {
+        Self {
+            list: Arc::clone(&live.pricing.list),
+            discovered: Arc::clone(&live.discovered),
+            is_known: true,
+            today: day(now),
+            warn_until: Some(day(now.plus(AHEAD))),
         }
     }
 
@@ -129,6 +141,36 @@ impl ListInUse {
         }
         Some(models)
     }
+}
+
+impl LiveConfig {
+    /// Returns the names and patterns that would serve nothing in the provider's `models`.
+    pub fn names_without_price(&self, provider: &file::Provider, names: &[String]) -> Vec<String> {
+        if provider.server().is_some() {
+            return Vec::new();
+        }
+        let in_use = ListInUse::of_node(self, self.pricing.applied_at);
+        let vendor = Vendor::of(References::Skip, provider);
+        let listed = in_use.models_of(provider, &vendor);
+        let unpriced = names.iter().filter(|name| {
+            listed.is_empty() || !has_price(&in_use, &listed, provider, &vendor, name)
+        });
+        unpriced.cloned().collect()
+    }
+}
+
+fn has_price(
+    in_use: &ListInUse,
+    listed: &Listed<'_>,
+    provider: &file::Provider,
+    vendor: &Vendor,
+    pattern: &str,
+) -> bool {
+    let wanted = vendor.query(&provider.name, dialect(provider), pattern);
+    listed
+        .keys()
+        .any(|name| policy::name_matches(pattern, name))
+        || in_use.list.find(&wanted).is_some()
 }
 
 fn vendor_of_protocol(provider: &file::Provider) -> Option<&'static str> {
@@ -184,7 +226,7 @@ pub(super) fn served(
         let patterns = provider.models.iter().map(|name| name.as_str().into());
         let patterns = ModelPatterns {
             names: patterns.collect(),
-            is_judged: in_use.is_of_binary && !vendor.is_unread && provider.server().is_none(),
+            is_judged: in_use.is_known && !vendor.is_unread && provider.server().is_none(),
         };
         names.cover(&provider.name, patterns);
         let is_server = provider.server().is_some();
@@ -239,7 +281,7 @@ pub(super) fn served(
             add(names, name);
         }
     }
-    if in_use.is_of_binary {
+    if in_use.is_known {
         warn(checks, file, vendors, in_use);
     }
     served
@@ -310,7 +352,13 @@ fn plan(provider: ProviderId, name: Arc<str>, listed: Option<String>) -> ModelPl
 /// Warns of names that serve nothing with the list in use.
 fn warn(checks: &mut Checks<'_>, file: &ConfigFile, vendors: &[Vendor], in_use: &ListInUse) {
     for (index, (provider, vendor)) in file.providers.iter().zip(vendors).enumerate() {
-        if provider.models.is_empty() || vendor.is_unread || provider.server().is_some() {
+        let has_entry = |name: &String| {
+            file.models
+                .iter()
+                .any(|entry| entry.name == *name && entry.provider.as_ref() == Some(&provider.name))
+        };
+        if provider.models.iter().all(has_entry) || vendor.is_unread || provider.server().is_some()
+        {
             continue;
         }
         let at = FieldPath::root()
@@ -328,13 +376,7 @@ fn warn(checks: &mut Checks<'_>, file: &ConfigFile, vendors: &[Vendor], in_use: 
             continue;
         }
         for (index, pattern) in provider.models.iter().enumerate() {
-            let wanted = vendor.query(&provider.name, dialect(provider), pattern);
-            let is_known = || in_use.list.find(&wanted).is_some();
-            if !listed
-                .keys()
-                .any(|name| policy::name_matches(pattern, name))
-                && !is_known()
-            {
+            if !has_entry(pattern) && !has_price(in_use, &listed, provider, vendor, pattern) {
                 let message = unlisted(&provider.name, pattern, listed.keys());
                 checks.warning(&at.index(index), message);
             }

@@ -1,0 +1,53 @@
+//! Runs the checks of `tyr check` on entities of the API, and returns only their warnings.
+//!
+//! The entities are already in use, so problems are ignored. Unlike the command, a node knows its
+//! own price list and the models of its servers, and judges by them.
+
+use policy::Timestamp;
+
+use super::served::ListInUse;
+use super::{CheckSubject, Checks, base_plan, in_order, key, merge};
+use crate::encryption::KeyRing;
+use crate::entities::EntityKind;
+use crate::live::LiveConfig;
+use crate::load::Document;
+use crate::problem::{FieldPath, Problem, api_place};
+use crate::reference::References;
+
+/// Returns the warnings about everything except virtual keys.
+pub(crate) fn base_warnings(
+    document: &Document,
+    live: &LiveConfig,
+    ring: &KeyRing,
+    now: Timestamp,
+) -> Vec<Problem> {
+    let Ok(merged) = merge::merge(document, &live.entries) else {
+        return Vec::new();
+    };
+    let mut checks = Checks::new(CheckSubject::Document(&merged), References::Skip, ring);
+    base_plan(
+        &mut checks,
+        &merged.file,
+        Some(&live.entries),
+        &ListInUse::of_node(live, now),
+    );
+    in_order(checks.warnings)
+}
+
+/// Returns the warnings about one stored key.
+pub(crate) fn key_warnings(live: &LiveConfig, name: &str) -> Vec<Problem> {
+    let stored = live.entries.stored(EntityKind::VirtualKey, name);
+    let Some(Ok(stored)) = stored.map(|stored| serde_json::from_str(&stored.body)) else {
+        return Vec::new();
+    };
+    let place = api_place(EntityKind::VirtualKey.path(), name);
+    let ring = KeyRing::default();
+    let mut checks = Checks::new(CheckSubject::Api(&place), References::Skip, &ring);
+    key::plan(
+        &mut checks,
+        live.entries.names(),
+        &FieldPath::root(),
+        &stored,
+    );
+    in_order(checks.warnings)
+}
