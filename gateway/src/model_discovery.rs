@@ -10,16 +10,12 @@ use gateway_config::Reloader;
 use gateway_config::live::{DiscoveredModels, LiveConfig};
 use gateway_net::upstream::{ResponseBody, SendError, SendProgress, Upstream};
 use gateway_protocol::vendor::ModelServer;
+use gateway_proxy::model_list::{self, MODELS_MAX};
 use http::Response;
-use http_body_util::{BodyExt, Limited};
 use serde_json::Value;
 
 const EVERY: Duration = Duration::from_secs(3);
 const TIMEOUT: Duration = Duration::from_secs(2);
-const RESPONSE_BYTES: usize = 4 << 20;
-/// Bounds of one server's list. The names become labels of metrics.
-const MODELS_MAX: usize = 1_000;
-const NAME_BYTES: usize = 200;
 
 /// Runs until it is dropped. Must not run on a thread that serves requests.
 pub(crate) async fn follow(live: Arc<ArcSwap<LiveConfig>>, reloader: Arc<Reloader>) {
@@ -104,17 +100,8 @@ pub(crate) fn model_names<'a>(
     server: &'a ModelServer,
     listed: &'a Value,
 ) -> impl Iterator<Item = &'a str> {
-    let names = listed["data"]
-        .as_array()
-        .into_iter()
-        .flatten()
-        .filter_map(|model| model["id"].as_str());
-    names
-        .filter(|name| {
-            (1..=NAME_BYTES).contains(&name.len())
-                && !name.contains(|it: char| it.is_control() || it == '*')
-                && !server.is_remote(name)
-        })
+    model_list::names(listed)
+        .filter(|name| !server.is_remote(name))
         .take(MODELS_MAX)
 }
 
@@ -127,14 +114,7 @@ pub(crate) async fn read_json(
             .await
             .ok()
             .filter(|response| response.status().is_success())?;
-        serde_json::from_slice(
-            &Limited::new(response.into_body(), RESPONSE_BYTES)
-                .collect()
-                .await
-                .ok()?
-                .to_bytes(),
-        )
-        .ok()
+        model_list::read_body(response.into_body()).await
     };
     tokio::time::timeout(TIMEOUT, fetching).await.ok()?
 }

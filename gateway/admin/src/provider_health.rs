@@ -5,6 +5,7 @@ use std::time::Instant;
 use axum::Json;
 use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, State};
+use gateway_config::file;
 use gateway_config::live::LiveConfig;
 use gateway_net::clock;
 use gateway_net::upstream::{Cooldown, Endpoint, HealthCause, HealthReport, Scope, Upstream};
@@ -14,7 +15,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use crate::AdminContext;
-use crate::entities::{named, unknown};
+use crate::entities::{EntityKind, named, unknown};
 use crate::response::ApiError;
 
 /// The health of all providers, as this node sees it.
@@ -115,13 +116,25 @@ pub(crate) async fn test(
     name: Result<Path<String>, PathRejection>,
 ) -> Result<Json<Vec<ConnectionTest>>, ApiError> {
     let live = shared.state.live.load_full();
-    let provider = live
-        .policy
-        .provider_named(&named(name)?)
-        .ok_or_else(unknown)?;
-    Ok(Json(
-        connection_test::run(&live, provider, shared.state.clock.now()).await,
-    ))
+    let name = named(name)?;
+    let provider = live.policy.provider_named(&name).ok_or_else(unknown)?;
+    let mut tests = connection_test::run(&live, provider, shared.state.clock.now()).await;
+    shared
+        .without_store(move |entities| {
+            let shown = entities.show(EntityKind::Provider, &name);
+            if let Some(Ok(provider)) =
+                shown.map(|shown| serde_json::from_value::<file::Provider>(shown.body))
+            {
+                for test in &mut tests {
+                    let mut names = [test.models.as_slice(), provider.models.as_slice()].concat();
+                    names.sort_unstable();
+                    names.dedup();
+                    test.unpriced_models = live.names_without_price(&provider, &names);
+                }
+            }
+            Json(tests)
+        })
+        .await
 }
 
 /// The state of a provider, which needs both an endpoint and a credential.

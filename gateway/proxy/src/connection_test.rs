@@ -11,13 +11,15 @@ use gateway_config::live::LiveConfig;
 use gateway_net::clock;
 use gateway_net::upstream::{Endpoint, Secret, SendProgress, Upstream, own_headers};
 use http::{HeaderValue, Method, StatusCode};
-use policy::{ProviderId, Timestamp};
+use policy::{Dialect, ProviderId, Timestamp};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
 use crate::attempt::error::AttemptError;
 use crate::guard::millis;
 use crate::headers::REQUEST_ID;
+use crate::model_list;
 use crate::provider_error::ProviderError;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -31,6 +33,15 @@ pub struct ConnectionTest {
     pub result: ConnectionResult,
     pub detail: String,
     pub duration_ms: u64,
+    /// The models that the provider lists, at most 1,000.
+    #[serde(default)]
+    pub models: Vec<String>,
+    /// True if the provider has further models.
+    #[serde(default)]
+    pub has_more_models: bool,
+    /// The names in this list and in the provider's `models` that need an entry with a price.
+    #[serde(default)]
+    pub unpriced_models: Vec<String>,
 }
 
 /// `unverified`: the server responds, but has no list of models with which to test the credential.
@@ -66,14 +77,22 @@ pub async fn run(live: &LiveConfig, provider: ProviderId, now: Timestamp) -> Vec
         let started = clock::monotonic();
         let outcome = if live.is_only_at_sites(provider) {
             let detail = "only edge sites connect to this provider".to_owned();
-            Ok(Ok((ConnectionResult::Unverified, detail)))
+            Ok(Ok((ConnectionResult::Unverified, detail, Value::Null)))
         } else {
             tokio::time::timeout(TIMEOUT, list_models(upstream, endpoint, secret, now)).await
         };
-        let (result, detail) = outcome
+        let (result, detail, listed) = outcome
             .unwrap_or(Err(AttemptError::FirstByteTimeout))
-            .unwrap_or_else(|error| (ConnectionResult::Failed, error.text()));
+            .unwrap_or_else(|error| (ConnectionResult::Failed, error.text(), Value::Null));
+        let mut names = model_names(upstream, &listed);
         ConnectionTest {
+            models: names
+                .by_ref()
+                .take(model_list::MODELS_MAX)
+                .map(str::to_owned)
+                .collect(),
+            has_more_models: names.next().is_some() || model_list::has_more(&listed),
+            unpriced_models: Vec::new(),
             endpoint: endpoint.config.base_url.to_string(),
             key: key.to_owned(),
             result,
@@ -84,22 +103,45 @@ pub async fn run(live: &LiveConfig, provider: ProviderId, now: Timestamp) -> Vec
     join_all(tests).await
 }
 
+/// Returns the names by which requests reach the listed models.
+fn model_names<'a>(upstream: &'a Upstream, listed: &'a Value) -> impl Iterator<Item = &'a str> {
+    let config = &upstream.config;
+    let is_gemini = config.dialect == Dialect::Gemini
+        || config
+            .profile
+            .or(config.vendor)
+            .is_some_and(|vendor| vendor.name == "gemini");
+    model_list::names(listed)
+        .filter(move |name| config.server.is_none_or(|server| !server.is_remote(name)))
+        .map(move |name| {
+            name.strip_prefix("models/")
+                .filter(|_| is_gemini)
+                .unwrap_or(name)
+        })
+}
+
+/// Returns the result, its explanation, and the body of a successful response.
 async fn list_models(
     upstream: &Upstream,
     endpoint: &Endpoint,
     secret: Option<&Secret>,
     now: Timestamp,
-) -> Result<(ConnectionResult, String), AttemptError> {
+) -> Result<(ConnectionResult, String, Value), AttemptError> {
     let mut headers = own_headers();
     headers.insert(REQUEST_ID, HeaderValue::from_static("connection-test"));
     let request = upstream.request(Method::GET, headers, secret, Bytes::new());
     let request = request.map_err(|_| AttemptError::BadHeader)?;
+    let page_size = match upstream.config.dialect {
+        Dialect::Anthropic => Some("limit=1000"),
+        Dialect::Gemini => Some("pageSize=1000"),
+        _ => None,
+    };
     let response = endpoint
         .send_to(
             request,
             None,
             upstream.models_path(),
-            None,
+            page_size,
             &SendProgress::default(),
         )
         .await;
@@ -108,6 +150,9 @@ async fn list_models(
         return Ok((
             ConnectionResult::Passed,
             "the provider lists its models".to_owned(),
+            model_list::read_body(response.into_body())
+                .await
+                .unwrap_or_default(),
         ));
     }
     let error = ProviderError::read(response, upstream, true, now).await;
@@ -122,5 +167,5 @@ async fn list_models(
         ),
         _ => (ConnectionResult::Failed, "the provider returns an error"),
     };
-    Ok((result, format!("{cause} ({})", error.codes())))
+    Ok((result, format!("{cause} ({})", error.codes()), Value::Null))
 }

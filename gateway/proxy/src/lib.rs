@@ -36,6 +36,7 @@ mod limit_headers;
 pub mod limit_status;
 mod mcp;
 mod message_thread;
+pub mod model_list;
 mod models;
 mod named_models;
 mod object_account;
