@@ -1,16 +1,29 @@
 //! `GET /api/audit`.
+//!
+//! The log has no index but its numbers. A filtered list therefore reads one window of rows after
+//! the other, until its page is full or its time is over. The caller continues at `next`.
 
+use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::Json;
 use axum::extract::rejection::QueryRejection;
 use axum::extract::{Query, State};
+use gateway_net::clock;
+use policy::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::AdminContext;
 use crate::response::{ApiError, PageSize};
+use crate::usage_report::{ReportError, ReportQuery, time};
+
+/// The rows of each read after the first one, which has the size of the page.
+const WINDOW_ROWS: usize = 500;
+/// No further window is read after this time.
+const SEARCH_TIME: Duration = Duration::from_millis(400);
 
 /// The store is unreachable or failed. The caller may retry.
 #[derive(Debug, thiserror::Error)]
@@ -73,6 +86,47 @@ pub(crate) struct AuditListQuery {
     after: Option<u64>,
     order: Option<AuditOrder>,
     before: Option<u64>,
+    actor: Option<String>,
+    action: Option<String>,
+    kind: Option<String>,
+    search: Option<String>,
+    from: Option<String>,
+    to: Option<String>,
+    timezone: Option<String>,
+}
+
+impl AuditListQuery {
+    fn period(&self, now: Timestamp) -> Result<Range<Timestamp>, ReportError> {
+        let zone = ReportQuery {
+            timezone: self.timezone.clone(),
+            ..ReportQuery::default()
+        }
+        .zone()?;
+        let from = time(now, "from", self.from.as_deref(), zone)?.unwrap_or(Timestamp(0));
+        let to = time(now, "to", self.to.as_deref(), zone)?.unwrap_or(Timestamp(u64::MAX));
+        (from < to).then_some(from..to).ok_or(ReportError::Empty)
+    }
+
+    fn matches(&self, change: &AuditedChange, period: &Range<Timestamp>) -> bool {
+        let contains = |text: &str, part: Option<&str>| {
+            part.is_none_or(|part| text.to_lowercase().contains(&part.trim().to_lowercase()))
+        };
+        // People also write a kind as in a URL or a menu: `virtual-keys`, `Virtual key`.
+        let stem = |word: &str| {
+            word.trim()
+                .to_lowercase()
+                .trim_end_matches('s')
+                .replace([' ', '-'], "_")
+        };
+        let equals = |word: &str, wanted: Option<&str>| {
+            wanted.is_none_or(|wanted| stem(word) == stem(wanted))
+        };
+        contains(&change.actor, self.actor.as_deref())
+            && contains(&change.name, self.search.as_deref())
+            && equals(&change.action, self.action.as_deref())
+            && equals(&change.kind, self.kind.as_deref())
+            && Timestamp::from_rfc3339(&change.at).is_none_or(|at| period.contains(&at))
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -89,21 +143,64 @@ pub(crate) async fn list(
 ) -> Result<Json<AuditPage>, ApiError> {
     let Query(query) = query?;
     let limit = PageSize::from_query(query.limit)?.limit;
-    let after = query.after.unwrap_or(0);
+    let period = query
+        .period(shared.state.clock.now())
+        .map_err(|error| ApiError::invalid(error.to_string()))?;
     let reader = Arc::clone(&shared.state.audit);
-    if query.order == Some(AuditOrder::Newest) {
-        let read = move || newest(&*reader, query.before, limit);
-        return Ok(Json(shared.read(read).await?.map_err(unavailable)?));
+    let read = move || search(&*reader, &query, &period, limit);
+    Ok(Json(shared.read(read).await?.map_err(unavailable)?))
+}
+
+fn search(
+    reader: &dyn AuditReader,
+    query: &AuditListQuery,
+    period: &Range<Timestamp>,
+    limit: usize,
+) -> Result<AuditPage, AuditUnavailable> {
+    let deadline = clock::monotonic() + SEARCH_TIME;
+    let is_newest_first = query.order == Some(AuditOrder::Newest);
+    let read_window = if is_newest_first { newest } else { oldest };
+    let mut cursor = if is_newest_first {
+        query.before
+    } else {
+        query.after
+    };
+    let mut data = Vec::new();
+    let mut window_rows = limit;
+    loop {
+        let (changes, next) = read_window(reader, cursor, window_rows)?;
+        data.extend(
+            changes
+                .into_iter()
+                .filter(|change| query.matches(change, period)),
+        );
+        cursor = next;
+        if data.len() > limit {
+            data.truncate(limit);
+            cursor = data.last().map(|change| change.seq);
+        }
+        if cursor.is_none() || data.len() == limit || clock::monotonic() >= deadline {
+            let next = cursor.map(|seq| seq.to_string());
+            return Ok(AuditPage { data, next });
+        }
+        window_rows = WINDOW_ROWS;
     }
-    let read = move || reader.after(after, limit + 1);
-    let mut data = shared.read(read).await?.map_err(unavailable)?;
-    let more = data.len() > limit;
+}
+
+/// Consecutive changes, and the number of the last one if more follow.
+type AuditWindow = (Vec<AuditedChange>, Option<u64>);
+
+/// The oldest changes after the number `after`.
+fn oldest(
+    reader: &dyn AuditReader,
+    after: Option<u64>,
+    limit: usize,
+) -> Result<AuditWindow, AuditUnavailable> {
+    let mut data = reader.after(after.unwrap_or(0), limit + 1)?;
+    let has_more = data.len() > limit;
     data.truncate(limit);
-    let next = data
-        .last()
-        .filter(|_| more)
-        .map(|last| last.seq.to_string());
-    Ok(Json(AuditPage { data, next }))
+    let next = data.last().filter(|_| has_more).map(|change| change.seq);
+    Ok((data, next))
 }
 
 /// The newest changes before the number `before`.
@@ -111,7 +208,7 @@ fn newest(
     reader: &dyn AuditReader,
     before: Option<u64>,
     limit: usize,
-) -> Result<AuditPage, AuditUnavailable> {
+) -> Result<AuditWindow, AuditUnavailable> {
     let end = match before {
         Some(before) => before,
         None => reader.last()? + 1,
@@ -123,10 +220,7 @@ fn newest(
     // The oldest changes may have been removed.
     let oldest = data.last().map(|change| change.seq);
     let next = oldest.filter(|oldest| after > 0 && *oldest > 1);
-    Ok(AuditPage {
-        data,
-        next: next.map(|next| next.to_string()),
-    })
+    Ok((data, next))
 }
 
 fn unavailable(error: AuditUnavailable) -> ApiError {

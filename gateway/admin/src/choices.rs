@@ -53,6 +53,68 @@ impl KeyChoices {
     }
 }
 
+/// The teams and customers whose keys a caller manages.
+pub(crate) struct KeyOwners<'a> {
+    policy: &'a policy::Snapshot,
+    is_unrestricted: bool,
+    /// Each is a team or a customer.
+    owners: Vec<(Option<&'a str>, Option<&'a str>)>,
+}
+
+impl<'a> KeyOwners<'a> {
+    pub(crate) fn new(policy: &'a policy::Snapshot, scope: &AccessScope) -> Self {
+        let teams = policy.teams().map(|team| (Some(&*team.name), None));
+        let customers = policy
+            .customers()
+            .map(|customer| (None, Some(&*customer.name)));
+        let owners = teams
+            .chain(customers)
+            .filter(|(team, customer)| scope.has_owner(*team, *customer));
+        Self {
+            policy,
+            is_unrestricted: scope.is_all,
+            owners: owners.collect(),
+        }
+    }
+
+    pub(crate) fn teams(&self) -> BTreeSet<String> {
+        self.owners
+            .iter()
+            .filter_map(|(team, _)| team.map(str::to_owned))
+            .collect()
+    }
+
+    pub(crate) fn customers(&self) -> BTreeSet<String> {
+        self.owners
+            .iter()
+            .filter_map(|(_, customer)| customer.map(str::to_owned))
+            .collect()
+    }
+
+    pub(crate) fn providers(&self) -> BTreeSet<String> {
+        let names = self
+            .policy
+            .providers()
+            .iter()
+            .map(|provider| provider.name.to_string());
+        names.filter(|name| self.may_use(name, None)).collect()
+    }
+
+    /// Returns true if the keys of at least one owner may use the provider, or this model of it.
+    pub(crate) fn may_use(&self, provider: &str, model: Option<&str>) -> bool {
+        self.is_unrestricted
+            || self.owners.iter().any(|(team, customer)| {
+                self.policy
+                    .restrictions(*team, *customer)
+                    .all(|restriction| {
+                        restriction.allows(provider, |models| {
+                            model.is_none_or(|model| models.allows(model))
+                        })
+                    })
+            })
+    }
+}
+
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct ChoicesQuery {
@@ -67,19 +129,7 @@ pub(crate) async fn for_keys(
 ) -> Result<Json<KeyChoices>, ApiError> {
     let live = shared.state.live.load();
     let policy = &live.policy;
-    let teams = policy.teams().map(|it| (Some(&*it.name), None));
-    let owners = teams.chain(policy.customers().map(|it| (None, Some(&*it.name))));
-    let owners: Vec<_> = owners
-        .filter(|(team, customer)| scope.has_owner(*team, *customer))
-        .collect();
-    let is_offered = |provider: &String| {
-        scope.is_all
-            || owners.iter().any(|(team, customer)| {
-                policy
-                    .restrictions(*team, *customer)
-                    .all(|it| it.allows(provider, |_| true))
-            })
-    };
+    let owners = KeyOwners::new(policy, &scope);
     let (mut models, mut warnings) = (Vec::new(), Vec::new());
     if let Some(name) = query?.0.key {
         let key = policy
@@ -104,20 +154,9 @@ pub(crate) async fn for_keys(
         models.extend(visible.into_iter().map(|it| it.name));
     }
     Ok(Json(KeyChoices {
-        teams: owners
-            .iter()
-            .filter_map(|it| it.0.map(str::to_owned))
-            .collect(),
-        customers: owners
-            .iter()
-            .filter_map(|it| it.1.map(str::to_owned))
-            .collect(),
-        providers: policy
-            .providers()
-            .iter()
-            .map(|it| it.name.to_string())
-            .filter(is_offered)
-            .collect(),
+        teams: owners.teams(),
+        customers: owners.customers(),
+        providers: owners.providers(),
         has_access_profiles: live.has_access_profiles(),
         models,
         warnings,

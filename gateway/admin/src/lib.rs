@@ -24,6 +24,7 @@ pub mod display;
 pub mod earlier_spend;
 mod entities;
 pub mod explain;
+mod form_choices;
 mod health;
 mod identity;
 mod limit_status;

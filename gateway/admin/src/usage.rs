@@ -1,5 +1,6 @@
 //! `GET /api/usage`, `GET /api/usage/models` and `GET /api/usage/{request_id}`.
 
+use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -48,6 +49,11 @@ pub struct UsagePage {
 /// Reads usage records as JSON objects that hold a `request_id`. Called on a
 /// thread that may block.
 pub trait UsageReader: Send + Sync {
+    /// The spend or the last use of keys, by name. Keys without usage are absent.
+    fn key_usage(
+        &self,
+        query: cluster::KeyUsageQuery<'_>,
+    ) -> Result<HashMap<String, u64>, UsageUnavailable>;
     /// The record of one request.
     fn record(&self, request_id: &str) -> Result<Option<Value>, UsageUnavailable>;
     /// The newest records.

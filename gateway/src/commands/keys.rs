@@ -9,7 +9,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::node::{NodeArgs, list, table};
-use super::{CommandError, print_error};
+use super::{CommandError, print_error, print_warnings};
 
 const KEYS: &str = "/api/virtual-keys";
 
@@ -84,6 +84,8 @@ struct Key {
     source: String,
     standing: Vec<LimitStanding>,
     value: Option<String>,
+    #[serde(default)]
+    warnings: Value,
 }
 
 fn limit(field: &str, text: &str) -> Result<Value, &'static str> {
@@ -164,6 +166,7 @@ pub(super) fn run(
         KeysCommand::Create(new) => node.format(
             client.send(Method::POST, KEYS, Some(&new.body()))?,
             |key: Key| {
+                print_warnings(&key.warnings);
                 // Without the value, because stderr often ends up in a log.
                 if let Ok(choices) =
                     client.get::<KeyChoices>(&url("/api/key-choices", [("key", &*key.name)]))
@@ -180,6 +183,7 @@ pub(super) fn run(
         KeysCommand::Rotate { name, grace } => node.format(
             post(name, "rotate", json!({"grace": grace}))?,
             |key: Key| {
+                print_warnings(&key.warnings);
                 print_error(&format!(
                     "Unless it was revoked, the old value stays valid for {grace}."
                 ));

@@ -255,3 +255,11 @@ fn print(text: &str) -> ExitCode {
 fn print_error(line: &str) {
     let _ = writeln!(std::io::stderr().lock(), "{line}");
 }
+
+/// Prints the `warnings` of a response to a write.
+fn print_warnings(warnings: &serde_json::Value) {
+    let warnings = warnings.as_array().into_iter().flatten();
+    for warning in warnings.filter_map(serde_json::Value::as_str) {
+        print_error(&format!("warning: {warning}"));
+    }
+}

@@ -7,7 +7,7 @@ use http::Method;
 use serde_json::{Value, json};
 
 use super::node::{NodeArgs, printable, table};
-use super::{CommandError, print_error};
+use super::{CommandError, print_error, print_warnings};
 
 #[derive(Debug, clap::Subcommand)]
 pub enum SitesCommand {
@@ -78,6 +78,7 @@ pub(super) fn run(
                 "offline_allowance_usd": offline_allowance.trim_start_matches('$'), "on_expiry": on_expiry,
             });
             node.format(client.send(Method::POST, "/api/sites", Some(&site))?, |site: Value| {
+                print_warnings(&site["warnings"]);
                 print_error("The token is not shown again. Give it to the site as `site.token`.");
                 format!("{}\n", site["value"].as_str().unwrap_or_default())
             })
@@ -173,9 +174,7 @@ fn rotation_result(site: Value) -> String {
             .map(Vec::as_slice)
             .unwrap_or_default()
     };
-    for warning in list("warnings").iter().filter_map(Value::as_str) {
-        print_error(&format!("warning: {warning}"));
-    }
+    print_warnings(&site["warnings"]);
     let Some(token) = site["value"].as_str() else {
         return "Only the latest token is valid now.\n".to_owned();
     };

@@ -1,5 +1,6 @@
 //! What the admin port reads and calls, wired to the node.
 
+use std::collections::HashMap;
 use std::net::TcpListener;
 use std::ops::Range;
 use std::sync::Arc;
@@ -138,6 +139,13 @@ fn usage_status(status: &StatusSnapshot) -> UsageStatus {
 pub(super) struct UsageLogReader(pub(super) UsageLog);
 
 impl UsageReader for UsageLogReader {
+    fn key_usage(
+        &self,
+        query: cluster::KeyUsageQuery<'_>,
+    ) -> Result<HashMap<String, u64>, UsageUnavailable> {
+        Ok(self.0.key_usage(query)?)
+    }
+
     fn record(&self, request_id: &str) -> Result<Option<serde_json::Value>, UsageUnavailable> {
         Ok(self.0.usage(request_id)?.map(|record| json!(record)))
     }

@@ -9,6 +9,7 @@ use gateway_config::entities::{
     Actor, EntityKind, EntityView, EntityWriteError, Holdings, KeyOffer, Revoked, SiteRotation,
     WriteOutcome,
 };
+use gateway_config::live::LiveConfig;
 use policy::{Charge, NanoUsd, Timestamp};
 use serde_json::Value;
 
@@ -42,6 +43,14 @@ pub trait EntityBackend: Send + Sync {
         expected: Option<u64>,
         actor: &Actor,
     ) -> Result<u64, EntityWriteError>;
+    /// Returns the warnings of `tyr check` about a completed write.
+    fn warnings(
+        &self,
+        kind: EntityKind,
+        name: &str,
+        sent: &Value,
+        before: Option<&LiveConfig>,
+    ) -> Vec<String>;
     /// Gives a virtual key a new value; the old one is accepted for `grace`.
     fn rotate(
         &self,
@@ -113,6 +122,16 @@ pub trait EntityBackend: Send + Sync {
 }
 
 impl EntityBackend for EntityService {
+    fn warnings(
+        &self,
+        kind: EntityKind,
+        name: &str,
+        sent: &Value,
+        before: Option<&LiveConfig>,
+    ) -> Vec<String> {
+        EntityService::warnings(self, kind, name, sent, before)
+    }
+
     fn erase_at_sites(
         &self,
         user: cluster::ErasedUser<'_>,

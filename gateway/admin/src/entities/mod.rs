@@ -9,11 +9,13 @@ mod access;
 mod backend;
 mod body;
 mod duplicate_fields;
+mod key_list;
 mod precondition;
 mod refusal;
 mod schemas;
 mod sites;
 mod virtual_keys;
+mod warnings;
 
 use std::sync::Arc;
 
@@ -32,6 +34,7 @@ use gateway_config::permissions::AdminOperation;
 use gateway_protocol::percent_encoded;
 use gateway_proxy::limit_status::LimitStanding;
 use http::{HeaderMap, HeaderValue, StatusCode, header};
+pub(crate) use key_list::list_keys;
 use policy::{Snapshot, Timestamp};
 use precondition::Precondition;
 pub(crate) use schemas::shapes;
@@ -41,6 +44,7 @@ pub(crate) use sites::{RotateSiteRequest, finish_site_rotation, rotate_site};
 pub(crate) use virtual_keys::{
     REVOKING, RevokeKeyResponse, RotateKeyRequest, revoke, revoke_as, rotate,
 };
+pub(crate) use warnings::WARNING_HEADER;
 
 use crate::auth::AdminCaller;
 use crate::cluster::PropagatedChange;
@@ -65,6 +69,10 @@ impl EntityListQuery {
             .is_none_or(|text| name.to_lowercase().contains(&text.to_lowercase()))
     }
 
+    fn has_key(&self, key: &policy::VirtualKey) -> bool {
+        self.has_team(key.team.as_deref()) && self.has_name(&key.name)
+    }
+
     pub(crate) fn has_team(&self, team: Option<&str>) -> bool {
         self.team.is_none() || self.team.as_deref() == team
     }
@@ -86,16 +94,12 @@ pub(crate) async fn list(
     query: Result<Query<EntityListQuery>, QueryRejection>,
 ) -> Result<Json<Value>, ApiError> {
     let Query(query) = query?;
-    let limit = PageSize::from_query(query.limit)?.limit;
-    if query.team.is_some() && kind != EntityKind::VirtualKey {
+    if query.team.is_some() {
         return Err(ApiError::invalid(
             "only virtual keys can be listed by `team`",
         ));
     }
-    let live = shared.state.live.load_full();
-    let (shown, next) = shared
-        .without_store(move |entities| page(entities, &live, kind, &scope, &query, limit))
-        .await?;
+    let (shown, next) = page_by_name(&shared, kind, scope, query).await?;
     let data: Vec<Value> = shown
         .into_iter()
         .map(|one| with_standing(&shared, one))
@@ -104,6 +108,19 @@ pub(crate) async fn list(
 }
 
 /// Returns a page, and the `after` of the next one.
+async fn page_by_name(
+    shared: &AdminContext,
+    kind: EntityKind,
+    scope: AccessScope,
+    query: EntityListQuery,
+) -> Result<(Vec<EntityView>, Option<String>), ApiError> {
+    let limit = PageSize::from_query(query.limit)?.limit;
+    let live = shared.state.live.load_full();
+    shared
+        .without_store(move |entities| page(entities, &live, kind, &scope, &query, limit))
+        .await
+}
+
 fn page(
     entities: &dyn EntityBackend,
     live: &LiveConfig,
@@ -113,24 +130,23 @@ fn page(
     limit: usize,
 ) -> (Vec<EntityView>, Option<String>) {
     let after = query.after.as_deref();
-    let mut shown: Vec<EntityView> = if scope.is_all
-        && query.search.is_none()
-        && query.team.is_none()
-    {
-        entities.list(kind, after, limit + 1)
-    } else if kind == EntityKind::VirtualKey {
-        // There may be millions, so only the matches are parsed.
-        let keys = live.policy.keys_after(after).filter(|key| {
-            scope.has_key(key) && query.has_team(key.team.as_deref()) && query.has_name(&key.name)
-        });
-        keys.filter_map(|key| entities.show(kind, &key.name))
-            .take(limit + 1)
-            .collect()
-    } else {
-        let all = entities.list(kind, after, usize::MAX).into_iter();
-        all.filter(|it| query.has_name(&it.name) && scope.sees(live, it))
-            .collect()
-    };
+    let mut shown: Vec<EntityView> =
+        if scope.is_all && query.search.is_none() && query.team.is_none() {
+            entities.list(kind, after, limit + 1)
+        } else if kind == EntityKind::VirtualKey {
+            // There may be millions, so only the matches are parsed.
+            let keys = live
+                .policy
+                .keys_after(after)
+                .filter(|key| scope.has_key(key) && query.has_key(key));
+            keys.filter_map(|key| entities.show(kind, &key.name))
+                .take(limit + 1)
+                .collect()
+        } else {
+            let all = entities.list(kind, after, usize::MAX).into_iter();
+            all.filter(|it| query.has_name(&it.name) && scope.sees(live, it))
+                .collect()
+        };
     let has_more = shown.len() > limit;
     shown.truncate(limit);
     let next = shown
@@ -174,11 +190,13 @@ pub(crate) async fn create(
     access::check_privilege_escalation(&shared, kind, &caller, None, Some(&mut body))?;
     let actor = caller.actor_in(&scope);
     let before = shared.state.live.load_full();
-    let written = shared
-        .change(move |entities| entities.create(kind, body, &actor))
+    let (written, mut warnings) = shared
+        .checked_write(body.clone(), scope.is_all, move |entities| {
+            entities.create(kind, body, &actor)
+        })
         .await?
         .map_err(|refusal| condition.explain(refusal))?;
-    let warnings = budget_warnings(&shared, &caller, before, &written).await;
+    warnings.extend(budget_warnings(&shared, &caller, before, &written).await);
     Ok(answer(&shared, written, StatusCode::CREATED, &warnings).await)
 }
 
@@ -210,8 +228,8 @@ pub(crate) async fn replace(
     let actor = caller.actor_in(&scope);
     let expected = expected(kind, &scope, &condition, found.as_ref());
     let before = shared.state.live.load_full();
-    let written = shared
-        .change(move |entities| match found {
+    let (written, mut warnings) = shared
+        .checked_write(body.clone(), scope.is_all, move |entities| match found {
             Some(_) => entities.replace(kind, &name, body, expected, &actor),
             None => entities.create(kind, body, &actor),
         })
@@ -221,7 +239,7 @@ pub(crate) async fn replace(
         true => StatusCode::CREATED,
         false => StatusCode::OK,
     };
-    let warnings = budget_warnings(&shared, &caller, before, &written).await;
+    warnings.extend(budget_warnings(&shared, &caller, before, &written).await);
     Ok(answer(&shared, written, status, &warnings).await)
 }
 
@@ -247,14 +265,28 @@ pub(crate) async fn delete(
     access::check_privilege_escalation(&shared, kind, &caller, found.as_ref(), None)?;
     let expected = expected(kind, &scope, &condition, found.as_ref());
     let actor = caller.actor_in(&scope);
-    let revision = shared
-        .change(move |entities| entities.delete(kind, &name, expected, &actor))
+    let before = scope.is_all.then(|| shared.state.live.load_full());
+    let (revision, warnings) = shared
+        .change(move |entities| {
+            let deleted = entities.delete(kind, &name, expected, &actor);
+            deleted.map(|revision| {
+                (
+                    revision,
+                    entities.warnings(kind, &name, &Value::Null, before.as_deref()),
+                )
+            })
+        })
         .await?
         .map_err(|refusal| condition.explain(refusal))?;
     let in_force = shared
         .wait_applied(PropagatedChange::Revision(revision))
         .await;
-    Ok((StatusCode::NO_CONTENT, in_force.header()).into_response())
+    Ok((
+        StatusCode::NO_CONTENT,
+        warnings::headers(warnings),
+        in_force.header(),
+    )
+        .into_response())
 }
 
 /// The revision that a write must still find. For entities whose current state

@@ -43,7 +43,7 @@ fn of_type<T: JsonSchema>() -> EntitySchemas {
         created: |generator| read::<T>(generator, "Created"),
         page: |generator| {
             let shown = read::<T>(generator, "Shown");
-            json_schema!({
+            let mut page = json_schema!({
                 "type": "object",
                 "properties": {
                     "data": {"type": "array", "items": shown},
@@ -54,7 +54,17 @@ fn of_type<T: JsonSchema>() -> EntitySchemas {
                 },
                 "required": ["data", "next"],
                 "additionalProperties": false,
-            })
+            });
+            if T::schema_name() == file::VirtualKey::schema_name()
+                && let Some(properties) = page.get_mut("properties")
+            {
+                properties["usage"] = json!({
+                    "type": "object",
+                    "description": "With `usage=true`, by the name of the key. Absent while the store is unavailable.",
+                    "additionalProperties": generator.subschema_for::<super::key_list::KeyUsage>(),
+                });
+            }
+            page
         },
     }
 }
@@ -110,7 +120,7 @@ fn read<T: JsonSchema>(generator: &mut SchemaGenerator, suffix: &str) -> Schema 
         let says = "How many of the live nodes apply it, such as `2/3`.";
         schema["properties"]["applied_on"] =
             json!({"type": "string", "description": says, "readOnly": true});
-        let says = "Earlier spend that a new budget does not count. Absent if there is none.";
+        let says = "The warnings of `tyr check`, and earlier spend that a new budget does not count. Absent if there are none.";
         schema["properties"]["warnings"] = json!({"type": "array", "items": {"type": "string"}, "description": says, "readOnly": true});
         let says = "The secret, if Tyr generated it. Only this response has it.";
         schema["properties"]["value"] = json!({"type": "string", "description": says});

@@ -77,11 +77,14 @@ async fn run_step(
     access::check_site_change(caller)?;
     Precondition::from_headers(headers)?
         .check(shared.state.entities.show(EntityKind::Site, &name).as_ref())?;
-    let warnings = warnings(shared, &name, step);
+    let mut warnings = warnings(shared, &name, step);
     let actor = caller.actor();
-    let written = shared
-        .change(move |entities| entities.rotate_site(&name, step, &actor))
+    let (written, of_check) = shared
+        .checked_write(serde_json::Value::Null, false, move |entities| {
+            entities.rotate_site(&name, step, &actor)
+        })
         .await??;
+    warnings.extend(of_check);
     Ok(answer(shared, written, StatusCode::OK, &warnings).await)
 }
 

@@ -70,10 +70,12 @@ pub(crate) async fn rotate(
     };
     let grace = rotation.grace.map_or(Duration::ZERO, |grace| grace.get());
     let actor = caller.actor();
-    let written = shared
-        .change(move |entities| entities.rotate(&name, grace, &actor))
+    let (written, warnings) = shared
+        .checked_write(serde_json::Value::Null, false, move |entities| {
+            entities.rotate(&name, grace, &actor)
+        })
         .await??;
-    Ok(answer(&shared, written, StatusCode::OK, &[]).await)
+    Ok(answer(&shared, written, StatusCode::OK, &warnings).await)
 }
 
 pub(crate) async fn revoke(

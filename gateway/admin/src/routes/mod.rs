@@ -20,8 +20,8 @@ use crate::auth::{MAX_BODY_BYTES, Requirement, authorise};
 use crate::entities::{self, EntityKind};
 use crate::response::ApiErrorResponse;
 use crate::{
-    AdminContext, audit, choices, cluster, configuration, content, explain, health, identity,
-    limits, lockouts, mcp_health, openapi, opening_balance, plan, playground, prices,
+    AdminContext, audit, choices, cluster, configuration, content, explain, form_choices, health,
+    identity, limits, lockouts, mcp_health, openapi, opening_balance, plan, playground, prices,
     provider_health, reconciliation, reports, requests, status, usage,
 };
 
@@ -93,13 +93,17 @@ fn entity_routes(kind: EntityKind) -> impl IntoIterator<Item = ApiRoute> {
     let (all, one) = (format!("/{}", kind.path()), entities::path_of_one(kind));
     let resource = kind.resource();
     let shapes = entities::shapes(kind);
-    [
+    let list = if kind == EntityKind::VirtualKey {
+        ApiRoute::new(Method::GET, &all, entities::list_keys).with_errors(&[503])
+    } else {
         ApiRoute::new(Method::GET, &all, entities::list)
-            .scoped(resource, Read)
+    };
+    [
+        list.scoped(resource, Read)
             .with_summary("Lists entities by name, a page at a time.")
             .with_parameters(&[&LIMIT, &AFTER, &SEARCH])
             .with_parameters(if kind == EntityKind::VirtualKey {
-                &[&KEYS_OF_TEAM]
+                &[&KEYS_OF_TEAM, &KEY_SORT, &KEY_USAGE]
             } else {
                 &[]
             })
@@ -388,6 +392,7 @@ fn record_routes() -> impl IntoIterator<Item = ApiRoute> {
             .needs(Audit, Read)
             .with_summary("The audit log, a page at a time.")
             .with_parameters(&[&LIMIT, &AFTER, &ORDER, &BEFORE])
+            .with_parameters(&[&ACTOR, &ACTION, &KIND, &SEARCH, &SINCE, &TO, &TIMEZONE])
             .with_response(200, schema_of::<audit::AuditPage>)
             .with_errors(&[400, 503]),
     ]
@@ -432,6 +437,11 @@ fn console_routes() -> impl IntoIterator<Item = ApiRoute> {
             .with_parameters(&[&MODELS_OF_KEY])
             .with_response(200, schema_of::<choices::KeyChoices>)
             .with_errors(&[400, 404]),
+        ApiRoute::new(Method::GET, "/form-choices", form_choices::show)
+            .with_summary(
+                "The names that entities can refer to, as far as the caller may see them.",
+            )
+            .with_response(200, schema_of::<form_choices::FormChoices>),
         ApiRoute::new(Method::GET, "/served-models", choices::served_models)
             .needs(AdminResource::Models, Read)
             .with_summary(

@@ -66,6 +66,23 @@ pub(super) const SEARCH: Parameter = text(
     "Only names that contain this text, in any letter case.",
 );
 pub(super) const KEYS_OF_TEAM: Parameter = text("team", "Only the keys of this team.");
+pub(super) const KEY_SORT: Parameter = text(
+    "sort",
+    "`name` (default), `spend`, `expiry` or `last_use`. A leading `-` reverses the last three.",
+);
+pub(super) const KEY_USAGE: Parameter = Parameter {
+    kind: "boolean",
+    ..text(
+        "usage",
+        "Adds the spend and the last use of each key. Needs `usage:read`.",
+    )
+};
+pub(super) const ACTOR: Parameter = text(
+    "actor",
+    "Only actors whose name contains this text, in any letter case.",
+);
+pub(super) const ACTION: Parameter = text("action", "Only this action, such as `revoke`.");
+pub(super) const KIND: Parameter = text("kind", "Only this kind of entity, such as `virtual_key`.");
 pub(super) const ORDER: Parameter = text("order", "`oldest` (default) or `newest` first.");
 pub(super) const BEFORE: Parameter = integer(
     "before",

@@ -9,6 +9,7 @@ use gateway_config::entities::{
     Actor, EntityKind, EntitySource, EntityView, EntityWriteError, Holdings, KeyOffer,
     PointerProblem, Revoked, WriteOutcome,
 };
+use gateway_config::live::LiveConfig;
 use gateway_net::upstream::Secret;
 use policy::Timestamp;
 use serde_json::{Value, json};
@@ -119,6 +120,10 @@ impl Ledger {
 }
 
 impl EntityBackend for Ledger {
+    fn warnings(&self, _: EntityKind, _: &str, _: &Value, _: Option<&LiveConfig>) -> Vec<String> {
+        Vec::new()
+    }
+
     fn erase_at_sites(
         &self,
         _: cluster::ErasedUser<'_>,

@@ -76,6 +76,13 @@ impl Answer {
 struct Records;
 
 impl UsageReader for Records {
+    fn key_usage(
+        &self,
+        _: cluster::KeyUsageQuery<'_>,
+    ) -> Result<std::collections::HashMap<String, u64>, UsageUnavailable> {
+        Ok([].into())
+    }
+
     fn record(&self, request_id: &str) -> Result<Option<Value>, UsageUnavailable> {
         match request_id {
             "away" => Err(UsageUnavailable {
