@@ -23,6 +23,7 @@ use tower_service::Service;
 use super::page::Page;
 use super::widgets::problems;
 use crate::client::url;
+use crate::entities::PointerProblem;
 use crate::identity::Identity;
 use crate::status::Status;
 
@@ -75,6 +76,8 @@ pub(super) struct ApiRefusal {
     me: Arc<Identity>,
     /// What is wrong, and with which field.
     pub(super) messages: Vec<String>,
+    /// The same for a form, which shows each problem at its field.
+    pub(super) problems: Vec<PointerProblem>,
     page: String,
 }
 
@@ -163,7 +166,7 @@ impl Api {
         path: &str,
         body: Option<&Value>,
     ) -> Result<T, ApiRefusal> {
-        let bytes = self.send(method, path, body).await?;
+        let bytes = self.send(method, path, body).await?.into_body();
         // An empty response has no value.
         let bytes = if bytes.is_empty() {
             b"null"
@@ -176,13 +179,13 @@ impl Api {
         })
     }
 
-    /// Returns the body of the response.
+    /// Returns a successful response.
     pub(super) async fn send(
         &self,
         method: Method,
         path: &str,
         body: Option<&Value>,
-    ) -> Result<bytes::Bytes, ApiRefusal> {
+    ) -> Result<Response<bytes::Bytes>, ApiRefusal> {
         let body = body.map_or_else(Body::empty, |body| Body::from(body.to_string()));
         let mut request = Request::new(body);
         *request.method_mut() = method;
@@ -195,17 +198,31 @@ impl Api {
             Ok(response) => response,
             Err(never) => match never {},
         };
-        let status = response.status();
-        let bytes = to_bytes(response.into_body(), MOST_BYTES).await;
+        let (head, body) = response.into_parts();
+        let status = head.status;
+        let bytes = to_bytes(body, MOST_BYTES).await;
         let bytes = bytes.map_err(|_| self.failed())?;
         match status {
-            _ if status.is_success() => Ok(bytes),
+            _ if status.is_success() => Ok(Response::from_parts(head, bytes)),
             StatusCode::PRECONDITION_FAILED => {
                 let message =
                     "It was changed after you opened it. Open it again, and repeat your change.";
                 Err(self.refusal(status, vec![message.to_owned()]))
             }
-            _ => Err(self.refusal(status, messages(&bytes))),
+            _ => {
+                let problems = problems_in(&bytes);
+                let messages = problems
+                    .iter()
+                    .map(|problem| match problem.pointer.as_str() {
+                        "" => problem.message.clone(),
+                        pointer => format!("{pointer}: {}", problem.message),
+                    });
+                let refusal = self.refusal(status, messages.collect());
+                Err(ApiRefusal {
+                    problems,
+                    ..refusal
+                })
+            }
         }
     }
 
@@ -217,6 +234,10 @@ impl Api {
     pub(super) fn refusal(&self, status: StatusCode, messages: Vec<String>) -> ApiRefusal {
         ApiRefusal {
             status,
+            problems: messages
+                .iter()
+                .map(|message| problem_at("", message))
+                .collect(),
             messages,
             page: self.page.clone(),
             me: Arc::clone(&self.me),
@@ -224,20 +245,34 @@ impl Api {
     }
 }
 
+pub(super) fn problem_at(pointer: &str, message: &str) -> PointerProblem {
+    PointerProblem {
+        pointer: pointer.to_owned(),
+        message: message.to_owned(),
+    }
+}
+
 /// Returns the problems of an error response, or its message.
-fn messages(body: &[u8]) -> Vec<String> {
+fn problems_in(body: &[u8]) -> Vec<PointerProblem> {
     let body: Value = serde_json::from_slice(body).unwrap_or_default();
-    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-    let problems = body["problems"].as_array().into_iter().flatten();
-    let problems: Vec<String> = problems
-        .map(|problem| match text(&problem["pointer"]).as_str() {
-            "" => text(&problem["message"]),
-            pointer => format!("{pointer}: {}", text(&problem["message"])),
-        })
-        .collect();
-    match problems.is_empty() {
-        true => vec![text(&body["error"]["message"])],
-        false => problems,
+    let problem = |pointer: Option<&str>, source: &Value| {
+        problem_at(
+            pointer.unwrap_or_default(),
+            source["message"].as_str().unwrap_or_default(),
+        )
+    };
+    match body["problems"]
+        .as_array()
+        .filter(|problems| !problems.is_empty())
+    {
+        Some(problems) => problems
+            .iter()
+            .map(|source| problem(source["pointer"].as_str(), source))
+            .collect(),
+        None => vec![problem(
+            (body["error"]["type"] == "exists").then_some("/name"),
+            &body["error"],
+        )],
     }
 }
 

@@ -2,25 +2,21 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use axum::extract::Query;
+use gateway_config::entities::EntityKind;
+use http::StatusCode;
 use maud::{Markup, html};
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::api::{Api, ApiRefusal};
+use super::api::{Api, ApiRefusal, Listed};
 use super::page::Page;
-use super::widgets::{empty, table, text, time};
+use super::widgets::{empty, filter, problems, select, table, text, time};
 
-#[derive(Deserialize)]
-pub(super) struct AuditQuery {
-    before: Option<u64>,
-}
-
-#[derive(Deserialize)]
-struct AuditPage {
-    data: Vec<AuditRow>,
-    next: Option<String>,
-}
+const FILTERS: [&str; 6] = ["actor", "action", "kind", "search", "from", "to"];
+/// Suggestions. The filter accepts any other action too.
+const ACTIONS: [&str; 8] = [
+    "create", "replace", "delete", "rotate", "revoke", "override", "reload", "call",
+];
 
 #[derive(Deserialize)]
 struct AuditRow {
@@ -34,10 +30,35 @@ struct AuditRow {
     after: Option<Value>,
 }
 
-pub(super) async fn show(api: Api, Query(query): Query<AuditQuery>) -> Result<Page, ApiRefusal> {
-    let before = query.before.map(|before| format!("&before={before}"));
-    let path = format!("/audit?limit=50&order=newest{}", before.unwrap_or_default());
-    let page: AuditPage = api.get(&path).await?;
+pub(super) async fn show(api: Api) -> Result<Page, ApiRefusal> {
+    let paging = [
+        ("limit", "50"),
+        ("order", "newest"),
+        ("before", api.parameter("before")),
+    ];
+    let found = match api.get(&api.url_with("/audit", &FILTERS, &paging)).await {
+        Ok(page) => changes(&api, &page),
+        Err(refusal) if refusal.status == StatusCode::BAD_REQUEST => problems(&refusal.messages),
+        Err(refusal) => return Err(refusal),
+    };
+    let kinds = EntityKind::ALL.map(|kind| (kind.store_word(), kind.words()));
+    let content = html! {
+        form.filters {
+            (filter(&api, "By", "actor", "search"))
+            label { "Action" input name="action" list="actions" value=(api.parameter("action")) autocomplete="off"; }
+            datalist #actions { @for action in ACTIONS { option value=(action) {} } }
+            label { "Kind" (select("kind", api.parameter("kind"), [("", "any")].into_iter().chain(kinds))) }
+            (filter(&api, "Name contains", "search", "search"))
+            (filter(&api, "From", "from", "date"))
+            (filter(&api, "Before", "to", "date"))
+            button { "Find" }
+        }
+        (found)
+    };
+    Ok(api.page("Audit log", content))
+}
+
+fn changes(api: &Api, page: &Listed<AuditRow>) -> Markup {
     let rows: Vec<Vec<Markup>> = page
         .data
         .iter()
@@ -50,12 +71,15 @@ pub(super) async fn show(api: Api, Query(query): Query<AuditQuery>) -> Result<Pa
             ]
         })
         .collect();
-    let content = html! {
+    html! {
         (table("Changes, newest first", &["Time (UTC)", "By", "Change", "Differences"], rows))
-        @if page.data.is_empty() { (empty("Nothing has been changed yet. Changes of the file and by the API appear here.")) }
-        @if let Some(next) = page.next { a.button href=(format!("/audit?before={next}")) { "Older changes" } }
-    };
-    Ok(api.page("Audit log", content))
+        @if let Some(next) = &page.next {
+            @if page.data.is_empty() { (empty("Nothing matches so far. The search continues with older changes.")) }
+            a.button data-continue[page.data.is_empty()] href=(api.url_with("/audit", &FILTERS, &[("before", next)])) { "Older changes" }
+        } @else if page.data.is_empty() {
+            (empty(if api.query.is_empty() { "Nothing has been changed yet. Changes of the file and by the API appear here." } else { "Nothing matches." }))
+        }
+    }
 }
 
 /// The fields that differ, with both values.

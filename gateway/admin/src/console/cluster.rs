@@ -215,7 +215,7 @@ fn stranded(leases: &[Stranded]) -> Markup {
 /// Tests every connection.
 pub(super) async fn diagnose(api: Api) -> Result<Page, ApiRefusal> {
     let lines = api.send(Method::POST, "/cluster/diagnose", None).await?;
-    let findings = serde_json::Deserializer::from_slice(&lines).into_iter::<Finding>();
+    let findings = serde_json::Deserializer::from_slice(lines.body()).into_iter::<Finding>();
     let rows: Vec<Vec<Markup>> = findings
         .filter_map(Result::ok)
         .filter(|finding| finding.check.is_some())

@@ -124,12 +124,17 @@ pub(super) fn select<'a>(
     current: &str,
     options: impl IntoIterator<Item = (&'a str, &'a str)>,
 ) -> Markup {
+    html! { select name=(name) { (select_options(current, options)) } }
+}
+
+pub(super) fn select_options<'a>(
+    current: &str,
+    options: impl IntoIterator<Item = (&'a str, &'a str)>,
+) -> Markup {
     let options = Vec::from_iter(options);
     html! {
-        select name=(name) {
-            @if options.iter().all(|it| it.0 != current) { option value=(current) selected { (current) } }
-            @for (value, label) in options { option value=(value) selected[value == current] { (label) } }
-        }
+        @if options.iter().all(|(value, _)| *value != current) { option value=(current) selected { (current) } }
+        @for (value, label) in options { option value=(value) selected[value == current] { (label) } }
     }
 }
 

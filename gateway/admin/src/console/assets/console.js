@@ -109,6 +109,58 @@ async function suggestModels(key) {
   all("#models")[0].replaceChildren(...models.map((it) => new Option(it)));
 }
 
+/**
+ * Keeps the checkboxes of a list in step with the line of text that the form submits.
+ * @param {HTMLElement} picker
+ */
+function connectPicker(picker) {
+  const form = /** @type {HTMLFormElement} */ (picker.closest("form"));
+  const control = (name = "") => /** @type {HTMLInputElement} */ (form.elements.namedItem(name));
+  const line = control(picker.dataset.field);
+  const items = () => (line.value.match(/"(?:[^"\\]|\\.)*"|[^,\s][^,]*/g) ?? []).map((item) => item.trim());
+  const showTicks = () => {
+    const ticked = new Set(items());
+    for (const box of /** @type {HTMLInputElement[]} */ (all("[type=checkbox]", picker))) box.checked = ticked.has(box.value);
+  };
+  picker.addEventListener("change", (event) => {
+    const box = /** @type {HTMLInputElement} */ (event.target);
+    if (box.type !== "checkbox") return;
+    // The wildcard cannot stand beside names.
+    const others = items().filter((item) => item !== box.value && item !== "*" && box.value !== "*");
+    line.value = (box.checked ? [...others, box.value] : others).join(", ");
+    showTicks();
+  });
+  line.addEventListener("input", showTicks);
+  // Another provider has other models. Without an action, the server only renders the form again.
+  let loading = new AbortController();
+  control(picker.dataset.follows)?.addEventListener("change", async () => {
+    loading.abort();
+    loading = new AbortController();
+    picker.replaceChildren();
+    const body = new URLSearchParams(/** @type {string[][]} */ ([...new FormData(form)]));
+    await load(picker, form.getAttribute("action") ?? "", { method: "POST", body, signal: loading.signal }).catch(() => false);
+    showTicks();
+  });
+  // The browser restores the text of a page that the reader returns to.
+  addEventListener("pageshow", showTicks);
+  showTicks();
+}
+
+all(".picker").forEach(connectPicker);
+
+document.addEventListener("input", (event) => {
+  const { dataset, parentElement, value } = /** @type {HTMLInputElement} */ (event.target);
+  if (!dataset.filter || !parentElement) return;
+  for (const item of all(dataset.filter, parentElement)) {
+    item.hidden = !(item.querySelector("label") ?? item).textContent.toLowerCase().includes(value.trim().toLowerCase());
+  }
+});
+
+// Enter in the filter of a list would save the form.
+document.addEventListener("keydown", (event) => {
+  if (event.key === "Enter" && /** @type {HTMLElement} */ (event.target).dataset.filter) event.preventDefault();
+});
+
 document.addEventListener("submit", (event) => {
   const form = /** @type {HTMLFormElement} */ (event.target);
   const button = /** @type {HTMLButtonElement} */ (event.submitter);

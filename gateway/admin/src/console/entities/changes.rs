@@ -4,20 +4,22 @@ use axum::Form;
 use axum::extract::Path;
 use axum::response::{IntoResponse, Redirect, Response};
 use gateway_config::entities::EntityKind;
-use gateway_proxy::connection_test::ConnectionTest;
 use http::Method;
 use maud::{Markup, html};
 use serde_json::{Value, json};
 
 use super::editor::{Editor, Tab};
+use super::field_errors::FieldError;
 use super::form::{self, Submitted};
-use super::{api_path, fields, kind_at, may, standings, warnings, writable};
+use super::{
+    api_path, fields, kind_at, may, provider_models, standings, vendors, warnings, writable,
+};
+use crate::KeyChoices;
 use crate::client::url;
-use crate::console::api::{Api, ApiRefusal};
+use crate::console::api::{Api, ApiRefusal, problem_at};
 use crate::console::limits;
-use crate::console::page::Page;
-use crate::console::widgets::{badge, copyable, entity_url, select, table};
-use crate::{KeyChoices, display};
+use crate::console::widgets::{copyable, entity_url, select};
+use crate::entities::WARNING_HEADER;
 
 const GRACE: [(&str, &str); 4] = [
     ("0s", "not at all"),
@@ -65,12 +67,24 @@ pub(in crate::console) async fn change(
         tab: Tab::named(field("tab")).unwrap_or(Tab::Json),
         body: field("body").into(),
     };
+    if field("action") == "serve" {
+        return provider_models::save(&api, editor.name, editor.revision, &form).await;
+    }
     // With the revision, a reload of the result does not rotate a key again.
     let (api, one) = (api.if_match(editor.revision), api_path(&path, editor.name));
     match field("action") {
         "delete" => {
-            api.send(Method::DELETE, &one, None).await?;
-            Ok(Redirect::to(&format!("/config/{path}")).into_response())
+            let deleted = api.send(Method::DELETE, &one, None).await?;
+            let list = format!("/config/{path}");
+            if !deleted.headers().contains_key(WARNING_HEADER) {
+                return Ok(Redirect::to(&list).into_response());
+            }
+            let content = html! {
+                p.fine { "It is deleted." }
+                @for warning in deleted.headers().get_all(WARNING_HEADER) { p.notice { "Warning: " (String::from_utf8_lossy(warning.as_bytes())) } }
+                a.button.primary href=(list) { "Continue" }
+            };
+            Ok(api.page(editor.name, content).into_response())
         }
         "revoke" => {
             api.send(Method::POST, &format!("{one}/revoke"), None)
@@ -87,7 +101,9 @@ pub(in crate::console) async fn change(
                 .await?;
             Ok(written(&api, editor.kind, &rotated).await)
         }
-        "test" => Ok(test(&api, editor.name).await?.into_response()),
+        "test" => Ok(provider_models::show(&api, editor.name, html! {})
+            .await?
+            .into_response()),
         _ => Ok(edit(&api, editor, &form).await),
     }
 }
@@ -98,7 +114,10 @@ async fn edit(api: &Api, mut editor: Editor<'_>, form: &Submitted) -> Response {
         Ok(fields) => Value::Object(fields),
         Err(error) => {
             return editor
-                .page(api, &[format!("This is not valid JSON: {error}")])
+                .page(
+                    api,
+                    &[problem_at("", &format!("This is not valid JSON: {error}"))],
+                )
                 .await
                 .into_response();
         }
@@ -111,41 +130,70 @@ async fn edit(api: &Api, mut editor: Editor<'_>, form: &Submitted) -> Response {
         .get("switch")
         .and_then(|it| Tab::named(it))
         .unwrap_or(editor.tab);
-    if form.get("action").is_none_or(|it| it != "save") {
+    let action = form.get("action").map(String::as_str);
+    if !matches!(action, Some("save" | "save_and_test")) {
         return editor.page(api, &[]).await.into_response();
     }
-    let (method, path) = match editor.name {
-        "" => (Method::POST, format!("/{}", editor.kind.path())),
-        name => (Method::PUT, api_path(editor.kind.path(), name)),
-    };
-    // Even a write of the same body would store its defaults, and lower a token's ceiling to the reader's.
-    if method == Method::PUT
-        && api
-            .get(&path)
-            .await
-            .is_ok_and(|stored| writable(stored) == editor.body)
-    {
-        return Redirect::to(&entity_url(editor.kind.path(), editor.name)).into_response();
-    }
-    match api.call(method, &path, Some(&editor.body)).await {
+    match save(api, &editor).await {
+        Ok(saved) if action == Some("save_and_test") => {
+            let notices =
+                html! { p.fine { "The provider is saved." } (write_warnings(editor.kind, &saved)) };
+            provider_models::show(api, &editor.kind.name_of(&saved), notices)
+                .await
+                .into_response()
+        }
         Ok(saved) => written(api, editor.kind, &saved).await,
-        Err(refusal) => editor.page(api, &refusal.messages).await.into_response(),
+        Err(refusal) => editor.page(api, &refusal.problems).await.into_response(),
+    }
+}
+
+async fn save(api: &Api, editor: &Editor<'_>) -> Result<Value, ApiRefusal> {
+    let mut body = editor.body.clone();
+    if editor.name.is_empty() {
+        if editor.kind == EntityKind::Provider && editor.tab == Tab::Form {
+            vendors::apply_defaults(&mut body);
+        }
+        return api
+            .call(
+                Method::POST,
+                &format!("/{}", editor.kind.path()),
+                Some(&body),
+            )
+            .await;
+    }
+    let path = api_path(editor.kind.path(), editor.name);
+    // Even a write of the same body would store its defaults, and lower a token's ceiling to the reader's.
+    if api
+        .get(&path)
+        .await
+        .is_ok_and(|stored| writable(stored) == body)
+    {
+        return Ok(body);
+    }
+    api.call(Method::PUT, &path, Some(&body)).await
+}
+
+/// Shows the warnings in the response to a write, with the labels of the form.
+fn write_warnings(kind: EntityKind, entity: &Value) -> Markup {
+    html! {
+        @for warning in entity["warnings"].as_array().into_iter().flatten().filter_map(Value::as_str) {
+            @let (pointer, message) = warning.split_once(": ").filter(|_| warning.starts_with('/')).unwrap_or(("", warning));
+            p.notice { strong { "Warning. " } (FieldError::locate(fields::of(kind), entity, &problem_at(pointer, message)).text()) }
+        }
     }
 }
 
 /// Shows warnings or a new secret, or goes on to the page of the entity.
-async fn written(api: &Api, kind: EntityKind, entity: &Value) -> Response {
+pub(super) async fn written(api: &Api, kind: EntityKind, entity: &Value) -> Response {
     let name = kind.name_of(entity);
     let next = entity_url(kind.path(), &name);
-    if let Some(warnings) = entity["warnings"]
-        .as_array()
-        .filter(|_| entity["value"].is_null())
-    {
+    if entity["warnings"][0].is_string() && entity["value"].is_null() {
         let content = html! {
             p.fine { "The change is saved." }
-            @for warning in warnings.iter().filter_map(Value::as_str) { p.notice { "Warning: " (warning) "." } }
+            (write_warnings(kind, entity))
             div.filters {
                 a.button.primary href=(next) { "Continue" }
+                @if kind == EntityKind::Provider { (provider_models::test_button(&name)) }
                 @for budget in standings(entity).iter().filter(|limit| limit.unit == "usd" && api.me.may("limits:run")) {
                     a.button href=(limits::page_url(&budget.id)) { "Set the opening balance of " (budget.id) }
                 }
@@ -158,7 +206,7 @@ async fn written(api: &Api, kind: EntityKind, entity: &Value) -> Response {
     };
     let content = html! {
         (warnings(kind, entity))
-        @for warning in entity["warnings"].as_array().into_iter().flatten().filter_map(Value::as_str) { p.notice { "Warning: " (warning) "." } }
+        (write_warnings(kind, entity))
         section #secret .card { h2 { "Copy the value now. It is not shown again." } (copyable("Copy", secret)) }
         @if kind == EntityKind::VirtualKey {
             @if let Ok(choices) = api.get::<KeyChoices>(&url("/key-choices", [("key", &*name)])).await {
@@ -169,24 +217,4 @@ async fn written(api: &Api, kind: EntityKind, entity: &Value) -> Response {
         a.button.primary href=(next) { "Continue" }
     };
     api.page(name, content).into_response()
-}
-
-async fn test(api: &Api, name: &str) -> Result<Page, ApiRefusal> {
-    let tests: Vec<ConnectionTest> = api
-        .get(&format!("{}/test", api_path("providers", name)))
-        .await?;
-    let rows = tests.iter().map(|it| {
-        row![
-            it.endpoint,
-            it.key,
-            badge(it.result.as_str()),
-            it.detail,
-            display::duration(it.duration_ms)
-        ]
-    });
-    let content = html! {
-        (table("Requests for the list of models", &["Endpoint", "Key", "Result", "Detail", "#Time"], rows))
-        a.button href=(entity_url("providers", name)) { "Back to the provider" }
-    };
-    Ok(api.page(format!("Connection to {name}"), content))
 }

@@ -214,6 +214,18 @@ pub(super) fn of(api: &Api, kind: EntityKind, entity: &Value) -> Vec<(&'static s
     }
 }
 
+/// The further columns of a list of keys. `usage` is null if the reader may not see it.
+pub(super) fn key_usage(usage: &Value) -> [(&'static str, Markup); 2] {
+    let spend = usage["cost_nano_usd"].as_u64().map(display::money);
+    let last_use = html! {
+        @if let Some(at) = usage["last_used_at"].as_str() { (time(at)) } @else if !usage.is_null() { span.quiet { "no record" } }
+    };
+    [
+        ("#Spend, 30 days", spend.unwrap_or_default().render()),
+        ("Last use", last_use),
+    ]
+}
+
 /// The fullest budget of the entity itself, or else its fullest rate limit.
 fn own_limit(kind: EntityKind, entity: &Value) -> Markup {
     let own = super::standings(entity)

@@ -5,10 +5,14 @@ use maud::{Markup, html};
 use saphyr::{LoadableYamlNode, Yaml, YamlEmitter};
 use serde_json::{Value, json};
 
-use super::{fields, form};
+use super::controls::FormView;
+use super::field_errors::{self, FieldError};
+use super::fields;
 use crate::console::api::Api;
 use crate::console::page::Page;
-use crate::console::widgets::{copyable, problems};
+use crate::console::widgets::copyable;
+use crate::entities::PointerProblem;
+use crate::form_choices::FormChoices;
 
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Tab {
@@ -41,7 +45,7 @@ pub(super) struct Editor<'a> {
 }
 
 impl Editor<'_> {
-    pub(super) async fn page(&self, api: &Api, messages: &[String]) -> Page {
+    pub(super) async fn page(&self, api: &Api, problems: &[PointerProblem]) -> Page {
         let sections = fields::of(self.kind);
         let tab = if self.tab == Tab::Form && sections.is_empty() {
             Tab::Json
@@ -52,12 +56,26 @@ impl Editor<'_> {
             .body
             .as_str()
             .map_or_else(|| format!("{:#}", self.body), str::to_owned);
+        let visible = if tab == Tab::Form { sections } else { &[] };
+        let errors = Vec::from_iter(
+            problems
+                .iter()
+                .map(|problem| FieldError::locate(visible, &self.body, problem)),
+        );
+        let choices: FormChoices = api.get("/form-choices").await.unwrap_or_default();
+        let view = FormView {
+            api,
+            body: &self.body,
+            choices: &choices,
+            errors: &errors,
+        };
+        let is_provider = self.kind == EntityKind::Provider;
         let content = html! {
-            (problems(messages))
+            (field_errors::summary(&errors))
             form.stacked method="post" action={ "/config/" (self.kind.path()) } {
                 (self.identity())
                 // The Enter key presses the first button.
-                button name="action" value="save" hidden {}
+                button name="action" value=(if is_provider { "save_and_test" } else { "save" }) hidden {}
                 div.tabs {
                     @for (it, name) in &Tab::ALL[usize::from(sections.is_empty())..] {
                         button name="switch" value=(name) aria-current=[(*it == tab).then_some("page")] { (name) }
@@ -65,12 +83,16 @@ impl Editor<'_> {
                     }
                 }
                 @match tab {
-                    Tab::Form => { (form::render(sections, &self.body, &api.get("/key-choices").await.unwrap_or_default())) }
+                    Tab::Form => { @for section in sections { (view.section(section)) } }
                     Tab::Json => { label { "Definition, as in the admin API" textarea.code name="body" rows="20" spellcheck="false" { (json) } } }
                     Tab::Yaml => { div.card { (copyable("Copy as YAML", &self.yaml())) } }
                 }
                 @if tab != Tab::Json { input type="hidden" name="body" value=(self.body); }
-                div.filters { button.primary name="action" value="save" { "Save" } a.button href={ "/config/" (self.kind.path()) } { "Cancel" } }
+                div.filters {
+                    @if is_provider { button.primary name="action" value="save_and_test" { "Save and test" } }
+                    button.primary[!is_provider] name="action" value="save" { "Save" }
+                    a.button href={ "/config/" (self.kind.path()) } { "Cancel" }
+                }
             }
         };
         api.page(

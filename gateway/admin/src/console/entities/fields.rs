@@ -3,7 +3,10 @@
 use gateway_config::entities::EntityKind;
 use serde_json::{Value, json};
 
-use self::Input::{Choice, Flag, List, Number, Offered, Period, Secret, Text, Time};
+use self::Input::{
+    Choice, Flag, List, Money, Number, Offered, Period, Picked, Secret, Text, Time, Vendor,
+};
+use self::Offer::{AliasTargets, Entities, ModelsOfRow, Resources, Words};
 use crate::KeyChoices;
 use crate::console::api::Api;
 
@@ -20,7 +23,26 @@ pub(super) enum Input {
     /// Values with their labels.
     Choice(&'static [(&'static str, &'static str)]),
     Period(&'static [&'static str]),
-    Offered(fn(&KeyChoices) -> Vec<&str>),
+    /// An amount of dollars, with an example.
+    Money(&'static str),
+    /// One of the offered names.
+    Offered(Offer),
+    /// Some of the offered names, with the meaning of an absent list.
+    Picked(Offer, &'static str),
+    /// A known vendor, or the profile of a model server.
+    Vendor,
+}
+
+/// The source of the names in a list.
+#[derive(Clone, Copy)]
+pub(super) enum Offer {
+    Entities(EntityKind),
+    /// The models of the provider in the same row.
+    ModelsOfRow,
+    /// All models, as `provider/model`.
+    AliasTargets,
+    Resources,
+    Words(&'static [&'static str]),
 }
 
 /// A JSON pointer within its section, a label, and how to enter the value.
@@ -58,6 +80,16 @@ const fn section(title: &'static str, hint: &'static str, fields: &'static [Fiel
 }
 
 impl Section {
+    /// Returns the pointers of its rows.
+    pub(super) fn rows(&self, body: &Value) -> Vec<String> {
+        let Some(list) = &self.list else {
+            return vec![String::new()];
+        };
+        (0..body[list.field].as_array().map_or(0, Vec::len))
+            .map(|index| format!("/{}/{index}", list.field))
+            .collect()
+    }
+
     const fn repeated(self, field: &'static str, noun: &'static str, item: &'static str) -> Self {
         Section {
             list: Some(Repeated {
@@ -76,12 +108,12 @@ const EXPIRES: Field = Field("/expires_at", "Expires (UTC)", Time);
 const CUSTOMER: Field = Field(
     "/customer",
     "Customer",
-    Offered(|it| it.customers.iter().map(|it| &**it).collect()),
+    Offered(Entities(EntityKind::Customer)),
 );
-const PROVIDER: Input = Offered(|it| it.providers.iter().map(|it| &**it).collect());
+const PROVIDER: Input = Offered(Entities(EntityKind::Provider));
 const GRANT: &[Field] = &[
     Field("/name", "Provider", PROVIDER),
-    Field("/models", "Models", List("all")),
+    Field("/models", "Models", Picked(ModelsOfRow, "none")),
 ];
 const ENFORCEMENT: Field = Field(
     "/enforcement",
@@ -93,7 +125,7 @@ const BUDGETS: Section = section(
     "Budgets",
     "",
     &[
-        Field("/limit_usd", "Dollars", Text("100")),
+        Field("/limit_usd", "Dollars", Money("100")),
         Field(
             "/every",
             "Per",
@@ -137,7 +169,11 @@ const ALLOWED: Section = Section {
     )
 };
 
-const GUARDRAILS: Field = Field("/guardrails", "Guardrails", List(""));
+const GUARDRAILS: Field = Field(
+    "/guardrails",
+    "Guardrails",
+    Picked(Entities(EntityKind::Guardrail), "none"),
+);
 const LOG_CONTENT: Field = Field("/log_content", "Store prompts and responses", Flag);
 const CONTENT: Section = section(
     "Content",
@@ -198,19 +234,27 @@ const GUARDRAIL: &[Section] = &[
                 "Action",
                 Choice(&[("block", "Block"), ("mask", "Mask"), ("log", "Log")]),
             ),
-            Field("/check", "Checks", List("request")),
+            Field(
+                "/check",
+                "Checks",
+                Picked(Words(&["request", "response"]), "request"),
+            ),
             Field(
                 "/allow_unchecked",
                 "Allows unchecked",
-                List("media, tokens, realtime"),
+                Picked(Words(&["media", "tokens", "realtime"]), "none"),
             ),
             Field("/global", "Applies to all keys", Flag),
         ],
     ),
     section(
         "Built in",
-        "The kinds are secret, email, card, iban, ssn and ip.",
-        &[Field("/detect", "Detects", List(""))],
+        "",
+        &[Field(
+            "/detect",
+            "Detects",
+            Picked(Words(&["secret", "email", "card", "iban", "ssn", "ip"]), ""),
+        )],
     ),
     section(
         "Own patterns",
@@ -243,13 +287,13 @@ const KEY: &[Section] = &[
         "It belongs to a team, to a customer, or to neither.",
         &[
             NAME,
-            Field(
-                "/team",
-                "Team",
-                Offered(|it| it.teams.iter().map(|it| &**it).collect()),
-            ),
+            Field("/team", "Team", Offered(Entities(EntityKind::Team))),
             CUSTOMER,
-            Field("/access_profile", "Access profile", Text("")),
+            Field(
+                "/access_profile",
+                "Access profile",
+                Offered(Entities(EntityKind::AccessProfile)),
+            ),
             EXPIRES,
             Field("/active", "Active", Flag),
         ],
@@ -284,8 +328,9 @@ const CUSTOMER_FORM: &[Section] = &[
 const PROVIDER_FORM: &[Section] = &[
     section(
         "Provider",
-        "Known vendors, such as openai or groq, need only their name. Enter * under Models to serve all that the price list has.",
+        "Choose a vendor, or the profile of your own server. It supplies the name, protocol and address that you leave empty. After the test, you tick the models.",
         &[
+            Field("/profile", "Vendor or profile", Vendor),
             NAME,
             Field(
                 "/kind",
@@ -299,7 +344,7 @@ const PROVIDER_FORM: &[Section] = &[
                 ]),
             ),
             Field("/base_url", "Base URL", Text("https://llm.example/v1")),
-            Field("/models", "Models", List("")),
+            Field("/models", "Models", List("tick them after the test")),
             Field("/allow_private_addresses", "In a private network", Flag),
         ],
     ),
@@ -329,7 +374,11 @@ const MODEL: &[Section] = &[
                 Text("the same as the name"),
             ),
             Field("/max_output_tokens", "Maximum output tokens", Number),
-            Field("/choices", "Choices of an alias", List("provider/model, …")),
+            Field(
+                "/choices",
+                "Choices of an alias",
+                Picked(AliasTargets, "none"),
+            ),
         ],
     ),
     section(
@@ -345,8 +394,8 @@ const MODEL: &[Section] = &[
                     ("", "As entered here"),
                 ]),
             ),
-            Field("/price/input", "Input", Text("")),
-            Field("/price/output", "Output", Text("")),
+            Field("/price/input", "Input", Money("")),
+            Field("/price/output", "Output", Money("")),
         ],
     ),
     BUDGETS,
@@ -358,7 +407,7 @@ const TOKEN: &[Section] = &[section(
     "",
     &[
         NAME,
-        Field("/role", "Role", Text("viewer, operator, admin, …")),
+        Field("/role", "Role", Offered(Entities(EntityKind::Role))),
         Field("/ceiling", "Maximum permissions", List("those of its role")),
         EXPIRES,
     ],
@@ -368,10 +417,14 @@ const SITE: &[Section] = &[section(
     "It receives the keys of these teams and the credentials of these providers.",
     &[
         NAME,
-        Field("/teams", "Teams", List("")),
-        Field("/providers", "Providers", List("")),
+        Field("/teams", "Teams", Picked(Entities(EntityKind::Team), "")),
+        Field(
+            "/providers",
+            "Providers",
+            Picked(Entities(EntityKind::Provider), ""),
+        ),
         Field("/offline_for", "Offline for", Text("7d")),
-        Field("/offline_allowance_usd", "Allowance in USD", Text("")),
+        Field("/offline_allowance_usd", "Allowance in USD", Money("")),
         Field(
             "/on_expiry",
             "Afterwards it serves",
@@ -382,29 +435,22 @@ const SITE: &[Section] = &[section(
 const ROLE: &[Section] = &[
     section(
         "Role",
-        "With teams or customers, it applies only to their keys, usage and prompts. To lift that limit, remove the field in the JSON tab.",
+        "With teams or customers, it applies only to their keys, usage and prompts. A new role without either applies everywhere. To lift that limit, remove the field in the JSON tab.",
         &[
             NAME,
-            Field("/teams", "Teams", List("")),
-            Field("/customers", "Customers", List("")),
+            Field("/teams", "Teams", Picked(Entities(EntityKind::Team), "")),
+            Field(
+                "/customers",
+                "Customers",
+                Picked(Entities(EntityKind::Customer), ""),
+            ),
         ],
     ),
     section(
         "Permissions",
         "The operations are read, create, update, delete and run. * stands for all.",
         &[
-            Field(
-                "/resource",
-                "Resource",
-                Offered(|_| {
-                    ["*"]
-                        .into_iter()
-                        .chain(
-                            gateway_config::permissions::AdminResource::ALL.map(|it| it.as_str()),
-                        )
-                        .collect()
-                }),
-            ),
+            Field("/resource", "Resource", Offered(Resources)),
             Field("/operations", "Operations", List("read")),
         ],
     )

@@ -1,4 +1,4 @@
-//! Shows the JSON of an entity as a form, and merges the form back into it.
+//! Converts the JSON of an entity to the values of a form, and merges the form back into it.
 //!
 //! Only the fields that the reader has changed are written. So a form never loses or rewrites what it
 //! cannot show. An emptied list is written as `[]`, because an absent one often means "all".
@@ -6,29 +6,19 @@
 use std::collections::HashMap;
 
 use gateway_config::entities::EntityKind;
-use maud::{Markup, html};
 use serde_json::{Value, json};
 
-use super::fields::{Field, Input, Section};
-use super::list_text;
-use crate::console::widgets::{select, text};
-use crate::{KeyChoices, display};
+use super::fields::{Field, Input, Offer, Section};
+use super::{amounts, list_text};
+use crate::console::widgets::text;
 
 pub(super) type Submitted = HashMap<String, String>;
 
-/// The pointers of the rows of a section.
-fn rows(section: &Section, body: &Value) -> Vec<String> {
-    let Some(list) = &section.list else {
-        return vec![String::new()];
-    };
-    (0..body[list.field].as_array().map_or(0, Vec::len))
-        .map(|it| format!("/{}/{it}", list.field))
-        .collect()
-}
-
 /// A value as the browser sends it back if nobody changes it.
-fn shown(body: &Value, pointer: &str, input: Input) -> String {
+pub(super) fn shown(body: &Value, pointer: &str, input: Input) -> String {
     match (input, body.pointer(pointer)) {
+        // An empty field must mean "none" here too, or clearing the last tick would allow all.
+        (Input::Picked(Offer::ModelsOfRow, _), None) => "*".to_owned(),
         (_, None | Some(Value::Object(_) | Value::Bool(false))) => String::new(),
         (Input::Time, Some(time)) => policy::Timestamp::from_rfc3339(&text(time))
             .map(|it| it.to_rfc3339().chars().take(16).collect())
@@ -47,79 +37,11 @@ fn normalized(text: &str) -> String {
         .replace('\0', "\u{fffd}")
 }
 
-pub(super) fn render(sections: &[Section], body: &Value, choices: &KeyChoices) -> Markup {
-    html! {
-        @for section in sections {
-            @let anchor = section.list.as_ref().map(|it| it.field);
-            fieldset.card id=[anchor] {
-                legend { (section.title) }
-                @if !section.hint.is_empty() { p.quiet { (section.hint) } }
-                @for row in rows(section, body) {
-                    div.filters {
-                        @for field in section.fields { (input(*field, &row, body, choices)) }
-                        @if anchor.is_some() { button name="remove" value=(row) { "Remove" } }
-                    }
-                }
-                @if let Some(list) = &section.list {
-                    @if list.absent_means_all && body[list.field].is_null() { p { "Every " (list.noun) " is allowed." } }
-                    @if list.absent_means_all && body[list.field] == json!([]) {
-                        p { "No " (list.noun) " is allowed. " button name="allow_all" value=(list.field) { "Allow all" } }
-                    }
-                    button name="add" value=(list.field) { "Add a " (list.noun) }
-                }
-            }
-        }
-    }
-}
-
-fn input(
-    Field(pointer, label, input): Field,
-    row: &str,
-    body: &Value,
-    choices: &KeyChoices,
-) -> Markup {
-    let name = &format!("{row}{pointer}");
-    let value = &shown(body, name, input);
-    let plain = |kind: &str, example: &str| html! { input type=(kind) name=(name) value=(value) placeholder=(example) autocomplete="off"; };
-    let control = match input {
-        Input::Flag => {
-            return html! { label.check { input type="checkbox" name=(name) value="true" checked[!value.is_empty()]; (label) } };
-        }
-        // An input would drop the line breaks. A text area drops one at its start.
-        Input::Text(_) if value.contains('\n') => {
-            html! { textarea name=(name) rows="4" { "\n" (value) } }
-        }
-        Input::List(_) if body.pointer(name) == Some(&json!([])) => plain("text", "none"),
-        // A number input would send this value as empty.
-        Input::Number if !value.is_empty() && value.parse::<u64>().is_err() => plain("text", ""),
-        Input::Text(example) | Input::List(example) => plain("text", example),
-        // A password manager would otherwise fill in the admin token.
-        Input::Secret => {
-            html! { input type="password" name=(name) value=(value) autocomplete="new-password"; }
-        }
-        Input::Number => plain("number", ""),
-        Input::Time => plain("datetime-local", ""),
-        Input::Choice(options) => select(name, value, options.iter().copied()),
-        Input::Period(all) => select(
-            name,
-            value,
-            all.iter().map(|it| (*it, display::period_name(it))),
-        ),
-        Input::Offered(offer) if offer(choices).is_empty() => plain("text", ""),
-        Input::Offered(offer) => select(
-            name,
-            value,
-            [""].into_iter().chain(offer(choices)).map(|it| (it, it)),
-        ),
-    };
-    html! { label.wide[matches!(input, Input::Text(_) | Input::List(_) | Input::Secret)] { (label) (control) } }
-}
-
 /// Applies the changed fields, and the button that adds or removes a row.
 pub(super) fn merge(sections: &[Section], body: &mut Value, form: &Submitted) {
     let before = body.clone();
     for section in sections {
-        let rows = rows(section, &before);
+        let rows = section.rows(&before);
         for (row, Field(pointer, _, input)) in rows
             .iter()
             .flat_map(|row| section.fields.iter().map(move |it| (row, it)))
@@ -179,9 +101,10 @@ pub(super) fn remove_unused_lists(kind: EntityKind, body: &mut Value) {
 fn parsed(entered: &str, input: Input) -> Option<Value> {
     Some(match input {
         Input::Flag => (!entered.is_empty()).into(),
-        Input::List(_) => list_text::parse(entered).into(),
+        Input::List(_) | Input::Picked(..) => list_text::parse(entered).into(),
         _ if entered.is_empty() => return None,
-        Input::Number => entered
+        Input::Money(_) => amounts::dollars(entered).into(),
+        Input::Number => amounts::ungrouped(entered)
             .parse::<u64>()
             .map_or_else(|_| entered.into(), Value::from),
         Input::Time => format!("{entered}:00Z").into(),
@@ -213,7 +136,7 @@ mod tests {
     fn merged(kind: EntityKind, mut body: Value, changes: &[(&str, &str)]) -> Value {
         let (sections, mut form) = (super::super::fields::of(kind), Submitted::new());
         for section in sections {
-            for row in rows(section, &body) {
+            for row in section.rows(&body) {
                 let names = section
                     .fields
                     .iter()

@@ -1,11 +1,16 @@
 //! Virtual keys, teams, providers and the other entities: lists, and a page for each one.
 
+mod amounts;
 mod changes;
 mod columns;
+mod controls;
 mod editor;
+mod field_errors;
 mod fields;
 mod form;
 mod list_text;
+mod provider_models;
+mod vendors;
 
 use axum::extract::Path;
 use gateway_config::entities::EntityKind;
@@ -18,13 +23,33 @@ use serde_json::Value;
 
 pub(super) use self::changes::change;
 use self::editor::{Editor, Tab};
-use super::api::{Api, ApiRefusal, Listed};
+use super::api::{Api, ApiRefusal};
 use super::page::{Page, title};
-use super::widgets::{copyable, empty, facts, filter, link, live, or_problems, table, text};
+use super::widgets::{
+    copyable, empty, facts, filter, link, live, or_problems, select, table, text,
+};
 use super::{limits, usage};
 use crate::choices::ServedModel;
 use crate::client::url;
 use crate::display::{self, money};
+
+const LIST_FILTERS: [&str; 3] = ["search", "team", "sort"];
+const KEY_ORDERS: [(&str, &str); 6] = [
+    ("", "name"),
+    ("-spend", "highest spend"),
+    ("spend", "lowest spend"),
+    ("expiry", "earliest expiry"),
+    ("-last_use", "most recent use"),
+    ("last_use", "least recent use"),
+];
+
+#[derive(serde::Deserialize)]
+struct EntityPage {
+    data: Vec<Value>,
+    next: Option<String>,
+    /// The usage of virtual keys, by name.
+    usage: Option<Value>,
+}
 
 pub(super) fn api_path(kind: &str, name: &str) -> String {
     format!("/{kind}/{}", percent_encoded(name))
@@ -57,19 +82,41 @@ fn writable(mut entity: Value) -> Value {
 
 pub(super) async fn list(api: Api, Path(path): Path<String>) -> Result<Page, ApiRefusal> {
     let kind = kind_at(&api, &path)?;
-    let mut page: Listed<Value> = api
-        .get(&api.url_with(&format!("/{path}"), &["search", "team", "after"], &[]))
+    let has_usage = kind == EntityKind::VirtualKey && api.me.may("usage:read");
+    let paging = [
+        ("after", api.parameter("after")),
+        ("usage", if has_usage { "true" } else { "" }),
+    ];
+    let mut page: EntityPage = api
+        .get(&api.url_with(&format!("/{path}"), &LIST_FILTERS, &paging))
         .await?;
+    let orders = KEY_ORDERS
+        .into_iter()
+        .filter(|(sort, _)| has_usage || matches!(*sort, "" | "expiry"));
+    let order = KEY_ORDERS
+        .iter()
+        .find(|(sort, _)| *sort == api.parameter("sort"));
+    let caption = format!(
+        "By {}",
+        order.map_or(api.parameter("sort"), |(_, label)| label)
+    );
     let unlisted = match kind {
         EntityKind::Model => add_prices(&api, &mut page.data).await?,
         _ => html! {},
     };
-    let names = columns::of(&api, kind, &Value::Null)
-        .into_iter()
-        .map(|it| it.0);
+    let columns_of = |entity: &Value| {
+        let usage = page
+            .usage
+            .as_ref()
+            .map(|usage| columns::key_usage(&usage[text(&entity["name"])]));
+        columns::of(&api, kind, entity)
+            .into_iter()
+            .chain(usage.into_iter().flatten())
+    };
+    let names = columns_of(&Value::Null).map(|(title, _)| title);
     let names = Vec::from_iter(["Name"].into_iter().chain(names).chain(["Source"]));
     let rows = page.data.iter().map(|entity| {
-        let cells = columns::of(&api, kind, entity).into_iter().map(|it| it.1);
+        let cells = columns_of(entity).map(|(_, cell)| cell);
         let source = html! { span.quiet title=[entity["defined_at"].as_str()] { @if entity["source"] == "file" { "file" } @else { "API" } } };
         [link(&api, &path, &kind.name_of(entity))].into_iter().chain(cells).chain([source]).collect()
     });
@@ -78,15 +125,19 @@ pub(super) async fn list(api: Api, Path(path): Path<String>) -> Result<Page, Api
         @if !page.data.is_empty() || !api.query.is_empty() || !unlisted.0.is_empty() {
             form.filters {
                 (filter(&api, "Name contains", "search", "search"))
-                @if kind == EntityKind::VirtualKey { (filter(&api, "Team", "team", "text")) }
+                @if kind == EntityKind::VirtualKey {
+                    (filter(&api, "Team", "team", "text"))
+                    label { "Sort by" (select("sort", api.parameter("sort"), orders)) }
+                }
                 button { "Search" }
             }
         }
         @if page.data.is_empty() && unlisted.0.is_empty() {
             (empty(if api.query.is_empty() { format!("There is no {} yet.", kind.words()) } else { "Nothing matches.".to_owned() }))
         }
-        (table("By name", &names, rows))
-        @if let Some(next) = &page.next { a.button href=(api.url_with(&format!("/config/{path}"), &["search", "team"], &[("after", next)])) { "More" } }
+        @if has_usage && page.usage.is_none() { p.notice { "Spend and last use are missing, because the database does not respond." } }
+        (table(&caption, &names, rows))
+        @if let Some(next) = &page.next { a.button href=(api.url_with(&format!("/config/{path}"), &LIST_FILTERS, &[("after", next)])) { "More" } }
         (unlisted)
     };
     let new = match kind {
@@ -173,6 +224,7 @@ pub(super) async fn show(api: Api, Path(path): Path<String>) -> Result<Page, Api
     );
     let state = html! {
         (warnings(kind, &entity))
+        @if kind == EntityKind::Provider { (provider_models::summary(&api, name).await) }
         (facts(columns::of(&api, kind, &entity).into_iter().chain([defined])))
         (limits::table(&api, "Limits", &standings(&entity)))
     };
@@ -204,12 +256,7 @@ fn related(api: &Api, kind: EntityKind, entity: &Value, group: Option<&str>) -> 
         @if let Some(group @ ("key" | "team")) = group { a.button href=(url("/requests", [(group, name)])) { "Requests" } }
         @if let Some(group) = group { a.button href=(url("/usage", [(group, name), ("group_by", "key,model")])) { "Usage" } }
         @if kind == EntityKind::VirtualKey && may(api, kind, "update") { a.button href=(url("/playground", [("key", name)])) { "Try it" } }
-        @if kind == EntityKind::Provider {
-            form method="post" action="/config/providers" {
-                input type="hidden" name="name" value=(name);
-                button name="action" value="test" { "Test connection" }
-            }
-        }
+        @if kind == EntityKind::Provider { (provider_models::test_button(name)) }
         @if kind == EntityKind::Prompt && may(api, kind, "create") { a.button href=(url(&own, [("from", name)])) { "New version" } }
         @if entity["source"] == "api" && may(api, kind, "update") { a.button.primary href=(url(&own, [("name", name), ("edit", "1")])) { "Edit" } }
     }
@@ -227,7 +274,8 @@ fn warnings(kind: EntityKind, entity: &Value) -> Markup {
             && own.any(|it| display::number(it.limit()) > display::number(other.limit()))
     };
     html! {
-        @if kind == EntityKind::VirtualKey && entity["providers"][0].is_null() && entity["mcp"].is_null() && entity["access_profile"].is_null() {
+        // The response to a write has its own warning about this.
+        @if kind == EntityKind::VirtualKey && entity["warnings"].is_null() && entity["providers"][0].is_null() && entity["mcp"].is_null() && entity["access_profile"].is_null() {
             p.problems { "This key has no provider, so all its requests are refused." }
         }
         @for limit in limits.iter().filter(is_capped_by) {
