@@ -4,13 +4,11 @@
 import assert from "node:assert/strict";
 import { execSync } from "node:child_process";
 import { readFileSync } from "node:fs";
-import { createRequire } from "node:module";
 import { createInterface } from "node:readline";
 
-import { chromium } from "playwright-core";
+import { browser, check, click, create, field, fill, follow, go, menu, open, outside, page, press, reloadUntil, section, status, text } from "./browser.mjs";
 
-const { ADMIN_URL, DATA_URL, ADMIN_TOKEN, MOCK_URL, SPENT, SCREENSHOTS } = process.env;
-const axe = readFileSync(createRequire(import.meta.url).resolve("axe-core/axe.min.js"), "utf8");
+const { ADMIN_TOKEN, MOCK_URL, SPENT } = process.env;
 const answers = createInterface({ input: process.stdin })[Symbol.asyncIterator]();
 
 /** Lets the test act on a node. */
@@ -18,83 +16,6 @@ async function ask(what) {
   console.log(what);
   assert.equal((await answers.next()).value, "done");
 }
-
-const browser = await chromium.launch({
-  executablePath: process.env.CHROMIUM ?? "/usr/bin/chromium",
-  args: ["--no-sandbox", "--disable-quic", "--no-first-run"],
-});
-const context = await browser.newContext();
-const page = await context.newPage();
-const outside = [];
-page.on("pageerror", (error) => outside.push(`error: ${error.message}`));
-page.on("dialog", (dialog) => dialog.accept());
-page.on("request", (request) => {
-  const url = request.url();
-  if (!url.startsWith(ADMIN_URL) && !url.startsWith("data:")) outside.push(url);
-});
-
-const open = (path) => page.goto(ADMIN_URL + path);
-const text = () => page.locator("main").innerText();
-const field = (label, within = page) => within.getByLabel(new RegExp(`^${label}`));
-const section = (name) => page.getByRole("group", { name, exact: true });
-const menu = page.getByRole("navigation", { name: "Pages" });
-
-async function click(target) {
-  await target.click();
-  await page.waitForLoadState();
-}
-const press = (name) => click(page.getByRole("button", { name, exact: true }));
-const follow = (name, within = page.locator("main")) => click(within.getByRole("link", { name, exact: true }).first());
-const go = (name) => follow(name, menu);
-
-async function fill(values, within = page) {
-  for (const [label, value] of Object.entries(values)) {
-    const control = field(label, within);
-    if (await control.evaluate((it) => it.matches("select"))) await control.selectOption(value);
-    else await control.fill(value);
-  }
-}
-
-async function create(kind, values) {
-  await go(`${kind}s`);
-  await follow(`New ${kind.toLowerCase()}`);
-  await fill(values);
-}
-
-/** Records reach the database a moment after their request. */
-async function reloadUntil(pattern) {
-  const deadline = Date.now() + 30_000;
-  while (!pattern.test(await text()) && Date.now() < deadline) await page.reload();
-  assert.match(await text(), pattern);
-}
-
-async function status(key, headers = {}) {
-  const response = await fetch(`${DATA_URL}/v1/chat/completions`, {
-    method: "POST",
-    headers: { authorization: `Bearer ${key}`, "content-type": "application/json", ...headers },
-    body: JSON.stringify({ model: "llama", max_tokens: 5, messages: [{ role: "user", content: "hi" }] }),
-  });
-  return response.status;
-}
-
-/** Without faults of accessibility, on a phone and in the dark. */
-async function check(name) {
-  await page.evaluate(axe);
-  for (const colorScheme of ["light", "dark"]) {
-    await page.emulateMedia({ colorScheme });
-    const found = await page.evaluate(() => globalThis.axe.run({ preload: false }));
-    const faults = found.violations.map((rule) => `${rule.id}: ${rule.nodes.map((node) => node.html)}`);
-    assert.deepEqual(faults, [], `${name}, ${colorScheme}`);
-  }
-  await page.emulateMedia({ colorScheme: "light" });
-  if (SCREENSHOTS) await page.screenshot({ path: `${SCREENSHOTS}/${name}.png` });
-  await page.setViewportSize({ width: 375, height: 700 });
-  const width = await page.evaluate(() => document.documentElement.scrollWidth);
-  assert.ok(width <= 375, `${name} is ${width} pixels wide on a phone`);
-  await page.setViewportSize({ width: 1200, height: 800 });
-}
-
-await page.setViewportSize({ width: 1200, height: 800 });
 
 // Signing in, also after a wrong token.
 await open("/usage?group_by=team&every=1d");

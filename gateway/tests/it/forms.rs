@@ -138,7 +138,8 @@ impl Form {
 
     /// Returns false if the console refuses.
     fn save(&self, node: &Node) -> bool {
-        self.submit(node, "action", "save").status() == 303
+        let page = self.submit(node, "action", "save");
+        page.status() == 303 || page.text().contains("The change is saved.")
     }
 }
 
