@@ -77,7 +77,7 @@ fn respond(exchange: &mut Exchange) {
     let body = match exchange.seen.path.split("/v1/").last().unwrap() {
         "chat/completions" => chat_completion("pong", 7, 3),
         "moderations" => json!({"results": [{"flagged": false}]}),
-        "models" => json!({"data": [{"id": "discovered"}]}),
+        "models" | "models?limit=1000" => json!({"data": [{"id": "discovered"}]}),
         "batches/object" => json!({"id": "object", "status": "completed", "usage": usage}),
         "responses" => json!({"id": "object", "object": "response", "status": "queued"}),
         "responses/object" => {
@@ -185,7 +185,7 @@ const CALLERS: [Caller; 10] = [
             Fault::RequiredHeader => assert_eq!(results, ["passed"]),
             _ => assert_eq!(results, ["failed", "passed"]),
         }
-        trial.await_accepted("/v1/models");
+        trial.await_accepted("/v1/models?limit=1000");
     }),
 ];
 

@@ -46,10 +46,11 @@ const ENTITIES: [(&str, May, May, May); 17] = [
 ];
 
 /// The other routes, and who may call them.
-const ROUTES: [(&str, &str, May); 37] = [
+const ROUTES: [(&str, &str, May); 38] = [
     ("GET", "/api/me", [true; 5]),
     ("GET", "/api/status", [true; 5]),
     ("GET", "/api/key-choices", KEYS),
+    ("GET", "/api/form-choices", [true; 5]),
     ("GET", "/api/served-models", READ),
     ("GET", "/api/requests", READ),
     ("GET", "/api/providers/x/test", READ),

@@ -122,12 +122,15 @@ function connectPicker(picker) {
     const ticked = new Set(items());
     for (const box of /** @type {HTMLInputElement[]} */ (all("[type=checkbox]", picker))) box.checked = ticked.has(box.value);
   };
+  // Lets the server distinguish a list that was emptied from one that was never touched.
+  const marker = Object.assign(document.createElement("input"), { type: "hidden", name: `picked${line.name}` });
   picker.addEventListener("change", (event) => {
     const box = /** @type {HTMLInputElement} */ (event.target);
     if (box.type !== "checkbox") return;
     // The wildcard cannot stand beside names.
     const others = items().filter((item) => item !== box.value && item !== "*" && box.value !== "*");
     line.value = (box.checked ? [...others, box.value] : others).join(", ");
+    picker.after(marker);
     showTicks();
   });
   line.addEventListener("input", showTicks);

@@ -221,7 +221,7 @@ pub(super) fn key_usage(usage: &Value) -> [(&'static str, Markup); 2] {
         @if let Some(at) = usage["last_used_at"].as_str() { (time(at)) } @else if !usage.is_null() { span.quiet { "no record" } }
     };
     [
-        ("#Spend, 30 days", spend.unwrap_or_default().render()),
+        ("#Spend, 30 UTC days", spend.unwrap_or_default().render()),
         ("Last use", last_use),
     ]
 }

@@ -159,7 +159,12 @@ fn sentence(sections: &[Section], message: &str) -> String {
             )
         }
     });
-    let text = capitalized(pieces.collect());
+    // After a pointer, a message may begin with its verb.
+    let lacks_subject = ["is ", "has ", "must ", "needs ", "looks ", "cannot be "]
+        .iter()
+        .any(|verb| message.starts_with(verb));
+    let subject = lacks_subject.then(|| "this ".to_owned());
+    let text = capitalized(subject.into_iter().chain(pieces).collect());
     if text.ends_with(['.', '?']) {
         text
     } else {

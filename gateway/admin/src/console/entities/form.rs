@@ -54,7 +54,12 @@ pub(super) fn merge(sections: &[Section], body: &mut Value, form: &Submitted) {
                 (None, _) => continue,
             };
             let entered = entered.trim();
-            if entered != shown(&before, &name, *input).trim()
+            // A tick that was set and cleared again must not leave a role that applies everywhere.
+            let has_picked_owners = matches!(
+                input,
+                Input::Picked(Offer::Entities(EntityKind::Team | EntityKind::Customer), _)
+            ) && form.contains_key(&format!("picked{name}"));
+            if (has_picked_owners || entered != shown(&before, &name, *input).trim())
                 && let Some(item) = body.pointer_mut(row)
             {
                 set(item, &pointer[1..], parsed(entered, *input));

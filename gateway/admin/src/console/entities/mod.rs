@@ -136,7 +136,7 @@ pub(super) async fn list(api: Api, Path(path): Path<String>) -> Result<Page, Api
             (empty(if api.query.is_empty() { format!("There is no {} yet.", kind.words()) } else { "Nothing matches.".to_owned() }))
         }
         @if has_usage && page.usage.is_none() { p.notice { "Spend and last use are missing, because the database does not respond." } }
-        (table(&caption, &names, rows))
+        div.dense[has_usage] { (table(&caption, &names, rows)) }
         @if let Some(next) = &page.next { a.button href=(api.url_with(&format!("/config/{path}"), &LIST_FILTERS, &[("after", next)])) { "More" } }
         (unlisted)
     };
