@@ -45,6 +45,8 @@ pub struct LiveConfig {
     pub budget_status: Option<u16>,
     /// The part of the successful requests that the access log has.
     pub access_log_sample: f64,
+    /// How many teams may have their own metrics; `None` if these are disabled.
+    pub max_teams_in_metrics: Option<usize>,
     /// The origins of web pages that may read responses.
     pub cors: Arc<[HeaderValue]>,
     /// Finds the end user of a request.

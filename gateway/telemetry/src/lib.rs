@@ -30,6 +30,7 @@ pub mod readiness;
 pub mod series;
 mod sites;
 pub mod tags;
+mod teams;
 #[cfg(test)]
 mod tests;
 pub mod tool_audit;
@@ -46,6 +47,7 @@ pub use metrics::Metrics;
 pub use panics::count_panics;
 pub use prices::PriceListMetrics;
 pub use series::{FinishedRequest, ModelSeries};
+pub use teams::{TeamMetrics, TeamSeries};
 use tracing::Subscriber;
 use tracing_subscriber::filter::{FilterExt, FilterFn, LevelFilter};
 use tracing_subscriber::fmt::MakeWriter;

@@ -40,6 +40,7 @@ use crate::prices::PriceListMetrics;
 use crate::process;
 use crate::series::{FinishedRequest, ModelSeries};
 use crate::sites::SiteMetrics;
+use crate::teams::TeamMetrics;
 
 /// Bounds of the request histogram, in seconds.
 pub(crate) const DURATION_BUCKETS: [f64; 16] = [
@@ -135,6 +136,7 @@ pub struct Metrics {
     credentials: CredentialMetrics,
     prices: PriceListMetrics,
     sites: SiteMetrics,
+    teams: TeamMetrics,
     mcp: McpMetrics,
     content: ContentMetrics,
     /// Set if the node is part of a cluster.
@@ -222,6 +224,7 @@ impl Metrics {
             credentials: CredentialMetrics::new(&make),
             prices: PriceListMetrics::new(&make),
             sites: SiteMetrics::new(&make),
+            teams: TeamMetrics::new(&make),
             content: ContentMetrics::new(&make),
  mcp: McpMetrics::new(&make),
             cluster: OnceLock::new(),
@@ -334,6 +337,11 @@ impl Metrics {
 
     pub fn sites(&self) -> &SiteMetrics {
         &self.sites
+    }
+
+    /// Traffic and cost by team.
+    pub fn teams(&self) -> &TeamMetrics {
+        &self.teams
     }
 
     /// Metrics of the price list.

@@ -229,7 +229,7 @@ fn status_text(status: u16, digits: &mut [u8; 3]) -> &str {
     std::str::from_utf8(digits).unwrap_or("other")
 }
 
-fn kinds(usage: &Usage) -> [u64; TOKEN_KINDS.len()] {
+pub(crate) fn kinds(usage: &Usage) -> [u64; TOKEN_KINDS.len()] {
     let [
         tokens @ ..,
         _searches,

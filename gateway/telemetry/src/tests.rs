@@ -48,6 +48,9 @@ fn exercised() -> Metrics {
     series.cost(NanoUsd(1_250));
     series.attempt("success");
     metrics.refusal("rate_limit");
+    let team = metrics.teams().series(Some("search"), 1);
+    team.request("success");
+    team.usage(&usage(), NanoUsd(1_250));
     let governance = metrics.governance();
     governance.limit_refused(ScopeKind::Team, Unit::Requests);
     governance.shadow_refused(ScopeKind::User, Unit::Usd);

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::text::{AddressText, SecretText};
 
-/// The access log and the export to OpenTelemetry.
+/// The access log, optional metrics and the export to OpenTelemetry.
 #[derive(Clone, Debug, Default, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct Telemetry {
@@ -16,6 +16,33 @@ pub struct Telemetry {
     /// An OpenTelemetry collector that gets traces and metrics.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub otlp: Option<Otlp>,
+    /// Prometheus metrics of requests, tokens and cost by team.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub team_metrics: Option<TeamMetrics>,
+}
+
+impl Telemetry {
+    /// Returns how many teams may have their own metrics; `None` if these are disabled.
+    pub(crate) fn max_teams_in_metrics(&self) -> Option<usize> {
+        let metrics = self.team_metrics.as_ref()?;
+        metrics.enabled.then_some(metrics.max_teams.into())
+    }
+}
+
+/// Prometheus metrics of requests, tokens and cost by team.
+#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct TeamMetrics {
+    /// If true, `/metrics` shows the names and spend of teams. It needs no token.
+    pub enabled: bool,
+    /// The number of teams with their own series. Further teams are counted as `(other)`.
+    #[serde(default = "default_max_teams")]
+    #[schemars(range(min = 1, max = 10_000))]
+    pub max_teams: u16,
+}
+
+fn default_max_teams() -> u16 {
+    200
 }
 
 /// An OpenTelemetry collector that gets traces and metrics. Read at startup only.

@@ -118,6 +118,7 @@ pub fn resolve(document: &Document, into: &ResolveContext<'_>) -> Result<Resolve
         bounds: rest.bounds,
         budget_status: document.file.governance.budget_status,
         access_log_sample: document.file.telemetry.access_log.sample,
+        max_teams_in_metrics: document.file.telemetry.max_teams_in_metrics(),
         cors: super::server::cors(&document.file),
         users: built.users,
         pricing: built.pricing,
