@@ -109,6 +109,7 @@ pub use store::coverage::UsageCoverage;
 pub use store::erasure::{ErasedUser, ErasureScope, new_pseudonym};
 pub use store::expiry::RetainedData;
 pub use store::key_usage::{KeyMeasure, KeyUsageQuery};
+pub use store::refusal_summary::{RefusalCount, RefusalRow, RefusalSummary, RefusedCaller};
 pub use store::search::{LatencySample, RequestFilter};
 pub use store::{
     CounterFilter, CounterPeriod, CounterUsage, ObjectQuery, PasswordSource, PostgresConfig,

@@ -154,6 +154,7 @@ pub(crate) fn details(tier: &str) -> UsageDetails {
     details.add("image-1", &usage, NanoUsd(5));
     details.add_attempt(AttemptDetails {
         began_ms: None,
+        is_quota_exhausted: false,
         error: None,
         provider: "openai".to_owned(),
         model: "gpt".to_owned(),

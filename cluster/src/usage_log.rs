@@ -13,6 +13,7 @@ use crate::record::{Basis, UsageRecord};
 use crate::retention::Retention;
 use crate::store::coverage::{self, UsageCoverage};
 use crate::store::key_usage::{self, KeyUsageQuery};
+use crate::store::refusal_summary::{self, RefusalSummary};
 use crate::store::{
     ReconciliationQuery, SqlStore, Store, StoredUsage, SummaryQuery, UsagePage, UsageQuery,
     UsageSummary, first_request_id, refusals,
@@ -154,6 +155,11 @@ impl UsageLog {
     /// Adds up usage for a report.
     pub fn summarise(&self, query: &SummaryQuery) -> Result<UsageSummary, StoreError> {
         self.store.summarise(query)
+    }
+
+    /// Counts the refusals of a report; `None` if they are not counted by one of its filters.
+    pub fn refusals(&self, query: &SummaryQuery) -> Result<Option<RefusalSummary>, StoreError> {
+        refusal_summary::read(self.sql()?, query)
     }
 
     /// Returns what retention has left of the usage of a report. Call it after reading that usage.

@@ -78,6 +78,9 @@ pub struct AttemptDetails {
     /// The status and the codes of the provider's error. Its message is not kept: it may quote the prompt.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
+    /// The error means that the account at the provider has no credit or quota left.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_quota_exhausted: bool,
     /// From the start of the request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub began_ms: Option<u64>,

@@ -42,7 +42,10 @@ pub(crate) fn of_report(
     })
 }
 
-fn kept_from(store: &dyn SqlStore, column: &'static str) -> Result<Option<Timestamp>, StoreError> {
+pub(super) fn kept_from(
+    store: &dyn SqlStore,
+    column: &'static str,
+) -> Result<Option<Timestamp>, StoreError> {
     let mut select = Statement::new("SELECT CAST(");
     let millis = store.number(select.push(column).push(" AS TEXT) FROM usage_coverage"))?;
     Ok(millis.filter(|millis| *millis > 0).map(Timestamp))

@@ -22,6 +22,7 @@ mod objects;
 mod origin_id;
 mod postgres;
 mod reconciliation;
+pub(crate) mod refusal_summary;
 pub(crate) mod refusals;
 pub(crate) mod search;
 pub(crate) mod site;

@@ -57,12 +57,15 @@ pub(super) fn find(
     limit: u32,
 ) -> Result<Vec<UsageRecord>, StoreError> {
     let has_end = filter.ends.is_empty() || filter.ends.contains(&EndReason::Refused);
-    if !filter.has_refusals || !has_end || filter.min_duration_ms.max(filter.min_attempts) > Some(0)
-    {
+    let needs_admission = filter.provider.is_some()
+        || filter.tag.is_some()
+        || filter.min_duration_ms.max(filter.min_attempts) > Some(0);
+    if !filter.has_refusals || !has_end || needs_admission {
         return Ok(Vec::new());
     }
     let mut select = Statement::new("SELECT record FROM refused_request");
     filter.push_owners(select.push_ids(&filter.ids()), store.dialect());
+    filter.push_cause(&mut select, "record");
     if let Some(id) = &filter.id {
         select
             .push(" AND ")

@@ -30,6 +30,13 @@ pub struct RequestFilter {
     pub key: Option<String>,
     pub team: Option<String>,
     pub user: Option<String>,
+    pub customer: Option<String>,
+    /// The provider of the last attempt.
+    pub provider: Option<String>,
+    /// The name and value of a tag. Only admitted requests are found by it.
+    pub tag: Option<(String, String)>,
+    /// The `reason` of the record: lowercase letters and underscores.
+    pub cause: Option<String>,
     /// The model that was requested or served.
     pub model: Option<String>,
     pub min_duration_ms: Option<u64>,
@@ -175,6 +182,13 @@ impl Search<'_> {
                 .push_text(model)
                 .push(" IN (model_requested, model_served, provider || '/' || model_served)");
         }
+        if let Some(provider) = &filter.provider {
+            select.push(" AND provider = ").push_text(provider);
+        }
+        if let Some((name, value)) = filter.tag.clone() {
+            select.push_any_of(&[(UsageGroup::Tag(name), value)], self.store.dialect());
+        }
+        filter.push_cause(select, "details");
         if let Some(least) = filter.min_attempts {
             select.push(" AND attempts >= ").push_number(least);
         }
@@ -210,6 +224,21 @@ impl RequestFilter {
     pub(super) fn push_owners(&self, select: &mut Statement, dialect: SqlDialect) {
         for owners in self.owners().chunks(1).chain(self.any_of.as_deref()) {
             select.push_any_of(owners, dialect);
+        }
+        if let Some(customer) = &self.customer {
+            select.push(" AND customer = ").push_text(customer);
+        }
+    }
+
+    /// Matches the text of a JSON column, because Postgres cannot parse one with an escaped NUL.
+    pub(super) fn push_cause(&self, select: &mut Statement, column: &'static str) {
+        if let Some(cause) = &self.cause {
+            let pattern = format!(r#"%"reason":"{cause}"%"#);
+            select
+                .push(" AND ")
+                .push(column)
+                .push(" LIKE ")
+                .push_text(&pattern);
         }
     }
 }

@@ -33,6 +33,8 @@ pub(crate) trait SqlStore {
 pub(crate) struct SqlDialect {
     /// Follows an expression that is the text of a JSON object.
     pub(super) json_cast: &'static str,
+    /// The function that makes a JSON array of its arguments.
+    pub(super) json_array: &'static str,
     /// The function for the smaller of two numbers.
     pub(super) least: &'static str,
     /// The expression of the index `usage_record_by_client_id`.

@@ -24,6 +24,14 @@ pub enum UsageGroup {
     Tag(String),
 }
 
+impl UsageGroup {
+    /// Returns true for the key and its owners, whose names come from the configuration.
+    #[must_use]
+    pub fn is_owner(&self) -> bool {
+        matches!(self, Self::Key | Self::Team | Self::Customer)
+    }
+}
+
 /// The intervals for which sums are kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SummaryResolution {
@@ -203,7 +211,7 @@ impl SummaryQuery {
     }
 
     /// Returns the times, in milliseconds, for which the report reads single records.
-    pub(super) fn record_ranges(&self) -> impl Iterator<Item = Range<u64>> {
+    pub fn record_ranges(&self) -> impl Iterator<Item = Range<u64>> {
         self.periods
             .iter()
             .flat_map(|period| {
@@ -313,7 +321,7 @@ impl UsageSummary {
 }
 
 impl Statement {
-    fn push_group(&mut self, group: &UsageGroup, dialect: SqlDialect) {
+    pub(super) fn push_group(&mut self, group: &UsageGroup, dialect: SqlDialect) {
         let column = match group {
             UsageGroup::Key => "virtual_key",
             UsageGroup::Team => "team",

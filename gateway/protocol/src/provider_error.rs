@@ -314,6 +314,15 @@ impl ProviderErrorBody {
             || self.codes.iter().any(|code| code.contains("_spend_limit_"))
     }
 
+    /// Returns true if the account needs a payment or a larger quota.
+    pub fn is_account_empty(&self, status: StatusCode) -> bool {
+        status == StatusCode::PAYMENT_REQUIRED
+            || self.is_quota_spent()
+            || self.names(&["billing_error", "arrearage", "accountoverdueerror", "insufficient_balance"])
+            // Anthropic has no code for these.
+            || self.mentions(&["credit balance is too low", "reached your specified", "out of extra usage"])
+    }
+
     /// Returns true if an error with this status is about the credential or its account.
     pub fn is_about_account(&self, status: StatusCode) -> bool {
         if self.is_relayed {

@@ -11,12 +11,14 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use cluster::site::CLOCK_STEP_MS;
-use cluster::{Basis, EndReason, RefusingLimit, StoredObject, UsageDetails, UsageRecord};
+use cluster::{
+    Basis, EndReason, RefusedCaller, RefusingLimit, StoredObject, UsageDetails, UsageRecord,
+};
 use gateway_config::live::LiveConfig;
 use gateway_protocol::{Endpoint, ErrorReason};
 use gateway_telemetry::otlp::{RequestExporter, TraceContext};
 use gateway_telemetry::tags::Tags;
-use gateway_telemetry::{FinishedRequest, otlp};
+use gateway_telemetry::{FinishedRequest, TeamSeries, otlp};
 use policy::{ActualUsage, NanoUsd, Reservation, Timestamp, Usage, VirtualKey};
 
 use crate::auth::CallerIdentity;
@@ -234,6 +236,9 @@ impl RequestGuard {
         self.count();
         // Stored objects reach the store inside a usage record.
         if self.is_admitted || !self.outcome.objects.is_empty() {
+            if let (EndReason::Refused, Some(cause)) = (self.end, self.outcome.reason) {
+                self.count_refusal(cause, true);
+            }
             let mut details = self.outcome.details.take();
             if let Some(time) = self.outcome.first_token {
                 details.get_or_insert_default().first_token_ms = Some(millis(time));
@@ -247,9 +252,10 @@ impl RequestGuard {
                 charges: charges.unwrap_or_default(),
                 ..self.record()
             });
-        } else if self.outcome.reason.is_some() && self.endpoint.is_some() {
+        } else if let (Some(cause), Some(_)) = (self.outcome.reason, self.endpoint) {
+            self.count_refusal(cause, false);
             let key = self.key().map_or("", |key| &key.name);
-            self.services.refusals.record(key, || UsageRecord {
+            self.services.refusals.record(key, cause, || UsageRecord {
                 details: self.with_diagnosis(None),
                 end: EndReason::Refused,
                 ..self.record()
@@ -369,6 +375,31 @@ impl RequestGuard {
         });
         series.tokens(&outcome.usage);
         series.cost(outcome.cost);
+        if let Some(team) = self.team_series() {
+            team.request(self.end.as_str());
+            team.usage(&outcome.usage, outcome.cost);
+        }
+    }
+
+    /// Returns the metrics of the caller's team, if they are enabled.
+    pub(crate) fn team_series(&self) -> Option<TeamSeries<'_>> {
+        let max_teams = self.live.max_teams_in_metrics?;
+        let team = self.key().and_then(|key| key.team.as_deref());
+        Some(self.services.metrics.teams().series(team, max_teams))
+    }
+
+    fn count_refusal(&self, cause: &'static str, is_admitted: bool) {
+        let caller = self.key().map(|key| RefusedCaller {
+            key: Some(key.name.clone()),
+            team: key.team.clone(),
+            customer: self.live.policy.customer_of(key).cloned(),
+        });
+        self.services.refusals.count(
+            self.start_time(),
+            caller.unwrap_or_default(),
+            cause,
+            is_admitted,
+        );
     }
 
     fn log(&self) {

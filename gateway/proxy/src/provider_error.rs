@@ -230,6 +230,11 @@ impl ProviderError {
         self.said.is_quota_spent()
     }
 
+    /// Returns true if the account behind the credential has no credit or quota left.
+    pub(crate) fn is_account_empty(&self) -> bool {
+        self.is_credential_error() && self.said.is_account_empty(self.status)
+    }
+
     /// Returns true if the error of a request with these terms says nothing about other requests.
     pub(crate) fn spares_others(&self, terms: &PriceTerms) -> bool {
         let is_of_capacity = match self.category {

@@ -22,7 +22,7 @@ struct Migration {
 }
 
 /// In order; the first is version 1.
-const MIGRATIONS: [Migration; 17] = [
+const MIGRATIONS: [Migration; 18] = [
     Migration {
         works_with: 1,
         sql: include_str!("../migrations/postgres/0001_usage_and_cells.sql"),
@@ -90,6 +90,10 @@ const MIGRATIONS: [Migration; 17] = [
     Migration {
         works_with: 1,
         sql: include_str!("../migrations/postgres/0017_site_ledger.sql"),
+    },
+    Migration {
+        works_with: 1,
+        sql: include_str!("../migrations/postgres/0018_refusal_summary.sql"),
     },
 ];
 

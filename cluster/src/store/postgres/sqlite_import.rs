@@ -44,7 +44,7 @@ const CLEAR_SUMS: &str = "DELETE FROM usage_summary; DELETE FROM cache_summary";
 
 /// The tables, in the order in which every transaction locks them. Heartbeats are not copied,
 /// because they are useless in another store.
-const TABLES: [(&str, &str); 17] = [
+const TABLES: [(&str, &str); 18] = [
     (
         "usage_record",
         "request_id, boot, virtual_key, team, customer, model_requested, model_served, provider, \
@@ -64,7 +64,14 @@ const TABLES: [(&str, &str); 17] = [
         "length_ms, began_ms, node, group_hash, virtual_key, team, customer, user_name, model, \
          provider, tags, cache_hits, saved_nano_usd",
     ),
-    ("usage_coverage", "one, records_from_ms, sums_from_ms"),
+    (
+        "usage_coverage",
+        "one, records_from_ms, sums_from_ms, refusals_from_ms",
+    ),
+    (
+        "refusal_summary",
+        "by_key, began_ms, virtual_key, team, customer, cause, writer, batch, requests, admitted",
+    ),
     ("origin", "number, node, boot"),
     (
         "counter_cells",

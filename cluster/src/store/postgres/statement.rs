@@ -12,6 +12,7 @@ use crate::store::statement::{SqlDialect, SqlStore, SqlValue, Statement};
 
 pub(super) const DIALECT: SqlDialect = SqlDialect {
     json_cast: "::jsonb",
+    json_array: "json_build_array",
     least: "least",
     // Not as JSON: one escaped NUL in a record would fail its whole batch.
     client_request_id: r#"substring(details FROM '"client_request_id":"([^"]*)"')"#,

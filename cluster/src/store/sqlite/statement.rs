@@ -10,6 +10,7 @@ use crate::store::statement::{SqlDialect, SqlStore, SqlValue, Statement};
 
 pub(super) const DIALECT: SqlDialect = SqlDialect {
     json_cast: "",
+    json_array: "json_array",
     least: "min",
     client_request_id: "details ->> 'client_request_id'",
     saved: "details ->> 'saved_nano_usd'",

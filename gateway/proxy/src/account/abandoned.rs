@@ -80,6 +80,9 @@ impl RequestAccount {
                 .series(&attempt.target.provider, &model.name);
             series.tokens(&attempt.usage);
             series.cost(attempt.cost);
+            if let Some(team) = self.guard.team_series() {
+                team.usage(&attempt.usage, attempt.cost);
+            }
             let outcome = &mut self.guard.outcome;
             outcome.earlier_tokens = outcome.earlier_tokens.saturating_add(attempt.usage.total());
             outcome.earlier_cost = outcome.earlier_cost.saturating_add(attempt.cost);

@@ -12,6 +12,7 @@ use policy::{ActualUsage, Candidate, Model, ModelId, NanoUsd, Reservation, Token
 
 use crate::context::CallContext;
 use crate::guard::RequestGuard;
+use crate::provider_error::ProviderError;
 
 mod abandoned;
 mod copy;
@@ -227,7 +228,7 @@ impl RequestAccount {
     }
 
     /// Records how an attempt ended, or that its response has begun.
-    pub(crate) fn end_attempt(&mut self, outcome: &'static str, error: Option<String>) {
+    pub(crate) fn end_attempt(&mut self, outcome: &'static str, error: Option<&ProviderError>) {
         self.trail.end(outcome, error);
     }
 

@@ -12,6 +12,7 @@ use policy::NanoUsd;
 
 use crate::account::AttemptTarget;
 use crate::guard::millis;
+use crate::provider_error::ProviderError;
 
 /// Most attempts in the response header.
 const SHOWN: usize = 16;
@@ -32,6 +33,7 @@ struct AttemptNote {
     ended: Option<(&'static str, Duration)>,
     cost: NanoUsd,
     error: Option<String>,
+    is_quota_exhausted: bool,
 }
 
 impl AttemptTrail {
@@ -43,13 +45,15 @@ impl AttemptTrail {
             ended: None,
             cost: NanoUsd::ZERO,
             error: None,
+            is_quota_exhausted: false,
         });
     }
 
     /// Records how the current attempt ended, or that its response has begun.
-    pub(crate) fn end(&mut self, outcome: &'static str, error: Option<String>) {
+    pub(crate) fn end(&mut self, outcome: &'static str, error: Option<&ProviderError>) {
         if let Some(last) = &mut self.last {
-            last.error = error;
+            last.error = error.map(ProviderError::codes);
+            last.is_quota_exhausted = error.is_some_and(ProviderError::is_account_empty);
             last.ended = Some((outcome, last.began.elapsed()));
         }
     }
@@ -85,6 +89,7 @@ impl AttemptTrail {
                 duration_ms: millis(duration),
                 began_ms: Some(millis(note.began.saturating_duration_since(started))),
                 error: note.error,
+                is_quota_exhausted: note.is_quota_exhausted,
                 cost: note.cost,
             });
         }

@@ -151,13 +151,12 @@ fn diagnose(error: &ProviderError) -> Option<(Culprit, CooldownReason)> {
     use CooldownReason::{
         CredentialRefused, Errors, ModelNotFound, Overloaded, QuotaExhausted, RateLimited,
     };
-    let is_unpaid = || error.is_quota_spent() || error.status == StatusCode::PAYMENT_REQUIRED;
     Some(match error.category {
         ErrorCategory::Request if error.is_model_unknown() => {
             (Culprit::ModelWithCredential, ModelNotFound)
         }
         ErrorCategory::Request => return None,
-        ErrorCategory::Limit | ErrorCategory::Credential if is_unpaid() => {
+        ErrorCategory::Limit | ErrorCategory::Credential if error.is_account_empty() => {
             (Culprit::Credential, QuotaExhausted)
         }
         // Limits are per model, and a credential may lack access to one.

@@ -51,9 +51,9 @@ impl AttemptError {
         }
     }
 
-    pub(crate) fn provider_codes(&self) -> Option<String> {
+    pub(crate) fn provider_error(&self) -> Option<&ProviderError> {
         match self {
-            Self::ErrorResponse(error) => Some(error.codes()),
+            Self::ErrorResponse(error) => Some(error),
             _ => None,
         }
     }

@@ -394,7 +394,7 @@ async fn send_once(
     let failure = tried.as_ref().err();
     let outcome = failure.map_or("answered", AttemptError::label);
     ctx.services.metrics.attempt(&upstream.config.name, outcome);
-    account.end_attempt(outcome, failure.and_then(AttemptError::provider_codes));
+    account.end_attempt(outcome, failure.and_then(AttemptError::provider_error));
     account.is_client_gone = is_gone;
     if let Some(attempt) = sent_attempt(account, upstream, target, &active) {
         record_attempt(attempt, failure);

@@ -40,6 +40,13 @@ pub(crate) fn settle(services: &Services, job: &Job, result: JobResult) {
     let series = services.metrics.series(provider, model);
     series.tokens(&result.usage);
     series.cost(result.cost);
+    if let Some(max_teams) = services.live.load().max_teams_in_metrics {
+        let team = services
+            .metrics
+            .teams()
+            .series(started.team.as_deref(), max_teams);
+        team.usage(&result.usage, result.cost);
+    }
     let duration = now.since(started.started_at);
     let duration_ms = u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
     tracing::info!(

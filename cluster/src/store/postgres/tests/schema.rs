@@ -18,11 +18,11 @@ fn many_nodes_that_start_at_once_migrate_once() {
     );
     assert_eq!(
         rows,
-        "1|1\n2|1\n3|1\n4|1\n5|1\n6|1\n7|1\n8|1\n9|1\n10|1\n11|1\n12|1\n13|1\n14|1\n15|1\n16|1\n17|1"
+        "1|1\n2|1\n3|1\n4|1\n5|1\n6|1\n7|1\n8|1\n9|1\n10|1\n11|1\n12|1\n13|1\n14|1\n15|1\n16|1\n17|1\n18|1"
     );
     PostgresStore::open(&config).unwrap();
     let count = server.admin(&database, "SELECT count(*) FROM tyr_schema");
-    assert_eq!(count, "17");
+    assert_eq!(count, "18");
 }
 
 #[test]
@@ -71,7 +71,7 @@ fn a_node_that_may_not_migrate_says_what_is_missing() {
         ..config(server, &database)
     };
     let refused = PostgresStore::open(&careful).unwrap_err();
-    let expected = "the store has schema version 0, but this version of Tyr needs 17, and \
+    let expected = "the store has schema version 0, but this version of Tyr needs 18, and \
          `store.migrate` is false: run `tyr migrate`";
     assert_eq!(refused.to_string(), expected);
     let tables = "SELECT count(*) FROM pg_tables WHERE schemaname = 'public'";
@@ -81,13 +81,13 @@ fn a_node_that_may_not_migrate_says_what_is_missing() {
     let store = PostgresStore::open(&careful).unwrap();
     assert_eq!(store.record_usage(ME, &[record(1)]).unwrap(), 1);
 
-    server.admin(&database, "DELETE FROM tyr_schema WHERE version = 17");
+    server.admin(&database, "DELETE FROM tyr_schema WHERE version = 18");
     let refused = PostgresStore::open(&careful).unwrap_err();
     assert!(matches!(
         refused,
         StoreError::SchemaTooOld {
-            found: 16,
-            known: 17
+            found: 17,
+            known: 18
         }
     ));
 }
@@ -104,7 +104,7 @@ fn a_newer_schema_is_accepted_if_it_says_so() {
         );
         server.admin(&database, &row);
     };
-    newer(18, 17);
+    newer(19, 18);
     server.admin(
         &database,
         "ALTER TABLE usage_record ADD COLUMN later TEXT DEFAULT 'x'",
@@ -113,16 +113,16 @@ fn a_newer_schema_is_accepted_if_it_says_so() {
     assert_eq!(store.record_usage(ME, &[record(1)]).unwrap(), 1);
     assert_exactly(&store, [1]);
 
-    newer(19, 18);
+    newer(20, 19);
     let refused = PostgresStore::open(&config).unwrap_err();
     assert!(matches!(
         refused,
         StoreError::SchemaTooNew {
-            found: 19,
-            known: 17
+            found: 20,
+            known: 18
         }
     ));
-    let message = "the store has schema version 19, but this version of Tyr supports at most 17: \
+    let message = "the store has schema version 20, but this version of Tyr supports at most 18: \
          run a newer version";
     assert_eq!(refused.to_string(), message);
 }

@@ -1,6 +1,8 @@
 //! Usage records and cells, for any store.
 
+use crate::store::refusal_summary::{self, RefusalBatch, RefusalCount, RefusalSeries};
 use crate::store::search::{RequestFilter, Search};
+use crate::store::statement::Statement;
 use crate::store::{SqlStore, UsageGroup, refusals};
 use cluster_core::origin::Origin;
 use policy::{Cell, Timestamp};
@@ -210,6 +212,7 @@ pub(crate) fn pages_follow_one_another_without_gap_or_repeat(stores: Factory<'_>
     assert_eq!(paged(store, 7), [[7, 6, 5, 4, 3, 2, 1]]);
     if let Some(store) = store.sql() {
         searches_follow_one_another(store);
+        a_repeated_batch_of_refusals_counts_once(store);
     }
     // An invalid id is no error.
     let odd = UsageQuery {
@@ -379,4 +382,36 @@ fn searches_follow_one_another(store: &dyn SqlStore) {
     assert_eq!(pages(9, 99, keys(&[])), [[0; 0]]);
     refusals::prune(store, 1, Timestamp(0)).unwrap();
     assert_eq!(pages(9, 99, keys(&["rare"])), [[9, 6, 3]]);
+}
+
+fn a_repeated_batch_of_refusals_counts_once(store: &dyn SqlStore) {
+    for (writer, number) in [(1, 1), (1, 1), (1, 2), (1, 1), (2, 1)] {
+        let series = RefusalSeries {
+            began_ms: 0,
+            cause: "budget",
+            caller: None,
+        };
+        let counts = [(
+            series,
+            RefusalCount {
+                requests: 5,
+                admitted: 0,
+            },
+        )]
+        .into();
+        refusal_summary::add(
+            store,
+            &RefusalBatch {
+                writer,
+                number,
+                counts,
+            },
+        )
+        .unwrap();
+    }
+    let sum =
+        Statement::new("SELECT CAST(coalesce(sum(requests), 0) AS TEXT) FROM refusal_summary");
+    assert_eq!(store.number(&sum).unwrap(), Some(15));
+    refusal_summary::prune(store).unwrap();
+    assert_eq!(store.number(&sum).unwrap(), Some(0));
 }

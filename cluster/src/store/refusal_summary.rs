@@ -1,0 +1,195 @@
+//! The number of refused requests, by five minutes, key and cause.
+//!
+//! Most refusals have no usage record, so nodes count them in memory and add the counts in batches.
+//! Each process has its own rows, so nodes never wait for each other's locks. A row remembers its
+//! last batch, which makes it safe to repeat a write whose result is unknown.
+//!
+//! A client chooses the model, user and tags of a request, so counts by these would be unbounded.
+//! The sum of all keys has rows of its own, which keeps the overview fast with many keys.
+
+use std::collections::HashMap;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use policy::Timestamp;
+
+use super::statement::{SqlStore, Statement};
+use super::summary::{INTERVALS_KEPT_MS, SummaryQuery, UsageGroup};
+use super::{coverage, expiry};
+use crate::error::StoreError;
+
+pub(crate) const INTERVAL_MS: u64 = 5 * 60_000;
+/// Keeps a statement within the number of parameters that both databases accept.
+const ROWS_PER_INSERT: usize = 1_000;
+const GROUPS_MAX: usize = 100;
+
+/// The key of a refused request with its owners. A request without a valid key has none.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub struct RefusedCaller {
+    pub key: Option<Arc<str>>,
+    pub team: Option<Arc<str>>,
+    pub customer: Option<Arc<str>>,
+}
+
+/// Identifies a row of this process.
+#[derive(Debug, PartialEq, Eq, Hash)]
+pub(crate) struct RefusalSeries {
+    pub(crate) began_ms: u64,
+    pub(crate) cause: &'static str,
+    /// `None` for the sum of all callers.
+    pub(crate) caller: Option<RefusedCaller>,
+}
+
+/// A number of refused requests.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct RefusalCount {
+    pub requests: u64,
+    /// Those that were refused after their admission, and so also count as usage.
+    pub admitted: u64,
+}
+
+/// Counts that are added once, however often they are written.
+#[derive(Debug, Default)]
+pub(crate) struct RefusalBatch {
+    pub(crate) writer: u64,
+    /// Grows with each batch of the writer.
+    pub(crate) number: u64,
+    pub(crate) counts: HashMap<RefusalSeries, RefusalCount>,
+}
+
+/// The refusals with one cause.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RefusalRow {
+    pub period: Range<Timestamp>,
+    /// The values of the groups; empty texts for none.
+    pub group: Vec<String>,
+    pub cause: String,
+    pub count: RefusalCount,
+}
+
+/// The refusals of a report.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RefusalSummary {
+    /// The store has no counts from before this time.
+    pub counted_from: Timestamp,
+    /// By period and cause.
+    pub periods: Vec<RefusalRow>,
+    /// The largest counts of the whole range, by cause and by the query's groups that are owners.
+    pub groups: Vec<RefusalRow>,
+    pub has_more_groups: bool,
+}
+
+pub(crate) fn add(store: &dyn SqlStore, batch: &RefusalBatch) -> Result<(), StoreError> {
+    for rows in Vec::from_iter(&batch.counts).chunks(ROWS_PER_INSERT) {
+        let mut insert = Statement::new("INSERT INTO refusal_summary VALUES ");
+        for (index, (series, count)) in rows.iter().enumerate() {
+            insert.push(if index == 0 { "(" } else { ", (" });
+            insert.push_number(series.caller.is_some().into());
+            insert.push(", ").push_number(series.began_ms);
+            let caller = series.caller.clone().unwrap_or_default();
+            for name in [caller.key, caller.team, caller.customer] {
+                insert
+                    .push(", ")
+                    .push_text(name.as_deref().unwrap_or_default());
+            }
+            insert.push(", ").push_text(series.cause);
+            for number in [batch.writer, batch.number, count.requests, count.admitted] {
+                insert.push(", ").push_number(number);
+            }
+            insert.push(")");
+        }
+        store.execute(insert.push(
+            " ON CONFLICT (by_key, began_ms, virtual_key, team, customer, cause, writer)
+            DO UPDATE SET batch = excluded.batch,
+                requests = refusal_summary.requests + excluded.requests,
+                admitted = refusal_summary.admitted + excluded.admitted
+            WHERE refusal_summary.batch < excluded.batch",
+        ))?;
+    }
+    Ok(())
+}
+
+/// Removes the counts that are as old as the other expired sums of five minutes.
+pub(crate) fn prune(store: &dyn SqlStore) -> Result<(), StoreError> {
+    let mut delete =
+        Statement::new("DELETE FROM refusal_summary WHERE by_key IN (0, 1) AND began_ms < ");
+    delete.push(store.dialect().now_ms).push(" - ");
+    store.execute(delete.push_number(INTERVALS_KEPT_MS.unsigned_abs()))
+}
+
+/// Returns `None` if the query has a filter by which refusals are not counted.
+pub(crate) fn read(
+    store: &dyn SqlStore,
+    query: &SummaryQuery,
+) -> Result<Option<RefusalSummary>, StoreError> {
+    let (Some(first), Some(last)) = (query.periods.first(), query.periods.last()) else {
+        return Ok(None);
+    };
+    if !query.only.iter().all(|(group, _)| group.is_owner()) {
+        return Ok(None);
+    }
+    let expired = expiry::cutoff(
+        store,
+        Duration::from_millis(INTERVALS_KEPT_MS.unsigned_abs()),
+    )?;
+    let upgraded = coverage::kept_from(store, "refusals_from_ms")?;
+    let mut summary = RefusalSummary {
+        counted_from: expired.max(upgraded.unwrap_or_default()),
+        ..RefusalSummary::default()
+    };
+    for period in query.periods.iter().filter(|period| period.end > expired) {
+        summary.periods.extend(rows(store, query, period, &[])?);
+    }
+    let owners = Vec::from_iter(query.group_by.iter().filter(|group| group.is_owner()));
+    if !owners.is_empty() && !summary.periods.is_empty() {
+        summary.groups = rows(store, query, &(first.start..last.end), &owners)?;
+        summary.has_more_groups = summary.groups.len() > GROUPS_MAX;
+        summary.groups.truncate(GROUPS_MAX);
+    }
+    Ok(Some(summary))
+}
+
+/// Adds up the intervals that overlap a period. Returns the largest counts first.
+fn rows(
+    store: &dyn SqlStore,
+    query: &SummaryQuery,
+    period: &Range<Timestamp>,
+    groups: &[&UsageGroup],
+) -> Result<Vec<RefusalRow>, StoreError> {
+    let dialect = store.dialect();
+    let needs_keys = !groups.is_empty() || !query.only.is_empty() || query.any_of.is_some();
+    let mut select = Statement::new("SELECT CAST(");
+    select
+        .push(dialect.json_array)
+        .push("(cause, sum(requests), sum(admitted), ");
+    select.push(dialect.json_array).push("(");
+    for (index, group) in groups.iter().enumerate() {
+        select
+            .push(if index == 0 { "" } else { ", " })
+            .push_group(group, dialect);
+    }
+    select.push(")) AS TEXT) FROM refusal_summary WHERE by_key = ");
+    select.push_number(needs_keys.into()).push(" AND ");
+    let start_ms = period.start.0 - period.start.0 % INTERVAL_MS;
+    select.push_range("began_ms", &(start_ms..period.end.0));
+    select.push_filters(query, dialect);
+    select.push(" GROUP BY cause");
+    for group in groups {
+        select.push(", ").push_group(group, dialect);
+    }
+    select
+        .push(" ORDER BY sum(requests) DESC, 1 LIMIT ")
+        .push_number(GROUPS_MAX as u64 + 1);
+    let parse = |text: String| {
+        let (cause, requests, admitted, group) = serde_json::from_str(&text)
+            .map_err(|error| StoreError::failed("read the counts of refusals", error))?;
+        Ok(RefusalRow {
+            period: period.clone(),
+            group,
+            cause,
+            count: RefusalCount { requests, admitted },
+        })
+    };
+    store.texts(&select)?.into_iter().map(parse).collect()
+}
