@@ -150,6 +150,7 @@ fn projected_end(period: Period, used: u64, limit: u64, now: Timestamp) -> Optio
 /// For a provider's health, an error that the request has caused is an answer. For people it is not.
 pub fn attempt_outcome(attempt: &cluster::AttemptDetails) -> &str {
     match (&*attempt.outcome, &attempt.error) {
+        _ if attempt.is_quota_exhausted => "out_of_credit",
         ("answered", Some(_)) => "rejected",
         (outcome, _) => outcome,
     }
@@ -158,7 +159,18 @@ pub fn attempt_outcome(attempt: &cluster::AttemptDetails) -> &str {
 /// Why a request did not succeed; empty if it did.
 pub fn cause(record: &UsageRecord) -> String {
     let details = record.details.as_deref();
-    let of_provider = details.and_then(|it| it.attempts.last()?.error.clone());
+    let of_provider = details.and_then(|details| {
+        let attempt = details.attempts.last()?;
+        let codes = attempt.error.as_ref()?;
+        Some(if attempt.is_quota_exhausted {
+            format!(
+                "the account at {} has no credit or quota left ({codes})",
+                attempt.provider
+            )
+        } else {
+            codes.clone()
+        })
+    });
     let of_gateway = details
         .and_then(|it| it.reason.as_ref())
         .map(|it| format!("{} {it}", record.status));

@@ -52,6 +52,7 @@ mod status;
 mod throttle;
 mod usage;
 mod usage_report;
+mod watchlist;
 
 #[cfg(test)]
 mod tests;
@@ -90,7 +91,8 @@ pub use session::SessionSigner;
 use throttle::Throttle;
 pub use usage::{DayResponse, ModelDay, TokenTotals, UsagePage, UsageReader, UsageUnavailable};
 pub use usage_report::{
-    COMPLETE_HEADER, GAPS_HEADER, Report, ReportCoverage, ReportGap, ReportRow, ReportTotals,
+    COMPLETE_HEADER, GAPS_HEADER, RefusalReportRow, Report, ReportCoverage, ReportGap,
+    ReportRefusals, ReportRow, ReportTotals,
 };
 
 /// Concurrent reads of the store. With one change and one reload, this leaves

@@ -1,7 +1,7 @@
 //! `GET /api/limits` and `POST /api/limits/reset`.
 //!
-//! Limits are listed by their id. Those of end users are left out: they come
-//! and go with the users.
+//! Limits are listed by their id. Those of end users are found only by a search for their
+//! whole id: they come and go with the users.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -131,6 +131,16 @@ fn page(
         scope.has_limit(snapshot, &id)
             && query.has_team((id.scope == ScopeKind::Team).then_some(&id.entity))
     };
+    let search = query.search.as_deref().unwrap_or_default();
+    if search
+        .parse()
+        .is_ok_and(|id: CounterId| id.scope == ScopeKind::User && has_base(id))
+    {
+        return LimitPage {
+            data: find(snapshot, search, now),
+            next: None,
+        };
+    }
     let after_key = after.and_then(key_of);
     let base: BTreeMap<String, LimitStanding> = match after_key {
         Some(_) => BTreeMap::new(),

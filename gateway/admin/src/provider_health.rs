@@ -1,5 +1,6 @@
 //! `GET /api/health/providers`.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
 use axum::Json;
@@ -8,7 +9,9 @@ use axum::extract::{Path, State};
 use gateway_config::file;
 use gateway_config::live::LiveConfig;
 use gateway_net::clock;
-use gateway_net::upstream::{Cooldown, Endpoint, HealthCause, HealthReport, Scope, Upstream};
+use gateway_net::upstream::{
+    Cooldown, CooldownReason, Endpoint, HealthCause, HealthReport, Scope, Upstream,
+};
 use gateway_proxy::connection_test::{self, ConnectionTest};
 use policy::{HealthState, Timestamp};
 use schemars::JsonSchema;
@@ -17,6 +20,9 @@ use serde::Serialize;
 use crate::AdminContext;
 use crate::entities::{EntityKind, named, unknown};
 use crate::response::ApiError;
+
+/// A description counts the models of a symptom if there are more.
+const NAMED_MODELS_MAX: usize = 5;
 
 /// The health of all providers, as this node sees it.
 #[derive(Debug, Serialize, JsonSchema)]
@@ -150,37 +156,87 @@ pub(crate) fn state_of(live: &LiveConfig, name: &str, wall: Timestamp) -> Option
         .max_by_key(rank)
 }
 
-/// The provider and a description for each endpoint and credential that is not healthy.
+/// The provider and a description for each endpoint, credential and model that is not healthy.
 pub(crate) fn problems(live: &LiveConfig, wall: Timestamp) -> Vec<(String, String)> {
+    let now = clock::monotonic();
     let mut problems = Vec::new();
-    for provider in all(live, wall) {
-        let endpoints = provider
-            .endpoints
-            .iter()
-            .map(|it| (it.base_url.clone(), &it.health, &it.cooldowns));
-        let keys = provider
-            .keys
-            .iter()
-            .map(|it| (format!("the key '{}'", it.name), &it.health, &it.cooldowns));
-        for (part, health, cooldowns) in endpoints.chain(keys) {
-            let cause = match cooldowns.first().map(|it| it.reason).or(health.reason) {
-                None => continue,
-                Some("credential_refused") => "is refused",
-                Some("no_credential") => "has no valid credential",
-                Some("rate_limit" | "rate_limited") => "is at the provider's rate limit",
-                Some("unreachable") => "is unreachable",
-                Some("overloaded") => "is overloaded",
-                Some("latency") => "is slower than usual",
-                Some("health_check") => "fails its health check",
-                Some(_) => "has failed many requests",
-            };
-            problems.push((
-                provider.name.clone(),
-                format!("{part} {cause} ({})", health.state),
+    for (provider, upstream) in all(live, wall).iter().zip(live.upstreams.iter()) {
+        let faults = Vec::from_iter(
+            upstream
+                .endpoints
+                .iter()
+                .map(|endpoint| endpoint.faults(now)),
+        );
+        let mut texts = Vec::new();
+        for (endpoint, faults) in provider.endpoints.iter().zip(&faults) {
+            let faults = faults
+                .iter()
+                .filter(|(scope, _)| scope.credential.is_none());
+            texts.extend(describe(&endpoint.base_url, &endpoint.health, faults));
+        }
+        for (key, id) in provider.keys.iter().zip(&upstream.credential_ids) {
+            let faults = faults
+                .iter()
+                .flatten()
+                .filter(|(scope, _)| scope.credential == Some(*id));
+            texts.extend(describe(
+                &format!("the key '{}'", key.name),
+                &key.health,
+                faults,
             ));
         }
+        problems.extend(texts.into_iter().map(|text| (provider.name.clone(), text)));
     }
     problems
+}
+
+/// Describes each symptom of an endpoint or credential, with the models that it is confined to.
+fn describe<'a>(
+    part: &str,
+    health: &TargetHealthResponse,
+    faults: impl Iterator<Item = &'a (Scope, CooldownReason)>,
+) -> Vec<String> {
+    // `None` stands for all models.
+    let mut symptoms = BTreeMap::<&str, BTreeSet<Option<&str>>>::new();
+    for (scope, reason) in faults {
+        symptoms
+            .entry(symptom(*reason))
+            .or_default()
+            .insert(scope.model.as_deref());
+    }
+    let of_all_models = match health.reason {
+        Some("no_credential") => Some("has no valid credential"),
+        Some("rate_limit") => Some(symptom(CooldownReason::RateLimited)),
+        Some("latency") => Some("is slower than usual"),
+        Some("health_check") => Some("fails its health check"),
+        Some(_) if symptoms.is_empty() => Some(symptom(CooldownReason::Errors)),
+        _ => None,
+    };
+    symptoms.extend(of_all_models.map(|symptom| (symptom, BTreeSet::from([None]))));
+    Vec::from_iter(symptoms.into_iter().map(|(symptom, models)| {
+        let models: Option<Vec<&str>> = models.into_iter().collect();
+        let extent = match models.as_deref() {
+            None => String::new(),
+            Some([model]) => format!(" for the model {model}"),
+            Some(models) if models.len() > NAMED_MODELS_MAX => {
+                format!(" for {} models", models.len())
+            }
+            Some(models) => format!(" for the models {}", models.join(", ")),
+        };
+        format!("{part} {symptom}{extent} ({})", health.state)
+    }))
+}
+
+fn symptom(reason: CooldownReason) -> &'static str {
+    match reason {
+        CooldownReason::RateLimited => "is at the provider's rate limit",
+        CooldownReason::CredentialRefused => "is refused",
+        CooldownReason::QuotaExhausted => "has no credit or quota left",
+        CooldownReason::ModelNotFound => "gets 'not found'",
+        CooldownReason::Overloaded => "is overloaded",
+        CooldownReason::Unreachable => "is unreachable",
+        CooldownReason::Errors => "has failed many requests",
+    }
 }
 
 /// The health of each provider.

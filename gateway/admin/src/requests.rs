@@ -26,6 +26,10 @@ pub(crate) struct RequestQuery {
     key: Option<String>,
     team: Option<String>,
     user: Option<String>,
+    customer: Option<String>,
+    provider: Option<String>,
+    tag: Option<String>,
+    cause: Option<String>,
     model: Option<String>,
     min_duration_ms: Option<u64>,
     min_attempts: Option<u64>,
@@ -59,6 +63,21 @@ pub(crate) async fn list_admitted(
     search(&shared, &scope, query?.0, false).await
 }
 
+/// Reads a cause as the API or the console spells it: `rate_limit` or `Rate limit`.
+fn cause(text: &str) -> Result<String, ApiError> {
+    let cause = text.trim().to_lowercase().replace([' ', '-'], "_");
+    if cause
+        .bytes()
+        .all(|byte| byte.is_ascii_lowercase() || byte == b'_')
+    {
+        Ok(cause)
+    } else {
+        Err(ApiError::invalid(
+            "cause must be a reason such as rate_limit, budget or guardrail_blocked",
+        ))
+    }
+}
+
 async fn search(
     shared: &AdminContext,
     scope: &AccessScope,
@@ -88,6 +107,14 @@ async fn search(
         key: query.key,
         team: query.team,
         user: query.user,
+        customer: query.customer,
+        provider: query.provider,
+        tag: query
+            .tag
+            .as_deref()
+            .map(usage_report::tag_filter)
+            .transpose()?,
+        cause: query.cause.as_deref().map(cause).transpose()?,
         model: query.model,
         min_duration_ms: query.min_duration_ms,
         min_attempts: query.min_attempts,
@@ -110,6 +137,7 @@ pub(crate) struct LatencyQuery {
     from: Option<String>,
     to: Option<String>,
     every: Option<String>,
+    timezone: Option<String>,
 }
 
 /// The latency of successful requests.
@@ -135,11 +163,17 @@ pub(crate) async fn latency(
     State(shared): State<AdminContext>,
     query: Result<Query<LatencyQuery>, QueryRejection>,
 ) -> Result<Json<LatencyReport>, ApiError> {
-    let LatencyQuery { from, to, every } = query?.0;
+    let LatencyQuery {
+        from,
+        to,
+        every,
+        timezone,
+    } = query?.0;
     let query = ReportQuery {
         from,
         to,
         every,
+        timezone,
         ..ReportQuery::default()
     };
     let mut data = Vec::new();

@@ -9,8 +9,8 @@ use axum::extract::rejection::{PathRejection, QueryRejection};
 use axum::extract::{Path, Query, State};
 use axum::{Extension, Json};
 use cluster::{
-    DailyUsage, LatencySample, ReconciliationQuery, RequestFilter, StoreError, StoredUsage,
-    SummaryQuery, TokenCounts, UsageCoverage, UsageRecord, UsageSummary,
+    DailyUsage, LatencySample, ReconciliationQuery, RefusalSummary, RequestFilter, StoreError,
+    StoredUsage, SummaryQuery, TokenCounts, UsageCoverage, UsageRecord, UsageSummary,
 };
 use policy::Timestamp;
 use schemars::JsonSchema;
@@ -77,6 +77,8 @@ pub trait UsageReader: Send + Sync {
     fn day(&self, day: Timestamp) -> Result<DailyUsage, UsageUnavailable>;
     /// Usage by period and group.
     fn summarise(&self, query: &SummaryQuery) -> Result<UsageSummary, UsageUnavailable>;
+    /// The refusals of a report; `None` if they are not counted by one of its filters.
+    fn refusals(&self, query: &SummaryQuery) -> Result<Option<RefusalSummary>, UsageUnavailable>;
     /// What retention has left of the usage of a report.
     fn coverage(&self, query: &SummaryQuery) -> Result<UsageCoverage, UsageUnavailable>;
     /// The time from which the store has every record; `None` if none was removed.

@@ -157,6 +157,7 @@ pub(super) fn usage(
             .savings()
             .map(|it| it + "\n")
             .unwrap_or_default()
+            + &report.refusals.unwrap_or_default().to_text()
     })
 }
 

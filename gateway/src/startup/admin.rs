@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use ::cluster::audit::AuditRow;
 use ::cluster::{
-    DailyUsage, EntityLog, LatencySample, ReconciliationQuery, RequestFilter, StatusSnapshot,
-    StoredUsage, SummaryQuery, UsageCoverage, UsageLog, UsageRecord, UsageSummary,
+    DailyUsage, EntityLog, LatencySample, ReconciliationQuery, RefusalSummary, RequestFilter,
+    StatusSnapshot, StoredUsage, SummaryQuery, UsageCoverage, UsageLog, UsageRecord, UsageSummary,
 };
 use anyhow::Context;
 use gateway_admin::{
@@ -168,6 +168,10 @@ impl UsageReader for UsageLogReader {
 
     fn latencies(&self, period: &Range<Timestamp>) -> Result<Vec<LatencySample>, UsageUnavailable> {
         Ok(self.0.latencies(period)?)
+    }
+
+    fn refusals(&self, query: &SummaryQuery) -> Result<Option<RefusalSummary>, UsageUnavailable> {
+        Ok(self.0.refusals(query)?)
     }
 
     fn budget_refusals(&self, since: Timestamp) -> Result<Vec<UsageRecord>, UsageUnavailable> {

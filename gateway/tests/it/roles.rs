@@ -46,7 +46,7 @@ const ENTITIES: [(&str, May, May, May); 17] = [
 ];
 
 /// The other routes, and who may call them.
-const ROUTES: [(&str, &str, May); 38] = [
+const ROUTES: [(&str, &str, May); 39] = [
     ("GET", "/api/me", [true; 5]),
     ("GET", "/api/status", [true; 5]),
     ("GET", "/api/key-choices", KEYS),
@@ -67,6 +67,7 @@ const ROUTES: [(&str, &str, May); 38] = [
     ("GET", "/api/health/providers", READ),
     ("GET", "/api/health/mcp-servers", READ),
     ("GET", "/api/limits", KEYS),
+    ("GET", "/api/limits/watchlist", KEYS),
     ("POST", "/api/limits/reset", MAKE_KEY),
     ("POST", "/api/limits/opening-balance", MAKE_KEY),
     ("GET", "/api/config", READ),

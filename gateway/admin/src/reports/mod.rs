@@ -6,13 +6,18 @@ use axum::extract::rejection::QueryRejection;
 use axum::extract::{Query, State};
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
-use cluster::{SummaryQuery, UsageSummary};
+use cluster::view::MemberState;
+use cluster::{MemberView, SummaryQuery, UsageSummary};
 use policy::TimeZone;
 
+use crate::conditions::shares_conditions;
 use crate::response::ApiError;
 use crate::scope::AccessScope;
-use crate::usage_report::{Report, ReportCoverage, ReportQuery};
+use crate::usage_report::{Report, ReportCoverage, ReportQuery, ReportRefusals};
 use crate::{AdminContext, usage};
+
+/// The most single records that a report with `utc_fallback` reads for the sake of its time zone.
+const LOCAL_RECORDS_MAX: u64 = 200_000;
 
 /// Reads a report with its coverage.
 pub(crate) async fn read(
@@ -71,12 +76,87 @@ fn add_pending_usage(shared: &AdminContext, query: &SummaryQuery, coverage: &mut
     }
 }
 
+async fn refusals(
+    shared: &AdminContext,
+    query: &SummaryQuery,
+    zone: TimeZone,
+) -> Result<Option<ReportRefusals>, ApiError> {
+    let store_query = query.clone();
+    let Some(summary) = usage::read(shared, move |reader| reader.refusals(&store_query)).await?
+    else {
+        return Ok(None);
+    };
+    let mut refusals = ReportRefusals::new(query, zone, summary);
+    if shared.state.hub.as_ref().is_some_and(|hub| hub.has_port()) {
+        refusals.gaps.push("at edge sites".to_owned());
+    }
+    if let Some(cluster) = &shared.state.cluster {
+        // Both came with version 0.4.
+        let is_earlier =
+            |member: &MemberView| member.state == MemberState::Up && !shares_conditions(member);
+        if cluster.view().members.iter().any(is_earlier) {
+            refusals
+                .gaps
+                .push("on nodes of an earlier version".to_owned());
+        }
+    }
+    Ok(Some(refusals))
+}
+
+/// Moves the periods of a query to UTC if that avoids many or removed records. Its range stays.
+///
+/// The store has the sums of keys and teams only for UTC days, so every other day is added up from
+/// the records of all keys.
+async fn with_fast_periods(
+    shared: &AdminContext,
+    query: ReportQuery,
+) -> Result<ReportQuery, ApiError> {
+    let now = shared.state.clock.now();
+    let local = query.resolve(now)?;
+    let everything = ReportQuery {
+        from: local.periods.first().map(|first| first.start.to_rfc3339()),
+        to: local.periods.last().map(|last| last.end.to_rfc3339()),
+        ..ReportQuery::default()
+    };
+    let in_utc = ReportQuery {
+        from: everything.from.clone(),
+        to: everything.to.clone(),
+        timezone: None,
+        ..query.clone()
+    };
+    let record_ms = |query: &SummaryQuery| {
+        query
+            .record_ranges()
+            .map(|range| range.end - range.start)
+            .sum::<u64>()
+    };
+    if record_ms(&in_utc.resolve(now)?) >= record_ms(&local) {
+        return Ok(query);
+    }
+    let coverage = usage::read(shared, move |reader| reader.coverage(&local)).await?;
+    if coverage.lacks_records {
+        return Ok(in_utc);
+    }
+    let records = summarise(shared, everything.resolve(now)?)
+        .await?
+        .total
+        .requests;
+    Ok(if records > LOCAL_RECORDS_MAX {
+        in_utc
+    } else {
+        query
+    })
+}
+
 pub(crate) async fn show(
     State(shared): State<AdminContext>,
     Extension(scope): Extension<AccessScope>,
     query: Result<Query<ReportQuery>, QueryRejection>,
 ) -> Result<Response, ApiError> {
-    let Query(query) = query?;
+    let Query(mut query) = query?;
+    if query.utc_fallback {
+        query = with_fast_periods(&shared, query).await?;
+    }
     let is_csv = match query.format.as_deref() {
         None | Some("json") => false,
         Some("csv") => true,
@@ -88,7 +168,8 @@ pub(crate) async fn show(
     query.any_of = scope.usage_filter();
     let report = read(&shared, &query, zone).await?;
     if !is_csv {
-        Ok(Json(report).into_response())
+        let refusals = refusals(&shared, &query, zone).await?;
+        Ok(Json(Report { refusals, ..report }).into_response())
     } else if report.has_more && wants_all_rows {
         Ok(csv_download::in_pages(shared, query, zone, &report))
     } else {

@@ -22,7 +22,7 @@ use crate::response::ApiErrorResponse;
 use crate::{
     AdminContext, audit, choices, cluster, configuration, content, explain, form_choices, health,
     identity, limits, lockouts, mcp_health, openapi, opening_balance, plan, playground, prices,
-    provider_health, reconciliation, reports, requests, status, usage,
+    provider_health, reconciliation, reports, requests, status, usage, watchlist,
 };
 
 /// Makes the schema of a body.
@@ -51,7 +51,7 @@ pub(crate) struct ApiRoute {
     serve: MethodRouter<AdminContext>,
 }
 
-const REQUEST_FILTERS: [&Parameter; 12] = [
+const REQUEST_FILTERS: [&Parameter; 16] = [
     &LIMIT,
     &AFTER,
     &REQUEST_ID,
@@ -62,6 +62,10 @@ const REQUEST_FILTERS: [&Parameter; 12] = [
     &ONLY_TEAM,
     &ONLY_USER,
     &ONLY_MODEL,
+    &ONLY_CUSTOMER,
+    &ONLY_PROVIDER,
+    &ONLY_TAG,
+    &CAUSE,
     &MIN_DURATION,
     &MIN_ATTEMPTS,
 ];
@@ -235,6 +239,12 @@ fn limit_routes() -> impl IntoIterator<Item = ApiRoute> {
             .with_parameters(&[&LIMIT, &AFTER, &SEARCH, &LIMITS_OF_TEAM])
             .with_response(200, schema_of::<limits::LimitPage>)
             .with_errors(&[400]),
+        ApiRoute::new(Method::GET, "/limits/watchlist", watchlist::show)
+            .scoped(limits, Read)
+            .with_summary("The limits that are half used or run out early, the fullest first.")
+            .with_parameters(&[&LIMIT])
+            .with_response(200, schema_of::<watchlist::Watchlist>)
+            .with_errors(&[400]),
         ApiRoute::new(Method::POST, "/limits/reset", limits::reset)
             .needs(limits, Run)
             .with_summary("Sets the count of a limit to zero.")
@@ -353,7 +363,7 @@ fn record_routes() -> impl IntoIterator<Item = ApiRoute> {
         ApiRoute::new(Method::GET, "/usage/latency", requests::latency)
             .needs(Usage, Read)
             .with_summary("Percentiles of successful requests, from a sample of each period.")
-            .with_parameters(&[&EVERY, &FROM, &TO])
+            .with_parameters(&[&EVERY, &FROM, &TO, &TIMEZONE])
             .with_response(200, schema_of::<requests::LatencyReport>)
             .with_errors(&[400, 503]),
         ApiRoute::new(Method::GET, "/usage/models", usage::models)
@@ -371,6 +381,7 @@ fn record_routes() -> impl IntoIterator<Item = ApiRoute> {
                 &FROM,
                 &TO,
                 &TIMEZONE,
+                &UTC_FALLBACK,
                 &ROWS,
                 &FORMAT,
                 &ONLY_KEY,

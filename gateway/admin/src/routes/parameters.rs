@@ -41,6 +41,17 @@ pub(super) const TIMEZONE: Parameter = text(
     "timezone",
     "The IANA time zone of days and periods; default: UTC.",
 );
+pub(super) const UTC_FALLBACK: Parameter = Parameter {
+    kind: "boolean",
+    ..text(
+        "utc_fallback",
+        "Allows periods in UTC if those in `timezone` would be slow or incomplete. The range stays the same.",
+    )
+};
+pub(super) const CAUSE: Parameter = text(
+    "cause",
+    "Only requests that got an error for this reason, such as `rate_limit`.",
+);
 pub(super) const FORMAT: Parameter = text("format", "`json` (default) or `csv`.");
 pub(super) const ONLY_KEY: Parameter = text("key", "Only requests of this virtual key.");
 pub(super) const ONLY_TEAM: Parameter = text("team", "Only requests of this team.");

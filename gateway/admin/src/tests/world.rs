@@ -108,6 +108,13 @@ impl UsageReader for Records {
         Ok(Vec::new())
     }
 
+    fn refusals(
+        &self,
+        _: &cluster::SummaryQuery,
+    ) -> Result<Option<cluster::RefusalSummary>, UsageUnavailable> {
+        Ok(None)
+    }
+
     fn budget_refusals(&self, _: Timestamp) -> Result<Vec<cluster::UsageRecord>, UsageUnavailable> {
         Ok(Vec::new())
     }
@@ -394,6 +401,7 @@ fn live(admin_tokens: Vec<AdminToken>) -> LiveConfig {
         },
         budget_status: None,
         access_log_sample: 1.0,
+        max_teams_in_metrics: None,
         cors: Arc::default(),
         users: Arc::default(),
         pricing: Default::default(),

@@ -2,6 +2,7 @@
 
 mod coverage;
 mod query;
+mod refusals;
 
 use std::collections::BTreeMap;
 
@@ -12,7 +13,8 @@ use serde::{Deserialize, Serialize};
 
 pub use self::coverage::{ReportCoverage, ReportGap};
 use self::query::group_name;
-pub(crate) use self::query::{MOST_ROWS, ReportError, ReportQuery, STEP_MS, time};
+pub(crate) use self::query::{MOST_ROWS, ReportError, ReportQuery, tag_filter, time};
+pub use self::refusals::{RefusalReportRow, ReportRefusals};
 
 /// A header of CSV responses: `true` if the file has all usage of its range, else `false`.
 pub const COMPLETE_HEADER: &str = "x-tyr-complete";
@@ -43,6 +45,9 @@ pub struct Report {
     pub total: ReportTotals,
     /// By period; within each, the highest cost first. Periods without usage have no rows.
     pub data: Vec<ReportRow>,
+    /// Null with a filter by user, model, provider or tag, by which refusals are not counted.
+    #[serde(default)]
+    pub refusals: Option<ReportRefusals>,
 }
 
 /// The usage of one group in one period.
@@ -145,6 +150,7 @@ impl Report {
             has_more: summary.has_more,
             total: summary.total.into(),
             data: data.collect(),
+            refusals: None,
             group_by,
         }
     }
@@ -235,6 +241,7 @@ mod tests {
             complete: true,
             coverage: ReportCoverage::default(),
             has_more: false,
+            refusals: None,
             total: ReportTotals::default(),
             data: vec![row("=1+1"), row("a,\"b\""), row("größe 5-2")],
         };

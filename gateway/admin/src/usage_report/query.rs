@@ -8,7 +8,7 @@ use policy::{CalendarUnit, Period, TimeZone, Timestamp, UnknownTimeZone};
 use serde::Deserialize;
 
 /// Periods are multiples of this, in milliseconds.
-pub(crate) const STEP_MS: u64 = 5 * 60_000;
+const STEP_MS: u64 = 5 * 60_000;
 
 /// The default range, up to now.
 const DEFAULT_DAYS: i64 = 30;
@@ -33,6 +33,9 @@ pub(crate) struct ReportQuery {
     pub to: Option<String>,
     /// The IANA time zone of days and periods.
     pub timezone: Option<String>,
+    /// Allows periods in UTC if those in `timezone` would be slow or incomplete.
+    #[serde(default)]
+    pub utc_fallback: bool,
     /// Maximum number of rows.
     pub limit: Option<u32>,
     /// `json` or `csv`.
@@ -110,9 +113,8 @@ impl ReportQuery {
     }
 
     fn filters(&self) -> Result<Vec<(UsageGroup, String)>, ReportError> {
-        let tag = self.tag.as_deref().map(|tag| tag.split_once('='));
-        let tag = tag.map(|tag| tag.ok_or(ReportError::Tag)).transpose()?;
-        let tag = tag.map(|(name, value)| (UsageGroup::Tag(name.to_lowercase()), value.to_owned()));
+        let tag = self.tag.as_deref().map(tag_filter).transpose()?;
+        let tag = tag.map(|(name, value)| (UsageGroup::Tag(name), value));
         let fields = [
             (UsageGroup::Key, &self.key),
             (UsageGroup::Team, &self.team),
@@ -173,6 +175,12 @@ impl ReportQuery {
         }
         Ok(periods)
     }
+}
+
+/// Reads `name=value`.
+pub(crate) fn tag_filter(text: &str) -> Result<(String, String), ReportError> {
+    let (name, value) = text.split_once('=').ok_or(ReportError::Tag)?;
+    Ok((name.to_lowercase(), value.to_owned()))
 }
 
 fn group(name: &str) -> Result<UsageGroup, ReportError> {

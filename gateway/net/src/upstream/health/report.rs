@@ -74,6 +74,18 @@ impl Endpoint {
         }))
     }
 
+    /// The parts that have failed and not recovered yet, even if their cooldown has ended.
+    pub fn faults(&self, now: Instant) -> Vec<(Scope, CooldownReason)> {
+        let circuits = self.state.circuits.all();
+        Vec::from_iter(circuits.iter().filter_map(|circuit| {
+            let breaker = circuit.breaker();
+            let reason = breaker
+                .cooldown()
+                .map_or(CooldownReason::Errors, |cooldown| cooldown.reason);
+            (breaker.health(now) != HealthState::Healthy).then(|| (circuit.scope.clone(), reason))
+        }))
+    }
+
     fn report_of(
         &self,
         target: &TargetHealth,
