@@ -15,7 +15,7 @@ use gateway_protocol::percent_encoded;
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, Method, Request, StatusCode, header};
 use maud::{Markup, html};
-use policy::{Clock, Timestamp};
+use policy::{Clock, TimeZone, Timestamp};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tower_service::Service;
@@ -25,6 +25,7 @@ use super::widgets::problems;
 use crate::client::url;
 use crate::entities::PointerProblem;
 use crate::identity::Identity;
+use crate::session::cookie_of;
 use crate::status::Status;
 
 /// The headers that identify the caller and the page.
@@ -124,6 +125,16 @@ impl Api {
             .iter()
             .find(|it| it.0 == name)
             .map_or("", |it| &it.1)
+    }
+
+    /// The time zone that the page's address names, or else that of the browser, or else UTC.
+    pub(super) fn zone(&self) -> TimeZone {
+        let of_browser = || cookie_of(&self.headers, "tyr_timezone")?.parse().ok();
+        self.parameter("timezone")
+            .parse()
+            .ok()
+            .or_else(of_browser)
+            .unwrap_or(TimeZone::UTC)
     }
 
     /// Returns `path` with these parameters of the page, and `more`.

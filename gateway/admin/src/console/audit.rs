@@ -5,14 +5,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use gateway_config::entities::EntityKind;
 use http::StatusCode;
 use maud::{Markup, html};
+use policy::Timestamp;
 use serde::Deserialize;
 use serde_json::Value;
 
 use super::api::{Api, ApiRefusal, Listed};
 use super::page::Page;
-use super::widgets::{empty, filter, problems, select, table, text, time};
+use super::time_range::{self, TimeRange, local_time};
+use super::widgets::{empty, filter, problems, select, table, text};
 
-const FILTERS: [&str; 6] = ["actor", "action", "kind", "search", "from", "to"];
+const FILTERS: [&str; 4] = ["actor", "action", "kind", "search"];
 /// Suggestions. The filter accepts any other action too.
 const ACTIONS: [&str; 8] = [
     "create", "replace", "delete", "rotate", "revoke", "override", "reload", "call",
@@ -31,12 +33,15 @@ struct AuditRow {
 }
 
 pub(super) async fn show(api: Api) -> Result<Page, ApiRefusal> {
-    let paging = [
+    let range = TimeRange::of_page(&api, "")?;
+    let window = [
+        ("from", range.from.as_str()),
+        ("to", range.to.as_str()),
         ("limit", "50"),
         ("order", "newest"),
         ("before", api.parameter("before")),
     ];
-    let found = match api.get(&api.url_with("/audit", &FILTERS, &paging)).await {
+    let found = match api.get(&api.url_with("/audit", &FILTERS, &window)).await {
         Ok(page) => changes(&api, &page),
         Err(refusal) if refusal.status == StatusCode::BAD_REQUEST => problems(&refusal.messages),
         Err(refusal) => return Err(refusal),
@@ -49,13 +54,15 @@ pub(super) async fn show(api: Api) -> Result<Page, ApiRefusal> {
             datalist #actions { @for action in ACTIONS { option value=(action) {} } }
             label { "Kind" (select("kind", api.parameter("kind"), [("", "any")].into_iter().chain(kinds))) }
             (filter(&api, "Name contains", "search", "search"))
-            (filter(&api, "From", "from", "date"))
-            (filter(&api, "Before", "to", "date"))
+            (range.fields(&api))
             button { "Find" }
         }
+        p #range { (time_range::describe(&api, &range.from, &range.to)) }
         (found)
     };
-    Ok(api.page("Audit log", content))
+    Ok(api
+        .page("Audit log", content)
+        .with_actions(range.tabs(&api, "/audit")))
 }
 
 fn changes(api: &Api, page: &Listed<AuditRow>) -> Markup {
@@ -64,18 +71,21 @@ fn changes(api: &Api, page: &Listed<AuditRow>) -> Markup {
         .iter()
         .map(|row| {
             vec![
-                time(&row.at),
+                Timestamp::from_rfc3339(&row.at)
+                    .map(|at| local_time(api, at))
+                    .unwrap_or_default(),
                 html! { (row.actor) br; small { (row.peer) } },
                 html! { (row.action) " " (row.kind.replace('_', " ")) " " strong { (row.name) } },
                 differences(row.before.as_ref(), row.after.as_ref()),
             ]
         })
         .collect();
+    let kept = [&FILTERS[..], &time_range::PARAMETERS].concat();
     html! {
-        (table("Changes, newest first", &["Time (UTC)", "By", "Change", "Differences"], rows))
+        (table("Changes, newest first", &["Time", "By", "Change", "Differences"], rows))
         @if let Some(next) = &page.next {
             @if page.data.is_empty() { (empty("Nothing matches so far. The search continues with older changes.")) }
-            a.button data-continue[page.data.is_empty()] href=(api.url_with("/audit", &FILTERS, &[("before", next)])) { "Older changes" }
+            a.button data-continue[page.data.is_empty()] href=(api.url_with("/audit", &kept, &[("before", next)])) { "Older changes" }
         } @else if page.data.is_empty() {
             (empty(if api.query.is_empty() { "Nothing has been changed yet. Changes of the file and by the API appear here." } else { "Nothing matches." }))
         }

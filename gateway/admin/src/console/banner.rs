@@ -14,10 +14,11 @@ use crate::status::Status;
 /// Further budgets and keys are behind a click.
 const MAX_SHOWN: usize = 5;
 
-pub(super) fn render(api: &Api, status: &Status) -> Markup {
+/// `alarms` are further items, about the traffic that the page shows.
+pub(super) fn render(api: &Api, status: &Status, alarms: &[Markup]) -> Markup {
     let delisted = &status.delisted_models;
     html! {
-        (problems(api, status))
+        (problems(api, status, alarms))
         @if !delisted.is_empty() {
             details.notice {
                 summary { "The price list has dropped " (display::counted(delisted.len() as u64, "model")) ". Tyr charges the last known price." }
@@ -27,7 +28,7 @@ pub(super) fn render(api: &Api, status: &Status) -> Markup {
     }
 }
 
-fn problems(api: &Api, status: &Status) -> Markup {
+fn problems(api: &Api, status: &Status, alarms: &[Markup]) -> Markup {
     let Status {
         conditions,
         sites,
@@ -36,7 +37,7 @@ fn problems(api: &Api, status: &Status) -> Markup {
         has_store,
         ..
     } = status;
-    if conditions.is_empty() && sites.is_empty() && providers.is_empty() {
+    if conditions.is_empty() && sites.is_empty() && providers.is_empty() && alarms.is_empty() {
         // A reader who cannot see a part must not be told that it works.
         let sees_all = ["cluster:read", "providers:read", "limits:read"]
             .iter()
@@ -71,6 +72,7 @@ fn problems(api: &Api, status: &Status) -> Markup {
         section.problems aria-label="What needs attention" {
             h2 { "Needs attention" }
             ul {
+                @for alarm in alarms { li { (alarm) } }
                 @for condition in faults { (item(condition)) }
                 @if !sites.is_empty() {
                     li { strong { "Problems at " (display::counted(sites.len() as u64, "edge site")) } ". " a href="/sites" { "Open the list" } }

@@ -1,100 +1,164 @@
 //! Charts as SVG. Horizontal positions are percentages, so that text keeps its size on any screen.
+//!
+//! Each period links to its requests, and each part of a bar to those of its series.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::ops::Range;
 
 use maud::{Markup, html};
 
+use super::api::Api;
+use super::time_range::day_or_time;
 use crate::usage_report::{Report, ReportQuery, ReportRow};
 
 /// The height of the plot in pixels.
 const HEIGHT: f64 = 160.0;
 /// The style sheet has a colour for each.
-const SERIES_MAX: usize = 6;
+pub(super) const SERIES_MAX: usize = 6;
 const LABELS_MAX: usize = 6;
 
 pub(super) struct Series {
     pub(super) name: String,
     /// One for each period.
     pub(super) values: Vec<Option<u64>>,
+    /// The parameter with which the request list shows only this series.
+    pub(super) filter: Option<(String, String)>,
 }
 
 pub(super) struct Chart<'a> {
     pub(super) title: &'a str,
-    /// The start of each period, in RFC 3339.
-    pub(super) periods: &'a [String],
+    pub(super) axis: &'a TimeAxis<'a>,
     pub(super) series: Vec<Series>,
     pub(super) format: fn(u64) -> String,
     /// Stacked bars instead of lines.
     pub(super) is_stacked: bool,
 }
 
-/// All periods of a report, including those without rows.
-pub(super) fn periods(report: &Report, every: &str) -> Vec<String> {
-    let query = ReportQuery {
-        from: Some(report.from.clone()),
-        to: Some(report.to.clone()),
-        every: Some(every.to_owned()),
-        timezone: Some(report.timezone.clone()),
-        ..ReportQuery::default()
-    };
-    let (Ok(zone), Ok(resolved)) = (query.zone(), query.resolve(policy::Timestamp(0))) else {
-        return Vec::new();
-    };
-    resolved
-        .periods
-        .iter()
-        .map(|it| zone.to_rfc3339(it.start))
-        .collect()
+/// The periods of a report, including those without rows, and the way to their requests.
+#[derive(Clone)]
+pub(super) struct TimeAxis<'a> {
+    api: &'a Api,
+    zone: &'a str,
+    /// In RFC 3339.
+    pub(super) periods: Vec<Range<String>>,
+    /// The filters of the report, as parameters of the request list.
+    pub(super) filters: Vec<(&'a str, &'a str)>,
+}
+
+impl<'a> TimeAxis<'a> {
+    pub(super) fn new(
+        api: &'a Api,
+        report: &'a Report,
+        every: &str,
+        filters: &[(&'a str, &'a str)],
+    ) -> Self {
+        let query = ReportQuery {
+            from: Some(report.from.clone()),
+            to: Some(report.to.clone()),
+            every: Some(every.to_owned()),
+            timezone: Some(report.timezone.clone()),
+            ..ReportQuery::default()
+        };
+        let zone = query.zone().unwrap_or_default();
+        let periods = query
+            .resolve(api.now)
+            .into_iter()
+            .flat_map(|resolved| resolved.periods);
+        Self {
+            api,
+            zone: &report.timezone,
+            periods: periods
+                .map(|period| zone.to_rfc3339(period.start)..zone.to_rfc3339(period.end))
+                .collect(),
+            filters: filters.to_vec(),
+        }
+    }
+
+    /// Returns the address of the requests of the whole report that also pass `filters`.
+    pub(super) fn requests_url(&self, filters: &[(&str, &str)]) -> String {
+        let from = self.periods.first().map_or("", |first| &first.start);
+        let to = self.periods.last().map_or("", |last| &last.end);
+        let parameters = [&[("from", from), ("to", to)][..], &self.filters, filters].concat();
+        // A later value replaces an earlier one.
+        let parameters = Vec::from_iter(BTreeMap::from_iter(parameters));
+        self.api.url_with("/requests", &["timezone"], &parameters)
+    }
+
+    fn period_url(&self, period: usize, filter: Option<&(String, String)>) -> String {
+        let Range { start, end } = &self.periods[period];
+        let mut filters = vec![("from", start.as_str()), ("to", end.as_str())];
+        filters.extend(filter.map(|(name, value)| (name.as_str(), value.as_str())));
+        self.requests_url(&filters)
+    }
 }
 
 impl Series {
-    /// Adds up a value of a report's rows for each period.
-    pub(super) fn sum(
+    /// Adds up amounts by the start of their period. They are in the order of the periods.
+    pub(super) fn sum<'a>(
         name: &str,
-        report: &Report,
-        periods: &[String],
-        value: impl Fn(&ReportRow) -> u64,
+        axis: &TimeAxis<'_>,
+        amounts: impl Iterator<Item = (&'a String, u64)>,
     ) -> Self {
-        let mut rows = report.data.iter().peekable();
-        let sums = periods.iter().map(|start| {
-            Some(
-                std::iter::from_fn(|| rows.next_if(|it| it.from == *start))
-                    .map(&value)
-                    .sum(),
-            )
+        let mut amounts = amounts.peekable();
+        let sums = axis.periods.iter().map(|period| {
+            let of_period =
+                std::iter::from_fn(|| amounts.next_if(|(from, _)| **from == period.start));
+            Some(of_period.map(|(_, amount)| amount).sum())
         });
         Series {
             name: name.to_owned(),
             values: sums.collect(),
+            filter: None,
+        }
+    }
+
+    pub(super) fn with_filter(self, name: &str, value: &str) -> Self {
+        Series {
+            filter: Some((name.to_owned(), value.to_owned())),
+            ..self
         }
     }
 }
 
 /// The cost of the largest groups of a report, and that of all others.
-pub(super) fn cost(title: &str, report: &Report, periods: &[String]) -> Markup {
-    let group = |row: &ReportRow| {
-        row.group
-            .values()
-            .flatten()
-            .next()
-            .map_or("none", String::as_str)
-            .to_owned()
-    };
-    let mut totals = std::collections::BTreeMap::<String, u64>::new();
+pub(super) fn cost(title: &str, report: &Report, axis: &TimeAxis<'_>) -> Markup {
+    fn group(row: &ReportRow) -> Option<&str> {
+        row.group.values().next()?.as_deref()
+    }
+    if report.total.cost_nano_usd == 0 {
+        return html! {};
+    }
+    let mut totals = BTreeMap::<Option<&str>, u64>::new();
     for row in &report.data {
         *totals.entry(group(row)).or_default() += row.totals.cost_nano_usd;
     }
-    let mut names = Vec::from_iter(totals.keys());
-    names.sort_by_key(|name| std::cmp::Reverse(totals[*name]));
+    let mut names = Vec::from_iter(totals.keys().copied());
+    names.sort_by_key(|name| Reverse(totals[name]));
     names.truncate(SERIES_MAX - 1);
-    let of = |name: &str, has: &dyn Fn(String) -> bool| {
-        Series::sum(name, report, periods, |row| {
-            u64::from(has(group(row))) * row.totals.cost_nano_usd
-        })
+    let sum = |name: &str, includes: &dyn Fn(&ReportRow) -> bool| {
+        let rows = report.data.iter().filter(|row| includes(row));
+        Series::sum(
+            name,
+            axis,
+            rows.map(|row| (&row.from, row.totals.cost_nano_usd)),
+        )
     };
-    let mut series = Vec::from_iter(names.iter().map(|name| of(name, &|it| it == **name)));
-    series.extend((totals.len() > names.len()).then(|| of("others", &|it| !names.contains(&&it))));
+    let grouped_by = report.group_by.first().map_or("", String::as_str);
+    let mut series = Vec::from_iter(names.iter().map(|name| {
+        let series = sum(name.unwrap_or("none"), &|row| group(row) == *name);
+        match (name, grouped_by.strip_prefix("tag:")) {
+            (None, _) => series,
+            (Some(value), Some(tag)) => series.with_filter("tag", &format!("{tag}={value}")),
+            (Some(value), None) => series.with_filter(grouped_by, value),
+        }
+    }));
+    if totals.len() > names.len() {
+        series.push(sum("others", &|row| !names.contains(&group(row))));
+    }
     Chart {
         title,
-        periods,
+        axis,
         series,
         format: crate::display::money,
         is_stacked: true,
@@ -104,32 +168,41 @@ pub(super) fn cost(title: &str, report: &Report, periods: &[String]) -> Markup {
 
 impl Chart<'_> {
     pub(super) fn render(&self) -> Markup {
+        let periods = &self.axis.periods;
         let points = (0..self.series.len())
-            .flat_map(|series| (0..self.periods.len()).map(move |it| self.top(series, it)));
+            .flat_map(|series| (0..periods.len()).map(move |it| self.top(series, it)));
         let highest = points.max().unwrap_or(0).max(1);
         let step = round_step(highest);
         let steps = highest.div_ceil(step);
         let y = |value: u64| (HEIGHT * (1.0 - value as f64 / (steps * step) as f64)).round();
-        let percent = |period: f64| format!("{:.2}%", 100.0 * period / self.periods.len() as f64);
+        let percent = |period: f64| format!("{:.2}%", 100.0 * period / periods.len() as f64);
         html! {
             figure.card {
-                figcaption { (self.title) }
-                div.plot { svg role="img" aria-label=(self.title) width="100%" height=(HEIGHT) {
+                figcaption { (self.title) @if self.axis.zone != self.axis.api.zone().name() { " (" (self.axis.zone) " days)" } }
+                div.plot { svg role="group" aria-label=(self.title) width="100%" height=(HEIGHT) {
                     @for tick in (0..=steps).map(|it| it * step) {
                         line.grid x2="100%" y1=(y(tick)) y2=(y(tick)) {}
                         text x="-8" y=(y(tick) + 4.0) text-anchor="end" { ((self.format)(tick)) }
                     }
-                    @for (period, start) in self.periods.iter().enumerate() {
+                    @for (period, times) in periods.iter().enumerate() {
                         @let at = period as f64;
-                        @if period.is_multiple_of(self.periods.len().div_ceil(LABELS_MAX)) {
-                            text x=(percent(at + 0.5)) y=(HEIGHT + 18.0) text-anchor="middle" { (self.label(start)) }
+                        @let tooltip = self.tooltip(period);
+                        @let is_empty = self.series.iter().all(|series| series.at(period).unwrap_or(0) == 0);
+                        @if period.is_multiple_of(periods.len().div_ceil(LABELS_MAX)) {
+                            text x=(percent(at + 0.5)) y=(HEIGHT + 18.0) text-anchor="middle" { (self.label(&times.start)) }
+                        }
+                        a href=(self.axis.period_url(period, None)) aria-label=(tooltip) tabindex=[is_empty.then_some(-1)] {
+                            rect.hover x=(percent(at)) width=(percent(1.0)) height=(HEIGHT) data-tooltip=(tooltip) {}
                         }
                         @for (index, series) in self.series.iter().enumerate() {
-                            @if let Some(value) = series.at(period) {
+                            @if let Some(value) = series.at(period).filter(|value| *value > 0 || !self.is_stacked) {
                                 @let top = self.top(index, period);
                                 g class=(series.color(index)) {
                                     @if self.is_stacked {
-                                        rect x=(percent(at + 0.12)) width=(percent(0.76)) y=(y(top)) height=(y(top - value) - y(top)) {}
+                                        a href=(self.axis.period_url(period, series.filter.as_ref())) aria-label=(series.name) tabindex="-1" {
+                                            rect x=(percent(at + 0.12)) width=(percent(0.76)) y=(y(top))
+                                                height=((y(top - value) - y(top)).max(1.0)) data-tooltip=(tooltip) {}
+                                        }
                                     } @else {
                                         circle cx=(percent(at + 0.5)) cy=(y(value)) r="2" {}
                                         @if let Some(next) = series.at(period + 1) {
@@ -139,7 +212,6 @@ impl Chart<'_> {
                                 }
                             }
                         }
-                        rect.hover x=(percent(at)) width=(percent(1.0)) height=(HEIGHT) data-tooltip=(self.tooltip(period)) {}
                     }
                 } }
                 ul.legend { @for (index, series) in self.series.iter().enumerate() { li class=(series.color(index)) { (series.name) } } }
@@ -158,11 +230,12 @@ impl Chart<'_> {
     /// The time of day if the chart shows at most a day, and otherwise the month and day.
     fn label<'a>(&self, start: &'a str) -> &'a str {
         let days = self
+            .axis
             .periods
-            .chunk_by(|a, b| a.get(..10) == b.get(..10))
+            .chunk_by(|a, b| a.start.get(..10) == b.start.get(..10))
             .count();
         start
-            .get(if days <= 2 && self.periods.len() > 2 {
+            .get(if days <= 2 && self.axis.periods.len() > days {
                 11..16
             } else {
                 5..10
@@ -175,7 +248,7 @@ impl Chart<'_> {
             .series
             .iter()
             .filter_map(|it| Some(format!("\n{}: {}", it.name, (self.format)(it.at(period)?))));
-        crate::display::time(&self.periods[period]) + &lines.collect::<String>()
+        day_or_time(&self.axis.periods[period].start) + &lines.collect::<String>()
     }
 }
 

@@ -83,7 +83,7 @@ pub(super) async fn show(api: Api) -> Result<Page, ApiRefusal> {
     let sites: Vec<SiteResponse> = api.get("/cluster/sites").await?;
     let content = html! {
         (live("cluster", 2, &html! {
-            (banner::render(&api, &status))
+            (banner::render(&api, &status, &[]))
             (topology(&cluster))
             (links(&cluster))
             @if !sites.is_empty() { (super::sites::summary(&sites)) }

@@ -15,6 +15,10 @@ use super::page::{Page, title};
 use super::widgets::{self, badge, empty, filter, link, live, time};
 use crate::client::url;
 use crate::display;
+use crate::watchlist::Watchlist;
+
+/// The largest page of the API.
+const WATCHLIST_MAX: usize = 1_000;
 
 pub(super) fn page_url(id: &str) -> String {
     url("/limits/one", [("id", id)])
@@ -82,6 +86,30 @@ pub(super) async fn list(api: Api) -> Result<Page, ApiRefusal> {
         @if let Some(next) = &page.next { a.button href=(api.url_with("/limits", &["search", "team"], &[("after", next)])) { "More" } }
     };
     Ok(api.page("Limits", content))
+}
+
+/// A table of at most `length` limits to watch, which says how many it omits.
+pub(super) async fn fullest(api: &Api, length: usize) -> Result<Markup, ApiRefusal> {
+    let Watchlist { data, total } = api
+        .get(&format!("/limits/watchlist?limit={length}"))
+        .await?;
+    Ok(html! {
+        (table(api, "Limits to watch", &data))
+        @if total > data.len() {
+            p.quiet {
+                "These are the fullest of " (display::count(total as u64)) " limits to watch. "
+                @if length < WATCHLIST_MAX { a href="/limits/watchlist" { "Show more" } }
+            }
+        }
+    })
+}
+
+pub(super) async fn watchlist(api: Api) -> Result<Page, ApiRefusal> {
+    let content = html! {
+        p.quiet { "A limit appears here when half of it is used, and a budget also if it will run out before its reset." }
+        (fullest(&api, WATCHLIST_MAX).await?)
+    };
+    Ok(api.page("Limits to watch", content))
 }
 
 async fn find(api: &Api) -> Result<LimitStanding, ApiRefusal> {

@@ -24,6 +24,8 @@ mod requests;
 mod runbook;
 mod sign_in;
 mod sites;
+mod time_range;
+mod traffic;
 mod usage;
 mod widgets;
 
@@ -60,6 +62,7 @@ pub(crate) fn router<S: Clone + Send + Sync + 'static>(
         .route("/config/{kind}", get(entities::list).post(entities::change))
         .route("/config/{kind}/one", get(entities::show))
         .route("/limits", get(limits::list))
+        .route("/limits/watchlist", get(limits::watchlist))
         .route("/limits/one", get(limits::show).post(limits::change))
         .route("/me", get(my_keys::show))
         .route("/playground", get(playground::show))

@@ -13,7 +13,7 @@ pub(super) async fn show(api: Api) -> Result<Page, ApiRefusal> {
     let status: Status = api.get("/status").await?;
     let names = api.me.own_keys.as_deref().unwrap_or_default();
     let content = html! {
-        (banner::render(&api, &status))
+        (banner::render(&api, &status, &[]))
         @if names.is_empty() { (empty(html! { "You have no key yet. Run " code { "tyr login --admin URL" } " with the address of this console." })) }
         @for name in names {
             @let key: Value = api.get(&entities::api_path("virtual-keys", name)).await?;

@@ -1,158 +1,157 @@
 //! The overview: what needs attention, and requests, cost and latency.
+//!
+//! Healthy nodes and providers do not show that requests are served, so the banner also gets the
+//! failures and refusals of the page's range.
 
 use axum::response::{IntoResponse, Redirect, Response};
-use gateway_proxy::limit_status::LimitStanding;
 use maud::{Markup, html};
-use policy::Timestamp;
 
-use super::api::{Api, ApiRefusal, Listed};
-use super::chart::{self, Chart, Series};
-use super::widgets::{empty, link, live, or_problems, table};
-use super::{banner, limits, usage};
+use super::api::{Api, ApiRefusal};
+use super::chart::{self, Chart, Series, TimeAxis};
+use super::time_range::{self, TimeRange};
+use super::widgets::{empty, link, live, or_problems, problems, table};
+use super::{banner, limits, traffic, usage};
+use crate::client::url;
 use crate::display::{self, count, money};
 use crate::requests::{LatencyReport, PeriodLatency};
 use crate::status::Status;
-use crate::usage_report::{Report, STEP_MS};
+use crate::usage_report::Report;
 
-const HOUR: u64 = 3_600_000;
-
-#[derive(Clone, Copy)]
-struct TimeRange {
-    name: &'static str,
-    periods: u64,
-    period_ms: u64,
-}
-
-const RANGES: [TimeRange; 4] = [
-    TimeRange {
-        name: "hour",
-        periods: 12,
-        period_ms: STEP_MS,
-    },
-    TimeRange {
-        name: "day",
-        periods: 24,
-        period_ms: HOUR,
-    },
-    TimeRange {
-        name: "week",
-        periods: 7,
-        period_ms: 24 * HOUR,
-    },
-    TimeRange {
-        name: "month",
-        periods: 30,
-        period_ms: 24 * HOUR,
-    },
-];
+const WATCHED_LIMITS_MAX: usize = 10;
 
 pub(super) async fn show(api: Api) -> Result<Response, ApiRefusal> {
     if api.me.is_only_key_holder() {
         return Ok(Redirect::to("/me").into_response());
     }
-    // The page refreshes often, and the store has the sums of a team only for whole days.
-    let ranges = &RANGES[if api.me.may_everywhere("usage:read") {
-        0
+    // The store has the sums of a team only for whole days, so its hours cost more to add up.
+    let (default_range, refresh_seconds) = if api.me.may_everywhere("usage:read") {
+        ("day", 5)
     } else {
-        2
-    }..];
-    let range = *ranges
-        .iter()
-        .find(|it| it.name == api.parameter("range"))
-        .unwrap_or(&ranges[1]);
-    let status: Status = api.get("/status").await?;
-    let content = html! {
-        (banner::render(&api, &status))
-        @if api.me.may("usage:read") { (or_problems(traffic(&api, &status, range).await)) }
-        @else { (empty("Your role does not include usage. The menu has the pages that you may open.")) }
-        @if api.me.may("limits:read") { (or_problems(fullest_limits(&api).await)) }
+        ("month", 30)
     };
-    let tabs = html! {
-        nav.tabs aria-label="Time range" {
-            @for it in ranges { a href={ "/?range=" (it.name) } aria-current=[(it.name == range.name).then_some("page")] { "Last " (it.name) } }
-        }
+    let range = TimeRange::of_page(&api, default_range)?;
+    let status: Status = api.get("/status").await?;
+    let mut alarms = Vec::new();
+    let figures = if api.me.may("usage:read") {
+        figures(&api, &status, &range, &mut alarms)
+            .await
+            .unwrap_or_else(|refusal| {
+                alarms.push(html! { "The numbers of failed and refused requests are unknown." });
+                problems(&refusal.messages)
+            })
+    } else {
+        empty("Your role does not include usage. The menu has the pages that you may open.")
+    };
+    let content = html! {
+        (banner::render(&api, &status, &alarms))
+        (figures)
+        @if api.me.may("limits:read") { (or_problems(limits::fullest(&api, WATCHED_LIMITS_MAX).await)) }
     };
     Ok(api
-        .page("Overview", live("overview", 5, &content))
-        .with_actions(tabs)
+        .page("Overview", live("overview", refresh_seconds, &content))
+        .with_actions(range.tabs(&api, "/"))
         .into_response())
 }
 
-async fn traffic(api: &Api, status: &Status, range: TimeRange) -> Result<Markup, ApiRefusal> {
-    let to = Timestamp(api.now.0.next_multiple_of(range.period_ms));
-    let from = Timestamp(to.0.saturating_sub(range.periods * range.period_ms));
-    let (times, every) = (
-        format!("from={from}&to={to}"),
-        format!("{}m", range.period_ms / 60_000),
-    );
-    let models: Report = api
-        .read_stored(
-            status,
-            &format!("/usage/summary?{times}&group_by=provider,model&limit=20"),
+/// Renders the traffic of the range, and adds what is wrong with it to `alarms`.
+async fn figures(
+    api: &Api,
+    status: &Status,
+    range: &TimeRange,
+    alarms: &mut Vec<Markup>,
+) -> Result<Markup, ApiRefusal> {
+    let every = ("every", range.every);
+    let series_url = |group| {
+        range.report_url(
+            "/usage/summary",
+            &[every, ("group_by", group), ("utc_fallback", "true")],
         )
-        .await?;
-    if models.data.is_empty() {
-        return Ok(empty(html! {
-            "There were no requests in the last " (range.name) ". "
-            @if api.me.may("virtual-keys:update") { a href="/playground" { "Send one from the playground." } }
-        }));
-    }
-    let series: Report = api
-        .get(&format!(
-            "/usage/summary?{times}&every={every}&group_by=model"
-        ))
-        .await?;
-    let periods = &chart::periods(&series, &every);
-    let outcomes = vec![
-        Series::sum("served", &series, periods, |it| {
-            it.totals.requests - it.totals.failed
-        }),
-        Series::sum("failed", &series, periods, |it| it.totals.failed),
-    ];
-    let requests = Chart {
-        title: "Requests (UTC)",
-        periods,
-        series: outcomes,
-        format: count,
-        is_stacked: true,
     };
+    let mut series: Report = api.read_stored(status, &series_url("model")).await?;
+    // Charts with missing rows would show too little.
+    if series.has_more {
+        series = api.get(&series_url("provider")).await?;
+    }
+    let axis = &TimeAxis::new(api, &series, range.every, &[]);
+    let summary = html! {
+        (usage::gaps(&series))
+        p { span #range { (time_range::describe(api, &series.from, &series.to)) } ". " (traffic::causes(&series, axis)) }
+    };
+    if traffic::is_empty(&series) {
+        let advice = html! {
+            "There were no requests in this range. "
+            @if api.me.may("virtual-keys:update") { a href="/playground" { "Send one from the playground." } }
+        };
+        return Ok(html! { (summary) (empty(advice)) });
+    }
+    let models_url = range.report_url(
+        "/usage/summary",
+        &[("group_by", "provider,model"), ("limit", "20")],
+    );
+    let models: Report = api.get(&models_url).await?;
+    let periods = [
+        ("from", series.from.as_str()),
+        ("to", series.to.as_str()),
+        ("timezone", series.timezone.as_str()),
+        every,
+    ];
     let latency = api
-        .get::<LatencyReport>(&format!("/usage/latency?{times}&every={every}"))
+        .get::<LatencyReport>(&url("/usage/latency", periods))
         .await;
-    let rows = models.data.iter().map(|it| {
-        let group = |name: &str| it.group.get(name).cloned().flatten().unwrap_or_default();
-        let first_byte = it
-            .totals
-            .mean_first_byte_ms
-            .map(display::duration)
-            .unwrap_or_default();
-        row![
-            link(api, "providers", &group("provider")),
-            group("model"),
-            count(it.totals.requests),
-            count(it.totals.failed),
-            first_byte,
-            money(it.totals.cost_nano_usd)
-        ]
-    });
+    alarms.extend(traffic::alarms(api, &series, axis));
     Ok(html! {
-        (usage::gaps(&models))
-        (usage::tiles(&models.total))
+        (summary)
+        (traffic::tiles(&series))
         div.charts {
-            (requests.render())
-            (chart::cost("Cost by model", &series, periods))
+            (traffic::outcome_chart(&series, axis))
+            (traffic::cause_chart(&series, axis))
+            (chart::cost(&format!("Cost by {}", series.group_by.concat()), &series, axis))
             @if let Ok(latency) = &latency {
-                (percentiles("Time to first token of streams", periods, latency, |period| period.first_token_ms))
-                (percentiles("Duration", periods, latency, |it| it.duration_ms))
+                (percentiles("Time to first token of streams", axis, latency, |period| period.first_token_ms))
+                (percentiles("Duration", axis, latency, |period| period.duration_ms))
             }
         }
-        (table("By provider and model", &["Provider", "Model", "#Requests", "#Failed", "#Mean first byte", "#Cost"], rows))
+        (model_table(api, &models, axis))
     })
+}
+
+fn model_table(api: &Api, models: &Report, axis: &TimeAxis<'_>) -> Markup {
+    let rows = models.data.iter().map(|row| {
+        let [provider, model] = ["provider", "model"].map(|name| {
+            row.group
+                .get(name)
+                .and_then(Option::as_deref)
+                .unwrap_or_default()
+        });
+        let requests = |number: u64, outcome: &str| {
+            let url = axis.requests_url(&[
+                ("provider", provider),
+                ("model", model),
+                ("outcome", outcome),
+            ]);
+            html! { @if number == 0 { "0" } @else { a href=(url) { (count(number)) } } }
+        };
+        row![
+            link(api, "providers", provider),
+            model,
+            requests(row.totals.requests, ""),
+            requests(row.totals.failed, "failed"),
+            row.totals
+                .mean_first_byte_ms
+                .map(display::duration)
+                .unwrap_or_default(),
+            money(row.totals.cost_nano_usd)
+        ]
+    });
+    html! {
+        (table("By provider and model", &["Provider", "Model", "#Requests", "#Failed", "#Mean first byte", "#Cost"], rows))
+        @if models.has_more { p.quiet { "These are the models with the highest cost. The page Usage has all." } }
+    }
 }
 
 fn percentiles(
     title: &str,
-    periods: &[String],
+    axis: &TimeAxis<'_>,
     latency: &LatencyReport,
     of: fn(&PeriodLatency) -> Option<[u64; 3]>,
 ) -> Markup {
@@ -161,27 +160,15 @@ fn percentiles(
         .enumerate()
         .map(|(index, name)| Series {
             name: name.to_owned(),
+            filter: None,
             values: latency.data.iter().map(|it| Some(of(it)?[index])).collect(),
         });
     Chart {
         title,
-        periods,
+        axis,
         series: series.collect(),
         format: display::duration,
         is_stacked: false,
     }
     .render()
-}
-
-async fn fullest_limits(api: &Api) -> Result<Markup, ApiRefusal> {
-    let Listed { mut data, next } = api
-        .get::<Listed<LimitStanding>>("/limits?limit=1000")
-        .await?;
-    data.retain(|it| display::percent_used(it) >= 50 || display::runs_out(it, api.now).is_some());
-    data.sort_by_key(|it| std::cmp::Reverse(display::percent_used(it)));
-    data.truncate(10);
-    Ok(html! {
-        (limits::table(api, "Limits to watch", &data))
-        @if next.is_some() { p.quiet { "Only the first 1000 limits are checked here. " a href="/limits" { "See all limits." } } }
-    })
 }

@@ -2,7 +2,7 @@
 
 use axum::extract::Path;
 use axum::response::{IntoResponse, Redirect, Response};
-use cluster::UsageRecord;
+use cluster::{EndReason, UsageRecord};
 use gateway_protocol::percent_encoded;
 use gateway_proxy::content_log::LoggedContent;
 use http::StatusCode;
@@ -12,17 +12,22 @@ use serde_json::Value;
 use super::api::{Api, ApiRefusal, Listed};
 use super::limits;
 use super::page::{Page, title};
-use super::widgets::{badge, empty, facts, filter, link, or_problems, select, table, time};
+use super::time_range::{self, TimeRange, local_time};
+use super::widgets::{badge, empty, facts, filter, link, or_problems, select, table};
 use crate::client::url;
 use crate::display::{self, count, duration, money, outcome};
 
-const FILTERS: [&str; 8] = [
+const FILTERS: [&str; 12] = [
     "id",
     "outcome",
     "key",
     "team",
     "user",
     "model",
+    "provider",
+    "customer",
+    "tag",
+    "cause",
     "min_duration_ms",
     "min_attempts",
 ];
@@ -39,14 +44,10 @@ fn page_url(record: &UsageRecord) -> String {
 }
 
 pub(super) async fn list(api: Api) -> Result<Response, ApiRefusal> {
-    // The field of a browser has neither seconds nor a zone.
-    let [from, to] = ["from", "to"].map(|name| match api.parameter(name) {
-        time if time.len() == 16 => format!("{time}:00Z"),
-        other => other.to_owned(),
-    });
+    let range = TimeRange::of_page(&api, "")?;
     let more = [
-        ("from", &*from),
-        ("to", &to),
+        ("from", &*range.from),
+        ("to", &range.to),
         ("after", api.parameter("after")),
         ("limit", "50"),
     ];
@@ -64,49 +65,91 @@ pub(super) async fn list(api: Api) -> Result<Response, ApiRefusal> {
         form.card.filters {
             label.wide { "Request id" input type="search" name="id" value=(api.parameter("id")) placeholder="of Tyr, client or provider"; }
             label { "Outcome" (select("outcome", api.parameter("outcome"), OUTCOMES)) }
-            (filter(&api, "From (UTC)", "from", "datetime-local")) (filter(&api, "Before (UTC)", "to", "datetime-local"))
-            @for name in ["key", "team", "user", "model"] { (filter(&api, &title(name), name, "text")) }
+            label { "Cause" input name="cause" value=(api.parameter("cause")) placeholder="such as budget"; }
+            (range.fields(&api))
+            @for name in ["key", "team", "user", "model", "provider"] { (filter(&api, &title(name), name, "text")) }
+            @for name in ["customer", "tag"] { @if !api.parameter(name).is_empty() { (filter(&api, &title(name), name, "text")) } }
             (filter(&api, "Slower than (ms)", "min_duration_ms", "number"))
             (filter(&api, "Attempts (at least)", "min_attempts", "number"))
             button.primary { "Find" }
         }
+        p { span #range { (time_range::describe(&api, &range.from, &range.to)) } ". " span.quiet { "Of refused requests, the list has a sample of the last 7 days." } }
         (or_problems(result))
     };
-    Ok(api.page("Requests", content).into_response())
+    Ok(api
+        .page("Requests", content)
+        .with_actions(range.tabs(&api, "/requests"))
+        .into_response())
+}
+
+/// The provider that served or was tried last, and the attempts that failed before.
+fn route(api: &Api, record: &UsageRecord) -> Markup {
+    let provider = record.provider.as_deref().unwrap_or_default();
+    let attempts = record
+        .details
+        .as_ref()
+        .map_or(&[][..], |details| &details.attempts);
+    let earlier = &attempts[..attempts.len().saturating_sub(1)];
+    let is_failover = attempts
+        .windows(2)
+        .any(|pair| pair[0].provider != pair[1].provider || pair[0].model != pair[1].model);
+    let mut failures = Vec::from_iter(earlier.iter().map(|attempt| {
+        format!(
+            "{}: {}",
+            attempt.provider,
+            display::attempt_outcome(attempt).replace('_', " ")
+        )
+    }));
+    failures.dedup();
+    html! {
+        (link(api, "providers", provider))
+        @if let Some(model) = record.model_served.as_ref().filter(|model| **model != record.model_requested) { "/" (model) }
+        @if !failures.is_empty() {
+            br; span.badge.warn { @if is_failover { "failover" } @else { "retried" } } " " small { "after " (failures.join(", ")) }
+        }
+    }
+}
+
+/// The outcome of a request, with the limit or the guardrails that refused it.
+fn outcome_with_cause(api: &Api, record: &UsageRecord) -> Markup {
+    let refusal = record
+        .details
+        .as_ref()
+        .filter(|_| record.end == EndReason::Refused);
+    html! {
+        (badge(outcome(record.end))) " " small {
+            (display::cause(record))
+            @if let Some(limit) = record.refusing_limit() { br; (limits::owner(api, &limit.id)) ": " (limits::name(&limit.id)) }
+            @else if let Some(details) = refusal { @for finding in &details.guardrails { br; (finding) } }
+        }
+    }
 }
 
 fn results(api: &Api, page: &Listed<UsageRecord>) -> Markup {
-    let rows = page.data.iter().map(|it| {
-        let began = html! { a href=(page_url(it)) { (time(&it.started_at.to_rfc3339())) } };
-        let outcome = html! { (badge(outcome(it.end))) " " small { (display::cause(it)) } };
+    let rows = page.data.iter().map(|record| {
         row![
-            began,
-            outcome,
-            link(api, "virtual-keys", &it.key),
-            link(api, "teams", it.team.as_deref().unwrap_or_default()),
-            it.model_requested,
-            count(it.usage.total()),
-            duration(it.duration_ms),
-            money(it.cost.0)
+            html! { a href=(api.url_with(&page_url(record), &["timezone"], &[])) { (local_time(api, record.started_at)) } },
+            outcome_with_cause(api, record),
+            link(api, "virtual-keys", &record.key),
+            link(api, "teams", record.team.as_deref().unwrap_or_default()),
+            record.model_requested,
+            route(api, record),
+            count(record.usage.total()),
+            duration(record.duration_ms),
+            money(record.cost.0)
         ]
     });
-    let older = page.next.as_deref().map(|next| {
-        api.url_with(
-            "/requests",
-            &FILTERS,
-            &[
-                ("from", api.parameter("from")),
-                ("to", api.parameter("to")),
-                ("after", next),
-            ],
-        )
-    });
+    let kept = [&FILTERS[..], &time_range::PARAMETERS].concat();
+    let older = page
+        .next
+        .as_deref()
+        .map(|next| api.url_with("/requests", &kept, &[("after", next)]));
     html! {
-        (table("Newest first", &["Began (UTC)", "Outcome", "Key", "Team", "Model", "#Tokens", "#Duration", "#Cost"], rows))
+        (table("Newest first", &["Began", "Outcome", "Key", "Team", "Model", "Provider", "#Tokens", "#Duration", "#Cost"], rows))
         @match (older, page.data.is_empty()) {
             (Some(older), false) => { a.button href=(older) { "Older requests" } }
             (Some(older), true) => { (empty(html! { "No match yet. A key, team or time range speeds this up. " a data-continue href=(older) { "Search older requests" } })) }
-            (None, true) => { (empty("No request matches. A request appears about a second after its end, and refusals are sampled.")) }
+            (None, true) => { (empty("No request matches. A request appears about a second after its end.")) }
             (None, false) => {}
         }
     }
@@ -198,7 +241,10 @@ fn summary(api: &Api, record: &UsageRecord) -> Markup {
         ("First byte", text(&record.first_byte_ms.map(duration))),
         ("First token", text(&details.first_token_ms.map(duration))),
         ("Duration", duration(record.duration_ms).render()),
-        ("Began (UTC)", time(&record.started_at.to_rfc3339())),
+        (
+            "Began",
+            html! { (local_time(api, record.started_at)) " " small { (api.zone().name()) } },
+        ),
         ("Node", text(&details.node)),
         ("Virtual key", link(api, "virtual-keys", &record.key)),
         ("Team", linked("teams", &record.team)),

@@ -1,38 +1,30 @@
 //! Who used and spent what.
 
 use maud::{Markup, html};
-use policy::{CalendarUnit, Period, TimeZone};
 
 use super::api::{Api, ApiRefusal};
-use super::chart;
+use super::chart::{self, TimeAxis};
 use super::page::{Page, title};
+use super::time_range::{self, TimeRange, day_or_time};
+use super::traffic;
 use super::widgets::{empty, filter, link, or_problems, select, table};
 use crate::client::url;
 use crate::display::{self, count, money};
 use crate::status::Status;
-use crate::usage_report::{Report, ReportRow, ReportTotals};
+use crate::usage_report::{Report, ReportRow};
 
 /// Most rows of the table.
 const ROWS_MAX: usize = 1_000;
 
 const GROUPS: [&str; 6] = ["team", "customer", "key", "user", "model", "provider"];
-const FILTERS: [&str; 8] = [
-    "timezone", "team", "customer", "key", "user", "model", "provider", "tag",
+const FILTERS: [&str; 7] = [
+    "team", "customer", "key", "user", "model", "provider", "tag",
 ];
 const PERIODS: [(&str, &str); 4] = [
     ("", "One sum"),
     ("1d", "Days"),
     ("1w", "Weeks"),
     ("1M", "Months"),
-];
-
-/// Each with its unit, and how many of these it lies in the past.
-const PRESETS: [(&str, CalendarUnit, i64); 5] = [
-    ("Today", CalendarUnit::Day, 0),
-    ("This week", CalendarUnit::Week, 0),
-    ("Last week", CalendarUnit::Week, 1),
-    ("This month", CalendarUnit::Month, 0),
-    ("Last month", CalendarUnit::Month, 1),
 ];
 
 pub(super) async fn show(api: Api) -> Result<Page, ApiRefusal> {
@@ -54,59 +46,53 @@ pub(super) async fn show(api: Api) -> Result<Page, ApiRefusal> {
             .to_owned(),
         );
     }
-    let zone = api.parameter("timezone").parse().unwrap_or(TimeZone::UTC);
-    let presets = html! {
-        nav.tabs aria-label="Time range" {
-            @for (name, unit, back) in PRESETS {
-                @let period = Period::Calendar(unit, zone);
-                @let [from, to] = [0, 1].map(|it| zone.to_rfc3339(period.start(period.epoch(api.now) - back + it)));
-                @let range = [("from", &from[..10]), ("to", &to[..10])];
-                @let is_current = range.iter().all(|(name, day)| api.parameter(name) == *day);
-                a href=(api.url_with("/usage", &FILTERS, &[range[0], range[1], ("group_by", &groups.join(","))]))
-                    aria-current=[is_current.then_some("page")] { (name) }
-            }
-        }
-    };
-    let result = match report(&api, &groups).await {
+    let range = TimeRange::of_page(&api, "month")?;
+    let result = match report(&api, &range, &groups).await {
         Err(refusal) if refusal.status == http::StatusCode::FORBIDDEN => return Err(refusal),
         result => or_problems(result),
     };
     Ok(api
-        .page("Usage", html! { (form(&api, &groups)) (result) })
-        .with_actions(presets))
+        .page("Usage", html! { (form(&api, &range, &groups)) (result) })
+        .with_actions(range.tabs(&api, "/usage")))
 }
 
-async fn report(api: &Api, groups: &[String]) -> Result<Markup, ApiRefusal> {
+async fn report(api: &Api, range: &TimeRange, groups: &[String]) -> Result<Markup, ApiRefusal> {
+    let filters = FILTERS.map(|name| (name, api.parameter(name)));
     let path = |groups: &[String], every: &str| {
-        let more = [
-            ("group_by", &*groups.join(",")),
-            ("every", every),
-            ("from", api.parameter("from")),
-            ("to", api.parameter("to")),
-        ];
-        api.url_with("/usage/summary", &FILTERS, &more)
+        let groups = groups.join(",");
+        let layout = [("group_by", groups.as_str()), ("every", every)];
+        range.report_url("/usage/summary", &[&layout[..], &filters].concat())
     };
     let every = api.parameter("every");
     let report: Report = api.get(&path(groups, every)).await?;
-    let bars = if every.is_empty() { "1d" } else { every };
-    // A chart with missing rows would show too little.
+    let bars = if every.is_empty() { range.every } else { every };
+    let axis = &TimeAxis::new(api, &report, bars, &filters);
     let series = api
-        .get::<Report>(&path(&groups[..1], bars))
-        .await
-        .ok()
-        .filter(|series| !series.has_more && series.coverage.gaps == report.coverage.gaps);
+        .get::<Report>(&(path(&groups[..1], bars) + "&utc_fallback=true"))
+        .await;
+    let charts = series.map(|series| {
+        let axis = &TimeAxis::new(api, &series, bars, &filters);
+        // A chart with missing rows would show too little.
+        let has_all_rows = !series.has_more && series.coverage.gaps == report.coverage.gaps;
+        html! {
+            @if has_all_rows { (chart::cost(&format!("Cost by {}", groups[0]), &series, axis)) }
+            (traffic::cause_chart(&series, axis))
+        }
+    });
     Ok(html! {
         (gaps(&report))
         @if report.has_more || report.data.len() > ROWS_MAX { p.problems { "Only the first rows are shown. The sum and the CSV file include all." } }
         p {
-            "From " (day_or_time(&report.from)) " until " (day_or_time(&report.to)) " (" (report.timezone) "): "
+            span #range { (time_range::describe(api, &report.from, &report.to)) } ": "
             strong { (money(report.total.cost_nano_usd)) } " for " (display::counted(report.total.requests, "request")) ". "
             @if let Some(savings) = report.total.savings() { (savings) " " }
+            (traffic::causes(&report, axis))
             a href={ "/api" (path(groups, every)) "&format=csv" } { "Download as CSV" }
         }
         @if report.data.is_empty() { @if report.complete { (empty("There was no usage. Choose a longer time range, or remove a filter.")) } }
-        @else if let Some(series) = &series { (chart::cost(&format!("Cost by {}", groups[0]), series, &chart::periods(series, bars))) }
+        div.charts { (charts.unwrap_or_default()) }
         (rows(api, &report, !every.is_empty()))
+        (traffic::refused_groups(&report, axis))
     })
 }
 
@@ -119,13 +105,25 @@ pub(super) async fn last_month(
 ) -> Result<Markup, ApiRefusal> {
     let path = url(
         "/usage/summary",
-        [(group, name), ("every", "1d"), ("group_by", "model")],
+        [
+            (group, name),
+            ("every", "1d"),
+            ("group_by", "model"),
+            ("timezone", api.zone().name()),
+            ("utc_fallback", "true"),
+        ],
     );
     let report: Report = api.read_stored(status, &path).await?;
+    let axis = &TimeAxis::new(api, &report, "1d", &[(group, name)]);
     Ok(html! {
         (gaps(&report))
-        @if report.data.is_empty() { p.quiet { "No requests in the last 30 days." } }
-        @else { (tiles(&report.total)) (chart::cost("Cost in the last 30 days", &report, &chart::periods(&report, "1d"))) }
+        @if traffic::is_empty(&report) { p.quiet { "No requests in the last 30 days." } }
+        @else {
+            h2 { "Last 30 days" }
+            (traffic::tiles(&report))
+            p { (traffic::causes(&report, axis)) }
+            div.charts { (chart::cost("Cost by model", &report, axis)) (traffic::cause_chart(&report, axis)) }
+        }
     })
 }
 
@@ -134,50 +132,11 @@ pub(super) fn gaps(report: &Report) -> Markup {
     html! { @if let Some(gaps) = report.coverage.explanation() { p.notice { strong { "These figures are incomplete" } ": " (gaps) "." } } }
 }
 
-pub(super) fn tiles(total: &ReportTotals) -> Markup {
-    let tiles = [
-        ("Requests", count(total.requests)),
-        (
-            "Failed",
-            format!(
-                "{:.2} %",
-                total.failed as f64 * 100.0 / total.requests.max(1) as f64
-            ),
-        ),
-        ("Cost", money(total.cost_nano_usd)),
-        (
-            "Tokens",
-            count(
-                total.input_tokens
-                    + total.cache_read_tokens
-                    + total.cache_write_tokens
-                    + total.output_tokens,
-            ),
-        ),
-        (
-            "Mean first byte",
-            total
-                .mean_first_byte_ms
-                .map_or_else(|| "–".to_owned(), display::duration),
-        ),
-    ];
-    html! { dl.tiles { @for (name, value) in tiles { div.card { dt { (name) } dd { (value) } } } } }
-}
-
-/// Shortens an RFC 3339 time to its day if it is midnight.
-fn day_or_time(time: &str) -> &str {
-    match time.split_once("T00:00:00") {
-        Some((day, rest)) if !rest.starts_with('.') => day,
-        _ => time,
-    }
-}
-
-fn form(api: &Api, groups: &[String]) -> Markup {
+fn form(api: &Api, range: &TimeRange, groups: &[String]) -> Markup {
     html! {
         form.card {
             div.filters {
-                (filter(api, "From", "from", "date")) (filter(api, "Before", "to", "date"))
-                label { "Time zone" input name="timezone" value=(api.parameter("timezone")) placeholder="UTC"; }
+                (range.fields(api))
                 @for name in GROUPS {
                     @if matches!(name, "team" | "key") || !api.parameter(name).is_empty() { (filter(api, &format!("Only {name}"), name, "text")) }
                 }

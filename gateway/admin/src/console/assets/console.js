@@ -197,6 +197,16 @@ document.addEventListener("pointerover", ({ target, clientX, clientY }) => {
   tooltip.style.top = `${Math.max(0, clientY - tooltip.offsetHeight - 8)}px`;
 });
 
+// Pages are made on the server, which learns the reader's time zone from a cookie.
+const { timeZone } = Intl.DateTimeFormat().resolvedOptions();
+const zoneCookie = `tyr_timezone=${timeZone}`;
+const hasZoneCookie = () => document.cookie.split("; ").includes(zoneCookie);
+if (!hasZoneCookie()) {
+  // biome-ignore lint/suspicious/noDocumentCookie: the Cookie Store API needs HTTPS
+  document.cookie = `${zoneCookie}; path=/; max-age=31536000; samesite=lax`;
+  if (hasZoneCookie() && all("[data-timezone]").some((part) => part.dataset.timezone !== timeZone)) location.reload();
+}
+
 const phone = matchMedia("(width < 50rem)");
 const foldMenu = () => all("#menu")[0]?.toggleAttribute("open", !phone.matches);
 phone.addEventListener("change", foldMenu);

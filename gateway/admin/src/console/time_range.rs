@@ -1,0 +1,222 @@
+//! The time range of a page.
+//!
+//! All pages read it from the same parameters: `from` and `to`, or else `range`, the name of a
+//! preset. Days and times without an offset are in the reader's time zone. The admin API gets only
+//! the resulting instants, so no endpoint can interpret a range in its own way.
+//!
+//! A preset consists of whole bars of its charts, the last of which is still running.
+
+use std::time::Duration;
+
+use http::StatusCode;
+use maud::{Markup, html};
+use policy::CalendarUnit::{Day, Month, Week};
+use policy::{CalendarUnit, Period, TimeZone, Timestamp};
+
+use super::api::{Api, ApiRefusal};
+use crate::client::url;
+use crate::display;
+use crate::usage_report::{self, ReportError};
+
+const HOUR_MS: u64 = 3_600_000;
+const DAY_MS: u64 = 24 * HOUR_MS;
+
+/// The parameters of a page that define its range.
+pub(super) const PARAMETERS: [&str; 4] = ["range", "from", "to", "timezone"];
+
+#[derive(Clone, Copy)]
+enum Preset {
+    /// A number of steps of so many minutes, up to the current one.
+    Steps {
+        count: u64,
+        minutes: u64,
+    },
+    /// A number of days up to today.
+    Days(i64),
+    Current(CalendarUnit),
+    Previous(CalendarUnit),
+}
+
+/// The name and label of each.
+const PRESETS: [(&str, &str, Preset); 9] = [
+    (
+        "hour",
+        "Last hour",
+        Preset::Steps {
+            count: 12,
+            minutes: 5,
+        },
+    ),
+    (
+        "day",
+        "24 hours",
+        Preset::Steps {
+            count: 24,
+            minutes: 60,
+        },
+    ),
+    ("week", "7 days", Preset::Days(7)),
+    ("month", "30 days", Preset::Days(30)),
+    ("today", "Today", Preset::Current(Day)),
+    ("this-week", "This week", Preset::Current(Week)),
+    ("last-week", "Last week", Preset::Previous(Week)),
+    ("this-month", "This month", Preset::Current(Month)),
+    ("last-month", "Last month", Preset::Previous(Month)),
+];
+
+impl Preset {
+    fn bounds(self, zone: TimeZone, now: Timestamp) -> [Timestamp; 2] {
+        let (unit, offsets) = match self {
+            Self::Steps { count, minutes } => {
+                let end = Period::Fixed(Duration::from_secs(minutes * 60)).end_in(zone, now);
+                return [
+                    Timestamp(end.0.saturating_sub(count * minutes * 60_000)),
+                    end,
+                ];
+            }
+            Self::Days(count) => (Day, [1 - count, 1]),
+            Self::Current(unit) => (unit, [0, 1]),
+            Self::Previous(unit) => (unit, [-1, 0]),
+        };
+        let period = Period::Calendar(unit, zone);
+        offsets.map(|offset| period.start(period.epoch(now) + offset))
+    }
+}
+
+/// The bounds of a page in RFC 3339, with the offset of `zone`. An open one is empty.
+pub(super) struct TimeRange {
+    pub(super) from: String,
+    pub(super) to: String,
+    zone: TimeZone,
+    /// The length of a bar, as the parameter `every` of a report.
+    pub(super) every: &'static str,
+    preset: Option<&'static str>,
+}
+
+impl TimeRange {
+    /// Reads the range of a page. `default` names a preset; if it is empty, the default is all time.
+    pub(super) fn of_page(api: &Api, default: &str) -> Result<Self, ApiRefusal> {
+        let invalid =
+            |error: ReportError| api.refusal(StatusCode::BAD_REQUEST, vec![error.to_string()]);
+        let zone = match api.parameter("timezone") {
+            "" => api.zone(),
+            name => name.parse().map_err(ReportError::Zone).map_err(invalid)?,
+        };
+        let bound = |name| match parse_local(api.parameter(name), zone) {
+            None => {
+                usage_report::time(api.now, name, Some(api.parameter(name)), zone).map_err(invalid)
+            }
+            local => Ok(local),
+        };
+        let mut bounds = [bound("from")?, bound("to")?];
+        let named = |wanted: &str| PRESETS.iter().find(|(name, ..)| *name == wanted);
+        let preset = named(api.parameter("range"))
+            .or(named(default))
+            .filter(|_| bounds == [None; 2]);
+        if let Some((.., preset)) = preset {
+            bounds = preset.bounds(zone, api.now).map(Some);
+        }
+        let [from, to] = bounds;
+        let hours = from.map(|from| to.unwrap_or(api.now).0.saturating_sub(from.0) / HOUR_MS);
+        let text =
+            |bound: Option<Timestamp>| bound.map(|at| zone.to_rfc3339(at)).unwrap_or_default();
+        Ok(Self {
+            from: text(from),
+            to: text(to),
+            zone,
+            every: match hours {
+                Some(..=3) => "5m",
+                Some(4..=25) => "1h",
+                Some(26..=2_400) | None => "1d",
+                Some(_) => "1M",
+            },
+            preset: preset.map(|(name, ..)| *name),
+        })
+    }
+
+    /// Returns the path of a report on this range.
+    pub(super) fn report_url(&self, path: &str, more: &[(&str, &str)]) -> String {
+        let range = [
+            ("from", &*self.from),
+            ("to", &*self.to),
+            ("timezone", self.zone.name()),
+        ];
+        url(path, range.into_iter().chain(more.iter().copied()))
+    }
+
+    /// Links to the page at `path` with each preset. They keep its filters.
+    pub(super) fn tabs(&self, api: &Api, path: &str) -> Markup {
+        let filters = api
+            .query
+            .iter()
+            .map(|(name, value)| (name.as_str(), value.as_str()))
+            .filter(|(name, _)| !matches!(*name, "range" | "from" | "to" | "after" | "before"));
+        html! {
+            nav.tabs aria-label="Time range" data-timezone=(self.zone.name()) {
+                @for (name, label, _) in PRESETS {
+                    a href=(url(path, filters.clone().chain([("range", name)])))
+                        aria-current=[(self.preset == Some(name)).then_some("page")] { (label) }
+                }
+            }
+        }
+    }
+
+    /// The fields of a form. A preset stays in effect until the reader enters a time.
+    pub(super) fn fields(&self, api: &Api) -> Markup {
+        html! {
+            @if let Some(preset) = self.preset { input type="hidden" name="range" value=(preset); }
+            @for (label, name, time) in [("From", "from", &self.from), ("Before", "to", &self.to)] {
+                label { (label) input type="datetime-local" name=(name) value=[time.get(..16).filter(|_| self.preset.is_none())]; }
+            }
+            label { "Time zone" input name="timezone" value=(api.parameter("timezone")) placeholder=(self.zone.name()); }
+        }
+    }
+}
+
+/// `From 2026-11-30 until 2026-11-30 18:00 (Europe/Berlin)`.
+pub(super) fn describe(api: &Api, from: &str, to: &str) -> String {
+    let zone = api.zone();
+    let local = |time: &str, open: &str| {
+        Timestamp::from_rfc3339(time)
+            .map_or_else(|| open.to_owned(), |at| day_or_time(&zone.to_rfc3339(at)))
+    };
+    format!(
+        "From {} until {} ({})",
+        local(from, "the beginning"),
+        local(to, "now"),
+        zone.name()
+    )
+}
+
+/// Shortens an RFC 3339 time to its minute or its day, if the rest is zero.
+pub(super) fn day_or_time(rfc3339: &str) -> String {
+    let time = display::time(rfc3339);
+    time.strip_suffix(" 00:00:00")
+        .or(time.strip_suffix(":00"))
+        .unwrap_or(&time)
+        .to_owned()
+}
+
+/// A time in the reader's zone.
+pub(super) fn local_time(api: &Api, at: Timestamp) -> Markup {
+    let zone = api.zone();
+    let text = zone.to_rfc3339(at);
+    html! { time datetime=(text) title=(zone.name()) { (display::time(&text)) } }
+}
+
+/// Reads the value of a browser's field, which has no offset: `2026-11-30T18:00`. A time that
+/// clocks repeat or skip gets the offset from before their change.
+fn parse_local(text: &str, zone: TimeZone) -> Option<Timestamp> {
+    let seconds = if text.len() == 16 { ":00" } else { "" };
+    let as_utc = Timestamp::from_rfc3339(&format!("{text}{seconds}Z"))?;
+    let with_offset_at = |millis: u64| {
+        let nearby = zone.to_rfc3339(Timestamp(millis));
+        Timestamp::from_rfc3339(&format!("{text}{seconds}{}", nearby.get(19..)?))
+    };
+    let candidates = [as_utc.0.saturating_sub(DAY_MS), as_utc.0 + DAY_MS].map(with_offset_at);
+    candidates
+        .into_iter()
+        .flatten()
+        .find(|at| zone.to_rfc3339(*at).starts_with(text))
+        .or(candidates[0])
+}
