@@ -66,20 +66,6 @@ fn an_outdated_form_does_not_undo_a_change() {
 }
 
 #[test]
-fn the_overview_says_that_it_has_not_checked_all_limits() {
-    let team = |it| format!("  - {{name: t{it}, rate_limits: [{{concurrent: 1}}]}}\n");
-    let node = Node::start(&Conf {
-        teams: (0..1_001).map(team).collect(),
-        ..Conf::empty()
-    });
-    assert!(
-        node.admin("GET", "/")
-            .text()
-            .contains("Only the first 1000 limits")
-    );
-}
-
-#[test]
 fn a_sign_in_leads_only_to_pages_of_the_console() {
     let node = Node::start(&Conf::empty());
     for (next, expected) in [

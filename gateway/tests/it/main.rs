@@ -86,6 +86,7 @@ mod otlp;
 mod outage;
 mod outbound;
 mod output_bound;
+mod overview;
 mod own_servers;
 mod own_usage;
 mod parsed_size;
