@@ -20,9 +20,8 @@ use super::incidents::{Ending, Observation, PENDING_FOR};
 /// How long a provider must keep asking for pauses. Short ones are normal.
 const THROTTLED_FOR: Duration = Duration::from_secs(20);
 
-/// A refused credential gets no request for a minute if there is another choice. Its refusal cannot
-/// repeat in that time, so it fires once it has stood for this long.
-const REFUSED_FOR: Duration = Duration::from_secs(30);
+/// A failure cannot repeat during a long `retry-after`, so a cooldown of this length counts as lasting.
+const LONG_COOLDOWN: Duration = Duration::from_secs(45);
 
 /// How long a provider must work before it no longer counts as down.
 const UP_FOR: Duration = Duration::from_secs(10);
@@ -174,13 +173,13 @@ impl ProviderObserver {
         let last_failure = provider.wall_time(outage.last_failure);
         // A pause follows a single response, however long that took.
         let (first_failure, pending_for) = match outage.reason {
-            CooldownReason::RateLimited | CooldownReason::Overloaded => {
-                (last_failure, THROTTLED_FOR)
-            }
-            CooldownReason::CredentialRefused | CooldownReason::QuotaExhausted
-                if outage.since + REFUSED_FOR <= provider.instant =>
+            _ if outage.is_in_cooldown
+                && outage.last_failure + LONG_COOLDOWN <= provider.instant =>
             {
                 (last_failure, Duration::ZERO)
+            }
+            CooldownReason::RateLimited | CooldownReason::Overloaded => {
+                (last_failure, THROTTLED_FOR)
             }
             _ => (provider.wall_time(outage.since), PENDING_FOR),
         };

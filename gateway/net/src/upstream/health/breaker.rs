@@ -34,7 +34,8 @@ const DEGRADED_ERROR_RATE: f64 = 0.35;
 const MIN_BACKOFF: Duration = Duration::from_secs(2);
 /// Cooldowns without a `retry-after`.
 const RATE_LIMIT_COOLDOWN: Duration = Duration::from_secs(1);
-const CREDENTIAL_COOLDOWN: Duration = Duration::from_secs(60);
+const MIN_CREDENTIAL_COOLDOWN: Duration = Duration::from_secs(15);
+const MAX_CREDENTIAL_COOLDOWN: Duration = Duration::from_secs(60);
 /// The longest `retry-after` that is honoured. A probe then shows whether the provider still insists.
 pub(super) const MAX_COOLDOWN: Duration = Duration::from_secs(300);
 
@@ -334,7 +335,7 @@ impl Breaker {
         let length = failure.retry_after.unwrap_or(match failure.reason {
             CooldownReason::RateLimited => RATE_LIMIT_COOLDOWN,
             CooldownReason::CredentialRefused | CooldownReason::QuotaExhausted => {
-                CREDENTIAL_COOLDOWN
+                backoff.clamp(MIN_CREDENTIAL_COOLDOWN, MAX_CREDENTIAL_COOLDOWN)
             }
             _ => backoff.max(MIN_BACKOFF).min(failure.max_backoff),
         });

@@ -28,6 +28,8 @@ pub struct Outage {
     pub since: Instant,
     /// The latest failure that began a cooldown or happened during one.
     pub last_failure: Instant,
+    /// True while a cooldown keeps requests away, so that the failure cannot repeat.
+    pub is_in_cooldown: bool,
 }
 
 impl Upstream {
@@ -43,6 +45,7 @@ impl Upstream {
                     reason,
                     since: target.checks_fail_since()?,
                     last_failure: now,
+                    is_in_cooldown: false,
                 })
             };
             outages.extend(failed_check(
@@ -58,10 +61,11 @@ impl Upstream {
                 ));
             }
             for circuit in endpoint.state.circuits.all().iter() {
+                let breaker = circuit.breaker();
                 let credential = self.credential_index(circuit.scope.credential);
                 // A reload may just have replaced the credential.
                 if credential.is_some() == circuit.scope.credential.is_some()
-                    && let Some(record) = circuit.breaker().outage(now)
+                    && let Some(record) = breaker.outage(now)
                 {
                     outages.push(Outage {
                         endpoint: index,
@@ -70,6 +74,9 @@ impl Upstream {
                         reason: record.reason,
                         since: record.since,
                         last_failure: record.last_failure,
+                        is_in_cooldown: breaker
+                            .cooldown()
+                            .is_some_and(|cooldown| now < cooldown.until),
                     });
                 }
             }

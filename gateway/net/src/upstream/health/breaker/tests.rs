@@ -198,7 +198,7 @@ fn only_a_later_attempt_ends_a_cooldown() {
         let earlier = part.now;
         part.wait_ms(1);
         part.fail(reason, retry_after, LARGE);
-        part.wait_ms(59_000);
+        part.wait_ms(14_000);
         part.breaker.record_success(LARGE, earlier, part.now);
         assert_eq!(part.ask(LARGE), LastResort);
         part.succeed(LARGE);
