@@ -174,9 +174,10 @@ fn read(
         )
     })?;
     CertifiedKey::from_der(chain, secret, provider).map_err(|error| match error {
-        rustls::Error::InvalidCertificate(_) => {
-            invalid(certificate, cluster::with_tls_advice(error.to_string()))
-        }
+        rustls::Error::InvalidCertificate(_) => invalid(
+            certificate,
+            cluster_net::tls_advice::with_tls_advice(error.to_string()),
+        ),
         other => other.into(),
     })
 }

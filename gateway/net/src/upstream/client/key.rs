@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cluster::OutboundProxy;
+use cluster_net::outbound_proxy::OutboundProxy;
 use http::uri::{Authority, Scheme};
 use http::{HeaderValue, Uri};
 
