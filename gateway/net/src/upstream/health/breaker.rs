@@ -35,7 +35,7 @@ const MIN_BACKOFF: Duration = Duration::from_secs(2);
 /// Cooldowns without a `retry-after`.
 const RATE_LIMIT_COOLDOWN: Duration = Duration::from_secs(1);
 const MIN_CREDENTIAL_COOLDOWN: Duration = Duration::from_secs(15);
-const MAX_CREDENTIAL_COOLDOWN: Duration = Duration::from_secs(60);
+const MAX_CREDENTIAL_COOLDOWN: Duration = Duration::from_secs(30);
 /// The longest `retry-after` that is honoured. A probe then shows whether the provider still insists.
 pub(super) const MAX_COOLDOWN: Duration = Duration::from_secs(300);
 
