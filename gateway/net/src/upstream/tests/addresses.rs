@@ -232,7 +232,7 @@ async fn a_failing_model_does_not_keep_draining_connections() {
         server.status.store(HANG_UP, Ordering::SeqCst);
         let progress = SendProgress::for_model("large".into());
         endpoint
-            .send_with(post(&endpoint, "{}"), progress)
+            .send_to(post(&endpoint, "{}"), Some(""), "/x", None, &progress)
             .await
             .unwrap_err();
         skip_seconds(6).await;

@@ -1,6 +1,7 @@
 //! Connections with HTTP/2.
 
 use super::*;
+use crate::clock;
 
 const SETTINGS: &[u8] = b"\0\0\0\x04\0\0\0\0\0";
 
