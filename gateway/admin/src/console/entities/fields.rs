@@ -435,7 +435,7 @@ const SITE: &[Section] = &[section(
 const ROLE: &[Section] = &[
     section(
         "Role",
-        "With teams or customers, it applies only to their keys, usage and prompts. A new role without either applies everywhere. To lift that limit, remove the field in the JSON tab.",
+        "With teams or customers, it applies only to their keys, usage and prompts. To lift that limit, remove the field in the JSON tab. A new role without either applies everywhere.",
         &[
             NAME,
             Field("/teams", "Teams", Picked(Entities(EntityKind::Team), "")),
