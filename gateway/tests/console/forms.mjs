@@ -127,6 +127,10 @@ await check("keys");
 await go("Audit log");
 await fill({ Action: "replace", Kind: "provider", "Name contains": "OPEN" });
 await press("Find");
+await fill({ Before: "2020-01-01T00:00" });
+await press("Find");
+assert.match(await text(), /Nothing matches/);
+await follow("24 hours");
 assert.deepEqual(await page.locator("tbody strong").allInnerTexts(), ["openai", "openai"]);
 await check("audit-filters");
 
