@@ -30,7 +30,9 @@ const OF_A_BATCH: [&str; 6] = [
 
 /// Statements that come by themselves each second: the poll with its look for a store that was put
 /// back, and the settings of a connection that is opened in place of one that was lost.
-const OF_A_SECOND: [&str; 8] = [
+const OF_A_SECOND: [&str; 9] = [
+    // The periodic scan for conditions.
+    "SELECT record FROM refused_request",
     "INSERT INTO refusal_summary",
     "DELETE FROM refusal_summary",
     "INSERT INTO refused_request",
