@@ -202,7 +202,7 @@ fn check(otlp: &str, received: &Received) {
     node.process.signal("INT");
     assert!(node.process.wait(Duration::from_secs(30)).is_some());
     let metrics = received.metrics();
-    assert!(metrics.contains(&"gen_ai.server.time_to_first_token".to_owned()));
+    assert!(metrics.contains("gen_ai.server.time_to_first_token"));
     for name in [
         "operation.duration",
         "token.usage",

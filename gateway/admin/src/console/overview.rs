@@ -144,7 +144,7 @@ fn model_table(api: &Api, models: &Report, axis: &TimeAxis<'_>) -> Markup {
         ]
     });
     html! {
-        (table("By provider and model", &["Provider", "Model", "#Requests", "#Failed", "#Mean first byte", "#Cost"], rows))
+        (table("By provider and model", &["Provider", "Model", "#Requests", "#Failed", "#Mean time to headers", "#Cost"], rows))
         @if models.has_more { p.quiet { "These are the models with the highest cost. The page Usage has all." } }
     }
 }

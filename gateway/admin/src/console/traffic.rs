@@ -11,7 +11,7 @@ use super::chart::{Chart, SERIES_MAX, Series, TimeAxis};
 use super::page::title;
 use super::time_range::day_or_time;
 use super::widgets::table;
-use crate::display::{self, count, counted, money};
+use crate::display::{count, counted, money};
 use crate::usage_report::{RefusalReportRow, Report, ReportTotals};
 
 /// Failures or refusals need attention from this share of the requests on.
@@ -51,10 +51,6 @@ pub(super) fn tiles(report: &Report) -> Markup {
         ),
         ("Cost", Some(money(total.cost_nano_usd))),
         ("Tokens", Some(count(tokens))),
-        (
-            "Mean first byte",
-            total.mean_first_byte_ms.map(display::duration),
-        ),
     ];
     html! { dl.tiles { @for (name, value) in tiles { div.card { dt { (name) } dd { (value.as_deref().unwrap_or("–")) } } } } }
 }

@@ -79,7 +79,7 @@ pub(super) fn of(api: &Api, kind: EntityKind, entity: &Value) -> Vec<(&'static s
     );
     let customer = link(api, "customers", &at("/customer"));
     let state = ("State", badge(&at("/state")));
-    let expires = ("Expires", time(&at("/expires_at")));
+    let expires = ("Expires (UTC)", time(&at("/expires_at")));
     let until = ("Until", time(&at("/until")));
     let limit = ("Own limit", own_limit(kind, entity));
     match kind {
@@ -222,7 +222,7 @@ pub(super) fn key_usage(usage: &Value) -> [(&'static str, Markup); 2] {
     };
     [
         ("#Spend, 30 UTC days", spend.unwrap_or_default().render()),
-        ("Last use", last_use),
+        ("Last use (UTC)", last_use),
     ]
 }
 
