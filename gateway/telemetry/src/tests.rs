@@ -48,6 +48,7 @@ fn exercised() -> Metrics {
     series.cost(NanoUsd(1_250));
     series.attempt("success");
     metrics.refusal("rate_limit");
+    metrics.skipped_retry("openai", "retry_budget");
     let team = metrics.teams().series(Some("search"), 1);
     team.request("success");
     team.usage(&usage(), NanoUsd(1_250));

@@ -151,7 +151,7 @@ fn server_errors_with_several_keys_are_one_outage_of_the_model() {
             keys.as_array()
                 .unwrap()
                 .iter()
-                .all(|key| key["state"] == "healthy"),
+                .all(|key| key["error_rate"] == 0.0 && key["cooldowns"] == json!([])),
             "{keys}"
         );
         switch.store(false, Ordering::SeqCst);
