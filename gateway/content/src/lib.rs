@@ -7,6 +7,7 @@
 pub mod body;
 pub mod checker;
 pub mod detector;
+pub mod fingerprint;
 pub mod parameters;
 pub mod secret_detector;
 pub mod transcript;
