@@ -17,7 +17,7 @@ const UNUSED_MAX: u8 = 16;
 
 /// The last event of a stream, if it was a plain delta.
 #[derive(Debug, Default)]
-pub(crate) struct DeltaPattern {
+pub struct DeltaPattern {
     event: Vec<u8>,
     /// Where a following event may differ, in order. Empty if there is no pattern.
     gaps: Vec<(Range<usize>, Gap)>,
@@ -36,11 +36,11 @@ enum Gap {
 
 /// An event that fits the pattern.
 #[derive(Debug, Default)]
-pub(crate) struct Delta<'a> {
+pub struct Delta<'a> {
     /// The length of the event.
-    pub(crate) length: usize,
+    pub length: usize,
     /// A valid JSON string that is not empty, with its quotes.
-    pub(crate) text: &'a [u8],
+    pub text: &'a [u8],
     pub(crate) sequence_number: &'a [u8],
 }
 
@@ -55,12 +55,26 @@ impl DeltaPattern {
         is_whole_effect: impl FnOnce(&[u8]) -> bool,
     ) {
         self.forget();
-        if event.len() > PATTERN_MAX || self.unused == UNUSED_MAX || !view::is_object(data) {
+        if self.can_learn(event)
+            && view::is_object(data)
+            && let Some(text) = delta_text(endpoint, Json(data))
+            && is_whole_effect(text)
+        {
+            self.learn_text(event, data, text);
+        }
+    }
+
+    fn can_learn(&self, event: &[u8]) -> bool {
+        event.len() <= PATTERN_MAX && self.unused < UNUSED_MAX
+    }
+
+    /// Makes an event the pattern. `data` is its JSON object, and `text` the string in it that varies.
+    /// Both are slices of `event`.
+    pub fn learn_text(&mut self, event: &[u8], data: &[u8], text: &[u8]) {
+        self.forget();
+        if !self.can_learn(event) {
             return;
         }
-        let Some(text) = delta_text(endpoint, Json(data)).filter(|it| is_whole_effect(it)) else {
-            return;
-        };
         let inside = data.trim_ascii_end().strip_suffix(b"}").unwrap_or(data);
         let spaces = &inside[inside.trim_ascii_end().len()..];
         let others = view::fields(data).filter_map(|(name, value)| match name {
@@ -83,12 +97,12 @@ impl DeltaPattern {
     }
 
     /// Notes that another kind of event has passed.
-    pub(crate) fn forget(&mut self) {
+    pub fn forget(&mut self) {
         self.gaps.clear();
     }
 
     /// Reads the event at the start of `stream`, if it fits.
-    pub(crate) fn read<'a>(&mut self, stream: &'a [u8]) -> Option<Delta<'a>> {
+    pub fn read<'a>(&mut self, stream: &'a [u8]) -> Option<Delta<'a>> {
         let (mut delta, mut rest, mut compared) = (Delta::default(), stream, 0);
         for (range, gap) in &self.gaps {
             let found = rest.strip_prefix(self.event.get(compared..range.start)?)?;

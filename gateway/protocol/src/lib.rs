@@ -10,7 +10,7 @@ mod base_url;
 mod batch_state;
 pub mod bedrock;
 pub mod conversation;
-mod delta_pattern;
+pub mod delta_pattern;
 mod error_reason;
 pub mod event_stream;
 #[cfg(fuzzing)]

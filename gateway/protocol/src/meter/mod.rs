@@ -213,11 +213,9 @@ impl Meter {
     fn parse(&mut self, batch: &[u8], event: &Event<'_>) -> bool {
         let before = self.tally.output_bytes;
         let is_usage = read(self.endpoint, &mut self.tally, event);
-        let (added, bytes) = (self.tally.output_bytes - before, &batch[event.span.clone()]);
-        // After any other end, the next bytes could still belong to the event.
-        let has_ended = bytes.ends_with(b"\n\n") || bytes.ends_with(b"\n\r\n");
-        match event.data {
-            Cow::Borrowed(data) if has_ended && added > 0 => {
+        let added = self.tally.output_bytes - before;
+        match (&event.data, event.terminated_bytes(batch)) {
+            (Cow::Borrowed(data), Some(bytes)) if added > 0 => {
                 self.pattern.learn(self.endpoint, bytes, data, |text| {
                     json_view::text_len(text) == added
                 });

@@ -206,6 +206,12 @@ pub struct Event<'a> {
 }
 
 impl Event<'_> {
+    /// Returns its bytes in its batch, unless the next bytes of the stream could still belong to it.
+    pub fn terminated_bytes<'a>(&self, batch: &'a [u8]) -> Option<&'a [u8]> {
+        let bytes = &batch[self.span.clone()];
+        (bytes.ends_with(b"\n\n") || bytes.ends_with(b"\n\r\n")).then_some(bytes)
+    }
+
     /// Returns the event for the reader of a protocol. Data that is not UTF-8 becomes U+FFFD.
     pub fn as_text(&mut self) -> crate::conversation::Event<'_> {
         if !self.data.is_ascii() && std::str::from_utf8(&self.data).is_err() {
@@ -239,11 +245,12 @@ impl<'a> Events<'a> {
     }
 
     /// The bytes that have not been read.
-    pub(super) fn rest(&self) -> &'a [u8] {
+    pub fn rest(&self) -> &'a [u8] {
         &self.batch[self.at..]
     }
 
-    pub(super) fn skip_bytes(&mut self, length: usize) {
+    /// Skips whole events that the caller has read from `rest`.
+    pub fn skip_bytes(&mut self, length: usize) {
         self.at += length;
     }
 
