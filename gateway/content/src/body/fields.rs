@@ -1,7 +1,9 @@
 //! Says what each value of a JSON document is, in all protocols.
 //!
 //! Every string is text unless a table here says otherwise, so a new field of a provider is checked
-//! from its first day.
+//! from its first day. There are three such tables. No guardrail reads what is *opaque*, such as
+//! identifiers. Built-in guardrails read *settings*, but external ones do not get them. *Unchecked*
+//! content, such as an image, is refused unless a guardrail allows it.
 
 use std::borrow::Cow;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -19,8 +21,10 @@ pub(super) enum Vocabulary {
     /// The protocol defines them.
     #[default]
     Protocol,
-    /// A JSON schema or metadata, whose names a client chooses.
+    /// A JSON schema, whose names a client chooses.
     Schema,
+    /// Labels, whose names a client chooses.
+    Metadata,
     /// The arguments or the result of a tool. Names and numbers are content, too.
     Data,
 }
@@ -32,6 +36,9 @@ pub(super) struct Place<'a> {
     pub(super) vocabulary: Vocabulary,
     /// Within reasoning that a provider signs.
     pub(super) is_signed: bool,
+    /// Within the definition of a tool, or a schema.
+    pub(super) is_definition: bool,
+    is_in_stream: bool,
     /// In a stream: hashes of the outermost indexes, which name a choice or block, and of all indexes.
     pub(super) choice: u64,
     pub(super) part: u64,
@@ -39,11 +46,20 @@ pub(super) struct Place<'a> {
 }
 
 pub(super) trait Visitor {
+    /// Gets each top-level field that may have text, and walks what it needs of it.
+    fn top_level(&mut self, value: RawJson<'_>, place: Place<'_>);
     fn text(&mut self, value: RawJson<'_>, place: Place<'_>);
     fn unchecked(&mut self, kind: Unchecked);
 }
 
 impl Place<'_> {
+    pub(super) fn of_event() -> Self {
+        Self {
+            is_in_stream: true,
+            ..Self::default()
+        }
+    }
+
     /// Returns true if a stream sends this field in parts.
     pub(super) fn is_streamed(self) -> bool {
         self.vocabulary == Vocabulary::Protocol
@@ -64,22 +80,106 @@ impl Place<'_> {
             )
     }
 
-    /// Returns true if even a single word here is content, and no setting such as `auto`.
-    pub(super) fn is_content(self) -> bool {
-        self.vocabulary == Vocabulary::Data
-            || self.is_streamed() && self.field != "summary"
-            || matches!(
-                self.field,
-                "data"
-                    | "documents"
-                    | "instructions"
-                    | "output"
-                    | "prompt"
-                    | "query"
-                    | "suffix"
-                    | "system"
-            )
+    /// Returns false for a name or a setting, such as `auto`. Free text in their fields is content.
+    pub(super) fn is_content(self, value: &str) -> bool {
+        let is_exempt = match self.vocabulary {
+            Vocabulary::Protocol => is_setting(self.field),
+            Vocabulary::Schema => !matches!(self.field, "description" | "default" | "examples"),
+            // Claude Code sends a JSON object of identifiers here.
+            Vocabulary::Metadata if self.field == "user_id" => return value.contains([' ', '@']),
+            Vocabulary::Metadata | Vocabulary::Data => false,
+        };
+        let is_in_name = |byte: u8| byte.is_ascii_alphanumeric() || b"_-.:/#$+".contains(&byte);
+        !(is_exempt && value.bytes().all(is_in_name))
     }
+}
+
+/// Fields whose value a provider or a client compares with a fixed word or with a name.
+fn is_setting(field: &str) -> bool {
+    const SUFFIXES: [&str; 24] = [
+        "_at",
+        "_format",
+        "_level",
+        "_mode",
+        "_name",
+        "_names",
+        "_reason",
+        "_size",
+        "_type",
+        "_version",
+        "_ids",
+        "Id",
+        "Level",
+        "Modalities",
+        "Name",
+        "Names",
+        "Reason",
+        "Time",
+        "Type",
+        "Version",
+        "_tools",
+        "_callers",
+        "_effort",
+        "_retention",
+    ];
+    SUFFIXES.iter().any(|suffix| field.ends_with(suffix))
+        || matches!(
+            field,
+            "anthropic_beta"
+                | "background"
+                | "betas"
+                | "cachedContent"
+                | "category"
+                | "completion_window"
+                | "container"
+                | "conversation"
+                | "detail"
+                | "display"
+                | "effort"
+                | "endpoint"
+                | "fallbacks"
+                | "format"
+                | "function_call"
+                | "include"
+                | "inference_geo"
+                | "keep"
+                | "language"
+                | "method"
+                | "modalities"
+                | "modality"
+                | "mode"
+                | "name"
+                | "namespace"
+                | "phase"
+                | "probability"
+                | "prompt_cache_key"
+                | "provider"
+                | "quality"
+                | "reason"
+                | "require_approval"
+                | "safety_identifier"
+                | "server_label"
+                | "severity"
+                | "size"
+                | "speed"
+                | "status"
+                | "stop"
+                | "stop_sequence"
+                | "stop_sequences"
+                | "stopSequences"
+                | "style"
+                | "summary"
+                | "threshold"
+                | "timezone"
+                | "tool_choice"
+                | "truncation"
+                | "ttl"
+                | "user"
+                | "user_id"
+                | "verbosity"
+                | "version"
+                | "voice"
+        )
 }
 
 pub(super) fn walk(value: RawJson<'_>, mut place: Place<'_>, visitor: &mut impl Visitor) {
@@ -90,8 +190,8 @@ pub(super) fn walk(value: RawJson<'_>, mut place: Place<'_>, visitor: &mut impl 
             value.items().for_each(|item| walk(item, place, visitor))
         }
         Some(b'"' | b'{' | b'[') => visitor.text(value, place),
-        Some(b'0'..=b'9') => match (place.vocabulary, place.field) {
-            (Vocabulary::Data, _) => visitor.text(value, Place::default()),
+        Some(b'-' | b'0'..=b'9') => match (place.vocabulary, place.field) {
+            (Vocabulary::Data, _) => visitor.text(value, place),
             (Vocabulary::Protocol, "input" | "prompt" | "token_ids") => {
                 visitor.unchecked(Unchecked::Tokens)
             }
@@ -105,13 +205,18 @@ fn walk_object(object: RawJson<'_>, mut place: Place<'_>, visitor: &mut impl Vis
     if place.vocabulary == Vocabulary::Protocol {
         place.vocabulary = match place.field {
             "args" | "arguments" | "documents" | "functionResponse" | "function_response"
-            | "structuredContent" | "variables" => Vocabulary::Data,
-            "metadata" | "parameters" => Vocabulary::Schema,
+            | "input_examples" | "structuredContent" | "variables" => Vocabulary::Data,
+            "_meta" | "labels" | "metadata" => Vocabulary::Metadata,
+            "$defs" | "definitions" | "parameters" | "properties" => Vocabulary::Schema,
             name if name.ends_with("schema") || name.ends_with("Schema") => Vocabulary::Schema,
             _ => Vocabulary::Protocol,
         };
     }
-    if place.vocabulary == Vocabulary::Protocol {
+    place.is_definition |= match place.vocabulary {
+        Vocabulary::Protocol => matches!(place.field, "functions" | "tools"),
+        vocabulary => vocabulary == Vocabulary::Schema,
+    };
+    if place.is_in_stream && place.vocabulary == Vocabulary::Protocol {
         place = indexed(object, place);
     }
     for (key, value) in object.fields() {
@@ -123,13 +228,20 @@ fn walk_object(object: RawJson<'_>, mut place: Place<'_>, visitor: &mut impl Vis
         match place.vocabulary {
             // Google's result of a function has its name and media beside the data.
             Vocabulary::Data
-                if place.field.starts_with("function")
+                if matches!(place.field, "functionResponse" | "function_response")
                     && matches!(&*name, "id" | "name" | "parts") =>
             {
                 inner.vocabulary = Vocabulary::Protocol
             }
-            Vocabulary::Data => visitor.text(key, Place::default()),
-            Vocabulary::Schema => {}
+            Vocabulary::Data => visitor.text(
+                key,
+                Place {
+                    field: "name",
+                    vocabulary: Vocabulary::Protocol,
+                    ..place
+                },
+            ),
+            Vocabulary::Schema | Vocabulary::Metadata => {}
             Vocabulary::Protocol if is_opaque(&name, object) => continue,
             Vocabulary::Protocol => {
                 if let Some(kind) = unchecked(&name, value, object) {
@@ -144,7 +256,11 @@ fn walk_object(object: RawJson<'_>, mut place: Place<'_>, visitor: &mut impl Vis
                     || name == "thinking" && type_of(object).starts_with("thinking");
             }
         }
-        walk(value, inner, visitor);
+        if place.depth == 1 {
+            visitor.top_level(value, inner);
+        } else {
+            walk(value, inner, visitor);
+        }
     }
 }
 
@@ -168,7 +284,7 @@ pub(super) fn indexed<'a>(object: RawJson<'_>, mut place: Place<'a>) -> Place<'a
 fn is_opaque(name: &str, object: RawJson<'_>) -> bool {
     match name {
         "id" | "model" | "object" | "obfuscation" | "role" | "type" | "embedding"
-        | "system_fingerprint" => true,
+        | "service_tier" | "system_fingerprint" => true,
         "signature" | "thoughtSignature" | "thought_signature" | "requestState" => true,
         "authorization" | "authorization_token" | "headers" => {
             matches!(type_of(object), "mcp" | "url")
@@ -198,20 +314,24 @@ fn unchecked(name: &str, value: RawJson<'_>, object: RawJson<'_>) -> Option<Unch
 pub(super) fn type_of(object: RawJson<'_>) -> &str {
     object
         .field("type")
-        .map_or("", |it| it.get().trim_matches('"'))
+        .map_or("", |kind| kind.get().trim_matches('"'))
 }
 
 /// The text of a string, with U+FFFD for half a surrogate pair; the JSON of any other value.
 pub(super) fn string(value: RawJson<'_>) -> Cow<'_, str> {
-    if !value.get().starts_with('"') {
-        return value.get().into();
+    decoded(value.get())
+}
+
+/// The same for a value that is known to be valid JSON.
+pub(super) fn decoded(json: &str) -> Cow<'_, str> {
+    match json
+        .strip_prefix('"')
+        .and_then(|rest| rest.strip_suffix('"'))
+    {
+        None => json.into(),
+        Some(plain) if !plain.as_bytes().contains(&b'\\') => plain.into(),
+        Some(_) => serde_json::from_str(json)
+            .or_else(|_| serde_json::from_slice(&gateway_protocol::to_unicode(json.as_bytes())))
+            .map_or(json.into(), Cow::Owned),
     }
-    let repaired = |_| {
-        serde_json::from_slice::<String>(&gateway_protocol::to_unicode(value.get().as_bytes()))
-            .map(Cow::Owned)
-    };
-    value
-        .string()
-        .or_else(repaired)
-        .unwrap_or(value.get().into())
 }

@@ -2,27 +2,37 @@
 //!
 //! All other bytes stay as they are. A stream keeps its events: they wait until their part of a text is
 //! checked, and a masked value is removed from each event that has a part of it.
+//!
+//! `reader` finds the strings, `fields` says what each one is, and `text` holds its edits.
 
+mod clean_messages;
 mod fields;
+#[cfg(any(test, fuzzing))]
+#[doc(hidden)]
+#[path = "../../../../fuzz/private/masked_json.rs"]
+pub mod fuzzing;
+mod json_lexer;
+mod location;
+mod reader;
 #[cfg(test)]
 mod tests;
 mod text;
 
-use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 
 use bytes::Bytes;
-use fields::{Place, Visitor, Vocabulary};
-use gateway_protocol::event_stream::BYTE_ORDER_MARK;
-use gateway_protocol::json_index::{JsonIndex, RawJson};
-use gateway_protocol::meter::{Events, WholeEvents};
+use clean_messages::MessageKey;
+pub use clean_messages::{CleanHistory, CleanMessages};
+use fields::Place;
+use gateway_protocol::delta_pattern::DeltaPattern;
+use gateway_protocol::json_index::JsonIndex;
+use gateway_protocol::meter::WholeEvents;
 use gateway_protocol::request::Separator;
+use reader::Reader;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-pub use text::Text;
-
-use crate::detector::Cursor;
+pub use text::{Leaf, Text};
 
 /// The largest stream, in bytes.
 const STREAM_MAX: usize = 128 * 1024 * 1024;
@@ -70,6 +80,13 @@ pub struct Body {
     open: Vec<OpenText>,
     size: usize,
     has_events: bool,
+    /// The last event, and the text that an event like it continues.
+    pattern: DeltaPattern,
+    pattern_text: usize,
+    index: Option<JsonIndex>,
+    history: Option<CleanHistory>,
+    /// The messages that `history` does not have, and the ids of their texts.
+    new_messages: Vec<(MessageKey, Range<usize>)>,
     /// What it contains besides text.
     pub unchecked: BTreeSet<Unchecked>,
 }
@@ -110,15 +127,34 @@ impl Body {
             open: Vec::new(),
             size: 0,
             has_events: false,
+            pattern: DeltaPattern::default(),
+            pattern_text: 0,
+            index: None,
+            history: None,
+            new_messages: Vec::new(),
             unchecked: BTreeSet::new(),
         }
+    }
+
+    /// Provides the index of the JSON object that is pushed next, so that it is not indexed again.
+    pub fn use_index(&mut self, index: JsonIndex) {
+        self.index = Some(index);
+    }
+
+    /// Leaves the messages that `history` knows out of the texts, and adds those that turn out to be
+    /// clean. All texts must be scanned by the detector that `history` is meant for.
+    pub fn skip_clean_messages(&mut self, history: CleanHistory) {
+        self.history = Some(history);
     }
 
     /// Adds any bytes of a stream, or all of another body.
     pub fn push(&mut self, bytes: Bytes, is_last: bool) -> Result<(), TooLarge> {
         self.size += bytes.len();
         match self.format.clone() {
-            Format::Document => self.add_segment(bytes, |reader| reader.document(reader.bytes)),
+            Format::Document => {
+                let index = self.index.take();
+                self.add_segment(bytes, |reader| reader.whole_document(index.as_ref()));
+            }
             Format::Form(form) => self.add_segment(bytes, |reader| reader.form(&form)),
             Format::Events if self.size > STREAM_MAX => return Err(TooLarge),
             Format::Events => {
@@ -126,10 +162,11 @@ impl Body {
                 batches.extend(is_last.then(|| self.splitter.take_remainder()).flatten());
                 for batch in batches {
                     let at_start = !std::mem::replace(&mut self.has_events, true);
-                    self.add_segment(on_single_lines(batch, at_start), |reader| {
-                        Events::new(reader.bytes, at_start)
-                            .for_each(|event| reader.event(&event.data));
-                    });
+                    let read = self.add_events(&batch, at_start);
+                    if read < batch.len() {
+                        let rest = reader::on_single_lines(&batch[read..], at_start && read == 0);
+                        self.add_events(&rest, false);
+                    }
                 }
             }
         }
@@ -145,25 +182,48 @@ impl Body {
         self.texts.values_mut()
     }
 
+    /// Names the place of the text with this id in a document, such as `messages[3]`. It indexes the
+    /// document again, and must be called before the text is released.
+    pub fn location_of(&self, text: usize) -> Option<String> {
+        let segment = self
+            .segments
+            .front()
+            .filter(|_| matches!(self.format, Format::Document))?;
+        let piece = segment
+            .pieces
+            .iter()
+            .find(|piece| piece.text == text && piece.is_json_value)?;
+        location::describe(&segment.bytes, piece.span.start)
+    }
+
     /// Returns the next bytes whose texts are scanned, or else `all` that are left.
     pub fn release(&mut self, all: bool) -> Bytes {
+        self.remember_clean_messages();
+        for open in &self.open {
+            self.texts
+                .entry(open.text)
+                .and_modify(|text| text.settle(all));
+        }
         let is_scanned = |piece: &Piece| {
             self.texts
                 .get(&piece.text)
-                .is_some_and(|it| piece.part.end <= it.cursor.offset)
+                .is_some_and(|text| piece.part.end <= text.settled_len())
         };
         let ready = self
             .segments
             .iter()
-            .take_while(|it| all || it.pieces.iter().all(is_scanned))
+            .take_while(|segment| all || segment.pieces.iter().rev().all(is_scanned))
             .count();
         let mut out = Vec::new();
         for segment in self.segments.drain(..ready) {
             let mut copied = 0;
             for piece in segment.pieces {
-                let Some(text) = self.texts.get(&piece.text) else {
+                let Some(text) = self.texts.get_mut(&piece.text) else {
                     continue;
                 };
+                if !text.is_open {
+                    text.settle(all);
+                }
                 if let Some(edited) = text.edited(&piece.part) {
                     out.push(segment.bytes.slice(copied..piece.span.start));
                     out.push(
@@ -188,14 +248,29 @@ impl Body {
         }
     }
 
+    fn remember_clean_messages(&mut self) {
+        let Some(history) = &self.history else { return };
+        for (key, ids) in self.new_messages.drain(..) {
+            if self.texts.range(ids).all(|(_, text)| text.is_clean()) {
+                history.messages.insert(key);
+            }
+        }
+    }
+
+    /// Returns how many bytes of the batch it has taken.
+    fn add_events(&mut self, batch: &Bytes, at_start: bool) -> usize {
+        let mut reader = Reader::new(self, batch);
+        let read = reader.events(at_start);
+        let pieces = reader.pieces;
+        self.segments.push_back(Segment {
+            bytes: batch.slice(..read),
+            pieces,
+        });
+        read
+    }
+
     fn add_segment(&mut self, bytes: Bytes, read: impl FnOnce(&mut Reader<'_>)) {
-        let mut reader = Reader {
-            body: self,
-            bytes: &bytes,
-            pieces: Vec::new(),
-            is_delta: false,
-            has_arguments: false,
-        };
+        let mut reader = Reader::new(self, &bytes);
         read(&mut reader);
         let pieces = reader.pieces;
         self.segments.push_back(Segment { bytes, pieces });
@@ -206,9 +281,10 @@ impl Body {
     }
 
     fn add_text(&mut self, text: Text) -> usize {
+        let id = self.next_text;
         self.next_text += 1;
-        self.texts.insert(self.next_text, text);
-        self.next_text
+        self.texts.insert(id, Text { id, ..text });
+        id
     }
 
     /// Returns the text that a delta continues. A new field ends the others of its choice, as the
@@ -217,13 +293,13 @@ impl Body {
         if let Some(open) = self
             .open
             .iter()
-            .find(|it| it.part == place.part && it.field == place.field)
+            .find(|open| open.part == place.part && open.field == place.field)
         {
             return open.text;
         }
         if matches!(place.field, "content" | "arguments") {
             let ends = |field: &str| field != "arguments" && field != place.field;
-            self.close(|it| it.choice == place.choice && ends(&it.field));
+            self.close(|open| open.choice == place.choice && ends(&open.field));
         }
         let text = self.add_text(Text {
             is_open: true,
@@ -239,154 +315,11 @@ impl Body {
     }
 
     fn close(&mut self, has_ended: impl Fn(&OpenText) -> bool) {
-        for open in self.open.extract_if(.., |it| has_ended(it)) {
+        for open in self.open.extract_if(.., |open| has_ended(open)) {
+            self.pattern.forget();
             self.texts
                 .entry(open.text)
                 .and_modify(|text| text.is_open = false);
         }
     }
-}
-
-/// Finds the pieces of one segment. Its methods take slices of `bytes`.
-struct Reader<'a> {
-    body: &'a mut Body,
-    bytes: &'a [u8],
-    pieces: Vec<Piece>,
-    /// The current event continues texts, instead of repeating them.
-    is_delta: bool,
-    has_arguments: bool,
-}
-
-impl Reader<'_> {
-    fn form(&mut self, form: &Separator) {
-        let bytes = self.bytes;
-        let Ok(values) = form.values(bytes) else {
-            return self.plain(bytes);
-        };
-        let read = if form.text(bytes, "purpose") == Some("batch") {
-            Self::document
-        } else {
-            Self::plain
-        };
-        for value in values {
-            read(self, &bytes[value]);
-        }
-    }
-
-    fn document(&mut self, bytes: &[u8]) {
-        let bytes = bytes.strip_prefix(BYTE_ORDER_MARK).unwrap_or(bytes);
-        if self.json(bytes).is_some() {
-            return;
-        }
-        let mut rest = bytes.trim_ascii_start();
-        loop {
-            let (line, next) = rest.split_at(memchr::memchr(b'\n', rest).unwrap_or(rest.len()));
-            if self.json(line).is_none() {
-                return self.plain(rest);
-            }
-            rest = next.trim_ascii_start();
-        }
-    }
-
-    fn event(&mut self, data: &[u8]) {
-        if data != b"[DONE]" && self.json(data).is_none() {
-            self.plain(data);
-        }
-    }
-
-    /// Returns `None` for anything but a JSON object.
-    fn json(&mut self, bytes: &[u8]) -> Option<()> {
-        bytes.trim_ascii_start().strip_prefix(b"{")?;
-        let index = JsonIndex::new(bytes).ok()?;
-        let root = index.root(bytes)?;
-        if matches!(self.body.format, Format::Events) {
-            let kind = fields::type_of(root);
-            self.is_delta = matches!(kind, "" | "content_block_start") || kind.ends_with("delta");
-            self.has_arguments = kind.ends_with("arguments.delta");
-            if kind == "content_block_stop" || kind.ends_with(".done") {
-                let choice = fields::indexed(root, Place::default()).choice;
-                self.body.close(|it| it.choice == choice);
-            }
-        }
-        fields::walk(root, Place::default(), self);
-        Some(())
-    }
-
-    fn plain(&mut self, bytes: &[u8]) {
-        match std::str::from_utf8(bytes) {
-            Ok("") => {}
-            Ok(text) if !text.starts_with("%PDF") && !text.contains('\0') => {
-                let id = self.body.add_text(Text {
-                    is_content: true,
-                    ..Text::default()
-                });
-                self.add_piece(text, false, id, text.into());
-            }
-            _ => self.unchecked(Unchecked::Media),
-        }
-    }
-
-    fn add_piece(&mut self, written: &str, is_json_value: bool, text: usize, value: Cow<'_, str>) {
-        let start = written.as_ptr().addr() - self.bytes.as_ptr().addr();
-        let whole = &mut self.body.texts.entry(text).or_default().value;
-        let part = whole.len()..whole.len() + value.len();
-        match whole.is_empty() {
-            true => *whole = value.into_owned(),
-            false => whole.push_str(&value),
-        }
-        self.pieces.push(Piece {
-            span: start..start + written.len(),
-            is_json_value,
-            text,
-            part,
-        });
-    }
-}
-
-impl Visitor for Reader<'_> {
-    fn text(&mut self, written: RawJson<'_>, place: Place<'_>) {
-        if written.get() == "\"\"" || self.body.is_full() {
-            return;
-        }
-        let value = fields::string(written);
-        let text = Text {
-            is_content: place.is_content()
-                || value.contains(|it: char| it == ' ' || !it.is_ascii()),
-            is_signed: place.is_signed,
-            is_json: place.is_streamed()
-                && (self.has_arguments || matches!(place.field, "arguments" | "partial_json")),
-            cursor: match place.vocabulary {
-                Vocabulary::Data => Cursor::of_field(place.field),
-                _ => Cursor::default(),
-            },
-            ..Text::default()
-        };
-        let id = match self.is_delta && place.is_streamed() {
-            true => self.body.continued(place, text),
-            false => self.body.add_text(text),
-        };
-        self.add_piece(written.get(), true, id, value);
-    }
-
-    fn unchecked(&mut self, kind: Unchecked) {
-        self.body.unchecked.insert(kind);
-    }
-}
-
-/// Writes events again if the data of one has several lines or is not UTF-8.
-fn on_single_lines(batch: Bytes, at_start: bool) -> Bytes {
-    let events = || Events::new(&batch, at_start);
-    if std::str::from_utf8(&batch).is_ok() && events().all(|it| matches!(it.data, Cow::Borrowed(_)))
-    {
-        return batch;
-    }
-    let mut text = String::new();
-    for mut event in events() {
-        let event = event.as_text();
-        if !event.name.is_empty() {
-            text.extend(["event: ", event.name, "\n"]);
-        }
-        text.extend(["data: ", &event.data.replace('\n', " "), "\n\n"]);
-    }
-    text.into()
 }

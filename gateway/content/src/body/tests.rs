@@ -1,5 +1,6 @@
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 
+use proptest::prelude::*;
 use regex::Regex;
 use ring::hmac;
 
@@ -26,9 +27,13 @@ const DELTAS: [&str; 10] = [
 
 /// Returns what is released, with `#` for each placeholder.
 fn mask(body: &mut Body, bytes: &str, is_last: bool) -> String {
+    mask_with(&DETECTOR, body, bytes, is_last)
+}
+
+fn mask_with(detector: &Detector, body: &mut Body, bytes: &str, is_last: bool) -> String {
     body.push(bytes.to_owned().into(), is_last).unwrap();
     for text in body.texts() {
-        for finding in text.scan(&DETECTOR) {
+        for finding in text.scan(detector) {
             text.mask(&finding, &hmac::Key::new(hmac::HMAC_SHA256, b""));
         }
     }
@@ -182,6 +187,14 @@ fn what_is_no_text_is_reported() {
             r#"{"content":[{"type":"image","data":"AA"}]}"#,
             Some(Unchecked::Media),
         ),
+        (
+            r#"{"format":{"properties":{"image":{"type":"string"}},"$defs":{"blob":{}}}}"#,
+            None,
+        ),
+        (
+            r#"{"tools":[{"input_examples":[{"image":"a.png"}]}]}"#,
+            None,
+        ),
         ("%PDF-1.7", Some(Unchecked::Media)),
         (r#"{"input":[[1,2]]}"#, Some(Unchecked::Tokens)),
         (
@@ -203,4 +216,171 @@ fn what_is_no_text_is_reported() {
     }
     let many = format!("{{\"a\":[{}0]}}", "\"a\",".repeat(80_000));
     assert!(Body::new(Format::Document).push(many.into(), true).is_err());
+}
+
+/// JSON as it may be written, with more JSON in some of its strings.
+fn any_json() -> impl Strategy<Value = String> {
+    const STRING: &str =
+        r#""([ abx7ä\[{:]|\\["\\/bnt]|\\u00(22|37|5c)|\\ud83d\\ude00|ann@corp\.org){0,6}""#;
+    let scalar = r"true|false|null|-?(0|[17]{1,5}|4111111111111111)(\.[17]{1,3})?([eE][+-]?77?)?";
+    prop_oneof![scalar, STRING].prop_recursive(5, 24, 3, |inner| {
+        let list = prop::collection::vec(inner.clone(), 0..4)
+            .prop_map(|items| format!("[{}]", items.join("\n, ")));
+        let field = (STRING, inner).prop_map(|(name, value)| format!("{name}:{value}"));
+        prop_oneof![
+            list.clone(),
+            list.prop_map(|json| gateway_protocol::json_text(&json)),
+            prop::collection::vec(field, 0..4)
+                .prop_map(|fields| format!("{{{}}}", fields.join(","))),
+        ]
+    })
+}
+
+proptest! {
+    #[test]
+    fn masked_json_stays_json(json in any_json(), lengths in prop::collection::vec(0..8_u8, 0..80)) {
+        fuzzing::check_masking(&json, &lengths);
+    }
+
+    #[test]
+    fn broken_json_is_masked_without_a_panic(json in any_json(), at in 0..60_usize, noise in r#"[\\"\]}u7]|\\ud83d"#, lengths: Vec<u8>) {
+        let (before, after) = json.split_at(json.floor_char_boundary(at));
+        fuzzing::check_masking(&[before, &noise, after].concat(), &lengths);
+    }
+}
+
+#[test]
+fn only_the_leaves_of_json_are_masked() {
+    let patterns = [
+        ("id", "777"),
+        ("token", r"token=\S+"),
+        ("pin", r#"pin":\d+"#),
+    ];
+    let detector = Detector::new(&[Kind::Email, Kind::Ssn], &patterns).unwrap();
+    for (text, expected) in [
+        ("[777, -17771.777e3]", r##"["#", "-1#1.#e3"]"##),
+        (r#"{"a":"{\"b\":777}"}"#, r##"{"a":"{\"b\":\"#\"}"}"##),
+        ("[1]\n[777]", "[1]\n[\"#\"]"),
+        (
+            r#"{"a":"?token=x","n":1,"b":"a@b.org"}"#,
+            r##"{"a":"?#","n":1,"b":"#"}"##,
+        ),
+        (r#"{"pin":1234}"#, r##"{"#":""}"##),
+        ("777", "#"),
+        ("[536-22-8741] is 777", "[#] is #"),
+        (r#""CORP\joe@b.org""#, r##""CORP\#""##),
+    ] {
+        let whole = mask_with(
+            &detector,
+            &mut Body::new(Format::Events),
+            &event(DELTAS[0], text),
+            true,
+        );
+        assert_eq!(whole, event(DELTAS[0], expected));
+
+        let mut body = Body::new(Format::Events);
+        let stream: String = (0..text.len())
+            .map(|at| {
+                mask_with(
+                    &detector,
+                    &mut body,
+                    &event(DELTAS[0], &text[at..=at]),
+                    at + 1 == text.len(),
+                )
+            })
+            .collect();
+        assert_eq!(
+            texts_of(Body::new(Format::Events), &stream, |_| true),
+            [expected]
+        );
+    }
+}
+
+fn texts_of(mut body: Body, bytes: &str, is_wanted: impl Fn(&Text) -> bool) -> Vec<String> {
+    body.push(bytes.to_owned().into(), true).unwrap();
+    body.texts()
+        .filter(|text| is_wanted(text))
+        .map(|text| text.value.clone())
+        .collect()
+}
+
+#[test]
+fn a_repeated_event_is_masked_in_all_of_its_fields() {
+    let template = r#"{"note":"a@b.org","delta":%}"#;
+    let stream = event(template, "hi ").repeat(3);
+    assert_eq!(
+        mask(&mut Body::new(Format::Events), &stream, true),
+        stream.replace("a@b.org", "#")
+    );
+}
+
+#[test]
+fn everything_but_listed_settings_is_content() {
+    let request = r#"{"tool_choice":"auto","new":"word","input":[{"name":"run","stdout":"a,b"},
+        {"name":"Ann Lee","input":{"phone":-12,"tools":[{"name":"saw"}]}}],
+        "tools":[{"name":"run","description":"Runs","parameters":{"type":"object","required":["a"]}}]}"#;
+    let content = |is_definition| {
+        texts_of(Body::new(Format::Document), request, |text| {
+            text.is_content && text.is_definition == is_definition
+        })
+    };
+    assert_eq!(content(false), ["word", "a,b", "Ann Lee", "-12", "saw"]);
+    assert_eq!(content(true), ["Runs"]);
+}
+
+#[test]
+fn a_location_names_the_message_and_quotes_nothing() {
+    for (document, expected) in [
+        (
+            r#"{"messages":[{"content":"a"},{"content":[{"text":"b"}]}]}"#,
+            Some("messages[1]"),
+        ),
+        (r#" {"system":"a"}"#, Some("system")),
+        ("{\"a\":\"a\"}\n{\"a\":\"b\"}", Some("line 2")),
+        (r#"{"a@b.org":"a"}"#, None),
+        ("prose", None),
+    ] {
+        let mut body = Body::new(Format::Document);
+        body.push(document.into(), true).unwrap();
+        let last = body.texts().last().unwrap().id;
+        assert_eq!(body.location_of(last).as_deref(), expected);
+    }
+}
+
+#[test]
+fn only_clean_messages_of_the_same_client_and_guardrail_are_skipped() {
+    let messages = Arc::<CleanMessages>::default();
+    let body = |guardrail, client| {
+        let mut body = Body::new(Format::Document);
+        body.skip_clean_messages(CleanHistory {
+            messages: messages.clone(),
+            guardrail: [guardrail; 32],
+            client: [client; 32],
+        });
+        body
+    };
+    let clean = r#"{"id":"c@d.org","content":"clean"}"#;
+    let request = format!(
+        r#"{{"input":[{clean},{{"role":"user","content":"a@b.org"}},{{"text":"photo","image_url":"x"}}]}}"#
+    );
+    for _ in 0..2 {
+        let mut body = body(0, 0);
+        body.use_index(JsonIndex::new(request.as_bytes()).unwrap());
+        assert_eq!(
+            mask(&mut body, &request, true),
+            request.replace("a@b.org", "#")
+        );
+        assert!(body.unchecked.contains(&Unchecked::Media));
+    }
+    assert_eq!(
+        texts_of(body(0, 0), &request, |_| true),
+        ["a@b.org", "photo"]
+    );
+    for other in [body(1, 0), body(0, 1)] {
+        assert_eq!(texts_of(other, &request, |_| true).len(), 3);
+    }
+    // As the arguments of a tool, the same JSON has no exempt `id`.
+    for field in ["input", "args"] {
+        assert!(!mask(&mut body(0, 0), &format!(r#"{{"{field}":{clean}}}"#), true).contains('@'));
+    }
 }

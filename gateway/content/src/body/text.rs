@@ -1,53 +1,151 @@
 //! One text of a body, and the changes to it.
+//!
+//! A text that is JSON stays JSON, whatever span is masked. Only the leaves within the span change,
+//! escapes stay whole, and a masked number becomes a string. The end of that number may not have
+//! arrived yet, so its closing quote is added when the lexer gets there.
 
 use std::ops::Range;
 
 use ring::hmac;
 
-use crate::detector::{Cursor, Detector, Finding};
+use super::json_lexer::{JsonLexer, Role, Token};
+use crate::detector::{Cursor, Detector, Finding, Kind};
+
+/// How often the rest of one match is searched again. Beyond that, all of its leaves are masked.
+const RESCANS_MAX: usize = 64;
 
 /// A string of a document, or the joined parts of a stream.
 #[derive(Debug, Default)]
 pub struct Text {
+    /// Identifies it within its body.
+    pub id: usize,
     pub value: String,
-    /// False for what may be a name or a setting. External guardrails do not get those.
+    /// False for a name or a setting. External guardrails do not get those.
     pub is_content: bool,
+    /// It belongs to the definition of a tool or to a schema, which external guardrails do not rewrite.
+    pub is_definition: bool,
     /// It is never changed, because its provider would refuse the next request.
     pub is_signed: bool,
-    /// It is the JSON of arguments, which must stay valid.
-    pub(super) is_json: bool,
     /// More of it may follow.
     pub(super) is_open: bool,
     pub(super) cursor: Cursor,
+    pub(super) has_findings: bool,
     /// In order, and without overlap.
     pub(super) edits: Vec<(Range<usize>, String)>,
-    /// The last edit is within a string of the JSON.
-    pub(super) is_in_string: bool,
+    /// Only texts that are masked or streamed need one.
+    pub(super) lexer: Option<Box<JsonLexer>>,
+    /// The depth of a masked number that still lacks its closing quote.
+    pub(super) open_quote: Option<usize>,
+}
+
+/// The part of a masked span that lies within one string or number.
+#[derive(Clone, Copy, Debug)]
+pub struct Leaf<'a> {
+    /// With its escapes.
+    pub written: &'a str,
+    /// The number of JSON strings around it within the text.
+    pub depth: usize,
+    /// It is no string, so masking puts it in quotes.
+    pub is_scalar: bool,
 }
 
 impl Text {
     /// Returns the values that have arrived since the last call.
     pub fn scan(&mut self, detector: &Detector) -> Vec<Finding> {
-        detector.scan(&self.value, &mut self.cursor, !self.is_open)
+        let matches = detector.scan(&self.value, &mut self.cursor, !self.is_open);
+        if matches.is_empty() {
+            return matches;
+        }
+        self.has_findings = true;
+        let mut lexer = self.lexer.as_deref().cloned().unwrap_or_default();
+        let mut findings = Vec::new();
+        for finding in matches {
+            let mut pending = vec![finding];
+            let mut rescans = 0;
+            while let Some(finding) = pending.pop() {
+                if rescans < RESCANS_MAX
+                    && let Some(first) = self.within_first_leaf(&finding, &mut lexer, detector)
+                {
+                    let rest = self.rescan(first.range.end..finding.range.end, detector);
+                    pending.extend(rest.into_iter().rev());
+                    findings.push(first);
+                    rescans += 1;
+                } else {
+                    findings.push(finding);
+                }
+            }
+        }
+        findings
+    }
+
+    /// A pattern such as `token=\S+` runs past the end of a JSON string. Returns the match within that
+    /// string, if there is one. Secrets are exempt, because a private key may be a list of lines.
+    fn within_first_leaf(
+        &self,
+        finding: &Finding,
+        lexer: &mut JsonLexer,
+        detector: &Detector,
+    ) -> Option<Finding> {
+        let range = &finding.range;
+        if &*finding.kind == Kind::Secret.as_str() || !self.value[range.clone()].contains('"') {
+            return None;
+        }
+        lexer.skip_to_end(&self.value[..range.start]);
+        let tokens = lexer.clone().joined_tokens(&self.value[..range.end]);
+        let [leaf, _, ..] = &tokens[..] else {
+            return None;
+        };
+        let shorter = self.rescan(range.start..leaf.range.end, detector).pop()?;
+        (shorter.range == leaf.range).then_some(shorter)
+    }
+
+    fn rescan(&self, range: Range<usize>, detector: &Detector) -> Vec<Finding> {
+        let mut findings = detector.scan(&self.value[range.clone()], &mut Cursor::default(), true);
+        for finding in &mut findings {
+            finding.range = range.start + finding.range.start..range.start + finding.range.end;
+        }
+        findings
     }
 
     /// Replaces a value by its placeholder. Findings must be masked in their order.
     pub fn mask(&mut self, finding: &Finding, key: &hmac::Key) {
-        let mut placeholder = finding.placeholder(key);
-        if self.is_json {
-            let from = self.edits.last().map_or(0, |(range, _)| range.start);
-            let mut bytes = self.value[from..finding.range.start].bytes();
-            while let Some(byte) = bytes.next() {
-                self.is_in_string ^= byte == b'"';
-                if byte == b'\\' {
-                    bytes.next();
-                }
+        self.mask_range(finding.range.clone(), &finding.placeholder(key));
+    }
+
+    /// Replaces a span by plain text. If it covers several leaves of JSON, the first one gets the
+    /// placeholder, and the others lose their part of the span. Spans must be masked in their order.
+    pub fn mask_range(&mut self, range: Range<usize>, placeholder: &str) {
+        let mut placeholder = placeholder.to_owned();
+        self.mask_leaves(range, |_| std::mem::take(&mut placeholder));
+    }
+
+    /// Replaces each leaf of a span by plain text. Outside JSON, a span is one leaf.
+    pub fn mask_leaves(
+        &mut self,
+        range: Range<usize>,
+        mut placeholder_of: impl FnMut(Leaf<'_>) -> String,
+    ) {
+        self.advance_lexer(range.start);
+        let lexer = self.lexer.get_or_insert_default();
+        for token in lexer.joined_tokens(&self.value[..range.end]) {
+            self.close_quote_before(&token);
+            if token.role == Role::Syntax || token.range.start < range.start {
+                continue;
             }
-            if !self.is_in_string {
-                placeholder = format!("\"{placeholder}\"");
+            if let Role::Scalar { start } = token.role
+                && self.open_quote.replace(token.depth).is_none()
+            {
+                self.insert_quote(start, token.depth);
             }
+            let is_scalar = token.role != Role::Text;
+            let placeholder = placeholder_of(Leaf {
+                written: &self.value[token.range.clone()],
+                depth: token.depth,
+                is_scalar,
+            });
+            let written = escaped(placeholder, token.depth + usize::from(is_scalar));
+            self.edits.push((token.range, written));
         }
-        self.edits.push((finding.range.clone(), placeholder));
     }
 
     /// Replaces all of it.
@@ -55,12 +153,59 @@ impl Text {
         self.edits = vec![(0..self.value.len(), text.to_owned())];
     }
 
+    /// Completes the edits of the scanned part, or of `all` of the text.
+    pub(super) fn settle(&mut self, all: bool) {
+        if self.is_open || self.open_quote.is_some() {
+            self.advance_lexer(if all {
+                self.value.len()
+            } else {
+                self.cursor.offset
+            });
+        }
+    }
+
+    /// The length of the part that can no longer change. An unfinished number may yet need a quote.
+    pub(super) fn settled_len(&self) -> usize {
+        match &self.lexer {
+            Some(lexer) if self.is_open => lexer.settled_offset,
+            _ => self.cursor.offset,
+        }
+    }
+
+    /// Returns true if all of it has been scanned without a finding.
+    pub(super) fn is_clean(&self) -> bool {
+        !self.has_findings && self.cursor.offset == self.value.len()
+    }
+
+    fn advance_lexer(&mut self, end: usize) {
+        while let Some(token) = self
+            .lexer
+            .get_or_insert_default()
+            .next_token(&self.value[..end])
+        {
+            self.close_quote_before(&token);
+        }
+    }
+
+    fn close_quote_before(&mut self, token: &Token) {
+        if !matches!(token.role, Role::Scalar { .. })
+            && let Some(depth) = self.open_quote.take()
+        {
+            self.insert_quote(token.range.start, depth);
+        }
+    }
+
+    fn insert_quote(&mut self, offset: usize, depth: usize) {
+        self.edits
+            .push((offset..offset, escaped("\"".to_owned(), depth)));
+    }
+
     /// Returns a part with its edits; `None` if it has none. A replacement goes into the part in
     /// which the replaced text begins.
     pub(super) fn edited(&self, part: &Range<usize>) -> Option<String> {
         let first = self
             .edits
-            .partition_point(|(range, _)| range.end <= part.start);
+            .partition_point(|(range, _)| range.start < part.start && range.end <= part.start);
         let mut edits = self.edits[first..]
             .iter()
             .take_while(|(range, _)| range.start < part.end)
@@ -75,4 +220,12 @@ impl Text {
         }
         Some(edited + &self.value[copied..part.end])
     }
+}
+
+/// Writes a text as the content of `depth` nested JSON strings.
+fn escaped(text: String, depth: usize) -> String {
+    (0..depth).fold(text, |text, _| {
+        let quoted = gateway_protocol::json_text(&text);
+        quoted[1..quoted.len() - 1].to_owned()
+    })
 }
