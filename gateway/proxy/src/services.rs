@@ -57,6 +57,7 @@ pub struct Services {
     pub tool_audit: ToolCallAudit,
     pub cache: crate::ResponseCache,
     pub verdicts: crate::VerdictCache,
+    pub clean_messages: Arc<gateway_content::body::CleanMessages>,
     pub refused_parameters: crate::RefusedParameters,
     pub content_log: crate::content_log::ContentLog,
     /// What shows an overload.

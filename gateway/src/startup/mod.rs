@@ -413,6 +413,7 @@ fn build(
         tool_audit: tool_audit(&started.entity_service).context("audit of tools")?,
         cache: gateway_proxy::ResponseCache::new(startup.cache_size),
         verdicts: Default::default(),
+        clean_messages: Default::default(),
         refused_parameters: Default::default(),
         content_log: ContentLog::start(node.usage_log(), metrics.clone()).context("content log")?,
         overload: Overload::default(),

@@ -182,6 +182,18 @@ impl Body {
         self.texts.values_mut()
     }
 
+    /// Names the rule and the place of the first finding, and never its value.
+    pub fn describe_first_finding(&self) -> Option<String> {
+        let (id, rule) = self
+            .texts
+            .iter()
+            .find_map(|(id, text)| Some((*id, text.first_rule.as_ref()?)))?;
+        Some(match self.location_of(id) {
+            Some(location) => format!("it contains: {rule}, in {location}"),
+            None => format!("it contains: {rule}"),
+        })
+    }
+
     /// Names the place of the text with this id in a document, such as `messages[3]`. It indexes the
     /// document again, and must be called before the text is released.
     pub fn location_of(&self, text: usize) -> Option<String> {

@@ -5,6 +5,7 @@
 //! arrived yet, so its closing quote is added when the lexer gets there.
 
 use std::ops::Range;
+use std::sync::Arc;
 
 use ring::hmac;
 
@@ -29,7 +30,8 @@ pub struct Text {
     /// More of it may follow.
     pub(super) is_open: bool,
     pub(super) cursor: Cursor,
-    pub(super) has_findings: bool,
+    /// The kind or pattern of its first finding.
+    pub(super) first_rule: Option<Arc<str>>,
     /// In order, and without overlap.
     pub(super) edits: Vec<(Range<usize>, String)>,
     /// Only texts that are masked or streamed need one.
@@ -53,10 +55,10 @@ impl Text {
     /// Returns the values that have arrived since the last call.
     pub fn scan(&mut self, detector: &Detector) -> Vec<Finding> {
         let matches = detector.scan(&self.value, &mut self.cursor, !self.is_open);
-        if matches.is_empty() {
+        let Some(first) = matches.first() else {
             return matches;
-        }
-        self.has_findings = true;
+        };
+        self.first_rule.get_or_insert_with(|| first.kind.clone());
         let mut lexer = self.lexer.as_deref().cloned().unwrap_or_default();
         let mut findings = Vec::new();
         for finding in matches {
@@ -174,7 +176,7 @@ impl Text {
 
     /// Returns true if all of it has been scanned without a finding.
     pub(super) fn is_clean(&self) -> bool {
-        !self.has_findings && self.cursor.offset == self.value.len()
+        self.first_rule.is_none() && self.cursor.offset == self.value.len()
     }
 
     fn advance_lexer(&mut self, end: usize) {

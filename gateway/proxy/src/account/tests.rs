@@ -102,6 +102,7 @@ fn world_with(conf: &str, clock: Arc<dyn Clock>) -> World {
         tool_audit: ToolCallAudit::start(|_| Ok(())).unwrap(),
         cache: crate::ResponseCache::new(0),
         verdicts: Default::default(),
+        clean_messages: Default::default(),
         refused_parameters: Default::default(),
         content_log: crate::content_log::ContentLog::start(
             node.usage_log(),

@@ -44,7 +44,9 @@ pub(super) async fn check_request(
         false => None,
     };
     let format = crate::inspection::format_of(&request.model.headers)?;
-    let checking = guardrails.check(Direction::Request, &format, request.model.body.clone());
+    let checking = guardrails
+        .inspect(Direction::Request, &format)
+        .check_indexed(&request.model.body, &facts.index);
     let checked = until_disconnect(session, checking)
         .await
         .and_then(|it| Ok(it?));

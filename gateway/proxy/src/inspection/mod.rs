@@ -13,6 +13,7 @@ use bytes::Bytes;
 pub use external::VerdictCache;
 use gateway_content::body::{Format, Unchecked};
 use gateway_content::checker::Direction;
+use gateway_protocol::json_index::JsonIndex;
 use gateway_protocol::request::Separator;
 use http::HeaderMap;
 use serde::Serialize;
@@ -90,6 +91,22 @@ impl Guardrails {
 }
 
 impl Inspection {
+    /// Checks a whole body. The stages share its index until one of them changes it.
+    pub(crate) async fn check_indexed(
+        mut self,
+        body: &Bytes,
+        index: &JsonIndex,
+    ) -> Result<Bytes, ErrorReply> {
+        let mut checked = body.clone();
+        for stage in &mut self.0 {
+            if checked.as_ptr_range() == body.as_ptr_range() {
+                stage.use_index(index);
+            }
+            checked = stage.push(checked, true).await?;
+        }
+        Ok(checked)
+    }
+
     /// Takes the next bytes, and returns those that may pass now.
     pub(crate) async fn push(
         &mut self,

@@ -6,8 +6,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use gateway_config::content::{Checker, ExternalChecker, Guardrail};
 use gateway_config::file::GuardrailAction;
-use gateway_content::body::{Body, Format, TooLarge, Unchecked};
+use gateway_content::body::{Body, CleanHistory, Format, TooLarge, Unchecked};
 use gateway_content::checker::Direction;
+use gateway_protocol::json_index::JsonIndex;
 use ring::hmac;
 
 use super::Guardrails;
@@ -43,14 +44,28 @@ impl Stage {
         direction: Direction,
         format: Format,
     ) -> Self {
+        let mut body = Body::new(format);
+        if direction == Direction::Request && matches!(guardrail.checker, Checker::Builtin(_)) {
+            body.skip_clean_messages(CleanHistory {
+                messages: owner.call.services.clean_messages.clone(),
+                guardrail: guardrail.version,
+                client: owner.call.caller.key.hash.0,
+            });
+        }
         Self {
             held: HeldBytes::new(&owner.call.services),
             owner,
             guardrail,
             direction,
-            body: Some(Body::new(format)),
+            body: Some(body),
             outcome: None,
             found: BTreeSet::new(),
+        }
+    }
+
+    pub(super) fn use_index(&mut self, index: &JsonIndex) {
+        if let Some(body) = &mut self.body {
+            body.use_index(index.clone());
         }
     }
 
@@ -75,19 +90,26 @@ impl Stage {
         let is_large = bytes.len() > INLINE_MAX;
         let read = move || {
             body.push(bytes, is_last)?;
-            Ok::<_, TooLarge>((scan(&guardrail, &mut body, &key.0), body))
+            let found = scan(&guardrail, &mut body, &key.0);
+            let blocks = guardrail.action == GuardrailAction::Block;
+            let cause = blocks.then(|| body.describe_first_finding()).flatten();
+            Ok::<_, TooLarge>((found, cause, body))
         };
         let read = if is_large {
             SCANNERS.run(read).await
         } else {
             read()
         };
-        let (found, mut body) = read.map_err(|error| self.refusal(&error.to_string()))?;
+        let (found, cause, mut body) = read.map_err(|error| self.refusal(&error.to_string()))?;
         body.unchecked
             .iter()
             .try_for_each(|kind| allow(&self.guardrail, *kind))?;
         if self.direction == Direction::Response && !body.unchecked.is_empty() {
             self.owner.note_unchecked();
+        }
+        if let Some(cause) = cause {
+            self.found.extend(found.into_iter().map(|(kind, _)| kind));
+            return Err(self.refusal(&cause));
         }
         for (kind, is_masked) in found {
             self.on_finding(kind, is_masked)?;
