@@ -45,6 +45,15 @@ impl<'a> JsonObject<'a> {
             }
             ControlFlow::Continue(())
         })?;
+        Self::fields_of(text, &index)
+    }
+
+    /// Like [`Self::parse`] for an object that `index` was made of. Its values are not scanned again.
+    pub(crate) fn with_index(text: &'a str, index: &JsonIndex) -> Result<Self, serde_json::Error> {
+        Self::fields_of(text, index).map_or_else(|| serde_json::from_str(text), Self::from_fields)
+    }
+
+    fn fields_of(text: &'a str, index: &JsonIndex) -> Option<Vec<(Cow<'a, str>, Cow<'a, str>)>> {
         let fields = index
             .root_of_text(text)
             .fields()

@@ -52,7 +52,7 @@ use policy::{BillingUnit, Dialect, Timestamp, VisibleModel};
 pub use price_terms::PriceTerms;
 pub use prompt::{FieldTypeError, PromptMessage, PromptParameters, PromptRole, add_prompt};
 use serde_json::{Value, json};
-pub use surrogates::to_unicode;
+pub use surrogates::{lossy_text, to_unicode};
 pub(crate) use usage_accumulator::UsageAccumulator;
 
 /// An API endpoint whose requests go to a provider.

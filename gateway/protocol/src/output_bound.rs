@@ -3,7 +3,8 @@
 //! Afterwards the field that the provider obeys has a bound, and no field has a larger one. At most
 //! one field is added, because hosted providers refuse those that they do not know.
 
-use crate::{Endpoint, JsonObject};
+use crate::json_index::JsonIndex;
+use crate::{Endpoint, JsonObject, lossy_text};
 
 /// Top-level fields that some server prefers to that of the protocol.
 const ALL_FIELDS: [&str; 6] = [
@@ -31,12 +32,25 @@ impl OutputBound {
     /// # Errors
     /// A field is given twice, so that the provider may read another value.
     pub fn write(self, endpoint: Endpoint, body: &[u8]) -> serde_json::Result<Option<String>> {
+        self.write_indexed(endpoint, body, None)
+    }
+
+    /// Like [`Self::write`], but skips the prompt if the caller has the index of this very body.
+    pub fn write_indexed(
+        self,
+        endpoint: Endpoint,
+        body: &[u8],
+        index: Option<&JsonIndex>,
+    ) -> serde_json::Result<Option<String>> {
         let (parents, fields) = fields_of(endpoint);
         if fields.is_empty() {
             return Ok(None);
         }
-        let text = String::from_utf8_lossy(body);
-        let mut request = JsonObject::parse(&text)?;
+        let text = lossy_text(body);
+        let mut request = match index {
+            Some(index) => JsonObject::with_index(&text, index)?,
+            None => JsonObject::parse(&text)?,
+        };
         match spelling(&request, parents) {
             Some(parent) => {
                 let mut config = JsonObject::parse(request.value(parent).unwrap_or("{}"))?;

@@ -25,9 +25,14 @@ pub(crate) fn replace_unpaired(json: &[u8]) -> Cow<'_, [u8]> {
     replaced
 }
 
+/// Like [`String::from_utf8_lossy`], but many times faster for a large body that is valid.
+pub fn lossy_text(bytes: &[u8]) -> Cow<'_, str> {
+    simdutf8::basic::from_utf8(bytes).map_or_else(|_| String::from_utf8_lossy(bytes), Cow::Borrowed)
+}
+
 /// Also replaces bytes that are not UTF-8, so that a strict parser accepts the strings.
 pub fn to_unicode(json: &[u8]) -> Cow<'_, [u8]> {
-    match String::from_utf8_lossy(json) {
+    match lossy_text(json) {
         Cow::Borrowed(_) => replace_unpaired(json),
         Cow::Owned(text) => replace_unpaired(text.as_bytes()).into_owned().into(),
     }

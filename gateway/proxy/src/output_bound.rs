@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use gateway_config::live::Destination;
 use gateway_protocol::conversation::TranslationError;
+use gateway_protocol::json_index::JsonIndex;
 use gateway_protocol::openai::chat;
 use gateway_protocol::{Endpoint, OutputBound};
 use policy::{Dialect, Unit};
@@ -65,6 +66,7 @@ impl ProviderRequest {
         &mut self,
         account: &RequestAccount,
         destination: Destination<'_>,
+        index: Option<&JsonIndex>,
     ) -> Result<(), TranslationError> {
         let is_strict = account.has_strict_limit(Unit::Tokens)
             || account.has_strict_limit(Unit::Usd) && account.is_paid();
@@ -75,7 +77,7 @@ impl ProviderRequest {
         let Some(bound) = for_request(profile, destination) else {
             return Ok(());
         };
-        let written = bound.write(self.endpoint, &self.body);
+        let written = bound.write_indexed(self.endpoint, &self.body, index);
         let written =
             written.map_err(|error| TranslationError::invalid("body", error.to_string()))?;
         if let Some(body) = written {

@@ -263,7 +263,9 @@ impl OutgoingRequest<'_> {
         if endpoint == Endpoint::GenerateContent {
             request.adapt_to_google(upstream, self.facts.stream);
         }
-        request.bound_output(account, destination)?;
+        // The client's index describes the body only if nothing has rewritten it.
+        let index = std::ptr::eq(&request.body[..], &self.body[..]).then_some(&self.facts.index);
+        request.bound_output(account, destination, index)?;
         Ok(request)
     }
 
