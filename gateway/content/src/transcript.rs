@@ -5,6 +5,7 @@
 
 use bytes::Bytes;
 use gateway_protocol::conversation::{Content, StreamEvent};
+use gateway_protocol::json_index::{JsonIndex, RawJson};
 use gateway_protocol::meter::Events;
 use gateway_protocol::{Endpoint, event_stream, json_size, to_unicode, translation};
 use schemars::JsonSchema;
@@ -15,6 +16,22 @@ use crate::body::{Body, Format};
 
 /// A body with more values is not read, because each takes memory.
 const VALUES_MAX: usize = 500_000;
+const SYSTEM_FIELDS: [&str; 4] = [
+    "system",
+    "instructions",
+    "systemInstruction",
+    "system_instruction",
+];
+const CONVERSATION_FIELDS: [&str; 8] = [
+    "messages",
+    "input",
+    "contents",
+    "content",
+    "requests",
+    "prompt",
+    "query",
+    "documents",
+];
 
 /// A message of a conversation.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -26,52 +43,87 @@ pub struct Message {
     pub parts: Vec<Value>,
 }
 
+/// The part of a request that has a message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Section {
+    System,
+    Conversation,
+    /// The whole body of an MCP call.
+    ToolArguments,
+}
+
+/// A message of a request as the client wrote it. A caller that recognizes the bytes need not parse them.
+#[derive(Clone, Copy, Debug)]
+pub struct RawMessage<'a> {
+    pub section: Section,
+    pub json: &'a [u8],
+}
+
+impl RawMessage<'_> {
+    /// Returns `None` for a message without content.
+    pub fn parse(self) -> Option<Message> {
+        let item = parse(self.json);
+        let kind = item["type"].as_str().unwrap_or_default();
+        let role = match (self.section, item["role"].as_str()) {
+            (Section::ToolArguments, _) => {
+                return message(
+                    "user",
+                    vec![json!({"type": "tool_call", "arguments": item})],
+                );
+            }
+            (Section::System, _) => "system",
+            (_, Some("model")) => "assistant",
+            (_, Some(role)) => role,
+            _ if kind.ends_with("_output") => "tool",
+            _ if kind.ends_with("_call") || kind == "reasoning" => "assistant",
+            _ => "user",
+        };
+        message(role, parts(&item))
+    }
+}
+
 /// The messages of a request.
 pub fn input(endpoint: Endpoint, body: &[u8]) -> Vec<Message> {
-    let body = parse(body);
-    if endpoint == Endpoint::Mcp {
-        return Vec::from_iter(message(
-            "user",
-            vec![json!({"type": "tool_call", "arguments": body})],
-        ));
-    }
-    let system = first(
-        &body,
-        &[
-            "system",
-            "instructions",
-            "systemInstruction",
-            "system_instruction",
-        ],
-    );
-    let fields = [
-        "messages",
-        "input",
-        "contents",
-        "content",
-        "requests",
-        "prompt",
-        "query",
-        "documents",
-    ];
-    let others = fields
+    raw_input(endpoint, body)
         .into_iter()
-        .flat_map(|field| items(&body[field]))
-        .filter_map(|item| {
-            let kind = item["type"].as_str().unwrap_or_default();
-            let role = match item["role"].as_str() {
-                Some("model") => "assistant",
-                Some(role) => role,
-                None if kind.ends_with("_output") => "tool",
-                None if kind.ends_with("_call") || kind == "reasoning" => "assistant",
-                None => "user",
-            };
-            message(role, parts(item))
-        });
-    message("system", parts(system))
-        .into_iter()
-        .chain(others)
+        .filter_map(RawMessage::parse)
         .collect()
+}
+
+/// Splits a request into its messages without decoding them.
+pub fn raw_input(endpoint: Endpoint, body: &[u8]) -> Vec<RawMessage<'_>> {
+    if endpoint == Endpoint::Mcp {
+        return vec![RawMessage {
+            section: Section::ToolArguments,
+            json: body,
+        }];
+    }
+    let index = JsonIndex::new(body)
+        .ok()
+        .filter(|_| !json_size::has_more_values(body, VALUES_MAX));
+    let Some(root) = index.as_ref().and_then(|index| index.root(body)) else {
+        return Vec::new();
+    };
+    let raw = |section, value: RawJson<'_>| RawMessage {
+        section,
+        json: &body[value.range()],
+    };
+    // A field that is given twice is listed twice, because providers differ in which one they read.
+    let named = |name: &'static str| {
+        root.fields()
+            .filter(move |(key, _)| key.string().is_ok_and(|key| key == name))
+            .map(|(_, value)| value)
+    };
+    let system = SYSTEM_FIELDS.into_iter().flat_map(named);
+    let mut messages = Vec::from_iter(system.map(|value| raw(Section::System, value)));
+    for value in CONVERSATION_FIELDS.into_iter().flat_map(named) {
+        if value.get().starts_with('[') {
+            messages.extend(value.items().map(|item| raw(Section::Conversation, item)));
+        } else {
+            messages.push(raw(Section::Conversation, value));
+        }
+    }
+    messages
 }
 
 /// The messages of a response, which may be a stream that was cut off.

@@ -3,6 +3,7 @@
 //! Unlike usage, content is dropped and counted if memory is short or the store fails.
 
 mod format;
+mod writer;
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
@@ -22,6 +23,8 @@ const QUEUE_REQUESTS: usize = 4_096;
 const QUEUE_BYTES: usize = 64 * 1024 * 1024;
 /// The most requests that are written together.
 const BATCH: usize = 100;
+/// After a batch, requests collect for this long, so that a busy node has few transactions.
+const BATCH_DELAY: Duration = Duration::from_millis(10);
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
@@ -101,6 +104,7 @@ impl ContentLog {
 }
 
 fn write_all(jobs: &Receiver<Job>, store: &ContentStore, metrics: &Metrics) {
+    let mut writer = writer::Writer::default();
     let mut is_failing = false;
     while let Ok(first) = jobs.recv() {
         let batch = Vec::from_iter(std::iter::once(first).chain(jobs.try_iter()).take(BATCH));
@@ -108,7 +112,7 @@ fn write_all(jobs: &Receiver<Job>, store: &ContentStore, metrics: &Metrics) {
             Job::Store(exchange) => Some(&**exchange),
             Job::Flush { .. } => None,
         }));
-        let written = format::write(store, &exchanges);
+        let written = writer.write(store, &exchanges);
         metrics
             .content()
             .content_logged(written.is_ok(), exchanges.len());
@@ -116,5 +120,9 @@ fn write_all(jobs: &Receiver<Job>, store: &ContentStore, metrics: &Metrics) {
             tracing::warn!(%error, "the content log drops requests");
         }
         is_failing = written.is_err();
+        if batch.len() < BATCH {
+            drop(batch);
+            std::thread::sleep(BATCH_DELAY);
+        }
     }
 }

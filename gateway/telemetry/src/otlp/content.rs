@@ -106,18 +106,22 @@ impl Content {
     }
 
     /// The messages of the request and of the response.
-    pub fn messages(&self, endpoint: Endpoint) -> [Vec<Message>; 2] {
+    fn messages(&self, endpoint: Endpoint) -> [Vec<Message>; 2] {
         let mut both = [
             transcript::input(endpoint, &self.request),
             transcript::output(endpoint, &self.response),
         ];
-        if !self.tool_redaction.is_empty() {
-            both.iter_mut()
-                .flatten()
-                .flat_map(values)
-                .for_each(|it| self.tool_redaction.apply(it));
-        }
+        both.iter_mut()
+            .flatten()
+            .for_each(|message| self.redact_tools(message));
         both
+    }
+
+    /// Removes from one of its messages what the redaction rules for tools match.
+    pub fn redact_tools(&self, message: &mut Message) {
+        if !self.tool_redaction.is_empty() {
+            values(message).for_each(|value| self.tool_redaction.apply(value));
+        }
     }
 
     /// The texts as attributes of the conventions.

@@ -168,6 +168,11 @@ fn erasure_removes_the_content_and_the_name_but_not_the_totals() {
         );
         served(node.call("POST", "/api/content/erase", &json!({"key": "demo"})));
         assert_eq!(node.admin("GET", &path(&bob)).status(), 404);
+
+        // The node still recognizes the message, but has to store it again.
+        let again = Ask::post(CHAT, &chat("same \0 text")).header("x-tyr-user", "bob");
+        let content = node.shown(&path(&logged(&node, &again)));
+        assert_eq!(content["input"][0]["parts"][0]["content"], "same \0 text");
     }
 }
 
