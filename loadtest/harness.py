@@ -208,9 +208,9 @@ virtual_keys:
 
 def start_tyr(
         processes: Processes, profile: str, upstream: int | str, limit: int = 50,
-        threads: int | None = None) -> tuple[Process, int]:
-    listen, admin = free_port(), free_port()
-    config = tyr_config(processes.folder, listen, admin, upstream, limit, threads)
+        threads: int | None = None, more: str = "", admin: int = 0) -> tuple[Process, int]:
+    listen, admin = free_port(), admin or free_port()
+    config = tyr_config(processes.folder, listen, admin, upstream, limit, threads, more=more)
     env = {
         "TYR_LOADTEST_ADMIN": "loadtest-admin-token-0123456789abcdef",
         "TYR_LOADTEST_UPSTREAM": "sk-upstream",

@@ -87,6 +87,8 @@ class Target:
     port: int
     # The processes whose CPU time counts.
     pids: Sequence[int]
+    # The admin port, if it is Tyr.
+    admin: int | None = None
 
     def cpu_seconds(self) -> float:
         return sum(self.process.cpu_seconds(pid) for pid in self.pids)
@@ -197,10 +199,13 @@ def start_pingora(
 
 
 def start_tyr(
-    processes: harness.Processes, profile: str, upstream: int | str
+    processes: harness.Processes, profile: str, upstream: int | str, more: str = ""
 ) -> Target:
-    process, port = harness.start_tyr(processes, profile, upstream, threads=1)
-    return Target(process, port, [process.pid])
+    admin = harness.free_port()
+    process, port = harness.start_tyr(
+        processes, profile, upstream, threads=1, more=more, admin=admin
+    )
+    return Target(process, port, [process.pid], admin)
 
 
 def _litellm(no_install: bool) -> str:
