@@ -134,6 +134,18 @@ await follow("24 hours");
 assert.deepEqual(await page.locator("tbody strong").allInnerTexts(), ["openai", "openai"]);
 await check("audit-filters");
 
+// A deletion shows the warnings that it causes elsewhere.
+await api("providers", { name: "spare", kind: "openai", base_url: MOCK_URL, allow_private_addresses: true, models: ["house"], keys: [{ name: "main", value: "sk-of-the-spare" }] });
+await api("models", { name: "house", provider: "spare", price: { input: 1, output: 1 } });
+await open("/config/models/one?name=spare/house");
+await press("Delete");
+assert.match(await text(), /It is deleted.*Warning.*spare/s);
+await check("deletion-warning");
+
+await open("/config/customers/one?name=Acme");
+assert.match(await text(), /Last 30 days.*Requests\s+1\s/s);
+await check("customer");
+
 // The lists of a lead have nothing of others.
 await api("teams", { name: "lab", providers: [{ name: "rack" }] });
 await create("Role", { Name: "lead", Resource: "*", Operations: "*" });

@@ -80,7 +80,7 @@ async function take(path, name = path.replace(/\W+/g, "-").slice(1) || "overview
 }
 await take("/");
 const menu = await page.locator("#menu a").evaluateAll((links) => links.map((it) => it.pathname));
-const details = ["virtual-keys/one?name=ranking", "virtual-keys/one?name=ranking&edit=1", "providers/one?name=openai", "providers/one"];
+const details = ["virtual-keys/one?name=ranking", "virtual-keys/one?name=ranking&edit=1", "providers/one?name=openai", "providers/one", "teams/one?name=search"];
 for (const path of [...menu, ...details.map((it) => `/config/${it}`), "/requests/ranking", "/runbook"]) await take(path);
 await page.emulateMedia({ colorScheme: "dark" });
 await take("/", "dark");

@@ -75,11 +75,14 @@ assert.equal((await request()).status, 429, "the limit of the team");
 assert.match(run("explain", "--admin", admin, "--key", "demo", "--model", "gpt-4o-mini"), /openai/);
 assert.match(run("keys", "list"), /ann@example.com/, "the address is remembered");
 
-// She sees what her key has spent.
+// She sees what her key has spent. The served request and the refused one reach the database separately.
 await page.goto(admin);
+const spend = /ann@example.com.*Requests\s+2\s.*Cost\s+\$0\.0+[1-9].*refused 1 request.*1 of 1/s;
+const deadline = Date.now() + 30_000;
 do await page.getByRole("link", { name: "My keys and spend" }).click();
-while ((await page.locator("main").innerText()).includes("No requests"));
-assert.match(await page.locator("main").innerText(), /ann@example.com.*Requests\s+1\s.*Cost\s+\$0\.0+[1-9].*1 of 1/s);
+while (!spend.test(await page.locator("main").innerText()) && Date.now() < deadline);
+assert.match(await page.locator("main").innerText(), spend);
+if (process.env.SCREENSHOTS) await page.screenshot({ path: `${process.env.SCREENSHOTS}/my-keys.png` });
 
 run("logout");
 assert.equal((await request()).status, 401);
