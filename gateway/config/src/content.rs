@@ -39,6 +39,7 @@ pub struct Guardrail {
     pub check: Vec<Direction>,
     pub action: GuardrailAction,
     pub sample: f64,
+    pub except_providers: Vec<String>,
     pub allow_unchecked: Vec<Unchecked>,
     pub checker: Checker,
 }
@@ -92,6 +93,32 @@ impl RequestChanges {
     }
 }
 
+impl Guardrail {
+    /// Returns true unless the destination is an exempt provider.
+    pub fn applies_at(&self, provider: Option<&str>) -> bool {
+        !self
+            .except_providers
+            .iter()
+            .any(|name| Some(&**name) == provider)
+    }
+
+    /// Returns true if no request waits for its verdict.
+    pub fn runs_in_background(&self) -> bool {
+        self.action == GuardrailAction::Log && matches!(self.checker, Checker::External(_))
+    }
+
+    /// Returns the provider whose credentials it uses.
+    pub fn provider(&self) -> Option<&str> {
+        match &self.checker {
+            Checker::External(ExternalChecker {
+                address: CheckerAddress::Provider(name),
+                ..
+            }) => Some(name),
+            _ => None,
+        }
+    }
+}
+
 impl ExternalChecker {
     /// The name of the model, or of the provider's own guardrail, that gives the verdict.
     pub fn model(&self) -> &str {
@@ -125,10 +152,7 @@ impl ContentConfig {
 
     /// Returns the provider whose credentials a guardrail uses.
     pub(crate) fn guardrail_provider(&self, guardrail: &str) -> Option<&str> {
-        match self.checker_address(guardrail)? {
-            CheckerAddress::Provider(name) => Some(name),
-            CheckerAddress::Url { .. } => None,
-        }
+        self.guardrail(guardrail)?.provider()
     }
 
     /// Returns the model that an external guardrail asks.

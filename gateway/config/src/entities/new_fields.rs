@@ -46,6 +46,7 @@ fn added_in_0_4(kind: EntityKind) -> &'static [&'static str] {
     match kind {
         EntityKind::VirtualKey => &["locked"],
         EntityKind::Site => &["retiring"],
+        EntityKind::Guardrail => &["except_providers"],
         EntityKind::Provider => &["retries/budget", "site_local", "timeouts/dead_connection"],
         _ => &[],
     }

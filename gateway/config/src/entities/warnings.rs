@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::{EntityKind, EntityService, body};
 use crate::live::LiveConfig;
 use crate::problem::api_place;
-use crate::resolve::{base_warnings, key_warnings, lint_entity};
+use crate::resolve::{base_warnings, exposure_warnings, key_warnings, lint_entity};
 
 impl EntityService {
     /// Returns the warnings about a completed write. `sent` is its body, in which secrets are still
@@ -47,6 +47,14 @@ impl EntityService {
             section,
             &body::node(&place.as_path().into(), sent),
         ));
+        // The checks of the base do not know the guardrails of keys.
+        let mut exposures = Vec::new();
+        if let Some(before) = before.filter(|_| kind != EntityKind::VirtualKey) {
+            let earlier = exposure_warnings(before);
+            exposures.extend(exposure_warnings(&live).into_keys().filter(|text| {
+                !earlier.contains_key(text) && warnings.iter().all(|known| known.message != *text)
+            }));
+        }
         let texts = warnings.into_iter().map(|warning| {
             if warning.file != place {
                 warning.to_string()
@@ -56,6 +64,6 @@ impl EntityService {
                 format!("{}: {}", warning.path, warning.message)
             }
         });
-        texts.collect()
+        texts.chain(exposures).collect()
     }
 }

@@ -58,6 +58,9 @@ pub struct Guardrail {
     /// The share of requests that it checks, from 0 to 1; default: all.
     #[schemars(range(min = 0, max = 1))]
     pub sample: Option<f64>,
+    /// The providers to which it does not apply, such as your own servers. Tyr decides for each attempt.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub except_providers: Vec<String>,
     /// What may pass although it cannot be checked.
     #[serde(default)]
     pub allow_unchecked: Vec<Unchecked>,
@@ -83,7 +86,7 @@ pub struct Guardrail {
     pub id: Option<AddressText>,
     /// `bedrock`: its version, in quotes; default: `DRAFT`.
     pub version: Option<String>,
-    /// The deadline of each call to a service; default: `5s`.
+    /// The deadline of each call to a service, with its retries; default: `5s`.
     pub timeout: Option<DurationText>,
     /// If true, content passes unchecked while the service fails.
     #[serde(default)]

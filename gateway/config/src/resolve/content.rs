@@ -95,6 +95,9 @@ pub(super) fn content(
             .guardrails
             .extend(guardrail.map(|it| (it.name.clone(), it.into())));
     }
+    for (warning, position) in names.exposures.of_owners() {
+        checks.warning(&super::exposure::provider_field(position), warning);
+    }
     config
 }
 

@@ -26,6 +26,17 @@ pub(super) fn guardrail(
     private: &PrivateNetworks,
 ) -> Option<Guardrail> {
     check_fields(checks, at, written);
+    for (index, name) in written.except_providers.iter().enumerate() {
+        if !names.has_provider(name) {
+            let message = unknown("provider", name, names.provider_names());
+            checks.missing_provider(
+                names,
+                &at.key("except_providers").index(index),
+                name,
+                message,
+            );
+        }
+    }
     let api = match written.kind {
         GuardrailType::Builtin => None,
         GuardrailType::Generic => Some(CheckerApi::Generic {
@@ -81,6 +92,7 @@ pub(super) fn guardrail(
         check: written.check.clone(),
         action: written.action,
         sample: written.sample.unwrap_or(1.0),
+        except_providers: written.except_providers.clone(),
         allow_unchecked: written.allow_unchecked.clone(),
         checker,
     })

@@ -150,6 +150,14 @@ pub(crate) fn plan(
     if let Some(profile) = &key.access_profile {
         super::access_profile::inherit(checks, names, at, profile, &mut plan);
     }
+    let exposures = names.exposures.of_key(
+        key.team.as_deref(),
+        key.customer.as_deref(),
+        plan.options.as_deref(),
+    );
+    for warning in exposures.into_keys() {
+        checks.warning(at, warning);
+    }
     plan
 }
 

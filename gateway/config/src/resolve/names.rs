@@ -27,6 +27,7 @@ pub(crate) struct EntityNames {
     pub(super) has_bundle: bool,
     pub(super) can_encrypt: bool,
     pub(super) guardrails: BTreeSet<Arc<str>>,
+    pub(super) exposures: super::exposure::Exposures,
     pub(super) access_profiles: BTreeMap<Arc<str>, crate::file::AccessProfile>,
     teams: BTreeSet<Arc<str>>,
     customers: BTreeSet<Arc<str>>,
@@ -219,6 +220,7 @@ pub(super) fn names(checks: &mut Checks<'_>, file: &ConfigFile) -> EntityNames {
         is_site: file.site.is_some(),
         can_encrypt: file.site.is_some() || !file.encryption.keys.is_empty(),
         guardrails: file.guardrails.iter().map(|it| text(&it.name)).collect(),
+        exposures: super::exposure::Exposures::new(file),
         access_profiles: file
             .access_profiles
             .iter()

@@ -14,7 +14,7 @@ use super::names::EntityNames;
 use super::served::ListInUse;
 use super::{
     BasePlan, CheckSubject, Checks, Dangling, ResolveContext, StartupConfig, Tolerate, base_plan,
-    in_order, plan, prices, removed_names,
+    exposure, in_order, plan, prices, removed_names,
 };
 use crate::encryption::KeyRing;
 use crate::entities::{EntityIndex, EntityKind};
@@ -64,7 +64,7 @@ struct BaseRest {
 pub fn resolve(document: &Document, into: &ResolveContext<'_>) -> Result<Resolved, Vec<Problem>> {
     let references = References::Resolve(into.environment);
     let in_use = list_in_use(&document.file, into);
-    let (mut plan, warnings) = plan(document, references, &in_use)?;
+    let (mut plan, mut warnings) = plan(document, references, &in_use)?;
     if let Some(previous) = into.previous {
         plan.ring.inherit_site_keys(&previous.content.ring);
         plan.base.content.ring = plan.ring.clone();
@@ -138,6 +138,14 @@ pub fn resolve(document: &Document, into: &ResolveContext<'_>) -> Result<Resolve
         entity_conflict: None,
     };
     settle_references(&mut live, rest.dangling, into);
+    // The file alone does not show what its guardrails do to the teams of the API, or the reverse.
+    let mut exposures = exposure::exposure_warnings(&live);
+    for warning in &warnings {
+        exposures.remove(&warning.message);
+    }
+    for (warning, position) in exposures {
+        warnings.push(document.problem(&exposure::provider_field(position), warning));
+    }
     Ok(Resolved {
         live,
         startup: plan.startup,

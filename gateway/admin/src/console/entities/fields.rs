@@ -244,6 +244,11 @@ const GUARDRAIL: &[Section] = &[
                 "Allows unchecked",
                 Picked(Words(&["media", "tokens", "realtime"]), "none"),
             ),
+            Field(
+                "/except_providers",
+                "Exempt providers",
+                Picked(Entities(EntityKind::Provider), "none"),
+            ),
             Field("/global", "Applies to all keys", Flag),
         ],
     ),
