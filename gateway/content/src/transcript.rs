@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use crate::body::{Body, Format};
 
 /// A body with more values is not read, because each takes memory.
-const VALUES_MAX: usize = 500_000;
+pub(crate) const VALUES_MAX: usize = 500_000;
 const SYSTEM_FIELDS: [&str; 4] = [
     "system",
     "instructions",

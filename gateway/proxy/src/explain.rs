@@ -132,6 +132,9 @@ fn decide(
     explanation.choices = shown_choices(live, &choices, &judged, is_visible);
     for (shown, choice) in explanation.choices.iter_mut().zip(&choices) {
         shown.changes = content::changes(live, choice.model, endpoint);
+        shown
+            .changes
+            .extend(content::exemptions(live, key, choice.model));
     }
     explanation.retries = retries(live, &choices);
     match judged.foreseen.outcome {

@@ -40,6 +40,7 @@ async fn respond(
     error: RequestError,
 ) -> bool {
     request.model.body = Bytes::new();
+    request.model.unchecked_body = None;
     request.model.cache_fill = None;
     match error {
         RequestError::Reply(reply) if reply.reason == ErrorReason::Overloaded => {

@@ -64,6 +64,7 @@ async fn send(
     let outgoing = OutgoingRequest {
         endpoint,
         body: &request.body,
+        unchecked_body: request.unchecked_body.as_ref(),
         facts: request.facts()?,
         client_headers: &request.headers,
         // An `api-version` is for Azure only.

@@ -473,7 +473,7 @@ fn without(secrets: &[&str], body: Bytes) -> Bytes {
 
 /// `retry-after` in seconds or as a date (RFC 9110, section 10.2.3), or
 /// OpenAI's `retry-after-ms`.
-fn retry_after(headers: &HeaderMap, now: Timestamp) -> Option<Duration> {
+pub(crate) fn retry_after(headers: &HeaderMap, now: Timestamp) -> Option<Duration> {
     let text = |name: &str| Some(headers.get(name)?.to_str().ok()?.trim());
     let date = |text: &str| {
         let at = httpdate::parse_http_date(text).ok()?;

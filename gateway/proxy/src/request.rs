@@ -32,6 +32,8 @@ pub struct ProxyRequest {
 pub(crate) struct ModelRequest {
     pub path_model: Option<PathModel>,
     pub body: Bytes,
+    /// The body before the guardrails, if they depend on the provider.
+    pub unchecked_body: Option<Bytes>,
     /// How long the client took to send the body. This is not overhead of the gateway.
     pub upload_time: Duration,
     /// The headers and the query for routing rules and providers.

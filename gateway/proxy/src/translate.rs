@@ -56,6 +56,8 @@ pub(crate) struct OutgoingRequest<'a> {
     /// The endpoint that the client called.
     pub endpoint: Endpoint,
     pub body: &'a Bytes,
+    /// The body before the guardrails, if they depend on the provider.
+    pub unchecked_body: Option<&'a Bytes>,
     pub facts: &'a RequestFacts,
     pub client_headers: &'a HeaderMap,
     pub query: Option<&'a str>,

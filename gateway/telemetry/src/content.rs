@@ -18,7 +18,7 @@ impl ContentMetrics {
         Self {
             checks: make.counters(
                 "tyr_guardrail_checks_total",
-                "Checks of guardrails: `passed`, `masked`, `logged`, `blocked` or `failed`.",
+                "Checks of guardrails: `passed`, `masked`, `logged`, `blocked`, `failed` or `dropped`.",
                 &["guardrail", "check", "outcome"],
             ),
             lookups: make.counters(

@@ -177,6 +177,16 @@ impl Body {
         Ok(())
     }
 
+    /// Returns its format and the bytes that are not released yet, without their changes.
+    pub fn unreleased(&self) -> (Format, Bytes) {
+        let segments = Vec::from_iter(self.segments.iter().map(|segment| segment.bytes.clone()));
+        let bytes = match &segments[..] {
+            [only] => only.clone(),
+            several => several.concat().into(),
+        };
+        (self.format.clone(), bytes)
+    }
+
     /// The texts that are not released yet, in the order in which they begin.
     pub fn texts(&mut self) -> impl Iterator<Item = &mut Text> {
         self.texts.values_mut()

@@ -67,6 +67,13 @@ impl RequestAccount {
         }
     }
 
+    /// Keeps the request as the guardrails of the current choice have left it.
+    pub(crate) fn replace_copied_request(&mut self, request: &Bytes) {
+        if let Some(copy) = self.copy.as_mut().filter(|copy| !copy.request.is_empty()) {
+            copy.request = request.clone();
+        }
+    }
+
     /// Adds decoded bytes of a successful response.
     pub(crate) fn copy_response(&mut self, bytes: &[u8]) {
         if let Some(copy) = &mut self.copy {
@@ -101,7 +108,8 @@ impl RequestAccount {
     }
 
     /// Returns false for a response that shows a passing condition, which the cache would prolong: a
-    /// limit that has shortened it, a failure of the model, or a guardrail that could not check it.
+    /// limit that has shortened it, a failure of the model, a guardrail that could not check it, or a
+    /// fallback with other guardrails.
     fn is_reusable(&self) -> bool {
         let guardrails = self.guard.outcome.guardrails.as_ref();
         let reason = self.meter.as_ref().and_then(Meter::finish_reason);
@@ -109,7 +117,9 @@ impl RequestAccount {
             && reason.is_none_or(|reason| {
                 REGULAR_FINISH_REASONS.contains(&&*reason.to_ascii_lowercase())
             })
-            && !guardrails.is_some_and(|guardrails| guardrails.has_passed_unchecked())
+            && !guardrails.is_some_and(|guardrails| {
+                guardrails.has_passed_unchecked() || guardrails.differ_from_admission()
+            })
     }
 
     /// Call it once the cost is known.

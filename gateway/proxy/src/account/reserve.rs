@@ -66,6 +66,28 @@ impl RequestAccount {
         self.reserve_attempt().await
     }
 
+    /// Raises the strict reservations for a prompt that is longer at the current choice than it was at
+    /// its admission. Returns false if a limit has no room.
+    pub(crate) async fn reserve_longer_prompt(&mut self, added_bytes: u64) -> bool {
+        let candidate = self.request.candidates.get_mut(self.choice);
+        let (Some(candidate), Some(reservation)) = (candidate, &mut self.guard.reservation) else {
+            return false;
+        };
+        let model = self.guard.live.policy.model(candidate.model);
+        let tokens = model.estimate.estimate_strict(added_bytes);
+        let added = self.request.profile.most_demand(&model.price, tokens, 0);
+        let demand = &mut candidate.demand;
+        demand.strict_tokens = demand.strict_tokens.saturating_add(added.strict_tokens);
+        demand.strict_cost = demand.strict_cost.saturating_add(added.strict_cost);
+        let reserved = with_leases(&self.guard.services, || {
+            let now = self.guard.services.clock.now();
+            let raised = reservation.top_up(demand.strict_tokens, demand.strict_cost, now);
+            // Eventual limits return to the likely amounts.
+            Ok(raised.and(reservation.top_up(demand.tokens, demand.cost, now))?)
+        });
+        Box::pin(reserved).await.is_ok()
+    }
+
     /// Reserves a repetition at the current choice. Returns false if a limit has no room for it.
     pub(crate) async fn reserve_retry(&mut self) -> bool {
         let is_reserved = self.reserve_attempt().await;

@@ -39,6 +39,8 @@ pub(crate) enum AttemptError {
     BadHeader,
     /// The request cannot be translated into the provider's protocol.
     Untranslatable(TranslationError),
+    /// A guardrail keeps the request from this provider.
+    Guardrail(Box<ErrorReply>),
 }
 
 impl AttemptError {
@@ -77,6 +79,7 @@ impl AttemptError {
             AttemptError::NoCredential => "no_credential",
             AttemptError::BadHeader => "bad_header",
             AttemptError::Untranslatable(_) => "untranslatable",
+            AttemptError::Guardrail(_) => "guardrail",
         }
     }
 
@@ -142,6 +145,7 @@ impl AttemptError {
             | AttemptError::NoCredential
             | AttemptError::BadHeader
             | AttemptError::Untranslatable(_)
+            | AttemptError::Guardrail(_)
             | AttemptError::Send(SendError::EgressDenied { .. }) => return RetryAction::NextChoice,
             AttemptError::FirstByteTimeout | AttemptError::Slow => Fault::Timeout,
             AttemptError::Send(SendError::Credential(_)) => Fault::Credential,
@@ -256,6 +260,7 @@ impl AttemptError {
             AttemptError::NoCredential => "no credential is allowed for this model".to_owned(),
             AttemptError::BadHeader => "the credential is not a valid header value".to_owned(),
             AttemptError::Untranslatable(error) => error.to_string(),
+            AttemptError::Guardrail(refusal) => refusal.message.clone(),
         }
     }
 
@@ -273,6 +278,7 @@ impl AttemptError {
             }
             AttemptError::ErrorResponse(error) if error.category == ErrorCategory::Request => None,
             AttemptError::Untranslatable(_) => Some(ErrorReason::InvalidRequest),
+            AttemptError::Guardrail(refusal) => Some(refusal.reason),
             _ => Some(ErrorReason::UpstreamFailed),
         }
     }
@@ -285,6 +291,7 @@ impl AttemptError {
             return reply.param(Some(error.field()));
         }
         let message = match self {
+            AttemptError::Guardrail(refusal) => return ErrorReply::clone(refusal),
             AttemptError::Send(SendError::Credential(_)) => provider_error::not_available(provider),
             AttemptError::Send(_) => format!("cannot get a response from provider '{provider}'"),
             other => format!("provider '{provider}': {}", other.text()),

@@ -55,6 +55,10 @@ pub(crate) async fn final_response(
         upstream,
         deadline,
     } = last;
+    // A later choice may have been considered, and then not tried.
+    if let Some(guardrails) = &ctx.guardrails {
+        guardrails.set_destination(&upstream.config.name);
+    }
     let endpoint = outgoing.endpoint;
     let is_translated = outgoing.provider_endpoint(ctx.live.destination(model)) != endpoint;
     // The relay checks a stream that is passed on.

@@ -12,6 +12,7 @@ mod changed;
 mod choice_queue;
 pub(crate) mod error;
 mod final_error;
+mod guarded;
 mod opening;
 pub(crate) mod target;
 pub(crate) mod target_query;
@@ -132,6 +133,9 @@ pub(crate) async fn send_with_failover(
             ),
         };
         let result = match live.content.changes(choice.model) {
+            _ if ctx.guardrails.is_some() => {
+                Box::pin(guarded::try_choice(session, ctx, account, outgoing, target)).await
+            }
             None => try_choice(session, ctx, account, outgoing, target, &mut Vec::new()).await,
             Some(_) => Box::pin(changed::try_choice(session, ctx, account, outgoing, target)).await,
         };
@@ -148,7 +152,12 @@ pub(crate) async fn send_with_failover(
         }
         let ends = failure.action(&upstream.config.retries.policy) == RetryAction::Stop;
         // The response of a provider says more than a choice that was not tried.
-        if last.is_none() || !matches!(failure, AttemptError::Paused(_)) {
+        if last.is_none()
+            || !matches!(
+                failure,
+                AttemptError::Paused(_) | AttemptError::Guardrail(_)
+            )
+        {
             last = Some(FailedChoice {
                 model: choice.model,
                 failure,

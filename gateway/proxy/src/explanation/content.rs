@@ -33,12 +33,32 @@ pub(crate) fn describe(
         };
         let what = Vec::from_iter(guardrail.check.iter().map(|it| format!("{}s", it.as_str())))
             .join(" and ");
+        let exceptions = match &guardrail.except_providers[..] {
+            [] => String::new(),
+            providers => format!(", except at {}", providers.join(", ")),
+        };
+        let service = guardrail
+            .provider()
+            .map(|name| format!(", and sends their text to {name}"))
+            .unwrap_or_default();
         explanation.guardrails.push(ExplainedGuardrail {
             name: guardrail.name.to_string(),
-            says: format!("{verb} findings in {share}{what}"),
+            says: format!("{verb} findings in {share}{what}{exceptions}{service}"),
         });
     }
     Ok(())
+}
+
+/// Names the guardrails of a key from which the provider of a model is exempt.
+pub(crate) fn exemptions(live: &LiveConfig, key: &VirtualKey, model: ModelId) -> Vec<String> {
+    let provider = &live.policy.provider(live.policy.model(model).provider).name;
+    let names = live.content_settings(key).unwrap_or_default().guardrails;
+    names
+        .iter()
+        .filter_map(|name| live.content.guardrail(name))
+        .filter(|guardrail| !guardrail.applies_at(Some(provider)))
+        .map(|guardrail| format!("skip guardrail {}", guardrail.name))
+        .collect()
 }
 
 pub(crate) fn changes(live: &LiveConfig, model: ModelId, endpoint: Endpoint) -> Vec<String> {

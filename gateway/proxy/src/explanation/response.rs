@@ -115,7 +115,7 @@ pub struct ExplainedChoice {
     /// has no region; `elsewhere`.
     #[serde(default)]
     pub nearness: String,
-    /// How its `parameters` and `headers` change the request.
+    /// How its `parameters` and `headers` change the request, and the guardrails that it skips.
     #[serde(default)]
     pub changes: Vec<String>,
     /// What the request would reserve there.

@@ -62,10 +62,14 @@ impl Directives {
         for (name, value) in root.field(FIELD)?.fields() {
             self.add(&name.string().ok()?, value.get());
         }
-        let mut body = JsonObject::parse(root.get()).ok()?;
-        body.take(FIELD);
-        Some(body.to_string().into())
+        without_directives(root.get())
     }
+}
+
+fn without_directives(body: &str) -> Option<Bytes> {
+    let mut body = JsonObject::parse(body).ok()?;
+    body.take(FIELD);
+    Some(body.to_string().into())
 }
 
 pub(super) async fn look_up(session: &mut ServerSession, request: &mut ProxyRequest) -> HookResult {
@@ -82,11 +86,16 @@ pub(super) async fn look_up(session: &mut ServerSession, request: &mut ProxyRequ
     let mut directives = Directives::new(ttl, &request.model.headers);
     if let Some(body) = directives.take_from(&request.model) {
         request.model.body = body;
+        if let Some(unchecked) = &mut request.model.unchecked_body
+            && let Some(body) = without_directives(&String::from_utf8_lossy(unchecked))
+        {
+            *unchecked = body;
+        }
         content::parse(session, request).await?;
     }
     let (outcome, status, found) =
         match !directives.ttl.is_zero() && is_cacheable(request, call.endpoint) {
-            true => find(session, &call, &mut request.model, &directives).await?,
+            true => find(session, &call, request, &directives).await?,
             false => ("bypass", "tyr; fwd=bypass", None),
         };
     call.services.metrics.content().cache_request(outcome);
@@ -100,6 +109,9 @@ pub(super) async fn look_up(session: &mut ServerSession, request: &mut ProxyRequ
     };
     let reservation = until_disconnect(session, admit(call)).await??;
     request.ctx.cache_status = Some(status);
+    if let Some(guardrails) = &request.ctx.guardrails {
+        guardrails.observe_request(&request.model.headers, &request.model.body);
+    }
     replay(session, request, reservation, found).await
 }
 
@@ -107,11 +119,11 @@ pub(super) async fn look_up(session: &mut ServerSession, request: &mut ProxyRequ
 async fn find(
     session: &mut ServerSession,
     call: &CallContext,
-    request: &mut ModelRequest,
+    request: &mut ProxyRequest,
     directives: &Directives,
 ) -> Result<(&'static str, &'static str, Option<CachedResponse>), RequestError> {
     let cache = &call.services.cache;
-    let key = cache_key::of_request(call, request)?;
+    let key = cache_key::of_request(call, &request.model, request.ctx.guardrails.as_deref())?;
     cache.advance_to(call.live.cache_generation(None));
     // Before the lookup, so that a response which is stored just now is not missed.
     let (fill, first) = CacheFill::begin(&call.services, key, directives.ttl);
@@ -126,7 +138,7 @@ async fn find(
             return Ok(("collapsed", "tyr; fwd=miss; collapsed", found));
         }
     }
-    request.cache_fill = Some(fill.into());
+    request.model.cache_fill = Some(fill.into());
     Ok((
         "miss",
         if directives.max_age.is_zero() {

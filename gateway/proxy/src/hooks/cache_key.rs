@@ -12,6 +12,7 @@ use policy::{Choice, RuleOutcome};
 use crate::cache::{Digest, digest};
 use crate::context::CallContext;
 use crate::error_reply::ErrorReply;
+use crate::guardrails::Guardrails;
 use crate::headers::{self, UpstreamHeaderOptions};
 use crate::request::ModelRequest;
 use crate::route_lookup::configured_order;
@@ -41,14 +42,19 @@ const TRANSIENT_HEADERS: &[&str] = &[
 const TRANSIENT_PREFIXES: &[&str] = &["x-b3-", "x-datadog-", "x-stainless-"];
 
 /// Hashes the whole body, the caller, and all settings that shape the response.
-pub(super) fn of_request(call: &CallContext, request: &ModelRequest) -> Result<Digest, ErrorReply> {
+pub(super) fn of_request(
+    call: &CallContext,
+    request: &ModelRequest,
+    chosen: Option<&Guardrails>,
+) -> Result<Digest, ErrorReply> {
     let CallContext { live, caller, .. } = call;
     let facts = request.facts()?;
     let guardrails = caller
         .content
         .iter()
         .flat_map(|settings| &settings.guardrails)
-        .filter_map(|name| live.content.guardrail(name));
+        .filter_map(|name| live.content.guardrail(name))
+        .filter(|guardrail| chosen.is_none_or(|chosen| chosen.applies(guardrail)));
     let generations =
         [None, Some(&*caller.key.name)].map(|key| live.cache_generation(key).to_le_bytes());
     Ok(digest([

@@ -1,55 +1,34 @@
 //! Runs the guardrails on a request to a model. The relay runs those on its response.
+//!
+//! The request is checked for its first choice. If a guardrail refuses it there, it goes to the next
+//! choice that is exempt from that guardrail. `attempt` checks it again for a fallback with other
+//! guardrails.
 
-use gateway_content::body::Unchecked;
+use std::sync::Arc;
+
+use bytes::Bytes;
 use gateway_content::checker::Direction;
-use gateway_protocol::Endpoint;
-use gateway_protocol::request::OutputModality;
 use pingora_core::protocols::http::ServerSession;
-use policy::BillingUnit;
+use policy::Reservation;
 
 use super::{Flow, HookResult, content, limits};
+use crate::error_reply::ErrorReply;
 use crate::guard::RequestGuard;
 use crate::guardrails::Guardrails;
 use crate::request::ProxyRequest;
-use crate::request_error::until_disconnect;
+use crate::request_error::{RequestError, until_disconnect};
 
 pub(super) async fn check_request(
     session: &mut ServerSession,
     request: &mut ProxyRequest,
 ) -> HookResult {
-    let (call, facts) = (request.ctx.call()?, request.model.facts()?);
-    let Some(guardrails) = Guardrails::choose(&call, &facts.model)? else {
+    let call = request.ctx.call()?;
+    let Some(guardrails) = Guardrails::choose(&call, &request.model.facts()?.model)? else {
         return Ok(Flow::Continue);
     };
     request.ctx.guardrails = Some(guardrails.clone());
-    if call.endpoint == Endpoint::Realtime {
-        guardrails.allow(Direction::Request, Unchecked::Realtime)?;
-        guardrails.allow(Direction::Response, Unchecked::Realtime)?;
-        return Ok(Flow::Continue);
-    }
-    // Refused before it is paid for.
-    if facts.answer != OutputModality::Text
-        || matches!(
-            call.endpoint.unit(),
-            BillingUnit::Image | BillingUnit::Character
-        )
-    {
-        guardrails.allow(Direction::Response, Unchecked::Media)?;
-    }
-
-    // A service may charge for each check. So it sees only requests within their limits, and one that
-    // it blocks counts as a request.
-    let reservation = match guardrails.calls_a_service(Direction::Request) {
-        true => Some(limits::try_reserve(session, request).await?),
-        false => None,
-    };
-    let format = crate::inspection::format_of(&request.model.headers)?;
-    let checking = guardrails
-        .inspect(Direction::Request, &format)
-        .check_indexed(&request.model.body, &facts.index);
-    let checked = until_disconnect(session, checking)
-        .await
-        .and_then(|it| Ok(it?));
+    let mut reservation = None;
+    let checked = check_choices(session, request, &guardrails, &mut reservation).await;
     if let Some(mut reservation) = reservation {
         let now = call.services.clock.now();
         if checked.is_ok() {
@@ -59,14 +38,74 @@ pub(super) async fn check_request(
             reservation.leave_choice(false, now);
             let guard = request.guard.insert(Box::new(RequestGuard::new(call)));
             guard.admit(reservation);
-            guard.outcome.model = Some(facts.model.clone());
+            guard.outcome.model = Some(guardrails.model.clone());
             guard.outcome.charge.requests = 1;
         }
     }
     let body = checked?;
+    guardrails.note_admission();
+    request.model.unchecked_body = guardrails
+        .depend_on_destination()
+        .then(|| request.model.body.clone());
     if body == request.model.body {
         return Ok(Flow::Continue);
     }
+    if request.model.unchecked_body.is_some() {
+        request.ctx.hold_bytes(body.len())?;
+    }
     request.model.body = body;
     content::parse(session, request).await
+}
+
+/// Returns the body for the first choice that may receive it, and removes the choices before that one.
+async fn check_choices(
+    session: &mut ServerSession,
+    request: &mut ProxyRequest,
+    guardrails: &Arc<Guardrails>,
+    reservation: &mut Option<Reservation>,
+) -> Result<Bytes, RequestError> {
+    loop {
+        if let Some(choice) = request
+            .model
+            .route
+            .as_ref()
+            .and_then(|route| route.choices.first())
+        {
+            guardrails.set_destination(
+                &request
+                    .ctx
+                    .live
+                    .destination(choice.model)
+                    .upstream
+                    .config
+                    .name,
+            );
+        }
+        let checked = match guardrails.known_refusal() {
+            Some(refusal) => Err(refusal),
+            None => {
+                // A service may charge for each check. So it sees only requests within their limits,
+                // and one that it blocks counts as a request.
+                if reservation.is_none() && guardrails.calls_a_service(Direction::Request) {
+                    *reservation = Some(limits::try_reserve(session, request).await?);
+                }
+                let model = &request.model;
+                let checking = guardrails.check_model_request(
+                    &model.headers,
+                    model.facts()?,
+                    model.body.clone(),
+                );
+                until_disconnect(session, checking).await?
+            }
+        };
+        let route = request
+            .model
+            .route
+            .as_mut()
+            .ok_or_else(ErrorReply::internal)?;
+        if checked.is_ok() || route.choices.len() <= 1 || !guardrails.depend_on_destination() {
+            return Ok(checked?);
+        }
+        route.choices.remove(0);
+    }
 }

@@ -12,7 +12,10 @@ pub(crate) async fn check(ctx: &RequestContext, error: &mut ProviderError) {
         return;
     };
     match Box::pin(guardrails.check(Direction::Response, &Format::Document, body)).await {
-        Ok(checked) => error.replace_body(checked),
+        Ok(checked) => {
+            guardrails.observe(Direction::Response, &Format::Document, &checked);
+            error.replace_body(checked);
+        }
         Err(refusal) => error.withhold_body(refusal.message),
     }
 }

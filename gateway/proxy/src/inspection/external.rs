@@ -1,38 +1,51 @@
-//! Asks the service of an external guardrail. Agents resend their whole history, so the verdict on
-//! each text is remembered.
+//! Has a body checked by the service of an external guardrail.
+//!
+//! The body becomes a `Submission`, whose entries are spread over calls that run side by side. A
+//! block cancels the other calls, and so does a failure that refuses the request.
+//!
+//! Agents resend their whole history, so the verdict on
+//! each entry is remembered. A client that retries after a timeout thus continues where it stopped.
 
-use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
-use gateway_config::content::{CheckerAddress, ExternalChecker, Guardrail};
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use gateway_config::content::{Checker, ExternalChecker, Guardrail};
 use gateway_config::file::GuardrailAction;
-use gateway_content::body::Body;
-use gateway_content::checker::{Direction, Subject, Verdict};
-use gateway_net::clock;
-use gateway_net::upstream::{ResponseBody, SendError};
-use http::{Method, Request, Response, StatusCode, header};
-use http_body_util::{BodyExt, Full, Limited};
+use gateway_content::body::{Body, Format, Text, TooLarge};
+use gateway_content::checker::{
+    Change, CheckerApi, Direction, Structure, Subject, Submission, Verdict, WithheldValues,
+};
 use moka::sync::Cache;
-use tokio::time::timeout_at;
 
 use super::Guardrails;
+use super::service_call::{CheckError, ServiceCall};
 use crate::cache::{Digest, digest};
-use crate::side_call::{SideCall, SideTargets};
+use crate::offload::Offload;
 
 const CACHE_BYTES: u64 = 64 * 1024 * 1024;
 /// A change of the service's own rules applies after this time at the latest.
 const REMEMBERED_FOR: Duration = Duration::from_secs(3_600);
+/// The most calls of one check that run at the same time.
+const CONCURRENCY: usize = 8;
 
-/// The replacement of each checked text, if it has one.
+static READERS: Offload = Offload::new();
+
+/// What services have changed in each entry that they have let pass.
 #[derive(Debug)]
-pub struct VerdictCache(Cache<Digest, Option<Arc<str>>>);
+pub struct VerdictCache(Cache<Digest, Arc<[Change]>>);
 
 impl Default for VerdictCache {
     fn default() -> Self {
-        let weigh = |_: &Digest, text: &Option<Arc<str>>| {
-            crate::cache::weight(text.as_deref().map_or(0, str::len))
+        let weigh = |_: &Digest, changes: &Arc<[Change]>| {
+            crate::cache::weight(
+                changes
+                    .iter()
+                    .map(|change| change.old.len() + change.new.len())
+                    .sum(),
+            )
         };
         Self(
             Cache::builder()
@@ -58,172 +71,172 @@ pub(super) enum Intervention {
     Replace,
 }
 
-#[derive(Debug, thiserror::Error)]
-pub(super) enum CheckError {
-    #[error("no response within its timeout")]
-    Timeout,
-    #[error("the service returned {0}")]
-    Status(StatusCode),
-    #[error("the response is no valid verdict for these texts")]
-    Invalid,
-    #[error("{0}")]
-    Provider(String),
-    #[error(transparent)]
-    Send(#[from] SendError),
-    #[error(transparent)]
-    Request(#[from] http::Error),
-}
-
 impl ExternalCheck<'_> {
     pub(super) async fn run(&self, body: &mut Body) -> Result<Option<Intervention>, CheckError> {
-        let (call, action) = (&self.owner.call, self.guardrail.action);
-        let cache = &call.services.verdicts.0;
-        let subject = [
-            call.caller.owner(),
-            call.caller.user.as_deref().unwrap_or_default(),
-            &self.owner.model,
-            self.direction.as_str(),
-        ];
-        let scope = digest(
-            subject
-                .map(str::as_bytes)
-                .into_iter()
-                .chain([&self.guardrail.version[..]]),
-        );
-        let texts = body
-            .texts()
-            .filter(|it| it.is_content && !it.value.trim().is_empty());
-        let mut texts =
-            Vec::from_iter(texts.map(|text| (digest([&scope[..], text.value.as_bytes()]), text)));
-
-        let (mut replacements, mut seen, mut new) = (HashMap::new(), HashSet::new(), Vec::new());
-        for (id, text) in texts.iter().filter(|(id, _)| seen.insert(*id)) {
-            match cache.get(id) {
-                Some(known) => replacements.extend(known.map(|it| (*id, it))),
-                None => new.push((*id, text.value.as_str())),
-            }
+        let (format, source) = body.unreleased();
+        let size = source.len();
+        let texts = content_of(body)
+            .map(|text| text.value.to_string())
+            .collect();
+        let mut submission = match self.submission(texts, format, source).await {
+            Ok(submission) => submission,
+            Err(error) => return Ok(Some(Intervention::Block(error.to_string()))),
+        };
+        let result = self.collect_verdicts(&mut submission).await;
+        if let Ok(Some(reason)) = result {
+            return Ok(Some(Intervention::Block(reason)));
         }
-        let mut result = Ok(None);
-        for batch in new.chunks(self.checker.api.batch_size()) {
-            let sent = Vec::from_iter(batch.iter().map(|(_, text)| *text));
-            let deadline = clock::monotonic() + self.checker.timeout;
-            let verdict = timeout_at(deadline.into(), self.ask(&sent, deadline)).await;
-            let returned = match verdict.unwrap_or(Err(CheckError::Timeout)) {
-                Ok(Verdict::Pass) => Vec::new(),
-                Ok(Verdict::Replace(texts)) => texts,
-                // It is not known which text is at fault, so none is remembered.
-                Ok(Verdict::Block(reason)) if action != GuardrailAction::Log => {
-                    return Ok(Some(Intervention::Block(reason)));
+        let changed = match READERS
+            .run_if_large(size, move || submission.changed_texts())
+            .await
+        {
+            Ok(changed) => changed,
+            Err(error) => return Ok(Some(Intervention::Block(error.to_string()))),
+        };
+        // What is known applies even if the guardrail fails open.
+        let mut is_changed = false;
+        for (text, replacement) in content_of(body).zip(changed) {
+            let Some(replacement) = replacement else {
+                continue;
+            };
+            if text.is_signed {
+                self.owner.note_signed_finding(self.guardrail);
+            }
+            text.replace(&replacement);
+            is_changed = true;
+        }
+        if !is_changed || self.guardrail.action != GuardrailAction::Block {
+            result?;
+        }
+        Ok(is_changed.then_some(Intervention::Replace))
+    }
+
+    async fn submission(
+        &self,
+        texts: Vec<String>,
+        format: Format,
+        source: Bytes,
+    ) -> Result<Submission, TooLarge> {
+        let call = &self.owner.call;
+        let scope = digest([
+            call.caller.owner().as_bytes(),
+            call.caller.user.as_deref().unwrap_or_default().as_bytes(),
+            self.owner.model.as_bytes(),
+            self.direction.as_str().as_bytes(),
+            &self.guardrail.version,
+        ]);
+        let skipped = self.owner.skipped_before(self.guardrail);
+        let takes_structure = matches!(self.checker.api, CheckerApi::Generic { .. });
+        let endpoint = call.endpoint;
+        let direction = self.direction;
+        let size = source.len();
+        let read = move || {
+            let withheld = withheld_values(&skipped, &format, &source)?;
+            let structure = if takes_structure {
+                Structure::read(endpoint, direction, &source, &withheld)?
+            } else {
+                Structure::default()
+            };
+            Ok(Submission::new(&scope, texts, structure, withheld))
+        };
+        READERS.run_if_large(size, read).await
+    }
+
+    /// Fills in the verdicts of the entries. Returns the reason if the service blocks any.
+    async fn collect_verdicts(
+        &self,
+        submission: &mut Submission,
+    ) -> Result<Option<String>, CheckError> {
+        let cache = &self.owner.call.services.verdicts.0;
+        for entry in &mut submission.entries {
+            entry.changes = cache.get(&entry.id);
+        }
+        let api = &self.checker.api;
+        let mut waiting = submission.calls(api).into_iter();
+        let mut running = FuturesUnordered::new();
+        let mut outcome = Ok(None);
+        loop {
+            for indexes in waiting.by_ref().take(CONCURRENCY - running.len()) {
+                let request =
+                    api.request(self.direction, self.subject(), &submission.select(&indexes));
+                let call =
+                    ServiceCall::new(&self.owner.call, self.checker, request.to_string().into());
+                running.push(async move { (indexes, call.send().await) });
+            }
+            let Some((indexes, response)) = running.next().await else {
+                return outcome;
+            };
+            let verdict = response.and_then(|body| {
+                api.verdict(&body, &submission.select(&indexes))
+                    .ok_or(CheckError::Invalid)
+            });
+            let changes = match verdict {
+                // The content passes, so the calls that are under way still matter.
+                Err(error) if self.checker.fail_open => {
+                    outcome = Err(error);
+                    waiting = Vec::new().into_iter();
+                    continue;
+                }
+                Err(error) => return Err(error),
+                Ok(Verdict::Pass(changes)) => changes,
+                // It is not known which entry is at fault, so none is remembered.
+                Ok(Verdict::Block(reason)) if self.guardrail.action != GuardrailAction::Log => {
+                    return Ok(Some(reason));
                 }
                 Ok(Verdict::Block(reason)) => {
-                    result = Ok(Some(Intervention::Block(reason)));
-                    Vec::new()
-                }
-                Err(error) => {
-                    result = Err(error);
-                    break;
+                    outcome = Ok(Some(reason));
+                    vec![Vec::new(); indexes.len()]
                 }
             };
-            for (index, (id, text)) in batch.iter().enumerate() {
-                let replacement = returned
-                    .get(index)
-                    .filter(|it| it != text)
-                    .map(|it| Arc::from(it.as_str()));
-                cache.insert(*id, replacement.clone());
-                replacements.extend(replacement.map(|it| (*id, it)));
+            for (index, changes) in indexes.into_iter().zip(changes) {
+                let entry = &mut submission.entries[index];
+                // Context keeps its earlier changes, so that the provider's prompt cache stays valid.
+                if entry
+                    .changes
+                    .as_ref()
+                    .is_none_or(|known| known.is_empty() && !changes.is_empty())
+                {
+                    cache.insert(entry.id, entry.changes.insert(changes.into()).clone());
+                }
             }
-        }
-        // What is known applies even if the guardrail fails open.
-        for (id, text) in &mut texts {
-            replacements
-                .get(id)
-                .into_iter()
-                .for_each(|it| text.replace(it));
-        }
-        let is_decided =
-            !replacements.is_empty() && (result.is_ok() || action == GuardrailAction::Block);
-        if is_decided {
-            Ok(Some(Intervention::Replace))
-        } else {
-            result
         }
     }
 
-    async fn ask(&self, texts: &[&str], deadline: Instant) -> Result<Verdict, CheckError> {
+    fn subject(&self) -> Subject<'_> {
         let call = &self.owner.call;
-        let subject = Subject {
+        Subject {
             request_id: &call.origin.request_id,
             key: &call.caller.key.name,
             team: call.caller.key.team.as_deref(),
             user: call.caller.user.as_deref(),
             model: &self.owner.model,
-        };
-        let request = self
-            .checker
-            .api
-            .request(self.direction, subject, texts)
-            .to_string();
-        // Texts may return with an escape for each character.
-        let limit = 6 * request.len() + 1024 * 1024;
-        let response = self.send(request.into(), deadline).await?;
-        if !response.status().is_success() {
-            return Err(CheckError::Status(response.status()));
         }
-        let body = Limited::new(response.into_body(), limit)
-            .collect()
-            .await
-            .ok();
-        body.and_then(|it| self.checker.api.verdict(&it.to_bytes(), texts.len()))
-            .ok_or(CheckError::Invalid)
     }
+}
 
-    async fn send(
-        &self,
-        body: Bytes,
-        deadline: Instant,
-    ) -> Result<Response<ResponseBody>, CheckError> {
-        let path = self.checker.api.path();
-        match &self.checker.address {
-            CheckerAddress::Url {
-                endpoint,
-                base_path,
-                api_key,
-            } => {
-                let mut request = Request::post(endpoint.server_uri(&format!("{base_path}{path}")))
-                    .header(header::CONTENT_TYPE, "application/json");
-                if let Some(key) = api_key {
-                    request = request.header("x-api-key", key.expose());
-                }
-                Ok(endpoint.send(request.body(Full::new(body))?).await?)
-            }
-            CheckerAddress::Provider(name) => {
-                let missing = || {
-                    CheckError::Provider(format!("this node does not have the provider '{name}'"))
-                };
-                let call = &self.owner.call;
-                let model = self.checker.model();
-                let targets = call
-                    .live
-                    .policy
-                    .provider_named(name)
-                    .filter(|provider| !call.live.is_only_at_sites(*provider))
-                    .and_then(|provider| SideTargets::any(&call.live, provider, model))
-                    .ok_or_else(missing)?;
-                let check = SideCall {
-                    method: Method::POST,
-                    body,
-                    model: Some(model),
-                    deadline: Some(deadline),
-                    ..SideCall::get(&call.services, &targets, &call.origin.request_id, &path)
-                };
-                match check.send().await {
-                    Ok(sent) => sent
-                        .result
-                        .map_err(|error| CheckError::Status(error.status)),
-                    Err(_) if clock::monotonic() >= deadline => Err(CheckError::Timeout),
-                    Err(failure) => Err(CheckError::Provider(failure.reply(name).message)),
-                }
+fn content_of(body: &mut Body) -> impl Iterator<Item = &mut Text> {
+    body.texts()
+        .filter(|text| text.is_content && !text.value.trim().is_empty())
+}
+
+/// Returns the values that the built-in ones of these guardrails find in a body.
+fn withheld_values(
+    guardrails: &[Arc<Guardrail>],
+    format: &Format,
+    source: &Bytes,
+) -> Result<WithheldValues, TooLarge> {
+    let mut values = Vec::new();
+    for guardrail in guardrails {
+        let Checker::Builtin(detector) = &guardrail.checker else {
+            continue;
+        };
+        let mut body = Body::new(format.clone());
+        body.push(source.clone(), true)?;
+        for text in body.texts() {
+            for finding in text.scan(detector) {
+                values.push(text.value[finding.range].to_owned());
             }
         }
     }
+    WithheldValues::new(values)
 }

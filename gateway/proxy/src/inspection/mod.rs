@@ -3,12 +3,16 @@
 //! Each guardrail is a stage that gets what the previous one lets through. Built-in ones come first, so
 //! that no service receives a value that they mask.
 
+mod background;
 pub(crate) mod errors;
 mod external;
+mod model_request;
+mod service_call;
 mod stage;
 
 use std::sync::Arc;
 
+pub(crate) use background::Observation;
 use bytes::Bytes;
 pub use external::VerdictCache;
 use gateway_content::body::{Format, Unchecked};

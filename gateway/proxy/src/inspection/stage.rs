@@ -75,6 +75,9 @@ impl Stage {
         let only_logs = self.guardrail.action == GuardrailAction::Log;
         if let Err(reply) = &released {
             self.held.release();
+            if !only_logs {
+                self.owner.note_refusal(&self.guardrail, reply);
+            }
             let is_block = reply.reason == ErrorReason::GuardrailBlocked && !only_logs;
             self.outcome = Some(if is_block { "blocked" } else { "failed" });
         }
@@ -112,6 +115,9 @@ impl Stage {
             return Err(self.refusal(&cause));
         }
         for (kind, is_masked) in found {
+            if !is_masked {
+                self.owner.note_signed_finding(&self.guardrail);
+            }
             self.on_finding(kind, is_masked)?;
         }
         if let (Checker::External(checker), true) = (&self.guardrail.clone().checker, is_last) {
@@ -150,7 +156,9 @@ impl Stage {
             Err(error) => {
                 tracing::warn!(request_id = %self.owner.call.origin.request_id, guardrail = %name, %error, "a guardrail is unavailable");
                 self.outcome = Some("failed");
-                self.owner.note_unchecked();
+                if action != GuardrailAction::Log {
+                    self.owner.note_unchecked();
+                }
                 match checker.fail_open {
                     true => Ok(()),
                     false => Err(ErrorReply::new(

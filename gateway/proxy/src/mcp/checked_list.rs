@@ -31,7 +31,10 @@ pub(super) async fn check<T: Clone + Serialize + DeserializeOwned>(
             .check_value(Direction::Response, List { entries })
             .await
         {
-            Ok(list) => Ok(list.entries),
+            Ok(list) => {
+                guardrails.observe_value(Direction::Response, &list);
+                Ok(list.entries)
+            }
             Err(reply) if reply.reason == ErrorReason::GuardrailBlocked => Ok(Vec::new()),
             Err(reply) => Err(reply),
         }

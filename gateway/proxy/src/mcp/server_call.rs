@@ -155,6 +155,9 @@ impl ServerCall {
             return Ok(value);
         };
         let checked = Box::pin(guardrails.check_value(direction, value)).await;
+        if let Ok(value) = &checked {
+            guardrails.observe_value(direction, value);
+        }
         checked.map_err(|reply| {
             let is_sent = direction == Direction::Response;
             self.guard.refuse(reply.reason, None);

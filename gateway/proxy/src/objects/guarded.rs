@@ -1,10 +1,12 @@
 //! Guardrails on files, batches, conversations and stored responses.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use gateway_content::body::Format;
 use gateway_content::checker::Direction;
 use gateway_protocol::event_stream;
-use http::{Response, header};
+use http::{HeaderMap, Response, header};
 use pingora_core::protocols::http::ServerSession;
 
 use crate::context::RequestContext;
@@ -15,13 +17,18 @@ use crate::upstream_response::Body;
 /// The largest download that can be checked. Nothing of it is sent before all has passed.
 const DOWNLOAD_MAX: usize = 256 * 1024 * 1024;
 
-/// Reads the body of a request, and returns it as the guardrails let it pass.
+/// Reads the body of a request, and returns it as the guardrails let it pass. If they depend on the
+/// provider, which the body decides, [`for_provider`] runs them instead.
 pub(crate) async fn read_body(
     session: &mut ServerSession,
     ctx: &mut RequestContext,
 ) -> Result<Bytes, RequestError> {
     let body = crate::body::read(session, ctx).await?;
-    let Some(guardrails) = ctx.guardrails.as_ref().filter(|_| !body.is_empty()) else {
+    let Some(guardrails) = ctx
+        .guardrails
+        .as_ref()
+        .filter(|guardrails| !body.is_empty() && !guardrails.depend_on_destination())
+    else {
         return Ok(body);
     };
     let format = crate::inspection::format_of(&session.req_header().headers)?;
@@ -30,6 +37,25 @@ pub(crate) async fn read_body(
         Box::pin(guardrails.check(Direction::Request, &format, body)),
     )
     .await??)
+}
+
+/// Returns a body from [`read_body`] as this provider may receive it.
+pub(super) async fn for_provider(
+    ctx: &RequestContext,
+    provider: &Arc<str>,
+    headers: &HeaderMap,
+    mut body: Bytes,
+) -> Result<Bytes, crate::error_reply::ErrorReply> {
+    let Some(guardrails) = &ctx.guardrails else {
+        return Ok(body);
+    };
+    guardrails.set_destination(provider);
+    if !body.is_empty() && guardrails.depend_on_destination() {
+        let format = crate::inspection::format_of(headers)?;
+        body = Box::pin(guardrails.check(Direction::Request, &format, body)).await?;
+    }
+    guardrails.observe_request(headers, &body);
+    Ok(body)
 }
 
 /// Returns a response as the guardrails let it pass.

@@ -181,6 +181,7 @@ pub(crate) async fn send(
     body: Bytes,
 ) -> Result<ObjectResponse<Body>, ErrorReply> {
     let provider = &targets.upstream().config.name;
+    let body = guarded::for_provider(ctx, provider, &client.headers, body).await?;
     let query = client.query.as_deref().and_then(upstream_query);
     let call = SideCall {
         method: client.method.clone(),

@@ -8,7 +8,8 @@ use pingora_core::protocols::http::ServerSession;
 
 use super::ObjectAccount;
 use crate::context::RequestContext;
-use crate::encoding::Coding;
+use crate::encoding::{Coding, ResponseDecoder};
+use crate::inspection::Observation;
 use crate::relay::cut_off;
 use crate::request_error::{RequestError, client_disconnected};
 use crate::response;
@@ -38,6 +39,10 @@ pub(crate) async fn relay(
     if coding != Some(Coding::Identity) || !parts.status.is_success() {
         meter = None;
     }
+    let mut observation = Observation::of_response(ctx, parts.status, events);
+    let mut decoder = coding
+        .filter(|_| observation.is_some())
+        .and_then(ResponseDecoder::new);
     let head = response::relayed_head(session, None, &parts, events, ctx, ctx.started_at);
     response::write_head(session, head).await?;
     let idle = account.upstream.config.timeouts.idle;
@@ -63,6 +68,13 @@ pub(crate) async fn relay(
             {
                 on_whole(meter);
             }
+        }
+        match (&mut observation, &mut decoder) {
+            (Some(observation), Some(decoder)) => {
+                decoder.push(&data, |piece| observation.push(piece))
+            }
+            (Some(observation), None) => observation.push(&data),
+            (None, _) => {}
         }
         if !data.is_empty() {
             response::write_body(session, data, false).await?;

@@ -40,6 +40,7 @@ use crate::account::RequestAccount;
 use crate::context::RequestContext;
 use crate::encoding::{Coding, ResponseDecoder};
 use crate::error_reply::{ErrorReason, ErrorReply};
+use crate::inspection::Observation;
 use crate::request_error::RequestError;
 use crate::upstream_response::{Body, UpstreamResponse};
 use crate::{provider_error, response, stream_timing};
@@ -70,6 +71,8 @@ struct ResponseRelay<'a> {
     translator: Option<EventTranslator>,
     /// The guardrails of a stream.
     filter: StreamFilter,
+    /// The copy for the guardrails that run in the background.
+    observation: Option<Box<Observation>>,
     /// The output of the latest read, until it is sent.
     queued: Bytes,
     request_id: &'a str,
@@ -121,6 +124,7 @@ pub(crate) async fn relay(
         ahead: VecDeque::new(),
         translator: None,
         filter: StreamFilter::None,
+        observation: None,
         queued: Bytes::new(),
         request_id: &ctx.origin.request_id,
         progress: Progress::new(from.head_at),
@@ -150,6 +154,9 @@ pub(crate) async fn relay(
         ours_since = clock::monotonic();
     }
     if let Some(guardrails) = &ctx.guardrails {
+        if !from.endpoint.is_input_only() && from.endpoint != Endpoint::Speech {
+            relay.observation = Observation::of_response(ctx, parts.status, events);
+        }
         document = Box::pin(relay.guard(guardrails, &mut parts, events, document)).await?;
         ours_since = clock::monotonic();
     }
@@ -507,7 +514,7 @@ impl ResponseRelay<'_> {
             if let Some(meter) = &mut self.account.meter {
                 meter.on_chunk(piece);
             }
-            self.account.copy_response(piece);
+            self.copy_response(piece);
         };
         match tap {
             Some(tap) => tap.push(chunk, take),

@@ -62,7 +62,7 @@ impl ResponseRelay<'_> {
     }
 
     fn queue_checked(&mut self, bytes: Bytes) {
-        self.account.copy_response(&bytes);
+        self.copy_response(&bytes);
         match (&self.translator, &self.filter) {
             (None, StreamFilter::None) => self.account.note_relayed_output(),
             _ => self.account.note_rewritten_output(&bytes),
@@ -71,6 +71,14 @@ impl ResponseRelay<'_> {
             self.queued = bytes;
         } else if !bytes.is_empty() {
             self.queued = [&self.queued[..], &bytes].concat().into();
+        }
+    }
+
+    /// Hands checked and decoded bytes to all that keep a copy.
+    pub(super) fn copy_response(&mut self, bytes: &[u8]) {
+        self.account.copy_response(bytes);
+        if let Some(observation) = &mut self.observation {
+            observation.push(bytes);
         }
     }
 

@@ -1,5 +1,7 @@
 //! The guardrails of a request, and their findings. `inspection` runs them.
 
+mod destination;
+
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -8,6 +10,7 @@ use gateway_config::file::GuardrailAction;
 use gateway_config::live::LiveConfig;
 use gateway_content::checker::Direction;
 
+use self::destination::DestinationState;
 use crate::context::{CallContext, RequestContext};
 use crate::error_reply::{ErrorReason, ErrorReply};
 
@@ -21,6 +24,7 @@ pub(crate) struct Guardrails {
     /// The requested model or tool.
     pub(crate) model: String,
     chosen: Vec<Arc<Guardrail>>,
+    destination: Mutex<DestinationState>,
     findings: Mutex<Vec<String>>,
     has_passed_unchecked: AtomicBool,
 }
@@ -71,16 +75,28 @@ impl Guardrails {
                 call: call.clone(),
                 model: model.to_owned(),
                 chosen,
+                destination: Mutex::default(),
                 findings: Mutex::default(),
                 has_passed_unchecked: AtomicBool::new(false),
             })
         }))
     }
 
+    /// The guardrails that content must pass on its way to or from the current destination.
     pub(crate) fn of(&self, direction: Direction) -> impl Iterator<Item = &Arc<Guardrail>> {
-        self.chosen
-            .iter()
-            .filter(move |it| it.check.contains(&direction))
+        self.applicable(direction)
+            .filter(|guardrail| !guardrail.runs_in_background())
+    }
+
+    fn in_background(&self, direction: Direction) -> impl Iterator<Item = &Arc<Guardrail>> {
+        self.applicable(direction)
+            .filter(|guardrail| guardrail.runs_in_background())
+    }
+
+    fn applicable(&self, direction: Direction) -> impl Iterator<Item = &Arc<Guardrail>> {
+        self.chosen.iter().filter(move |guardrail| {
+            guardrail.check.contains(&direction) && self.applies(guardrail)
+        })
     }
 
     pub(crate) fn checks(&self, direction: Direction) -> bool {
@@ -134,7 +150,10 @@ impl Guardrails {
             "guardrail"
         );
         let mut findings = self.findings.lock().unwrap_or_else(PoisonError::into_inner);
-        findings.push(format!("{name}: {check} {outcome} ({found})"));
+        let finding = format!("{name}: {check} {outcome} ({found})");
+        if !findings.contains(&finding) {
+            findings.push(finding);
+        }
         findings.truncate(FINDINGS_MAX);
     }
 }
