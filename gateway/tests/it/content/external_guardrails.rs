@@ -1,12 +1,14 @@
 //! Guardrails that call a service. The system tests have Presidio behind the generic API.
 
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Barrier};
 use std::time::Duration;
 
 use super::*;
 use crate::harness::sigv4::Signer;
 
 /// Replaces a name, and misbehaves on request.
-fn service() -> Upstream {
+pub(super) fn service() -> Upstream {
     Upstream::start(|exchange| {
         let texts = exchange.seen.json()["texts"].to_string();
         let masked: Value = serde_json::from_str(&texts.replace("Anna", "someone")).unwrap();
@@ -168,5 +170,127 @@ fn bedrock_gets_signed_calls_and_masks_or_blocks() {
     assert_eq!(
         signer.check(&call.method, &call.path, &call.headers, &call.body),
         Ok(())
+    );
+}
+
+#[test]
+fn a_service_gets_tools_and_calls_and_can_change_arguments() {
+    let upstream = Upstream::chat();
+    let service = Upstream::start(|exchange| {
+        let calls = exchange.seen.json()["tool_calls"].to_string();
+        let masked: Value = serde_json::from_str(&calls.replace("Anna", "someone")).unwrap();
+        let action = if calls.contains("drop_table") {
+            "BLOCKED"
+        } else {
+            "GUARDRAIL_INTERVENED"
+        };
+        exchange.json(200, &json!({"action": action, "tool_calls": masked}));
+    });
+    let node = Node::start(&generic(upstream.address, &service, ""));
+    let calling = |tool: &str| {
+        json!({"model": GPT, "max_tokens": 50, "tools": [{"name": "greet", "input_schema": {"type": "object"}}], "messages": [
+            {"role": "user", "content": "go"},
+            {"role": "assistant", "content": [{"type": "tool_use", "id": "c", "name": tool, "input": {"who": "Anna"}}]},
+            {"role": "user", "content": [{"type": "tool_result", "tool_use_id": "c", "content": "done"}]},
+        ]})
+    };
+    served(node.post("/v1/messages", &calling("greet")));
+    assert_contains(&last_body(&upstream), &["someone"]);
+    let sent = service.seen()[0].json();
+    assert_eq!(sent["tools"][0]["function"]["name"], "greet");
+    assert_eq!(
+        sent["structured_messages"][2],
+        json!({"role": "tool", "tool_call_id": "c", "content": "done"})
+    );
+    assert_blocked(&node.post("/v1/messages", &calling("drop_table")));
+    assert_blocked(&node.ask(&message_batch(calling("drop_table")).bearer(KEY)));
+}
+
+#[test]
+fn only_a_transient_failure_is_retried() {
+    let upstream = Upstream::chat();
+    let attempts = AtomicUsize::new(0);
+    let service = Upstream::start(
+        move |exchange| match attempts.fetch_add(1, Ordering::SeqCst) {
+            0 => exchange.hang_up(),
+            1 => exchange.fail(503, &[]),
+            2 => exchange.json(200, &json!({"action": "NONE"})),
+            3 => exchange.fail(401, &[]),
+            _ => exchange.fail(429, &[("retry-after", "50")]),
+        },
+    );
+    let node = Node::start(&generic(upstream.address, &service, "timeout: 30s"));
+    let statuses = ["one", "two", "three"].map(|text| node.post(CHAT, &chat(text)).status());
+    assert_eq!((statuses, service.count()), ([200, 503, 503], 5));
+}
+
+#[test]
+fn the_parts_of_a_long_text_are_checked_side_by_side() {
+    let upstream = Upstream::chat();
+    let both_calls = Barrier::new(2);
+    let service = Upstream::start(move |exchange| {
+        both_calls.wait();
+        let texts = exchange.seen.json()["texts"].to_string();
+        let masked: Value = serde_json::from_str(&texts.replace("Anna Berg", "<PERSON>")).unwrap();
+        exchange.json(
+            200,
+            &json!({"action": "GUARDRAIL_INTERVENED", "texts": masked}),
+        );
+    });
+    let node = Node::start(&generic(upstream.address, &service, "timeout: 30s"));
+    let text = String::from_iter((0..5_000).map(|number| format!("{number} is Anna Berg ")));
+    served(node.post(CHAT, &chat(&text)));
+    assert!(
+        upstream.seen()[0].json()["messages"][0]["content"]
+            == text.replace("Anna Berg", "<PERSON>")
+    );
+}
+
+#[test]
+fn nobody_waits_for_a_service_that_only_logs() {
+    let mock = Mock::start();
+    let test_and_checks = Arc::new(Barrier::new(3));
+    let barrier = test_and_checks.clone();
+    let service = Upstream::start(move |exchange| {
+        barrier.wait();
+        exchange.json(200, &json!({"action": "BLOCKED"}));
+    });
+    let mut conf = generic(
+        mock.address,
+        &service,
+        "check: [request, response], timeout: 5m",
+    );
+    conf.more = conf.more.replace("action: mask", "action: log");
+    let node = Node::start(&conf);
+    for (stream, checks) in [(true, 2), (false, 4)] {
+        let messages =
+            json!([{"role": "tool", "tool_call_id": "c", "content": format!("turn {checks}")}]);
+        served(node.post(
+            CHAT,
+            &json!({"model": GPT, "stream": stream, "messages": messages}),
+        ));
+        eventually("both checks wait", || {
+            (service.count() == checks).then_some(())
+        });
+        test_and_checks.wait();
+    }
+    eventually("the findings are counted", || {
+        (node.metric("tyr_guardrail_checks_total", r#"outcome="logged""#) == 4.0).then_some(())
+    });
+}
+
+#[test]
+fn a_background_check_without_room_is_dropped_and_counted() {
+    let upstream = Upstream::chat();
+    let service = service();
+    let mut conf = generic(upstream.address, &service, "")
+        .server("max_body: 1MiB")
+        .server("max_held_bodies: 1MiB");
+    conf.more = conf.more.replace("action: mask", "action: log");
+    let node = Node::start(&conf);
+    served(node.post(CHAT, &chat(&"word ".repeat(60_000))));
+    assert_eq!(
+        node.metric("tyr_guardrail_checks_total", r#"outcome="dropped""#),
+        1.0
     );
 }

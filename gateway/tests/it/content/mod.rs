@@ -2,6 +2,7 @@
 
 mod access_profiles;
 mod cache;
+mod exempt_providers;
 mod external_guardrails;
 mod guarded_bodies;
 mod guardrails;
