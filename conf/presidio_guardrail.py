@@ -4,11 +4,13 @@
 It needs the package presidio-analyzer and the spaCy model en_core_web_sm. It has no
 authentication and listens on loopback, so run one beside each node.
 
-The guardrail's `parameters` may set `entities` and `score_threshold`.
+The guardrail's `parameters` may set `entities` and `score_threshold`. The definitions
+of tools stay as they are, because a model cannot use a tool whose manual is masked.
 """
 
 import argparse
 import json
+from collections.abc import Iterator
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any
 
@@ -19,6 +21,8 @@ from presidio_analyzer.nlp_engine import SpacyNlpEngine
 # Names are left out, because source code has many words that look like them.
 ENTITIES = ["CREDIT_CARD", "EMAIL_ADDRESS", "IBAN_CODE", "PHONE_NUMBER", "US_SSN"]
 MAX_BODY = 32 * 1024 * 1024
+# Tyr sends a long text in parts, which have at least this many characters.
+MIN_PART = 500
 
 # Presidio checks e-mail addresses with this, which would download a list of domains.
 tldextract.extract = tldextract.TLDExtract(suffix_list_urls=(), cache_dir=None)
@@ -43,9 +47,28 @@ def mask(text: str, parameters: dict[str, Any]) -> str:
     return "".join(pieces) + text[end:]
 
 
+def strings(value: Any) -> Iterator[str]:
+    if isinstance(value, str):
+        yield value
+    elif isinstance(value, dict | list):
+        for item in value.values() if isinstance(value, dict) else value:
+            yield from strings(item)
+
+
+def is_definition(text: str, definitions: set[str]) -> bool:
+    may_be_part = len(text) >= MIN_PART
+    return text in definitions or (
+        may_be_part and any(text in whole for whole in definitions)
+    )
+
+
 def check(request: dict[str, Any]) -> dict[str, Any]:
     parameters = request.get("additional_provider_specific_params") or {}
-    texts = [text and mask(text, parameters) for text in request["texts"]]
+    definitions = set(strings(request.get("tools")))
+    texts = [
+        text if not text or is_definition(text, definitions) else mask(text, parameters)
+        for text in request["texts"]
+    ]
     if texts == request["texts"]:
         return {"action": "NONE"}
     return {"action": "GUARDRAIL_INTERVENED", "texts": texts}

@@ -48,6 +48,11 @@ guardrails:
     parameters: {entities: [PERSON, EMAIL_ADDRESS, URL]}
     action: mask
     timeout: 30s
+  - name: presidio-block
+    type: generic
+    url: http://127.0.0.1:%d
+    allow_private_addresses: true
+    timeout: 30s
 """
 
 
@@ -62,7 +67,7 @@ class Cluster:
         ]
         processes.start("presidio", [*adapter, "--port", port], port, seconds=120)
         self.nodes = fleet.start_fleet(
-            processes, "dev", self.mock, 3, more=CONFIG % port
+            processes, "dev", self.mock, 3, more=CONFIG % (port, port)
         )
         self.urls = [f"http://{node.host}:{node.listen}" for node in self.nodes]
         eventually(
@@ -186,6 +191,16 @@ def test_presidio_masks_what_it_finds(cluster):
             == "🙂 My name is <PERSON>, write to <EMAIL_ADDRESS>"
         )
         assert echo(client, "nothing to see") == "nothing to see"
+
+
+def test_presidio_leaves_the_definitions_of_tools_alone(cluster):
+    key = cluster.key("definitions", guardrails=["presidio-block"])
+    create = cluster.clients(key)[0].chat.completions.create
+    text = f"Sends a letter to an address such as {EMAIL}"
+    tools = [{"type": "function", "function": {"name": "mail", "description": text}}]
+    create(model=GPT, tools=tools, messages=[{"role": "user", "content": "hi"}])
+    with pytest.raises(openai.BadRequestError, match="guardrail"):
+        create(model=GPT, tools=tools, messages=[{"role": "user", "content": EMAIL}])
 
 
 def test_a_purge_reaches_every_node(cluster):
