@@ -9,5 +9,6 @@ pub mod checker;
 pub mod detector;
 pub mod fingerprint;
 pub mod parameters;
+pub mod restore;
 pub mod secret_detector;
 pub mod transcript;

@@ -13,10 +13,12 @@ mod fields;
 pub mod fuzzing;
 mod json_lexer;
 mod location;
+mod purpose;
 mod reader;
 #[cfg(test)]
 mod tests;
 mod text;
+mod unmask;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
@@ -29,10 +31,14 @@ use gateway_protocol::delta_pattern::DeltaPattern;
 use gateway_protocol::json_index::JsonIndex;
 use gateway_protocol::meter::WholeEvents;
 use gateway_protocol::request::Separator;
+use purpose::PurposeReader;
+pub(crate) use purpose::{Passage, Purpose, Unit};
 use reader::Reader;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+pub(crate) use text::escaped;
 pub use text::{Leaf, Text};
+pub(crate) use unmask::Encoding;
 
 /// The largest stream, in bytes.
 const STREAM_MAX: usize = 128 * 1024 * 1024;
@@ -87,6 +93,7 @@ pub struct Body {
     history: Option<CleanHistory>,
     /// The messages that `history` does not have, and the ids of their texts.
     new_messages: Vec<(MessageKey, Range<usize>)>,
+    purposes: Option<Box<PurposeReader>>,
     /// What it contains besides text.
     pub unchecked: BTreeSet<Unchecked>,
 }
@@ -132,6 +139,7 @@ impl Body {
             index: None,
             history: None,
             new_messages: Vec::new(),
+            purposes: None,
             unchecked: BTreeSet::new(),
         }
     }
@@ -249,7 +257,7 @@ impl Body {
                 if let Some(edited) = text.edited(&piece.part) {
                     out.push(segment.bytes.slice(copied..piece.span.start));
                     out.push(
-                        if piece.is_json_value {
+                        if piece.is_json_value && text.encoding != Encoding::RestoredNumber {
                             gateway_protocol::json_text(&edited)
                         } else {
                             edited

@@ -16,7 +16,7 @@ use gateway_protocol::request::Separator;
 
 use super::clean_messages::{MESSAGE_MIN, MessageKey};
 use super::fields::{self, Place, Visitor, Vocabulary};
-use super::{Body, Format, Piece, Text, Unchecked};
+use super::{Body, Encoding, Format, Piece, Text, Unchecked};
 use crate::detector::Cursor;
 use crate::fingerprint::Fingerprint;
 
@@ -27,6 +27,7 @@ pub(super) struct Reader<'a> {
     pub(super) pieces: Vec<Piece>,
     /// The current event continues texts, instead of repeating them.
     is_delta: bool,
+    is_arguments_event: bool,
     /// The current message has content that is no text.
     has_unchecked: bool,
 }
@@ -38,6 +39,7 @@ impl<'a> Reader<'a> {
             bytes,
             pieces: Vec::new(),
             is_delta: false,
+            is_arguments_event: false,
             has_unchecked: false,
         }
     }
@@ -134,12 +136,16 @@ impl<'a> Reader<'a> {
             place = Place::of_event();
             let kind = fields::type_of(root);
             self.is_delta = matches!(kind, "" | "content_block_start") || kind.ends_with("delta");
+            self.is_arguments_event = kind.ends_with("arguments.delta");
             if kind == "content_block_stop" || kind.ends_with(".done") {
                 let choice = fields::indexed(root, Place::default()).choice;
                 self.body.close(|open| open.choice == choice);
             }
         }
+        let first_piece = self.pieces.len();
         fields::walk(root, place, self);
+        self.body
+            .read_purposes(root, self.bytes, &mut self.pieces, first_piece);
         Some(())
     }
 
@@ -231,6 +237,7 @@ impl Visitor for Reader<'_> {
             is_content: place.is_content(&value),
             is_definition: place.is_definition,
             is_signed: place.is_signed,
+            encoding: Encoding::of(written.get(), place, self.is_arguments_event),
             cursor: match place.vocabulary {
                 Vocabulary::Data => Cursor::of_field(place.field),
                 _ => Cursor::default(),

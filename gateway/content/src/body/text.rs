@@ -10,6 +10,7 @@ use std::sync::Arc;
 use ring::hmac;
 
 use super::json_lexer::{JsonLexer, Role, Token};
+use super::{Encoding, Purpose};
 use crate::detector::{Cursor, Detector, Finding, Kind};
 
 /// How often the rest of one match is searched again. Beyond that, all of its leaves are masked.
@@ -27,6 +28,11 @@ pub struct Text {
     pub is_definition: bool,
     /// It is never changed, because its provider would refuse the next request.
     pub is_signed: bool,
+    /// It may have placeholders that are to be restored. A scan finds nothing within those.
+    pub has_placeholders: bool,
+    pub(crate) encoding: Encoding,
+    /// The purposes of its parts, with their offsets. Only restoring has them.
+    pub(super) purposes: Vec<(usize, Purpose)>,
     /// More of it may follow.
     pub(super) is_open: bool,
     pub(super) cursor: Cursor,
@@ -45,6 +51,8 @@ pub struct Text {
 pub struct Leaf<'a> {
     /// With its escapes.
     pub written: &'a str,
+    /// The text before it.
+    pub before: &'a str,
     /// The number of JSON strings around it within the text.
     pub depth: usize,
     /// It is no string, so masking puts it in quotes.
@@ -54,7 +62,10 @@ pub struct Leaf<'a> {
 impl Text {
     /// Returns the values that have arrived since the last call.
     pub fn scan(&mut self, detector: &Detector) -> Vec<Finding> {
-        let matches = detector.scan(&self.value, &mut self.cursor, !self.is_open);
+        let mut matches = detector.scan(&self.value, &mut self.cursor, !self.is_open);
+        if self.has_placeholders {
+            matches = self.outside_placeholders(&matches);
+        }
         let Some(first) = matches.first() else {
             return matches;
         };
@@ -142,6 +153,7 @@ impl Text {
             let is_scalar = token.role != Role::Text;
             let placeholder = placeholder_of(Leaf {
                 written: &self.value[token.range.clone()],
+                before: &self.value[..token.range.start],
                 depth: token.depth,
                 is_scalar,
             });
@@ -225,7 +237,7 @@ impl Text {
 }
 
 /// Writes a text as the content of `depth` nested JSON strings.
-fn escaped(text: String, depth: usize) -> String {
+pub(crate) fn escaped(text: String, depth: usize) -> String {
     (0..depth).fold(text, |text, _| {
         let quoted = gateway_protocol::json_text(&text);
         quoted[1..quoted.len() - 1].to_owned()

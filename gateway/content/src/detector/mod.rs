@@ -98,6 +98,18 @@ impl Cursor {
 }
 
 impl Finding {
+    /// Narrows it to a range of its text.
+    pub(crate) fn part(&self, text: &str, range: Range<usize>) -> Self {
+        if range == self.range {
+            return self.clone();
+        }
+        Self {
+            kind: self.kind.clone(),
+            value: text[range.clone()].to_owned(),
+            range,
+        }
+    }
+
     /// The same for the same value and key. Without the key, a guessed value cannot be confirmed.
     pub fn placeholder(&self, key: &hmac::Key) -> String {
         let tag = hmac::sign(key, self.value.as_bytes());

@@ -1,0 +1,71 @@
+//! The form of a placeholder that can be restored, such as `[EMAIL_5f0c21aa90b7d3e4]`.
+
+use std::ops::Range;
+use std::sync::LazyLock;
+
+use regex::Regex;
+use ring::hmac;
+
+use super::compiled;
+use super::value::MaskedValue;
+
+/// With 32 bits, two of 10,000 values would share a tag in one request out of 100.
+const TAG_BYTES: usize = 8;
+/// More than the length of any placeholder.
+pub(super) const LENGTH_MAX: usize = 72;
+/// A kind with one of these words in its name is a secret.
+const SECRET_WORDS: [&str; 5] = ["CREDENTIAL", "KEY", "PASSWORD", "SECRET", "TOKEN"];
+
+static EXACT: LazyLock<Regex> = LazyLock::new(|| compiled(r"\[[A-Z0-9_-]{1,40}_[0-9a-f]{16}\]"));
+/// A tag, even if a model has shortened it or changed its case.
+static TAG: LazyLock<Regex> = LazyLock::new(|| compiled("_[0-9a-fA-F]{6,}"));
+
+/// The same for the same value and key. Without the key, a guessed value cannot be confirmed.
+pub(super) fn new(key: &hmac::Key, kind: &str, value: &MaskedValue) -> String {
+    let mut context = hmac::Context::with_key(key);
+    context.update(value.plain.as_bytes());
+    // No text contains the byte 0xff.
+    context.update(&[0xff, u8::from(value.is_number)]);
+    context.update(value.quoted.as_bytes());
+    format!(
+        "[{kind}_{}]",
+        hex::encode(&context.sign().as_ref()[..TAG_BYTES])
+    )
+}
+
+pub(super) fn is_secret(kind: &str) -> bool {
+    SECRET_WORDS.iter().any(|word| kind.contains(word))
+}
+
+/// Returns the tags in a text, each with its underscore.
+pub(super) fn tags(text: &str, within: Range<usize>) -> impl Iterator<Item = Range<usize>> {
+    let start = within.start;
+    TAG.find_iter(&text[within])
+        .map(move |tag| start + tag.start()..start + tag.end())
+}
+
+/// Returns the placeholders that share a byte with `range`.
+pub(super) fn overlapping(text: &str, range: Range<usize>) -> impl Iterator<Item = Range<usize>> {
+    let start = text.floor_char_boundary(range.start.saturating_sub(LENGTH_MAX));
+    let end = text.ceil_char_boundary(range.end + LENGTH_MAX);
+    EXACT
+        .find_iter(&text[start..end])
+        .map(move |found| start + found.start()..start + found.end())
+        .filter(move |found| found.start < range.end && range.start < found.end)
+}
+
+/// Returns the parts of a finding that are no placeholders. To a later check, `password: [SECRET_…]`
+/// looks like one more secret.
+pub(crate) fn unmasked_parts(text: &str, finding: Range<usize>) -> Vec<Range<usize>> {
+    let mut parts = Vec::new();
+    let mut start = finding.start;
+    for placeholder in overlapping(text, finding.clone()) {
+        parts.push(start..placeholder.start.max(start));
+        start = placeholder.end.min(finding.end);
+    }
+    parts.push(start..finding.end);
+    if parts.len() > 1 {
+        parts.retain(|part| text[part.clone()].contains(char::is_alphanumeric));
+    }
+    parts
+}

@@ -1,0 +1,296 @@
+//! Puts masked values back into a response, which may still be arriving.
+//!
+//! A reader can make sense of a placeholder, but a tool would write it into a file. So a placeholder
+//! that cannot be restored stays in prose, and is an error in a tool call. Secrets return only to
+//! trusted tools, because an injected instruction could have the model put one into a link.
+//!
+//! An event waits while its text could end within a placeholder. In prose, that takes a bracket.
+//! Arguments wait for the end of each word, because a model may have dropped the brackets.
+
+use std::collections::{BTreeSet, HashMap};
+use std::ops::Range;
+
+use bytes::Bytes;
+
+use super::citations::OffsetMap;
+use super::placeholder;
+use super::table::ValueTable;
+use super::value::MaskedValue;
+use crate::body::{Body, Encoding, Format, Passage, Purpose, Text, TooLarge};
+
+/// The most bytes of values in one response. A short placeholder may stand for a long value.
+const RESTORED_MAX: usize = 64 * 1024 * 1024;
+
+/// A guardrail that has masked the request.
+pub trait ValueSource {
+    fn table(&self) -> &ValueTable;
+    /// Returns true if this tool may have its secrets.
+    fn trusts(&self, tool: &str) -> bool;
+}
+
+/// What has happened to a placeholder.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Outcome {
+    Restored,
+    SecretRestored,
+    Kept,
+    Blocked,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum RestoreError {
+    #[error("a call of the tool '{0}' has a masked secret, and the tool is not in `trusted_tools`")]
+    UntrustedTool(String),
+    #[error(
+        "a call of the tool '{0}' has a placeholder that cannot be restored: the model has altered it, or its value is not in this request"
+    )]
+    UnknownPlaceholder(String),
+    #[error(transparent)]
+    TooLarge(#[from] TooLarge),
+}
+
+#[derive(Debug)]
+pub struct Restorer<S> {
+    body: Body,
+    editor: Editor<S>,
+}
+
+/// Restores the texts of a body.
+#[derive(Debug)]
+struct Editor<S> {
+    sources: Vec<S>,
+    has_numbers: bool,
+    offsets: HashMap<Passage, OffsetMap>,
+    restored_bytes: usize,
+    /// With the index of their source.
+    outcomes: BTreeSet<(usize, Outcome)>,
+}
+
+impl<S: ValueSource> Restorer<S> {
+    pub fn new(format: Format, sources: Vec<S>) -> Self {
+        Self {
+            body: Body::with_purposes(format),
+            editor: Editor {
+                has_numbers: sources.iter().any(|source| source.table().has_numbers()),
+                sources,
+                offsets: HashMap::new(),
+                restored_bytes: 0,
+                outcomes: BTreeSet::new(),
+            },
+        }
+    }
+
+    /// Takes the next bytes, and returns those that are ready.
+    pub fn push(&mut self, bytes: Bytes, is_last: bool) -> Result<Bytes, RestoreError> {
+        self.body.push(bytes, is_last)?;
+        for text in self.body.texts() {
+            let end = self.editor.certain_end(text);
+            for (range, purpose) in text.advance_to(end) {
+                self.editor.restore_part(text, range, &purpose)?;
+            }
+        }
+        Ok(self.body.release(is_last))
+    }
+
+    pub fn outcomes(&self) -> impl Iterator<Item = (&S, Outcome)> {
+        let Editor {
+            sources, outcomes, ..
+        } = &self.editor;
+        outcomes
+            .iter()
+            .filter_map(|(index, outcome)| Some((sources.get(*index)?, *outcome)))
+    }
+}
+
+impl<S: ValueSource> Editor<S> {
+    /// Returns the offset before which more text cannot change the result.
+    fn certain_end(&self, text: &Text) -> usize {
+        let Some(purpose) = text.open_purpose() else {
+            return text.value.len();
+        };
+        let is_in_name = |byte: u8| byte.is_ascii_alphanumeric() || b"_-".contains(&byte);
+        // Looking further back would take quadratic time. A longer word waits whole.
+        let mut tail = text
+            .value
+            .bytes()
+            .enumerate()
+            .rev()
+            .take(placeholder::LENGTH_MAX);
+        if self.has_numbers || matches!(purpose, Purpose::ToolCall(_)) {
+            tail.find(|(_, byte)| !is_in_name(*byte) && !br#"[]"\.+"#.contains(byte))
+                .map_or(0, |(offset, _)| offset + 1)
+        } else {
+            match tail.find(|(_, byte)| !is_in_name(*byte)) {
+                Some((offset, b'[')) => offset,
+                _ => text.value.len(),
+            }
+        }
+    }
+
+    fn restore_part(
+        &mut self,
+        text: &mut Text,
+        part: Range<usize>,
+        purpose: &Purpose,
+    ) -> Result<(), RestoreError> {
+        let tool = match purpose {
+            Purpose::Reasoning => return Ok(()),
+            Purpose::Offset(passage, unit) => {
+                if let (Some(offsets), Ok(offset)) = (self.offsets.get(passage), text.value.parse())
+                {
+                    text.replace_by_number(&offsets.restored(offset, *unit).to_string());
+                }
+                return Ok(());
+            }
+            Purpose::ToolCall(tool) => Some(&**tool),
+            Purpose::Prose | Purpose::Cited(_) => None,
+        };
+        let mut copied = part.start;
+        for tag in Vec::from_iter(placeholder::tags(&text.value, part.clone())) {
+            // No tool runs with arguments that break off, and the client should learn why they do.
+            let is_cut_off = text.encoding == Encoding::Arguments && tag.end == text.value.len();
+            if tag.start < copied || is_cut_off {
+                continue;
+            }
+            let exact = placeholder::overlapping(&text.value, tag.clone())
+                .find(|range| copied <= range.start && range.end <= part.end);
+            let known = exact.clone().and_then(|range| {
+                self.sources.iter().enumerate().find_map(|(index, source)| {
+                    Some((
+                        index,
+                        source.table().value(&text.value[range.clone()])?,
+                        range.clone(),
+                    ))
+                })
+            });
+            let Some((source, value, range)) = known else {
+                self.check_unknown(&text.value, tag, exact.is_some(), tool)?;
+                continue;
+            };
+            let outcome = match tool {
+                _ if !placeholder::is_secret(&text.value[range.clone()]) => Outcome::Restored,
+                Some(tool) if self.sources[source].trusts(tool) => Outcome::SecretRestored,
+                _ => {
+                    self.keep(source, tool, RestoreError::UntrustedTool)?;
+                    continue;
+                }
+            };
+            self.outcomes.insert((source, outcome));
+            let (range, spelling) = write_value(text, copied..part.end, range, value);
+            self.restored_bytes += spelling.len();
+            if self.restored_bytes > RESTORED_MAX {
+                return Err(TooLarge.into());
+            }
+            let unchanged = &text.value[copied..range.start];
+            copied = range.end;
+            self.measure(purpose, unchanged, unchanged);
+            self.measure(purpose, &text.value[range], &spelling);
+        }
+        let unchanged = &text.value[copied..part.end];
+        self.measure(purpose, unchanged, unchanged);
+        Ok(())
+    }
+
+    /// Decides about a tag without a value. `is_exact`: it is within a well-formed placeholder.
+    fn check_unknown(
+        &mut self,
+        text: &str,
+        tag: Range<usize>,
+        is_exact: bool,
+        tool: Option<&str>,
+    ) -> Result<(), RestoreError> {
+        let source = self.sources.iter().map(S::table).position(|table| {
+            table.is_altered(text, tag.clone())
+                || is_exact && !table.is_client_tag(&text[tag.clone()])
+        });
+        source.map_or(Ok(()), |source| {
+            self.keep(source, tool, RestoreError::UnknownPlaceholder)
+        })
+    }
+
+    /// Leaves a placeholder in prose, and fails for one in a tool call.
+    fn keep(
+        &mut self,
+        source: usize,
+        tool: Option<&str>,
+        error: fn(String) -> RestoreError,
+    ) -> Result<(), RestoreError> {
+        let (outcome, result) = match tool {
+            Some(tool) => (Outcome::Blocked, Err(error(tool.to_owned()))),
+            None => (Outcome::Kept, Ok(())),
+        };
+        self.outcomes.insert((source, outcome));
+        result
+    }
+
+    fn measure(&mut self, purpose: &Purpose, masked: &str, restored: &str) {
+        if let Purpose::Cited(passage) = purpose {
+            self.offsets
+                .entry(*passage)
+                .or_default()
+                .push(masked, restored);
+        }
+    }
+}
+
+/// Replaces a placeholder, and changes nothing outside `part`. Returns the edit.
+fn write_value(
+    text: &mut Text,
+    part: Range<usize>,
+    placeholder: Range<usize>,
+    value: &MaskedValue,
+) -> (Range<usize>, String) {
+    if value.is_number
+        && let Some((range, number)) = whole_number(&text.value, placeholder.clone(), value)
+    {
+        if text.encoding == Encoding::Datum && range.len() == text.value.len() {
+            text.replace_by_number(&number);
+            return (range, number);
+        }
+        if let Some(range) = with_quotes(&text.value, range)
+            && part.start <= range.start
+            && range.end <= part.end
+        {
+            text.replace_range(range.clone(), &number);
+            return (range, number);
+        }
+    }
+    let depth = text.depth_at(placeholder.start);
+    let spelling = value.spelling(&text.value[..placeholder.start], depth, text.encoding);
+    text.replace_range(placeholder.clone(), &spelling);
+    (placeholder, spelling)
+}
+
+/// Adds the sign or fraction that a masked number has outside its placeholder.
+fn whole_number(
+    text: &str,
+    placeholder: Range<usize>,
+    value: &MaskedValue,
+) -> Option<(Range<usize>, String)> {
+    let is_in_number = |character| matches!(character, '0'..='9' | '-' | '+' | '.' | 'e' | 'E');
+    let start = text[..placeholder.start]
+        .trim_end_matches(is_in_number)
+        .len();
+    let end = text.len()
+        - text[placeholder.end..]
+            .trim_start_matches(is_in_number)
+            .len();
+    let number = [
+        &text[start..placeholder.start],
+        &value.plain,
+        &text[placeholder.end..end],
+    ]
+    .concat();
+    serde_json::from_str::<serde::de::IgnoredAny>(&number).ok()?;
+    Some((start..end, number))
+}
+
+/// Adds the quotes of a span that is a whole string at any depth, unless that is the name of a field.
+fn with_quotes(text: &str, range: Range<usize>) -> Option<Range<usize>> {
+    let after = text[range.end..]
+        .trim_start_matches('\\')
+        .strip_prefix('"')?;
+    let end = text.len() - after.len();
+    let before = text[..range.start].strip_suffix(&text[range.end..end])?;
+    (!before.ends_with('\\') && !after.trim_start().starts_with(':')).then_some(before.len()..end)
+}

@@ -1,0 +1,87 @@
+//! The values that one guardrail has masked in one request.
+
+use std::collections::{BTreeSet, HashMap, HashSet};
+use std::fmt;
+use std::hash::BuildHasher;
+use std::ops::Range;
+
+use super::placeholder;
+use super::value::MaskedValue;
+
+/// After the name of a kind, a tag of this length is no coincidence, even without brackets.
+const LONG_TAG: usize = 12;
+
+#[derive(Default)]
+pub struct ValueTable {
+    /// By placeholder.
+    values: HashMap<String, MaskedValue>,
+    tags: HashSet<String>,
+    kinds: BTreeSet<String>,
+    /// Hashes of the tags that the request had before it was masked.
+    client_tags: HashSet<u64>,
+}
+
+impl ValueTable {
+    /// Its approximate size in memory.
+    pub fn bytes(&self) -> usize {
+        let entry = size_of::<MaskedValue>() + 2 * placeholder::LENGTH_MAX;
+        let values = self
+            .values
+            .values()
+            .map(|value| entry + value.plain.len() + value.quoted.len());
+        values.sum::<usize>() + self.client_tags.len() * size_of::<u64>()
+    }
+
+    pub(super) fn insert(&mut self, placeholder: &str, value: MaskedValue) {
+        let name = placeholder.trim_matches(['[', ']']);
+        if let Some(underscore) = name.rfind('_')
+            && !self.values.contains_key(placeholder)
+        {
+            self.kinds.insert(name[..underscore].to_owned());
+            self.tags.insert(name[underscore..].to_owned());
+            self.values.insert(placeholder.to_owned(), value);
+        }
+    }
+
+    pub(super) fn note_client_tags(&mut self, text: &str) {
+        for tag in placeholder::tags(text, 0..text.len()) {
+            self.client_tags
+                .insert(self.tags.hasher().hash_one(&text[tag]));
+        }
+    }
+
+    pub(super) fn value(&self, placeholder: &str) -> Option<&MaskedValue> {
+        self.values.get(placeholder)
+    }
+
+    pub(super) fn has_numbers(&self) -> bool {
+        self.values.values().any(|value| value.is_number)
+    }
+
+    pub(super) fn is_client_tag(&self, tag: &str) -> bool {
+        self.client_tags.contains(&self.tags.hasher().hash_one(tag))
+    }
+
+    /// Returns true if the tag in a text seems to be what is left of one of its placeholders.
+    pub(super) fn is_altered(&self, text: &str, tag: Range<usize>) -> bool {
+        let before = text[..tag.start].trim_end_matches('\\').as_bytes();
+        let follows = |kind: &String| {
+            let (rest, name) = before.split_at(before.len().saturating_sub(kind.len()));
+            name.eq_ignore_ascii_case(kind.as_bytes())
+                && name.iter().any(u8::is_ascii_uppercase)
+                && (rest.ends_with(b"[") || tag.len() > LONG_TAG)
+        };
+        self.tags.contains(&text[tag.clone()].to_ascii_lowercase())
+            || self.kinds.iter().any(follows) && !self.is_client_tag(&text[tag])
+    }
+}
+
+/// Leaves out the values, so that they cannot reach a log.
+impl fmt::Debug for ValueTable {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter
+            .debug_struct("ValueTable")
+            .field("kinds", &self.kinds)
+            .finish_non_exhaustive()
+    }
+}
