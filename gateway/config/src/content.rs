@@ -38,6 +38,8 @@ pub struct Guardrail {
     pub version: [u8; 32],
     pub check: Vec<Direction>,
     pub action: GuardrailAction,
+    pub restore: bool,
+    pub trusted_tools: Vec<String>,
     pub sample: f64,
     pub except_providers: Vec<String>,
     pub allow_unchecked: Vec<Unchecked>,

@@ -46,7 +46,7 @@ fn added_in_0_4(kind: EntityKind) -> &'static [&'static str] {
     match kind {
         EntityKind::VirtualKey => &["locked"],
         EntityKind::Site => &["retiring"],
-        EntityKind::Guardrail => &["except_providers"],
+        EntityKind::Guardrail => &["except_providers", "restore", "trusted_tools"],
         EntityKind::Provider => &["retries/budget", "site_local", "timeouts/dead_connection"],
         _ => &[],
     }

@@ -55,6 +55,13 @@ pub struct Guardrail {
     /// What happens after a finding.
     #[serde(default)]
     pub action: GuardrailAction,
+    /// `action: mask`: if true, the client gets the real values in place of the placeholders in a
+    /// response. Default: false.
+    pub restore: Option<bool>,
+    /// `restore`: the tools whose arguments get secrets back; `*` stands for any text. If Tyr itself
+    /// calls such a tool over MCP, the guardrail skips that call.
+    #[schemars(length(max = 100))]
+    pub trusted_tools: Option<Vec<String>>,
     /// The share of requests that it checks, from 0 to 1; default: all.
     #[schemars(range(min = 0, max = 1))]
     pub sample: Option<f64>,

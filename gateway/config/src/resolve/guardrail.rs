@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use gateway_content::checker::{CheckerApi, GENERIC_PATH};
+use gateway_content::checker::{CheckerApi, Direction, GENERIC_PATH};
 use gateway_content::detector::Detector;
 use gateway_net::upstream::{ClientPool, ClientTls};
 use policy::KeyHash;
@@ -25,6 +25,7 @@ pub(super) fn guardrail(
     written: &file::Guardrail,
     private: &PrivateNetworks,
 ) -> Option<Guardrail> {
+    check_restore(checks, at, written);
     check_fields(checks, at, written);
     for (index, name) in written.except_providers.iter().enumerate() {
         if !names.has_provider(name) {
@@ -91,11 +92,26 @@ pub(super) fn guardrail(
         version: KeyHash::new(json!(written).to_string().as_bytes()).0,
         check: written.check.clone(),
         action: written.action,
+        restore: written.restore == Some(true),
+        trusted_tools: written.trusted_tools.clone().unwrap_or_default(),
         sample: written.sample.unwrap_or(1.0),
         except_providers: written.except_providers.clone(),
         allow_unchecked: written.allow_unchecked.clone(),
         checker,
     })
+}
+
+fn check_restore(checks: &mut Checks<'_>, at: &FieldPath, written: &file::Guardrail) {
+    let restores = written.restore == Some(true);
+    let masks_requests =
+        written.action == GuardrailAction::Mask && written.check.contains(&Direction::Request);
+    if restores && !masks_requests {
+        let message = "needs `action: mask`, and `request` in `check`";
+        checks.problem(&at.key("restore"), message);
+    }
+    if !restores && written.trusted_tools.iter().flatten().next().is_some() {
+        checks.problem(&at.key("trusted_tools"), "needs `restore: true`");
+    }
 }
 
 /// Reports the fields that the type needs, or does not have.

@@ -234,6 +234,8 @@ const GUARDRAIL: &[Section] = &[
                 "Action",
                 Choice(&[("block", "Block"), ("mask", "Mask"), ("log", "Log")]),
             ),
+            Field("/restore", "Restores masked values", Flag),
+            Field("/trusted_tools", "Trusted tools", List("Edit, Write")),
             Field(
                 "/check",
                 "Checks",
