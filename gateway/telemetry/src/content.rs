@@ -18,7 +18,7 @@ impl ContentMetrics {
         Self {
             checks: make.counters(
                 "tyr_guardrail_checks_total",
-                "Checks of guardrails: `passed`, `masked`, `logged`, `blocked`, `failed` or `dropped`.",
+                "Checks of guardrails: `passed`, `masked`, `logged`, `blocked`, `failed` or `dropped`. The check `restore` has `restored`, `secret_restored`, `kept` or `blocked`.",
                 &["guardrail", "check", "outcome"],
             ),
             lookups: make.counters(

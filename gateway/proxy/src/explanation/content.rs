@@ -23,6 +23,7 @@ pub(crate) fn describe(
     for guardrail in crate::guardrails::resolve(live, &settings.guardrails)? {
         let verb = match guardrail.action {
             GuardrailAction::Block => "blocks",
+            GuardrailAction::Mask if guardrail.restore => "reversibly masks",
             GuardrailAction::Mask => "masks",
             GuardrailAction::Log => "logs",
         };

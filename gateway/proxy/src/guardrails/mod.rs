@@ -1,6 +1,7 @@
 //! The guardrails of a request, and their findings. `inspection` runs them.
 
 mod destination;
+mod masked_values;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -11,8 +12,10 @@ use gateway_config::live::LiveConfig;
 use gateway_content::checker::Direction;
 
 use self::destination::DestinationState;
+pub(crate) use self::masked_values::MaskedValues;
 use crate::context::{CallContext, RequestContext};
 use crate::error_reply::{ErrorReason, ErrorReply};
+use crate::held_bytes::HeldBytes;
 
 /// The most findings in a usage record.
 const FINDINGS_MAX: usize = 16;
@@ -25,6 +28,7 @@ pub(crate) struct Guardrails {
     pub(crate) model: String,
     chosen: Vec<Arc<Guardrail>>,
     destination: Mutex<DestinationState>,
+    masked_values: Mutex<Vec<(MaskedValues, HeldBytes)>>,
     findings: Mutex<Vec<String>>,
     has_passed_unchecked: AtomicBool,
 }
@@ -65,17 +69,38 @@ pub(crate) fn skips_response_check(ctx: &RequestContext) -> bool {
 
 impl Guardrails {
     pub(crate) fn choose(call: &CallContext, model: &str) -> Result<Option<Arc<Self>>, ErrorReply> {
+        Self::choose_except(call, model, |_| false)
+    }
+
+    /// The same for an MCP tool, which models know as `exposed_name`.
+    pub(crate) fn choose_for_tool(
+        call: &CallContext,
+        tool: &str,
+        exposed_name: impl Fn() -> String,
+    ) -> Result<Option<Arc<Self>>, ErrorReply> {
+        Self::choose_except(call, tool, |guardrail| {
+            guardrail.restore && masked_values::trusts(guardrail, &exposed_name())
+        })
+    }
+
+    fn choose_except(
+        call: &CallContext,
+        model: &str,
+        is_exempt: impl Fn(&Guardrail) -> bool,
+    ) -> Result<Option<Arc<Self>>, ErrorReply> {
         let Some(settings) = &call.caller.content else {
             return Ok(None);
         };
         let mut chosen = resolve(&call.live, &settings.guardrails)?;
-        chosen.retain(|it| rand::random::<f64>() < it.sample);
+        chosen
+            .retain(|guardrail| !is_exempt(guardrail) && rand::random::<f64>() < guardrail.sample);
         Ok((!chosen.is_empty()).then(|| {
             Arc::new(Self {
                 call: call.clone(),
                 model: model.to_owned(),
                 chosen,
                 destination: Mutex::default(),
+                masked_values: Mutex::default(),
                 findings: Mutex::default(),
                 has_passed_unchecked: AtomicBool::new(false),
             })
@@ -133,7 +158,16 @@ impl Guardrails {
         outcome: &'static str,
         found: Option<&str>,
     ) {
-        let (name, check) = (&*guardrail.name, direction.as_str());
+        self.report_check(&guardrail.name, direction.as_str(), outcome, found);
+    }
+
+    pub(crate) fn report_check(
+        &self,
+        name: &str,
+        check: &'static str,
+        outcome: &'static str,
+        found: Option<&str>,
+    ) {
         self.call
             .services
             .metrics

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cluster::EndReason;
+use gateway_content::body::Format;
 use gateway_protocol::{Endpoint, JsonObject, event_stream};
 use http::{HeaderMap, HeaderValue, header};
 use pingora_core::protocols::http::ServerSession;
@@ -107,12 +108,20 @@ pub(super) async fn look_up(session: &mut ServerSession, request: &mut ProxyRequ
         request.ctx.cache_status = Some(status);
         return Ok(Flow::Continue);
     };
+    let mut body = found.body.clone();
+    if let Some(guardrails) = &request.ctx.guardrails {
+        let format = match event_stream::begins_with(&body) {
+            Some(true) => Format::Events,
+            _ => Format::Document,
+        };
+        body = guardrails.restore(&format, body).await?;
+    }
     let reservation = until_disconnect(session, admit(call)).await??;
     request.ctx.cache_status = Some(status);
     if let Some(guardrails) = &request.ctx.guardrails {
         guardrails.observe_request(&request.model.headers, &request.model.body);
     }
-    replay(session, request, reservation, found).await
+    replay(session, request, reservation, found, body).await
 }
 
 /// Returns the outcome for the metric, the status for the header, and the response if there is one.
@@ -194,13 +203,16 @@ async fn admit(mut call: CallContext) -> Result<Reservation, ErrorReply> {
     }
 }
 
+/// `body` is the response with the masked values of this request.
 async fn replay(
     session: &mut ServerSession,
     request: &mut ProxyRequest,
     reservation: Reservation,
     found: CachedResponse,
+    mut body: Bytes,
 ) -> HookResult {
     let (ctx, facts) = (&request.ctx, request.model.facts()?);
+    let events = event_stream::begins_with(&found.body) == Some(true);
     let (mut parts, ()) = http::Response::new(()).into_parts();
     parts.headers.insert(
         header::CONTENT_TYPE,
@@ -208,8 +220,7 @@ async fn replay(
     );
     parts
         .headers
-        .insert(header::CONTENT_LENGTH, found.body.len().into());
-    let events = event_stream::begins_with(&found.body) == Some(true);
+        .insert(header::CONTENT_LENGTH, body.len().into());
     let head = response::relayed_head(session, None, &parts, events, ctx, ctx.started_at).and_then(
         |head| {
             let mut head = http::response::Parts::from(head);
@@ -247,7 +258,6 @@ async fn replay(
     outcome.details.get_or_insert_default().saved_nano_usd = Some(found.cost.0);
     guard.settle();
     response::write_head(session, head).await?;
-    let mut body = found.body;
     if stream_endpoint.is_some_and(|endpoint| {
         stream_timing::is_requested(&session.req_header().headers, endpoint)
     }) {

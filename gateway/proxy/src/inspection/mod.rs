@@ -7,6 +7,7 @@ mod background;
 pub(crate) mod errors;
 mod external;
 mod model_request;
+mod restoration;
 mod service_call;
 mod stage;
 
@@ -20,6 +21,7 @@ use gateway_content::checker::Direction;
 use gateway_protocol::json_index::JsonIndex;
 use gateway_protocol::request::Separator;
 use http::HeaderMap;
+pub(crate) use restoration::Restoration;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use stage::Stage;

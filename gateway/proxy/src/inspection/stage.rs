@@ -8,6 +8,7 @@ use gateway_config::content::{Checker, ExternalChecker, Guardrail};
 use gateway_config::file::GuardrailAction;
 use gateway_content::body::{Body, CleanHistory, Format, TooLarge, Unchecked};
 use gateway_content::checker::Direction;
+use gateway_content::restore::Masker;
 use gateway_protocol::json_index::JsonIndex;
 use ring::hmac;
 
@@ -45,7 +46,11 @@ impl Stage {
         format: Format,
     ) -> Self {
         let mut body = Body::new(format);
-        if direction == Direction::Request && matches!(guardrail.checker, Checker::Builtin(_)) {
+        // With `restore`, a clean message may still have a value that is found in another one.
+        if direction == Direction::Request
+            && !guardrail.restore
+            && matches!(guardrail.checker, Checker::Builtin(_))
+        {
             body.skip_clean_messages(CleanHistory {
                 messages: owner.call.services.clean_messages.clone(),
                 guardrail: guardrail.version,
@@ -90,20 +95,29 @@ impl Stage {
             return Err(held_bytes::refusal());
         }
         let (guardrail, key) = (self.guardrail.clone(), self.owner.call.caller.key.hash);
+        let has_placeholders = self.owner.restores();
         let is_large = bytes.len() > INLINE_MAX;
         let read = move || {
             body.push(bytes, is_last)?;
-            let found = scan(&guardrail, &mut body, &key.0);
+            let mut masker = guardrail.restore.then(|| Box::new(Masker::new(&key.0)));
+            let found = scan(
+                &guardrail,
+                &mut body,
+                &key.0,
+                masker.as_deref_mut(),
+                has_placeholders,
+            );
             let blocks = guardrail.action == GuardrailAction::Block;
             let cause = blocks.then(|| body.describe_first_finding()).flatten();
-            Ok::<_, TooLarge>((found, cause, body))
+            Ok::<_, TooLarge>((found, cause, masker, body))
         };
         let read = if is_large {
             SCANNERS.run(read).await
         } else {
             read()
         };
-        let (found, cause, mut body) = read.map_err(|error| self.refusal(&error.to_string()))?;
+        let (found, cause, masker, mut body) =
+            read.map_err(|error| self.refusal(&error.to_string()))?;
         body.unchecked
             .iter()
             .try_for_each(|kind| allow(&self.guardrail, *kind))?;
@@ -123,12 +137,51 @@ impl Stage {
         if let (Checker::External(checker), true) = (&self.guardrail.clone().checker, is_last) {
             Box::pin(self.ask(checker, &mut body)).await?;
         }
+        // A service changes nothing before it has all of a stream.
+        if let Some(masker) = masker
+            && (is_last || matches!(self.guardrail.checker, Checker::Builtin(_)))
+        {
+            body = Box::pin(self.mask_reversibly(*masker, body, is_large)).await?;
+        }
         let released = body.release(is_last);
         if !released.is_empty() {
             self.held.release();
         }
         self.body = Some(body);
         Ok(released)
+    }
+
+    /// Writes the placeholders of a guardrail with `restore`, and keeps the values of a request.
+    async fn mask_reversibly(
+        &self,
+        mut masker: Masker,
+        mut body: Body,
+        is_large: bool,
+    ) -> Result<Body, ErrorReply> {
+        let direction = self.direction;
+        let is_external = matches!(self.guardrail.checker, Checker::External(_));
+        let mask = move || {
+            if is_external {
+                masker.adopt_changes(&mut body);
+            }
+            if direction == Direction::Response {
+                masker.mask_response(&mut body);
+                return Ok((None, body));
+            }
+            masker
+                .mask_request(&mut body)
+                .map(|table| (Some(table), body))
+        };
+        let masked = if is_large {
+            SCANNERS.run(mask).await
+        } else {
+            mask()
+        };
+        let (table, body) = masked.map_err(|error| self.refusal(&error.to_string()))?;
+        if let Some(table) = table {
+            self.owner.keep_values(self.guardrail.clone(), table)?;
+        }
+        Ok(body)
     }
 
     async fn ask(&mut self, checker: &ExternalChecker, body: &mut Body) -> Result<(), ErrorReply> {
@@ -207,7 +260,13 @@ impl Drop for Stage {
 /// Returns the kinds that a built-in guardrail finds, and whether it has masked them.
 ///
 /// The hash of the virtual key is the secret of placeholders: all nodes have it, and no provider does.
-fn scan(guardrail: &Guardrail, body: &mut Body, secret: &[u8]) -> BTreeSet<(Arc<str>, bool)> {
+fn scan(
+    guardrail: &Guardrail,
+    body: &mut Body,
+    secret: &[u8],
+    mut masker: Option<&mut Masker>,
+    has_placeholders: bool,
+) -> BTreeSet<(Arc<str>, bool)> {
     let mut found = BTreeSet::new();
     let Checker::Builtin(detector) = &guardrail.checker else {
         return found;
@@ -215,8 +274,11 @@ fn scan(guardrail: &Guardrail, body: &mut Body, secret: &[u8]) -> BTreeSet<(Arc<
     let key = std::cell::LazyCell::new(|| hmac::Key::new(hmac::HMAC_SHA256, secret));
     for text in body.texts() {
         let masks = guardrail.action == GuardrailAction::Mask && !text.is_signed;
+        text.has_placeholders = has_placeholders;
         for finding in text.scan(detector) {
-            if masks {
+            if let Some(masker) = &mut masker {
+                masker.add_finding(text, finding.range, &finding.kind);
+            } else if masks {
                 text.mask(&finding, &key);
             }
             found.insert((finding.kind, masks));

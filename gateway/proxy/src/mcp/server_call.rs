@@ -97,8 +97,9 @@ impl ServerCall {
         let mut call = arrived.clone();
         call.reauthenticate()
             .map_err(|reply| refuse(arrived, &full_name, &reply))?;
-        let guardrails = Guardrails::choose(&call, &full_name)
-            .map_err(|reply| refuse(&call, &full_name, &reply))?;
+        let guardrails =
+            Guardrails::choose_for_tool(&call, &full_name, || super::names::exposed(server, name))
+                .map_err(|reply| refuse(&call, &full_name, &reply))?;
         let mut admission = Admission::new(&arrived.services);
         let (price, admitted) = loop {
             let price = authorize(&call)?;
@@ -158,6 +159,12 @@ impl ServerCall {
         if let Ok(value) = &checked {
             guardrails.observe_value(direction, value);
         }
+        let checked = match checked {
+            Ok(value) if direction == Direction::Response && guardrails.restores() => {
+                Box::pin(guardrails.restore_value(value)).await
+            }
+            checked => checked,
+        };
         checked.map_err(|reply| {
             let is_sent = direction == Direction::Response;
             self.guard.refuse(reply.reason, None);

@@ -12,6 +12,7 @@ use pingora_core::protocols::http::ServerSession;
 use crate::context::RequestContext;
 use crate::objects::ObjectAccount;
 use crate::request_error::{RequestError, until_disconnect};
+use crate::route::{ObjectKind, ObjectRequest};
 use crate::upstream_response::Body;
 
 /// The largest download that can be checked. Nothing of it is sent before all has passed.
@@ -61,13 +62,15 @@ pub(super) async fn for_provider(
 /// Returns a response as the guardrails let it pass.
 pub(crate) async fn check_response(
     ctx: &RequestContext,
+    request: &ObjectRequest,
     account: &ObjectAccount,
     response: Response<Body>,
 ) -> Result<Response<Body>, crate::error_reply::ErrorReply> {
     let Some(guardrails) = ctx
         .guardrails
         .as_ref()
-        .filter(|it| it.checks(Direction::Response) && response.status().is_success())
+        .filter(|_| response.status().is_success())
+        .filter(|guardrails| guardrails.checks(Direction::Response) || guardrails.restores())
     else {
         return Ok(response);
     };
@@ -80,6 +83,17 @@ pub(crate) async fn check_response(
         Format::Document
     };
     let body = guardrails.check(Direction::Response, &format, body).await?;
+    let body = match request.kind {
+        _ if !guardrails.restores() => body,
+        ObjectKind::File | ObjectKind::MessageBatch => {
+            guardrails.fail_unrestorable_results(body).await?
+        }
+        ObjectKind::Response if !request.path.ends_with("/input_items") => {
+            guardrails.restore(&format, body).await?
+        }
+        // A client does not run the calls in a list of earlier items.
+        _ => body,
+    };
     parts
         .headers
         .insert(header::CONTENT_LENGTH, body.len().into());

@@ -126,7 +126,7 @@ pub(crate) async fn serve(
         };
         store(guard, vec![gone]);
     }
-    let checking = Box::pin(guarded::check_response(ctx, &account, response));
+    let checking = Box::pin(guarded::check_response(ctx, request, &account, response));
     let response = until_disconnect(session, checking).await??;
     let is_new = request.effect == ObjectEffect::Create;
     let is_response = request.kind == ObjectKind::Response && pending.is_some();

@@ -1,4 +1,4 @@
-//! Runs the guardrails on a response, in the client's protocol.
+//! Runs the guardrails on a response, in the client's protocol, and restores its masked values.
 //!
 //! A blocked response is charged, and no other provider is asked.
 
@@ -15,13 +15,16 @@ use http::response::Parts;
 
 use super::ResponseRelay;
 use crate::encoding::Coding;
+use crate::error_reply::ErrorReply;
 use crate::guardrails::Guardrails;
-use crate::inspection::Inspection;
+use crate::inspection::{Inspection, Restoration};
 use crate::request_error::RequestError;
 
 pub(super) enum StreamFilter {
     None,
-    Checking(Inspection, ClientProtocol),
+    Checking(Inspection, Option<Box<Restoration>>, ClientProtocol),
+    /// The client gets this in place of the whole checked response.
+    Restored(Bytes),
     /// The client has an error event, and gets nothing more.
     Blocked,
 }
@@ -45,7 +48,7 @@ impl ResponseRelay<'_> {
         let endpoint = self.account.request.profile.endpoint;
         let has_text =
             parts.status.is_success() && !endpoint.is_input_only() && endpoint != Endpoint::Speech;
-        if !has_text || !guardrails.checks(Direction::Response) {
+        if !has_text || !(guardrails.checks(Direction::Response) || guardrails.restores()) {
             return Ok(translated);
         }
         let (coding, format) = (
@@ -61,6 +64,7 @@ impl ResponseRelay<'_> {
             None if events && coding == Some(Coding::Identity) => {
                 self.filter = StreamFilter::Checking(
                     guardrails.inspect(Direction::Response, &format),
+                    guardrails.restoration(&format),
                     guardrails.call.protocol,
                 );
                 return Ok(None);
@@ -80,45 +84,58 @@ impl ResponseRelay<'_> {
             .await;
         // This says nothing about the health of the provider.
         let checked = checked.inspect_err(|_| self.account.active = None)?;
+        let restored = guardrails.restore(&format, checked.clone()).await;
+        let restored = restored.inspect_err(|_| self.account.active = None)?;
         parts.headers.remove(header::CONTENT_ENCODING);
         parts
             .headers
-            .insert(header::CONTENT_LENGTH, checked.len().into());
+            .insert(header::CONTENT_LENGTH, restored.len().into());
+        self.filter = StreamFilter::Restored(restored);
         Ok(Some(checked))
     }
 
     /// Returns the events that may pass now, or the error that ends the stream.
     pub(super) async fn filtered(&mut self, bytes: Bytes, is_last: bool) -> Bytes {
-        let StreamFilter::Checking(ref mut inspection, protocol) = self.filter else {
+        let StreamFilter::Checking(ref mut inspection, _, protocol) = self.filter else {
             return Bytes::new();
         };
-        inspection
-            .push(bytes, is_last)
-            .await
-            .unwrap_or_else(|reply| {
-                self.filter = StreamFilter::Blocked;
-                self.account.guard.refuse(reply.reason, None);
-                let position = self
-                    .account
-                    .meter
-                    .as_ref()
-                    .and_then(Meter::responses_position);
-                gateway_protocol::stream_refusal(
-                    self.account.request.profile.endpoint,
-                    &reply.body(protocol, self.request_id),
-                    position,
-                )
-                .into()
-            })
+        let checked = inspection.push(bytes, is_last).await;
+        checked.unwrap_or_else(|reply| self.block(&reply, protocol))
+    }
+
+    /// Returns checked events as the client gets them, or the error that ends the stream.
+    pub(super) fn restored(&mut self, bytes: Bytes, is_last: bool) -> Bytes {
+        let StreamFilter::Checking(_, Some(ref mut restoration), protocol) = self.filter else {
+            return bytes;
+        };
+        let restored = restoration.push(bytes, is_last);
+        restored.unwrap_or_else(|reply| self.block(&reply, protocol))
+    }
+
+    fn block(&mut self, reply: &ErrorReply, protocol: ClientProtocol) -> Bytes {
+        self.filter = StreamFilter::Blocked;
+        self.account.guard.refuse(reply.reason, None);
+        let position = self
+            .account
+            .meter
+            .as_ref()
+            .and_then(Meter::responses_position);
+        gateway_protocol::stream_refusal(
+            self.account.request.profile.endpoint,
+            &reply.body(protocol, self.request_id),
+            position,
+        )
+        .into()
     }
 
     /// Ends the checks first, so that the usage record has their findings. A provider may send more
     /// after its closing event, so new checks take their place.
     pub(super) fn settle(&mut self, end: EndReason) {
-        if let StreamFilter::Checking(inspection, _) = &mut self.filter
+        if let StreamFilter::Checking(inspection, restoration, _) = &mut self.filter
             && let Some(guardrails) = &self.account.guard.outcome.guardrails
         {
             *inspection = guardrails.inspect(Direction::Response, &Format::Events);
+            *restoration = guardrails.restoration(&Format::Events);
         }
         let has_blocked = self.filter.has_blocked();
         self.account

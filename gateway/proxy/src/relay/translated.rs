@@ -9,6 +9,7 @@ use gateway_protocol::translation::{ResponseTranslation, StreamTranslator};
 use http::header::{self, HeaderMap, HeaderValue};
 use http::response::Parts;
 
+use super::guarded::StreamFilter;
 use super::{RelayEvent, ResponseRelay, UpstreamLost};
 use crate::encoding::{Coding, ResponseDecoder};
 use crate::request_error::RequestError;
@@ -147,7 +148,11 @@ impl ResponseRelay<'_> {
     /// Sends a response that was translated or checked as a whole.
     pub(super) async fn send_whole(mut self, document: Bytes) -> Result<(), RequestError> {
         self.first_byte();
+        let filter = std::mem::replace(&mut self.filter, StreamFilter::None);
         self.queue(document).await;
+        if let StreamFilter::Restored(restored) = filter {
+            self.queued = restored;
+        }
         self.finish_whole().await
     }
 

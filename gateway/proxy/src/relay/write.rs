@@ -54,15 +54,17 @@ impl ResponseRelay<'_> {
 
     /// Queues what the guardrails let pass, and keeps a copy if one is needed.
     pub(super) async fn queue(&mut self, mut bytes: Bytes) {
+        let mut is_last = false;
         if !matches!(self.filter, StreamFilter::None) {
-            let is_last = self.has_ended() || self.account.guard.is_settled();
+            is_last = self.has_ended() || self.account.guard.is_settled();
             bytes = Box::pin(self.filtered(bytes, is_last)).await;
         }
-        self.queue_checked(bytes);
+        self.queue_checked(bytes, is_last);
     }
 
-    fn queue_checked(&mut self, bytes: Bytes) {
+    fn queue_checked(&mut self, bytes: Bytes, is_last: bool) {
         self.copy_response(&bytes);
+        let bytes = self.restored(bytes, is_last);
         match (&self.translator, &self.filter) {
             (None, StreamFilter::None) => self.account.note_relayed_output(),
             _ => self.account.note_rewritten_output(&bytes),
@@ -139,7 +141,7 @@ impl ResponseRelay<'_> {
         }
         if !matches!(self.filter, StreamFilter::None) {
             let rest = Box::pin(self.filtered(Bytes::new(), true)).await;
-            self.queue_checked(rest);
+            self.queue_checked(rest, true);
         }
         if end == EndReason::Success && !self.filter.has_blocked() {
             self.account.complete_copy();

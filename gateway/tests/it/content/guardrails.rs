@@ -51,7 +51,7 @@ fn conversations(
 }
 
 /// With and without translation and streaming.
-fn all_conversations(texts: [&str; 4]) -> Vec<Ask> {
+pub(super) fn all_conversations(texts: [&str; 4]) -> Vec<Ask> {
     let cases = [(GPT, false), (GPT, true), (CLAUDE, false), (CLAUDE, true)];
     cases
         .into_iter()
@@ -101,7 +101,7 @@ fn requests_with(value: &str) -> Vec<Ask> {
 }
 
 /// Starts a node whose key may use this MCP server, as `files`.
-fn with_tools(conf: Conf, server: &Upstream) -> Node {
+pub(super) fn with_tools(conf: Conf, server: &Upstream) -> Node {
     let mut conf = conf.limited("mcp: {tools: ['*']}");
     conf.more += &format!(
         "mcp_servers: [{{name: files, url: 'http://{}/mcp', allow_private_addresses: true}}]\n",

@@ -8,6 +8,7 @@ mod guarded_bodies;
 mod guardrails;
 mod log;
 mod parameters;
+mod restore;
 
 use std::net::SocketAddr;
 
