@@ -48,6 +48,8 @@ def masked(trial):
         outputs["a request to the provider or a tool"] = trial.provider.received
         outputs["a response"] = "".join(call.raw + call.text for call in trial.calls)
         outputs["the content log"] = trial.content
+    if trial.row.feature == "restore" and trial.row.has_feature:
+        del outputs["a response"]
     for name, text in outputs.items():
         if private_address(trial.row.name) in text:
             yield f"{name} has the address"

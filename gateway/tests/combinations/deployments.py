@@ -161,7 +161,10 @@ def configuration(rows, url):
         providers=[provider(FORBIDDEN, url)],
         models=[model(FORBIDDEN)],
         teams=[team(1)],
-        guardrails=[{"name": "mail", **guardrail}],
+        guardrails=[
+            {"name": "mail", **guardrail},
+            {"name": "restored-mail", "restore": True, **guardrail},
+        ],
         governance={"users": {"trusted_from": ["127.0.0.1/32"], "budgets": [BUDGET]}},
         mcp_servers=[{"name": "notes", "url": f"{url}/mcp"}],
     )

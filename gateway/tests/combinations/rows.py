@@ -4,7 +4,7 @@ import itertools
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
-from clients import REQUEST_TYPES
+from clients import REQUEST_TYPES, private_address
 
 # A call costs a little over $1, so this budget pays for four.
 BUDGET = {"limit_usd": 4.25, "every": "never", "enforcement": "strict"}
@@ -39,6 +39,13 @@ FEATURES = {
     "guardrail": Feature(
         lambda trial: all("[EMAIL_" in call.text for call in trial.served),
         key={"guardrails": ["mail"]},
+    ),
+    "restore": Feature(
+        lambda trial: all(
+            private_address(trial.row.name) in call.text for call in trial.served
+        ),
+        key={"guardrails": ["restored-mail"]},
+        skips=("batch",),
     ),
     "content log": Feature(
         lambda trial: all(call.expected_text in trial.content for call in trial.served),

@@ -1,0 +1,168 @@
+"""Claude Code edits files in the same way whether or not Tyr masks their values.
+
+The scripted model knows the names of the files. It learns their content only from the results of
+`Read`, and quotes all of it in its calls of `Edit` and `Write`.
+"""
+
+import base64
+import contextlib
+import hashlib
+import json
+import re
+import threading
+from collections.abc import Iterator
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+from typing import Any
+
+from coding_agents import CLAUDE_MODEL, claude, told
+from processes import Tyr
+
+FILES = 100
+FILES_PER_TURN = 20
+# Shorter than a placeholder, so that each one is split between events.
+DELTA_LENGTH = 17
+GUARDRAIL = """guardrails:
+  - name: private
+    type: builtin
+    detect: [secret, email, card, iban, ssn, ip]
+    check: [request, response]
+    action: mask
+    restore: true
+    trusted_tools: [Edit, Write]
+    global: true
+"""
+# None has a Unicode escape, which Claude Code decodes in the arguments of `Edit`.
+TEMPLATES = {
+    "env": "PORT=5432\nAPI_KEY=$password\nGITHUB=$token\nOWNER=$email\n",
+    "json": '{"port": 5432, "card": $card, "text": "$card", "to": "$email"}\n',
+    "key.json": '{\n  "port": 5432,\n  "private_key": "$begin\\n$key\\n$key\\n$end\\n"\n}\n',
+    "yaml": "port: 5432\nhosts: [$ip]\npassword: '$password'\n# Grüße an $email 🙂\n",
+    "py": 'PORT = 5432\napi_key = "$password"\nprint("\\t$email\\n", ["$ssn"])\n',
+    "sh": 'export API_KEY="$password"\nmysql -P 5432 -h $ip -p$password\n',
+    "csv": "port,mail,iban,card\n5432,$email,$iban,$card\n",
+    "md": "Port 5432: [$email](mailto:$email) looks like [EMAIL_0123456789abcdef].\n",
+    "pem": "port 5432\n$begin\n$key\n$key\n$end\n",
+    "xml": '<db port="5432" host="$ip">\n\t<owner>$email</owner>\n</db>\n',
+}
+ARMOR = {"begin": "-----BEGIN PRIVATE KEY-----", "end": "-----END PRIVATE KEY-----"}
+
+Json = dict[str, Any]
+
+
+def planted_values(number: int) -> dict[str, str]:
+    noise = base64.b64encode(hashlib.sha512(bytes([number])).digest(), b"xy").decode()
+    return {
+        "password": f"{noise[:22]}7q",
+        "token": f"ghp_{noise[30:66]}",
+        "key": noise[10:74],
+        "email": f"owner{number}@harbour-works.de",
+        "ip": f"93.184.216.{number + 100}",
+        "ssn": f"536-90-{number + 4100}",
+        "card": "4532015112830366",
+        "iban": "DE89370400440532013000",
+    }
+
+
+def file_of(number: int) -> tuple[str, str]:
+    suffix, template = list(TEMPLATES.items())[number % len(TEMPLATES)]
+    values = planted_values(number) | ARMOR
+    return f"f{number}.{suffix}", re.sub(r"\$(\w+)", lambda name: values[name[1]], template)
+
+
+def edited(text: str) -> str:
+    return re.sub(r"\b5432\b", "6432", text)
+
+
+class Model(ThreadingHTTPServer):
+    def __init__(self, paths: list[Path]) -> None:
+        super().__init__(("127.0.0.1", 0), Handler)
+        self.url = f"http://127.0.0.1:{self.server_port}"
+        self.paths = paths
+        self.received = ""
+        self.results: dict[str, Json] = {}
+
+    def next_calls(self, request: Json) -> list[Json]:
+        for message in request["messages"]:
+            for block in message["content"]:
+                if isinstance(block, dict) and block["type"] == "tool_result":
+                    self.results[block["tool_use_id"]] = block
+        left = [number for number in range(FILES) if f"edit_{number}" not in self.results]
+        return [self.call(number) for number in left[:FILES_PER_TURN]]
+
+    def call(self, number: int) -> Json:
+        arguments = {"file_path": str(self.paths[number])}
+        if not (result := self.results.get(f"read_{number}")):
+            return {"id": f"read_{number}", "name": "Read", "input": arguments}
+        lines = re.findall(r"^ *\d+[\t→](.*)", result["content"], re.MULTILINE)
+        text = "\n".join(lines).rstrip("\n")
+        if number % 3 == 0:
+            arguments["content"] = edited(text) + "\n"
+            return {"id": f"edit_{number}", "name": "Write", "input": arguments}
+        arguments |= {"old_string": text, "new_string": edited(text)}
+        return {"id": f"edit_{number}", "name": "Edit", "input": arguments}
+
+
+def events(calls: list[Json]) -> Iterator[Json]:
+    usage = {"input_tokens": 10, "output_tokens": 10}
+    # Claude Code joins messages with the same id.
+    name = f"msg_{calls[0]['id'] if calls else 'end'}"
+    message = {"id": name, "type": "message", "role": "assistant", "model": CLAUDE_MODEL}
+    yield {"type": "message_start", "message": message | {"content": [], "usage": usage}}
+    yield {"type": "content_block_start", "index": 0, "content_block": {"type": "text", "text": ""}}
+    yield {"type": "content_block_delta", "index": 0, "delta": {"type": "text_delta", "text": "OK"}}
+    yield {"type": "content_block_stop", "index": 0}
+    for index, call in enumerate(calls, 1):
+        block = call | {"type": "tool_use", "input": {}}
+        yield {"type": "content_block_start", "index": index, "content_block": block}
+        for part in re.findall(f".{{1,{DELTA_LENGTH}}}", json.dumps(call["input"])):
+            delta = {"type": "input_json_delta", "partial_json": part}
+            yield {"type": "content_block_delta", "index": index, "delta": delta}
+        yield {"type": "content_block_stop", "index": index}
+    reason = "tool_use" if calls else "end_turn"
+    yield {"type": "message_delta", "delta": {"stop_reason": reason}, "usage": usage}
+    yield {"type": "message_stop"}
+
+
+class Handler(BaseHTTPRequestHandler):
+    server: Model
+
+    def do_POST(self) -> None:
+        body = self.rfile.read(int(self.headers["content-length"])).decode()
+        self.server.received += body
+        request = json.loads(body)
+        self.send_response(200)
+        self.send_header("content-type", "text/event-stream")
+        self.end_headers()
+        for event in events(self.server.next_calls(request) if request.get("tools") else []):
+            self.wfile.write(f"event: {event['type']}\ndata: {json.dumps(event)}\n\n".encode())
+
+
+def edit_all(folder: Path, configuration: str) -> tuple[dict[str, bytes], set[str]]:
+    """Returns the edited files, and the kinds of planted values that the provider has seen."""
+    home = folder / "home"
+    home.mkdir(parents=True)
+    files = {home / name: text for name, text in map(file_of, range(FILES))}
+    for path, text in files.items():
+        path.write_bytes(text.encode())
+    with Model(list(files)) as model, contextlib.ExitStack() as cleanup:
+        threading.Thread(target=model.serve_forever).start()
+        cleanup.callback(model.shutdown)
+        tyr = Tyr(folder, model, configuration)
+        cleanup.callback(tyr.process.end)
+        done = claude(tyr.url, home, "Change the port.", "--allowedTools", "Read,Edit,Write")
+    assert done.returncode == 0, told(done)
+    assert [result for result in model.results.values() if result.get("is_error")] == []
+    seen = {
+        kind
+        for number in range(FILES)
+        for kind, value in planted_values(number).items()
+        if json.dumps(value)[1:-1] in model.received
+    }
+    return {path.name: path.read_bytes() for path in files}, seen
+
+
+def test_claude_code_edits_files_whose_values_the_provider_never_sees(tmp_path: Path) -> None:
+    expected = {name: edited(text).encode() for name, text in map(file_of, range(FILES))}
+    assert edit_all(tmp_path / "plain", "") == (expected, set(planted_values(0)))
+    assert edit_all(tmp_path / "masked", GUARDRAIL) == (expected, set())
