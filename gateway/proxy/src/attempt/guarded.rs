@@ -36,8 +36,12 @@ pub(super) async fn try_choice(
         .filter(|_| guardrails.differ_from_admission())
     {
         Some(body) => {
-            let checking =
-                Box::pin(guardrails.check_model_request(headers, outgoing.facts, body.clone()));
+            let checking = Box::pin(guardrails.check_model_request(
+                headers,
+                outgoing.facts,
+                body.clone(),
+                None,
+            ));
             match until_disconnect(session, checking).await? {
                 Ok(body) => Some(body).filter(|body| body != outgoing.body),
                 Err(refusal) => return Ok(Err(AttemptError::Guardrail(Box::new(refusal)))),

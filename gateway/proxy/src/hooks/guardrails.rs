@@ -90,10 +90,12 @@ async fn check_choices(
                     *reservation = Some(limits::try_reserve(session, request).await?);
                 }
                 let model = &request.model;
+                let facts = model.facts()?;
                 let checking = guardrails.check_model_request(
                     &model.headers,
-                    model.facts()?,
+                    facts,
                     model.body.clone(),
+                    Some(&facts.index),
                 );
                 until_disconnect(session, checking).await?
             }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use gateway_content::body::Unchecked;
 use gateway_content::checker::Direction;
+use gateway_protocol::json_index::JsonIndex;
 use gateway_protocol::request::{OutputModality, RequestFacts};
 use gateway_protocol::{Endpoint, translation};
 use http::HeaderMap;
@@ -16,12 +17,14 @@ use super::{Guardrails, format_of};
 use crate::error_reply::{ErrorReason, ErrorReply};
 
 impl Guardrails {
-    /// Returns the body as the destination may receive it.
+    /// Returns the body as the destination may receive it. `facts` may be those of a masked version of
+    /// the body, but `index` must be its own.
     pub(crate) async fn check_model_request(
         self: &Arc<Self>,
         headers: &HeaderMap,
         facts: &RequestFacts,
         body: Bytes,
+        index: Option<&JsonIndex>,
     ) -> Result<Bytes, ErrorReply> {
         let endpoint = self.call.endpoint;
         if endpoint == Endpoint::Realtime {
@@ -35,9 +38,11 @@ impl Guardrails {
         {
             self.allow(Direction::Response, Unchecked::Media)?;
         }
-        let body = self
-            .check(Direction::Request, &format_of(headers)?, body)
-            .await?;
+        let mut inspection = self.inspect(Direction::Request, &format_of(headers)?);
+        let body = match index {
+            Some(index) => inspection.check_indexed(&body, index).await?,
+            None => inspection.push(body, true).await?,
+        };
         let Some(guardrail) = self.signed_finding() else {
             return Ok(body);
         };
