@@ -51,7 +51,11 @@ pub(super) fn join<'a>(
             continue;
         };
         for (old, new) in difference::replacements(part, changed) {
-            spans.push((range.start + old.start..range.start + old.end, new));
+            spans.push(narrowed(
+                text,
+                range.start + old.start..range.start + old.end,
+                new,
+            ));
         }
     }
     if spans.is_empty() {
@@ -68,4 +72,26 @@ pub(super) fn join<'a>(
         }
     }
     Some(joined + &text[copied..])
+}
+
+/// Spans consist of whole words. Two parts see different pieces of a word that is long enough to be
+/// cut, so they agree only on the characters that have changed.
+fn narrowed<'a>(text: &str, span: Range<usize>, new: &'a str) -> (Range<usize>, &'a str) {
+    if span.len() < CUT_SEARCH_BYTES {
+        return (span, new);
+    }
+    let old = &text[span.clone()];
+    let prefix = equal_bytes(old.chars().zip(new.chars()));
+    let suffix = equal_bytes(old[prefix..].chars().rev().zip(new[prefix..].chars().rev()));
+    (
+        span.start + prefix..span.end - suffix,
+        &new[prefix..new.len() - suffix],
+    )
+}
+
+fn equal_bytes(pairs: impl Iterator<Item = (char, char)>) -> usize {
+    pairs
+        .take_while(|(old, new)| old == new)
+        .map(|(old, _)| old.len_utf8())
+        .sum()
 }

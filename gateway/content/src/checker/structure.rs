@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use gateway_protocol::json_index::JsonIndex;
 use gateway_protocol::meter::Events;
 use gateway_protocol::{Endpoint, event_stream, json_size, to_unicode};
 use serde_json::{Value, json};
@@ -248,7 +249,11 @@ pub(super) fn parse_object(json: &[u8]) -> Result<Option<Value>, TooLarge> {
     if json_size::has_more_values(json, VALUES_MAX) {
         return Err(TooLarge);
     }
-    Ok(serde_json::from_slice(&to_unicode(json)).ok())
+    match serde_json::from_slice(&to_unicode(json)) {
+        // A number or a depth beyond the parser's range must not hide the tool calls beside it.
+        Err(_) if JsonIndex::new(json).is_ok() => Err(TooLarge),
+        parsed => Ok(parsed.ok()),
+    }
 }
 
 fn items(list: &Value) -> impl Iterator<Item = &Value> {

@@ -151,6 +151,18 @@ fn every_kind_of_response_shows_its_tool_calls() {
     }
 }
 
+#[test]
+fn a_value_within_a_long_word_is_replaced_once() {
+    let text = format!("{0}Anna{0}", "x".repeat(15_000));
+    let changed = checked(&[&text], Structure::default(), "texts", ["Anna", "***"]);
+    assert!(changed == Some(vec![Some(text.replace("Anna", "***"))]));
+}
+
+#[test]
+fn json_that_cannot_be_parsed_is_not_taken_for_empty() {
+    assert!(structure::parse_object(br#"{"tools": [], "n": 1e999}"#).is_err());
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(32))]
 
