@@ -6,14 +6,15 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use aho_corasick::{AhoCorasick, AhoCorasickKind, MatchKind};
+use regex::Regex;
 use ring::hmac;
 
 use super::table::ValueTable;
 use super::value::{MaskedValue, unescaped};
-use super::{difference, placeholder};
+use super::{compiled, difference, placeholder};
 use crate::body::{Body, Text, TooLarge, escaped};
 
 /// The most bytes of distinct values. The automaton that finds them is many times larger.
@@ -22,6 +23,12 @@ const VALUE_BYTES_MAX: usize = 4 * 1024 * 1024;
 const REPEATED_MIN: usize = 3;
 /// A secret of this length is masked even within a word or a name, unless it could be a word itself.
 const DISTINCTIVE_MIN: usize = 8;
+/// A finding may end within a line number, which then reaches at most this far beyond it.
+const LINE_NUMBER_MAX: usize = 16;
+
+/// A line break and the number that an agent puts before the next line, at any depth of JSON.
+static LINE_NUMBER: LazyLock<Regex> =
+    LazyLock::new(|| compiled(r"(?:\r?\n|(?:\\+r)?\\+n) *L?[0-9]{1,7} ?(?:\t|\\+t|→|[:|]) *"));
 
 #[derive(Debug)]
 pub struct Masker {
@@ -45,12 +52,25 @@ impl Masker {
         }
     }
 
+    /// Numbered lines become separate values. Their numbers are not in the file, so the model must be
+    /// able to leave them out.
     pub fn add_finding(&mut self, text: &Text, range: Range<usize>, kind: &str) {
-        let kind = kind.to_ascii_uppercase().into();
-        self.spans
-            .entry(text.id)
-            .or_default()
-            .push(Span { range, kind });
+        let kind = Arc::<str>::from(kind.to_ascii_uppercase());
+        let spans = self.spans.entry(text.id).or_default();
+        let window = &text.value[..text.value.ceil_char_boundary(range.end + LINE_NUMBER_MAX)];
+        let mut start = range.start;
+        while start < range.end {
+            let gap = LINE_NUMBER
+                .find_at(window, start)
+                .map_or(range.end..range.end, |gap| gap.range());
+            if start < gap.start {
+                spans.push(Span {
+                    range: start..gap.start.min(range.end),
+                    kind: kind.clone(),
+                });
+            }
+            start = gap.end;
+        }
     }
 
     /// Turns the changes that an external service has made to the texts into findings.

@@ -117,6 +117,18 @@ fn a_file_keeps_its_bytes_however_it_is_read_and_written() {
 }
 
 #[test]
+fn line_numbers_are_no_part_of_a_value() {
+    let key = "BEGIN\n2\tabc\n3\tEND";
+    let (masked, table) = mask(&format!("1\t{key}"), key, "secret");
+    let lines = Vec::from_iter(masked.lines().map(|line| &line[2..]));
+    assert!(lines.iter().all(|line| line.starts_with("[SECRET_")));
+    assert_eq!(
+        written(&table, &lines.join("\n")).unwrap(),
+        "BEGIN\nabc\nEND"
+    );
+}
+
+#[test]
 fn numbers_stay_numbers_and_strings_stay_strings() {
     let file = format!(r#"{{"a":{CARD},"b":"{CARD}","c":[-{CARD}]}}"#);
     let (masked, table) = mask(&file, CARD, "card");
