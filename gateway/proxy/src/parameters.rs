@@ -101,7 +101,7 @@ pub(crate) fn change_body(
             ignored: Vec::new(),
         });
     };
-    let mut changed = rules.apply(stage, endpoint, body)?;
+    let mut changed = rules.apply(stage, endpoint, body, to.model.max_output_tokens)?;
     if endpoint == Endpoint::ChatCompletions
         && !crate::output_bound::serves_open_model(to)
         && let Some(body) = with_newer_bound(to.profile, &changed.body)
@@ -138,6 +138,7 @@ impl ProviderRequest {
                 Stage::Provider(client),
                 self.endpoint,
                 &String::from_utf8_lossy(&self.body),
+                None,
             );
             self.adopt(changed.map_err(invalid)?);
         }

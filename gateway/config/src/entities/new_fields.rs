@@ -47,7 +47,13 @@ fn added_in_0_4(kind: EntityKind) -> &'static [&'static str] {
         EntityKind::VirtualKey => &["locked"],
         EntityKind::Site => &["retiring"],
         EntityKind::Guardrail => &["except_providers", "restore", "trusted_tools"],
-        EntityKind::Provider => &["retries/budget", "site_local", "timeouts/dead_connection"],
+        EntityKind::Provider => &[
+            "parameters/ceilings",
+            "retries/budget",
+            "site_local",
+            "timeouts/dead_connection",
+        ],
+        EntityKind::Model => &["parameters/ceilings"],
         _ => &[],
     }
 }

@@ -18,6 +18,9 @@ pub struct Parameters {
     pub defaults: Map<String, Value>,
     /// Values that replace the client's.
     pub overrides: Map<String, Value>,
+    /// The highest values: numbers, or a word for `reasoning_effort`. A higher value is lowered.
+    #[serde(skip_serializing_if = "Map::is_empty")]
+    pub ceilings: Map<String, Value>,
     /// Fields to remove. A dot separates the names of nested fields.
     pub remove: Vec<String>,
     /// If true, a request is sent again without a sampling or reasoning parameter that the provider

@@ -213,6 +213,7 @@ fn rules(checks: &mut Checks<'_>, at: &FieldPath, parameters: &file::Parameters)
         &parameters.remove,
     );
     rules
+        .and_then(|rules| rules.with_ceilings(&parameters.ceilings))
         .map_err(|error| checks.problem(&at.key("parameters"), error.to_string()))
         .unwrap_or_default()
 }

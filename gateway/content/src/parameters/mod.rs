@@ -1,8 +1,11 @@
-//! Sets and removes parameters of requests.
+//! Sets, lowers and removes parameters of requests.
 //!
 //! A parameter that several protocols have is changed in the client's body, so that it is translated
 //! like the client's own. Any other field belongs to one vendor, and is changed in the provider's body.
+//!
+//! Ceilings come last, so they also hold for defaults and overrides.
 
+mod ceiling;
 mod names;
 #[cfg(test)]
 mod tests;
@@ -10,7 +13,7 @@ mod tests;
 use std::fmt;
 
 use gateway_protocol::conversation::Parameter;
-use gateway_protocol::{Endpoint, JsonObject};
+use gateway_protocol::{Endpoint, JsonObject, OutputBound};
 use names::{Common, RESERVED, is_same};
 use serde_json::{Map, Value};
 
@@ -31,6 +34,7 @@ enum Change {
     /// With the JSON of the value.
     Default(String),
     Override(String),
+    Ceiling(String),
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -39,6 +43,10 @@ pub enum ParameterError {
     Reserved(String),
     #[error("`{0}` must be a positive whole number")]
     NotACount(String),
+    #[error(
+        "the ceiling of `{0}` must be a number, or for `reasoning_effort` a word such as `low`"
+    )]
+    NotOrdered(String),
 }
 
 /// Which rules apply to a body.
@@ -75,6 +83,12 @@ impl ParameterRules {
         Ok(rules)
     }
 
+    /// Adds the highest values of parameters.
+    pub fn with_ceilings(mut self, ceilings: &Map<String, Value>) -> Result<Self, ParameterError> {
+        self.add_values(&[], ceilings, Change::Ceiling)?;
+        Ok(self)
+    }
+
     /// Adds a rule for each leaf. An object with a `type` is one value: its fields depend on that.
     fn add_values(
         &mut self,
@@ -105,8 +119,14 @@ impl ParameterRules {
         {
             return Err(ParameterError::Reserved(name.clone()));
         }
+        let common = Common::find(&path.join("."));
+        if let Change::Ceiling(value) = &change
+            && !ceiling::is_valid(common.map(Common::name), value)
+        {
+            return Err(ParameterError::NotOrdered(path.join(".")));
+        }
         self.0.push(Rule {
-            common: Common::find(&path.join(".")),
+            common,
             path,
             change,
         });
@@ -114,21 +134,18 @@ impl ParameterRules {
     }
 
     /// Adds a provider's rules to those of its model, for the parameters that the model does not name.
+    /// Only a ceiling replaces a ceiling.
     pub fn over(&self, provider: &Self) -> Self {
         let is_named = |rule: &Rule| {
             self.0.iter().any(|own| {
-                own.path == rule.path || own.common.is_some() && own.common == rule.common
+                own.is_ceiling() == rule.is_ceiling()
+                    && (own.path == rule.path || own.common.is_some() && own.common == rule.common)
             })
         };
-        Self(
-            provider
-                .0
-                .iter()
-                .filter(|it| !is_named(it))
-                .chain(&self.0)
-                .cloned()
-                .collect(),
-        )
+        let inherited = provider.0.iter().filter(|rule| !is_named(rule));
+        let mut rules = Vec::from_iter(inherited.chain(&self.0).cloned());
+        rules.sort_by_key(Rule::is_ceiling);
+        Self(rules)
     }
 
     pub fn is_empty(&self) -> bool {
@@ -136,15 +153,17 @@ impl ParameterRules {
     }
 
     /// Changes a body in the protocol of `endpoint`. Fails if a field is given twice, or if a rule
-    /// needs an object where the body has another value.
+    /// needs an object where the body has another value. `longest_output` is the model's own maximum.
     pub fn apply(
         &self,
         stage: Stage,
         endpoint: Endpoint,
         body: &str,
+        longest_output: Option<u64>,
     ) -> serde_json::Result<Changed> {
         let mut object = JsonObject::parse(body)?;
         let mut ignored = Vec::new();
+        let mut output_ceilings = Vec::new();
         for rule in &self.0 {
             let is_known_at = |endpoint| {
                 rule.common
@@ -152,34 +171,101 @@ impl ParameterRules {
             };
             let applies = match stage {
                 Stage::Client => is_known_at(endpoint),
+                // A translation can derive a value, such as the effort from a thinking budget.
+                Stage::Provider(_) if rule.is_ceiling() => rule.output_ceiling().is_none(),
                 Stage::Provider(client) => !is_known_at(client),
                 Stage::All => true,
             };
-            if applies {
-                rule.apply(&mut object, endpoint, &mut ignored)?;
+            match rule.output_ceiling() {
+                _ if !applies => {}
+                Some(tokens) => output_ceilings.push((rule, tokens)),
+                None => rule.apply(&mut object, endpoint, &mut ignored)?,
             }
         }
-        Ok(Changed {
+        let mut changed = Changed {
             body: object.to_string(),
             ignored,
-        })
+        };
+        if endpoint.is_translated()
+            || matches!(endpoint, Endpoint::Completions | Endpoint::Converse)
+        {
+            for (rule, tokens) in output_ceilings {
+                rule.bound_output(&mut changed, endpoint, tokens, longest_output)?;
+            }
+        }
+        Ok(changed)
     }
 }
 
 impl Rule {
+    fn is_ceiling(&self) -> bool {
+        matches!(self.change, Change::Ceiling(_))
+    }
+
+    fn output_ceiling(&self) -> Option<u64> {
+        match (&self.change, self.common?.name()) {
+            (Change::Ceiling(tokens), "max_tokens") => tokens.parse().ok(),
+            _ => None,
+        }
+    }
+
+    fn paths(&self, endpoint: Endpoint) -> Vec<Vec<&str>> {
+        match self.common {
+            Some(common) => common
+                .paths(endpoint)
+                .map(|path| path.split('.').collect())
+                .collect(),
+            None => vec![self.path.iter().map(String::as_str).collect()],
+        }
+    }
+
+    /// Applies a ceiling of `max_tokens`. A request without that field asks for the model's maximum.
+    fn bound_output(
+        &self,
+        changed: &mut Changed,
+        endpoint: Endpoint,
+        tokens: u64,
+        longest_output: Option<u64>,
+    ) -> serde_json::Result<()> {
+        let paths = self.paths(endpoint);
+        let mut object = JsonObject::parse(&changed.body)?;
+        let mut is_stated = false;
+        for path in &paths {
+            if let Some(value) = read(&object, path)? {
+                is_stated = true;
+                // `OutputBound` knows only the usual spellings.
+                write(&mut object, path, Some(&value))?;
+                let name = path.join(".");
+                if !value.parse().is_ok_and(|value: u64| value <= tokens)
+                    && !changed.ignored.contains(&name)
+                {
+                    changed.ignored.push(name);
+                }
+            }
+        }
+        if !is_stated && let Some(path) = paths.first() {
+            if longest_output.is_some_and(|longest| longest <= tokens) {
+                return Ok(());
+            }
+            write(&mut object, path, Some(&tokens.to_string()))?;
+        }
+        // It also lowers the fields of self-hosted servers, and the thinking budget.
+        let bound = OutputBound {
+            tokens,
+            needs_max_tokens: false,
+        };
+        let body = object.to_string();
+        changed.body = bound.write(endpoint, body.as_bytes())?.unwrap_or(body);
+        Ok(())
+    }
+
     fn apply<'a>(
         &'a self,
         object: &mut JsonObject<'a>,
         endpoint: Endpoint,
         ignored: &mut Vec<String>,
     ) -> serde_json::Result<()> {
-        let paths: Vec<Vec<&str>> = match self.common {
-            Some(common) => common
-                .paths(endpoint)
-                .map(|it| it.split('.').collect())
-                .collect(),
-            None => vec![self.path.iter().map(String::as_str).collect()],
-        };
+        let paths = self.paths(endpoint);
         let mut is_absent = true;
         for path in &paths {
             let Some(old) = read(object, path)? else {
@@ -189,7 +275,8 @@ impl Rule {
             let new = match &self.change {
                 Change::Default(_) => continue,
                 Change::Remove => None,
-                Change::Override(value) => Some(&**value),
+                Change::Ceiling(value) if ceiling::is_within(&old, value) => continue,
+                Change::Override(value) | Change::Ceiling(value) => Some(&**value),
             };
             write(object, path, new)?;
             if new != Some(&old) {
@@ -305,6 +392,7 @@ impl fmt::Display for ParameterRules {
                 (Change::Remove, path) => format!("remove {path}"),
                 (Change::Default(value), path) => format!("default {path}={value}"),
                 (Change::Override(value), path) => format!("override {path}={value}"),
+                (Change::Ceiling(value), path) => format!("ceiling {path}={value}"),
             });
         f.write_str(&Vec::from_iter(rules).join(", "))
     }

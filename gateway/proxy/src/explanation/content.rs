@@ -94,7 +94,12 @@ pub(crate) fn changed_profiles(
     let changed = |model| {
         let rules = live.content.changes(model)?.rules(profile.endpoint)?;
         let changed = rules
-            .apply(Stage::All, Endpoint::ChatCompletions, &body)
+            .apply(
+                Stage::All,
+                Endpoint::ChatCompletions,
+                &body,
+                live.policy.model(model).max_output_tokens,
+            )
             .ok()?;
         let facts = read_facts(
             changed.body.as_bytes(),

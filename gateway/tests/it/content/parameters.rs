@@ -178,3 +178,40 @@ fn rules_for_what_metering_needs_are_refused() {
         assert_contains(&answer.text(), &[named]);
     }
 }
+
+#[test]
+fn a_ceiling_lowers_a_value_in_every_protocol_and_never_raises_it() {
+    let upstream = Upstream::chat();
+    let ceilings = "parameters: {ceilings: {max_tokens: 70}}";
+    let node = Node::start(&one_model(&upstream, ceilings, ""));
+    let gemini = format!("/v1beta/models/{GPT}:generateContent");
+    for (tokens, expected) in [(500, 70), (30, 30)] {
+        let body = with(chat("hi"), &json!({"max_tokens": tokens}));
+        let contents = json!([{"parts": [{"text": "hi"}]}]);
+        for request in [
+            Ask::post(CHAT, &body),
+            Ask::post("/v1/messages", &body),
+            Ask::post(
+                "/v1/responses",
+                &json!({"model": GPT, "input": "hi", "max_output_tokens": tokens}),
+            ),
+            Ask::post(
+                &gemini,
+                &json!({"contents": contents, "generationConfig": {"maxOutputTokens": tokens}}),
+            ),
+            batch_file(&body),
+        ] {
+            let before = upstream.count();
+            node.ask(&request);
+            assert!(upstream.count() > before);
+            assert_contains(&last_body(&upstream), &[&format!(r#"_tokens":{expected}"#)]);
+        }
+        let response = served(node.post(CHAT, &body));
+        assert_eq!(
+            response.header("x-tyr-ignored"),
+            (tokens > expected).then_some("max_tokens")
+        );
+    }
+    served(node.post(CHAT, &chat("hi")));
+    assert_contains(&last_body(&upstream), &[r#"_tokens":70"#]);
+}

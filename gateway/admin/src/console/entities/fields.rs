@@ -193,6 +193,11 @@ const PARAMETERS: Section = section(
             "Default max_tokens",
             Number,
         ),
+        Field(
+            "/parameters/ceilings/max_tokens",
+            "Highest max_tokens",
+            Number,
+        ),
         Field("/parameters/remove", "Parameters to remove", List("")),
         Field("/parameters/drop_refused", "Drop refused parameters", Flag),
     ],
