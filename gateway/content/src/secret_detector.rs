@@ -1,5 +1,5 @@
 //! Finds API keys and tokens in text that Tyr writes to logs, traces and the audit of tools.
-//! Guardrails use the same expressions.
+//! Guardrails use the same formats, with stricter checks.
 //!
 //! A secret is recognized by its format (`secret_formats.txt`) or by a label in front of it. The keys of
 //! some providers look like any hash or id, so only their label reveals them.
@@ -17,13 +17,13 @@ const WORD_START: &str = r"\b|\\[nrt]|\\u[[:xdigit:]]{4}|%[[:xdigit:]]{2}";
 
 /// The name of a field, header or environment variable that holds a secret. `key` and `token` alone are
 /// not enough: Tyr's own log has the names of virtual keys and admin tokens in such fields.
-pub(crate) const LABEL: &str = concat!(
+const LABEL: &str = concat!(
     r"(?i:(?:api|secret|access|subscription)[-_ ]?key|(?:api|access|auth|refresh|session)[-_]?token",
     r"|client[-_]?secret|password)|_(?:KEY|TOKEN|SECRET)",
 );
 
 /// A private key in PEM, whose line breaks may be escaped. Its last line may be cut off.
-pub(crate) const PRIVATE_KEY: &str =
+const PRIVATE_KEY: &str =
     r"-----BEGIN [A-Z ]*PRIVATE KEY-----(?:[[:alnum:]+/= ]|\\+[nr]|\s+[[:alnum:]+/=])+";
 
 /// The expression for all known formats.
@@ -35,7 +35,7 @@ pub(crate) fn formats() -> String {
 }
 
 /// The expression for a label and its secret, which is the only group.
-pub(crate) fn labelled() -> String {
+fn labelled() -> String {
     format!(r#"(?:(?:{LABEL})(?:\\*["'])? *[:=] *(?:\\*["'])?|[Bb]earer +)([\w.~+/=|-]{{20,}})"#)
 }
 

@@ -2,16 +2,24 @@
 //!
 //! Any number of backslashes may begin an escape, so that one pass covers JSON at any depth.
 
-/// A text with its escapes resolved, after some context.
-pub(super) struct Unescaped {
-    pub(super) text: String,
+use std::borrow::Cow;
+
+/// A text with its escapes resolved, after some context. Most texts need no copy.
+pub(super) struct Unescaped<'a> {
+    pub(super) text: Cow<'a, str>,
     /// Offsets in `text` and in the original from which both are equal, up to the next escape.
     offsets: Vec<(usize, usize)>,
 }
 
-impl Unescaped {
+impl<'a> Unescaped<'a> {
     /// If the text is not complete, a possible beginning of an escape at its end is left out.
-    pub(super) fn new(context: &str, original: &str, is_complete: bool) -> Self {
+    pub(super) fn new(context: &str, original: &'a str, is_complete: bool) -> Self {
+        if context.is_empty() && memchr::memchr(b'\\', original.as_bytes()).is_none() {
+            return Self {
+                text: original.into(),
+                offsets: Vec::new(),
+            };
+        }
         let mut text = String::with_capacity(context.len() + original.len());
         text.push_str(context);
         let mut offsets = vec![(text.len(), 0)];
@@ -20,7 +28,10 @@ impl Unescaped {
             text.push_str(&rest[..start]);
             rest = rest[start..].trim_start_matches('\\');
             if !is_complete && (rest.is_empty() || rest.starts_with('u') && rest.len() < 5) {
-                return Self { text, offsets };
+                return Self {
+                    text: text.into(),
+                    offsets,
+                };
             }
             let (character, length) = escape(rest).unwrap_or(('\\', 0));
             text.push(character);
@@ -28,11 +39,17 @@ impl Unescaped {
             offsets.push((text.len(), original.len() - rest.len()));
         }
         text.push_str(rest);
-        Self { text, offsets }
+        Self {
+            text: text.into(),
+            offsets,
+        }
     }
 
     /// The offset in the original; 0 for one within the context.
     pub(super) fn original(&self, offset: usize) -> usize {
+        if self.offsets.is_empty() {
+            return offset;
+        }
         let before = &self.offsets[..self.offsets.partition_point(|(own, _)| *own <= offset)];
         before
             .last()

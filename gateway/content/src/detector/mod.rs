@@ -2,58 +2,51 @@
 //!
 //! The result does not depend on how the text is split: a scan stops where a value could begin that is
 //! not complete yet. For prose, that is the last word.
+//!
+//! A scan resolves `escapes`, asks `prefixes` how much of a stream is settled, and lets `search` run the
+//! patterns of `kinds` over it. Overlapping values become one finding. A text without escapes and
+//! candidates is neither copied nor causes an allocation.
 
+mod assignments;
 mod escapes;
 mod kinds;
+mod pattern;
+mod personal;
+mod phones;
 mod prefilter;
+mod prefixes;
+mod search;
+mod secrets;
 #[cfg(test)]
 mod tests;
+mod words;
 
+use std::cmp::Reverse;
 use std::ops::Range;
 use std::sync::{Arc, LazyLock};
 
 use escapes::Unescaped;
 pub use kinds::Kind;
-use kinds::{Candidate, Validate};
-use prefilter::Prefilter;
+use pattern::{CONTEXT, Match, Pattern};
+use prefixes::{Prefixes, Settled};
 use regex::Regex;
-use regex_automata::hybrid::dfa::{Cache, DFA};
-use regex_automata::util::pool::Pool;
-use regex_automata::{Anchored, Input, MatchKind};
+use regex_automata::meta;
 use ring::hmac;
-
-/// The bytes before a value that decide whether it is one.
-const CONTEXT: usize = 2;
-/// The longest label of a secret, with its `=`.
-const LONGEST_LABEL: usize = "subscription_key=".len();
-/// Bounds the search for an incomplete value. If it runs out, more text waits.
-const STEPS_PER_BYTE: usize = 64;
+use search::Search;
 
 #[derive(Debug)]
 pub struct Detector {
-    patterns: Vec<Pattern>,
-    /// Has all patterns, and recognizes the beginning of a match.
-    prefixes: DFA,
-    caches: Pool<Option<Cache>>,
-}
-
-#[derive(Clone, Debug)]
-struct Pattern {
-    name: Arc<str>,
-    regex: Regex,
-    prefilter: Option<Prefilter>,
-    /// The group that is the value.
-    group: usize,
-    validate: Validate,
-    /// A value may begin within a candidate that is none.
-    may_overlap: bool,
+    search: Search,
+    prefixes: Prefixes,
+    /// Values that match one of these are not reported.
+    allowed: Vec<meta::Regex>,
 }
 
 /// An operator's pattern cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum PatternError {
     #[error("pattern '{0}' is invalid: {1}")]
-    Invalid(String, regex::Error),
+    Invalid(String, String),
     #[error("pattern '{0}' matches the empty text")]
     Empty(String),
     #[error("the patterns are too complex: {0}")]
@@ -74,7 +67,12 @@ pub struct Finding {
 #[derive(Debug, Default)]
 pub struct Cursor {
     pub(crate) offset: usize,
-    context: String,
+    /// The field's name as a label before the text, while it is part of the context.
+    label: String,
+    /// The offset at which the context of the next scan begins.
+    context_start: usize,
+    /// The length of that context, with the label and without escapes.
+    context_length: usize,
     /// The length at which the next scan is due. A long wait would otherwise take quadratic time.
     due_at: usize,
 }
@@ -83,17 +81,21 @@ impl Cursor {
     /// The start of the value of a field. A name such as `password` makes it a secret.
     pub(crate) fn of_field(name: &str) -> Self {
         static LABEL: LazyLock<Regex> = LazyLock::new(|| {
-            Regex::new(&format!("(?-u)(?:{})$", crate::secret_detector::LABEL))
+            let words = [
+                assignments::KEYWORDS,
+                phones::LABELS,
+                personal::CARD_LABELS,
+                &["version"],
+            ];
+            Regex::new(&format!("(?i-u){}", words.concat().join("|")))
                 .expect("a constant that the tests compile")
         });
-        let context = LABEL
-            .find(name)
-            .map(|it| format!("{}: ", it.as_str()))
-            .unwrap_or_default();
-        Self {
-            context,
-            ..Self::default()
+        let mut cursor = Self::default();
+        if LABEL.is_match(name) {
+            let name = &name[name.ceil_char_boundary(name.len().saturating_sub(CONTEXT))..];
+            cursor.label = format!("{name}: \"");
         }
+        cursor
     }
 }
 
@@ -124,42 +126,30 @@ impl Finding {
 impl Detector {
     /// `own` has the name and the regular expression of each further pattern.
     pub fn new(kinds: &[Kind], own: &[(&str, &str)]) -> Result<Self, PatternError> {
-        let built_in = kinds::PATTERNS
-            .iter()
-            .filter(|(kind, _)| kinds.contains(kind));
-        let mut patterns = Vec::from_iter(built_in.map(|(_, pattern)| pattern.clone()));
-        for &(name, expression) in own {
-            // As in RE2. A DFA cannot find the boundaries of Unicode words.
-            let pieces = expression
-                .split(r"\\")
-                .map(|it| it.replace(r"\b", r"(?-u:\b)"));
-            let regex = Regex::new(&Vec::from_iter(pieces).join(r"\\"));
-            let regex = regex.map_err(|error| PatternError::Invalid(name.to_owned(), error))?;
-            if regex.is_match("") {
-                return Err(PatternError::Empty(name.to_owned()));
-            }
-            patterns.push(Pattern {
-                name: name.into(),
-                regex,
-                prefilter: None,
-                group: 0,
-                validate: kinds::any,
-                may_overlap: false,
-            });
-        }
-        let prefixes = DFA::builder()
-            .configure(
-                DFA::config()
-                    .match_kind(MatchKind::All)
-                    .skip_cache_capacity_check(true),
-            )
-            .build_many(&Vec::from_iter(patterns.iter().map(|it| it.regex.as_str())))
-            .map_err(|error| PatternError::TooComplex(error.into()))?;
+        Self::with_patterns(patterns(kinds, own)?)
+    }
+
+    fn with_patterns(patterns: Vec<Pattern>) -> Result<Self, PatternError> {
         Ok(Self {
-            patterns,
-            prefixes,
-            caches: Pool::new(|| None),
+            prefixes: Prefixes::new(&patterns).map_err(PatternError::TooComplex)?,
+            search: Search::new(patterns),
+            allowed: Vec::new(),
         })
+    }
+
+    /// Exempts the values that equal `entry`, or that it matches in full as a regular expression.
+    pub fn allow(&mut self, entry: &str) -> Result<(), PatternError> {
+        let literal = regex::escape(entry);
+        // No expression begins with `+`, but phone numbers do.
+        let expression = if entry.starts_with('+') {
+            &literal
+        } else {
+            entry
+        };
+        compile(entry, expression)?;
+        self.allowed
+            .push(compile(entry, &format!("^(?:{literal}|{expression})$"))?);
+        Ok(())
     }
 
     /// Advances the cursor as far as the result is certain, and returns the values on the way.
@@ -167,146 +157,127 @@ impl Detector {
         if cursor.offset == whole.len() || !is_complete && whole.len() < cursor.due_at {
             return Vec::new();
         }
-        let unescaped = Unescaped::new(&cursor.context, &whole[cursor.offset..], is_complete);
+        let base = cursor.context_start;
+        let unescaped = Unescaped::new(&cursor.label, &whole[base..], is_complete);
+        let original = |offset| base + unescaped.original(offset);
         let text = &*unescaped.text;
-        let start = if cursor.offset == 0 {
-            0
+        let start = cursor.context_length.min(text.len());
+        let Settled { mut end, may_match } = if is_complete {
+            Settled {
+                end: text.len(),
+                may_match: true,
+            }
         } else {
-            cursor.context.len()
-        };
-        let mut end = if is_complete {
-            text.len()
-        } else {
-            self.first_incomplete(text, start)
+            self.prefixes.settled(text, start)
         };
         let mut matches = Vec::new();
-        for pattern in &self.patterns {
-            pattern.find(text, start, &mut matches);
+        if may_match {
+            // A stream must not stop within an invalid candidate either: its rest could look valid.
+            self.search.run(text, start, &mut |found| {
+                if found.value.is_some() || !is_complete {
+                    matches.push(found);
+                }
+            });
         }
-        matches.sort_by_key(|it| it.whole.start);
-        for it in matches.iter().rev() {
-            if it.whole.contains(&end) {
-                end = it.whole.start;
-            }
+        let mut findings = Vec::new();
+        if !matches.is_empty() {
+            end = keep_settled(&mut matches, end);
+            let values = self.values(text, cursor.label.len(), matches);
+            findings.extend(values.into_iter().map(|(range, kind)| Finding {
+                kind: kind.clone(),
+                range: original(range.start)..original(range.end),
+                value: text[range].to_owned(),
+            }));
         }
-        matches.retain(|it| {
-            it.whole.end <= end && it.value.end > cursor.context.len() && !it.value.is_empty()
-        });
-        matches.sort_by_key(|it| it.value.start);
-        matches.dedup_by(|next, first| {
-            let overlaps = next.value.start < first.value.end;
-            if overlaps {
-                first.value.end = first.value.end.max(next.value.end);
-            }
-            overlaps
-        });
-        let original = |offset| cursor.offset + unescaped.original(offset);
-        let findings = Vec::from_iter(matches.into_iter().map(|it| Finding {
-            kind: it.kind.clone(),
-            range: original(it.value.start)..original(it.value.end),
-            value: text[it.value].to_owned(),
-        }));
         cursor.offset = original(end);
         cursor.due_at = whole.len() + (whole.len() - cursor.offset) / 16;
-        text[text.floor_char_boundary(end.saturating_sub(CONTEXT))..end]
-            .clone_into(&mut cursor.context);
+        cursor.context_length = end;
+        let context_start = text.floor_char_boundary(end.saturating_sub(CONTEXT));
+        if context_start >= cursor.label.len() {
+            cursor.label.clear();
+            cursor.context_start = original(context_start);
+            cursor.context_length -= context_start;
+        }
         findings
     }
 
-    /// Returns the first offset at which more text could change what matches.
-    fn first_incomplete(&self, text: &str, from: usize) -> usize {
-        let mut cache = self.caches.get();
-        let cache = cache.get_or_insert_with(|| self.prefixes.create_cache());
-        let mut steps = text.len() * STEPS_PER_BYTE;
-        let mut decide = |start: usize| {
-            let input = Input::new(text).range(start..).anchored(Anchored::Yes);
-            let mut state = self.prefixes.start_state_forward(cache, &input).ok()?;
-            let mut bytes = text[start..].bytes();
-            while !state.is_dead() {
-                steps = steps.checked_sub(1)?;
-                state = self.prefixes.next_state(cache, state, bytes.next()?).ok()?;
-            }
-            Some(())
-        };
-        let mut starts = text[from..].char_indices().map(|(at, _)| from + at);
-        starts
-            .find(|start| decide(*start).is_none())
-            .unwrap_or(text.len())
-    }
-}
-
-struct Match<'a> {
-    kind: &'a Arc<str>,
-    /// With its label.
-    whole: Range<usize>,
-    /// Empty if the candidate is not valid.
-    value: Range<usize>,
-}
-
-impl Pattern {
-    fn find<'a>(&'a self, text: &str, mut from: usize, matches: &mut Vec<Match<'a>>) {
-        let Some(prefilter) = &self.prefilter else {
-            self.find_within(text, from..text.len(), 0, matches);
-            return;
-        };
-        let mut searched = from;
-        while let Some(starts) = (prefilter.starts)(text.as_bytes(), searched) {
-            searched = starts.end;
-            from = self.find_within(
-                text,
-                from.max(starts.start)..starts.end,
-                prefilter.trail,
-                matches,
-            );
-        }
-    }
-
-    /// Adds the matches that begin in `starts`, and returns where the next one may begin.
-    fn find_within<'a>(
-        &'a self,
+    /// Returns the values from `start` on with their kinds, in order and without overlap.
+    fn values<'a>(
+        &self,
         text: &str,
-        starts: Range<usize>,
-        trail: usize,
-        matches: &mut Vec<Match<'a>>,
-    ) -> usize {
-        let window = &text[..text.ceil_char_boundary(starts.end + trail)];
-        let mut from = starts.start;
-        while from < starts.end
-            && let Some(whole) = self.regex.find_at(window, from)
-            && whole.start() < starts.end
-        {
-            let group = (self.group > 0).then(|| {
-                self.regex
-                    .captures_at(window, whole.start())?
-                    .get(self.group)
-            });
-            let value = group.flatten().unwrap_or(whole);
-            let (before, after) = (
-                &text.as_bytes()[..value.start()],
-                &text.as_bytes()[value.end()..],
-            );
-            let length = (self.validate)(Candidate {
-                before,
-                value: value.as_str(),
-                after,
-            });
-            let value = value.start()..value.start() + length.unwrap_or(0);
-            from = if self.may_overlap {
-                value.end
-            } else if self.group > 0 {
-                // A value may end with the label of the next one. Searching all of it again
-                // would take quadratic time.
-                whole.end().saturating_sub(LONGEST_LABEL)
-            } else {
-                whole.end()
+        start: usize,
+        matches: Vec<Match<'a>>,
+    ) -> Vec<(Range<usize>, &'a Arc<str>)> {
+        let mut values = Vec::from_iter(matches.into_iter().filter_map(|found| {
+            let range = found.value.filter(|range| range.end > start)?;
+            let range = range.start.max(start)..range.end;
+            let is_allowed = self
+                .allowed
+                .iter()
+                .any(|allowed| allowed.is_match(&text[range.clone()]));
+            (!is_allowed).then_some((range, found.kind))
+        }));
+        // Among equal values, a secret wins: it is restored in fewer places.
+        values.sort_by_key(|&(ref range, kind)| {
+            (
+                range.start,
+                Reverse(range.end),
+                **kind != *Kind::Secret.as_str(),
+                kind,
+            )
+        });
+        values.dedup_by(|(next, _), (first, _)| {
+            let overlaps = next.start < first.end;
+            if overlaps {
+                first.end = first.end.max(next.end);
             }
-            .max(whole.start() + 1);
-            matches.push(Match {
-                kind: &self.name,
-                whole: whole.range(),
-                value,
-            });
-        }
-        from
+            overlaps
+        });
+        values
     }
+}
+
+/// Moves `end` back until it divides no match, and keeps the matches before it.
+fn keep_settled(matches: &mut Vec<Match<'_>>, mut end: usize) -> usize {
+    matches.sort_by_key(|found| found.whole.start);
+    for found in matches.iter().rev() {
+        if found.whole.contains(&end) {
+            end = found.whole.start;
+        }
+    }
+    matches.retain(|found| found.whole.end <= end);
+    end
+}
+
+fn patterns(kinds: &[Kind], own: &[(&str, &str)]) -> Result<Vec<Pattern>, PatternError> {
+    let wanted = Kind::ALL.into_iter().filter(|kind| kinds.contains(kind));
+    let mut patterns = Vec::from_iter(wanted.flat_map(Kind::patterns).cloned());
+    for &(name, expression) in own {
+        // As in RE2. A DFA cannot find the boundaries of Unicode words.
+        let pieces = expression
+            .split(r"\\")
+            .map(|piece| piece.replace(r"\b", r"(?-u:\b)"));
+        let expression = Vec::from_iter(pieces).join(r"\\");
+        let value = compile(name, &expression)?;
+        if value.is_match("") {
+            return Err(PatternError::Empty(name.to_owned()));
+        }
+        patterns.push(Pattern {
+            name: name.into(),
+            expression,
+            label: None,
+            value,
+            prefilter: None,
+            validate: |candidate| candidate.whole_if(!candidate.value.is_empty()),
+            may_overlap: false,
+        });
+    }
+    Ok(patterns)
+}
+
+fn compile(name: &str, expression: &str) -> Result<meta::Regex, PatternError> {
+    meta::Regex::new(expression).map_err(|error| {
+        let cause = std::error::Error::source(&error).unwrap_or(&error);
+        PatternError::Invalid(name.to_owned(), cause.to_string())
+    })
 }

@@ -1,7 +1,11 @@
 //! Skips the text in which a built-in pattern cannot find a value.
 //!
-//! Each such value has a run of certain bytes, such as four digits. Vector instructions find these
-//! runs many times faster than a regular expression.
+//! Each built-in value comes with a clue: digits, an `@`, a keyword or a long word. Vector
+//! instructions find clues many times faster than a regular expression finds values, and all patterns
+//! with the same kind of clue share one pass over the text. A pattern's [`Prefilter`] then turns each
+//! clue into the [`Place`] where its expression runs.
+//!
+//! A prefilter never changes the result, which a property test checks.
 
 use std::ops::Range;
 
@@ -11,64 +15,141 @@ use wide::u8x16;
 type ByteRange = [u8; 2];
 
 const BLOCK: usize = 64;
-const DIGITS: ByteRange = *b"09";
-/// A little wider than the alphabet of secrets.
-const SECRET: [ByteRange; 2] = [*b"++", *b"-~"];
 
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Prefilter {
-    /// Returns the next offsets at which a match may begin.
-    pub(super) starts: fn(text: &[u8], from: usize) -> Option<Range<usize>>,
-    /// How many bytes after them the expression may need.
-    pub(super) trail: usize,
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Clue {
+    Digits,
+    AtSign,
+    Keyword,
+    LongWord,
 }
 
-pub(super) const FORMATTED_SECRET: Prefilter = Prefilter {
-    starts: |text, from| runs::<19, _>(text, from, SECRET).next(),
-    trail: 0,
-};
+/// Where a match may be.
+pub(super) enum Place {
+    StartsAt(usize),
+    Within(Range<usize>),
+}
 
-pub(super) const LABELLED_SECRET: Prefilter = Prefilter {
-    starts: |text, from| {
-        let run = runs::<20, _>(text, from, SECRET)
-            .find(|it| text[it.clone()].iter().any(u8::is_ascii_digit))?;
-        Some(run.start.saturating_sub(128)..run.end)
-    },
-    trail: 0,
-};
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Prefilter {
+    /// The function gets the text and a run of digits in it.
+    Digits(fn(&[u8], Range<usize>) -> Option<Place>),
+    /// A match has an `@` and no white space.
+    AtSign,
+    /// A match begins with one of these. No keyword of any pattern is the beginning of another.
+    Keywords(&'static [&'static str]),
+    /// A match is within one of the [`long_words`].
+    LongWord,
+}
 
-pub(super) const CARD: Prefilter = Prefilter {
-    starts: |text, from| runs::<4, _>(text, from, [DIGITS]).next(),
-    trail: 29,
-};
+impl Prefilter {
+    pub(super) fn clue(self) -> Clue {
+        match self {
+            Self::Digits(_) => Clue::Digits,
+            Self::AtSign => Clue::AtSign,
+            Self::Keywords(_) => Clue::Keyword,
+            Self::LongWord => Clue::LongWord,
+        }
+    }
 
-pub(super) const IBAN: Prefilter = Prefilter {
-    starts: |text, from| {
-        runs::<2, _>(text, from, [DIGITS]).find_map(|run| {
-            let country = text[..run.start].last_chunk::<2>()?;
-            country
+    pub(super) fn keywords(self) -> &'static [&'static str] {
+        match self {
+            Self::Keywords(keywords) => keywords,
+            _ => &[],
+        }
+    }
+
+    #[inline]
+    pub(super) fn place(self, text: &[u8], clue: Range<usize>) -> Option<Place> {
+        match self {
+            Self::Digits(place) => place(text, clue),
+            Self::AtSign => Some(word_around(text, clue)),
+            Self::Keywords(keywords) => keywords
                 .iter()
-                .all(u8::is_ascii_alphabetic)
-                .then(|| run.start - 2..run.end)
-        })
-    },
-    trail: 62,
-};
+                .map(|keyword| keyword.as_bytes())
+                .any(|keyword| keyword[0] == text[clue.start] && *keyword == text[clue.clone()])
+                .then_some(Place::StartsAt(clue.start)),
+            Self::LongWord => may_be_key(&text[clue.clone()]).then_some(Place::Within(clue)),
+        }
+    }
+}
 
-pub(super) const SSN: Prefilter = Prefilter {
-    starts: |text, from| runs::<11, _>(text, from, [DIGITS, *b"--"]).next(),
-    trail: 1,
-};
+pub(super) const ENCODED_AT_SIGN: Prefilter = Prefilter::Digits(|text, digits| {
+    text[digits.start.checked_sub(1)?..]
+        .starts_with(b"%40")
+        .then(|| word_around(text, digits))
+});
 
-pub(super) const IPV4: Prefilter = Prefilter {
-    starts: |text, from| runs::<7, _>(text, from, [DIGITS, *b".."]).next(),
-    trail: 1,
-};
+pub(super) const CARD: Prefilter = Prefilter::Digits(|_, digits| {
+    matches!(digits.len(), 4 | 12..=19).then_some(Place::StartsAt(digits.start))
+});
 
-pub(super) const IPV6: Prefilter = Prefilter {
-    starts: |text, from| runs::<9, _>(text, from, [*b"0:", *b"AF", *b"af"]).next(),
-    trail: 1,
-};
+pub(super) const IBAN: Prefilter = Prefilter::Digits(|text, digits| {
+    let country = text[..digits.start].last_chunk::<2>()?;
+    (digits.len() >= 2 && country.iter().all(u8::is_ascii_alphabetic))
+        .then_some(Place::StartsAt(digits.start - 2))
+});
+
+pub(super) const SSN: Prefilter = Prefilter::Digits(|text, digits| {
+    (digits.len() == 3 && text.get(digits.end) == Some(&b'-'))
+        .then_some(Place::StartsAt(digits.start))
+});
+
+pub(super) const IPV4: Prefilter = Prefilter::Digits(|text, digits| {
+    matches!(text[digits.end..], [b'.', b'0'..=b'9', ..]).then_some(Place::StartsAt(digits.start))
+});
+
+pub(super) const IPV6: Prefilter = Prefilter::Digits(|text, digits| {
+    // A group has at most four digits, so a colon is near.
+    let nearby = &text[digits.start.saturating_sub(4)..text.len().min(digits.start + 5)];
+    if !nearby.contains(&b':') {
+        return None;
+    }
+    let address = widen(text, digits, |byte| {
+        byte.is_ascii_hexdigit() || byte == b':'
+    });
+    (address.len() >= "2000:1::1".len()).then_some(Place::Within(address))
+});
+
+pub(super) const PHONE: Prefilter = Prefilter::Digits(|text, digits| {
+    let shortest = text[digits.start..].first_chunk::<7>()?;
+    let has_sign = matches!(text[..digits.start], [.., b'+' | b'(']);
+    shortest
+        .iter()
+        .all(|byte| matches!(byte, b'-'..=b'9' | b' ' | b'(' | b')' | 0x80..))
+        .then_some(Place::StartsAt(digits.start - usize::from(has_sign)))
+});
+
+/// Most long words in code are names and paths, with few capitals and no digit or hyphen.
+pub(super) fn may_be_key(word: &[u8]) -> bool {
+    let weight = |byte: &u8| {
+        usize::from(byte.is_ascii_uppercase())
+            + 5 * usize::from(byte.is_ascii_digit() | (*byte == b'-'))
+    };
+    word.iter().map(weight).sum::<usize>() >= 5
+}
+
+fn word_around(text: &[u8], clue: Range<usize>) -> Place {
+    Place::Within(widen(text, clue, |byte| byte > b' '))
+}
+
+fn widen(text: &[u8], range: Range<usize>, belongs: impl Fn(u8) -> bool) -> Range<usize> {
+    let before = text[..range.start]
+        .iter()
+        .rev()
+        .take_while(|byte| belongs(**byte));
+    let after = text[range.end..].iter().take_while(|byte| belongs(**byte));
+    range.start - before.count()..range.end + after.count()
+}
+
+pub(super) fn digits(text: &[u8], from: usize) -> impl Iterator<Item = Range<usize>> {
+    runs::<1, _>(text, from, [*b"09"])
+}
+
+/// The class is a little wider than the alphabet of `secret_formats.txt`.
+pub(super) fn long_words(text: &[u8], from: usize) -> impl Iterator<Item = Range<usize>> {
+    runs::<19, _>(text, from, [*b"+~"])
+}
 
 /// The runs of at least `N` bytes of a class.
 fn runs<const N: usize, const RANGES: usize>(
@@ -78,7 +159,7 @@ fn runs<const N: usize, const RANGES: usize>(
 ) -> impl Iterator<Item = Range<usize>> {
     std::iter::from_fn(move || {
         loop {
-            let rest = text.get(from..)?;
+            let rest = text.get(from..).filter(|rest| rest.len() >= N)?;
             let mut bits = match rest.first_chunk() {
                 Some(block) => mask(block, class),
                 None => {
@@ -100,10 +181,10 @@ fn runs<const N: usize, const RANGES: usize>(
                     + N
                     + text[start + N..]
                         .iter()
-                        .take_while(|it| {
+                        .take_while(|byte| {
                             class
                                 .iter()
-                                .any(|[first, last]| (first..=last).contains(it))
+                                .any(|[first, last]| (first..=last).contains(byte))
                         })
                         .count();
                 return Some(start..from);
