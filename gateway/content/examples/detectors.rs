@@ -1,11 +1,10 @@
-//! Measures the built-in detectors: recall, false alarms on source code, and time per request.
+//! Measures the built-in detectors: recall of personal data, and time per request.
 //!
 //! Usage: `detectors DATASET SOURCE_DIRECTORY`. The dataset is `data/synth_dataset_v2.json` of
 //! <https://github.com/microsoft/presidio-research>.
 
 #![expect(clippy::print_stdout, reason = "it prints a report")]
 
-use std::collections::BTreeMap;
 use std::error::Error;
 use std::path::Path;
 use std::time::Instant;
@@ -17,12 +16,13 @@ use ring::hmac;
 use serde::Deserialize;
 use serde_json::json;
 
-const LABELS: [(&str, Kind); 5] = [
+const LABELS: [(&str, Kind); 6] = [
     ("EMAIL_ADDRESS", Kind::Email),
     ("CREDIT_CARD", Kind::Card),
     ("IBAN_CODE", Kind::Iban),
     ("US_SSN", Kind::Ssn),
     ("IP_ADDRESS", Kind::Ip),
+    ("PHONE_NUMBER", Kind::Phone),
 ];
 
 #[derive(Deserialize)]
@@ -71,21 +71,6 @@ fn main() -> Result<(), Box<dyn Error>> {
 
     let mut code = String::new();
     read_sources(Path::new(directory), &mut code)?;
-    let mut alarms = BTreeMap::<_, Vec<&str>>::new();
-    for finding in scan(&code) {
-        alarms
-            .entry(finding.kind)
-            .or_default()
-            .push(&code[finding.range]);
-    }
-    println!("{} kB of source code:", code.len() / 1_000);
-    for (kind, values) in alarms {
-        println!(
-            "  {kind}: {}, such as {:?}",
-            values.len(),
-            Vec::from_iter(values.iter().step_by(values.len().div_ceil(12)))
-        );
-    }
     time("source code", &detector, &code)?;
     time(
         "the dataset",
