@@ -46,7 +46,7 @@ fn added_in_0_4(kind: EntityKind) -> &'static [&'static str] {
     match kind {
         EntityKind::VirtualKey => &["locked"],
         EntityKind::Site => &["retiring"],
-        EntityKind::Guardrail => &["except_providers", "restore", "trusted_tools"],
+        EntityKind::Guardrail => &["allow", "detect=phone", "except_providers", "restore", "trusted_tools"],
         EntityKind::Provider => &[
             "parameters/ceilings",
             "retries/budget",
@@ -203,7 +203,13 @@ fn find(value: &Value, path: &str) -> Option<String> {
         return Some(format!("/{field}{}", find(value.get(field)?, rest)?));
     }
     match path.split_once('=') {
-        Some((field, new)) => (value.get(field)? == new).then(|| format!("/{field}")),
+        Some((field, new)) => match value.get(field)? {
+            Value::Array(items) => {
+                let index = items.iter().position(|item| item == new)?;
+                Some(format!("/{field}/{index}"))
+            }
+            single => (single == new).then(|| format!("/{field}")),
+        },
         None => value.get(path).map(|_| format!("/{path}")),
     }
 }
@@ -276,6 +282,12 @@ mod tests {
                 assert_eq!(listed, added, "{section} in {}", release.version);
             }
         }
+    }
+
+    #[test]
+    fn a_new_value_is_found_in_a_list() {
+        let body = json!({"detect": ["ip", "phone"]});
+        assert_eq!(find(&body, "detect=phone").as_deref(), Some("/detect/1"));
     }
 
     #[test]

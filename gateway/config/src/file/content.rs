@@ -79,6 +79,10 @@ pub struct Guardrail {
     /// `builtin`: patterns of your own.
     #[schemars(length(max = 100))]
     pub patterns: Option<Vec<GuardrailPattern>>,
+    /// `builtin`: values that are not findings. Each entry is a value, or a regular expression for
+    /// whole values.
+    #[schemars(length(max = 100))]
+    pub allow: Option<Vec<String>>,
     /// `generic`: the base URL of the service.
     pub url: Option<AddressText>,
     /// `generic`: sent in the header `x-api-key`.

@@ -117,7 +117,7 @@ fn check_restore(checks: &mut Checks<'_>, at: &FieldPath, written: &file::Guardr
 /// Reports the fields that the type needs, or does not have.
 fn check_fields(checks: &mut Checks<'_>, at: &FieldPath, written: &file::Guardrail) {
     let (required, optional): (&[&str], &[&str]) = match written.kind {
-        GuardrailType::Builtin => (&[], &["detect", "patterns"]),
+        GuardrailType::Builtin => (&[], &["detect", "patterns", "allow"]),
         GuardrailType::Generic => (&["url"], &["api_key", "parameters", "timeout"]),
         GuardrailType::OpenaiModeration => (&["provider"], &["model", "timeout"]),
         GuardrailType::Bedrock => (&["provider", "id"], &["version", "timeout"]),
@@ -127,6 +127,7 @@ fn check_fields(checks: &mut Checks<'_>, at: &FieldPath, written: &file::Guardra
     for name in [
         "detect",
         "patterns",
+        "allow",
         "url",
         "api_key",
         "parameters",
@@ -170,6 +171,7 @@ fn detector(
     if kinds.is_empty() && own.is_empty() {
         checks.problem(at, "type `builtin` needs `detect` or `patterns`");
     }
+    let allow_at = at.key("allow");
     let at = at.key("patterns");
     for (index, (name, _)) in own.iter().enumerate() {
         // A placeholder must need no escapes.
@@ -184,9 +186,15 @@ fn detector(
             );
         }
     }
-    Detector::new(kinds, &own)
+    let mut detector = Detector::new(kinds, &own)
         .map_err(|error| checks.problem(&at, error.to_string()))
-        .ok()
+        .ok()?;
+    for (index, entry) in written.allow.iter().flatten().enumerate() {
+        if let Err(error) = detector.allow(entry) {
+            checks.problem(&allow_at.index(index), error.to_string());
+        }
+    }
+    Some(detector)
 }
 
 fn url(

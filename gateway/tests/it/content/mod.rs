@@ -3,6 +3,7 @@
 mod access_profiles;
 mod cache;
 mod exempt_providers;
+mod detectors;
 mod external_guardrails;
 mod guarded_bodies;
 mod guardrails;

@@ -265,7 +265,10 @@ const GUARDRAIL: &[Section] = &[
         &[Field(
             "/detect",
             "Detects",
-            Picked(Words(&["secret", "email", "card", "iban", "ssn", "ip"]), ""),
+            Picked(
+                Words(&["secret", "email", "card", "iban", "ssn", "ip", "phone"]),
+                "",
+            ),
         )],
     ),
     section(
