@@ -2,8 +2,8 @@
 
 mod access_profiles;
 mod cache;
-mod exempt_providers;
 mod detectors;
+mod exempt_providers;
 mod external_guardrails;
 mod guarded_bodies;
 mod guardrails;
