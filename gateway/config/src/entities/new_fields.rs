@@ -46,7 +46,13 @@ fn added_in_0_4(kind: EntityKind) -> &'static [&'static str] {
     match kind {
         EntityKind::VirtualKey => &["locked"],
         EntityKind::Site => &["retiring"],
-        EntityKind::Guardrail => &["allow", "detect=phone", "except_providers", "restore", "trusted_tools"],
+        EntityKind::Guardrail => &[
+            "allow",
+            "detect=phone",
+            "except_providers",
+            "restore",
+            "trusted_tools",
+        ],
         EntityKind::Provider => &[
             "parameters/ceilings",
             "retries/budget",
