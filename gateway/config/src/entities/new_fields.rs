@@ -291,13 +291,9 @@ mod tests {
     }
 
     #[test]
-    fn a_new_value_is_found_in_a_list() {
+    fn new_fields_and_values_are_found_at_any_depth() {
         let body = json!({"detect": ["ip", "phone"]});
         assert_eq!(find(&body, "detect=phone").as_deref(), Some("/detect/1"));
-    }
-
-    #[test]
-    fn new_fields_are_found_at_any_depth() {
         let limits = json!([{"requests": 1}, {"concurrent": 2, "queue": {}}]);
         for (kind, body, pointer) in [
             (EntityKind::VirtualKey, json!({"tags": {}}), Some("/tags")),
