@@ -7,6 +7,7 @@
 pub mod body;
 pub mod checker;
 pub mod detector;
+mod difference;
 pub mod fingerprint;
 pub mod parameters;
 pub mod restore;

@@ -5,7 +5,6 @@
 //! all calls into new texts for the body.
 
 mod changes;
-mod difference;
 mod parts;
 mod structure;
 mod submission;

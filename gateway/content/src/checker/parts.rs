@@ -6,7 +6,7 @@
 use std::cmp::Reverse;
 use std::ops::Range;
 
-use super::difference;
+use crate::difference;
 
 pub(super) const PART_BYTES: usize = 16_000;
 pub(super) const OVERLAP_BYTES: usize = 2_000;

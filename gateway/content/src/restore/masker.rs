@@ -14,8 +14,9 @@ use ring::hmac;
 
 use super::table::ValueTable;
 use super::value::{MaskedValue, unescaped};
-use super::{compiled, difference, placeholder};
+use super::{compiled, placeholder};
 use crate::body::{Body, Text, TooLarge, escaped};
+use crate::difference;
 
 /// The most bytes of distinct values. The automaton that finds them is many times larger.
 const VALUE_BYTES_MAX: usize = 4 * 1024 * 1024;

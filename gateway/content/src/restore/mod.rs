@@ -6,7 +6,6 @@
 //! so the next turn is masked to the same bytes on any node, and prompt caches keep working.
 
 mod citations;
-mod difference;
 mod masker;
 mod placeholder;
 mod restorer;
@@ -21,6 +20,6 @@ use regex::Regex;
 pub use restorer::{Outcome, RestoreError, Restorer, ValueSource};
 pub use table::ValueTable;
 
-fn compiled(expression: &str) -> Regex {
+pub(crate) fn compiled(expression: &str) -> Regex {
     Regex::new(expression).expect("a constant that the tests compile")
 }

@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::body::{Body, Format};
+use crate::difference;
 
 const EMAIL: &str = "zoë@harbour.de";
 const CARD: &str = "4532015112830366";

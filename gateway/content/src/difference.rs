@@ -14,10 +14,10 @@ use std::sync::LazyLock;
 
 use regex::Regex;
 
-fn compiled(pattern: &str) -> Regex {
-    Regex::new(pattern).expect("the pattern is valid")
-}
+use crate::restore::compiled;
 
+/// The kind of a value that the service does not name.
+const UNNAMED: &str = "MASKED";
 /// This many equal tokens end a change, such as a word between two spaces.
 const ANCHOR: usize = 3;
 
@@ -29,8 +29,25 @@ static MARKER: LazyLock<Regex> = LazyLock::new(|| {
 static TOKEN: LazyLock<Regex> = LazyLock::new(|| compiled(r"[0-9A-Za-z\u{c0}-\u{1fff}]+|(?s:.)"));
 
 /// Returns the replaced spans of `original` in order, each with its replacement.
-pub(super) fn replacements<'a>(original: &str, changed: &'a str) -> Vec<(Range<usize>, &'a str)> {
+pub(crate) fn replacements<'a>(original: &str, changed: &'a str) -> Vec<(Range<usize>, &'a str)> {
     by_template(original, changed).unwrap_or_else(|| by_tokens(original, changed))
+}
+
+/// Returns the replaced spans of `original` in order, each with the kind of its value.
+pub(crate) fn spans<'a>(original: &str, changed: &'a str) -> Vec<(Range<usize>, &'a str)> {
+    replacements(original, changed)
+        .into_iter()
+        .filter(|(range, _)| !range.is_empty())
+        .map(|(range, replacement)| (range, kind_of(replacement)))
+        .collect()
+}
+
+/// Leaves out the number of `<PERSON_2>`, which depends on the other values of the text.
+fn kind_of(replacement: &str) -> &str {
+    let marker = MARKER
+        .find(replacement)
+        .map_or(UNNAMED, |marker| marker.as_str());
+    marker.trim_matches(|character: char| !character.is_ascii_alphabetic())
 }
 
 fn by_template<'a>(original: &str, changed: &'a str) -> Option<Vec<(Range<usize>, &'a str)>> {
