@@ -44,7 +44,7 @@ def no_forbidden_provider(trial):
 
 def masked(trial):
     outputs = {"the log": trial.logs, "a usage record": json.dumps(trial.records)}
-    if "guardrails" in trial.row.settings.key:
+    if trial.row.feature in ("guardrail", "restore"):
         outputs["a request to the provider or a tool"] = trial.provider.received
         outputs["a response"] = "".join(call.raw + call.text for call in trial.calls)
         outputs["the content log"] = trial.content

@@ -156,6 +156,7 @@ def configuration(rows, url):
         "check": ["request", "response"],
         "action": "mask",
     }
+    exempt = [row.name for row in rows if row.feature == "exempt provider"]
     config = defaultdict(
         list,
         providers=[provider(FORBIDDEN, url)],
@@ -164,6 +165,7 @@ def configuration(rows, url):
         guardrails=[
             {"name": "mail", **guardrail},
             {"name": "restored-mail", "restore": True, **guardrail},
+            {"name": "mail-elsewhere", "except_providers": exempt, **guardrail},
         ],
         governance={"users": {"trusted_from": ["127.0.0.1/32"], "budgets": [BUDGET]}},
         mcp_servers=[{"name": "notes", "url": f"{url}/mcp"}],

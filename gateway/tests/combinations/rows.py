@@ -47,6 +47,10 @@ FEATURES = {
         key={"guardrails": ["restored-mail"]},
         skips=("batch",),
     ),
+    "exempt provider": Feature(
+        lambda trial: private_address(trial.row.name) in trial.provider.received,
+        key={"guardrails": ["mail-elsewhere"]},
+    ),
     "content log": Feature(
         lambda trial: all(call.expected_text in trial.content for call in trial.served),
         key={"log_content": True},
