@@ -24,7 +24,7 @@ pub struct Text {
     pub value: String,
     /// False for a name or a setting. External guardrails do not get those.
     pub is_content: bool,
-    /// It belongs to the definition of a tool or to a schema, which external guardrails do not rewrite.
+    /// It belongs to the definition of a tool or to a schema.
     pub is_definition: bool,
     /// It is never changed, because its provider would refuse the next request.
     pub is_signed: bool,
