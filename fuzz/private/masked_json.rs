@@ -32,6 +32,23 @@ pub fn check_masking(text: &str, lengths: &[u8]) {
     assert_stays_json(text, &mask_stream(text, &[0, text.len()]));
     assert_stays_json(text, &mask_stream(text, &cuts));
     assert_stays_json(text, &mask_spans(text, &cuts[1..]));
+    let replaced = replace_spans(text, &cuts[1..]);
+    if serde_json::from_str::<Value>(text).is_ok_and(|json| json.is_array() || json.is_object()) {
+        serde_json::from_str::<serde::de::IgnoredAny>(&replaced)
+            .expect("the text of a service is repaired");
+    }
+}
+
+/// Changes the text as a service does that knows nothing of JSON.
+fn replace_spans(text: &str, cuts: &[usize]) -> String {
+    let mut changed = text.to_owned();
+    for [start, end] in cuts.as_chunks().0.iter().rev() {
+        changed.replace_range(*start..*end, if start % 4 == 0 { "**" } else { "<PERSON>" });
+    }
+    let mut body = Body::new(Format::Document);
+    body.push(document(text).into(), true).expect("it is small");
+    body.texts().for_each(|text| text.replace(&changed));
+    content(&body.release(true))
 }
 
 fn mask_stream(text: &str, cuts: &[usize]) -> String {

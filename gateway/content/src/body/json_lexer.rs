@@ -11,7 +11,7 @@
 use std::ops::Range;
 
 /// JSON within more strings than this is plain text. Each of its quotes would have 511 backslashes.
-const DEPTH_MAX: usize = 8;
+pub(super) const DEPTH_MAX: usize = 8;
 
 /// Characters with one role. It never begins or ends within an escape.
 #[derive(Clone, Debug)]

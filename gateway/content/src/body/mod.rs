@@ -15,6 +15,7 @@ mod json_lexer;
 mod location;
 mod purpose;
 mod reader;
+mod replacement;
 #[cfg(test)]
 mod tests;
 mod text;
@@ -252,6 +253,7 @@ impl Body {
                     continue;
                 };
                 if !text.is_open {
+                    text.repair_replacement();
                     text.settle(all);
                 }
                 if let Some(edited) = text.edited(&piece.part) {

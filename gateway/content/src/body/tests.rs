@@ -296,6 +296,43 @@ fn only_the_leaves_of_json_are_masked() {
     }
 }
 
+#[test]
+fn the_text_of_a_service_is_repaired_only_if_it_breaks_json() {
+    for (original, changed, expected) in [
+        (
+            r#"{"a":123,"b":"Ann"}"#,
+            r#"{"a":<PHONE>,"b":"<PERSON>"}"#,
+            r#"{"a":"<PHONE>","b":"<PERSON>"}"#,
+        ),
+        (
+            r#"["{\"a\":-12}"]"#,
+            r#"["{\"a\":-**}"]"#,
+            r#"["{\"a\":\"-**\"}"]"#,
+        ),
+        (
+            r#"["Hi\nAnn"]"#,
+            r#"["Hi\<PERSON>"]"#,
+            r#"["Hi\n<PERSON>"]"#,
+        ),
+        (r#"{"a":"b.org"}"#, r#"{"a":"<URL>}"#, r#"{"a":"<URL>"}"#),
+        (r#"{"a":1,"b":2}"#, r#"{"a": 0}"#, r#"{"a": 0}"#),
+        ("[12] is Ann", "[<ID>] is X", "[<ID>] is X"),
+    ] {
+        let mut body = Body::new(Format::Events);
+        for at in 0..original.len() {
+            let is_last = at + 1 == original.len();
+            body.push(event(DELTAS[3], &original[at..=at]).into(), is_last)
+                .unwrap();
+        }
+        body.texts().for_each(|text| text.replace(changed));
+        let stream = String::from_utf8(body.release(true).into()).unwrap();
+        assert_eq!(
+            texts_of(Body::new(Format::Events), &stream, |_| true),
+            [expected]
+        );
+    }
+}
+
 fn texts_of(mut body: Body, bytes: &str, is_wanted: impl Fn(&Text) -> bool) -> Vec<String> {
     body.push(bytes.to_owned().into(), true).unwrap();
     body.texts()

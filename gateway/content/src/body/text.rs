@@ -40,6 +40,8 @@ pub struct Text {
     pub(super) first_rule: Option<Arc<str>>,
     /// In order, and without overlap.
     pub(super) edits: Vec<(Range<usize>, String)>,
+    /// Its one edit comes from [`Text::replace`], and may break its JSON.
+    pub(super) is_replaced: bool,
     /// Only texts that are masked or streamed need one.
     pub(super) lexer: Option<Box<JsonLexer>>,
     /// The depth of a masked number that still lacks its closing quote.
@@ -162,8 +164,9 @@ impl Text {
         }
     }
 
-    /// Replaces all of it.
+    /// Replaces all of it. If it is JSON, it is still JSON when it is released.
     pub fn replace(&mut self, text: &str) {
+        self.is_replaced = true;
         self.edits = vec![(0..self.value.len(), text.to_owned())];
     }
 
