@@ -34,8 +34,12 @@ pub fn check_masking(text: &str, lengths: &[u8]) {
     assert_stays_json(text, &mask_spans(text, &cuts[1..]));
     let replaced = replace_spans(text, &cuts[1..]);
     if serde_json::from_str::<Value>(text).is_ok_and(|json| json.is_array() || json.is_object()) {
-        serde_json::from_str::<serde::de::IgnoredAny>(&replaced)
-            .expect("the text of a service is repaired");
+        let mut documents =
+            serde_json::Deserializer::from_str(&replaced).into_iter::<serde::de::IgnoredAny>();
+        assert!(
+            documents.all(|document| document.is_ok()),
+            "{text} became {replaced}"
+        );
     }
 }
 

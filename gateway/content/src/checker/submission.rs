@@ -153,6 +153,13 @@ impl Submission {
             .collect())
     }
 
+    /// Returns true if the service has returned changed `tools`.
+    pub fn changes_tools(&self) -> bool {
+        self.entries_of(Field::Tools)
+            .filter_map(|(_, entry)| entry.changes.as_deref())
+            .any(|changes| !changes.is_empty())
+    }
+
     fn entries_of(&self, field: Field) -> impl Iterator<Item = (usize, &Entry)> {
         self.entries
             .iter()

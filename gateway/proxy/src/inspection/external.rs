@@ -86,6 +86,9 @@ impl ExternalCheck<'_> {
         if let Ok(Some(reason)) = result {
             return Ok(Some(Intervention::Block(reason)));
         }
+        // A service that masks all `texts` alike would garble the instructions of an agent's tools.
+        let keeps_definitions =
+            self.guardrail.action == GuardrailAction::Mask && !submission.changes_tools();
         let changed = match READERS
             .run_if_large(size, move || submission.changed_texts())
             .await
@@ -99,6 +102,9 @@ impl ExternalCheck<'_> {
             let Some(replacement) = replacement else {
                 continue;
             };
+            if text.is_definition && keeps_definitions {
+                continue;
+            }
             if text.is_signed {
                 self.owner.note_signed_finding(self.guardrail);
             }

@@ -37,3 +37,31 @@ fn a_message_that_one_guardrail_passes_is_masked_by_the_next_and_stays_json() {
         assert_contains(content["order"].as_str().unwrap(), &["-[ORDER_", "].5"]);
     }
 }
+
+#[test]
+fn a_service_rewrites_a_tool_only_by_returning_changed_tools() {
+    let upstream = Upstream::chat();
+    let service = Upstream::start(|exchange| {
+        let sent = exchange.seen.json().to_string();
+        let masked: Value = serde_json::from_str(&sent.replace("Anna", "someone")).unwrap();
+        let mut verdict = json!({"action": "GUARDRAIL_INTERVENED", "texts": masked["texts"]});
+        if sent.contains("Calls") {
+            verdict["tools"] = masked["tools"].clone();
+        }
+        exchange.json(200, &verdict)
+    });
+    let mut conf = Conf::for_upstream(upstream.address);
+    conf.more = format!(
+        "guardrails: [{{name: names, type: generic, url: 'http://{}', allow_private_addresses: true, global: true, action: mask}}]\n",
+        service.address
+    );
+    let node = Node::start(&conf);
+    for (description, expected) in [
+        ("Greets Anna", "Greets Anna"),
+        ("Calls Anna", "Calls someone"),
+    ] {
+        let tools = json!({"tools": [{"type": "function", "function": {"name": "f", "description": description}}]});
+        served(node.post(CHAT, &with(chat("I am Anna"), &tools)));
+        assert_contains(&last_body(&upstream), &["I am someone", expected]);
+    }
+}
