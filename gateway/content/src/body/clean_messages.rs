@@ -46,6 +46,9 @@ pub struct CleanHistory {
     pub guardrail: [u8; 32],
     /// Keeps clients apart, so that timing does not reveal what another one has sent.
     pub client: [u8; 32],
+    /// Known messages are still decoded, and only their scan is skipped. Reversible masking searches
+    /// them for the values that it finds in other messages.
+    pub keeps_texts: bool,
 }
 
 impl CleanHistory {

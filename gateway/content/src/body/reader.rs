@@ -164,13 +164,18 @@ impl<'a> Reader<'a> {
             context,
             json: Fingerprint::of(json),
         };
-        if history.messages.contains(key) {
+        let is_known = history.messages.contains(key);
+        if is_known && !history.keeps_texts {
             return;
         }
         let first_text = self.body.next_text;
         self.has_unchecked = false;
         fields::walk(message, place, self);
-        if !self.has_unchecked && !self.body.is_full() {
+        if is_known {
+            for (_, text) in self.body.texts.range_mut(first_text..) {
+                text.cursor.offset = text.value.len();
+            }
+        } else if !self.has_unchecked && !self.body.is_full() {
             self.body
                 .new_messages
                 .push((key, first_text..self.body.next_text));

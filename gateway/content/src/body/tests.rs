@@ -393,6 +393,7 @@ fn only_clean_messages_of_the_same_client_and_guardrail_are_skipped() {
             messages: messages.clone(),
             guardrail: [guardrail; 32],
             client: [client; 32],
+            keeps_texts: false,
         });
         body
     };
@@ -413,6 +414,9 @@ fn only_clean_messages_of_the_same_client_and_guardrail_are_skipped() {
         texts_of(body(0, 0), &request, |_| true),
         ["a@b.org", "photo"]
     );
+    let mut keeping = body(0, 0);
+    keeping.history.as_mut().unwrap().keeps_texts = true;
+    assert_eq!(texts_of(keeping, &request, Text::is_clean), ["clean"]);
     for other in [body(1, 0), body(0, 1)] {
         assert_eq!(texts_of(other, &request, |_| true).len(), 3);
     }

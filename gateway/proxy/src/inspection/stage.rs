@@ -46,15 +46,12 @@ impl Stage {
         format: Format,
     ) -> Self {
         let mut body = Body::new(format);
-        // With `restore`, a clean message may still have a value that is found in another one.
-        if direction == Direction::Request
-            && !guardrail.restore
-            && matches!(guardrail.checker, Checker::Builtin(_))
-        {
+        if direction == Direction::Request && matches!(guardrail.checker, Checker::Builtin(_)) {
             body.skip_clean_messages(CleanHistory {
                 messages: owner.call.services.clean_messages.clone(),
                 guardrail: guardrail.version,
                 client: owner.call.caller.key.hash.0,
+                keeps_texts: guardrail.restore,
             });
         }
         Self {
