@@ -1,6 +1,6 @@
 //! Recognizes bytes that this process has seen before, much faster than a cryptographic digest.
 //!
-//! A fingerprint is a GMAC under a random key of the process. With a fixed nonce that is a universal
+//! A fingerprint is an AES-GCM tag under a random key of the process. With a fixed nonce that is a universal
 //! hash: two inputs of up to 1 GiB collide with a probability of about 2^-102, even if a client has
 //! chosen them. The bound holds only while fingerprints are secret, so they cannot be printed or stored.
 
@@ -24,9 +24,10 @@ pub struct Fingerprint([u8; 16]);
 impl Fingerprint {
     pub fn of(bytes: &[u8]) -> Self {
         let nonce = Nonce::assume_unique_for_key([0; NONCE_LEN]);
+        // In ring, encrypting a copy is three times as fast as authenticating associated data.
         let tag = KEY
-            .seal_in_place_separate_tag(nonce, Aad::from(bytes), &mut [])
-            .expect("GCM accepts more associated data than fits in memory");
+            .seal_in_place_separate_tag(nonce, Aad::empty(), &mut bytes.to_vec())
+            .expect("a body is far below the 64 GiB that GCM accepts");
         let mut fingerprint = [0; 16];
         fingerprint.copy_from_slice(tag.as_ref());
         Self(fingerprint)

@@ -248,15 +248,23 @@ impl Body {
         let mut out = Vec::new();
         for segment in self.segments.drain(..ready) {
             let mut copied = 0;
-            for piece in segment.pieces {
-                let Some(text) = self.texts.get_mut(&piece.text) else {
+            // In a stream, hundreds of pieces in a row belong to one text, which rarely has an edit.
+            for pieces in segment
+                .pieces
+                .chunk_by(|piece, next| piece.text == next.text)
+            {
+                let last = &pieces[pieces.len() - 1];
+                let Some(text) = self.texts.get_mut(&last.text) else {
                     continue;
                 };
                 if !text.is_open {
                     text.repair_replacement();
                     text.settle(all);
                 }
-                if let Some(edited) = text.edited(&piece.part) {
+                for piece in pieces.iter().take_while(|_| !text.edits.is_empty()) {
+                    let Some(edited) = text.edited(&piece.part) else {
+                        continue;
+                    };
                     out.push(segment.bytes.slice(copied..piece.span.start));
                     out.push(
                         if piece.is_json_value && text.encoding != Encoding::RestoredNumber {
@@ -268,8 +276,8 @@ impl Body {
                     );
                     copied = piece.span.end;
                 }
-                if !text.is_open && piece.part.end == text.value.len() {
-                    self.texts.remove(&piece.text);
+                if !text.is_open && last.part.end == text.value.len() {
+                    self.texts.remove(&last.text);
                 }
             }
             out.push(segment.bytes.slice(copied..));
