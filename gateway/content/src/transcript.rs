@@ -84,22 +84,22 @@ impl RawMessage<'_> {
 
 /// The messages of a request.
 pub fn input(endpoint: Endpoint, body: &[u8]) -> Vec<Message> {
-    raw_input(endpoint, body)
+    raw_input(endpoint, body, None)
         .into_iter()
         .filter_map(RawMessage::parse)
         .collect()
 }
 
-/// Splits a request into its messages without decoding them.
-pub fn raw_input(endpoint: Endpoint, body: &[u8]) -> Vec<RawMessage<'_>> {
+/// Splits a request into its messages without decoding them. It is indexed here unless the caller has its index.
+pub fn raw_input(endpoint: Endpoint, body: &[u8], index: Option<JsonIndex>) -> Vec<RawMessage<'_>> {
     if endpoint == Endpoint::Mcp {
         return vec![RawMessage {
             section: Section::ToolArguments,
             json: body,
         }];
     }
-    let index = JsonIndex::new(body)
-        .ok()
+    let index = index
+        .or_else(|| JsonIndex::new(body).ok())
         .filter(|_| !json_size::has_more_values(body, VALUES_MAX));
     let Some(root) = index.as_ref().and_then(|index| index.root(body)) else {
         return Vec::new();

@@ -26,7 +26,8 @@ pub(crate) async fn forward(
     let account = account.as_mut().ok_or_else(ErrorReply::internal)?;
     account.guard.outcome.guardrails.clone_from(&ctx.guardrails);
     if ctx.endpoint != Some(Endpoint::Realtime) {
-        account.begin_copy(&model.body, model.cache_fill.take());
+        let fill = model.cache_fill.take();
+        account.begin_copy(&model.body, &model.facts()?.index, fill);
     }
     // Boxed, so that a stream does not keep the state of the attempts.
     let response = Box::pin(send(session, ctx, account, model)).await?;

@@ -15,6 +15,7 @@ use cluster::{
     Basis, EndReason, RefusedCaller, RefusingLimit, StoredObject, UsageDetails, UsageRecord,
 };
 use gateway_config::live::LiveConfig;
+use gateway_protocol::json_index::JsonIndex;
 use gateway_protocol::{Endpoint, ErrorReason};
 use gateway_telemetry::otlp::{RequestExporter, TraceContext};
 use gateway_telemetry::tags::Tags;
@@ -187,11 +188,17 @@ impl RequestGuard {
     }
 
     /// Keeps the bodies if the trace or the content log needs them.
-    pub(crate) fn keep_content(&mut self, request: Bytes, response: Bytes) {
+    pub(crate) fn keep_content(
+        &mut self,
+        request: Bytes,
+        request_index: Option<JsonIndex>,
+        response: Bytes,
+    ) {
         if self.exports_content() || self.logs_content() {
             let tool_redaction = self.live.tool_redaction.clone();
             self.outcome.content = Some(Box::new(otlp::Content {
                 request,
+                request_index,
                 response,
                 tool_redaction,
             }));

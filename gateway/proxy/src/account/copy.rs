@@ -1,6 +1,7 @@
 //! Keeps a request and what its client receives, for the trace, the content log and the cache.
 
 use bytes::Bytes;
+use gateway_protocol::json_index::JsonIndex;
 use gateway_protocol::meter::Meter;
 
 use super::RequestAccount;
@@ -30,6 +31,7 @@ const REGULAR_FINISH_REASONS: &[&str] = &[
 #[derive(Debug)]
 pub(super) struct BodyCopy {
     request: Bytes,
+    request_index: Option<JsonIndex>,
     response: Vec<u8>,
     held: HeldBytes,
     is_cut: bool,
@@ -39,7 +41,12 @@ pub(super) struct BodyCopy {
 
 impl RequestAccount {
     /// Begins a copy if anything needs one.
-    pub(crate) fn begin_copy(&mut self, request: &Bytes, fill: Option<Box<CacheFill>>) {
+    pub(crate) fn begin_copy(
+        &mut self,
+        request: &Bytes,
+        index: &JsonIndex,
+        fill: Option<Box<CacheFill>>,
+    ) {
         let guard = &self.guard;
         let keeps_request = guard.exports_content() || guard.logs_content();
         if !keeps_request && fill.is_none() {
@@ -55,6 +62,7 @@ impl RequestAccount {
         self.copy = held.map(|held| {
             Box::new(BodyCopy {
                 request,
+                request_index: keeps_request.then(|| index.clone()),
                 response: Vec::new(),
                 held,
                 is_cut: false,
@@ -68,9 +76,10 @@ impl RequestAccount {
     }
 
     /// Keeps the request as the guardrails of the current choice have left it.
-    pub(crate) fn replace_copied_request(&mut self, request: &Bytes) {
+    pub(crate) fn replace_copied_request(&mut self, request: &Bytes, index: &JsonIndex) {
         if let Some(copy) = self.copy.as_mut().filter(|copy| !copy.request.is_empty()) {
             copy.request = request.clone();
+            copy.request_index = Some(index.clone());
         }
     }
 
@@ -132,7 +141,10 @@ impl RequestAccount {
                 self.guard.outcome.cost,
             );
         }
-        self.guard
-            .keep_content(copy.request, copy.response.into_boxed_slice().into());
+        self.guard.keep_content(
+            copy.request,
+            copy.request_index,
+            copy.response.into_boxed_slice().into(),
+        );
     }
 }

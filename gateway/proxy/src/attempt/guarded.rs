@@ -74,7 +74,7 @@ pub(super) async fn try_choice(
         }
         None => outgoing,
     };
-    account.replace_copied_request(outgoing.body);
+    account.replace_copied_request(outgoing.body, &outgoing.facts.index);
     guardrails.observe_request(headers, outgoing.body);
     changed::try_choice(session, ctx, account, outgoing, target).await
 }

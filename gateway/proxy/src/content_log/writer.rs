@@ -129,7 +129,11 @@ impl Writer {
         };
 
         let scope = Fingerprint::of(&scope);
-        let input = transcript::raw_input(exchange.endpoint, &content.request);
+        let input = transcript::raw_input(
+            exchange.endpoint,
+            &content.request,
+            content.request_index.clone(),
+        );
         let newest_first = input.into_iter().rev().filter_map(|raw| {
             let key = MessageKey {
                 scope,

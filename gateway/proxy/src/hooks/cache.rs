@@ -244,7 +244,11 @@ async fn replay(
         .insert(Box::new(RequestGuard::for_request(ctx)));
     guard.admit(reservation);
     (guard.status, guard.end) = (200, EndReason::Success);
-    guard.keep_content(request.model.body.clone(), found.body.clone());
+    guard.keep_content(
+        request.model.body.clone(),
+        Some(facts.index.clone()),
+        found.body.clone(),
+    );
     let outcome = &mut guard.outcome;
     (outcome.model, outcome.served_model) = (Some(facts.model.clone()), found.model);
     outcome.stream = facts.stream;

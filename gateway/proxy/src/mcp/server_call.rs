@@ -267,7 +267,7 @@ impl ServerCall {
             outcome: ended.reason.unwrap_or("answered"),
         });
         if let Some(arguments) = self.arguments.take() {
-            guard.keep_content(arguments, result.unwrap_or_default());
+            guard.keep_content(arguments, None, result.unwrap_or_default());
         }
         guard.finish();
         guard.services.tool_audit.add(AuditedCall {

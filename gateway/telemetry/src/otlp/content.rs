@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use gateway_content::transcript::{self, Message};
 use gateway_protocol::Endpoint;
+use gateway_protocol::json_index::JsonIndex;
 use opentelemetry::KeyValue;
 use regex::Regex;
 use serde_json::{Value, json};
@@ -94,6 +95,8 @@ impl PartialEq for Redaction {
 pub struct Content {
     /// After guardrails have masked it.
     pub request: Bytes,
+    /// The index of `request`, if it is at hand.
+    pub request_index: Option<JsonIndex>,
     /// The beginning of what the client has received, decoded.
     pub response: Bytes,
     /// Applies to messages too, because these repeat the results of tools.

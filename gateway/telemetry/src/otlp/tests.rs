@@ -65,6 +65,7 @@ fn prompts_in_the_queue_have_a_maximum_size() {
     let large = || {
         Some(Content {
             request: vec![0; MAX_CONTENT / 2].into(),
+            request_index: None,
             response: Default::default(),
             tool_redaction: Default::default(),
         })
@@ -104,6 +105,7 @@ fn a_message_has_no_more_content_than_collectors_accept() {
     for (size, expected) in [(1_000, 30), (200_000, 10), (3_000_000, 1)] {
         let content = || Content {
             request: vec![0; size].into(),
+            request_index: None,
             response: Default::default(),
             tool_redaction: Arc::default(),
         };

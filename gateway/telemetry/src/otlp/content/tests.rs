@@ -3,6 +3,7 @@ use super::*;
 fn texts(endpoint: Endpoint, request: &str, response: &str) -> Vec<(String, String)> {
     let content = Content {
         request: Bytes::copy_from_slice(request.as_bytes()),
+        request_index: None,
         response: response.to_owned().into(),
         tool_redaction: ToolRedaction::new(&["pin".into()], &[], false)
             .expect("a field")
