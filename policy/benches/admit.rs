@@ -84,6 +84,7 @@ fn scope(
                 counter: LimitCounter::new(table),
                 id,
                 shadow: false,
+                fair: false,
                 on_tight: OnTight::Refuse,
                 overridden: None,
             }
@@ -114,6 +115,7 @@ fn snapshot(nodes: Nodes, mut limits: usize) -> (Snapshot, Arc<VirtualKey>) {
             models: Default::default(),
             name: "red".into(),
             customer: Some("acme".into()),
+            weight: 1,
             scope: next(ScopeKind::Team, "red"),
             tools: None,
         }],

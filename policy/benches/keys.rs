@@ -85,6 +85,7 @@ fn one_limit(name: &Arc<str>, table: &Arc<CounterTable>) -> Arc<Scope> {
             counter: LimitCounter::new(table),
             id,
             shadow: false,
+            fair: false,
             on_tight: OnTight::Refuse,
             overridden: None,
         }],

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use crate::admit::LeaseShortfall;
 use crate::counter::CounterId;
+use crate::fair::TenantShare;
 use crate::limit::{Enforcement, OnTight};
 use crate::money::NanoUsd;
 use crate::node_refusal::NodeRefusal;
@@ -79,6 +80,8 @@ pub struct Rejection {
     pub node_refusal: Option<NodeRefusal>,
     /// The leases with which the request may still be admitted. `None`: the rejection is final.
     pub shortfall: Option<Box<LeaseShortfall>>,
+    /// The caller's share of a fair limit, if that has refused the request.
+    pub share: Option<Box<TenantShare>>,
     /// The limit in its unit (nano-dollars for money).
     pub limit: u64,
     /// What this node may still admit.
@@ -147,6 +150,7 @@ impl Rejection {
     pub fn is_due_to_remote_slots(&self) -> bool {
         self.unit == Unit::Concurrent
             && self.enforcement == Enforcement::Eventual
+            && self.share.is_none()
             && self.local < self.used.min(self.limit)
     }
 

@@ -18,6 +18,7 @@ mod capability;
 mod counter;
 mod decision;
 mod demand;
+mod fair;
 mod health;
 mod limit;
 mod model;
@@ -57,6 +58,7 @@ pub use counter::{
 };
 pub use decision::{AdmissionDecision, Admitted, Rejection, RejectionKind};
 pub use demand::{ActualUsage, Demand};
+pub use fair::{DemandReport, FairBalancer, MAX_TENANTS, Tenant, TenantDemand, TenantShare};
 pub use health::{FULL_LOAD, HealthState};
 pub use limit::{Enforcement, Limit, LimitCounter, LimitQueue, OnTight, Override};
 pub use model::{CredentialRef, Dialect, Model, ModelId, Provider, ProviderId};

@@ -64,6 +64,8 @@ pub struct Limit {
     pub counter: LimitCounter,
     /// Counts everything and refuses nothing.
     pub shadow: bool,
+    /// True if it is divided among its tenants by weight.
+    pub fair: bool,
     /// What happens near its end.
     pub on_tight: OnTight,
     /// Another amount for a while.
@@ -108,6 +110,10 @@ impl Limit {
     pub fn counter(&self) -> &Arc<Counter> {
         let LimitCounter { table, made } = &self.counter;
         made.get_or_init(|| table.counter(&self.id))
+    }
+
+    pub(crate) fn table(&self) -> &CounterTable {
+        &self.counter.table
     }
 
     /// The counter to look at. One that was never used is not kept.

@@ -62,6 +62,8 @@ pub struct Team {
     pub name: Arc<str>,
     /// The customer whose limits its keys share.
     pub customer: Option<Arc<str>>,
+    /// Its part of fair limits, relative to other teams. At least 1.
+    pub weight: u32,
     /// Its limits.
     pub scope: Option<Arc<Scope>>,
     /// Restricts the tools of its keys.

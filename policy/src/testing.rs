@@ -34,7 +34,7 @@ pub(crate) struct World {
 }
 
 /// A limit written as `10 requests/1m`, `5 concurrent`, `0.5 usd/1d strict`,
-/// with `strict`, `shadow` and `clamp` in any order after it; requests and
+/// with `strict`, `shadow`, `fair` and `clamp` in any order after it; requests and
 /// tokens slide, money is by calendar.
 pub(crate) fn limit(table: &Arc<CounterTable>, kind: ScopeKind, entity: &str, text: &str) -> Limit {
     let mut words = text.split(' ');
@@ -70,6 +70,7 @@ pub(crate) fn limit(table: &Arc<CounterTable>, kind: ScopeKind, entity: &str, te
         counter: LimitCounter::new(table),
         id,
         shadow: flags.contains(&"shadow"),
+        fair: flags.contains(&"fair"),
         on_tight: if flags.contains(&"clamp") {
             OnTight::Clamp
         } else {
@@ -197,6 +198,7 @@ impl World {
                 models: Default::default(),
                 name: "red".into(),
                 customer: Some("acme".into()),
+                weight: 1,
                 scope: find("team"),
                 tools: None,
             }],

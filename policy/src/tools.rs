@@ -9,6 +9,7 @@ use crate::admit::reserve_limits;
 use crate::applicable_scopes;
 use crate::decision::{AdmissionDecision, Admitted};
 use crate::demand::Demand;
+use crate::fair::Caller;
 use crate::money::NanoUsd;
 use crate::name_pattern::name_matches;
 use crate::reservation::Reservation;
@@ -179,13 +180,14 @@ pub fn admit_tool_call(
         prompt_cost: price,
         ..Demand::default()
     };
+    let caller = Caller { snapshot, key };
     let mut shadowed = Vec::new();
     let scopes = applicable_scopes::for_request(snapshot, key, user);
-    let common = match reserve_limits(scopes, &demand, now, &mut shadowed) {
+    let common = match reserve_limits(scopes, caller, &demand, now, &mut shadowed) {
         Ok(reservations) => reservations,
         Err(rejection) => return AdmissionDecision::Reject(rejection),
     };
-    match reserve_limits(server.into_iter(), &demand, now, &mut shadowed) {
+    match reserve_limits(server.into_iter(), caller, &demand, now, &mut shadowed) {
         Ok(own) => AdmissionDecision::Admit(Admitted {
             reservation: Reservation::new(common, own, now),
             chosen: 0,

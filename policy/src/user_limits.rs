@@ -238,6 +238,7 @@ fn scope_of(
                 counter: LimitCounter::new(counters),
                 id,
                 shadow: template.shadow,
+                fair: false,
                 on_tight: template.on_tight,
                 overridden,
             }

@@ -38,6 +38,7 @@ fn limit(table: &Arc<CounterTable>, unit: Unit, amount: u64, enforcement: Enforc
         counter: LimitCounter::new(table),
         id,
         shadow: false,
+        fair: false,
         on_tight: OnTight::Refuse,
         overridden: None,
     }

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use crate::applicable_scopes;
 use crate::decision::{AdmissionDecision, Admitted, Rejection};
 use crate::demand::Demand;
+use crate::fair::Caller;
 use crate::limit::Enforcement;
 use crate::model::ModelId;
 use crate::reservation::{Reservation, ReservationSet};
@@ -23,7 +24,7 @@ use crate::time::Timestamp;
 use crate::virtual_key::VirtualKey;
 pub use lease::{LeaseDenial, LeaseDenials, LeaseNeed, LeaseShortfall};
 pub use preview::{AdmissionPreview, preview};
-use take::{force_limits, refusal_kind};
+use take::{force_limits, preview_rejection};
 pub(crate) use take::{reserve_limits, reserve_selected_limits, top_up_rejection};
 
 /// An upstream choice and what the request would use there.
@@ -107,9 +108,10 @@ pub fn admit_after(
         }
         rejection
     };
+    let caller = Caller { snapshot, key };
     let mut shadowed = Vec::new();
     let scopes = applicable_scopes::for_request(snapshot, key, user);
-    let common = match reserve_limits(scopes, &largest, now, &mut shadowed) {
+    let common = match reserve_limits(scopes, caller, &largest, now, &mut shadowed) {
         Ok(reservations) => reservations,
         Err(rejection) => return AdmissionDecision::Reject(review(rejection, candidates.first())),
     };
@@ -119,7 +121,7 @@ pub fn admit_after(
         // because the request does not go there.
         let mut choice_shadowed = Vec::new();
         let scopes = applicable_scopes::for_model(snapshot, key, candidate.model);
-        match reserve_limits(scopes, &candidate.demand, now, &mut choice_shadowed) {
+        match reserve_limits(scopes, caller, &candidate.demand, now, &mut choice_shadowed) {
             Ok(choice) => {
                 shadowed.append(&mut choice_shadowed);
                 return AdmissionDecision::Admit(Admitted {
@@ -191,7 +193,7 @@ pub fn check_limits(
         .map(|limit| LimitCheck {
             standing: limit.standing(now),
             requested: limit.requested(&candidate.demand),
-            fits: refusal_kind(limit, &candidate.demand, now).is_none(),
+            fits: preview_rejection(limit, key, &candidate.demand, now).is_none(),
             shadow: limit.shadow,
         })
         .collect()

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::take::{refusal_kind, reject};
+use super::take::preview_rejection;
 use super::{Candidate, LimitCheck, largest};
 use crate::applicable_scopes;
 use crate::decision::Rejection;
@@ -35,6 +35,7 @@ pub fn preview(
 ) -> AdmissionPreview {
     let (common, refused) = check_scopes(
         applicable_scopes::for_request(snapshot, key, user),
+        key,
         &largest(candidates),
         now,
     );
@@ -43,7 +44,7 @@ pub fn preview(
     let mut first_refusal = None;
     for (position, candidate) in candidates.iter().enumerate() {
         let scopes = applicable_scopes::for_model(snapshot, key, candidate.model);
-        let (limits, refused) = check_scopes(scopes, &candidate.demand, now);
+        let (limits, refused) = check_scopes(scopes, key, &candidate.demand, now);
         choices.push(limits);
         match refused {
             None => first_with_room = first_with_room.or(Some(position)),
@@ -66,21 +67,22 @@ pub fn preview(
 /// Every limit of `scopes`, and the first refusal.
 fn check_scopes<'a>(
     scopes: impl Iterator<Item = &'a Arc<Scope>>,
+    key: &VirtualKey,
     demand: &Demand,
     now: Timestamp,
 ) -> (Vec<LimitCheck>, Option<Box<Rejection>>) {
     let mut all = Vec::new();
     let mut refused = None;
     for limit in scopes.flat_map(|scope| &scope.limits) {
-        let kind = refusal_kind(limit, demand, now);
+        let rejection = preview_rejection(limit, key, demand, now);
         all.push(LimitCheck {
             standing: limit.standing(now),
             requested: limit.requested(demand),
-            fits: kind.is_none(),
+            fits: rejection.is_none(),
             shadow: limit.shadow,
         });
-        if let (Some(kind), false, None) = (kind, limit.shadow, &refused) {
-            refused = Some(Box::new(reject(limit, demand, kind, now)));
+        if !limit.shadow && refused.is_none() {
+            refused = rejection.map(Box::new);
         }
     }
     (all, refused)

@@ -7,11 +7,13 @@ use super::lease::LeaseShortfall;
 use crate::counter::CounterReservation;
 use crate::decision::{Rejection, RejectionKind};
 use crate::demand::Demand;
+use crate::fair::{Caller, ShareClaim};
 use crate::limit::{Enforcement, Limit};
 use crate::node_refusal::NodeRefusal;
 use crate::reservation::ReservationSet;
 use crate::scope::{Scope, Unit};
 use crate::time::Timestamp;
+use crate::virtual_key::VirtualKey;
 
 /// The retry delay after a refusal whose reason is this node, not the limit.
 pub(super) const TEMPORARY_RETRY: Duration = Duration::from_secs(1);
@@ -28,11 +30,12 @@ pub(super) const TEMPORARY_RETRY: Duration = Duration::from_secs(1);
 )]
 pub(crate) fn reserve_limits<'a>(
     scopes: impl Iterator<Item = &'a Arc<Scope>>,
+    caller: Caller<'_>,
     demand: &Demand,
     now: Timestamp,
     shadowed: &mut Vec<Rejection>,
 ) -> Result<ReservationSet, Rejection> {
-    reserve_selected_limits(scopes, |_| true, demand, now, shadowed)
+    reserve_selected_limits(scopes, |_| true, caller, demand, now, shadowed)
 }
 
 /// The same for those limits of `scopes` that `is_selected` accepts.
@@ -43,6 +46,7 @@ pub(crate) fn reserve_limits<'a>(
 pub(crate) fn reserve_selected_limits<'a>(
     scopes: impl Iterator<Item = &'a Arc<Scope>>,
     is_selected: impl Fn(&Limit) -> bool,
+    caller: Caller<'_>,
     demand: &Demand,
     now: Timestamp,
     shadowed: &mut Vec<Rejection>,
@@ -51,21 +55,38 @@ pub(crate) fn reserve_selected_limits<'a>(
     for scope in scopes {
         let limits = scope.limits.iter().enumerate();
         for (index, limit) in limits.filter(|(_, limit)| is_selected(limit)) {
-            match reserve_limit(limit, demand, now) {
-                Ok(reservation) => reservations.push(scope, index, reservation),
-                Err(kind) => {
-                    let mut rejection = reject(limit, demand, kind, now);
-                    if !limit.shadow {
-                        let amount = limit.requested(demand);
-                        ask_for_lease(&mut rejection, limit, amount, Some(*demand), now);
-                        reservations.release(now);
-                        return Err(rejection);
-                    }
-                    shadowed.push(rejection);
-                    let reservation = limit.counter().force_reserve(limit.requested(demand), now);
-                    reservations.push(scope, index, reservation);
+            let claim = ShareClaim::new(limit, caller, demand, now);
+            let mut rejection = match &claim {
+                Some(claim) if claim.exceeds_share(now) => {
+                    share_rejection(limit, claim, demand, now)
                 }
+                _ => match reserve_limit(limit, demand, now) {
+                    Ok(reservation) => {
+                        reservations.push(
+                            scope,
+                            index,
+                            reservation,
+                            claim.map(ShareClaim::reserve),
+                        );
+                        continue;
+                    }
+                    Err(kind) => reject(limit, demand, kind, now),
+                },
+            };
+            let amount = limit.requested(demand);
+            if !limit.shadow && rejection.share.is_none() {
+                ask_for_lease(&mut rejection, limit, amount, Some(*demand), now);
             }
+            if let Some(claim) = claim {
+                claim.record_refusal(&rejection);
+            }
+            if !limit.shadow {
+                reservations.release(now);
+                return Err(rejection);
+            }
+            shadowed.push(rejection);
+            let reservation = limit.counter().force_reserve(amount, now);
+            reservations.push(scope, index, reservation, None);
         }
     }
     Ok(reservations)
@@ -82,7 +103,7 @@ pub(super) fn force_limits<'a>(
         for (index, limit) in scope.limits.iter().enumerate() {
             limit.counter().record_bound(limit.bound(now));
             let reservation = limit.counter().force_reserve(limit.requested(demand), now);
-            reservations.push(scope, index, reservation);
+            reservations.push(scope, index, reservation, None);
         }
     }
     reservations
@@ -100,12 +121,40 @@ fn reserve_limit(
         .ok_or_else(|| no_room(limit))
 }
 
-/// How `limit` would refuse `demand`; `None` when it would not.
-pub(crate) fn refusal_kind(
+/// The refusal that a request of `key` would get from `limit`. Records nothing.
+pub(super) fn preview_rejection(
     limit: &Limit,
+    key: &VirtualKey,
     demand: &Demand,
     now: Timestamp,
-) -> Option<RejectionKind> {
+) -> Option<Rejection> {
+    match ShareClaim::preview(limit, key, demand, now) {
+        Some(claim) if claim.exceeds_share(now) => {
+            Some(share_rejection(limit, &claim, demand, now))
+        }
+        _ => refusal_kind(limit, demand, now).map(|kind| reject(limit, demand, kind, now)),
+    }
+}
+
+/// The refusal of a tenant that has used its share. No lease or shorter response changes it.
+fn share_rejection(
+    limit: &Limit,
+    claim: &ShareClaim<'_>,
+    demand: &Demand,
+    now: Timestamp,
+) -> Rejection {
+    let of_limit = refusal(limit, limit.requested(demand), no_room(limit), now);
+    Rejection {
+        share: Some(Box::new(claim.share(now))),
+        node_refusal: None,
+        remaining: 0,
+        retry_after: claim.retry_after().max(of_limit.retry_after),
+        ..of_limit
+    }
+}
+
+/// How `limit` would refuse `demand`; `None` when it would not.
+fn refusal_kind(limit: &Limit, demand: &Demand, now: Timestamp) -> Option<RejectionKind> {
     match hold_amount(limit, demand, now) {
         Err(kind) => Some(kind),
         Ok(amount) => {
@@ -141,12 +190,7 @@ fn no_room(limit: &Limit) -> RejectionKind {
 }
 
 /// The refusal of `demand` by `limit`, as it stands.
-pub(super) fn reject(
-    limit: &Limit,
-    demand: &Demand,
-    kind: RejectionKind,
-    now: Timestamp,
-) -> Rejection {
+fn reject(limit: &Limit, demand: &Demand, kind: RejectionKind, now: Timestamp) -> Rejection {
     let mut rejection = refusal(limit, limit.requested(demand), kind, now);
     if limit.enforcement == Enforcement::Strict {
         let left = limit.left(limit.counter(), &limit.counter().level(now), now);
@@ -228,6 +272,7 @@ fn refusal(limit: &Limit, requested: u64, kind: RejectionKind, now: Timestamp) -
         on_tight: limit.on_tight,
         max_tokens_left: None,
         shortfall: None,
+        share: None,
         node_refusal,
         limit: amount,
         remaining: limit.left(limit.counter(), &level, now),

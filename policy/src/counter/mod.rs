@@ -25,6 +25,7 @@ pub use id::{CounterId, CounterIdError};
 pub use limit_source::LimitSource;
 pub use table::CounterTable;
 
+use crate::fair::FairGate;
 use crate::limit::Enforcement;
 use crate::scope::Unit;
 use crate::time::Timestamp;
@@ -53,6 +54,8 @@ pub struct Counter {
     tracker_handle: Option<TrackerHandle>,
     /// Usage and allowances from the cluster. Most counters never need it.
     cluster: OnceLock<Box<ClusterState>>,
+    /// The accounts of the tenants, if the limit is fair.
+    pub(crate) fair_gate: OnceLock<Box<FairGate>>,
     /// The last limit that admission compared with.
     last_bound: LastBound,
     /// Keeps the table from dropping a counter that is in use.
@@ -215,6 +218,7 @@ impl Counter {
             text: id.to_string().into(),
             tracker_handle,
             cluster: OnceLock::new(),
+            fair_gate: OnceLock::new(),
             last_bound: LastBound(AtomicU64::new(LastBound::NONE)),
             eviction: EvictionGuard::default(),
             count,

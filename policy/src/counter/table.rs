@@ -10,7 +10,8 @@ use std::sync::{Arc, OnceLock};
 
 use crate::counter::change_tracker::ChangeTracker;
 use crate::counter::{Bound, Cell, Counter, CounterId, LimitSource};
-use crate::limit::Enforcement;
+use crate::fair::FairRegistry;
+use crate::limit::{Enforcement, Limit};
 use crate::time::Timestamp;
 
 /// Counters by identity.
@@ -20,6 +21,7 @@ pub struct CounterTable {
     /// `None` if changes are not tracked.
     tracker: Option<Arc<ChangeTracker>>,
     limits: OnceLock<Box<dyn LimitSource>>,
+    pub(crate) fair: FairRegistry,
 }
 
 /// A counter that is hashed and compared by its identity, so that the identity
@@ -61,6 +63,7 @@ impl CounterTable {
             tracker: Some(Arc::default()),
             counters: papaya::HashMap::default(),
             limits: OnceLock::new(),
+            fair: FairRegistry::default(),
         }
     }
 
@@ -136,7 +139,11 @@ impl CounterTable {
     }
 
     fn configured_bound(&self, counter: &Counter, now: Timestamp) -> Option<Bound> {
-        Some(self.limits.get()?.limit(counter.id(), now)?.bound(now))
+        Some(self.configured_limit(counter.id(), now)?.bound(now))
+    }
+
+    pub(crate) fn configured_limit(&self, id: &CounterId, now: Timestamp) -> Option<Limit> {
+        self.limits.get()?.limit(id, now)
     }
 
     /// The counter of this identity, made at zero if there is none.

@@ -18,6 +18,7 @@ use crate::applicable_scopes;
 use crate::counter::Charge;
 use crate::decision::Rejection;
 use crate::demand::{ActualUsage, Demand};
+use crate::fair::Caller;
 use crate::limit::{Enforcement, Limit};
 use crate::money::{NanoUsd, Tokens};
 use crate::scope::{ScopeKind, Unit};
@@ -151,7 +152,8 @@ impl Reservation {
         self.leave_choice(reached, now);
         let scopes = applicable_scopes::for_model(snapshot, key, to.model);
         let mut shadowed = Vec::new();
-        self.choice = reserve_limits(scopes, &to.demand, now, &mut shadowed)?;
+        let caller = Caller { snapshot, key };
+        self.choice = reserve_limits(scopes, caller, &to.demand, now, &mut shadowed)?;
         self.shadowed.append(&mut shadowed);
         Ok(())
     }
@@ -213,6 +215,7 @@ impl Reservation {
         let retry = reserve_selected_limits(
             scopes,
             counts_attempts,
+            Caller { snapshot, key },
             &choice.demand,
             now,
             &mut self.shadowed,

@@ -7,6 +7,7 @@ use crate::admit::top_up_rejection;
 use crate::counter::{Charge, CounterReservation};
 use crate::decision::Rejection;
 use crate::demand::ActualUsage;
+use crate::fair::ShareReservation;
 use crate::limit::{Enforcement, Limit};
 use crate::scope::{Scope, Unit};
 use crate::time::Timestamp;
@@ -26,6 +27,7 @@ struct LimitReservation {
     /// Position in `scope.limits`.
     index: usize,
     reservation: CounterReservation,
+    share: Option<ShareReservation>,
 }
 
 /// The previous amounts of raised reservations, by position, for `restore`.
@@ -44,11 +46,13 @@ impl ReservationSet {
         scope: &Arc<Scope>,
         index: usize,
         reservation: CounterReservation,
+        share: Option<ShareReservation>,
     ) {
         self.held.push(LimitReservation {
             scope: Arc::clone(scope),
             index,
             reservation,
+            share,
         });
     }
 
@@ -71,6 +75,7 @@ impl ReservationSet {
             scope,
             index,
             reservation,
+            share,
         } in std::mem::take(&mut self.held)
         {
             let limit = &scope.limits[index];
@@ -80,6 +85,9 @@ impl ReservationSet {
                 Unit::Usd => actual.cost.0,
                 Unit::Concurrent => 0,
             };
+            if let Some(share) = share {
+                share.settle(amount);
+            }
             charges.extend(limit.counter().settle(reservation, amount, now));
         }
     }
@@ -140,6 +148,9 @@ impl ReservationSet {
             let limit = &held.scope.limits[held.index];
             if limit.id.unit != Unit::Concurrent {
                 limit.counter().lower(&mut held.reservation, 0, now);
+                if let Some(share) = &mut held.share {
+                    share.release();
+                }
             }
         }
     }
@@ -171,6 +182,7 @@ impl ReservationSet {
             scope,
             index,
             reservation,
+            ..
         }) = self.held.pop()
         {
             scope.limits[index].counter().release(reservation, now);

@@ -107,6 +107,7 @@ fn rights() {
                 models: Default::default(),
                 name: "red".into(),
                 customer: Some("acme".into()),
+                weight: 1,
                 scope: None,
                 tools: team.map(list),
             }],

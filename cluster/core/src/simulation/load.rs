@@ -267,6 +267,7 @@ impl LimitSpec {
             enforcement: self.enforcement,
             counter: LimitCounter::new(table),
             shadow: false,
+            fair: false,
             on_tight: OnTight::Refuse,
             overridden: None,
         }
@@ -386,6 +387,7 @@ impl Gateway {
                 models: Default::default(),
                 name: "team".into(),
                 customer: None,
+                weight: 1,
                 scope: scope(LimitOwner::Team, ScopeKind::Team, "team"),
                 tools: None,
             }],

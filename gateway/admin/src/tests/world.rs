@@ -485,6 +485,7 @@ fn snapshot() -> Snapshot {
             models: Default::default(),
             name: "search".into(),
             customer: Some("acme".into()),
+            weight: 1,
             scope: Some(of_team),
             tools: None,
         }],
@@ -570,6 +571,7 @@ fn scopes() -> [Arc<Scope>; 3] {
                 amount: *amount,
                 enforcement: *enforcement,
                 shadow: false,
+                fair: false,
                 on_tight: OnTight::Refuse,
                 overridden: None,
             }

@@ -44,7 +44,10 @@ pub(super) const RELEASES: [Release; 3] = [
 
 fn added_in_0_4(kind: EntityKind) -> &'static [&'static str] {
     match kind {
-        EntityKind::VirtualKey => &["locked"],
+        EntityKind::VirtualKey => &["locked", "providers/rate_limits/fair", "rate_limits/fair"],
+        EntityKind::AccessProfile => &["providers/rate_limits/fair", "rate_limits/fair"],
+        EntityKind::Team => &["rate_limits/fair", "weight"],
+        EntityKind::Customer | EntityKind::McpServer | EntityKind::Model => &["rate_limits/fair"],
         EntityKind::Site => &["retiring"],
         EntityKind::Guardrail => &[
             "allow",
@@ -55,6 +58,7 @@ fn added_in_0_4(kind: EntityKind) -> &'static [&'static str] {
         ],
         EntityKind::Provider => &[
             "parameters/ceilings",
+            "rate_limits/fair",
             "retries/budget",
             "site_local",
             "timeouts/dead_connection",

@@ -45,6 +45,10 @@ pub struct Team {
     /// The customer it belongs to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub customer: Option<String>,
+    /// Its share of limits with `fair`, relative to other teams; default: 1.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 1_000_000))]
+    pub weight: Option<u32>,
     /// The providers and models that its keys may use at most; default: all.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub providers: Option<Vec<AllowedProvider>>,
@@ -264,6 +268,10 @@ pub struct RateLimit {
     pub on_tight: Option<OnTight>,
     /// With `concurrent`: how requests wait for their turn; default: they are refused.
     pub queue: Option<Queue>,
+    /// If true, teams share the limit by their `weight`, and borrow what others leave. A team's own
+    /// limit is shared equally among its keys.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub fair: bool,
     /// If true, the limit reports what it would refuse, but refuses nothing.
     #[serde(default)]
     pub shadow: bool,

@@ -15,6 +15,7 @@ use crate::problem::FieldPath;
 
 /// A team without its counters.
 pub(super) struct TeamPlan {
+    pub(super) weight: u32,
     pub(super) customer: Option<Arc<str>>,
     pub(super) scope: ScopePlan,
     pub(super) tools: Option<ToolList>,
@@ -72,6 +73,7 @@ pub(super) fn teams(
             continue;
         }
         plans.push(TeamPlan {
+            weight: team.weight.unwrap_or(1),
             customer: team.customer.as_deref().map(Arc::from),
             scope: scope(
                 checks,

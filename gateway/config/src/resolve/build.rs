@@ -225,6 +225,7 @@ impl PolicyBuilder<'_> {
         Team {
             name: Arc::clone(&plan.scope.entity),
             customer: plan.customer,
+            weight: plan.weight,
             scope: self.scope(plan.scope),
             tools: plan.tools,
             models: plan.models,
@@ -301,6 +302,7 @@ impl PolicyBuilder<'_> {
             amount: plan.amount,
             enforcement: plan.enforcement,
             shadow: plan.shadow,
+            fair: plan.fair,
             on_tight: plan.on_tight,
             overridden,
         }

@@ -19,6 +19,7 @@ pub(super) struct LimitPlan {
     pub(super) enforcement: Enforcement,
     pub(super) on_tight: OnTight,
     pub(super) shadow: bool,
+    pub(super) fair: bool,
 }
 
 /// The limits of one entity.
@@ -100,6 +101,14 @@ fn rate_limit(
         Unit::Concurrent => no_window(checks, at, limit)?,
         _ => window(checks, at, limit)?,
     };
+    let has_one_caller = matches!(
+        scope.kind,
+        ScopeKind::VirtualKey | ScopeKind::VirtualKeyProvider | ScopeKind::User
+    );
+    if limit.fair && has_one_caller {
+        let message = "needs a shared limit, such as that of a provider, a model or a team";
+        checks.problem(&at.key("fair"), message);
+    }
     Some(LimitPlan {
         id: id(scope, unit, period, window, limit.name.as_ref()),
         amount,
@@ -109,6 +118,7 @@ fn rate_limit(
             None => on_tight(checks, at, unit, limit.enforcement, limit.on_tight),
         },
         shadow: limit.shadow,
+        fair: limit.fair,
     })
 }
 
@@ -177,6 +187,7 @@ fn budget(
         enforcement: enforcement(budget.enforcement),
         on_tight: on_tight(checks, at, Unit::Usd, budget.enforcement, budget.on_tight),
         shadow: budget.shadow,
+        fair: false,
     })
 }
 

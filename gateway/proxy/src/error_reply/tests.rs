@@ -108,6 +108,7 @@ pub(crate) fn rejection(
         local: 0,
         node_refusal: None,
         shortfall: None,
+        share: None,
         limit: 100,
         remaining: 0,
         used,

@@ -47,6 +47,7 @@ fn budget(kind: ScopeKind, entity: &str, amount: u64, table: &Table) -> Limit {
         amount,
         enforcement: Enforcement::Eventual,
         shadow: false,
+        fair: false,
         on_tight: OnTight::Refuse,
         overridden: None,
     }

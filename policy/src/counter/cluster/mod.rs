@@ -10,6 +10,7 @@
 
 mod lease;
 mod reach;
+mod room;
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};

@@ -100,7 +100,7 @@ impl Counter {
     }
 
     /// This node's quota of a limit while other nodes are unreachable.
-    fn quota(&self, bound: Bound) -> Option<u64> {
+    pub(super) fn quota(&self, bound: Bound) -> Option<u64> {
         if bound.enforcement == Enforcement::Strict {
             return None;
         }

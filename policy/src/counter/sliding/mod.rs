@@ -218,6 +218,20 @@ impl Sliding {
         self.leaves_at(newest).max(now)
     }
 
+    /// Returns when each sub-window leaves the window, and its amount; earliest first.
+    pub(super) fn expiries(
+        &self,
+        others: Option<&RemoteWindow>,
+        now: Timestamp,
+    ) -> Vec<(Timestamp, u64)> {
+        let newest = self.ring.advance(now);
+        let expiry = |index| {
+            let theirs = others.map_or(0, |others| others.amount_at(index));
+            (self.leaves_at(index), self.ring.amount_at(index) + theirs)
+        };
+        (newest - PREVIOUS..=newest).map(expiry).collect()
+    }
+
     pub(super) fn rewind(&self, now: Timestamp, latest: Timestamp) -> bool {
         self.ring.rewind(now, latest)
     }

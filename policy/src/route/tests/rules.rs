@@ -67,6 +67,7 @@ fn ruled(specs: &[RuleSpec]) -> Snapshot {
         models: Default::default(),
         name: "search".into(),
         customer: Some("acme".into()),
+        weight: 1,
         scope: None,
         tools: None,
     }];

@@ -134,6 +134,7 @@ fn a_counter_that_nobody_looks_after_is_not_held_back() {
         amount: 2,
         enforcement: Enforcement::Eventual,
         shadow: false,
+        fair: false,
         on_tight: OnTight::Refuse,
         overridden: None,
     };
@@ -173,6 +174,7 @@ fn what_nobody_used_before_a_partition_has_a_quota_from_the_first_request_on() {
             amount: 10,
             enforcement: Enforcement::Eventual,
             shadow: false,
+            fair: false,
             on_tight: OnTight::Refuse,
             overridden: None,
         };

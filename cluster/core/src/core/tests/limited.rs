@@ -29,6 +29,7 @@ impl Limited {
             amount,
             enforcement: how,
             shadow: false,
+            fair: false,
             on_tight: OnTight::Refuse,
             overridden: None,
         };

@@ -32,6 +32,7 @@ fn scope(table: &Arc<CounterTable>, budgets: Vec<(CounterId, u64)>) -> Option<Ar
         enforcement: Enforcement::Strict,
         counter: LimitCounter::new(table),
         shadow: false,
+        fair: false,
         on_tight: OnTight::Refuse,
         overridden: None,
     });
@@ -80,6 +81,7 @@ impl Config {
         let teams = (0..self.teams).filter(is_served).map(|team| Team {
             name: team.to_string().into(),
             customer: None,
+            weight: 1,
             scope: None,
             tools: None,
             models: Default::default(),

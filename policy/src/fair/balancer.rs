@@ -1,0 +1,271 @@
+//! Runs the rounds of all fair limits of a node, and keeps the demand that other nodes report.
+//!
+//! One background task owns the balancer: the cluster's core, or a timer on a single node or at a
+//! site. Nodes need not agree on anything. Each computes the shares from the reports that it has, and
+//! a lost report only makes them less exact.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use super::gate::{FairGate, MAX_TENANTS};
+use super::rates::{self, Window};
+use super::round::{Round, TenantState};
+use super::slots;
+use super::tenant::{Tenant, TenantShare};
+use crate::counter::{Counter, CounterId, CounterTable};
+use crate::limit::{Limit, OnTight};
+use crate::time::Timestamp;
+
+const ROUNDS_PER_WINDOW: u32 = 100;
+const SLOT_INTERVAL: Duration = Duration::from_millis(100);
+const LONGEST_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Rounds with many tenants are less frequent, which bounds their CPU time and traffic.
+const INTERVAL_PER_TENANT: Duration = Duration::from_millis(1);
+
+const REPORT_LIFETIME: Duration = Duration::from_secs(3);
+
+/// An idle tenant is forgotten after two windows, but not before this many seconds.
+const MIN_RETENTION: f64 = 30.0;
+
+/// What one tenant asks of one limit on one node, per window or in slots.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct TenantDemand {
+    pub weight: u32,
+    /// Admitted and refused requests.
+    pub demand: f64,
+    /// Admitted requests.
+    pub used: f64,
+    /// The largest recent reservation.
+    pub largest_request: f64,
+    /// True if it would take more than it gets.
+    pub is_backlogged: bool,
+}
+
+/// The demand for one limit on one node. It replaces that node's previous report.
+#[derive(Clone, Debug, PartialEq)]
+pub struct DemandReport {
+    /// `CounterId` as text.
+    pub counter: Arc<str>,
+    /// At most [`MAX_TENANTS`]. All amounts are finite and not negative.
+    pub tenants: Arc<[(Tenant, TenantDemand)]>,
+}
+
+/// Divides the fair limits of a counter table, which must have a limit source.
+#[derive(Debug)]
+pub struct FairBalancer {
+    table: Arc<CounterTable>,
+    limits: BTreeMap<Arc<str>, LimitBalance>,
+}
+
+/// The state of one limit. Its times are those of the monotonic clock.
+#[derive(Debug, Default)]
+struct LimitBalance {
+    counter: Weak<Counter>,
+    tenants: BTreeMap<Tenant, TenantState>,
+    /// The last report of each peer, and when it expires.
+    reports: BTreeMap<u128, (DemandReport, Duration)>,
+    last_round: Option<Duration>,
+}
+
+impl FairBalancer {
+    /// How often to call [`FairBalancer::run_rounds`].
+    pub const TICK: Duration = Duration::from_millis(50);
+
+    #[must_use]
+    pub fn new(table: Arc<CounterTable>) -> Self {
+        Self {
+            table,
+            limits: BTreeMap::new(),
+        }
+    }
+
+    /// Keeps a peer's report for the next rounds, if the limit is fair on this node too.
+    pub fn merge(&mut self, peer: u128, report: DemandReport, now: Timestamp, monotonic: Duration) {
+        if !self.limits.contains_key(&report.counter)
+            && let Ok(id) = report.counter.parse()
+            && let Some(limit) = fair_limit(&self.table, &id, now)
+        {
+            limit.fair_gate();
+            self.adopt_new_counters();
+        }
+        if let Some(balance) = self.limits.get_mut(&report.counter) {
+            balance
+                .reports
+                .insert(peer, (report, monotonic + REPORT_LIFETIME));
+        }
+    }
+
+    /// Runs the rounds that are due, and returns the reports for the other nodes.
+    ///
+    /// `blocked` returns the amount of a limit that looks free but is leased to unreachable nodes.
+    pub fn run_rounds(
+        &mut self,
+        now: Timestamp,
+        monotonic: Duration,
+        blocked: impl Fn(&Counter) -> u64,
+    ) -> Vec<DemandReport> {
+        self.table.fair.balanced_at.store(now.0, Relaxed);
+        self.adopt_new_counters();
+        let mut reports = Vec::new();
+        self.limits.retain(|_, balance| {
+            let Some(counter) = balance.counter.upgrade() else {
+                return false;
+            };
+            if let Some(elapsed) = balance.begin_round(counter.id(), monotonic)
+                && let Some(limit) = fair_limit(&self.table, counter.id(), now)
+            {
+                balance.measure(&limit, elapsed);
+                reports.extend(balance.report(&counter));
+                balance.divide(&limit, blocked(&counter), elapsed, now);
+                balance.publish_shares(limit.fair_gate());
+            }
+            true
+        });
+        reports
+    }
+
+    fn adopt_new_counters(&mut self) {
+        while let Some(counter) = self.table.fair.new_counters.pop() {
+            if let Some(live) = counter.upgrade() {
+                let balance = LimitBalance {
+                    counter,
+                    ..LimitBalance::default()
+                };
+                self.limits.insert(Arc::clone(live.text()), balance);
+            }
+        }
+    }
+}
+
+fn fair_limit(table: &CounterTable, id: &CounterId, now: Timestamp) -> Option<Limit> {
+    table.configured_limit(id, now).filter(|limit| limit.fair)
+}
+
+fn window_seconds(limit: &Limit) -> Option<f64> {
+    limit.id.period.map(|period| period.longest().as_secs_f64())
+}
+
+impl LimitBalance {
+    /// Returns the seconds since the last round, if the next one is due.
+    fn begin_round(&mut self, id: &CounterId, monotonic: Duration) -> Option<f64> {
+        let interval = id
+            .period
+            .map_or(SLOT_INTERVAL, |period| period.longest() / ROUNDS_PER_WINDOW)
+            .max(INTERVAL_PER_TENANT * self.tenants.len() as u32)
+            .min(LONGEST_INTERVAL);
+        let elapsed = self
+            .last_round
+            .map_or(interval, |last| monotonic.saturating_sub(last));
+        if elapsed < interval {
+            return None;
+        }
+        self.last_round = Some(monotonic);
+        self.reports.retain(|_, (_, expiry)| monotonic < *expiry);
+        Some(elapsed.as_secs_f64())
+    }
+
+    /// Reads the accounts, and closes those of idle tenants.
+    fn measure(&mut self, limit: &Limit, elapsed: f64) {
+        let window = window_seconds(limit);
+        let retention = MIN_RETENTION.max(2.0 * window.unwrap_or(0.0));
+        let accounts = limit.fair_gate().accounts.pin();
+        for (tenant, account) in &accounts {
+            let state = self.tenants.entry(tenant.clone()).or_default();
+            state.account.get_or_insert_with(|| Arc::clone(account));
+            let sample = state.take_sample(elapsed);
+            match window {
+                Some(length) => rates::measure(state, &sample, elapsed / length),
+                None => slots::measure(state, &sample, elapsed),
+            }
+            // The gate and the state have one reference each. Others belong to running requests.
+            if state.idle_for > retention && Arc::strong_count(account) == 2 {
+                accounts.remove(tenant);
+                self.tenants.remove(tenant);
+            }
+        }
+    }
+
+    fn report(&self, counter: &Counter) -> Option<DemandReport> {
+        let tenants: Arc<[_]> = self
+            .tenants
+            .iter()
+            .filter(|(_, state)| state.account.is_some())
+            .map(|(tenant, state)| (tenant.clone(), state.local))
+            .take(MAX_TENANTS)
+            .collect();
+        (!tenants.is_empty()).then(|| DemandReport {
+            counter: Arc::clone(counter.text()),
+            tenants,
+        })
+    }
+
+    /// Adds up each tenant's demand, and forgets the tenants that no node has.
+    fn sum_demand(&mut self) {
+        for state in self.tenants.values_mut() {
+            state.fleet = TenantDemand::default();
+            state.backlogged_demand = 0.0;
+            if state.account.is_some() {
+                state.add_node(state.local);
+            }
+        }
+        for (tenant, demand) in self
+            .reports
+            .values()
+            .flat_map(|(report, _)| &*report.tenants)
+        {
+            self.tenants
+                .entry(tenant.clone())
+                .or_default()
+                .add_node(*demand);
+        }
+        self.tenants.retain(|_, state| state.fleet.weight > 0);
+    }
+
+    fn divide(&mut self, limit: &Limit, blocked: u64, elapsed: f64, now: Timestamp) {
+        let room = limit.counter().room(limit.bound(now), now);
+        if room.is_quota {
+            // A quota belongs to this node alone, so only its own demand counts.
+            self.reports.clear();
+        }
+        self.sum_demand();
+        let round = Round {
+            amount: room.amount.saturating_sub(blocked) as f64,
+            free: room.free.saturating_sub(blocked) as f64,
+            elapsed,
+            nodes: (self.reports.len() + 1) as f64,
+        };
+        let mut tenants: Vec<_> = self.tenants.values_mut().collect();
+        let floors = if let Some(length) = window_seconds(limit) {
+            let expiries = limit
+                .counter()
+                .expiries(room, now)
+                .into_iter()
+                .map(|(at, amount)| (at.since(now).as_secs_f64(), amount as f64))
+                .collect();
+            rates::divide(&round, &Window { length, expiries }, &mut tenants)
+        } else {
+            let has_queue = matches!(limit.on_tight, OnTight::Queue(_));
+            slots::divide(&round, has_queue, &mut tenants)
+        };
+        let gate = limit.fair_gate();
+        gate.headroom
+            .store(blocked.saturating_add(floors.headroom as u64), Relaxed);
+        gate.lending_floor
+            .store(blocked.saturating_add(floors.lending_floor as u64), Relaxed);
+    }
+
+    fn publish_shares(&self, gate: &FairGate) {
+        let shares = self.tenants.iter().map(|(tenant, state)| TenantShare {
+            tenant: tenant.clone(),
+            weight: state.fleet.weight,
+            demand: state.fleet.demand.round() as u64,
+            share: state.share.round() as u64,
+            used: state.fleet.used.round() as u64,
+            is_paced: state.is_paced,
+        });
+        gate.shares.store(Arc::new(shares.collect()));
+    }
+}

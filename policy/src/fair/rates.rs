@@ -1,0 +1,175 @@
+//! Divides a limit of requests or tokens per window.
+//!
+//! A paced tenant has a token bucket on each node. Each round hands out a part of what the window can
+//! spare: by weight among the tenants whose buckets have room, and by demand among each tenant's
+//! nodes. This is a feedback loop on the real counter, so wrong estimates, large reservations and
+//! stale reports correct themselves. A full bucket gets nothing, which lends an idle share at once.
+//!
+//! Usage cannot be taken back before it leaves the window. So the window can spare only what leaves
+//! a steady flow for the other tenants until then, including tenants that have yet to arrive.
+
+use super::round::{
+    Floors, MAX_HEADROOM, MIN_HEADROOM, Round, Sample, TenantState, assign_shares, fraction,
+};
+
+/// The time constants of demand and of the largest request, in windows.
+const DEMAND_MEMORY: f64 = 0.5;
+const SIZE_MEMORY: f64 = 2.0;
+
+/// The headroom holds this many of the largest requests of tenants that are not paced.
+const HEADROOM_REQUESTS: f64 = 4.0;
+
+/// The most that is kept free for one very large request, as a fraction of the limit.
+const MAX_REQUEST_ROOM: f64 = 0.25;
+
+/// The flow that always stays possible for tenants that are not paced, in limits per window.
+const PROTECTED_RATE: f64 = 0.5;
+
+/// The time over which the spare amount is handed out, in windows.
+const RELEASE_TIME: f64 = 0.033;
+
+/// The fastest refill of all buckets together, in limits per window. Without a bound, a burst would
+/// repeat whenever it leaves the window.
+const MAX_REFILL_RATE: f64 = 1.25;
+
+/// The size of a bucket, as a fraction of the share. It saves credit for clients that back off.
+const BUCKET_DEPTH: f64 = 0.25;
+
+/// Pacing begins this many standard deviations of random arrivals above the share, but at most
+/// `MAX_TOLERANCE` of the share above it.
+const TOLERATED_DEVIATIONS: f64 = 2.0;
+const MAX_TOLERANCE: f64 = 0.3;
+
+/// Pacing ends below this fraction of the share. A client that backs off asks for little more than
+/// it gets, and must stay paced.
+const PACING_ENDS: f64 = 0.8;
+
+/// The least credit of a tenant that is not paced, as a fraction of its share.
+const MIN_CREDIT: f64 = 0.06;
+
+/// The window of the limit. Times are in seconds.
+pub(super) struct Window {
+    pub(super) length: f64,
+    /// The time until each part of the usage leaves the window, and its amount; earliest first.
+    pub(super) expiries: Vec<(f64, f64)>,
+}
+
+/// Updates a tenant's moving averages on this node. `elapsed` is in windows.
+pub(super) fn measure(tenant: &mut TenantState, sample: &Sample, elapsed: f64) {
+    let decay = (-elapsed / DEMAND_MEMORY).exp();
+    let average =
+        |before: f64, amount: f64| (before * decay + amount / elapsed * (1.0 - decay)).max(0.0);
+    tenant.credit -= sample.taken;
+    let has_room = tenant.credit < bucket_depth(tenant);
+    let local = &mut tenant.local;
+    local.demand = average(local.demand, sample.taken + sample.refused);
+    local.used = average(local.used, sample.taken);
+    local.largest_request = sample
+        .largest_request
+        .max(local.largest_request * (-elapsed / SIZE_MEMORY).exp());
+    local.is_backlogged = tenant.is_paced && has_room;
+}
+
+/// Decides which tenants are paced, and gives each its credit until the next round.
+pub(super) fn divide(round: &Round, window: &Window, tenants: &mut [&mut TenantState]) -> Floors {
+    let headroom = headroom(round.amount, tenants);
+    let capacity = round.amount * (1.0 - RELEASE_TIME) - headroom;
+    let bids: Vec<_> = tenants.iter().map(|tenant| tenant.bid()).collect();
+    assign_shares(capacity, &bids, tenants);
+
+    let mut unpaced_demand = 0.0;
+    let mut backlogged_weight = 0.0;
+    for tenant in tenants.iter_mut() {
+        update_pacing(tenant);
+        if !tenant.is_paced {
+            unpaced_demand += tenant.fleet.demand;
+        } else if tenant.fleet.is_backlogged {
+            backlogged_weight += f64::from(tenant.fleet.weight);
+        }
+    }
+    let protected_rate = f64::max(unpaced_demand.min(capacity), round.amount * PROTECTED_RATE);
+    let lending_floor = headroom + window.shortfall(protected_rate);
+    let refill = total_refill(round, window, lending_floor, capacity - unpaced_demand);
+
+    for tenant in tenants {
+        if !tenant.is_paced {
+            // The amount that would get it paced. This stops a burst between two rounds.
+            let burst = (pacing_threshold(tenant) - tenant.fleet.demand) * DEMAND_MEMORY;
+            tenant.credit = burst.max(tenant.share * MIN_CREDIT)
+                * tenant.local_fraction().max(1.0 / round.nodes);
+        } else if tenant.local.is_backlogged {
+            tenant.credit += refill
+                * fraction(tenant.fleet.weight.into(), backlogged_weight)
+                * fraction(tenant.local.demand, tenant.backlogged_demand);
+        }
+        tenant.grant(tenant.credit);
+    }
+    Floors {
+        headroom,
+        lending_floor,
+    }
+}
+
+/// Returns room for a few requests of tenants that are not paced, and at least for one of any tenant.
+fn headroom(amount: f64, tenants: &[&mut TenantState]) -> f64 {
+    let least = amount * MIN_HEADROOM;
+    if tenants.len() < 2 {
+        return least;
+    }
+    let needs = tenants.iter().map(|tenant| {
+        let size = tenant.fleet.largest_request;
+        let several = if tenant.is_paced {
+            0.0
+        } else {
+            (least + size * HEADROOM_REQUESTS).min(amount * MAX_HEADROOM)
+        };
+        several.max(size.min(tenant.share).min(amount * MAX_REQUEST_ROOM))
+    });
+    needs.fold(least, f64::max)
+}
+
+fn update_pacing(tenant: &mut TenantState) {
+    if tenant.is_paced {
+        tenant.is_paced = tenant.fleet.demand > tenant.share * PACING_ENDS;
+    } else if tenant.fleet.demand > pacing_threshold(tenant) {
+        tenant.is_paced = true;
+        // What it has borrowed was spare, so it is no debt.
+        tenant.credit = tenant.credit.min(bucket_depth(tenant)).max(0.0);
+    }
+}
+
+fn pacing_threshold(tenant: &TenantState) -> f64 {
+    let deviation = (tenant.share * tenant.fleet.largest_request).sqrt();
+    tenant.share + (deviation * TOLERATED_DEVIATIONS).min(tenant.share * MAX_TOLERANCE)
+}
+
+fn bucket_depth(tenant: &TenantState) -> f64 {
+    tenant.share * tenant.local_fraction() * BUCKET_DEPTH
+}
+
+/// Returns what the buckets of all nodes get in this round. `paced_rate` is what the shares of paced
+/// tenants add up to.
+fn total_refill(round: &Round, window: &Window, floor: f64, paced_rate: f64) -> f64 {
+    let elapsed = round.elapsed / window.length;
+    // A loop that is faster than two rounds oscillates. A slower one would leave more of the limit
+    // unused, so it counts on what will expire in the additional time.
+    let release_time = RELEASE_TIME.max(2.0 * elapsed);
+    let spare = round.free - floor + paced_rate.max(0.0) * (release_time - RELEASE_TIME);
+    (spare / release_time)
+        .min(round.amount * MAX_REFILL_RATE)
+        .max(0.0)
+        * elapsed
+}
+
+impl Window {
+    /// Returns what must be free now, so that a flow of `rate` per window never finds the limit full.
+    fn shortfall(&self, rate: f64) -> f64 {
+        let mut expired = 0.0;
+        let mut shortfall = 0.0;
+        for (after, amount) in &self.expiries {
+            shortfall = f64::max(shortfall, rate * after / self.length - expired);
+            expired += amount;
+        }
+        shortfall
+    }
+}
