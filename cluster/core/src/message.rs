@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use policy::Timestamp;
+use policy::{DemandReport, Timestamp};
 use sha2::{Digest, Sha256};
 
 use crate::entity::{Change, Entity};
@@ -115,6 +115,8 @@ pub enum Frame {
     Configuration(ConfigurationMark),
     Notice(Notice),
     Lease(LeaseMessage),
+    /// The sender's demand for a fair limit. Nodes before version 0.4 skip it.
+    Demand(DemandReport),
 }
 
 /// What a node tells the others at once. It is neither stored nor repeated.

@@ -3,7 +3,7 @@
 pub struct Frame {
     #[prost(
         oneof = "frame::Body",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25"
     )]
     pub body: ::core::option::Option<frame::Body>,
 }
@@ -59,6 +59,8 @@ pub mod frame {
         LeaseCall(super::LeaseCall),
         #[prost(message, tag = "24")]
         LeaseCallReply(super::LeaseCallReply),
+        #[prost(message, tag = "25")]
+        Demand(super::DemandReport),
     }
 }
 /// One process of one node.
@@ -477,6 +479,33 @@ pub struct SavedLeases {
     pub members: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(message, optional, tag = "3")]
     pub ledger: ::core::option::Option<LedgerView>,
+}
+/// The demand for one fair limit on the sender. It replaces the previous report, and expires.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct DemandReport {
+    #[prost(string, tag = "1")]
+    pub counter: ::prost::alloc::string::String,
+    #[prost(message, repeated, tag = "2")]
+    pub tenants: ::prost::alloc::vec::Vec<TenantDemand>,
+}
+/// Amounts are per window, or slots.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct TenantDemand {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// otherwise a team
+    #[prost(bool, tag = "2")]
+    pub is_key: bool,
+    #[prost(uint32, tag = "3")]
+    pub weight: u32,
+    #[prost(float, tag = "4")]
+    pub demand: f32,
+    #[prost(float, tag = "5")]
+    pub used: f32,
+    #[prost(float, tag = "6")]
+    pub largest_request: f32,
+    #[prost(bool, tag = "7")]
+    pub is_backlogged: bool,
 }
 /// Generated client implementations.
 pub mod peer_client {

@@ -8,6 +8,7 @@
 //! close.
 
 mod cells;
+mod demand;
 mod leases;
 mod values;
 
@@ -88,6 +89,7 @@ pub fn weight(frame: &wire::Frame) -> usize {
         Some(Body::LeasePollReply(reply)) => reply.claims.len(),
         Some(Body::LeaseCall(call)) => call.reports.len() + call.requests.len(),
         Some(Body::LeaseCallReply(reply)) => reply.grants.len(),
+        Some(Body::Demand(report)) => report.tenants.len(),
         _ => 0,
     };
     frame.encoded_len() + items * ITEM_BYTES
@@ -172,6 +174,7 @@ fn body_of(frame: Frame) -> Result<Body, CellBatch> {
             gone,
         }),
         Frame::Lease(message) => leases::body_of(message),
+        Frame::Demand(report) => Body::Demand(demand::report_to(&report)),
         Frame::Drain => Body::Drain(wire::Drain {}),
         Frame::StoreAway { away } => Body::StoreAway(wire::StoreAway { away }),
         Frame::Configuration(mark) => Body::Configuration(mark_to(mark)),
@@ -281,6 +284,7 @@ impl FrameDecoder {
             Body::LeasePollReply(reply) => Frame::Lease(leases::poll_reply_from(reply)?),
             Body::LeaseCall(call) => Frame::Lease(leases::call_from(call)?),
             Body::LeaseCallReply(reply) => Frame::Lease(leases::call_reply_from(reply)?),
+            Body::Demand(report) => Frame::Demand(demand::report_from(report)?),
             Body::Drain(wire::Drain {}) => Frame::Drain,
             Body::StoreAway(wire::StoreAway { away }) => Frame::StoreAway { away },
             Body::Configuration(mark) => Frame::Configuration(mark_from(mark)?),

@@ -34,7 +34,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use policy::CounterTable;
+use policy::{Counter, CounterTable, FairBalancer};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
@@ -118,6 +118,7 @@ pub struct Core {
     counter_sync: CounterSync,
     limit_evaluator: LimitEvaluator,
     leases: Leases,
+    fair_balancer: FairBalancer,
     /// When the leases were last told about the members.
     fleet_at: Option<Duration>,
     cell_log: CellLogSync,
@@ -159,6 +160,7 @@ impl Core {
                 Arc::clone(&counters),
             ),
             fleet_at: None,
+            fair_balancer: FairBalancer::new(Arc::clone(&counters)),
             counter_sync: CounterSync::new(config.me, counters, mono),
             limit_evaluator: LimitEvaluator::new(),
             cell_log: CellLogSync::default(),
@@ -319,10 +321,18 @@ impl Core {
         self.leader_tasks
             .run_leader_tasks(now, &self.ready, &self.heartbeats, &mut self.local);
         self.leader_tasks.verify_outcomes(now, &mut self.local);
+        self.balance_fair_limits(now);
         self.poll_store(now);
         self.local.forget_peers();
         self.round_trips.poll_round_trips(now, &mut self.local);
         self.apply_membership_effects(now);
+    }
+
+    fn balance_fair_limits(&mut self, now: Now) {
+        let blocked = |counter: &Counter| self.leases.unreachable_amount(counter.text());
+        for report in self.fair_balancer.run_rounds(now.wall, now.mono, blocked) {
+            self.local.send_all(&Frame::Demand(report), None);
+        }
     }
 
     /// Returns the pending effects, in the order in which to apply them.

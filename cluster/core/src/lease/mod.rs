@@ -520,6 +520,17 @@ impl Leases {
         self.is_suspended || self.router.fleet.has_old_nodes
     }
 
+    /// Returns what was leased, at the last refill, to processes from which it cannot be recalled.
+    pub(crate) fn unreachable_amount(&self, counter: &str) -> u64 {
+        let others = self
+            .own
+            .get(counter)
+            .into_iter()
+            .flat_map(|lease| &lease.others);
+        let unreachable = others.filter(|other| !self.router.reaches(other.holder));
+        escrow::sum(unreachable.map(|other| other.amount))
+    }
+
     /// Returns what this process has left of a lease, and the leases of others at its last refill.
     pub(crate) fn of(&self, counter: &str, now: Now) -> (u64, &[OpenLease]) {
         let lease = self.own.get(counter);

@@ -79,7 +79,7 @@ impl Core {
                 let from = origin;
                 self.on_lease_input(LeaseInput::Message { from, message }, now);
             }
-
+            Frame::Demand(report) => self.fair_balancer.merge(node.0, report, now.wall, now.mono),
             Frame::Entities(batch) => self.entity_sync.on_entities(node, batch, &mut self.local),
             Frame::EntitiesWanted { after } => {
                 self.entity_sync
