@@ -14,6 +14,7 @@ mod catch_up;
 mod certificates;
 mod cluster;
 mod data_port;
+mod fair_shares;
 mod huge_pages;
 mod listening;
 mod mcp;
@@ -166,6 +167,11 @@ impl NodeComponents {
         let (alerts, subscribers) = monitoring::tasks(self, alert_commands);
         let prices = self.prices.clone().run(price_commands);
         let upstreams = upstreams::maintain_upstreams(self.services.clone(), self.cluster.clone());
+        let fair_shares = fair_shares::balance_fair_limits(
+            self.counters.clone(),
+            self.clock.clone(),
+            self.cluster.is_some(),
+        );
         let price_schedule = PriceSchedule {
             live: self.live.clone(),
             reloader: self.reloader.clone(),
@@ -186,6 +192,7 @@ impl NodeComponents {
                 models,
                 users,
                 upstreams,
+                fair_shares,
                 prices,
                 alerts,
                 price_schedule,
