@@ -81,6 +81,7 @@ fn scope(
             Limit {
                 amount: 1 << 39,
                 enforcement: Enforcement::Eventual,
+                models: None,
                 counter: LimitCounter::new(table),
                 id,
                 shadow: false,

@@ -82,6 +82,7 @@ fn one_limit(name: &Arc<str>, table: &Arc<CounterTable>) -> Arc<Scope> {
         limits: vec![Limit {
             amount: 1_000,
             enforcement: Enforcement::Eventual,
+            models: None,
             counter: LimitCounter::new(table),
             id,
             shadow: false,

@@ -4,20 +4,64 @@
 //! team, customer, user, global. Then those of the choice: the virtual key at
 //! this provider, the provider, the model by its bare name, the provider's
 //! model. Scopes without limits are left out.
+//!
+//! A limit with `models` belongs to the choice, whatever its scope. So a request
+//! that it refuses takes the next choice, and a failover reserves it anew.
 
 use std::sync::Arc;
 
-use crate::model::ModelId;
+use crate::limit::Limit;
+use crate::model::{Model, ModelId};
+use crate::model_selector::ModelSelector;
 use crate::scope::Scope;
 use crate::snapshot::Snapshot;
 use crate::virtual_key::VirtualKey;
+
+/// The limits of a scope that one step of admission checks.
+#[derive(Clone, Copy)]
+pub(crate) struct ApplicableScope<'a> {
+    pub(crate) scope: &'a Arc<Scope>,
+    /// True if the limits without `models` apply.
+    has_general_limits: bool,
+    /// Selects among the limits with `models`.
+    model: Option<(&'a Snapshot, &'a Model)>,
+}
+
+impl<'a> ApplicableScope<'a> {
+    /// The limits without `models`.
+    pub(crate) fn general(scope: &'a Arc<Scope>) -> Self {
+        Self {
+            scope,
+            has_general_limits: true,
+            model: None,
+        }
+    }
+
+    pub(crate) fn limits(self) -> impl Iterator<Item = &'a Limit> {
+        self.indexed_limits().map(|(_, limit)| limit)
+    }
+
+    /// The limits with their positions in the scope.
+    pub(crate) fn indexed_limits(self) -> impl Iterator<Item = (usize, &'a Limit)> {
+        self.scope
+            .limits
+            .iter()
+            .enumerate()
+            .filter(move |(_, limit)| match &limit.models {
+                None => self.has_general_limits,
+                Some(models) => self
+                    .model
+                    .is_some_and(|(snapshot, model)| models.covers(snapshot, model)),
+            })
+    }
+}
 
 /// The scopes that apply to a request whatever its upstream choice.
 pub(crate) fn for_request<'a>(
     snapshot: &'a Snapshot,
     key: &'a VirtualKey,
     user: Option<&'a Arc<Scope>>,
-) -> impl Iterator<Item = &'a Arc<Scope>> {
+) -> impl Iterator<Item = ApplicableScope<'a>> + Clone {
     let team = key.team.as_deref().and_then(|name| snapshot.team(name));
     let customer = snapshot
         .customer_of(key)
@@ -31,6 +75,7 @@ pub(crate) fn for_request<'a>(
     ]
     .into_iter()
     .flatten()
+    .map(ApplicableScope::general)
 }
 
 /// The scopes of every request with `key`, then those of the key at each provider.
@@ -40,23 +85,58 @@ pub fn scopes_of_key<'a>(
     user: Option<&'a Arc<Scope>>,
 ) -> impl Iterator<Item = &'a Arc<Scope>> {
     let grants = key.grants.iter().filter_map(|grant| grant.scope.as_ref());
-    for_request(snapshot, key, user).chain(grants)
+    for_request(snapshot, key, user)
+        .map(|common| common.scope)
+        .chain(grants)
 }
 
-/// The further scopes that apply to a request that goes to `model`.
+/// The `models` of each limit that can refuse a request with `key` at the provider of `model`.
+pub fn model_selectors<'a>(
+    snapshot: &'a Snapshot,
+    key: &'a VirtualKey,
+    model: ModelId,
+) -> impl Iterator<Item = &'a ModelSelector> {
+    for_model(snapshot, key, model)
+        .flat_map(|applicable| &applicable.scope.limits)
+        .filter(|limit| !limit.shadow)
+        .filter_map(|limit| limit.models.as_ref())
+}
+
+/// The further limits that apply to a request that goes to `model`.
 pub(crate) fn for_model<'a>(
     snapshot: &'a Snapshot,
     key: &'a VirtualKey,
     model: ModelId,
-) -> impl Iterator<Item = &'a Arc<Scope>> {
+) -> impl Iterator<Item = ApplicableScope<'a>> {
+    // Limits of end users have no `models`.
+    for_model_after(for_request(snapshot, key, None), snapshot, key, model)
+}
+
+/// The same for a caller that has the result of [`for_request`], which saves its lookups.
+pub(crate) fn for_model_after<'a>(
+    common: impl Iterator<Item = ApplicableScope<'a>>,
+    snapshot: &'a Snapshot,
+    key: &'a VirtualKey,
+    model: ModelId,
+) -> impl Iterator<Item = ApplicableScope<'a>> {
     let model = snapshot.model(model);
     let grant = snapshot.grant_of(key, model);
-    [
+    let own = [
         grant.and_then(|grant| grant.scope.as_ref()),
         snapshot.provider(model.provider).scope.as_ref(),
         snapshot.bare_model_scope(&model.name),
         model.scope.as_ref(),
-    ]
-    .into_iter()
-    .flatten()
+    ];
+    let model = Some((snapshot, model));
+    common
+        .map(move |common| ApplicableScope {
+            has_general_limits: false,
+            model,
+            ..common
+        })
+        .chain(own.into_iter().flatten().map(move |scope| ApplicableScope {
+            scope,
+            has_general_limits: true,
+            model,
+        }))
 }

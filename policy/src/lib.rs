@@ -22,6 +22,7 @@ mod fair;
 mod health;
 mod limit;
 mod model;
+mod model_selector;
 mod money;
 mod name_pattern;
 mod node_refusal;
@@ -50,7 +51,7 @@ pub use admit::{
     AdmissionPreview, Candidate, LeaseDenial, LeaseDenials, LeaseNeed, LeaseShortfall, LimitCheck,
     admit, admit_after, check_limits, is_near_strict_limit, preview, readmit,
 };
-pub use applicable_scopes::scopes_of_key;
+pub use applicable_scopes::{model_selectors, scopes_of_key};
 pub use capability::{Capabilities, Capability};
 pub use counter::{
     Cell, Charge, Counter, CounterId, CounterIdError, CounterTable, Lease, LimitMode, LimitSource,
@@ -62,8 +63,9 @@ pub use fair::{DemandReport, FairBalancer, MAX_TENANTS, Tenant, TenantDemand, Te
 pub use health::{FULL_LOAD, HealthState};
 pub use limit::{Enforcement, Limit, LimitCounter, LimitQueue, OnTight, Override};
 pub use model::{CredentialRef, Dialect, Model, ModelId, Provider, ProviderId};
+pub use model_selector::ModelSelector;
 pub use money::{MoneyError, NanoUsd, Tokens};
-pub use name_pattern::name_matches;
+pub use name_pattern::{name_matches, undated};
 pub use node_refusal::NodeRefusal;
 pub use predictor::OutputLengthPredictor;
 pub use price::{

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use crate::counter::{Bound, Counter, CounterId, CounterTable, Level};
 use crate::demand::Demand;
+use crate::model_selector::ModelSelector;
 use crate::scope::Unit;
 use crate::standing::Standing;
 use crate::time::Timestamp;
@@ -58,6 +59,8 @@ pub struct Limit {
     /// Requests, tokens or nano-dollars, by `id.unit`. `amount_at` includes
     /// overrides.
     pub amount: u64,
+    /// The only models whose requests it counts; `None` = all requests.
+    pub models: Option<ModelSelector>,
     /// How much is reserved for a request.
     pub enforcement: Enforcement,
     /// Its counter, which exists from the first use.
@@ -100,6 +103,7 @@ impl Limit {
                 generation: 0,
                 ..self.id.clone()
             },
+            models: self.models.clone(),
             counter: LimitCounter::new(&self.counter.table),
             overridden: None,
             ..*self

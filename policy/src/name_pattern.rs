@@ -1,4 +1,4 @@
-//! Patterns of names, in which `*` stands for any text.
+//! Patterns of names, in which `*` stands for any text, and the release dates in names of models.
 
 /// Returns true if `pattern` covers `name`.
 #[must_use]
@@ -20,6 +20,31 @@ pub fn name_matches(pattern: &str, name: &str) -> bool {
         name = &name[at + part.len()..];
     }
     true
+}
+
+/// Removes `-20260401`, `-2026-04-01`, `@20260401` or `-latest` from the end of a name.
+#[must_use]
+pub fn undated(name: &str) -> &str {
+    if let Some(name) = name.strip_suffix("-latest") {
+        return name;
+    }
+    let is_date = |text: &str| text.len() == 8 && text.bytes().all(|byte| byte.is_ascii_digit());
+    if let Some((start, date)) = name.rsplit_once(['-', '@'])
+        && is_date(date)
+    {
+        return start;
+    }
+    let Some((start, date)) = name
+        .len()
+        .checked_sub(11)
+        .and_then(|at| name.split_at_checked(at))
+    else {
+        return name;
+    };
+    match date.strip_prefix('-').map(|date| date.replace('-', "")) {
+        Some(digits) if is_date(&digits) && !start.is_empty() => start,
+        _ => name,
+    }
 }
 
 #[cfg(test)]

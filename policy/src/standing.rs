@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use crate::counter::{CounterId, LimitMode};
 use crate::limit::{Enforcement, Limit};
+use crate::model_selector::ModelSelector;
 use crate::scope::{ScopeKind, Unit};
 use crate::time::Timestamp;
 use crate::window::{Period, WindowKind};
@@ -24,6 +25,8 @@ pub struct Standing {
     pub window: WindowKind,
     /// The limit's own name.
     pub limit_name: Option<Arc<str>>,
+    /// The only models whose requests it counts.
+    pub models: Option<ModelSelector>,
     /// Strict or eventual.
     pub enforcement: Enforcement,
     /// The amount in effect.
@@ -61,6 +64,7 @@ impl Standing {
             period: limit.id.period,
             window: limit.id.window,
             limit_name: limit.id.name.clone(),
+            models: limit.models.clone(),
             enforcement: limit.enforcement,
             limit: limit.amount_at(now),
             used: level.used,

@@ -67,6 +67,7 @@ pub(crate) fn limit(table: &Arc<CounterTable>, kind: ScopeKind, entity: &str, te
         } else {
             Enforcement::Eventual
         },
+        models: None,
         counter: LimitCounter::new(table),
         id,
         shadow: flags.contains(&"shadow"),

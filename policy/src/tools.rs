@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::admit::reserve_limits;
-use crate::applicable_scopes;
+use crate::applicable_scopes::{self, ApplicableScope};
 use crate::decision::{AdmissionDecision, Admitted};
 use crate::demand::Demand;
 use crate::fair::Caller;
@@ -187,7 +187,13 @@ pub fn admit_tool_call(
         Ok(reservations) => reservations,
         Err(rejection) => return AdmissionDecision::Reject(rejection),
     };
-    match reserve_limits(server.into_iter(), caller, &demand, now, &mut shadowed) {
+    match reserve_limits(
+        server.into_iter().map(ApplicableScope::general),
+        caller,
+        &demand,
+        now,
+        &mut shadowed,
+    ) {
         Ok(own) => AdmissionDecision::Admit(Admitted {
             reservation: Reservation::new(common, own, now),
             chosen: 0,

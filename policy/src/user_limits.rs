@@ -235,6 +235,7 @@ fn scope_of(
             Limit {
                 amount: template.amount,
                 enforcement: template.enforcement,
+                models: None,
                 counter: LimitCounter::new(counters),
                 id,
                 shadow: template.shadow,

@@ -35,6 +35,7 @@ fn limit(table: &Arc<CounterTable>, unit: Unit, amount: u64, enforcement: Enforc
     Limit {
         amount,
         enforcement,
+        models: None,
         counter: LimitCounter::new(table),
         id,
         shadow: false,

@@ -8,7 +8,9 @@ use std::sync::Arc;
 
 use cluster::{SummaryOrder, SummaryQuery, UsageGroup};
 use gateway_config::live::LiveConfig;
-use policy::{CounterId, Limit, Period, Scope, ScopeKind, Snapshot, Timestamp, Unit};
+use policy::{
+    CounterId, Limit, ModelSelector, Period, Scope, ScopeKind, Snapshot, Timestamp, Unit,
+};
 
 use crate::display::money;
 use crate::usage::{UsageReader, UsageUnavailable};
@@ -19,6 +21,9 @@ const MAX_WARNINGS: usize = 20;
 
 /// Stands for all end users, who have the same budgets.
 const ANY_USER: &str = "";
+
+/// The further groups of the query for a budget with `models`.
+pub(crate) const SERVED_MODEL: [UsageGroup; 2] = [UsageGroup::Provider, UsageGroup::Model];
 
 /// The warning if the store does not tell what was spent.
 pub(crate) const UNKNOWN_SPEND: &str = "a new budget starts at zero, and Tyr cannot read all that was already spent in its period; `tyr limits opening-balance` counts earlier spend";
@@ -37,7 +42,8 @@ pub enum ChangedPart {
 pub struct NewBudgets {
     before: Arc<LiveConfig>,
     after: Arc<LiveConfig>,
-    queries: HashMap<(ScopeKind, Period, Vec<UsageGroup>), SummaryQuery>,
+    /// The flag is true for budgets with `models`.
+    queries: HashMap<(ScopeKind, Period, bool, Vec<UsageGroup>), SummaryQuery>,
     now: Timestamp,
 }
 
@@ -107,8 +113,16 @@ impl NewBudgets {
             if limit.id.scope == ScopeKind::User {
                 query.only.clear();
             }
+            if limit.models.is_some() {
+                query.group_by.extend(SERVED_MODEL);
+            }
             self.queries
-                .entry((limit.id.scope, period, query.group_by.clone()))
+                .entry((
+                    limit.id.scope,
+                    period,
+                    limit.models.is_some(),
+                    query.group_by.clone(),
+                ))
                 .and_modify(|shared| shared.only.retain(|filter| query.only.contains(filter)))
                 .or_insert(query);
         }
@@ -121,24 +135,42 @@ impl NewBudgets {
     fn warnings(&self, usage: &dyn UsageReader) -> Result<Vec<String>, UsageUnavailable> {
         let mut uncounted = Vec::new();
         let mut has_gaps = false;
-        for ((kind, period, _), query) in &self.queries {
+        let policy = &self.after.policy;
+        for ((kind, period, is_by_model, _), query) in &self.queries {
             let summary = usage.summarise(query)?;
             let coverage = usage.coverage(query)?;
             has_gaps |= summary.has_more
                 || summary.is_incomplete
                 || coverage.lacks_records
                 || coverage.lacks_sums;
+            let mut spend = HashMap::new();
             for row in summary.rows {
-                let names: Option<Vec<String>> = row.group.into_iter().collect();
-                let owner = names
-                    .and_then(|names| self.after.policy.scope(*kind, &names.join("/"), self.now));
+                let (owner, served) = row
+                    .group
+                    .split_at(row.group.len() - if *is_by_model { SERVED_MODEL.len() } else { 0 });
+                let names: Option<Vec<String>> = owner.iter().cloned().collect();
+                let owner = names.and_then(|names| policy.scope(*kind, &names.join("/"), self.now));
                 for limit in owner.iter().flat_map(|owner| &owner.limits) {
-                    // A budget that was removed and added again still has its count.
-                    let standing = limit.standing(self.now);
-                    let amount = row.totals.cost_nano_usd.saturating_sub(standing.used);
-                    if amount > 0 && limit.id.period == Some(*period) && self.is_new(limit) {
-                        uncounted.push((amount, standing.id_text()));
+                    let is_counted = match (&limit.models, served) {
+                        (None, []) => true,
+                        (Some(models), [Some(provider), Some(model)]) => {
+                            covers_record(policy, models, provider, model)
+                        }
+                        _ => false,
+                    };
+                    if is_counted && limit.id.period == Some(*period) && self.is_new(limit) {
+                        let standing = limit.standing(self.now);
+                        let (recorded, _) = spend
+                            .entry(standing.id_text())
+                            .or_insert((0_u64, standing.used));
+                        *recorded = recorded.saturating_add(row.totals.cost_nano_usd);
                     }
+                }
+            }
+            // A budget that was removed and added again still has its count.
+            for (id, (recorded, counted)) in spend {
+                if recorded > counted {
+                    uncounted.push((recorded - counted, id));
                 }
             }
         }
@@ -158,6 +190,19 @@ impl NewBudgets {
         }
         warnings.extend(has_gaps.then(|| UNKNOWN_SPEND.to_owned()));
         Ok(warnings)
+    }
+}
+
+/// Returns true if the model of a usage record is among `models`. It may no longer be configured.
+pub(crate) fn covers_record(
+    policy: &Snapshot,
+    models: &ModelSelector,
+    provider: &str,
+    model: &str,
+) -> bool {
+    match policy.model_of(provider, model) {
+        Some(id) => models.covers(policy, policy.model(id)),
+        None => models.covers_name(provider, model),
     }
 }
 

@@ -18,7 +18,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::auth::AdminCaller;
 use crate::cluster::{AppliedCount, PropagatedChange};
-use crate::earlier_spend::{ChangedPart, NewBudgets, UNKNOWN_SPEND, spend_query};
+use crate::earlier_spend::{
+    ChangedPart, NewBudgets, SERVED_MODEL, UNKNOWN_SPEND, covers_record, spend_query,
+};
 use crate::entities::parse;
 use crate::response::ApiError;
 use crate::{AdminContext, display, limits, reports, usage};
@@ -91,12 +93,28 @@ async fn uncounted_spend(shared: &AdminContext, id: &str) -> Result<NanoUsd, Api
     // Read before the records, so that a request which ends meanwhile counts twice rather than never.
     let budget = live.budget_balance(id, now).map_err(limits::refusal)?;
     flush_records(shared).await?;
-    let query = spend_query(&live.policy, &budget.counter, budget.period, now);
+    let mut query = spend_query(&live.policy, &budget.counter, budget.period, now);
+    let models = live
+        .policy
+        .limit(&budget.counter, now)
+        .and_then(|limit| limit.models);
+    if models.is_some() {
+        query.group_by = SERVED_MODEL.to_vec();
+    }
     let report = reports::read(shared, &query, TimeZone::UTC).await?;
-    let uncounted = report
-        .total
-        .cost_nano_usd
-        .saturating_sub(budget.of_requests.0);
+    let recorded = models.map_or(report.total.cost_nano_usd, |models| {
+        let covered = report.data.iter().filter(|row| {
+            let name = |group: &str| {
+                row.group
+                    .get(group)
+                    .and_then(Option::as_deref)
+                    .unwrap_or_default()
+            };
+            covers_record(&live.policy, &models, name("provider"), name("model"))
+        });
+        covered.map(|row| row.totals.cost_nano_usd).sum()
+    });
+    let uncounted = recorded.saturating_sub(budget.of_requests.0);
     if let Some(gaps) = report.coverage.explanation() {
         let message = format!(
             "give an amount: the earlier spend is at least {}, but {gaps}",

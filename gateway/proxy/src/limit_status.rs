@@ -28,6 +28,9 @@ pub struct LimitStanding {
     window: Word,
     /// The limit's own name.
     pub limit_name: Option<String>,
+    /// The only models whose requests it counts; absent for all.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub models: Vec<String>,
     /// The amount that may be used.
     limit: Amount,
     /// Recorded usage.
@@ -153,6 +156,10 @@ impl From<&Standing> for LimitStanding {
             every: standing.period.map(|period| period.to_string()),
             window: standing.window.as_str().into(),
             limit_name: standing.limit_name.as_deref().map(str::to_owned),
+            models: standing
+                .models
+                .as_ref()
+                .map_or_else(Vec::new, |models| models.patterns().to_vec()),
             limit: amount(standing.limit),
             used: amount(standing.used),
             reserved: amount(standing.reserved),

@@ -17,7 +17,7 @@ use gateway_config::live::LiveConfig;
 use gateway_config::prices::{is_same_model, undated};
 use gateway_protocol::request::{ANY_MODEL, DEFAULT_IMAGE_MODEL, NamedTerms, RequestBodyError};
 use policy::{
-    Candidate, Choice, Demand, Model, NanoUsd, PerMillion, Price, ProviderId, Rates, Unit,
+    Candidate, Choice, Demand, Model, ModelId, NanoUsd, PerMillion, Price, ProviderId, Rates, Unit,
     VirtualKey,
 };
 
@@ -117,6 +117,12 @@ pub(crate) fn keep_allowed(
                     ANY_MODEL => format!("the provider would choose the additional model '{shown}', which needs a key for all its models; name the model instead"),
                     _ => format!("this key may not use the additional model '{shown}' that the request or a tool in it would run"),
                 });
+            }
+            if escapes_limit_by_model(live, key, choice.model, name) {
+                return Some(format!(
+                    "a limit of this key names the additional model '{shown}', and cannot count \
+                     this request; use it as the model of a request"
+                ));
             }
             escapes_limits(live, model, name).then(|| {
                 format!(
@@ -231,6 +237,23 @@ fn escapes_limits(live: &LiveConfig, main: &Model, name: &str) -> bool {
     let is_limited = |model| has_own_limit(model, Unit::Usd) || has_own_limit(model, Unit::Tokens);
     let mut entries = live.entries_of(main.provider).filter(is_named);
     !is_named(&main) && entries.any(is_limited)
+}
+
+/// Returns true if a limit with `models` covers the named model, but not `main`.
+fn escapes_limit_by_model(live: &LiveConfig, key: &VirtualKey, main: ModelId, name: &str) -> bool {
+    let policy = &live.policy;
+    let model = policy.model(main);
+    let provider = &policy.provider(model.provider).name;
+    policy::model_selectors(policy, key, main)
+        .filter(|selector| !selector.covers(policy, model))
+        .any(|selector| {
+            let mut named = policy.models().iter().filter(|other| {
+                other.provider == model.provider
+                    && (name == ANY_MODEL || is_same_model(&other.upstream_name, name))
+            });
+            selector.covers_name(provider, name)
+                || named.any(|other| selector.covers(policy, other))
+        })
 }
 
 /// Returns true if the key may use the named model. A configured model must be

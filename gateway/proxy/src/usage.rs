@@ -35,7 +35,7 @@ fn entry(standing: &Standing) -> Value {
         Unit::Usd => json!(dollars(NanoUsd(amount))),
         _ => json!(amount),
     };
-    json!({
+    let mut entry = json!({
         "scope": standing.scope.as_str(),
         "name": standing.name,
         "unit": standing.unit.as_str(),
@@ -51,5 +51,9 @@ fn entry(standing: &Standing) -> Value {
             Enforcement::Eventual => "eventual",
             Enforcement::Strict => "strict",
         },
-    })
+    });
+    if let Some(models) = &standing.models {
+        entry["models"] = json!(models.patterns());
+    }
+    entry
 }

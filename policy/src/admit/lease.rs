@@ -3,15 +3,14 @@
 //! Such a rejection is not final, and names what is missing. The caller asks the cluster for that and
 //! tries again. If the cluster denies the lease, the next rejection by that limit is final.
 
-use std::sync::Arc;
-
 use super::take::TEMPORARY_RETRY;
+use crate::applicable_scopes::ApplicableScope;
 use crate::counter::CounterId;
 use crate::decision::Rejection;
 use crate::demand::Demand;
 use crate::limit::Limit;
 use crate::node_refusal::NodeRefusal;
-use crate::scope::{Scope, Unit};
+use crate::scope::Unit;
 use crate::time::Timestamp;
 
 /// What one request needs of one strict limit.
@@ -60,11 +59,11 @@ impl LeaseShortfall {
     /// Adds what `demand` needs of the other strict limits of these scopes.
     pub(super) fn add_scopes<'a>(
         &mut self,
-        scopes: impl Iterator<Item = &'a Arc<Scope>>,
+        scopes: impl Iterator<Item = ApplicableScope<'a>>,
         demand: &Demand,
         now: Timestamp,
     ) {
-        for limit in scopes.flat_map(|scope| &scope.limits) {
+        for limit in scopes.flat_map(ApplicableScope::limits) {
             let (counter, bound) = (limit.counter(), limit.bound(now));
             let amount = limit.requested(demand);
             if amount > 0 && counter.is_leased(bound) {

@@ -10,14 +10,14 @@ mod take;
 
 use std::sync::Arc;
 
-use crate::applicable_scopes;
+use crate::applicable_scopes::{self, ApplicableScope};
 use crate::decision::{AdmissionDecision, Admitted, Rejection};
 use crate::demand::Demand;
 use crate::fair::Caller;
-use crate::limit::Enforcement;
+use crate::limit::{Enforcement, OnTight};
 use crate::model::ModelId;
 use crate::reservation::{Reservation, ReservationSet};
-use crate::scope::Scope;
+use crate::scope::{Scope, ScopeKind};
 use crate::snapshot::Snapshot;
 use crate::standing::Standing;
 use crate::time::Timestamp;
@@ -111,7 +111,7 @@ pub fn admit_after(
     let caller = Caller { snapshot, key };
     let mut shadowed = Vec::new();
     let scopes = applicable_scopes::for_request(snapshot, key, user);
-    let common = match reserve_limits(scopes, caller, &largest, now, &mut shadowed) {
+    let common = match reserve_limits(scopes.clone(), caller, &largest, now, &mut shadowed) {
         Ok(reservations) => reservations,
         Err(rejection) => return AdmissionDecision::Reject(review(rejection, candidates.first())),
     };
@@ -120,7 +120,8 @@ pub fn admit_after(
         // Refusals by shadow limits of a choice without room are not reported,
         // because the request does not go there.
         let mut choice_shadowed = Vec::new();
-        let scopes = applicable_scopes::for_model(snapshot, key, candidate.model);
+        let scopes =
+            applicable_scopes::for_model_after(scopes.clone(), snapshot, key, candidate.model);
         match reserve_limits(scopes, caller, &candidate.demand, now, &mut choice_shadowed) {
             Ok(choice) => {
                 shadowed.append(&mut choice_shadowed);
@@ -136,7 +137,9 @@ pub fn admit_after(
                     first_refusal = Some(rejection);
                     break;
                 }
-                first_refusal.get_or_insert(rejection);
+                if is_better_refusal(&rejection, first_refusal.as_ref()) {
+                    first_refusal = Some(rejection);
+                }
             }
         }
     }
@@ -189,7 +192,7 @@ pub fn check_limits(
     let choice = applicable_scopes::for_model(snapshot, key, candidate.model);
     common
         .chain(choice)
-        .flat_map(|scope| &scope.limits)
+        .flat_map(ApplicableScope::limits)
         .map(|limit| LimitCheck {
             standing: limit.standing(now),
             requested: limit.requested(&candidate.demand),
@@ -210,8 +213,8 @@ pub fn is_near_strict_limit(
     candidates: &[Candidate],
     now: Timestamp,
 ) -> bool {
-    let tight = |scope: &Arc<Scope>, demand: &Demand| {
-        scope.limits.iter().any(|limit| {
+    let tight = |scope: ApplicableScope<'_>, demand: &Demand| {
+        scope.limits().any(|limit| {
             limit.id.unit.is_estimated()
                 && limit.enforcement == Enforcement::Strict
                 && !limit.shadow
@@ -224,6 +227,18 @@ pub fn is_near_strict_limit(
             applicable_scopes::for_model(snapshot, key, candidate.model)
                 .any(|scope| tight(scope, &candidate.demand))
         })
+}
+
+/// Returns true if the refusal of a later choice is the one to report. A caller who has used up its own
+/// limit on one model depends on the next choice, so it must wait for that one if it has room sooner.
+fn is_better_refusal(later: &Rejection, earlier: Option<&Rejection>) -> bool {
+    earlier.is_none_or(|earlier| {
+        matches!(
+            earlier.scope,
+            ScopeKind::VirtualKey | ScopeKind::Team | ScopeKind::Customer
+        ) && earlier.on_tight == OnTight::Refuse
+            && later.retry_after < earlier.retry_after
+    })
 }
 
 fn largest(candidates: &[Candidate]) -> Demand {

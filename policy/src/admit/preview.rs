@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use super::take::preview_rejection;
-use super::{Candidate, LimitCheck, largest};
-use crate::applicable_scopes;
+use super::{Candidate, LimitCheck, is_better_refusal, largest};
+use crate::applicable_scopes::{self, ApplicableScope};
 use crate::decision::Rejection;
 use crate::demand::Demand;
 use crate::scope::Scope;
@@ -41,14 +41,17 @@ pub fn preview(
     );
     let mut choices = Vec::with_capacity(candidates.len());
     let mut first_with_room = candidates.is_empty().then_some(0);
-    let mut first_refusal = None;
+    let mut first_refusal: Option<Box<Rejection>> = None;
     for (position, candidate) in candidates.iter().enumerate() {
         let scopes = applicable_scopes::for_model(snapshot, key, candidate.model);
         let (limits, refused) = check_scopes(scopes, key, &candidate.demand, now);
         choices.push(limits);
         match refused {
             None => first_with_room = first_with_room.or(Some(position)),
-            Some(rejection) => first_refusal = first_refusal.or(Some(rejection)),
+            Some(rejection) if is_better_refusal(&rejection, first_refusal.as_deref()) => {
+                first_refusal = Some(rejection);
+            }
+            Some(_) => {}
         }
     }
     let outcome = match (refused, first_with_room, first_refusal) {
@@ -66,14 +69,14 @@ pub fn preview(
 
 /// Every limit of `scopes`, and the first refusal.
 fn check_scopes<'a>(
-    scopes: impl Iterator<Item = &'a Arc<Scope>>,
+    scopes: impl Iterator<Item = ApplicableScope<'a>>,
     key: &VirtualKey,
     demand: &Demand,
     now: Timestamp,
 ) -> (Vec<LimitCheck>, Option<Box<Rejection>>) {
     let mut all = Vec::new();
     let mut refused = None;
-    for limit in scopes.flat_map(|scope| &scope.limits) {
+    for limit in scopes.flat_map(ApplicableScope::limits) {
         let rejection = preview_rejection(limit, key, demand, now);
         all.push(LimitCheck {
             standing: limit.standing(now),

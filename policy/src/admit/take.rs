@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::lease::LeaseShortfall;
+use crate::applicable_scopes::ApplicableScope;
 use crate::counter::CounterReservation;
 use crate::decision::{Rejection, RejectionKind};
 use crate::demand::Demand;
@@ -11,7 +12,7 @@ use crate::fair::{Caller, ShareClaim};
 use crate::limit::{Enforcement, Limit};
 use crate::node_refusal::NodeRefusal;
 use crate::reservation::ReservationSet;
-use crate::scope::{Scope, Unit};
+use crate::scope::Unit;
 use crate::time::Timestamp;
 use crate::virtual_key::VirtualKey;
 
@@ -29,7 +30,7 @@ pub(super) const TEMPORARY_RETRY: Duration = Duration::from_secs(1);
     reason = "a refusal is moved once, into the verdict"
 )]
 pub(crate) fn reserve_limits<'a>(
-    scopes: impl Iterator<Item = &'a Arc<Scope>>,
+    scopes: impl Iterator<Item = ApplicableScope<'a>>,
     caller: Caller<'_>,
     demand: &Demand,
     now: Timestamp,
@@ -44,7 +45,7 @@ pub(crate) fn reserve_limits<'a>(
     reason = "a refusal is moved once, into the verdict"
 )]
 pub(crate) fn reserve_selected_limits<'a>(
-    scopes: impl Iterator<Item = &'a Arc<Scope>>,
+    scopes: impl Iterator<Item = ApplicableScope<'a>>,
     is_selected: impl Fn(&Limit) -> bool,
     caller: Caller<'_>,
     demand: &Demand,
@@ -52,8 +53,9 @@ pub(crate) fn reserve_selected_limits<'a>(
     shadowed: &mut Vec<Rejection>,
 ) -> Result<ReservationSet, Rejection> {
     let mut reservations = ReservationSet::empty(now);
-    for scope in scopes {
-        let limits = scope.limits.iter().enumerate();
+    for applicable in scopes {
+        let scope = applicable.scope;
+        let limits = applicable.indexed_limits();
         for (index, limit) in limits.filter(|(_, limit)| is_selected(limit)) {
             let claim = ShareClaim::new(limit, caller, demand, now);
             let mut rejection = match &claim {
@@ -94,13 +96,14 @@ pub(crate) fn reserve_selected_limits<'a>(
 
 /// Reserves `demand` on every limit of `scopes`, even beyond the limits.
 pub(super) fn force_limits<'a>(
-    scopes: impl Iterator<Item = &'a Arc<Scope>>,
+    scopes: impl Iterator<Item = ApplicableScope<'a>>,
     demand: &Demand,
     now: Timestamp,
 ) -> ReservationSet {
     let mut reservations = ReservationSet::empty(now);
-    for scope in scopes {
-        for (index, limit) in scope.limits.iter().enumerate() {
+    for applicable in scopes {
+        let scope = applicable.scope;
+        for (index, limit) in applicable.indexed_limits() {
             limit.counter().record_bound(limit.bound(now));
             let reservation = limit.counter().force_reserve(limit.requested(demand), now);
             reservations.push(scope, index, reservation, None);

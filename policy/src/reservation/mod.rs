@@ -382,7 +382,8 @@ impl Reservation {
         })
     }
 
-    fn limits(&self) -> impl Iterator<Item = &Limit> {
+    /// The limits on which it has reserved something.
+    pub fn limits(&self) -> impl Iterator<Item = &Limit> {
         self.common.limits().chain(self.choice.limits())
     }
 

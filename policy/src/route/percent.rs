@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use crate::applicable_scopes;
+use crate::applicable_scopes::{self, ApplicableScope};
 use crate::limit::Limit;
 use crate::model::ModelId;
 use crate::scope::{Scope, Unit};
@@ -38,9 +38,13 @@ pub(super) fn highest_usage_percent(
         .max(common)
 }
 
-fn of_scopes<'a>(scopes: impl Iterator<Item = &'a Arc<Scope>>, unit: Unit, now: Timestamp) -> f64 {
+fn of_scopes<'a>(
+    scopes: impl Iterator<Item = ApplicableScope<'a>>,
+    unit: Unit,
+    now: Timestamp,
+) -> f64 {
     scopes
-        .flat_map(|scope| &scope.limits)
+        .flat_map(ApplicableScope::limits)
         .filter(|limit| limit.id.unit == unit && !limit.shadow)
         .map(|limit| of_limit(limit, now))
         .fold(0.0, f64::max)

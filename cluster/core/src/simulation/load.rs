@@ -265,6 +265,7 @@ impl LimitSpec {
             id: self.id(),
             amount: self.amount,
             enforcement: self.enforcement,
+            models: None,
             counter: LimitCounter::new(table),
             shadow: false,
             fair: false,

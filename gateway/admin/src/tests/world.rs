@@ -566,6 +566,7 @@ fn scopes() -> [Arc<Scope>; 3] {
                 generation: 0,
             };
             Limit {
+                models: None,
                 counter: LimitCounter::new(&Arc::new(CounterTable::new())),
                 id,
                 amount: *amount,

@@ -44,10 +44,32 @@ pub(super) const RELEASES: [Release; 3] = [
 
 fn added_in_0_4(kind: EntityKind) -> &'static [&'static str] {
     match kind {
-        EntityKind::VirtualKey => &["locked", "providers/rate_limits/fair", "rate_limits/fair"],
-        EntityKind::AccessProfile => &["providers/rate_limits/fair", "rate_limits/fair"],
-        EntityKind::Team => &["rate_limits/fair", "weight"],
-        EntityKind::Customer | EntityKind::McpServer | EntityKind::Model => &["rate_limits/fair"],
+        EntityKind::VirtualKey => &[
+            "budgets/models",
+            "locked",
+            "providers/budgets/models",
+            "providers/rate_limits/fair",
+            "providers/rate_limits/models",
+            "rate_limits/fair",
+            "rate_limits/models",
+        ],
+        EntityKind::AccessProfile => &[
+            "budgets/models",
+            "providers/budgets/models",
+            "providers/rate_limits/fair",
+            "providers/rate_limits/models",
+            "rate_limits/fair",
+            "rate_limits/models",
+        ],
+        EntityKind::Team => &[
+            "budgets/models",
+            "rate_limits/fair",
+            "rate_limits/models",
+            "weight",
+        ],
+        EntityKind::Customer | EntityKind::McpServer => {
+            &["budgets/models", "rate_limits/fair", "rate_limits/models"]
+        }
         EntityKind::Site => &["retiring"],
         EntityKind::Guardrail => &[
             "allow",
@@ -57,13 +79,20 @@ fn added_in_0_4(kind: EntityKind) -> &'static [&'static str] {
             "trusted_tools",
         ],
         EntityKind::Provider => &[
+            "budgets/models",
             "parameters/ceilings",
             "rate_limits/fair",
+            "rate_limits/models",
             "retries/budget",
             "site_local",
             "timeouts/dead_connection",
         ],
-        EntityKind::Model => &["parameters/ceilings"],
+        EntityKind::Model => &[
+            "budgets/models",
+            "parameters/ceilings",
+            "rate_limits/fair",
+            "rate_limits/models",
+        ],
         _ => &[],
     }
 }

@@ -260,6 +260,11 @@ pub struct RateLimit {
     pub every: Option<LimitPeriod>,
     /// The kind of window; default: `sliding`.
     pub window: Option<Window>,
+    /// Counts only requests that these models serve, whichever alias or rule chose them: names,
+    /// `provider/name` or patterns with `*`. Not for limits of models, end users or MCP servers.
+    /// Absent or empty: all requests.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub models: Vec<String>,
     /// How much of the limit a request reserves while it runs.
     #[serde(default)]
     pub enforcement: Enforcement,
@@ -275,7 +280,7 @@ pub struct RateLimit {
     /// If true, the limit reports what it would refuse, but refuses nothing.
     #[serde(default)]
     pub shadow: bool,
-    /// Distinguishes limits with the same unit, `every` and `window`.
+    /// Distinguishes limits with the same unit, `every` and `window`; default: its `models`.
     #[schemars(regex(pattern = NAME))]
     pub name: Option<String>,
 }
@@ -346,6 +351,11 @@ pub struct Budget {
     /// With `1Q` and `1Y`: the month in which the year starts; default: 1.
     #[schemars(range(min = 1, max = 12))]
     pub fiscal_start: Option<u8>,
+    /// Counts only requests that these models serve, whichever alias or rule chose them: names,
+    /// `provider/name` or patterns with `*`. Not for limits of models, end users or MCP servers.
+    /// Absent or empty: all requests.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub models: Vec<String>,
     /// How much of the limit a request reserves while it runs.
     #[serde(default)]
     pub enforcement: Enforcement,
@@ -355,7 +365,7 @@ pub struct Budget {
     /// If true, the limit reports what it would refuse, but refuses nothing.
     #[serde(default)]
     pub shadow: bool,
-    /// Distinguishes budgets with the same `every`.
+    /// Distinguishes budgets with the same `every`; default: its `models`.
     #[schemars(regex(pattern = NAME))]
     pub name: Option<String>,
 }

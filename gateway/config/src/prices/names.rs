@@ -1,33 +1,11 @@
 //! Model names with and without a release date.
 
+pub use policy::undated;
+
 /// Returns true if two names refer to the same model. Providers respond with the name of
 /// the release (`claude-opus-5-20260401`) when a request has the plain name.
 pub fn is_same_model(one: &str, other: &str) -> bool {
     one == other || undated(one) == undated(other)
-}
-
-/// Removes `-20260401`, `-2026-04-01`, `@20260401` or `-latest` from the end of a name.
-pub fn undated(name: &str) -> &str {
-    if let Some(name) = name.strip_suffix("-latest") {
-        return name;
-    }
-    let is_date = |text: &str| text.len() == 8 && text.bytes().all(|byte| byte.is_ascii_digit());
-    if let Some((start, date)) = name.rsplit_once(['-', '@'])
-        && is_date(date)
-    {
-        return start;
-    }
-    let Some((start, date)) = name
-        .len()
-        .checked_sub(11)
-        .and_then(|at| name.split_at_checked(at))
-    else {
-        return name;
-    };
-    match date.strip_prefix('-').map(|date| date.replace('-', "")) {
-        Some(digits) if is_date(&digits) && !start.is_empty() => start,
-        _ => name,
-    }
 }
 
 /// Returns `ft:BASE` for `ft:BASE:ORGANIZATION:SUFFIX:ID`, the name of a fine-tuned model at OpenAI.

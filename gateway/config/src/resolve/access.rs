@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use policy::{ModelRestriction, ScopeKind, ToolList};
 
-use super::limit::{ScopePlan, scope};
+use super::limit::{ScopePlan, check_models, scope};
 use super::mcp_access::tool_restriction;
 use super::names::EntityNames;
 use super::provider::allow_list;
@@ -40,6 +40,7 @@ pub(super) fn customers(
     for (index, customer) in file.customers.iter().enumerate() {
         let at = all.index(index);
         checks.once(&mut seen, "customer", &customer.name, &at.key("name"));
+        check_models(checks, names, &at, &customer.rate_limits, &customer.budgets);
         let kind = ScopeKind::Customer;
         plans.push(CustomerPlan {
             scope: scope(
@@ -72,6 +73,7 @@ pub(super) fn teams(
             // Its customer is missing.
             continue;
         }
+        check_models(checks, names, &at, &team.rate_limits, &team.budgets);
         plans.push(TeamPlan {
             weight: team.weight.unwrap_or(1),
             customer: team.customer.as_deref().map(Arc::from),

@@ -10,7 +10,7 @@ use policy::ScopeKind;
 use serde_json::json;
 
 use super::key::{KeyPlan, grants};
-use super::limit::scope;
+use super::limit::{check_models, scope};
 use super::mcp_access::tool_list;
 use super::{Checks, EntityNames, unknown};
 use crate::file::ConfigFile;
@@ -23,6 +23,7 @@ pub(super) fn check_all(checks: &mut Checks<'_>, names: &EntityNames, file: &Con
         let at = FieldPath::root().key("access_profiles").index(index);
         checks.once(&mut seen, "access profile", &profile.name, &at.key("name"));
         grants(checks, names, &at, &profile.name, &profile.providers);
+        check_models(checks, names, &at, &profile.rate_limits, &profile.budgets);
         tool_list(checks, names, &at, profile.mcp.as_ref());
         scope(
             checks,

@@ -297,6 +297,7 @@ impl PolicyBuilder<'_> {
     fn limit(self, plan: LimitPlan) -> Limit {
         let (id, overridden) = adjusted_limit(self.entries, &plan.id);
         Limit {
+            models: plan.models,
             counter: LimitCounter::new(self.into.counters),
             id,
             amount: plan.amount,

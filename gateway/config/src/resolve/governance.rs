@@ -8,7 +8,7 @@ use http::{HeaderName, Uri};
 use ipnet::IpNet;
 use policy::ScopeKind;
 
-use super::limit::{ScopePlan, scope};
+use super::limit::{ScopePlan, check_models, scope};
 use super::names::EntityNames;
 use super::url::parse_url;
 use super::{Checks, unknown};
@@ -70,6 +70,13 @@ pub(super) fn governance(
     let at = FieldPath::root().key("governance");
     let governance = &file.governance;
     let global = &governance.global;
+    check_models(
+        checks,
+        names,
+        &at.key("global"),
+        &global.rate_limits,
+        &global.budgets,
+    );
     let mut global = scope(
         checks,
         &at.key("global"),

@@ -7,7 +7,7 @@ use gateway_telemetry::tags::{TagError, Tags};
 use policy::{AllowList, KeyHash, KeyOptions, ScopeKind, Timestamp, ToolList};
 
 use super::content::{ContentFields, settings};
-use super::limit::{ScopePlan, scope};
+use super::limit::{ScopePlan, check_models, scope};
 use super::mcp_access::tool_list;
 use super::names::EntityNames;
 use super::provider::allow_list;
@@ -105,6 +105,7 @@ pub(crate) fn plan(
         &key.rate_limits,
         &key.budgets,
     );
+    check_models(checks, names, at, &key.rate_limits, &key.budgets);
     check_owner(checks, names, at, key);
     let not_before = moment(checks, &at.key("not_before"), key.not_before.as_ref());
     let expires_at = moment(checks, &at.key("expires_at"), key.expires_at.as_ref());
@@ -277,6 +278,7 @@ pub(super) fn grants(
             checks.missing_provider(names, &at.key("name"), &grant.name, message);
         }
         let entity = format!("{key}/{}", grant.name);
+        check_models(checks, names, &at, &grant.rate_limits, &grant.budgets);
         grants.push(GrantPlan {
             provider: grant.name.as_str().into(),
             models,

@@ -4,17 +4,18 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use policy::{
-    CalendarUnit, CounterId, Enforcement, LimitQueue, NanoUsd, OnTight, Period, ScopeKind,
-    TimeZone, Unit, WindowKind,
+    CalendarUnit, CounterId, Enforcement, LimitQueue, ModelSelector, NanoUsd, OnTight, Period,
+    ScopeKind, TimeZone, Unit, WindowKind,
 };
 
-use super::Checks;
+use super::{Checks, EntityNames, unknown};
 use crate::file::{self, Budget, PeriodUnit, RateLimit, Window};
 use crate::problem::FieldPath;
 
 /// A limit without its counter.
 pub(super) struct LimitPlan {
     pub(super) id: CounterId,
+    pub(super) models: Option<ModelSelector>,
     pub(super) amount: u64,
     pub(super) enforcement: Enforcement,
     pub(super) on_tight: OnTight,
@@ -60,13 +61,53 @@ pub(super) fn scope(
     scope
 }
 
+/// Warns of names in the `models` of an entity's limits that match nothing. They are no error, because
+/// price lists and model servers add models later.
+pub(super) fn check_models(
+    checks: &mut Checks<'_>,
+    names: &EntityNames,
+    at: &FieldPath,
+    rate_limits: &[RateLimit],
+    budgets: &[Budget],
+) {
+    let mut check = |list: &'static str, index: usize, models: &[String]| {
+        for (position, pattern) in models.iter().enumerate() {
+            if !names.has_match(pattern) {
+                let problem = unknown("model", pattern, names.bare_names());
+                checks.warning(
+                    &at.key(list).index(index).key("models").index(position),
+                    format!("the limit counts nothing for this name: {problem}"),
+                );
+            }
+        }
+    };
+    for (index, limit) in rate_limits.iter().enumerate() {
+        check("rate_limits", index, &limit.models);
+    }
+    for (index, budget) in budgets.iter().enumerate() {
+        check("budgets", index, &budget.models);
+    }
+}
+
 fn add(
     checks: &mut Checks<'_>,
     seen: &mut BTreeMap<CounterId, FieldPath>,
     scope: &mut ScopePlan,
-    plan: LimitPlan,
+    mut plan: LimitPlan,
     at: FieldPath,
 ) {
+    if let Some(models) = &plan.models {
+        if matches!(
+            scope.kind,
+            ScopeKind::Model | ScopeKind::User | ScopeKind::McpServer
+        ) {
+            let message = "is valid only in limits of keys, access profiles, teams, customers, providers and `governance.global`";
+            checks.problem(&at.key("models"), message);
+        }
+        plan.id
+            .name
+            .get_or_insert_with(|| models.limit_name().into());
+    }
     if let Some(first) = seen.get(&plan.id) {
         let place = checks.place(first);
         let message = format!(
@@ -111,6 +152,7 @@ fn rate_limit(
     }
     Some(LimitPlan {
         id: id(scope, unit, period, window, limit.name.as_ref()),
+        models: ModelSelector::new(&limit.models),
         amount,
         enforcement: enforcement(limit.enforcement),
         on_tight: match queue(checks, &at.key("queue"), unit, limit.queue.as_ref()) {
@@ -183,6 +225,7 @@ fn budget(
     let (period, window) = budget_period(checks, at, budget)?;
     Some(LimitPlan {
         id: id(scope, Unit::Usd, Some(period), window, budget.name.as_ref()),
+        models: ModelSelector::new(&budget.models),
         amount: amount?.0,
         enforcement: enforcement(budget.enforcement),
         on_tight: on_tight(checks, at, Unit::Usd, budget.enforcement, budget.on_tight),

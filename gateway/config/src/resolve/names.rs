@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use policy::{ModelId, ProviderId};
+use policy::{ModelId, ModelSelector, ProviderId};
 
 use super::served::ModelPatterns;
 use super::{Checks, unknown};
@@ -20,6 +20,8 @@ pub(crate) struct EntityNames {
     /// By provider, including unknown ones.
     models: BTreeMap<Arc<str>, BTreeMap<Arc<str>, ModelId>>,
     aliases: BTreeSet<Arc<str>>,
+    /// The provider with the `upstream_name` or `base_model` of each entry.
+    upstream_names: Vec<(Arc<str>, Arc<str>)>,
     /// `hub.local_providers`
     pub(super) local_providers: BTreeSet<String>,
     pub(crate) is_site: bool,
@@ -146,6 +148,27 @@ impl EntityNames {
         providers.any(|provider| self.has(provider, model))
     }
 
+    /// Returns true if a pattern in the `models` of a limit may cover any model.
+    pub(super) fn has_match(&self, pattern: &str) -> bool {
+        let may_serve = |provider: &str, model: &str| {
+            self.has(provider, model) && !self.is_unlisted(provider, model)
+        };
+        let upstream_names = self
+            .upstream_names
+            .iter()
+            .map(|(provider, name)| (&**provider, &**name));
+        self.has_alias(pattern)
+            || self
+                .provider_names()
+                .any(|provider| may_serve(provider, pattern))
+            || pattern
+                .split_once('/')
+                .is_some_and(|(provider, model)| may_serve(provider, model))
+            || upstream_names
+                .chain(self.models())
+                .any(|(provider, model)| ModelSelector::matches(pattern, provider, model))
+    }
+
     /// Returns true if an entry has this name, or this full name. An alias or another
     /// entry must not have it, too.
     pub(super) fn is_of_entry(&self, name: &str) -> bool {
@@ -262,6 +285,9 @@ pub(super) fn names(checks: &mut Checks<'_>, file: &ConfigFile) -> EntityNames {
         let models = names.models.entry(text(provider)).or_default();
         models.insert(text(&entry.name), id);
         names.entries.push(index);
+        for name in entry.upstream_name.iter().chain(&entry.base_model) {
+            names.upstream_names.push((text(provider), text(name)));
+        }
     }
     names
 }

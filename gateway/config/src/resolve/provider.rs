@@ -16,7 +16,7 @@ use policy::{AllowList, CredentialRef, Dialect, Nearness, ScopeKind};
 
 use super::auth::auth;
 use super::build::region;
-use super::limit::{ScopePlan, scope};
+use super::limit::{ScopePlan, check_models, scope};
 use super::names::EntityNames;
 use super::outbound::{client_tls, provider_proxy};
 use super::served::check_listed;
@@ -286,6 +286,7 @@ fn plan(
             file::Http2::Never => Http2::Never,
         },
     };
+    check_models(checks, names, at, &provider.rate_limits, &provider.budgets);
     ProviderPlan {
         policy: policy::Provider {
             name,

@@ -6,7 +6,9 @@ use bytes::Bytes;
 use gateway_protocol::request::batch::BatchRequests;
 use gateway_protocol::request::{RequestBodyError, miscased_in};
 use pingora_core::protocols::http::ServerSession;
-use policy::{Candidate, Demand, ModelId, NanoUsd, RejectionKind, Reservation, Snapshot, Unit};
+use policy::{
+    Candidate, Demand, ModelId, NanoUsd, RejectionKind, Reservation, Snapshot, Unit, VirtualKey,
+};
 use serde::Deserialize;
 
 use super::exchange::{exchange, reply};
@@ -178,7 +180,7 @@ async fn admit(
     services.jobs.check_room()?;
     let mut admission = Admission::new(&services);
     loop {
-        let model = charged_model(&call.live.policy, provider, estimate)?;
+        let model = charged_model(&call.live.policy, &call.caller.key, provider, estimate)?;
         let reserve = |demand| {
             let user = call.caller.user_scope.as_ref();
             let candidates = [Candidate { model, demand }];
@@ -212,6 +214,7 @@ async fn admit(
 /// The model that costs most.
 fn charged_model(
     policy: &Snapshot,
+    key: &VirtualKey,
     provider: &str,
     estimate: &BatchEstimate,
 ) -> Result<ModelId, ErrorReply> {
@@ -230,6 +233,21 @@ fn charged_model(
         let message =
             format!("the model '{name}' has a budget of its own; send a separate batch for it");
         return Err(ErrorReply::invalid(message).param(Some("model")));
+    }
+    for selector in policy::model_selectors(policy, key, model) {
+        let is_covered = |name: &str| {
+            policy
+                .model_of(provider, name)
+                .is_some_and(|id| selector.covers(policy, policy.model(id)))
+        };
+        if let Some(name) = estimate.models.iter().find(|name| is_covered(name))
+            && !estimate.models.iter().all(|name| is_covered(name))
+        {
+            let message = format!(
+                "a limit of this key names the model '{name}'; send a separate batch for it"
+            );
+            return Err(ErrorReply::invalid(message).param(Some("model")));
+        }
     }
     Ok(model)
 }

@@ -159,7 +159,9 @@ impl Planner {
         requests: &BatchRequests,
         mut routes: Vec<Vec<Choice>>,
     ) -> Option<(SideTargets, Vec<ModelId>)> {
-        let preferred = self.choose(&routes)?;
+        let preferred = self
+            .choose_within_model_budgets(requests, routes.clone())
+            .or_else(|| self.choose(&routes))?;
         for choices in &mut routes {
             choices.retain(|choice| self.call.live.policy.model(choice.model).price.is_free());
         }
@@ -173,6 +175,34 @@ impl Planner {
             .flat_map(|id| self.budgets(*id, demand))
             .all(|budget| budget.fits);
         Some(if fits { preferred } else { free })
+    }
+
+    /// Like `choose`, but passes over the choices for which a budget with `models` has no room.
+    fn choose_within_model_budgets(
+        &self,
+        requests: &BatchRequests,
+        mut routes: Vec<Vec<Choice>>,
+    ) -> Option<(SideTargets, Vec<ModelId>)> {
+        let is_by_model = |budget: &LimitCheck| budget.standing.models.is_some();
+        loop {
+            let (targets, models) = self.choose(&routes)?;
+            let mut spent = models.clone();
+            spent.retain(|id| self.budgets(*id, Demand::default()).iter().any(is_by_model));
+            if !spent.is_empty() {
+                let demand = self.estimate(requests, &models).demand();
+                spent.retain(|id| {
+                    self.budgets(*id, demand)
+                        .iter()
+                        .any(|budget| is_by_model(budget) && !budget.fits)
+                });
+            }
+            if spent.is_empty() {
+                return Some((targets, models));
+            }
+            for choices in &mut routes {
+                choices.retain(|choice| !spent.contains(&choice.model));
+            }
+        }
     }
 
     /// The upstream choices for one kind of requests.

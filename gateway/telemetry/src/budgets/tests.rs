@@ -42,6 +42,7 @@ fn budget(kind: ScopeKind, entity: &str, amount: u64, table: &Table) -> Limit {
         generation: 0,
     };
     Limit {
+        models: None,
         counter: LimitCounter::new(table),
         id,
         amount,

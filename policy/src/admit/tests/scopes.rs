@@ -195,6 +195,7 @@ fn a_new_generation_starts_at_zero() {
     let mut id = old.id.clone();
     id.generation = 2;
     let new = Limit {
+        models: None,
         counter: LimitCounter::new(&table),
         id,
         ..old.clone()

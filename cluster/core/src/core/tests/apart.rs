@@ -129,6 +129,7 @@ fn a_counter_that_nobody_looks_after_is_not_held_back() {
     bench.frame(5, bench.cells(peer, 1, vec![cell]));
     let id: CounterId = COUNTER.parse().expect("a counter");
     let limit = Limit {
+        models: None,
         counter: LimitCounter::new(&bench.table),
         id,
         amount: 2,
@@ -169,6 +170,7 @@ fn what_nobody_used_before_a_partition_has_a_quota_from_the_first_request_on() {
             .parse()
             .unwrap();
         let limit = Limit {
+            models: None,
             counter: LimitCounter::new(&bench.table),
             id,
             amount: 10,

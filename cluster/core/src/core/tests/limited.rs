@@ -24,6 +24,7 @@ impl Limited {
     ) -> Self {
         let id: CounterId = text.parse().expect("a counter");
         let limit = Limit {
+            models: None,
             counter: LimitCounter::new(table),
             id,
             amount,

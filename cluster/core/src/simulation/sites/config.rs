@@ -30,6 +30,7 @@ fn scope(table: &Arc<CounterTable>, budgets: Vec<(CounterId, u64)>) -> Option<Ar
         id,
         amount,
         enforcement: Enforcement::Strict,
+        models: None,
         counter: LimitCounter::new(table),
         shadow: false,
         fair: false,
