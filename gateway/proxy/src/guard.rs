@@ -26,6 +26,7 @@ use crate::auth::CallerIdentity;
 use crate::context::{CallContext, RequestContext};
 use crate::origin::Origin;
 use crate::services::Services;
+use crate::wait_queue::RunningRequest;
 
 /// What a request asked for and what it used. Fields that do not apply keep their default.
 #[derive(Debug, Default)]
@@ -91,6 +92,8 @@ pub(crate) struct RequestGuard {
     endpoint: Option<Endpoint>,
     caller: Option<CallerIdentity>,
     pub reservation: Option<Reservation>,
+    /// Counts the request in the queues of its limits.
+    running: Vec<RunningRequest>,
     is_admitted: bool,
     /// The status that the client gets; 0 before there is one.
     pub status: u16,
@@ -114,6 +117,7 @@ impl RequestGuard {
             endpoint: Some(call.endpoint),
             caller: Some(call.caller),
             reservation: None,
+            running: Vec::new(),
             is_admitted: false,
             status: 0,
             end: EndReason::Shutdown,
@@ -134,6 +138,7 @@ impl RequestGuard {
             endpoint: ctx.endpoint,
             caller: ctx.caller.clone(),
             reservation: None,
+            running: Vec::new(),
             is_admitted: false,
             status: 0,
             end: EndReason::Shutdown,
@@ -150,6 +155,17 @@ impl RequestGuard {
     pub(crate) fn admit(&mut self, reservation: Reservation) {
         self.reservation = Some(reservation);
         self.is_admitted = true;
+        self.count_running();
+    }
+
+    /// Reports the slots of the reservation to their queues. Call it whenever the reservation has moved.
+    pub(crate) fn count_running(&mut self) {
+        if let (Some(reservation), Some(caller)) = (&self.reservation, &self.caller) {
+            self.running =
+                self.services
+                    .queues
+                    .count_reservation(reservation, &self.live.policy, &caller.key);
+        }
     }
 
     pub(crate) fn is_admitted(&self) -> bool {
@@ -234,6 +250,7 @@ impl RequestGuard {
             return;
         }
         self.duration = Some(self.started.elapsed());
+        self.running.clear();
         let reservation = self.reservation.take();
         let charges = reservation.map(|reservation| {
             let charges = reservation.settle(&self.outcome.charge, self.services.clock.now());

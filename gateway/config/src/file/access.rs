@@ -285,11 +285,13 @@ pub struct RateLimit {
     pub name: Option<String>,
 }
 
-/// How requests wait for a limit on concurrent requests. The virtual keys take turns.
+/// How requests wait for a limit on concurrent requests. A free slot goes to the team with the
+/// fewest running requests per `weight`.
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Queue {
-    /// Maximum number of waiting requests on one node. Further ones get 429.
+    /// Maximum number of waiting requests on one node. In a full queue, the newest request of the
+    /// team and key with the most waiting gets 429.
     #[schemars(range(min = 1, max = 1_000_000))]
     pub max: u32,
     /// How long a request may wait before it gets 429. If it passes several queues, the timeout of

@@ -12,7 +12,7 @@ const PER_BUCKET: usize = 4;
 /// One unit of an endpoint's capacity, until it is dropped.
 pub struct EndpointSlot {
     endpoint: Arc<EndpointState>,
-    on_release: Box<dyn Fn() + Send + Sync>,
+    on_release: Option<Box<dyn FnOnce() + Send + Sync>>,
 }
 
 /// The conversations that this node has last sent to an endpoint. A new one displaces the oldest
@@ -28,7 +28,10 @@ impl Endpoint {
     }
 
     /// Returns `None` if the endpoint is at its capacity.
-    pub fn take_slot(&self, on_release: impl Fn() + Send + Sync + 'static) -> Option<EndpointSlot> {
+    pub fn take_slot(
+        &self,
+        on_release: impl FnOnce() + Send + Sync + 'static,
+    ) -> Option<EndpointSlot> {
         let most = self.config.capacity.unwrap_or(u32::MAX);
         self.state
             .slots
@@ -38,7 +41,7 @@ impl Endpoint {
             .ok()?;
         Some(EndpointSlot {
             endpoint: Arc::clone(&self.state),
-            on_release: Box::new(on_release),
+            on_release: Some(Box::new(on_release)),
         })
     }
 }
@@ -46,7 +49,9 @@ impl Endpoint {
 impl Drop for EndpointSlot {
     fn drop(&mut self) {
         self.endpoint.slots.fetch_sub(1, Ordering::SeqCst);
-        (self.on_release)();
+        if let Some(on_release) = self.on_release.take() {
+            on_release();
+        }
     }
 }
 

@@ -56,6 +56,7 @@ impl RequestAccount {
         for would in reservation.take_shadowed() {
             governance.shadow_refused(would.scope, would.unit);
         }
+        self.guard.count_running();
         if let Err(rejection) = &moved {
             tracing::debug!(record_id = %self.guard.origin.record_id, limit = %rejection.limit_label(),
                 "an upstream choice is skipped: a limit has no room");

@@ -64,7 +64,10 @@ impl<'a> Admission<'a> {
         };
         if !self.leases.wait(rejection).await
             && !self.remote_slot.wait(rejection).await
-            && let Err(error) = self.waiter.wait(&call.caller.key.name, rejection).await
+            && let Err(error) = self
+                .waiter
+                .wait(&call.live.policy, &call.caller.key, rejection)
+                .await
         {
             return conclude(call, reserved).map(Some).map_err(|mut refusal| {
                 refusal.reply = error.add_to(refusal.reply);

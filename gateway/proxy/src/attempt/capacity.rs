@@ -12,7 +12,7 @@ use super::target::{NextTarget, TargetSelector};
 use crate::account::RequestAccount;
 use crate::request_error::{RequestError, until_disconnect};
 use crate::services::Services;
-use crate::wait_queue::Waiter;
+use crate::wait_queue::{QueueCaller, WaitCause, Waiter};
 
 /// The wait without a `queue`, if there is another choice. A client may send its next request just before
 /// the previous one has released its slot.
@@ -44,7 +44,7 @@ pub(super) async fn next(
         targets,
         choice.upstream,
         &account.guard.services,
-        &account.request.caller.key.name,
+        QueueCaller::new(&account.guard.live.policy, &account.request.caller.key),
         choice.has_alternative,
     );
     until_disconnect(session, Box::pin(waiting)).await
@@ -54,7 +54,7 @@ async fn next_with_slot(
     targets: &mut TargetSelector<'_>,
     upstream: &Upstream,
     services: &Arc<Services>,
-    key: &Arc<str>,
+    caller: QueueCaller,
     has_alternative: bool,
 ) -> (NextTarget, Option<EndpointSlot>) {
     let queue = upstream.config.queue.unwrap_or(if has_alternative {
@@ -62,21 +62,25 @@ async fn next_with_slot(
     } else {
         AT_LAST_CHOICE
     });
+    let name: Arc<str> = format!("capacity/{}", upstream.config.name).into();
     let mut waiter = Waiter::new(&services.queues, &services.metrics);
     loop {
         match targets.next(has_alternative) {
             NextTarget::Attempt(next) => {
                 let services = Arc::clone(services);
-                match upstream.endpoints[next.target.endpoint]
-                    .take_slot(move || services.queues.wake())
-                {
+                let running = services.queues.count_running(&name, caller.clone());
+                let on_release = move || {
+                    drop(running);
+                    services.queues.wake();
+                };
+                match upstream.endpoints[next.target.endpoint].take_slot(on_release) {
                     None => targets.note_not_sent(),
                     slot => return (NextTarget::Attempt(next), slot),
                 }
             }
             NextTarget::Full
                 if waiter
-                    .wait_in(format!("capacity/{}", upstream.config.name), queue, key)
+                    .wait_in(&name, queue, &caller, WaitCause::NoSlot)
                     .await
                     .is_ok() => {}
             other => return (other, None),

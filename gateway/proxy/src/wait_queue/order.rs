@@ -1,0 +1,287 @@
+//! The order of one queue.
+//!
+//! A turn goes to the team with the fewest running requests per weight, and there to the key with the
+//! fewest. A key without a team counts as a team of weight 1. With few slots, teams often tie at zero.
+//! Virtual finish times break the tie, as in weighted fair queueing, so weights hold even for one slot.
+//!
+//! A full queue drops from its longest part: the newest request of the key with the most waiting, in
+//! the team with the most waiting. So a team gains no places by having many keys.
+
+use std::collections::{BTreeMap, HashMap};
+use std::hash::Hash;
+use std::sync::Arc;
+
+use policy::{ScopeKind, Snapshot, Tenant, VirtualKey};
+use tokio::sync::oneshot;
+
+use super::WaitCause;
+
+/// Identifies a waiting request. Later requests have larger tickets.
+pub(super) type Ticket = u64;
+
+/// One request at weight 1, in the fixed-point numbers of loads and virtual times.
+const ONE_REQUEST: u64 = 1 << 24;
+
+/// The sender of a request, as far as the order depends on it.
+#[derive(Clone, Debug)]
+pub(crate) struct QueueCaller {
+    pub(super) key: Arc<str>,
+    pub(super) team: Tenant,
+    pub(super) weight: u32,
+}
+
+/// The requests that hold or wait for the slots of one limit.
+#[derive(Debug, Default)]
+pub(super) struct WaitQueue {
+    waiting_keys: HashMap<Arc<str>, WaitingKey>,
+    waiting_teams: HashMap<Tenant, WaitingTeam>,
+    waiting: usize,
+    running_by_key: HashMap<Arc<str>, u64>,
+    running_by_team: HashMap<Tenant, u64>,
+    /// The request that is trying again. No other one does meanwhile, so that none overtakes it.
+    turn: Option<Ticket>,
+    /// Another request has ended during the turn.
+    has_pending_wake: bool,
+    virtual_time: u64,
+    /// Grows whenever a key begins to wait or is served.
+    last_position: u64,
+}
+
+#[derive(Debug)]
+struct WaitingKey {
+    caller: QueueCaller,
+    /// The request that has the turn has no sender.
+    requests: BTreeMap<Ticket, Option<oneshot::Sender<()>>>,
+    /// Orders keys that are otherwise equal, round robin.
+    position: u64,
+    /// It gets no turn until the next wake.
+    is_over_share: bool,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct WaitingTeam {
+    requests: usize,
+    finish_time: u64,
+}
+
+impl QueueCaller {
+    pub(crate) fn new(policy: &Snapshot, key: &VirtualKey) -> Self {
+        let team = Tenant::of(key, ScopeKind::Global);
+        Self {
+            key: Arc::clone(&key.name),
+            weight: team.weight(policy),
+            team,
+        }
+    }
+
+    fn per_weight(&self, requests: u64) -> u64 {
+        requests * ONE_REQUEST / u64::from(self.weight.max(1))
+    }
+}
+
+impl WaitQueue {
+    pub(super) fn waiting(&self) -> usize {
+        self.waiting
+    }
+
+    pub(super) fn has_running(&self) -> bool {
+        !self.running_by_key.is_empty()
+    }
+
+    pub(super) fn add_running(&mut self, caller: &QueueCaller) {
+        *self
+            .running_by_key
+            .entry(Arc::clone(&caller.key))
+            .or_default() += 1;
+        *self.running_by_team.entry(caller.team.clone()).or_default() += 1;
+    }
+
+    pub(super) fn remove_running(&mut self, caller: &QueueCaller) {
+        decrement(&mut self.running_by_key, &caller.key);
+        decrement(&mut self.running_by_team, &caller.team);
+    }
+
+    /// Returns false if the request gets no place.
+    pub(super) fn enter(
+        &mut self,
+        caller: &QueueCaller,
+        ticket: Ticket,
+        sender: oneshot::Sender<()>,
+        max: usize,
+    ) -> bool {
+        if self.waiting >= max {
+            let Some((key, newest)) = self.displaced_by(caller) else {
+                return false;
+            };
+            self.leave(&key, newest);
+        }
+        self.last_position += 1;
+        let key = self
+            .waiting_keys
+            .entry(Arc::clone(&caller.key))
+            .or_insert_with(|| WaitingKey {
+                caller: caller.clone(),
+                requests: BTreeMap::new(),
+                position: self.last_position,
+                is_over_share: false,
+            });
+        key.requests.insert(ticket, Some(sender));
+        // A key that has moved to another team counts in the old one for as long as it waits.
+        let team = self
+            .waiting_teams
+            .entry(key.caller.team.clone())
+            .or_insert(WaitingTeam {
+                requests: 0,
+                finish_time: self.virtual_time.saturating_add(caller.per_weight(1)),
+            });
+        key.caller.weight = caller.weight;
+        team.requests += 1;
+        self.waiting += 1;
+        true
+    }
+
+    /// Removes a request, unless it was displaced. One that has the turn counts as served.
+    pub(super) fn leave(&mut self, name: &str, ticket: Ticket) {
+        let Some(key) = self.waiting_keys.get_mut(name) else {
+            return;
+        };
+        let (Some(_), Some(team)) = (
+            key.requests.remove(&ticket),
+            self.waiting_teams.get_mut(&key.caller.team),
+        ) else {
+            return;
+        };
+        self.waiting -= 1;
+        team.requests -= 1;
+        let is_served = self.turn == Some(ticket);
+        if is_served {
+            self.virtual_time = self.virtual_time.max(team.finish_time);
+            team.finish_time = self.virtual_time.saturating_add(key.caller.per_weight(1));
+            self.last_position += 1;
+            key.position = self.last_position;
+        }
+        if team.requests == 0 {
+            self.waiting_teams.remove(&key.caller.team);
+        }
+        if key.requests.is_empty() {
+            self.waiting_keys.remove(name);
+        }
+        if is_served {
+            // The limit may have room for more than the request that leaves.
+            self.turn = None;
+            self.wake();
+        }
+    }
+
+    /// Ends the turn of a request that keeps its place.
+    pub(super) fn return_turn(
+        &mut self,
+        name: &str,
+        ticket: Ticket,
+        sender: oneshot::Sender<()>,
+        cause: WaitCause,
+    ) {
+        if let Some(key) = self.waiting_keys.get_mut(name) {
+            key.requests.insert(ticket, Some(sender));
+            key.is_over_share = cause == WaitCause::OverShare;
+        }
+        self.turn = None;
+        if cause == WaitCause::OverShare {
+            self.give_turn();
+        }
+        if self.has_pending_wake {
+            self.wake();
+        }
+    }
+
+    pub(super) fn wake(&mut self) {
+        self.has_pending_wake = self.turn.is_some();
+        if self.turn.is_none() {
+            for key in self.waiting_keys.values_mut() {
+                key.is_over_share = false;
+            }
+            self.give_turn();
+        }
+    }
+
+    fn give_turn(&mut self) {
+        let next = self
+            .waiting_keys
+            .values()
+            .filter(|key| !key.is_over_share)
+            .min_by_key(|key| {
+                let caller = &key.caller;
+                (
+                    self.team_load(caller),
+                    self.team(caller).finish_time,
+                    self.key_load(caller),
+                    key.position,
+                )
+            });
+        if let Some(name) = next.map(|key| Arc::clone(&key.caller.key))
+            && let Some(key) = self.waiting_keys.get_mut(&name)
+            && let Some((ticket, sender)) = key.requests.iter_mut().next()
+            && let Some(sender) = sender.take()
+        {
+            self.turn = Some(*ticket);
+            // A request leaves the queue before it drops its receiver.
+            let _ = sender.send(());
+        }
+    }
+
+    /// Returns the request that has to give way to a new one. Running requests decide between equal
+    /// numbers of waiting ones, so that no key can own a queue with a single place.
+    fn displaced_by(&self, newcomer: &QueueCaller) -> Option<(Arc<str>, Ticket)> {
+        let team_size = |caller: &QueueCaller| {
+            (
+                self.team(caller).requests + usize::from(caller.team == newcomer.team),
+                self.team_load(caller),
+            )
+        };
+        let own_requests = self
+            .waiting_keys
+            .get(&newcomer.key)
+            .map_or(0, |key| key.requests.len());
+        let own_size = (
+            team_size(newcomer),
+            own_requests + 1,
+            self.key_load(newcomer),
+        );
+        let candidates = self.waiting_keys.values().filter_map(|key| {
+            let (ticket, sender) = key.requests.last_key_value()?;
+            let size = (
+                team_size(&key.caller),
+                key.requests.len(),
+                self.key_load(&key.caller),
+            );
+            (sender.is_some() && size > own_size).then_some((size, *ticket, &key.caller.key))
+        });
+        candidates
+            .max()
+            .map(|(_, ticket, key)| (Arc::clone(key), ticket))
+    }
+
+    fn team(&self, caller: &QueueCaller) -> WaitingTeam {
+        self.waiting_teams
+            .get(&caller.team)
+            .copied()
+            .unwrap_or_default()
+    }
+
+    fn team_load(&self, caller: &QueueCaller) -> u64 {
+        caller.per_weight(self.running_by_team.get(&caller.team).copied().unwrap_or(0))
+    }
+
+    fn key_load(&self, caller: &QueueCaller) -> u64 {
+        self.running_by_key.get(&caller.key).copied().unwrap_or(0)
+    }
+}
+
+fn decrement<K: Eq + Hash>(counts: &mut HashMap<K, u64>, key: &K) {
+    match counts.get_mut(key) {
+        Some(count) if *count > 1 => *count -= 1,
+        _ => {
+            counts.remove(key);
+        }
+    }
+}
