@@ -15,7 +15,7 @@ use gateway_net::upstream::{
 use gateway_proxy::connection_test::{self, ConnectionTest};
 use policy::{HealthState, Timestamp};
 use schemars::JsonSchema;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use crate::AdminContext;
 use crate::entities::{EntityKind, named, unknown};
@@ -42,6 +42,22 @@ pub(crate) struct ProviderHealth {
     endpoints: Vec<EndpointHealth>,
     /// Its credentials.
     keys: Vec<KeyHealth>,
+    /// The rate limits in the headers of its latest responses to this node.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    quotas: Vec<ReportedQuota>,
+}
+
+/// A provider's own rate limits. Their period is not reported; at OpenAI and Anthropic it is a minute.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub(crate) struct ReportedQuota {
+    /// The name of the credential.
+    pub(crate) key: String,
+    /// The model, as the provider names it.
+    pub(crate) model: String,
+    /// Requests per period.
+    pub(crate) requests: Option<u64>,
+    /// Tokens per period.
+    pub(crate) tokens: Option<u64>,
 }
 
 /// The health of one address.
@@ -316,6 +332,20 @@ fn health(live: &LiveConfig, upstream: &Upstream, now: Instant, wall: Timestamp)
                 cooldowns,
             }
         });
+    let quotas = credentials
+        .iter()
+        .zip(&upstream.credentials)
+        .flat_map(|(credential, health)| {
+            health
+                .quotas()
+                .into_iter()
+                .map(move |(model, quota)| ReportedQuota {
+                    key: credential.name.to_string(),
+                    model: model.to_string(),
+                    requests: quota.requests,
+                    tokens: quota.tokens,
+                })
+        });
     let best = STATES.into_iter().find(|state| {
         let mut endpoints = endpoints.iter();
         endpoints.any(|endpoint| endpoint.health.state == state.as_str())
@@ -324,6 +354,7 @@ fn health(live: &LiveConfig, upstream: &Upstream, now: Instant, wall: Timestamp)
         name: upstream.config.name.as_ref().to_owned(),
         state: best.unwrap_or_default().as_str(),
         keys: keys.collect(),
+        quotas: quotas.collect(),
         endpoints,
     }
 }

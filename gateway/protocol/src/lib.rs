@@ -356,9 +356,16 @@ pub struct LimitLevel {
     pub now: Timestamp,
 }
 
-/// Returns what is left of the provider's rate limits by the headers of a response, in
-/// thousandths of the limit; `None` if they do not say.
-pub fn rate_limit_left(headers: &HeaderMap) -> Option<u16> {
+/// The size of a provider's rate limits. Its headers do not state their period.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ProviderQuota {
+    pub requests: Option<u64>,
+    pub tokens: Option<u64>,
+}
+
+/// Reads the rate-limit headers of a provider's response. Returns its quota, and the thousandths that
+/// are left of the fullest limit if they say so.
+pub fn read_rate_limits(headers: &HeaderMap) -> Option<(ProviderQuota, Option<u16>)> {
     // Most responses have none of the names below.
     let prefixes = ["x-ratelimit-", "anthropic-ratelimit-"];
     let may_say = |name: &HeaderName| prefixes.iter().any(|it| name.as_str().starts_with(it));
@@ -369,20 +376,27 @@ pub fn rate_limit_left(headers: &HeaderMap) -> Option<u16> {
         let (_, value) = headers.iter().find(|(known, _)| **known == name)?;
         value.to_str().ok()?.trim().parse::<u64>().ok()
     };
-    let names = [LimitUnit::Requests, LimitUnit::Tokens]
-        .into_iter()
-        .flat_map(|unit| {
-            [
-                openai::limit_header_names(unit),
-                anthropic::limit_header_names(unit),
-            ]
-        });
-    let left = names.filter_map(|[limit, remaining, _]| {
-        let limit = number(limit).filter(|limit| *limit > 0)?;
-        let remaining = number(remaining)?.min(limit);
-        u16::try_from(u128::from(remaining) * 1_000 / u128::from(limit)).ok()
-    });
-    left.min()
+    let mut quota = ProviderQuota::default();
+    let mut least_left = None;
+    for (unit, size) in [
+        (LimitUnit::Requests, &mut quota.requests),
+        (LimitUnit::Tokens, &mut quota.tokens),
+    ] {
+        for [limit, remaining, _] in [
+            openai::limit_header_names(unit),
+            anthropic::limit_header_names(unit),
+        ] {
+            let Some(limit) = number(limit).filter(|limit| *limit > 0) else {
+                continue;
+            };
+            *size = Some(limit);
+            let left = number(remaining).and_then(|remaining| {
+                u16::try_from(u128::from(remaining.min(limit)) * 1_000 / u128::from(limit)).ok()
+            });
+            least_left = left.into_iter().chain(least_left).min();
+        }
+    }
+    (quota != ProviderQuota::default()).then_some((quota, least_left))
 }
 
 /// The next number and the response's id of a Responses stream.

@@ -372,8 +372,8 @@ async fn send_once(
     let sent = until_cancel(session, &mut is_gone, on_disconnect, pin!(sending)).await?;
     let tried = match sent {
         Ok(Ok(response)) if is_response(response.status(), written.endpoint) => {
-            if let Some(left) = gateway_protocol::rate_limit_left(response.headers()) {
-                active.note_rate_limit(left);
+            if let Some((quota, left)) = gateway_protocol::read_rate_limits(response.headers()) {
+                active.note_rate_limit(quota, left);
             }
 
             let opening = pin!(open(

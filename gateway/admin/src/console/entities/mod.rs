@@ -10,6 +10,7 @@ mod fields;
 mod form;
 mod list_text;
 mod provider_models;
+mod provider_quota;
 mod vendors;
 
 use axum::extract::Path;
@@ -207,6 +208,9 @@ pub(super) async fn show(api: Api, Path(path): Path<String>) -> Result<Page, Api
     let mut entity: Value = api.get(&api_path(&path, name)).await?;
     (editor.revision, editor.body) = (entity["revision"].as_u64(), writable(entity.clone()));
     if !api.parameter("edit").is_empty() {
+        if kind == EntityKind::Provider {
+            provider_quota::fill_in(&api, name, &mut editor.body).await;
+        }
         return Ok(editor.page(&api, &[]).await);
     }
     if kind == EntityKind::Model {
@@ -230,6 +234,7 @@ pub(super) async fn show(api: Api, Path(path): Path<String>) -> Result<Page, Api
     };
     let content = html! {
         (live("state", 10, &state))
+        @if kind == EntityKind::Provider { (provider_quota::section(&api, name, &entity).await) }
         @if let Some(group) = group { (or_problems(usage::last_month(&api, &api.get("/status").await?, group, name).await)) }
         @for message in entity["messages"].as_array().into_iter().flatten() {
             section.card { h2 { (title(&text(&message["role"]))) } pre { (text(&message["content"])) } }

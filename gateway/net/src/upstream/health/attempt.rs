@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use gateway_protocol::ProviderQuota;
+
 use super::circuits::{Circuit, Scope};
 use super::failure::{CooldownReason, Failure, RequestTraits};
 use super::target::{ExpectedLatency, TargetHealth};
@@ -170,9 +172,15 @@ impl ActiveRequest {
         circuit.breaker().last_success > Some(self.began)
     }
 
-    /// Records what is left of the credential's rate limit, in thousandths.
-    pub fn note_rate_limit(&self, left_permille: u16) {
-        if let Some(credential) = &self.credential {
+    /// Records the credential's rate limits for the model, and the thousandths that are left.
+    pub fn note_rate_limit(&self, quota: ProviderQuota, left_permille: Option<u16>) {
+        let Some(credential) = &self.credential else {
+            return;
+        };
+        if let Some(model) = &self.scope.model {
+            credential.note_quota(model, quota);
+        }
+        if let Some(left_permille) = left_permille {
             credential.note_rate_limit(left_permille);
         }
     }

@@ -1,10 +1,12 @@
 //! The weight of an endpoint or credential apart from its failures. Requests add to atomic counters,
 //! and a background task turns those into the weight that requests read.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU16, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use gateway_protocol::ProviderQuota;
 use policy::{FULL_LOAD, HealthState};
 
 use super::report::{HealthCause, HealthReport};
@@ -28,7 +30,7 @@ const LATENCY_HALF_LIFE: f64 = 16.0;
 /// The expected latency is a mean over about this many requests.
 const LATENCY_SAMPLES: u64 = 32;
 
-/// Most models whose latency is remembered.
+/// Most models whose latency or quota is remembered.
 const MAX_MODELS: usize = 10_000;
 
 /// The load and the speed of one endpoint or credential.
@@ -44,6 +46,8 @@ pub struct TargetHealth {
     latency_sum: AtomicI64,
     quota_permille: AtomicU16,
     is_quota_fresh: AtomicBool,
+    /// What the provider has last reported, by its name of the model.
+    quotas: papaya::HashMap<Arc<str>, ProviderQuota>,
     weight_permille: AtomicU16,
     /// Requests never take this lock.
     background: Mutex<BackgroundState>,
@@ -72,6 +76,7 @@ impl Default for TargetHealth {
             quota_permille: AtomicU16::new(FULL_LOAD),
             is_quota_fresh: AtomicBool::new(false),
             weight_permille: AtomicU16::new(FULL_LOAD),
+            quotas: papaya::HashMap::new(),
             background: Mutex::default(),
         }
     }
@@ -116,6 +121,25 @@ impl TargetHealth {
     pub(super) fn note_rate_limit(&self, left_permille: u16) {
         self.quota_permille.store(left_permille, Ordering::Relaxed);
         self.is_quota_fresh.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn note_quota(&self, model: &Arc<str>, quota: ProviderQuota) {
+        let quotas = self.quotas.pin();
+        if quotas
+            .get(model)
+            .map_or_else(|| quotas.len() < MAX_MODELS, |known| *known != quota)
+        {
+            quotas.insert(Arc::clone(model), quota);
+        }
+    }
+
+    /// The quota that the provider has last reported for each model.
+    pub fn quotas(&self) -> BTreeMap<Arc<str>, ProviderQuota> {
+        self.quotas
+            .pin()
+            .iter()
+            .map(|(model, quota)| (Arc::clone(model), *quota))
+            .collect()
     }
 
     /// Records whether active health checks succeed.
