@@ -213,6 +213,25 @@ impl Rejection {
         Ok(())
     }
 
+    /// Writes the share that the caller has used up, and who can change it.
+    fn write_share(&self, share: &TenantShare, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let remedy = match (share.tenant.kind, self.scope) {
+            (ScopeKind::Team, _) => "the limit or the team's `weight`",
+            (_, ScopeKind::Team) => "the team's limit, which its keys share equally",
+            _ => "the limit, or move the key to a team with a higher `weight`",
+        };
+        write!(
+            f,
+            "{} has used its fair share of the {} (share {}, demand {}, weight {}); an operator of the \
+             gateway can raise {remedy}",
+            share.tenant,
+            self.noun(),
+            share.share,
+            share.demand,
+            share.weight
+        )
+    }
+
     /// Writes why this node refuses although the limit has room, and what to
     /// do about it.
     fn explain(&self, node_refusal: NodeRefusal, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -281,6 +300,9 @@ fn write_remedy(max_tokens_that_fits: Option<u64>, f: &mut fmt::Formatter<'_>) -
 impl fmt::Display for Rejection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} '{}': ", self.scope.words(), self.entity)?;
+        if let Some(share) = &self.share {
+            return self.write_share(share, f);
+        }
         if let Some(node_refusal) = self.node_refusal {
             return self.explain(node_refusal, f);
         }

@@ -45,6 +45,8 @@ pub struct Standing {
     pub overridden: bool,
     /// True if the limit counts but never refuses.
     pub shadow: bool,
+    /// True if the limit is divided into fair shares.
+    pub fair: bool,
     /// How the nodes of a cluster share the limit.
     pub mode: LimitMode,
     /// The maximum overshoot: by how much all nodes together may exceed the
@@ -73,6 +75,7 @@ impl Standing {
             resets_at: level.resets_at,
             overridden: limit.active_override(now).is_some(),
             shadow: limit.shadow,
+            fair: limit.fair,
             mode,
             overshoot_bound,
         }

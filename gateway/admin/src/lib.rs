@@ -48,6 +48,7 @@ mod routes;
 mod scope;
 mod server;
 mod session;
+mod shares;
 mod status;
 mod throttle;
 mod usage;

@@ -29,6 +29,7 @@ use crate::limit_status::{amount, dollars};
 use crate::named_models::NamedModels;
 use crate::route::{client_protocol, endpoint_at_path};
 use crate::route_lookup::route_error_reply;
+use crate::share_status::LimitShares;
 use crate::{clamp, named_models};
 
 /// Returns true if the reader may see the limits of the entity with this kind and name.
@@ -129,6 +130,7 @@ fn decide(
     .evaluate(profile, &mut choices, &mut explanation.skipped);
     explanation.clamped_to = judged.clamp;
     explanation.limits = shown_limits(&judged.foreseen.common, is_visible);
+    explanation.shares = own_shares(policy, key, &judged.foreseen, now);
     explanation.choices = shown_choices(live, &choices, &judged, is_visible);
     for (shown, choice) in explanation.choices.iter_mut().zip(&choices) {
         shown.changes = content::changes(live, choice.model, endpoint);
@@ -440,6 +442,39 @@ fn shown_limits(limits: &[LimitCheck], is_visible: LimitVisibility<'_>) -> Vec<E
         .iter()
         .filter(|limit| is_visible(limit.standing.scope, &limit.standing.name))
         .map(of_limit)
+        .collect()
+}
+
+/// Returns the caller's part of each fair limit. That is its own even where the limit is not visible.
+fn own_shares(
+    policy: &policy::Snapshot,
+    key: &VirtualKey,
+    preview: &AdmissionPreview,
+    now: Timestamp,
+) -> Vec<LimitShares> {
+    let checks = preview
+        .common
+        .iter()
+        .chain(preview.choices.iter().flatten());
+    let mut shares = BTreeMap::new();
+    for standing in checks
+        .map(|check| &check.standing)
+        .filter(|standing| standing.fair)
+    {
+        let id = standing.id_text();
+        let caller = policy::Tenant::of(key, standing.scope);
+        if let Some(scope) = policy.scope(standing.scope, &standing.name, now)
+            && let Some(limit) = scope
+                .limits
+                .iter()
+                .find(|limit| limit.id.without_generation().to_string() == id)
+        {
+            shares.insert(id, LimitShares::new(limit, |tenant| *tenant == caller));
+        }
+    }
+    shares
+        .into_values()
+        .filter(|limit| !limit.shares.is_empty())
         .collect()
 }
 

@@ -59,6 +59,7 @@ mod route_lookup;
 mod rule_input;
 mod service;
 mod services;
+pub mod share_status;
 mod side_call;
 pub mod simulation;
 mod site;

@@ -66,6 +66,9 @@ pub struct LimitStanding {
     pub overridden: bool,
     /// True if it counts without refusing requests.
     shadow: bool,
+    /// True if it is divided into fair shares, which `GET /api/limits/shares` shows.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub fair: bool,
     /// For a strict budget of a hub, in `GET /api/limits` and when one entity is read.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub held_by_sites: Option<HeldBySites>,
@@ -183,6 +186,7 @@ impl From<&Standing> for LimitStanding {
                 && matches!(standing.unit, Unit::Tokens | Unit::Usd),
             overridden: standing.overridden,
             shadow: standing.shadow,
+            fair: standing.fair,
             held_by_sites: None,
         }
     }

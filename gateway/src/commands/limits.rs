@@ -1,4 +1,4 @@
-//! `tyr limits list`, `raise`, `opening-balance` and `reset`.
+//! `tyr limits list`, `shares`, `raise`, `opening-balance` and `reset`.
 
 use gateway_admin::client::{AdminClient, limit_override};
 use gateway_admin::display;
@@ -6,6 +6,7 @@ use gateway_config::file::DurationText;
 use gateway_net::clock::SystemClock;
 use gateway_protocol::percent_encoded;
 use gateway_proxy::limit_status::LimitStanding;
+use gateway_proxy::share_status::LimitShares;
 use http::Method;
 use policy::{Clock, Timestamp};
 use serde::Deserialize;
@@ -14,11 +15,22 @@ use serde_json::json;
 use super::CommandError;
 use super::node::{NodeArgs, list, table};
 
+const SHARES_HINT: &str = "`tyr limits shares` shows demand, share and use of the fair limits.\n";
+
 #[derive(Debug, clap::Subcommand)]
 pub enum LimitsCommand {
     /// List limits and budgets with their ids and usage.
     List {
         /// Only the limits of this team and its keys.
+        #[arg(long)]
+        team: Option<String>,
+        /// Only ids that contain this text.
+        #[arg(long)]
+        search: Option<String>,
+    },
+    /// Show demand, share and use of fair limits, by team or key.
+    Shares {
+        /// Only this team and its keys.
         #[arg(long)]
         team: Option<String>,
         /// Only ids that contain this text.
@@ -79,7 +91,17 @@ pub(super) fn run(
                     &[("team", team), ("search", search)],
                     usize::MAX,
                 )?,
-                as_table,
+                |limits: Vec<LimitStanding>| {
+                    let has_shares = limits.iter().any(|limit| limit.fair);
+                    as_table(limits) + if has_shares { SHARES_HINT } else { "" }
+                },
+            );
+        }
+        LimitsCommand::Shares { team, search } => {
+            let filters = [("team", team), ("search", search)];
+            return node.format(
+                list(client, "/api/limits/shares", &filters, usize::MAX)?,
+                share_table,
             );
         }
         LimitsCommand::Raise { id, amount, until } => {
@@ -112,6 +134,37 @@ pub(super) fn run(
                 .map(|end| format!("The configured amount returns at {end}.\n"))
                 .unwrap_or_default()
     })
+}
+
+fn share_table(limits: Vec<LimitShares>) -> String {
+    if limits.is_empty() {
+        return "No fair limit has recent demand.\n".to_owned();
+    }
+    let rows = limits.iter().flat_map(|limit| {
+        limit.shares.iter().map(move |part| {
+            [
+                limit.limit.clone(),
+                format!("{}/{}", part.scope, part.name),
+                part.weight.to_string(),
+                display::count(part.demand),
+                display::count(part.share),
+                display::count(part.used),
+                if part.paced { "yes" } else { "no" }.to_owned(),
+            ]
+        })
+    });
+    table(
+        [
+            "ID",
+            "TEAM OR KEY",
+            "WEIGHT",
+            "DEMAND",
+            "SHARE",
+            "USED",
+            "PACED",
+        ],
+        rows,
+    )
 }
 
 fn as_table(limits: Vec<LimitStanding>) -> String {

@@ -28,6 +28,7 @@ mod prices;
 pub mod process;
 pub mod readiness;
 pub mod series;
+mod shares;
 mod sites;
 pub mod tags;
 mod teams;

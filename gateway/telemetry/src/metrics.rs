@@ -39,6 +39,7 @@ use crate::mcp::{McpMetrics, McpServerSample};
 use crate::prices::PriceListMetrics;
 use crate::process;
 use crate::series::{FinishedRequest, ModelSeries};
+use crate::shares::ShareMetrics;
 use crate::sites::SiteMetrics;
 use crate::teams::TeamMetrics;
 
@@ -133,6 +134,7 @@ pub struct Metrics {
     governance: GovernanceMetrics,
     avoided: AvoidedMetrics,
     budgets: BudgetMetrics,
+    pub(crate) shares: ShareMetrics,
     credentials: CredentialMetrics,
     prices: PriceListMetrics,
     sites: SiteMetrics,
@@ -221,6 +223,7 @@ impl Metrics {
             governance: GovernanceMetrics::new(&make),
             avoided: AvoidedMetrics::new(&make),
             budgets: BudgetMetrics::new(&make),
+            shares: ShareMetrics::new(&make),
             credentials: CredentialMetrics::new(&make),
             prices: PriceListMetrics::new(&make),
             sites: SiteMetrics::new(&make),
@@ -457,10 +460,11 @@ impl Metrics {
         self.mcp.observe(servers);
     }
 
-    /// Updates the metric of budgets. Call it before [`Metrics::render`].
+    /// Updates the metrics of budgets and fair shares. Call it before [`Metrics::render`].
     pub fn observe_budgets(&self, snapshot: &Snapshot, counters: &CounterTable, now: Timestamp) {
         let _one_at_a_time = locked(&self.scrape);
         self.budgets.refresh(snapshot, counters, now);
+        self.shares.refresh(snapshot);
     }
 
     /// Updates the metrics of the health of providers. `avoided` has provider, credential

@@ -65,6 +65,20 @@ fn exercised() -> Metrics {
     metrics.observe_upstreams(avoided.into_iter(), loads.into_iter());
     let counters = CounterTable::new();
     metrics.observe_budgets(&super::budgets::tests::snapshot(0), &counters, Timestamp(0));
+    let share = policy::TenantShare {
+        tenant: policy::Tenant {
+            kind: policy::ScopeKind::Team,
+            name: "search".into(),
+        },
+        weight: 1,
+        demand: 9,
+        share: 5,
+        used: 4,
+        is_paced: true,
+    };
+    metrics
+        .shares
+        .set("provider/openai/requests/1m/sliding", &share);
     let retirements = [(["openai", "gpt-4o-mini"], Timestamp(1_800_000_000_000))];
     metrics.prices().set_retirements(retirements.into_iter());
     metrics.connection_refused("per_address");

@@ -96,6 +96,7 @@ fn result(api: &Api, response: &ExplainResponse) -> Markup {
             (table("Destinations, in order", &["Model", "Limits", "#Reserves tokens", "#Reserves"], choices))
             (table("Ruled out", &["Model", "Reason"], response.skipped.iter().map(|it| row![it.model, it.why])))
             (table("Limits", &["Applies to", "Limit", "Used", "#Reserves", "Result"], checked))
+            @for limit in &response.shares { (super::shares::chart(api, limit)) }
         }
     }
 }

@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 
 use super::api::{Api, ApiRefusal, Listed};
 use super::page::{Page, title};
+use super::shares;
 use super::widgets::{self, badge, empty, filter, link, live, time};
 use crate::client::url;
 use crate::display;
@@ -50,8 +51,12 @@ pub(super) fn gauge(limit: &LimitStanding) -> Markup {
 
 pub(super) fn table(api: &Api, caption: &str, limits: &[LimitStanding]) -> Markup {
     let rows = limits.iter().map(|limit| {
-        let marks = [("strict", limit.enforcement == "strict"), ("shadow", limit.is_shadow()), ("overridden", limit.overridden)];
-        let name = html! { (name(&limit.id)) @for (mark, applies) in marks { @if applies { " " (badge(mark)) } } };
+        let marks = [("strict", limit.enforcement == "strict"), ("fair", limit.fair), ("shadow", limit.is_shadow()), ("overridden", limit.overridden)];
+        let name = html! {
+            (name(&limit.id))
+            @for (mark, applies) in marks { @if applies { " " (badge(mark)) } }
+            @if !limit.models.is_empty() && limit.limit_name != Some(limit.models.join(",")) { br; small { "Only " (limit.models.join(", ")) } }
+        };
         let outlook = html! {
             @if display::percent_used(limit) >= 100 { (badge("used up")) }
             @else if let Some(end) = display::runs_out(limit, api.now) { span.badge.warn { "runs out " (end.to_date()) } }
@@ -84,6 +89,7 @@ pub(super) async fn list(api: Api) -> Result<Page, ApiRefusal> {
         @if page.data.is_empty() { (empty("No limits were found. Add them in the form of a virtual key, team, provider or model.")) }
         (live("limits", 5, &table(&api, "Limits and budgets", &page.data)))
         @if let Some(next) = &page.next { a.button href=(api.url_with("/limits", &["search", "team"], &[("after", next)])) { "More" } }
+        (live("shares", 5, &shares::charts(&api, api.parameter("search"), api.parameter("team")).await))
     };
     Ok(api.page("Limits", content))
 }
@@ -150,6 +156,7 @@ pub(super) async fn show(api: Api) -> Result<Page, ApiRefusal> {
         .filter(|_| limit.overridden);
     let content = html! {
         (live("limits", 5, &table(&api, "Now", std::slice::from_ref(&limit))))
+        @if limit.fair { (live("shares", 5, &shares::charts(&api, &limit.id, "").await)) }
         @if let Some(current) = &current {
             p.fine { "An override applies until " @if let Some(end) = current["until"].as_str() { (time(end)) " UTC." } @else { "it is removed." } }
         }

@@ -22,6 +22,7 @@ mod page;
 mod playground;
 mod requests;
 mod runbook;
+mod shares;
 mod sign_in;
 mod sites;
 mod time_range;

@@ -70,9 +70,11 @@ pub(super) fn badge(state: &str) -> Markup {
         "" => return html! {},
         "active" | "healthy" | "succeeded" | "passed" | "answered" | "up" | "connected"
         | "fits" | "matched" => "good",
-        "degraded" | "recovering" | "refused" | "unverified" | "suspect" | "offline" => "warn",
+        "degraded" | "recovering" | "refused" | "unverified" | "suspect" | "offline" | "paced" => {
+            "warn"
+        }
         "inactive" | "pending" | "cancelled" | "left" | "draining" | "shadow" | "strict"
-        | "overridden" | "not_matched" | "unknown" | "updating" => "plain",
+        | "overridden" | "not_matched" | "unknown" | "updating" | "fair" => "plain",
         _ => "bad",
     };
     html! { span.badge.(tone) { (state.replace('_', " ")) } }

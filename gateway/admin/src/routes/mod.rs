@@ -22,7 +22,7 @@ use crate::response::ApiErrorResponse;
 use crate::{
     AdminContext, audit, choices, cluster, configuration, content, explain, form_choices, health,
     identity, limits, lockouts, mcp_health, openapi, opening_balance, plan, playground, prices,
-    provider_health, reconciliation, reports, requests, status, usage, watchlist,
+    provider_health, reconciliation, reports, requests, shares, status, usage, watchlist,
 };
 
 /// Makes the schema of a body.
@@ -238,6 +238,12 @@ fn limit_routes() -> impl IntoIterator<Item = ApiRoute> {
             .with_summary("The state of each limit, a page at a time.")
             .with_parameters(&[&LIMIT, &AFTER, &SEARCH, &LIMITS_OF_TEAM])
             .with_response(200, schema_of::<limits::LimitPage>)
+            .with_errors(&[400]),
+        ApiRoute::new(Method::GET, "/limits/shares", shares::list)
+            .scoped(limits, Read)
+            .with_summary("Demand, share and use of each fair limit, by team or key.")
+            .with_parameters(&[&LIMIT, &AFTER, &SEARCH, &LIMITS_OF_TEAM])
+            .with_response(200, schema_of::<shares::SharePage>)
             .with_errors(&[400]),
         ApiRoute::new(Method::GET, "/limits/watchlist", watchlist::show)
             .scoped(limits, Read)

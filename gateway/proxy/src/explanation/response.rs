@@ -6,6 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::limit_status::{Amount, LimitStanding};
+use crate::share_status::LimitShares;
 
 /// The decision about a request.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
@@ -52,6 +53,9 @@ pub struct ExplainResponse {
     pub chosen: Option<String>,
     /// Limits that apply to every destination.
     pub limits: Vec<ExplainedLimit>,
+    /// The part of the key or its team in each fair limit on which it has recent demand.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub shares: Vec<LimitShares>,
     /// The maximum length of the response that limits would set, in tokens.
     pub clamped_to: Option<u64>,
     /// The error that the client would get.

@@ -90,6 +90,15 @@ fn write(text: &mut String, explanation: &ExplainResponse) -> std::fmt::Result {
         writeln!(text, "limits for all choices")?;
     }
     write_limits(text, &explanation.limits)?;
+    for limit in &explanation.shares {
+        for part in &limit.shares {
+            writeln!(
+                text,
+                "fair share of '{}' in {}: demand {}, share {}, used {}, weight {}",
+                part.name, limit.limit, part.demand, part.share, part.used, part.weight
+            )?;
+        }
+    }
     if let Some(refusal) = &explanation.refusal {
         writeln!(text, "response {}", refusal.status)?;
         for (name, value) in &refusal.headers {

@@ -121,33 +121,43 @@ const ENFORCEMENT: Field = Field(
     Choice(&[("eventual", "Eventual"), ("strict", "Strict")]),
 );
 
-const BUDGETS: Section = section(
-    "Budgets",
-    "",
-    &[
-        Field("/limit_usd", "Dollars", Money("100")),
-        Field(
-            "/every",
-            "Per",
-            Period(&["1d", "1w", "1M", "1Q", "1Y", "never"]),
-        ),
-        ENFORCEMENT,
-    ],
-)
-.repeated(
-    "budgets",
-    "budget",
-    r#"{"every": "1M", "enforcement": "eventual"}"#,
+const DOLLARS: Field = Field("/limit_usd", "Dollars", Money("100"));
+const BUDGET_PERIOD: Field = Field(
+    "/every",
+    "Per",
+    Period(&["1d", "1w", "1M", "1Q", "1Y", "never"]),
 );
+const REQUESTS: Field = Field("/requests", "Requests", Number);
+const TOKENS: Field = Field("/tokens", "Tokens", Number);
+const WINDOW: Field = Field("/every", "Per", Period(&["", "1s", "1m", "1h", "1d"]));
+const CONCURRENT: Field = Field("/concurrent", "Concurrent", Number);
+const ONLY_MODELS: Field = Field("/models", "Only for", List("all models"));
+const FAIR: Field = Field("/fair", "Fair shares", Flag);
+
+const fn budgets(fields: &'static [Field]) -> Section {
+    section("Budgets", "", fields).repeated(
+        "budgets",
+        "budget",
+        r#"{"every": "1M", "enforcement": "eventual"}"#,
+    )
+}
+
+const fn shared_rate_limits(fields: &'static [Field]) -> Section {
+    section("Rate limits", "Each counts either requests or tokens per period, or concurrent requests. Fair shares keep one team or key from taking all of it.", fields)
+    .repeated("rate_limits", "rate limit", r#"{"every": "1m", "enforcement": "eventual", "fair": true}"#)
+}
+
+const BUDGETS: Section = budgets(&[DOLLARS, BUDGET_PERIOD, ENFORCEMENT, ONLY_MODELS]);
 const RATE_LIMITS: Section = section(
     "Rate limits",
     "Each counts either requests or tokens per period, or concurrent requests.",
     &[
-        Field("/requests", "Requests", Number),
-        Field("/tokens", "Tokens", Number),
-        Field("/every", "Per", Period(&["", "1s", "1m", "1h", "1d"])),
-        Field("/concurrent", "Concurrent", Number),
+        REQUESTS,
+        TOKENS,
+        WINDOW,
+        CONCURRENT,
         ENFORCEMENT,
+        ONLY_MODELS,
     ],
 )
 .repeated(
@@ -155,6 +165,15 @@ const RATE_LIMITS: Section = section(
     "rate limit",
     r#"{"every": "1m", "enforcement": "eventual"}"#,
 );
+const SHARED_RATE_LIMITS: Section = shared_rate_limits(&[
+    REQUESTS,
+    TOKENS,
+    WINDOW,
+    CONCURRENT,
+    ENFORCEMENT,
+    ONLY_MODELS,
+    FAIR,
+]);
 const ALLOWED: Section = Section {
     list: Some(Repeated {
         field: "providers",
@@ -329,15 +348,25 @@ const KEY: &[Section] = &[
     ),
 ];
 const TEAM: &[Section] = &[
-    section("Team", "", &[NAME, CUSTOMER, GUARDRAILS, LOG_CONTENT]),
+    section(
+        "Team",
+        "",
+        &[
+            NAME,
+            CUSTOMER,
+            Field("/weight", "Weight in fair shares", Number),
+            GUARDRAILS,
+            LOG_CONTENT,
+        ],
+    ),
     BUDGETS,
-    RATE_LIMITS,
+    SHARED_RATE_LIMITS,
     ALLOWED,
 ];
 const CUSTOMER_FORM: &[Section] = &[
     section("Customer", "", &[NAME, GUARDRAILS]),
     BUDGETS,
-    RATE_LIMITS,
+    SHARED_RATE_LIMITS,
     ALLOWED,
 ];
 const PROVIDER_FORM: &[Section] = &[
@@ -373,7 +402,7 @@ const PROVIDER_FORM: &[Section] = &[
     )
     .repeated("keys", "credential", "{}"),
     BUDGETS,
-    RATE_LIMITS,
+    SHARED_RATE_LIMITS,
     PARAMETERS,
 ];
 const MODEL: &[Section] = &[
@@ -413,8 +442,8 @@ const MODEL: &[Section] = &[
             Field("/price/output", "Output", Money("")),
         ],
     ),
-    BUDGETS,
-    RATE_LIMITS,
+    budgets(&[DOLLARS, BUDGET_PERIOD, ENFORCEMENT]),
+    shared_rate_limits(&[REQUESTS, TOKENS, WINDOW, CONCURRENT, ENFORCEMENT, FAIR]),
     PARAMETERS,
 ];
 const TOKEN: &[Section] = &[section(

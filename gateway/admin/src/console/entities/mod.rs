@@ -20,6 +20,7 @@ use gateway_protocol::percent_encoded;
 use gateway_proxy::limit_status::LimitStanding;
 use http::StatusCode;
 use maud::{Markup, html};
+use policy::{CounterId, ScopeKind};
 use serde_json::Value;
 
 pub(super) use self::changes::change;
@@ -29,7 +30,7 @@ use super::page::{Page, title};
 use super::widgets::{
     copyable, empty, facts, filter, link, live, or_problems, select, table, text,
 };
-use super::{limits, usage};
+use super::{limits, shares, usage};
 use crate::choices::ServedModel;
 use crate::client::url;
 use crate::display::{self, money};
@@ -231,6 +232,8 @@ pub(super) async fn show(api: Api, Path(path): Path<String>) -> Result<Page, Api
         @if kind == EntityKind::Provider { (provider_models::summary(&api, name).await) }
         (facts(columns::of(&api, kind, &entity).into_iter().chain([defined])))
         (limits::table(&api, "Limits", &standings(&entity)))
+        @if kind == EntityKind::Provider { (shares::charts(&api, &CounterId::prefix(ScopeKind::Provider, name), "").await) }
+        @if kind == EntityKind::Team { (shares::charts(&api, "", name).await) }
     };
     let content = html! {
         (live("state", 10, &state))
@@ -272,7 +275,9 @@ fn warnings(kind: EntityKind, entity: &Value) -> Markup {
     let limits = standings(entity);
     let is_capped_by = |other: &&LimitStanding| {
         let mut own = limits.iter().filter(|it| {
-            it.scope == "virtual_key" && (&it.unit, &it.every) == (&other.unit, &other.every)
+            it.scope == "virtual_key"
+                && (&it.unit, &it.every) == (&other.unit, &other.every)
+                && (other.models.is_empty() || other.models == it.models)
         });
         matches!(&*other.scope, "team" | "customer")
             && !other.is_shadow()

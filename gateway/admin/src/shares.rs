@@ -1,0 +1,61 @@
+//! `GET /api/limits/shares`.
+//!
+//! The lead of a team sees that team's part of a shared limit, but nothing of other teams.
+
+use axum::extract::rejection::QueryRejection;
+use axum::extract::{Query, State};
+use axum::{Extension, Json};
+use gateway_proxy::share_status::LimitShares;
+use policy::{ScopeKind, Snapshot};
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use crate::AdminContext;
+use crate::entities::EntityListQuery;
+use crate::response::{ApiError, PageSize};
+use crate::scope::AccessScope;
+
+/// A page of the fair limits with recent demand, by id.
+#[derive(Debug, Serialize, JsonSchema)]
+pub(crate) struct SharePage {
+    data: Vec<LimitShares>,
+    /// The `after` of the next page; null on the last one.
+    next: Option<String>,
+}
+
+pub(crate) async fn list(
+    State(shared): State<AdminContext>,
+    Extension(scope): Extension<AccessScope>,
+    query: Result<Query<EntityListQuery>, QueryRejection>,
+) -> Result<Json<SharePage>, ApiError> {
+    let Query(query) = query?;
+    let size = PageSize::from_query(query.limit)?.limit;
+    let live = shared.state.live.load_full();
+    let page = tokio::task::spawn_blocking(move || page(&live.policy, &scope, &query, size));
+    page.await.map(Json).map_err(|_| ApiError::internal())
+}
+
+fn page(policy: &Snapshot, scope: &AccessScope, query: &EntityListQuery, size: usize) -> SharePage {
+    let mut limits: Vec<_> = policy
+        .base_scopes()
+        .flat_map(|owner| &owner.limits)
+        .filter(|limit| limit.fair)
+        .map(|limit| (limit.id.without_generation().to_string(), limit))
+        .filter(|(id, _)| query.has_name(id) && query.after.as_ref().is_none_or(|after| id > after))
+        .collect();
+    limits.sort_unstable_by(|left, right| left.0.cmp(&right.0));
+    let visible = limits.into_iter().map(|(_, limit)| {
+        LimitShares::new(limit, |tenant| {
+            let team = match (tenant.kind, limit.id.scope) {
+                (ScopeKind::Team, _) => Some(&*tenant.name),
+                (_, ScopeKind::Team) => Some(&*limit.id.entity),
+                _ => None,
+            };
+            query.has_team(team) && scope.has_subject(policy, tenant.kind, &tenant.name)
+        })
+    });
+    let mut rest = visible.filter(|limit| !limit.shares.is_empty());
+    let data: Vec<_> = rest.by_ref().take(size).collect();
+    let next = rest.next().and(data.last()).map(|last| last.limit.clone());
+    SharePage { data, next }
+}

@@ -1,0 +1,58 @@
+//! The metrics of fair shares.
+//!
+//! One scrape shows at most `MAX_SHOWN` shares: those whose demand is the largest part of their limit.
+//! Each node reports its view of the whole fleet, so queries take the maximum over nodes, not the sum.
+
+use std::cmp::Reverse;
+
+use policy::{Snapshot, TenantShare};
+use prometheus::GaugeVec;
+
+use crate::factory::MetricFactory;
+
+const MAX_SHOWN: usize = 1_000;
+
+#[derive(Debug)]
+pub(crate) struct ShareMetrics {
+    demand: GaugeVec,
+    share: GaugeVec,
+    used: GaugeVec,
+}
+
+impl ShareMetrics {
+    pub(crate) fn new(make: &MetricFactory) -> Self {
+        let labels = ["limit", "scope", "name"];
+        Self {
+            demand: make.real_gauges("tyr_fair_demand", "What a team or key asks of a fair limit on all nodes, in the limit's unit per window. Only the 1,000 largest demands, relative to their limits, are shown.", &labels),
+            share: make.real_gauges("tyr_fair_share", "What each team or key in `tyr_fair_demand` can get.", &labels),
+            used: make.real_gauges("tyr_fair_used", "The part of `tyr_fair_demand` that was admitted.", &labels),
+        }
+    }
+
+    pub(crate) fn refresh(&self, snapshot: &Snapshot) {
+        let mut shares = Vec::new();
+        for limit in snapshot.base_scopes().flat_map(|scope| &scope.limits) {
+            shares.extend(limit.shares().into_iter().map(|share| (limit, share)));
+        }
+        shares.sort_by_cached_key(|(limit, share)| {
+            Reverse(u128::from(share.demand) * 1_000_000 / u128::from(limit.amount.max(1)))
+        });
+        for gauges in [&self.demand, &self.share, &self.used] {
+            gauges.reset();
+        }
+        for (limit, share) in shares.iter().take(MAX_SHOWN) {
+            self.set(&limit.id.without_generation().to_string(), share);
+        }
+    }
+
+    pub(crate) fn set(&self, limit: &str, share: &TenantShare) {
+        let labels = [limit, share.tenant.kind.as_str(), &*share.tenant.name];
+        self.demand
+            .with_label_values(&labels)
+            .set(share.demand as f64);
+        self.share
+            .with_label_values(&labels)
+            .set(share.share as f64);
+        self.used.with_label_values(&labels).set(share.used as f64);
+    }
+}
