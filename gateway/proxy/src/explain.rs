@@ -13,7 +13,7 @@ use gateway_protocol::{ClientProtocol, Endpoint};
 use policy::{
     AdmissionPreview, Candidate, Choice, Fault, KeyRefusal, LimitCheck, ModelId,
     OutputLengthPredictor, Rejection, RetryAction, RouteExplanation, RuleOutcome, Scope, ScopeKind,
-    Snapshot, Timestamp, VirtualKey,
+    Snapshot, Tenant, Timestamp, VirtualKey,
 };
 use rand::RngExt;
 
@@ -447,7 +447,7 @@ fn shown_limits(limits: &[LimitCheck], is_visible: LimitVisibility<'_>) -> Vec<E
 
 /// Returns the caller's part of each fair limit. That is its own even where the limit is not visible.
 fn own_shares(
-    policy: &policy::Snapshot,
+    policy: &Snapshot,
     key: &VirtualKey,
     preview: &AdmissionPreview,
     now: Timestamp,
@@ -462,7 +462,7 @@ fn own_shares(
         .filter(|standing| standing.fair)
     {
         let id = standing.id_text();
-        let caller = policy::Tenant::of(key, standing.scope);
+        let caller = Tenant::of(key, standing.scope);
         if let Some(scope) = policy.scope(standing.scope, &standing.name, now)
             && let Some(limit) = scope
                 .limits

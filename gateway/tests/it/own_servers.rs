@@ -106,16 +106,21 @@ fn requests_beyond_the_capacity_overflow_or_wait() {
             (node.ask(&say(KEY, &["hi"])).status(), counts()),
             (200, [1, 1, 1])
         );
-        if !queue.is_empty() {
+        // Another key takes the only place, so the waiting request overflows.
+        let newcomer = (!queue.is_empty()).then(|| {
+            let newcomer = begin(&node, &say(OTHER_KEY, &["hi"]));
+            eventually("it overflows", || (cloud.count() == 2).then_some(()));
             assert_eq!(node.ask(&say(OTHER_KEY, &["hi"])).status(), 429);
-        }
+            newcomer
+        });
         drop(closed);
+        assert!(newcomer.is_none_or(|mut newcomer| newcomer.answer().status() == 200));
         assert_eq!(
             (
                 open.each_mut().map(|it| it.answer().status()),
                 cloud.count()
             ),
-            ([200; 3], 1)
+            ([200; 3], if queue.is_empty() { 1 } else { 2 })
         );
     }
 }

@@ -7,7 +7,7 @@ use std::time::Instant;
 use serde_json::{Value, json};
 
 use crate::harness::api::chat;
-use crate::harness::conf::{KEY, OTHER_KEY};
+use crate::harness::conf::{KEY, OPENAI_SECRET, OTHER_KEY, provider};
 use crate::harness::upstream::chat_completion;
 use crate::harness::wait::SOON;
 use crate::harness::{Ask, Conf, Connection, Node, Upstream, eventually};
@@ -118,6 +118,45 @@ fn waiting_requests_follow_every_change_of_their_limit() {
     let mut statuses: Vec<u16> = all.iter_mut().map(|it| it.answer().status()).collect();
     statuses.sort_unstable();
     assert_eq!(statuses, [200, 200, 200, 200, 403]);
+}
+
+#[test]
+fn a_key_cannot_fill_a_queue_against_another() {
+    for slots in [
+        "rate_limits: [{concurrent: 2, queue: {max: 2, timeout: 5m}}]",
+        "capacity: 2\nqueue: {max: 2, timeout: 5m}",
+    ] {
+        let (upstream, allow) = held();
+        let mut conf = Conf::for_upstream(upstream.address);
+        conf.providers = provider("openai", "openai", upstream.address, OPENAI_SECRET, slots)
+            + &provider(
+                "anthropic",
+                "anthropic",
+                upstream.address,
+                OPENAI_SECRET,
+                "",
+            );
+        let node = Node::start(&conf);
+        let [first, second, third, mut newest] =
+            [(1, 0.0), (2, 0.0), (2, 1.0), (2, 2.0)].map(|expected| {
+                let connection = send(&node, KEY);
+                eventually("it runs or waits", || {
+                    ((upstream.count(), waiting(&node)) == expected).then_some(())
+                });
+                connection
+            });
+        let mut other = Connection::open(node.data);
+        other.ask(&Ask::post(CHAT, &chat("gpt-4o-mini", 777)).bearer(OTHER_KEY));
+        assert_eq!(newest.answer().status(), 429, "{slots}");
+        // The key without a running request overtakes the other one.
+        allow.send(()).unwrap();
+        let body = eventually("the slot is taken", || Some(upstream.seen().get(2)?.json()));
+        assert!(body.to_string().contains("777"), "{slots}: {body}");
+        (0..3).for_each(|_| allow.send(()).unwrap());
+        for mut connection in [first, second, third, other] {
+            assert_eq!(connection.answer().status(), 200, "{slots}");
+        }
+    }
 }
 
 #[test]

@@ -67,6 +67,7 @@ const ROUTES: [(&str, &str, May); 39] = [
     ("GET", "/api/health/providers", READ),
     ("GET", "/api/health/mcp-servers", READ),
     ("GET", "/api/limits", KEYS),
+    ("GET", "/api/limits/shares", KEYS),
     ("GET", "/api/limits/watchlist", KEYS),
     ("POST", "/api/limits/reset", MAKE_KEY),
     ("POST", "/api/limits/opening-balance", MAKE_KEY),

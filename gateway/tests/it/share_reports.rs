@@ -1,0 +1,96 @@
+//! What clients, leads and operators see of fair limits and of a provider's quota.
+
+use serde_json::{Value, json};
+
+use crate::harness::api::chat;
+use crate::harness::command::assert_contains;
+use crate::harness::conf::{KEY, OTHER_KEY, key};
+use crate::harness::upstream::chat_completion;
+use crate::harness::{Ask, Conf, Node, Upstream, eventually};
+
+const CHAT: &str = "/v1/chat/completions";
+
+#[test]
+fn operators_see_all_shares_and_a_lead_only_its_own() {
+    let upstream = Upstream::chat();
+    let mut conf = Conf::for_upstream(upstream.address);
+    conf.teams = "  - {name: support, weight: 3}\n  - {name: payroll}\n".to_owned();
+    conf.keys = key("demo", KEY, "team: support") + &key("other", OTHER_KEY, "team: payroll");
+    conf.more =
+        "governance: {global: {rate_limits: [{requests: 20, every: 1h, fair: true}]}}\n".to_owned();
+    let node = Node::start(&conf);
+    let request = chat("gpt-4o-mini", 5);
+    assert_eq!(node.post(CHAT, &request).status(), 200);
+    let refusal = eventually("the busy team is paced", || {
+        let text = node
+            .ask(&Ask::post(CHAT, &request).bearer(OTHER_KEY))
+            .text();
+        text.contains("fair share").then_some(text)
+    });
+    assert_contains(&refusal, &["team 'payroll'", "operator", "`weight`"]);
+    eventually("both teams have a share", || {
+        node.shown("/api/limits/shares")["data"][0]["shares"]
+            .get(1)
+            .cloned()
+    });
+    assert_contains(
+        &node.printed("limits shares"),
+        &["team/support", "team/payroll"],
+    );
+    assert!(node.metric("tyr_fair_demand", r#"name="payroll""#) > 0.0);
+    assert_contains(
+        &node.admin("GET", "/limits").text(),
+        &["Fair shares", "payroll", "weight 3"],
+    );
+
+    node.made("roles", &json!({"name": "lead", "teams": ["support"], "permissions": [{"resource": "*", "operations": ["*"]}]}));
+    let token = node.made("admin-tokens", &json!({"name": "lead", "role": "lead"}));
+    for (method, path, body) in [
+        ("GET", "/api/limits/shares", Value::Null),
+        ("GET", "/limits", Value::Null),
+        (
+            "POST",
+            "/api/explain",
+            json!({"key": "demo", "model": "gpt-4o-mini"}),
+        ),
+    ] {
+        let text = node
+            .call_as(token["value"].as_str().unwrap(), method, path, &body)
+            .text();
+        assert_contains(&text, &["support", "weight"]);
+        assert!(!text.contains("payroll"), "{path}: {text}");
+    }
+}
+
+#[test]
+fn the_page_of_a_provider_offers_its_quota_as_a_fair_limit() {
+    let upstream = Upstream::start(|exchange| {
+        let headers = [
+            ("content-type", "application/json"),
+            ("x-ratelimit-limit-tokens", "450000"),
+        ];
+        exchange.reply(
+            200,
+            &headers,
+            chat_completion("pong", 1, 1).to_string().as_bytes(),
+        );
+    });
+    let node = Node::start(&Conf::for_upstream(upstream.address));
+    assert_eq!(node.post(CHAT, &chat("gpt-4o-mini", 5)).status(), 200);
+    let page = |query: &str| {
+        node.admin("GET", &format!("/config/providers/one?name=openai{query}"))
+            .text()
+    };
+    assert_contains(
+        &page(""),
+        &[
+            "450,000",
+            "Make it a fair limit",
+            "tokens: 450000, every: 1m",
+        ],
+    );
+    assert_contains(
+        &page("&edit=1&quota=gpt-4o-mini&key=main"),
+        &["/rate_limits/0/fair", "450000"],
+    );
+}
