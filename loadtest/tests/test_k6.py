@@ -277,3 +277,29 @@ def test_broken_streams_fail(k6, single_node, fault, tmp_path):
 )
 def test_a_failure_names_its_cause(k6, variables, status, message):
     assert message in k6("smoke", status, **variables)
+
+
+@pytest.mark.parametrize("is_shared", [True, False])
+def test_fairness_fails_only_if_the_other_key_starves(k6, nodes, is_shared):
+    def create(kind, **entity):
+        return call(f"{harness.origin(nodes[0].admin)}/api/{kind}", fleet.ADMIN, entity)
+
+    team = f"fairness-{is_shared}"
+    create("teams", name=team, rate_limits=[{"requests": 5, "every": "1h"}])
+    batch, teammate = (
+        create(
+            "virtual-keys", name=team + name, team=team, providers=[{"name": "openai"}]
+        )["value"]
+        for name in "ab"
+    )
+    summary = k6(
+        "fairness",
+        THRESHOLD_FAILED if is_shared else 0,
+        API_KEY=teammate if is_shared else harness.KEYS["load"],
+        BATCH_KEY=batch,
+        RATE=2,
+        BATCH_RATE=10,
+        WARM_UP_SECONDS=0,
+    )
+    assert "the other key had" in summary
+    assert ("`fair: true`" in summary) == is_shared

@@ -5,7 +5,7 @@ import { firstMessage } from './prompts.js';
 import { settings } from './settings.js';
 
 /**
- * @typedef {{path: string, body: Record<string, unknown>}} Request
+ * @typedef {{path: string, body: Record<string, unknown>, key?: string}} Request `key` replaces API_KEY
  * @typedef {{input: number, output: number}} Tokens
  * @typedef {object} Result
  * @property {'served' | 'refused' | 'failed'} outcome
@@ -46,9 +46,9 @@ export const get = (path) => http.get(settings.nodes[0] + path, parameters);
  * @param {Request} request
  * @returns {Result}
  */
-export function send({ path, body }, node = 0) {
+export function send({ path, body, key = settings.key }, node = 0) {
   const version = path === '/v1/messages' ? { 'anthropic-version': '2023-06-01' } : undefined;
-  const headers = { ...parameters.headers, ...version };
+  const headers = { ...parameters.headers, ...version, authorization: `Bearer ${key}` };
   const text = JSON.stringify({ model: settings.model, ...body });
   const response = http.post(settings.nodes[node] + path, text, { ...parameters, headers });
   const isStream = String(response.headers['Content-Type']).startsWith('text/event-stream');
