@@ -76,6 +76,15 @@ FEATURES = {
     "strict limit": Feature(
         refuses_the_last_call, key={"budgets": [BUDGET]}, budget_of="key"
     ),
+    "limit by model": Feature(
+        refuses_the_last_call,
+        key={"budgets": [BUDGET | {"models": ["model"]}]},
+        budget_of="key",
+    ),
+    "fair limit": Feature(
+        lambda trial: trial.tenants == ["factory"],
+        model={"rate_limits": [{"requests": 1000, "every": "1d", "fair": True}]},
+    ),
 }
 DEPLOYMENTS = ["one node", "cluster", "edge site"]
 FAULTS = ["refused credential", "dead endpoint", "disconnect", "reload"]

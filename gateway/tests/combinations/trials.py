@@ -34,6 +34,8 @@ class Trial:
     forbidden: Account
     calls: list = field(default_factory=list)
     records: list = field(default_factory=list)
+    # Those who have a share of the model's fair limit.
+    tenants: list = field(default_factory=list)
     content: str = ""
     logs: str = ""
 
@@ -145,6 +147,8 @@ class Runner:
                     await until(self.read_records, trial, node)
                 else:
                     await sending
+        if row.feature == "fair limit":
+            await until(self.read_shares, trial)
 
     async def send(self, row, node, call):
         """Returns false if a strict budget lacks a lease, which clients retry."""
@@ -176,6 +180,14 @@ class Runner:
         return len(trial.booked) >= len(trial.billed) and all(
             map(trial.is_recorded, trial.served)
         )
+
+    async def read_shares(self, trial):
+        path = f"/api/limits/shares?search=model/{trial.row.name}"
+        page = await self.deployment.gateways[0].api(self.http, path)
+        trial.tenants = [
+            share["name"] for limit in page["data"] for share in limit["shares"]
+        ]
+        return bool(trial.tenants)
 
     async def read_content(self, trial):
         node = self.deployment.gateways[0]
