@@ -230,6 +230,8 @@ pub(super) fn hub_access(checks: &mut Checks<'_>, file: &ConfigFile) -> Option<H
 /// The budget whose lease is the offline allowance of a site.
 pub(super) fn allowance() -> LimitPlan {
     LimitPlan {
+        models: None,
+        fair: false,
         id: allowance_id(),
         amount: ALLOWANCE_LIMIT,
         enforcement: Enforcement::Strict,
