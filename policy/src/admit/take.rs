@@ -151,7 +151,7 @@ fn share_rejection(
         share: Some(Box::new(claim.share(now))),
         node_refusal: None,
         remaining: 0,
-        retry_after: claim.retry_after().max(of_limit.retry_after),
+        retry_after: claim.retry_after(now).max(of_limit.retry_after),
         ..of_limit
     }
 }

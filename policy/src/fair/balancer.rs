@@ -27,6 +27,12 @@ const INTERVAL_PER_TENANT: Duration = Duration::from_millis(1);
 
 const REPORT_LIFETIME: Duration = Duration::from_secs(3);
 
+/// During a partition, the usage of the other side arrives through the store, this many seconds late.
+const STORE_DELAY: f64 = 1.5;
+
+/// The most of that delay for which room is kept, in windows.
+const MAX_UNSEEN: f64 = 0.15;
+
 /// An idle tenant is forgotten after two windows, but not before this many seconds.
 const MIN_RETENTION: f64 = 30.0;
 
@@ -65,9 +71,16 @@ pub struct FairBalancer {
 struct LimitBalance {
     counter: Weak<Counter>,
     tenants: BTreeMap<Tenant, TenantState>,
-    /// The last report of each peer, and when it expires.
-    reports: BTreeMap<u128, (DemandReport, Duration)>,
+    /// The last report of each peer.
+    reports: BTreeMap<u128, PeerReport>,
     last_round: Option<Duration>,
+}
+
+#[derive(Debug)]
+struct PeerReport {
+    tenants: Arc<[(Tenant, TenantDemand)]>,
+    expires_at: Duration,
+    is_unreachable: bool,
 }
 
 impl FairBalancer {
@@ -92,9 +105,27 @@ impl FairBalancer {
             self.adopt_new_counters();
         }
         if let Some(balance) = self.limits.get_mut(&report.counter) {
-            balance
-                .reports
-                .insert(peer, (report, monotonic + REPORT_LIFETIME));
+            let report = PeerReport {
+                tenants: report.tenants,
+                expires_at: monotonic + REPORT_LIFETIME,
+                is_unreachable: false,
+            };
+            balance.reports.insert(peer, report);
+        }
+    }
+
+    /// Keeps the reports of peers that are cut off and may still serve. Otherwise each side of a
+    /// partition would lend the shares of the other side's tenants.
+    pub fn keep_reports(&mut self, is_unreachable: impl Fn(u128) -> bool, monotonic: Duration) {
+        for (peer, report) in self
+            .limits
+            .values_mut()
+            .flat_map(|balance| &mut balance.reports)
+        {
+            report.is_unreachable = is_unreachable(*peer);
+            if report.is_unreachable {
+                report.expires_at = monotonic + REPORT_LIFETIME;
+            }
         }
     }
 
@@ -163,7 +194,8 @@ impl LimitBalance {
             return None;
         }
         self.last_round = Some(monotonic);
-        self.reports.retain(|_, (_, expiry)| monotonic < *expiry);
+        self.reports
+            .retain(|_, report| monotonic < report.expires_at);
         Some(elapsed.as_secs_f64())
     }
 
@@ -211,11 +243,7 @@ impl LimitBalance {
                 state.add_node(state.local);
             }
         }
-        for (tenant, demand) in self
-            .reports
-            .values()
-            .flat_map(|(report, _)| &*report.tenants)
-        {
+        for (tenant, demand) in self.reports.values().flat_map(|report| &*report.tenants) {
             self.tenants
                 .entry(tenant.clone())
                 .or_default()
@@ -231,6 +259,7 @@ impl LimitBalance {
             self.reports.clear();
         }
         self.sum_demand();
+        let blocked = blocked.saturating_add(self.unseen_usage(limit));
         let round = Round {
             amount: room.amount.saturating_sub(blocked) as f64,
             free: room.free.saturating_sub(blocked) as f64,
@@ -255,6 +284,17 @@ impl LimitBalance {
             .store(blocked.saturating_add(floors.headroom as u64), Relaxed);
         gate.lending_floor
             .store(blocked.saturating_add(floors.lending_floor as u64), Relaxed);
+    }
+
+    /// Estimates what unreachable peers have used and the counter does not show yet.
+    fn unseen_usage(&self, limit: &Limit) -> u64 {
+        let unreachable = self.reports.values().filter(|report| report.is_unreachable);
+        let rate: f64 = unreachable
+            .flat_map(|report| &*report.tenants)
+            .map(|(_, demand)| demand.used)
+            .sum();
+        let windows = window_seconds(limit).map_or(0.0, |length| STORE_DELAY / length);
+        (rate * windows.min(MAX_UNSEEN)) as u64
     }
 
     fn publish_shares(&self, gate: &FairGate) {

@@ -19,6 +19,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use crossbeam_queue::SegQueue;
 
+use super::rates::PROTECTED_RATE;
 use super::tenant::{Caller, Tenant, TenantShare};
 use crate::counter::Counter;
 use crate::decision::Rejection;
@@ -264,13 +265,23 @@ impl<'a> ShareClaim<'a> {
     }
 
     /// Returns the time until the tenant has credit again.
-    pub(crate) fn retry_after(&self) -> Duration {
+    pub(crate) fn retry_after(&self, now: Timestamp) -> Duration {
+        // Other tenants get new credit in the next round.
+        let is_paced = self.account.is_paced.load(Relaxed);
         let refill = self.account.refill.load(Relaxed);
-        let Some(period) = self.limit.id.period.filter(|_| refill > 0) else {
+        let Some(period) = self.limit.id.period.filter(|_| refill > 0 && is_paced) else {
             return UNKNOWN_RETRY;
         };
         let debt = self.credit().min(0).unsigned_abs() + 1;
-        let windows = (debt as f64 / refill as f64).min(1.0);
+        // After a burst, buckets get nothing until the window can spare something again.
+        let room = self.limit.counter().room(self.limit.bound(now), now);
+        let missing = self
+            .gate
+            .lending_floor
+            .load(Relaxed)
+            .saturating_sub(room.free);
+        let pause = missing as f64 / (room.amount.max(1) as f64 * PROTECTED_RATE);
+        let windows = (pause + debt as f64 / refill as f64).min(1.0);
         period.longest().mul_f64(windows).max(SHORTEST_RETRY)
     }
 

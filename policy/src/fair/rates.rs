@@ -17,20 +17,24 @@ const DEMAND_MEMORY: f64 = 0.5;
 const SIZE_MEMORY: f64 = 2.0;
 
 /// The headroom holds this many of the largest requests of tenants that are not paced.
-const HEADROOM_REQUESTS: f64 = 4.0;
+const HEADROOM_REQUESTS: f64 = 2.0;
 
 /// The most that is kept free for one very large request, as a fraction of the limit.
 const MAX_REQUEST_ROOM: f64 = 0.25;
 
 /// The flow that always stays possible for tenants that are not paced, in limits per window.
-const PROTECTED_RATE: f64 = 0.5;
+pub(super) const PROTECTED_RATE: f64 = 0.65;
 
 /// The time over which the spare amount is handed out, in windows.
 const RELEASE_TIME: f64 = 0.033;
 
+/// The flow that stays spare under steady load, in windows. Without it, paced tenants would meet at
+/// the headroom, where the fastest client wins.
+const STEADY_SPARE: f64 = 0.015;
+
 /// The fastest refill of all buckets together, in limits per window. Without a bound, a burst would
 /// repeat whenever it leaves the window.
-const MAX_REFILL_RATE: f64 = 1.25;
+const MAX_REFILL_RATE: f64 = 1.5;
 
 /// The size of a bucket, as a fraction of the share. It saves credit for clients that back off.
 const BUCKET_DEPTH: f64 = 0.25;
@@ -151,10 +155,10 @@ fn bucket_depth(tenant: &TenantState) -> f64 {
 /// tenants add up to.
 fn total_refill(round: &Round, window: &Window, floor: f64, paced_rate: f64) -> f64 {
     let elapsed = round.elapsed / window.length;
-    // A loop that is faster than two rounds oscillates. A slower one would leave more of the limit
-    // unused, so it counts on what will expire in the additional time.
+    // A loop that is faster than two rounds oscillates.
     let release_time = RELEASE_TIME.max(2.0 * elapsed);
-    let spare = round.free - floor + paced_rate.max(0.0) * (release_time - RELEASE_TIME);
+    // It counts on usage that is about to expire, or that much of the limit would stay unused.
+    let spare = round.free - floor + paced_rate.max(0.0) * (release_time - STEADY_SPARE);
     (spare / release_time)
         .min(round.amount * MAX_REFILL_RATE)
         .max(0.0)

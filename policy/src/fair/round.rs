@@ -8,7 +8,7 @@ use super::balancer::TenantDemand;
 use super::gate::Account;
 
 /// The bounds of the headroom for tenants that are not paced, as fractions of the limit.
-pub(super) const MIN_HEADROOM: f64 = 0.02;
+pub(super) const MIN_HEADROOM: f64 = 0.01;
 pub(super) const MAX_HEADROOM: f64 = 0.08;
 
 /// The limit at the time of a round. Times are in seconds.

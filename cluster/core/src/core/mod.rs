@@ -63,7 +63,7 @@ use crate::core::entity_sync::announce;
 use crate::lease::{LeaseInput, Leases};
 use crate::membership::{Identity, Membership, MembershipConfig};
 use crate::message::{CAP_HOLDS, Frame, Hello, PROTOCOL_MIN};
-use crate::origin::Origin;
+use crate::origin::{NodeKey, Origin};
 pub use crate::time::Now;
 use crate::view::ClusterStats;
 
@@ -329,6 +329,8 @@ impl Core {
     }
 
     fn balance_fair_limits(&mut self, now: Now) {
+        let is_unreachable = |peer| self.partition.is_unreachable(NodeKey(peer));
+        self.fair_balancer.keep_reports(is_unreachable, now.mono);
         let blocked = |counter: &Counter| self.leases.unreachable_amount(counter.text());
         for report in self.fair_balancer.run_rounds(now.wall, now.mono, blocked) {
             self.local.send_all(&Frame::Demand(report), None);
