@@ -274,7 +274,17 @@ impl LimitBalance {
                 .into_iter()
                 .map(|(at, amount)| (at.since(now).as_secs_f64(), amount as f64))
                 .collect();
-            rates::divide(&round, &Window { length, expiries }, &mut tenants)
+            let foreign_usage = if self.reports.is_empty() {
+                (room.amount - room.free).saturating_sub(limit.counter().own_total(now)) as f64
+            } else {
+                0.0
+            };
+            let window = Window {
+                length,
+                foreign_usage,
+                expiries,
+            };
+            rates::divide(&round, &window, &mut tenants)
         } else {
             let has_queue = matches!(limit.on_tight, OnTight::Queue(_));
             slots::divide(&round, has_queue, &mut tenants)

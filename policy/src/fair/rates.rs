@@ -51,9 +51,14 @@ const PACING_ENDS: f64 = 0.8;
 /// The least credit of a tenant that is not paced, as a fraction of its share.
 const MIN_CREDIT: f64 = 0.06;
 
+/// The most of a limit that foreign usage takes from the shares, so that local tenants still compete.
+const MAX_FOREIGN_USAGE: f64 = 0.6;
+
 /// The window of the limit. Times are in seconds.
 pub(super) struct Window {
     pub(super) length: f64,
+    /// Usage whose tenants are unknown, such as that of the hub at a site.
+    pub(super) foreign_usage: f64,
     /// The time until each part of the usage leaves the window, and its amount; earliest first.
     pub(super) expiries: Vec<(f64, f64)>,
 }
@@ -77,7 +82,8 @@ pub(super) fn measure(tenant: &mut TenantState, sample: &Sample, elapsed: f64) {
 /// Decides which tenants are paced, and gives each its credit until the next round.
 pub(super) fn divide(round: &Round, window: &Window, tenants: &mut [&mut TenantState]) -> Floors {
     let headroom = headroom(round.amount, tenants);
-    let capacity = round.amount * (1.0 - RELEASE_TIME) - headroom;
+    let foreign_usage = window.foreign_usage.min(round.amount * MAX_FOREIGN_USAGE);
+    let capacity = round.amount * (1.0 - RELEASE_TIME) - headroom - foreign_usage;
     let bids: Vec<_> = tenants.iter().map(|tenant| tenant.bid()).collect();
     assign_shares(capacity, &bids, tenants);
 
