@@ -13,7 +13,7 @@ use std::sync::Arc;
 use crate::limit::Limit;
 use crate::model::{Model, ModelId};
 use crate::model_selector::ModelSelector;
-use crate::scope::Scope;
+use crate::scope::{Scope, ScopeKind, Unit};
 use crate::snapshot::Snapshot;
 use crate::virtual_key::VirtualKey;
 
@@ -91,6 +91,7 @@ pub fn scopes_of_key<'a>(
 }
 
 /// The `models` of each limit that can refuse a request with `key` at the provider of `model`.
+/// Leaves out the provider's rate limits: they mirror its quota, which it enforces itself.
 pub fn model_selectors<'a>(
     snapshot: &'a Snapshot,
     key: &'a VirtualKey,
@@ -99,6 +100,7 @@ pub fn model_selectors<'a>(
     for_model(snapshot, key, model)
         .flat_map(|applicable| &applicable.scope.limits)
         .filter(|limit| !limit.shadow)
+        .filter(|limit| limit.id.scope != ScopeKind::Provider || limit.id.unit == Unit::Usd)
         .filter_map(|limit| limit.models.as_ref())
 }
 
