@@ -44,7 +44,7 @@ fn samples(upstream: &Upstream) -> Vec<(EntityKind, Value)> {
         ),
         (
             EntityKind::Guardrail,
-            json!({"name": "g", "type": "builtin", "detect": ["email"], "patterns": patterns}),
+            json!({"name": "g", "type": "builtin", "detect": ["email"], "allow": ["a@example.org"], "patterns": patterns}),
         ),
         (
             EntityKind::Prompt,

@@ -54,6 +54,7 @@ pub(super) fn chart(api: &Api, limit: &LimitShares) -> Markup {
                     }
                 }
             }
+            p.quiet { "A share is what a team or key can get if it asks. Others borrow the unused part, so shares can add up to more than the limit." }
             @if limit.shares.len() > ROWS_MAX {
                 p.quiet { "These have the largest demand of " (limit.shares.len()) ". " code { "tyr limits shares" } " lists all." }
             }

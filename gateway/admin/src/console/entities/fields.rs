@@ -131,7 +131,7 @@ const REQUESTS: Field = Field("/requests", "Requests", Number);
 const TOKENS: Field = Field("/tokens", "Tokens", Number);
 const WINDOW: Field = Field("/every", "Per", Period(&["", "1s", "1m", "1h", "1d"]));
 const CONCURRENT: Field = Field("/concurrent", "Concurrent", Number);
-const ONLY_MODELS: Field = Field("/models", "Only for", List("all models"));
+const ONLY_MODELS: Field = Field("/models", "Only for models", List("all"));
 const FAIR: Field = Field("/fair", "Fair shares", Flag);
 
 const fn budgets(fields: &'static [Field]) -> Section {
