@@ -44,7 +44,8 @@ fn samples(upstream: &Upstream) -> Vec<(EntityKind, Value)> {
         ),
         (
             EntityKind::Guardrail,
-            json!({"name": "g", "type": "builtin", "detect": ["email"], "allow": ["a@example.org"], "patterns": patterns}),
+            json!({"name": "g", "type": "builtin", "detect": ["email"], "allow": ["a@example.org"],
+                "action": "mask", "restore": true, "trusted_tools": ["Edit"], "patterns": patterns}),
         ),
         (
             EntityKind::Prompt,

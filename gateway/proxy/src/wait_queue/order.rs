@@ -181,6 +181,10 @@ impl WaitQueue {
         sender: oneshot::Sender<()>,
         cause: WaitCause,
     ) {
+        if self.turn != Some(ticket) {
+            // It was displaced during its turn, which dropping the sender reports.
+            return;
+        }
         if let Some(key) = self.waiting_keys.get_mut(name) {
             key.requests.insert(ticket, Some(sender));
             key.is_over_share = cause == WaitCause::OverShare;
@@ -248,13 +252,13 @@ impl WaitQueue {
             self.key_load(newcomer),
         );
         let candidates = self.waiting_keys.values().filter_map(|key| {
-            let (ticket, sender) = key.requests.last_key_value()?;
+            let (ticket, _) = key.requests.last_key_value()?;
             let size = (
                 team_size(&key.caller),
                 key.requests.len(),
                 self.key_load(&key.caller),
             );
-            (sender.is_some() && size > own_size).then_some((size, *ticket, &key.caller.key))
+            (size > own_size).then_some((size, *ticket, &key.caller.key))
         });
         candidates
             .max()

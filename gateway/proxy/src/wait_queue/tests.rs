@@ -85,6 +85,19 @@ fn a_full_queue_drops_the_newest_request_of_its_longest_part() {
 }
 
 #[test]
+fn a_turn_does_not_protect_a_place() {
+    let queues = WaitQueues::default();
+    let _running = run(&queues, "a");
+    let mut first = enter(&queues, "a");
+    queues.wake();
+    let mut second = queues.enter(&"limit".into(), &caller("b"), 1).unwrap();
+    first.return_turn(WaitCause::NoSlot);
+    assert_eq!(first.turn.try_recv(), Err(TryRecvError::Closed));
+    queues.wake();
+    assert!(gets_turn(&mut second));
+}
+
+#[test]
 fn nobody_overtakes_a_request_that_has_its_turn() {
     let queues = WaitQueues::default();
     let [mut first, mut second] = ["a", "b"].map(|key| enter(&queues, key));
