@@ -74,6 +74,7 @@ struct LimitBalance {
     /// The last report of each peer.
     reports: BTreeMap<u128, PeerReport>,
     last_round: Option<Duration>,
+    is_pacing: bool,
 }
 
 #[derive(Debug)]
@@ -158,6 +159,14 @@ impl FairBalancer {
         reports
     }
 
+    /// Returns true if the last round has paced a tenant of this counter.
+    #[must_use]
+    pub fn is_pacing(&self, counter: &str) -> bool {
+        self.limits
+            .get(counter)
+            .is_some_and(|balance| balance.is_pacing)
+    }
+
     fn adopt_new_counters(&mut self) {
         while let Some(counter) = self.table.fair.new_counters.pop() {
             if let Some(live) = counter.upgrade() {
@@ -194,6 +203,7 @@ impl LimitBalance {
             return None;
         }
         self.last_round = Some(monotonic);
+        self.is_pacing = false;
         self.reports
             .retain(|_, report| monotonic < report.expires_at);
         Some(elapsed.as_secs_f64())
@@ -289,6 +299,7 @@ impl LimitBalance {
             let has_queue = matches!(limit.on_tight, OnTight::Queue(_));
             slots::divide(&round, has_queue, &mut tenants)
         };
+        self.is_pacing = tenants.iter().any(|tenant| tenant.is_paced);
         let gate = limit.fair_gate();
         gate.headroom
             .store(blocked.saturating_add(floors.headroom as u64), Relaxed);

@@ -220,7 +220,11 @@ impl Core {
         if phantom > 0 {
             decision.ceiling = limit.saturating_sub(phantom);
         }
-        if let Some(guard) = guard {
+        // Pacing already slows the busy tenants before the end. Splitting the headroom among the nodes
+        // would only refuse the tenants that it is kept for.
+        if let Some(guard) = guard
+            && !self.fair_balancer.is_pacing(counter.text())
+        {
             decision.ceiling = decision.ceiling.min(guard);
             decision.mode = LimitMode::GuardBand;
         }
