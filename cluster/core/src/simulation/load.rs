@@ -30,6 +30,8 @@ pub(super) struct Load {
     pub(super) skewed: bool,
     /// How many nodes get requests; `usize::MAX`: all.
     pub(super) busy: usize,
+    /// If there are any, all limits are fair, and each key has a team of its own with this weight.
+    pub(super) fair_weights: Vec<u32>,
 }
 
 /// One limit.
@@ -137,6 +139,7 @@ impl Load {
             open_for,
             failing: 0.05,
             skewed,
+            fair_weights: Vec::new(),
             busy: usize::MAX,
         }
     }
@@ -152,6 +155,7 @@ impl Load {
             open_for: *rng.pick(&[Duration::from_millis(100), Duration::from_secs(2)]),
             failing: 0.05,
             skewed: false,
+            fair_weights: Vec::new(),
             busy: rng.index(nodes) + 1,
         }
     }
@@ -260,7 +264,7 @@ impl LimitSpec {
         !matches!(self.of, LimitOwner::Key(other) if other != key)
     }
 
-    fn limit(&self, table: &Arc<CounterTable>) -> Limit {
+    fn limit(&self, table: &Arc<CounterTable>, fair: bool) -> Limit {
         Limit {
             id: self.id(),
             amount: self.amount,
@@ -268,7 +272,7 @@ impl LimitSpec {
             models: None,
             counter: LimitCounter::new(table),
             shadow: false,
-            fair: false,
+            fair,
             on_tight: OnTight::Refuse,
             overridden: None,
         }
@@ -335,13 +339,14 @@ pub(super) struct Gateway {
 struct ConfiguredLimits {
     specs: Arc<Mutex<Vec<LimitSpec>>>,
     table: Weak<CounterTable>,
+    are_fair: bool,
 }
 
 impl LimitSource for ConfiguredLimits {
     fn limit(&self, id: &CounterId, _: Timestamp) -> Option<Limit> {
         let specs = self.specs.lock().expect("a run has one thread");
         let spec = specs.iter().find(|spec| spec.id() == *id)?;
-        Some(spec.limit(&self.table.upgrade()?))
+        Some(spec.limit(&self.table.upgrade()?, self.are_fair))
     }
 }
 
@@ -350,6 +355,7 @@ impl Gateway {
         let configured = ConfiguredLimits {
             specs: Arc::default(),
             table: Arc::downgrade(table),
+            are_fair: !load.fair_weights.is_empty(),
         };
         table.set_limit_source(Box::new(configured.clone()));
         Self::build(load, table, configured)
@@ -373,15 +379,21 @@ impl Gateway {
             .collect();
         let scope = |of: LimitOwner, kind, entity: &str| {
             let specs = load.limits.iter().filter(|spec| spec.of == of);
-            let limits: Vec<_> = specs.map(|spec| spec.limit(table)).collect();
+            let limits: Vec<_> = specs
+                .map(|spec| spec.limit(table, configured.are_fair))
+                .collect();
             Some(Arc::new(Scope {
                 kind,
                 entity: entity.into(),
                 limits,
             }))
         };
-        let limits = load.limits.iter().map(|spec| spec.limit(table)).collect();
-        let parts = BaseConfig {
+        let limits = load
+            .limits
+            .iter()
+            .map(|spec| spec.limit(table, configured.are_fair))
+            .collect();
+        let mut parts = BaseConfig {
             providers: vec![fixture::provider()],
             models: vec![fixture::model()],
             teams: vec![Team {
@@ -395,11 +407,25 @@ impl Gateway {
             global: scope(LimitOwner::Global, ScopeKind::Global, "global"),
             ..BaseConfig::default()
         };
+        for (key, weight) in load.fair_weights.iter().enumerate() {
+            let team = Team {
+                name: key_name(key),
+                weight: *weight,
+                ..parts.teams[0].clone()
+            };
+            parts.teams.push(team);
+        }
         // One more than requests come for: that of a probe.
         let keys = (0..=load.keys).map(|key| {
             let name = key_name(key);
+            let team = if key < load.fair_weights.len() {
+                &*name
+            } else {
+                "team"
+            };
             virtual_key(
                 &name,
+                team,
                 scope(LimitOwner::Key(key), ScopeKind::VirtualKey, &name),
             )
         });
@@ -419,9 +445,9 @@ impl Gateway {
     }
 }
 
-fn virtual_key(name: &Arc<str>, scope: Option<Arc<Scope>>) -> VirtualKey {
+fn virtual_key(name: &Arc<str>, team: &str, scope: Option<Arc<Scope>>) -> VirtualKey {
     VirtualKey {
-        team: Some("team".into()),
+        team: Some(team.into()),
         scope,
         ..fixture::key(name)
     }

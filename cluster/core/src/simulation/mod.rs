@@ -18,6 +18,7 @@ mod clock;
 mod database;
 mod entity_replica;
 mod event_queue;
+mod fair_trial;
 mod figures;
 pub(crate) mod lease_table;
 mod ledger;

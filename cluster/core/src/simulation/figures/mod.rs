@@ -108,6 +108,7 @@ fn requests(rate: f64, keys: usize, limits: Vec<LimitSpec>) -> Load {
         open_for: Duration::from_millis(500),
         failing: 0.0,
         skewed: false,
+        fair_weights: Vec::new(),
         busy: usize::MAX,
     }
 }

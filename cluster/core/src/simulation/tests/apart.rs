@@ -24,6 +24,7 @@ fn cut_in_two(seed: u64, groups: Vec<u8>) -> Scenario {
         open_for: Duration::from_millis(100),
         failing: 0.0,
         skewed: false,
+        fair_weights: Vec::new(),
         busy: usize::MAX,
     };
     let mut scenario = Scenario::without_faults(seed, groups.len(), load, UNTIL);

@@ -31,6 +31,7 @@ fn world(seed: u64) -> World {
         open_for: Duration::from_millis(100),
         failing: 0.0,
         skewed: false,
+        fair_weights: Vec::new(),
         busy: usize::MAX,
     };
     let mut scenario = Scenario::without_faults(seed, 3, load, FORMED * 10);

@@ -4,6 +4,7 @@ mod apart;
 mod churn;
 mod differential;
 mod eventual;
+mod fair;
 mod hostile;
 mod outage;
 mod parts;

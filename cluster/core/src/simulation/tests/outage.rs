@@ -49,6 +49,7 @@ fn load() -> Load {
         open_for: Duration::from_millis(600),
         failing: 0.05,
         skewed: false,
+        fair_weights: Vec::new(),
         busy: usize::MAX,
     }
 }

@@ -29,6 +29,7 @@ pub(super) fn scenario_with(
         open_for: Duration::from_millis(300),
         failing: 0.0,
         skewed: false,
+        fair_weights: Vec::new(),
         busy,
     };
     Scenario::without_faults(7, nodes, load, lasts)

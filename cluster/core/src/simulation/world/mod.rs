@@ -205,6 +205,8 @@ pub(super) struct World {
     /// Who was given each duty: task, scope, term.
     leader_tasks: BTreeMap<(String, String, u64), Origin>,
     pub(super) observations: watch::Observations,
+    /// For clients that react: each decided request, with the retry delay if it was refused.
+    pub(super) responses: Option<Vec<(Request, Option<Duration>)>>,
     pub(super) violation: Option<Violation>,
     /// A hash over everything that has happened.
     pub(super) trace: u64,
@@ -243,6 +245,7 @@ impl World {
             revocation: 0,
             leader_tasks: BTreeMap::new(),
             observations: watch::Observations::new(nodes.len(), scenario.load.limits.len()),
+            responses: None,
             violation: None,
             trace: 0xcbf2_9ce4_8422_2325,
             events: 0,

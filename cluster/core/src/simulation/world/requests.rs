@@ -134,6 +134,9 @@ impl World {
             }
             _ => {
                 self.observations.refused += 1;
+                if let Some(responses) = &mut self.responses {
+                    responses.push((request, Some(rejection.retry_after)));
+                }
                 self.note_ended(node, request);
                 self.judge_refusal(node, &admission, &rejection);
             }
@@ -148,6 +151,9 @@ impl World {
         wall: policy::Timestamp,
     ) {
         self.observations.admitted += 1;
+        if let Some(responses) = &mut self.responses {
+            responses.push((request, None));
+        }
         let held = self.book(node, &request, &reservation, wall);
         self.note_lack_of_room();
         let admitted_at = self.now();

@@ -1,0 +1,96 @@
+//! Fair limits protect a modest team, stay well used, and follow the weights.
+
+use policy::Enforcement::{Eventual, Strict};
+use policy::Unit::{Concurrent, Requests, Tokens};
+use policy::{Enforcement, Unit, WindowKind};
+
+use super::super::fair_trial::{FairTrial, Faults, Rival};
+use crate::config::PartitionPolicy;
+
+const PARTITION: Faults = Faults::Partition(PartitionPolicy::Available);
+
+fn trial(
+    nodes: usize,
+    faults: Faults,
+    unit: Unit,
+    enforcement: Enforcement,
+    rival: Rival,
+) -> FairTrial {
+    FairTrial {
+        seed: 1,
+        nodes,
+        unit,
+        enforcement,
+        every: "10s",
+        window: WindowKind::Sliding,
+        windows: if unit == Concurrent { 4 } else { 10 },
+        rival,
+        faults,
+    }
+}
+
+#[test]
+fn simulation_of_a_batch_job_serves_a_modest_team() {
+    for (nodes, faults, unit, enforcement) in [
+        (1, Faults::None, Tokens, Eventual),
+        (3, Faults::Churn, Requests, Strict),
+        (3, Faults::None, Tokens, Eventual),
+        (3, PARTITION, Requests, Eventual),
+        (10, Faults::Churn, Concurrent, Eventual),
+    ] {
+        let trial = trial(nodes, faults, unit, enforcement, Rival::Modest);
+        let outcome = trial.run();
+        assert!(outcome.served() >= 0.99, "{trial:?}: {outcome:?}");
+        assert!(outcome.utilization() >= 0.88, "{trial:?}: {outcome:?}");
+    }
+}
+
+#[test]
+fn simulation_of_two_overloading_teams_follows_their_weights() {
+    for (nodes, faults, unit, enforcement, rival) in [
+        (1, Faults::None, Tokens, Strict, Rival::BacksOff),
+        (3, Faults::None, Concurrent, Strict, Rival::Elsewhere),
+        (3, Faults::Churn, Requests, Eventual, Rival::BacksOff),
+        (10, PARTITION, Requests, Eventual, Rival::Elsewhere),
+    ] {
+        let trial = trial(nodes, faults, unit, enforcement, rival);
+        let outcome = trial.run();
+        assert!(
+            (2.7..=3.3).contains(&outcome.ratio()),
+            "{trial:?}: {outcome:?}"
+        );
+        assert!(outcome.utilization() >= 0.88, "{trial:?}: {outcome:?}");
+    }
+}
+
+#[test]
+#[ignore = "prints the table of docs/fair-shares.md, which takes minutes"]
+fn simulation_gives_figures_of_fair_shares() {
+    for (nodes, faults) in [
+        (1, Faults::None),
+        (3, Faults::None),
+        (3, Faults::Churn),
+        (3, PARTITION),
+        (10, Faults::Churn),
+        (10, PARTITION),
+    ] {
+        print!("| {nodes} | {faults:?} |");
+        for (unit, enforcement) in [
+            (Requests, Eventual),
+            (Tokens, Eventual),
+            (Tokens, Strict),
+            (Concurrent, Eventual),
+        ] {
+            let [modest, elsewhere, backs_off] = [Rival::Modest, Rival::Elsewhere, Rival::BacksOff]
+                .map(|rival| trial(nodes, faults, unit, enforcement, rival).run());
+            print!(
+                " {:.1} / {:.1} / {:.2} / {:.2} |",
+                100.0 * modest.served(),
+                100.0 * modest.utilization(),
+                elsewhere.ratio(),
+                backs_off.ratio()
+            );
+        }
+        println!();
+    }
+}
