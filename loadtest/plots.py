@@ -71,3 +71,33 @@ def lines(
             _text(x + 6, lowest, name),
         ]
     path.write_text(_svg(height, parts))
+
+
+def percentages(
+    path: pathlib.Path, title: str, series: Mapping[str, Sequence[float]]
+) -> None:
+    """Series with one percentage for each second."""
+    height, left = 300, 60
+    seconds = max(map(len, series.values())) - 1
+
+    def across(second: int) -> float:
+        return left + second / seconds * (WIDTH - left - RIGHT)
+
+    def up(percent: float) -> float:
+        return height - 30 - percent / 100 * (height - 70)
+
+    parts = [_text(10, 20, title)]
+    for percent in range(0, 101, 25):
+        parts += [
+            _text(left - 8, up(percent) + 4, f"{percent} %", "end"),
+            f'<path d="M{left} {up(percent)}H{WIDTH - RIGHT}" stroke="#ddd"/>',
+        ]
+    for second in range(0, seconds + 1, 10):
+        parts.append(_text(across(second), height - 10, f"{second} s", "middle"))
+    for colour, (name, values) in zip(COLOURS, series.items(), strict=False):
+        points = " L".join(f"{across(x):.1f} {up(y):.1f}" for x, y in enumerate(values))
+        parts += [
+            f'<path d="M{points}" fill="none" stroke="{colour}" stroke-width="2"/>',
+            _text(across(seconds) + 6, up(values[-1]) + 4, name),
+        ]
+    path.write_text(_svg(height, parts))

@@ -11,7 +11,7 @@ import pathlib
 import re
 import subprocess
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 import pytest
 
@@ -28,6 +28,7 @@ EXPECTED = {
 }
 TOLERANCE = 0.05
 
+TEAMS = 1_000
 ROUNDS = 3
 PROMPT = "Plain words about the sea. " * 70
 
@@ -35,7 +36,9 @@ PROMPT = "Plain words about the sea. " * 70
 class Node:
     """A node under callgrind, which counts only on demand."""
 
-    def __init__(self, processes: harness.Processes) -> None:
+    def __init__(
+        self, processes: harness.Processes, edit: Callable[[str], str] = str
+    ) -> None:
         self.folder = pathlib.Path(processes.folder)
         _, upstream = harness.start_mock(
             processes, "dev", "--no-record", "--tokens", "100"
@@ -44,6 +47,8 @@ class Node:
         config = harness.tyr_config(
             self.folder, listen, admin, upstream, limit=50, threads=1
         )
+        config.write_text(edit(config.read_text()))
+        self.model = "gpt-4o-mini"
         env = {
             "TYR_LOADTEST_ADMIN": "a" * 32,
             "TYR_LOADTEST_UPSTREAM": "sk-upstream",
@@ -75,15 +80,15 @@ class Node:
             capture_output=True,
         )
 
-    def request(self, shape: str) -> None:
+    def request(self, shape: str, key: str = harness.KEYS["load"]) -> None:
         body = {
-            "model": "gpt-4o-mini",
+            "model": self.model,
             "stream": shape == "stream",
             "messages": [{"role": "user", "content": PROMPT}],
         }
         headers = {
             "content-type": "application/json",
-            "authorization": f"Bearer {harness.KEYS['load']}",
+            "authorization": f"Bearer {key}",
         }
         path, payload = "/v1/chat/completions", json.dumps(body)
         if shape in shapes.SHAPES:
@@ -141,3 +146,41 @@ def test_a_request_takes_no_more_instructions_than_before(
     assert count <= expected * (1 + TOLERANCE), (
         f"{count:,.0f} instructions instead of {expected:,}"
     )
+
+
+def team_key(team: int) -> str:
+    return f"sk-tyr-instructions-{team:04}"
+
+
+def add_teams(config: str) -> str:
+    """Adds the teams, and two models whose limits differ only in `fair`."""
+    limit = "tokens: 1000000000, every: 1h"
+    sections = {
+        "models": [
+            f"name: {name}, provider: openai, price: {{input: 1, output: 1}}, rate_limits: [{{{limit}, fair: {fair}}}]"
+            for name, fair in (("fifo", "false"), ("fair", "true"))
+        ],
+        "teams": [f"name: t{team}" for team in range(TEAMS)],
+        "virtual_keys": [
+            f"name: k{team}, value: {team_key(team)}, team: t{team}, providers: [{{name: openai}}]"
+            for team in range(TEAMS)
+        ],
+    }
+    for name, entries in sections.items():
+        lines = "".join(f"  - {{{entry}}}\n" for entry in entries)
+        config = config.replace(f"\n{name}:\n", f"\n{name}:\n{lines}")
+    return config
+
+
+def test_fair_shares_of_many_teams_cost_little(tmp_path: pathlib.Path) -> None:
+    os.environ.setdefault("MOCK_LLM_BIN", os.environ.get("MOCK_BIN", ""))
+    with harness.Processes(tmp_path) as processes:
+        node = Node(processes, add_teams)
+        node.model = "fair"
+        for team in range(TEAMS):
+            node.request("unary", team_key(team))
+        with_shares = node.instructions("unary")
+        node.model = "fifo"
+        without_shares = node.instructions("unary")
+    print(f"fair: {with_shares:,.0f} instructions instead of {without_shares:,.0f}")
+    assert with_shares <= without_shares * 1.05
