@@ -66,7 +66,12 @@ FEATURES = {
         lambda trial: all(
             bill.body.get("temperature") == 0.25 for bill in trial.provider.bills
         ),
-        model={"parameters": {"overrides": {"temperature": 0.25}}},
+        model={
+            "parameters": {
+                "overrides": {"temperature": 0.75},
+                "ceilings": {"temperature": 0.25},
+            }
+        },
     ),
     "end user": Feature(
         lambda trial: all(record.get("user") for record in trial.records),
