@@ -87,10 +87,16 @@ pub(super) fn divide(round: &Round, window: &Window, tenants: &mut [&mut TenantS
     let bids: Vec<_> = tenants.iter().map(|tenant| tenant.bid()).collect();
     assign_shares(capacity, &bids, tenants);
 
+    // Only a paced tenant yields. Without one, any excess that is tolerated would fill the limit.
+    let max_tolerance = if tenants.iter().any(|tenant| tenant.is_paced) {
+        MAX_TOLERANCE
+    } else {
+        0.0
+    };
     let mut unpaced_demand = 0.0;
     let mut backlogged_weight = 0.0;
     for tenant in tenants.iter_mut() {
-        update_pacing(tenant);
+        update_pacing(tenant, max_tolerance);
         if !tenant.is_paced {
             unpaced_demand += tenant.fleet.demand;
         } else if tenant.fleet.is_backlogged {
@@ -104,7 +110,8 @@ pub(super) fn divide(round: &Round, window: &Window, tenants: &mut [&mut TenantS
     for tenant in tenants {
         if !tenant.is_paced {
             // The amount that would get it paced. This stops a burst between two rounds.
-            let burst = (pacing_threshold(tenant) - tenant.fleet.demand) * DEMAND_MEMORY;
+            let burst =
+                (pacing_threshold(tenant, MAX_TOLERANCE) - tenant.fleet.demand) * DEMAND_MEMORY;
             tenant.credit = burst.max(tenant.share * MIN_CREDIT)
                 * tenant.local_fraction().max(1.0 / round.nodes);
         } else if tenant.local.is_backlogged {
@@ -138,19 +145,19 @@ fn headroom(amount: f64, tenants: &[&mut TenantState]) -> f64 {
     needs.fold(least, f64::max)
 }
 
-fn update_pacing(tenant: &mut TenantState) {
+fn update_pacing(tenant: &mut TenantState, max_tolerance: f64) {
     if tenant.is_paced {
         tenant.is_paced = tenant.fleet.demand > tenant.share * PACING_ENDS;
-    } else if tenant.fleet.demand > pacing_threshold(tenant) {
+    } else if tenant.fleet.demand > pacing_threshold(tenant, max_tolerance) {
         tenant.is_paced = true;
         // What it has borrowed was spare, so it is no debt.
         tenant.credit = tenant.credit.min(bucket_depth(tenant)).max(0.0);
     }
 }
 
-fn pacing_threshold(tenant: &TenantState) -> f64 {
+fn pacing_threshold(tenant: &TenantState, max_tolerance: f64) -> f64 {
     let deviation = (tenant.share * tenant.fleet.largest_request).sqrt();
-    tenant.share + (deviation * TOLERATED_DEVIATIONS).min(tenant.share * MAX_TOLERANCE)
+    tenant.share + (deviation * TOLERATED_DEVIATIONS).min(tenant.share * max_tolerance)
 }
 
 fn bucket_depth(tenant: &TenantState) -> f64 {

@@ -187,3 +187,33 @@ fn tenants_are_bounded_and_forgotten() {
     node.pass(1);
     assert_eq!(node.limit.shares(), []);
 }
+
+#[test]
+fn a_lasting_mild_overload_spares_a_modest_tenant() {
+    // At a site, the hub's usage appears in the counter without any tenant.
+    for (hub_rate, batch_rate) in [(0, 3), (0, 4), (1, 2), (1, 20)] {
+        let mut node = Node::new(&[("team", &["100 requests/10s fair"])]);
+        let mut used = 0;
+        let mut refused_steps = Vec::new();
+        for step in 0..200 {
+            let epoch = node.limit.id.epoch(node.now);
+            node.limit
+                .counter()
+                .change_remote(epoch, 0, hub_rate, node.now);
+            used += hub_rate + node.send("batch", batch_rate) as u64;
+            if step % 3 == 0 {
+                match node.send("chat", 1) {
+                    0 => refused_steps.push(step),
+                    _ => used += 1,
+                }
+            }
+            node.pass_tenths(3);
+        }
+        // The average of demand lags, so the very first window can still fill up.
+        assert!(
+            refused_steps.iter().all(|step| (30..=33).contains(step)),
+            "{refused_steps:?}"
+        );
+        assert!(used >= 6 * 88, "{used}");
+    }
+}
