@@ -34,6 +34,7 @@ fn start() -> (Node, Upstream) {
     conf.models = models.map(|name| format!("  - {{name: {name}, provider: openai, price: {{input: 0, output: 200000}}, max_output_tokens: 5}}\n")).concat();
     conf.models += "  - {name: best, choices: [openai/large, openai/small]}\n";
     conf.models += "  - {name: shaky, choices: [openai/broken, openai/large, openai/small]}\n";
+    conf.more += "routing_rules:\n  - {name: upgrade, when: \"model == 'ruled'\", targets: [{provider: openai, model: large}]}\n";
     (Node::start(&conf), upstream)
 }
 
@@ -80,7 +81,7 @@ fn the_model_that_serves_decides_for_every_owner() {
             assert_eq!(ask(&node, key, requested).status(), 200, "{requested}");
             assert_eq!(upstream.seen().last().unwrap().json()["model"], served);
         }
-        for model in ["large", "openai/large", "renamed"] {
+        for model in ["large", "openai/large", "renamed", "ruled"] {
             assert_contains(&ask(&node, key, model).text(), &["lar", "is used up"]);
         }
     }
