@@ -66,7 +66,6 @@ fn generate(marker: &str, round: usize, seed: &str) -> String {
 }
 
 /// A sample counts only if findings cover every character of its secrets.
-#[expect(clippy::print_stdout, reason = "the manual quotes these figures")]
 fn assert_recall(name: &str, notations: &str, percent: usize) {
     let detector = Detector::new(&[Kind::Secret], &[]).unwrap();
     let samples = samples(notations, 10);
