@@ -29,6 +29,7 @@ fn start() -> (Node, Upstream) {
         "large",
         "small",
         "broken",
+        "ruled",
         "renamed, upstream_name: large-2026-01-01",
     ];
     conf.models = models.map(|name| format!("  - {{name: {name}, provider: openai, price: {{input: 0, output: 200000}}, max_output_tokens: 5}}\n")).concat();
