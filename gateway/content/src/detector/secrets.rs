@@ -45,7 +45,7 @@ fn is_stand_in(value: &str) -> bool {
         )
 }
 
-/// Names with many abbreviations look random too, but they have short parts or a telling word.
+/// Names with many abbreviations look random too, but they have short parts or a known word.
 pub(super) fn is_generated(value: &str) -> bool {
     let is_generated_part = |part: &str| {
         part.len() >= (value.len() / 2).min(7)

@@ -1,6 +1,6 @@
 //! Runs the external guardrails that only log, apart from their request.
 //!
-//! Their verdict cannot affect the request, so nobody waits for it. An `Observation` copies a body
+//! Their verdict cannot affect the request, which therefore does not wait. An `Observation` copies a body
 //! while it passes, after the other guardrails have masked it, and starts the checks when it is dropped.
 //! A stream that breaks off is thus checked as far as it came.
 //!

@@ -5,7 +5,7 @@
 //! its place. `order.rs` decides whose turn it is, and who loses a place in a full queue.
 //!
 //! Both decisions depend on the requests that each team has running on this node. These are counted
-//! even while nobody waits, because they began before the queue formed.
+//! even while the queue is empty, because they began before the queue formed.
 
 mod order;
 #[cfg(test)]
