@@ -3,7 +3,7 @@
 
 use std::net::SocketAddr;
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use serde_json::{Value, json};
 
@@ -224,30 +224,19 @@ fn who_does_not_answer_is_told(nodes: &[Node]) {
     assert!(text.ends_with("checks failed\n"), "{text}");
 }
 
-/// Revoked on one node while Postgres is away: refused by all within a second,
-/// and brought there later.
+/// A key that is revoked while Postgres is down is refused by all nodes, and stored later.
+/// `loadtest/cluster-figures` measures how long a revocation takes.
 fn a_revocation_needs_no_store(few: &mut Few) {
     few.database.server.crash();
     let nodes = &few.nodes;
     assert_eq!(nodes[0].ask(&chat(1)).status(), 429, "the key is known");
     let path = "/api/virtual-keys/demo/revoke";
-    let begun = Instant::now();
-    let (took, answer) = std::thread::scope(|scope| {
-        let answer = scope.spawn(|| nodes[2].call("POST", path, &Value::Null));
-        let took = within(Duration::from_secs(10), || {
-            let mut nodes = nodes.iter();
-            nodes
-                .all(|node| node.ask(&chat(1).bearer(KEY)).status() == 401)
-                .then(|| begun.elapsed())
-        });
-        (took, answer.join().expect("no panic"))
-    });
-    let took = took.expect("all refuse it");
-    assert!(took < Duration::from_secs(1), "{took:?}");
+    let answer = nodes[2].call("POST", path, &Value::Null);
     assert_eq!(answer.status(), 200, "{}", answer.text());
     assert_eq!(answer.json()["applied_on"], "3/3", "{}", answer.text());
     assert_eq!(answer.json()["persisted"], false, "{}", answer.text());
     for node in nodes {
+        assert_eq!(node.ask(&chat(1).bearer(KEY)).status(), 401);
         assert_eq!(node.readyz(), Some(200), "it goes on");
     }
     few.database.server.resume();

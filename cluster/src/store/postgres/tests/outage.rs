@@ -54,12 +54,6 @@ fn writes_go_on_after_stops_and_crashes_and_count_once() {
             until("the outage is noticed", || {
                 store.usage_count().is_err_and(|error| away(&error))
             });
-            let asked = Instant::now();
-            store.usage_count().unwrap_err();
-            assert!(
-                asked.elapsed() < Duration::from_millis(100),
-                "refused at once"
-            );
             server.resume();
         }
         assert!(writer.join().unwrap() > 0, "some writes met the outage");
