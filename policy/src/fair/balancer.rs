@@ -269,13 +269,16 @@ impl LimitBalance {
             self.reports.clear();
         }
         self.sum_demand();
-        let blocked = blocked.saturating_add(self.unseen_usage(limit));
+        let mut blocked = blocked.saturating_add(self.unseen_usage(limit));
         let round = Round {
             amount: room.amount.saturating_sub(blocked) as f64,
             free: room.free.saturating_sub(blocked) as f64,
             elapsed,
             nodes: (self.reports.len() + 1) as f64,
         };
+        if limit.id.period.is_none() {
+            blocked = blocked.saturating_add(self.unseen_slots(&round));
+        }
         let mut tenants: Vec<_> = self.tenants.values_mut().collect();
         let floors = if let Some(length) = window_seconds(limit) {
             let expiries = limit
@@ -316,6 +319,16 @@ impl LimitBalance {
             .sum();
         let windows = window_seconds(limit).map_or(0.0, |length| STORE_DELAY / length);
         (rate * windows.min(MAX_UNSEEN)) as u64
+    }
+
+    /// Returns the slots of unreachable peers that the counter has released. If both sides of a
+    /// partition lent them, the limit would be overfull when it heals.
+    fn unseen_slots(&self, round: &Round) -> u64 {
+        if !self.reports.values().any(|report| report.is_unreachable) {
+            return 0;
+        }
+        let reported: f64 = self.tenants.values().map(|state| state.fleet.used).sum();
+        (reported - (round.amount - round.free)).max(0.0) as u64
     }
 
     fn publish_shares(&self, gate: &FairGate) {

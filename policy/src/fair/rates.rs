@@ -19,6 +19,9 @@ const SIZE_MEMORY: f64 = 2.0;
 /// The headroom holds this many of the largest requests of tenants that are not paced.
 const HEADROOM_REQUESTS: f64 = 2.0;
 
+/// The same for a limit on requests, where every request is as large as the largest.
+const HEADROOM_EQUAL_REQUESTS: f64 = 4.0;
+
 /// The most that is kept free for one very large request, as a fraction of the limit.
 const MAX_REQUEST_ROOM: f64 = 0.25;
 
@@ -35,6 +38,9 @@ const STEADY_SPARE: f64 = 0.015;
 /// The fastest refill of all buckets together, in limits per window. Without a bound, a burst would
 /// repeat whenever it leaves the window.
 const MAX_REFILL_RATE: f64 = 1.5;
+
+/// By how many percent a tenant's refill grows for each percent of its share that it lacks.
+const DEFICIT_GAIN: f64 = 4.0;
 
 /// The size of a bucket, as a fraction of the share. It saves credit for clients that back off.
 const BUCKET_DEPTH: f64 = 0.25;
@@ -100,7 +106,7 @@ pub(super) fn divide(round: &Round, window: &Window, tenants: &mut [&mut TenantS
         if !tenant.is_paced {
             unpaced_demand += tenant.fleet.demand;
         } else if tenant.fleet.is_backlogged {
-            backlogged_weight += f64::from(tenant.fleet.weight);
+            backlogged_weight += refill_weight(tenant);
         }
     }
     let protected_rate = f64::max(unpaced_demand.min(capacity), round.amount * PROTECTED_RATE);
@@ -116,7 +122,7 @@ pub(super) fn divide(round: &Round, window: &Window, tenants: &mut [&mut TenantS
                 * tenant.local_fraction().max(1.0 / round.nodes);
         } else if tenant.local.is_backlogged {
             tenant.credit += refill
-                * fraction(tenant.fleet.weight.into(), backlogged_weight)
+                * fraction(refill_weight(tenant), backlogged_weight)
                 * fraction(tenant.local.demand, tenant.backlogged_demand);
         }
         tenant.grant(tenant.credit);
@@ -135,10 +141,15 @@ fn headroom(amount: f64, tenants: &[&mut TenantState]) -> f64 {
     }
     let needs = tenants.iter().map(|tenant| {
         let size = tenant.fleet.largest_request;
+        let count = if size > 1.0 {
+            HEADROOM_REQUESTS
+        } else {
+            HEADROOM_EQUAL_REQUESTS
+        };
         let several = if tenant.is_paced {
             0.0
         } else {
-            (least + size * HEADROOM_REQUESTS).min(amount * MAX_HEADROOM)
+            (least + size * count).min(amount * MAX_HEADROOM)
         };
         several.max(size.min(tenant.share).min(amount * MAX_REQUEST_ROOM))
     });
@@ -158,6 +169,13 @@ fn update_pacing(tenant: &mut TenantState, max_tolerance: f64) {
 fn pacing_threshold(tenant: &TenantState, max_tolerance: f64) -> f64 {
     let deviation = (tenant.share * tenant.fleet.largest_request).sqrt();
     tenant.share + (deviation * TOLERATED_DEVIATIONS).min(tenant.share * max_tolerance)
+}
+
+/// Returns the tenant's weight, raised while it gets less than its share. Each node sees a slightly
+/// different free amount, which would favour the tenants of some nodes.
+fn refill_weight(tenant: &TenantState) -> f64 {
+    let deficit = 1.0 - fraction(tenant.fleet.used, tenant.share);
+    f64::from(tenant.fleet.weight) * (1.0 + DEFICIT_GAIN * deficit).clamp(0.5, 2.0)
 }
 
 fn bucket_depth(tenant: &TenantState) -> f64 {

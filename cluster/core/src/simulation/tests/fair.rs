@@ -36,7 +36,7 @@ fn simulation_of_a_batch_job_serves_a_modest_team() {
         (3, Faults::Churn, Requests, Strict),
         (3, Faults::None, Tokens, Eventual),
         (3, PARTITION, Requests, Eventual),
-        (10, Faults::Churn, Concurrent, Eventual),
+        (10, PARTITION, Concurrent, Eventual),
     ] {
         let trial = trial(nodes, faults, unit, enforcement, Rival::Modest);
         let outcome = trial.run();
@@ -49,6 +49,7 @@ fn simulation_of_a_batch_job_serves_a_modest_team() {
 fn simulation_of_two_overloading_teams_follows_their_weights() {
     for (nodes, faults, unit, enforcement, rival) in [
         (1, Faults::None, Tokens, Strict, Rival::BacksOff),
+        (3, PARTITION, Tokens, Strict, Rival::Elsewhere),
         (3, Faults::None, Concurrent, Strict, Rival::Elsewhere),
         (3, Faults::Churn, Requests, Eventual, Rival::BacksOff),
         (10, PARTITION, Requests, Eventual, Rival::Elsewhere),
@@ -63,9 +64,10 @@ fn simulation_of_two_overloading_teams_follows_their_weights() {
     }
 }
 
+/// Also prints the table of docs/fair-shares.md, which explains the two wider bounds.
 #[test]
-#[ignore = "prints the table of docs/fair-shares.md, which takes minutes"]
 fn simulation_gives_figures_of_fair_shares() {
+    let mut misses = Vec::new();
     for (nodes, faults) in [
         (1, Faults::None),
         (3, Faults::None),
@@ -90,7 +92,18 @@ fn simulation_gives_figures_of_fair_shares() {
                 elsewhere.ratio(),
                 backs_off.ratio()
             );
+            let min_utilization = if enforcement == Strict { 0.85 } else { 0.88 };
+            let loses_most_slots = (nodes, faults, unit) == (3, Faults::Churn, Concurrent);
+            let max_ratio = if loses_most_slots { 3.6 } else { 3.3 };
+            let is_met = modest.served() >= 0.99
+                && modest.utilization() >= min_utilization
+                && (2.7..=max_ratio).contains(&elsewhere.ratio())
+                && (2.7..=3.3).contains(&backs_off.ratio());
+            if !is_met {
+                misses.push((nodes, faults, unit, enforcement));
+            }
         }
         println!();
     }
+    assert_eq!(misses, []);
 }
