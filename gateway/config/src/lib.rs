@@ -27,7 +27,6 @@ mod placeholder;
 pub mod preview;
 pub mod price_schedule;
 pub mod price_sync;
-pub mod prices;
 mod problem;
 pub mod prompts;
 mod redaction;
@@ -43,6 +42,7 @@ mod validate;
 mod watch;
 
 pub use entities::{EntityIndex, EntityService};
+pub use gateway_prices as prices;
 pub use load::{Document, load, load_parts, parse_all, read_sources};
 pub use problem::Problem;
 pub use redaction::redacted;

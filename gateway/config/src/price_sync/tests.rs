@@ -14,9 +14,18 @@ use tempfile::TempDir;
 use crate::cluster_events::{TaskChannel, TaskCommand, TaskReporter};
 use crate::live::LiveConfig;
 use crate::price_sync::{FetchAttempts, PriceSync, TASK};
-use crate::prices::tests::{AT, published};
 use crate::prices::{PriceList, PriceStatusPublisher};
 use crate::{Environment, InitialConfig, ReloaderParts};
+
+const AT: Timestamp = Timestamp(1_790_000_000_000);
+
+/// A list of two other models.
+fn published() -> PriceList {
+    let entry =
+        r#"{"litellm_provider": "openai", "mode": "embedding", "input_cost_per_token": 2e-08}"#;
+    let text = format!(r#"{{"first": {entry}, "second": {entry}}}"#);
+    PriceList::published(text.as_bytes(), [1; 32], None, AT).expect("a list")
+}
 
 /// A node whose one model has its price from a file.
 struct World {
@@ -146,7 +155,7 @@ fn a_start_takes_the_last_good_list_or_the_file() {
     crate::prices::cache::save(world.folder.path(), &published().to_bytes()).expect("kept");
     world.sync.apply_known_list();
     assert_eq!(world.input(), None, "that list does not have the model");
-    assert_eq!(world.sync.board.state().models, 7);
+    assert_eq!(world.sync.board.state().models, 2);
     // A reload goes on with the list in use.
     world.sync.reloader.reload().expect("it is right");
     assert_eq!(world.live.load().pricing.list.len(), 7);

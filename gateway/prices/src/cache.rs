@@ -11,7 +11,7 @@ const FILE: &str = "prices.json";
 
 /// Loads the last good list, if there is one. An unreadable file is logged; the next
 /// fetch replaces it.
-pub(crate) fn load_last_good(data_dir: &Path) -> Option<PriceList> {
+pub fn load_last_good(data_dir: &Path) -> Option<PriceList> {
     let path = data_dir.join(FILE);
     let read = match read(&path) {
         Ok(bytes) => PriceList::from_bytes(&bytes).map_err(|error| error.to_string()),
@@ -34,7 +34,7 @@ fn read(path: &Path) -> io::Result<Vec<u8>> {
 }
 
 /// Replaces the saved list atomically: a crash leaves either the old or the new one.
-pub(crate) fn save(data_dir: &Path, list: &[u8]) -> io::Result<()> {
+pub fn save(data_dir: &Path, list: &[u8]) -> io::Result<()> {
     let aside = data_dir.join(format!("{FILE}.{}", std::process::id()));
     let mut file = File::create(&aside)?;
     file.write_all(list)?;

@@ -100,7 +100,7 @@ impl PriceSource {
     ///
     /// # Errors
     /// The URL cannot be used.
-    pub(crate) fn of_address(
+    pub fn of_address(
         uri: &Uri,
         allow_private: bool,
         every: Duration,
@@ -118,7 +118,7 @@ impl PriceSource {
     }
 
     /// The id of the source, which its lists carry.
-    pub(crate) fn name(&self) -> &[u8; 32] {
+    pub fn name(&self) -> &[u8; 32] {
         &self.name
     }
 
@@ -128,7 +128,7 @@ impl PriceSource {
     }
 
     /// Identifies the version of a file without reading it; always the same for a URL.
-    pub(crate) fn stamp(&self) -> FileVersion {
+    pub fn stamp(&self) -> FileVersion {
         match &self.place {
             PriceListLocation::Web { .. } => FileVersion::default(),
             PriceListLocation::File(path) => FileVersion::read(path),
@@ -139,7 +139,7 @@ impl PriceSource {
     ///
     /// # Errors
     /// The list could not be fetched.
-    pub(crate) async fn fetch(&self, etag: Option<&str>) -> Result<Fetched, FetchError> {
+    pub async fn fetch(&self, etag: Option<&str>) -> Result<Fetched, FetchError> {
         match &self.place {
             PriceListLocation::File(path) => {
                 let path = path.clone();

@@ -153,7 +153,7 @@ impl PriceList {
     ///
     /// # Errors
     /// The text is not a valid price list.
-    pub(crate) fn published(
+    pub fn published(
         raw: &[u8],
         source: [u8; 32],
         etag: Option<String>,
@@ -248,7 +248,7 @@ impl PriceList {
     }
 
     /// Returns the same list, confirmed by its source at `fetched_at`.
-    pub(crate) fn seen_again(&self, fetched_at: Timestamp) -> Self {
+    pub fn seen_again(&self, fetched_at: Timestamp) -> Self {
         Self {
             fetched_at,
             ..self.clone()
@@ -257,7 +257,7 @@ impl PriceList {
 
     /// Adds the models that an earlier list of the same source has and this one lacks. Providers often
     /// still serve them. If the list gets too large, those that were dropped longest ago are left out.
-    pub(crate) fn with_delisted_of(mut self, earlier: &Self) -> Self {
+    pub fn with_delisted_of(mut self, earlier: &Self) -> Self {
         if !earlier.is_of(&self.source) {
             return self;
         }
@@ -297,7 +297,7 @@ impl PriceList {
 
     /// Returns the entries with these names, and all that a lookup for one of these vendors can reach.
     /// The result has no source and no date, so it changes only with its entries.
-    pub(crate) fn excerpt(&self, vendors: &BTreeSet<String>, names: &BTreeSet<&str>) -> Self {
+    pub fn excerpt(&self, vendors: &BTreeSet<String>, names: &BTreeSet<&str>) -> Self {
         // Lookups cross between the vendors that the list has for one cloud.
         fn cloud_of(vendor: &str) -> &str {
             let mut clouds = ["azure", "bedrock", "vertex_ai"].into_iter();
@@ -335,17 +335,17 @@ impl PriceList {
     }
 
     /// Returns true if `other` is an older list of the same source.
-    pub(crate) fn is_newer_than(&self, other: &Self) -> bool {
+    pub fn is_newer_than(&self, other: &Self) -> bool {
         other.is_of(&self.source) && self.fetched_at > other.fetched_at && !self.is_empty()
     }
 
     /// The list's ETag, if it came from `source`.
-    pub(crate) fn etag_of(&self, source: &[u8; 32]) -> Option<&str> {
+    pub fn etag_of(&self, source: &[u8; 32]) -> Option<&str> {
         self.etag.as_deref().filter(|_| self.is_of(source))
     }
 
     /// Returns true if the list came from `source`.
-    pub(crate) fn is_of(&self, source: &[u8; 32]) -> bool {
+    pub fn is_of(&self, source: &[u8; 32]) -> bool {
         !self.is_empty() && self.source == *source
     }
 
@@ -512,7 +512,7 @@ fn is_part_of(listed: &str, vendor: &str) -> bool {
 
 impl ListedModel {
     /// Returns the price that applies at `now`.
-    pub(crate) fn price_at(&self, now: Timestamp) -> &Price {
+    pub fn price_at(&self, now: Timestamp) -> &Price {
         let due = self.scheduled.iter().rfind(|(from, _)| *from <= now);
         due.map_or(&self.price, |(_, price)| price)
     }

@@ -49,7 +49,7 @@ fn add_priority_tier(price: &mut PartialPrice, percent: u64) {
 
 /// Returns the price of a model in one region. If reading the cache has no rate of its own there, it
 /// gets the discount that it has in the `general` price.
-pub(crate) fn with_cache_discount(regional: &Price, general: &Price) -> Price {
+pub fn with_cache_discount(regional: &Price, general: &Price) -> Price {
     let (mut price, general) = (regional.clone(), &general.standard.rates);
     let tiers = price.tiers.iter_mut().map(|(_, table)| table);
     for table in tiers.chain([&mut price.standard]) {

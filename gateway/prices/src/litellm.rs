@@ -72,7 +72,7 @@ const KINDS: [(&str, Bucket); 15] = [
 ];
 
 /// Stands for the region in the multiplier for all locations of Vertex AI but `global`.
-pub(crate) const REGIONAL_ENDPOINT: &str = "regional_endpoint";
+pub const REGIONAL_ENDPOINT: &str = "regional_endpoint";
 
 /// Fields with price multipliers for the region of the inference.
 const REGIONS: [(&str, &str); 4] = [

@@ -18,7 +18,7 @@ pub struct PriceStatus {
     pub error: Option<String>,
 }
 
-/// Publishes the state that [`crate::price_sync::PriceSync`] reports.
+/// Publishes the state that `PriceSync` reports.
 #[derive(Debug, Default)]
 pub struct PriceStatusPublisher {
     state: ArcSwap<PriceStatus>,
@@ -30,7 +30,7 @@ impl PriceStatusPublisher {
         self.state.load().as_ref().clone()
     }
 
-    pub(crate) fn record_list(&self, list: &PriceList) {
+    pub fn record_list(&self, list: &PriceList) {
         self.change(|state| {
             state.models = list.len();
             state.fetched_at = (!list.is_empty()).then(|| list.fetched_at());
@@ -38,11 +38,11 @@ impl PriceStatusPublisher {
         });
     }
 
-    pub(crate) fn record_attempt(&self, at: Timestamp) {
+    pub fn record_attempt(&self, at: Timestamp) {
         self.change(|state| state.tried_at = Some(at));
     }
 
-    pub(crate) fn record_failure(&self, error: &str) {
+    pub fn record_failure(&self, error: &str) {
         self.change(|state| state.error = Some(error.to_owned()));
     }
 

@@ -5,34 +5,34 @@
 //! stays in use, also after a restart. A model that the list drops keeps its last known price.
 //!
 //! The list in use is part of the running configuration, which is resolved again when a
-//! price changes. [`PriceSync`](crate::price_sync::PriceSync) fetches new lists and installs them. Each
+//! price changes. `PriceSync` of `gateway-config` fetches new lists and installs them. Each
 //! [`FetchError`] is logged, counted and published by [`PriceStatusPublisher`].
 //!
 //! Read in this order: `litellm` (the published format), `facts` (what a list says besides
 //! prices), `list` (the stored list), `source` (file or URL), `cache` (the last good list on
-//! disk), `sync` (when a list is fetched, and by which node of a cluster).
+//! disk).
 
 mod amount;
 mod builtin;
-pub(crate) mod cache;
+pub mod cache;
 mod facts;
 mod gaps;
 mod list;
 mod litellm;
 mod names;
-pub(crate) mod source;
+pub mod source;
 mod status;
 mod stored_price;
 #[cfg(test)]
-pub(crate) mod tests;
+mod tests;
 
 use std::sync::Arc;
 
 pub use builtin::{builtin, sample_model};
 pub use facts::{ModelFacts, ModelMode};
-pub(crate) use gaps::with_cache_discount;
+pub use gaps::with_cache_discount;
 pub use list::{ListError, ListedModel, PriceList, PriceQuery};
-pub(crate) use litellm::REGIONAL_ENDPOINT;
+pub use litellm::REGIONAL_ENDPOINT;
 pub use names::{is_same_model, undated};
 use policy::Timestamp;
 pub use source::{FetchError, Fetched, PriceSource};

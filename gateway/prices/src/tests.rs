@@ -28,9 +28,9 @@ const PUBLISHED: &str = r#"{
   "text": "no entry"
 }"#;
 
-pub(crate) const AT: Timestamp = Timestamp(1_790_000_000_000);
+const AT: Timestamp = Timestamp(1_790_000_000_000);
 
-pub(crate) fn published() -> PriceList {
+fn published() -> PriceList {
     let etag = Some("\"v1\"".to_owned());
     PriceList::published(PUBLISHED.as_bytes(), name_of("a"), etag, AT).expect("a list")
 }
