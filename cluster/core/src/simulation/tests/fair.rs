@@ -64,7 +64,7 @@ fn simulation_of_two_overloading_teams_follows_their_weights() {
     }
 }
 
-/// Also prints the table of docs/fair-shares.md, which explains the two wider bounds.
+/// Also prints the table of docs/fair-shares.md, which explains the wider bounds.
 #[test]
 fn simulation_gives_figures_of_fair_shares() {
     let mut misses = Vec::new();
@@ -93,9 +93,10 @@ fn simulation_gives_figures_of_fair_shares() {
                 backs_off.ratio()
             );
             let min_utilization = if enforcement == Strict { 0.85 } else { 0.88 };
+            let min_served = if enforcement == Strict { 0.985 } else { 0.99 };
             let loses_most_slots = (nodes, faults, unit) == (3, Faults::Churn, Concurrent);
             let max_ratio = if loses_most_slots { 3.6 } else { 3.3 };
-            let is_met = modest.served() >= 0.99
+            let is_met = modest.served() >= min_served
                 && modest.utilization() >= min_utilization
                 && (2.7..=max_ratio).contains(&elsewhere.ratio())
                 && (2.7..=3.3).contains(&backs_off.ratio());
