@@ -1,4 +1,4 @@
-//! The difference between two configuration files, for `tyr plan` and the audit log.
+//! The difference between two configuration files or entities, for plans and the audit log.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -42,6 +42,41 @@ pub(crate) fn between(before: &Document, after: &Document) -> Vec<ConfigChange> 
         .map(|(masked, written)| Part { masked, written });
     let mut changes = Vec::new();
     compare("", &[], before, after, &mut changes);
+    changes
+}
+
+/// Compares two decrypted bodies of an entity. A new or removed one is shown without its defaults.
+pub(crate) fn of_entity(
+    kind: EntityKind,
+    name: &str,
+    before: Option<&Value>,
+    after: Option<&Value>,
+) -> Vec<ConfigChange> {
+    if before == after {
+        return Vec::new();
+    }
+    let is_update = before.is_some() && after.is_some();
+    let sides = [before, after].map(|body| {
+        let written = body.unwrap_or(&Value::Null);
+        let complete = is_update
+            .then(|| kind.with_defaults(&written.to_string()))
+            .flatten();
+        let mut masked = complete.unwrap_or_else(|| written.clone());
+        mask_body(kind.store_word(), &mut masked);
+        (masked, written)
+    });
+    let [before, after] = sides
+        .each_ref()
+        .map(|(masked, written)| Part { masked, written });
+    let section = kind.section().unwrap_or_default();
+    let mut changes = Vec::new();
+    compare(
+        &format!("{}[{name}]", section.join(".")),
+        section,
+        before,
+        after,
+        &mut changes,
+    );
     changes
 }
 

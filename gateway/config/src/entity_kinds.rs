@@ -5,8 +5,9 @@
 //! read the table. Modules that need a part of it pass a macro to `entity_kinds!`.
 
 /// Fields that the admin API adds to an entity that is read. A write ignores them.
-pub const READ_ONLY_FIELDS: [&str; 8] = [
+pub const READ_ONLY_FIELDS: [&str; 9] = [
     "source",
+    "applied_from",
     "defined_at",
     "revision",
     "standing",

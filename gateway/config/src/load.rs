@@ -125,15 +125,25 @@ pub fn load(path: &Path) -> Result<Document, Vec<Problem>> {
 /// Reads parts of a configuration, which need not state their `version`. References between their
 /// entities are not checked.
 pub fn load_parts(paths: &[PathBuf]) -> Result<ConfigFile, Vec<Problem>> {
+    Ok(load_partial(paths)?.file)
+}
+
+/// Like [`load_parts`], with the place of every field.
+pub(crate) fn load_partial(paths: &[PathBuf]) -> Result<Document, Vec<Problem>> {
     let mut texts = vec![(PathBuf::new(), "version: 1\n".to_owned())];
+    let mut unread = Vec::new();
     for path in paths {
         texts.extend(read_sources(path)?);
+        unread.extend(ignored(path, &sources(path).unwrap_or_default()));
     }
     let document = parse_all(&texts)?;
-    match document.pending.is_empty() {
-        true => Ok(document.file),
-        false => Err(document.pending),
+    if !document.pending.is_empty() {
+        return Err(document.pending);
     }
+    Ok(Document {
+        ignored: unread,
+        ..document
+    })
 }
 
 /// Returns the names and texts of the file, or of the directory's `*.yaml`, at `path`.

@@ -17,7 +17,8 @@ use policy::{CounterId, CounterTable, Snapshot, Timestamp, VirtualKey};
 use crate::active_config::ActiveConfig;
 use crate::difference::{self, ConfigChange};
 use crate::encryption::KeyRing;
-use crate::entities::EntityKind;
+use crate::entities::apply::PlannedApply;
+use crate::entities::{EntityKind, EntityService};
 use crate::live::LiveConfig;
 use crate::reference::is_reference;
 use crate::resolve::{self, DryRun, ResolveContext, Tolerate};
@@ -166,6 +167,46 @@ impl Reloader {
     }
 }
 
+impl EntityService {
+    /// Prepares the replay of a planned apply. Blocks.
+    pub fn preview(&self, planned: PlannedApply) -> Result<Preview, Vec<Problem>> {
+        let state = self.running.lock();
+        let environment = self
+            .running
+            .parts
+            .environment
+            .with_files(state.file_values.clone());
+        let reloader = Reloader {
+            running: Arc::clone(&self.running),
+        };
+        let sandbox = |config| {
+            reloader.sandbox(
+                &state.document,
+                References::Resolve(&environment),
+                config,
+                &state.ring,
+            )
+        };
+        let current = sandbox(&planned.before)?;
+        let mut proposed = sandbox(&planned.after)?;
+        let mut changes = Vec::new();
+        for change in planned.plan.changes {
+            // A renamed key is found by its value, so it must be built before its first use.
+            if change.kind == EntityKind::VirtualKey.path() {
+                proposed.key(&change.name);
+            }
+            changes.extend(change.fields);
+        }
+        Ok(Preview {
+            changes,
+            needs_restart: Vec::new(),
+            warnings: Vec::new(),
+            current,
+            proposed,
+        })
+    }
+}
+
 impl PolicySandbox {
     pub fn policy(&self) -> &Snapshot {
         &self.resolved.policy
@@ -175,22 +216,13 @@ impl PolicySandbox {
     /// value, so a renamed key serves them, and a key with a new value does not.
     pub fn authenticate(&mut self, name: &str, now: Timestamp) -> Option<Arc<VirtualKey>> {
         let namesake = self.key(name);
-        // A file cannot change the value of a stored key.
-        let key = if self
-            .resolved
-            .entries
-            .stored(EntityKind::VirtualKey, name)
-            .is_some()
-        {
-            namesake?
-        } else {
-            self.running
-                .live
-                .load()
-                .policy
-                .seen_key(name)
-                .or(namesake)?
-        };
+        let key = self
+            .running
+            .live
+            .load()
+            .policy
+            .seen_key(name)
+            .or(namesake)?;
         self.policy().authenticate(&key.hash, now).ok().cloned()
     }
 

@@ -103,9 +103,9 @@ impl ConfigNode {
             .is_some()
     }
 
-    /// Takes the field at `path` out of its mapping.
+    /// Takes the field or item at `path` out of its mapping or list.
     pub(crate) fn remove(&mut self, path: &FieldPath) {
-        let Some((PathSegment::Key(name), above)) = path.segments().split_last() else {
+        let Some((last, above)) = path.segments().split_last() else {
             return;
         };
         let parent = above.iter().try_fold(self, |node, step| match step {
@@ -121,9 +121,24 @@ impl ConfigNode {
                 _ => None,
             },
         });
-        if let Some(Value::Map(entries)) = parent.map(|node| &mut node.value) {
-            entries.retain(|entry| entry.key != *name);
+        match (parent.map(|node| &mut node.value), last) {
+            (Some(Value::Map(entries)), PathSegment::Key(name)) => {
+                entries.retain(|entry| entry.key != *name)
+            }
+            (Some(Value::List(items)), PathSegment::Index(index)) if *index < items.len() => {
+                items.remove(*index);
+            }
+            _ => {}
         }
+    }
+
+    /// The names of the fields of a mapping.
+    pub(crate) fn field_names(&self) -> impl Iterator<Item = &str> {
+        let entries = match &self.value {
+            Value::Map(entries) => entries.as_slice(),
+            _ => &[],
+        };
+        entries.iter().map(|entry| entry.key.as_str())
     }
 
     /// Calls `see` with every text value and its path, but not with field names.

@@ -46,6 +46,7 @@ const SEALED: &[(&str, &[SecretPathStep])] = &[
     ("mcp_server", &[Field("auth"), Field("refresh_token")]),
     ("mcp_grant", &[Field("refresh_token")]),
     ("mcp_grant", &[Field("access"), Field("token")]),
+    ("apply_undo", &[Field("secret_steps")]),
 ];
 
 /// Further fields that are never shown, by kind. They include values that are stored only as
@@ -306,6 +307,36 @@ pub(crate) fn mask_body(kind: &str, body: &mut Value) {
             }
         }
     }
+}
+
+/// Like [`mask_body`], for a copy.
+pub(crate) fn masked_body(kind: &str, body: &Value) -> Value {
+    let mut body = body.clone();
+    mask_body(kind, &mut body);
+    body
+}
+
+/// Returns the secrets and hashes below these top-level fields of a body.
+pub(crate) fn secret_values(kind: &str, body: &Value, fields: &[&str]) -> BTreeSet<String> {
+    let mut body = body.clone();
+    let mut values = BTreeSet::new();
+    for steps in
+        masked(kind).filter(|steps| matches!(steps, [Field(first), ..] if fields.contains(first)))
+    {
+        values.extend(
+            secrets(&mut body, steps)
+                .iter()
+                .map(|found| found.value.to_string()),
+        );
+    }
+    values
+}
+
+/// Returns true if a body has secrets that are encrypted at rest.
+pub(crate) fn has_sealed_fields(kind: &str, body: &Value) -> bool {
+    SEALED
+        .iter()
+        .any(|(of, steps)| *of == kind && !secrets(&mut body.clone(), steps).is_empty())
 }
 
 /// Replaces each `***` of a write with the value of the same field in `stored`. List

@@ -170,7 +170,7 @@ fn money_as_text(value: &mut Value) {
     }
 }
 
-fn not_sealed(error: &BodyError) -> EntityWriteError {
+pub(super) fn not_sealed(error: &BodyError) -> EntityWriteError {
     match error {
         BodyError::Seal {
             source: SealError::NoKey,

@@ -14,6 +14,7 @@ use serde_json::Value;
 use crate::entity_kinds;
 use crate::file::{self, ConfigFile};
 use crate::permissions::AdminResource;
+use crate::problem::FieldPath;
 
 /// Between the fields that make a name.
 const SEPARATORS: [char; 2] = ['/', '@'];
@@ -73,6 +74,7 @@ struct FileSection {
     path: &'static [&'static str],
     /// Adds an entity that the API made.
     add: fn(&mut ConfigFile, &str) -> Result<(), serde_json::Error>,
+    remove: fn(&mut ConfigFile, usize),
     bodies: fn(&ConfigFile) -> Vec<Value>,
 }
 
@@ -105,6 +107,7 @@ macro_rules! section {
                 file.$($name).+.push(serde_json::from_str(body)?);
                 Ok(())
             },
+            remove: |file, index| drop(file.$($name).+.remove(index)),
             bodies: |file| file.$($name).+.iter().map(to_json).collect(),
         })
     };
@@ -159,7 +162,7 @@ fn to_json(entity: &impl Serialize) -> Value {
 }
 
 /// What callers never see, by position after the kinds.
-static HIDDEN: [(RecordKind, StorageDescriptor); 16] = [
+static HIDDEN: [(RecordKind, StorageDescriptor); 19] = [
     (
         RecordKind::LimitReset,
         hidden("limit_reset", RebuildScope::Limit),
@@ -220,6 +223,16 @@ static HIDDEN: [(RecordKind, StorageDescriptor); 16] = [
     (
         RecordKind::LeadChoices,
         hidden("lead_choices", RebuildScope::Nothing),
+    ),
+    (
+        RecordKind::Ownership,
+        hidden("ownership", RebuildScope::Nothing),
+    ),
+    (RecordKind::Apply, hidden("apply", RebuildScope::Nothing)),
+    // A node accepts or rejects an apply as a whole, even one that has only keys.
+    (
+        RecordKind::ApplyUndo,
+        hidden("apply_undo", RebuildScope::Base),
     ),
 ];
 
@@ -323,6 +336,21 @@ impl EntityKind {
         }
     }
 
+    /// Removes an entity from its list.
+    pub(crate) fn remove_from(self, file: &mut ConfigFile, index: usize) {
+        if let Some(section) = self.descriptor().section {
+            (section.remove)(file, index);
+        }
+    }
+
+    /// Returns the path of an entity in a file.
+    pub(crate) fn item_path(self, index: usize) -> FieldPath {
+        let section = self.section().unwrap_or_default().iter();
+        section
+            .fold(FieldPath::root(), |path, name| path.key(name))
+            .index(index)
+    }
+
     /// The bodies of all entities of the file.
     pub(crate) fn bodies(self, file: &ConfigFile) -> Vec<Value> {
         let section = self.descriptor().section;
@@ -335,7 +363,7 @@ impl EntityKind {
     }
 
     /// A stored body with all defaults; `None` when the type does not read it.
-    pub(super) fn with_defaults(self, body: &str) -> Option<Value> {
+    pub(crate) fn with_defaults(self, body: &str) -> Option<Value> {
         (self.descriptor().form.with_defaults)(body)
     }
 
@@ -388,6 +416,12 @@ pub(crate) enum RecordKind {
     BundleRevision,
     /// The guardrails of a virtual key that the lead of its team has chosen.
     LeadChoices,
+    /// The source that an applied entity belongs to.
+    Ownership,
+    /// An entry in the history of applies.
+    Apply,
+    /// The bodies before and after an apply.
+    ApplyUndo,
 }
 
 impl RecordKind {
@@ -437,6 +471,9 @@ impl RecordKind {
             RecordKind::HubSettings => EntityKind::ALL.len() + 13,
             RecordKind::BundleRevision => EntityKind::ALL.len() + 14,
             RecordKind::LeadChoices => EntityKind::ALL.len() + 15,
+            RecordKind::Ownership => EntityKind::ALL.len() + 16,
+            RecordKind::Apply => EntityKind::ALL.len() + 17,
+            RecordKind::ApplyUndo => EntityKind::ALL.len() + 18,
         }
     }
 }

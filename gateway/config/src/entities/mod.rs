@@ -3,7 +3,8 @@
 //! A write is validated by the same schema, types and rules as the file, and
 //! all its problems are returned at once. It takes effect only after the store
 //! has it. If the store fails, nothing changes. Entities of the file are
-//! read-only here, and a name is never in both. Reads take no lock.
+//! read-only here, and a name is in both only while `apply` moves it to the
+//! store. Reads take no lock.
 //!
 //! The `EntityIndex` of the running `LiveConfig` owns the entities of the API.
 //! Their bodies contain no plaintext secrets: credentials are encrypted,
@@ -15,8 +16,10 @@
 //! body), `write` (the steps of a change), `keys` and `limits` (operations that
 //! only these have), `remote_changes` (changes of other processes),
 //! `many_keys` (many of them at once), `notifier` (notifications to other nodes),
-//! `records` (what Tyr stores for itself), `bundle` (what edge sites receive).
+//! `records` (what Tyr stores for itself), `bundle` (what edge sites receive),
+//! `apply` (many changes in one transaction).
 
+pub mod apply;
 mod body;
 mod bundle;
 mod entity_index;
@@ -108,6 +111,10 @@ pub struct Actor {
 }
 
 impl Actor {
+    fn is_node(&self) -> bool {
+        self.peer.is_empty()
+    }
+
     /// The node itself, with the cause of the change as its name.
     pub fn of_node(name: &str) -> Self {
         Actor {
@@ -140,7 +147,7 @@ pub struct Revoked {
 }
 
 /// One thing that is wrong with a body.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Deserialize)]
 pub struct PointerProblem {
     /// JSON pointer into the body (RFC 6901). Empty for the whole body, and for
     /// problems that the change causes elsewhere.
@@ -205,7 +212,7 @@ pub enum EntityWriteError {
 /// Reads and writes the entities of the node. Reads are cheap; every other
 /// method may block on the store and on files.
 pub struct EntityService {
-    running: Arc<ActiveConfig>,
+    pub(crate) running: Arc<ActiveConfig>,
 }
 
 impl EntityService {

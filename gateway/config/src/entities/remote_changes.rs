@@ -51,12 +51,12 @@ impl EntityService {
             self.open_at_site(&mut state, loaded)?;
         } else if !loaded.is_empty() {
             let live = self.running.live.load_full();
-            let twice = in_both(&live, &loaded);
+            let mut entries = live.entries.clone();
+            let affected = update_index(&mut state.tombstones, &mut entries, loaded);
+            let twice = in_both(&entries);
             if !twice.is_empty() {
                 return Err(twice);
             }
-            let mut entries = live.entries.clone();
-            let affected = update_index(&mut state.tombstones, &mut entries, loaded);
             let effects = affected.effects.clone();
             let next = self.resolve_entities(&state, &live, entries, affected)?;
             self.running.swap_written(&mut state, next, &effects);
@@ -147,7 +147,8 @@ impl EntityService {
         let mut state = self.running.lock();
         let live = self.running.live.load_full();
         let mut entries = live.entries.clone();
-        let affected = update_index(&mut state.tombstones, &mut entries, entities);
+        let mut applied_keys = applied_keys(&entities);
+        let mut affected = update_index(&mut state.tombstones, &mut entries, entities);
         let (many, effects) = (affected.many, affected.effects.clone());
         if many == 0 {
             return;
@@ -158,7 +159,15 @@ impl EntityService {
                 for problem in &problems {
                     tracing::error!(%problem, "cannot apply an entity of another process");
                 }
+                // The keys of an apply wait for its other entities, so that no node serves half of it.
+                applied_keys.retain(|name| affected.keys.remove(name));
                 let mut next = self.keys_only(&state, &live, entries, affected);
+                for name in applied_keys {
+                    next.unresolved.insert_mut(
+                        name,
+                        "this node has rejected the apply that changes it".into(),
+                    );
+                }
                 next.entity_conflict = problems.first().map(|first| first.to_string().into());
                 self.running.swap_written(&mut state, next, &[]);
             }
@@ -275,6 +284,12 @@ impl EntityService {
         affected: AffectedConfig,
     ) {
         let revision = state.revision + 1;
+        // A value may move from one of these keys to another, as when an apply renames a key.
+        if affected.keys.len() > 1 {
+            for name in &affected.keys {
+                resolve::withdraw_stored_key(next, name, revision);
+            }
+        }
         for name in add_many_keys(&self.running, state, next, affected.keys) {
             match self.plan_stored_key(state, next, &name) {
                 Ok(resolved) => *next = resolved,
@@ -303,6 +318,9 @@ impl EntityService {
         let entries = live.entries.clone();
         let stored = entries.stored(EntityKind::VirtualKey, name).is_some();
         match entries.file_entity(EntityKind::VirtualKey, name) {
+            Some(_) if entries.replaces_file(EntityKind::VirtualKey, name) => {
+                with_key_tolerating(Tolerate::All, &self.running, state, live, entries, name)
+            }
             Some(file_entity) if stored => Err(vec![also_in_file(name, &file_entity.place)]),
             Some(_) => limits::rebuild_key(&self.running, state, live, entries, name),
             None => with_key_tolerating(Tolerate::All, &self.running, state, live, entries, name),
@@ -311,17 +329,31 @@ impl EntityService {
 }
 
 /// Virtual keys that the file has too.
-fn in_both(live: &LiveConfig, loaded: &[Entity]) -> Vec<Problem> {
-    let keys = loaded
-        .iter()
-        .filter(|entity| entity.kind == EntityKind::VirtualKey.store_word());
-    let problems = keys.filter_map(|entity| {
-        let file_entity = live
-            .entries
-            .file_entity(EntityKind::VirtualKey, &entity.name)?;
-        Some(also_in_file(&entity.name, &file_entity.place))
-    });
-    problems.collect()
+fn in_both(entries: &EntityIndex) -> Vec<Problem> {
+    let kind = EntityKind::VirtualKey;
+    entries
+        .file_entities(kind)
+        .filter(|(name, _)| {
+            entries.stored(kind, name).is_some() && !entries.replaces_file(kind, name)
+        })
+        .map(|(name, file_entity)| also_in_file(name, &file_entity.place))
+        .collect()
+}
+
+/// Returns the keys that an apply among these entities has changed.
+fn applied_keys(entities: &[Entity]) -> BTreeSet<Arc<str>> {
+    let of_kind = |class: RecordKind| {
+        entities
+            .iter()
+            .filter(move |entity| entity.kind == class.store_word())
+    };
+    let revisions: BTreeSet<u64> = of_kind(RecordKind::ApplyUndo)
+        .map(|undo| undo.revision)
+        .collect();
+    of_kind(EntityKind::VirtualKey.into())
+        .filter(|key| revisions.contains(&key.revision))
+        .map(|key| key.name.as_str().into())
+        .collect()
 }
 
 fn also_in_file(name: &str, place: &str) -> Problem {

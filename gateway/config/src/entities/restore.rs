@@ -9,7 +9,7 @@ use serde_json::Value;
 use super::kind::{EntityKind, RecordKind};
 
 /// If one of these fields changed with the value, the name was given to somebody else.
-const HOLDER_FIELDS: [&str; 5] = ["team", "customer", "role", "ceiling", "owner"];
+pub(super) const HOLDER_FIELDS: [&str; 5] = ["team", "customer", "role", "ceiling", "owner"];
 
 /// Returns the write that keeps a change; `None` if the restore undoes it. `earlier` is the body in
 /// the backup. With `undelete`, deleted credentials return.

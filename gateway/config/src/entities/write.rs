@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use cluster::Change;
+use cluster::{CAP_ENTITIES_0_4, Change};
 use policy::KeyHash;
 use serde_json::Value;
 
@@ -118,6 +118,7 @@ impl EntityService {
             action: "delete",
             actor,
         };
+        check_deletion(&live, kind, name)?;
         if kind == EntityKind::VirtualKey {
             let by = rules_of_key(&live, name);
             if !by.is_empty() {
@@ -182,6 +183,14 @@ impl EntityService {
         Ok(())
     }
 
+    /// Returns the live nodes that refuse a name which both their file and the store have.
+    pub(super) fn nodes_before_0_4(&self) -> Vec<String> {
+        let notifier = self.running.notifier.get();
+        notifier.map_or_else(Vec::new, |notifier| {
+            notifier.nodes_lacking(CAP_ENTITIES_0_4)
+        })
+    }
+
     fn put(
         &self,
         state: &mut ActiveConfigState,
@@ -241,6 +250,25 @@ impl EntityService {
         self.commit(state, live, next, step, record)
     }
 
+    /// Checks what only the resolved configuration shows, and returns the records of a change.
+    pub(super) fn checked_records(
+        &self,
+        state: &ActiveConfigState,
+        live: &LiveConfig,
+        next: &LiveConfig,
+        step: &PendingChange<'_>,
+    ) -> Result<Vec<RecordWrite>, EntityWriteError> {
+        if state.startup.site.is_some() && super::bundle::HUB_KINDS.contains(&step.class) {
+            return Err(EntityWriteError::FileOwned {
+                place: "the hub".to_owned(),
+            });
+        }
+        if step.actor.is_lead && step.class == EntityKind::VirtualKey.into() {
+            super::lead_edits::check(live, next, step.name, self.running.parts.clock.now())?;
+        }
+        self.records_of(state, live, next, step)
+    }
+
     /// Stores and activates a resolved change and notifies the other nodes.
     /// Returns its revision.
     fn commit(
@@ -251,15 +279,8 @@ impl EntityService {
         step: PendingChange<'_>,
         record: Option<RecordWrite>,
     ) -> Result<u64, EntityWriteError> {
-        if state.startup.site.is_some() && super::bundle::HUB_KINDS.contains(&step.class) {
-            return Err(EntityWriteError::FileOwned {
-                place: "the hub".to_owned(),
-            });
-        }
-        if step.actor.is_lead && step.class == EntityKind::VirtualKey.into() {
-            super::lead_edits::check(live, &next, step.name, self.running.parts.clock.now())?;
-        }
-        let mut records = self.records_of(state, live, &next, &step)?;
+        let mut records = self.checked_records(state, live, &next, &step)?;
+        records.extend(super::apply::ownership_after_edit(live, &step));
         records.extend(record);
         // The audit row shows the owner, which is in a record.
         let next = self.with_records(state, next, step.name, &records)?;
@@ -303,6 +324,24 @@ pub(super) fn writable<'a>(
             place: file_entity.place.clone(),
         }),
         None => Err(EntityWriteError::NotFound),
+    }
+}
+
+/// Refuses a deletion that would bring back the entity of the file.
+pub(super) fn check_deletion(
+    live: &LiveConfig,
+    kind: EntityKind,
+    name: &str,
+) -> Result<(), EntityWriteError> {
+    match live.entries.file_entity(kind, name) {
+        Some(file_entity) if live.entries.replaces_file(kind, name) => Err(invalid(
+            "",
+            &format!(
+                "is still defined at {}; remove it there first",
+                file_entity.place
+            ),
+        )),
+        _ => Ok(()),
     }
 }
 
@@ -363,23 +402,34 @@ pub(super) fn with_key_tolerating(
     let into = running.resolve_with(state, Some(live));
     let mut next = live.clone();
     next.entries = entries;
+    resolve_key(&mut next, name, tolerate, &into)?;
+    Ok(next)
+}
+
+/// Updates the snapshot of `next` with what its index has under the name of a key.
+pub(super) fn resolve_key(
+    next: &mut LiveConfig,
+    name: &str,
+    tolerate: Tolerate<'_>,
+    into: &resolve::ResolveContext<'_>,
+) -> Result<(), Vec<Problem>> {
     next.unresolved.remove_mut(name);
     let Some(stored) = next.entries.stored(EntityKind::VirtualKey, name) else {
         next.dangling.set_key(name, &[]);
-        next.policy = live.policy.without_key(into.revision, name);
-        return Ok(next);
+        next.policy = next.policy.without_key(into.revision, name);
+        return Ok(());
     };
     let key: VirtualKey = serde_json::from_str(&stored.body)
         .map_err(|error| vec![key_problem(name, "", &error.to_string())])?;
     let plan = resolve::plan_stored_key(&key, next.entries.names(), tolerate)?;
-    if let Some(duplicate_key) = duplicate_key(live, name, plan.hashes()) {
+    if let Some(duplicate_key) = duplicate_key(next, name, plan.hashes()) {
         let message = format!("has the same value as virtual key '{duplicate_key}'");
         return Err(vec![key_problem(name, "/value", &message)]);
     }
     next.dangling.set_key(name, &plan.dangling);
-    let key = resolve::build_key(plan, &into, &next.entries);
-    next.policy = live.policy.with_key(into.revision, key);
-    Ok(next)
+    let key = resolve::build_key(plan, into, &next.entries);
+    next.policy.put_key(into.revision, key);
+    Ok(())
 }
 
 /// Another key that one of these hashes leads to.

@@ -6,6 +6,7 @@
 //! An edge site merges the entities of its hub in the same way. It leaves out those that it has
 //! rejected, and those that a definition of its own replaces.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -62,10 +63,12 @@ pub(super) fn merge(document: &Document, api: &EntityIndex) -> Result<Document, 
     };
     for kind in EntityKind::ALL {
         if kind.is_base() {
+            merge.remove_replaced(kind, &mut file);
             merge.add(kind, &mut file);
         }
     }
     merge.add_hub_governance(&mut file);
+    merge.check_file_keys(document);
     if !merge.problems.is_empty() {
         return Err(merge.problems);
     }
@@ -77,6 +80,23 @@ pub(super) fn merge(document: &Document, api: &EntityIndex) -> Result<Document, 
     })
 }
 
+/// Warns of the entities of a file that applied ones have replaced, once for each kind.
+pub(super) fn replacement_warnings(document: &Document, api: &EntityIndex) -> Vec<Problem> {
+    let warnings = EntityKind::ALL.into_iter().filter_map(|kind| {
+  let replaced = replaced_positions(api, kind);
+  let message = format!("has no effect, because `tyr apply` has moved it to the store; remove it ({} in this list)", replaced.len());
+  Some(document.problem(&kind.item_path(*replaced.first()?), message))
+ });
+    warnings.collect()
+}
+
+fn replaced_positions(api: &EntityIndex, kind: EntityKind) -> BTreeSet<usize> {
+    api.file_entities(kind)
+        .filter(|(name, _)| api.replaces_file(kind, name))
+        .map(|(_, file_entity)| file_entity.index)
+        .collect()
+}
+
 struct Merge<'a> {
     tree: ConfigNode,
     own: &'a ConfigFile,
@@ -85,6 +105,38 @@ struct Merge<'a> {
 }
 
 impl Merge<'_> {
+    fn remove_replaced(&mut self, kind: EntityKind, file: &mut ConfigFile) {
+        for index in replaced_positions(self.api, kind).into_iter().rev() {
+            kind.remove_from(file, index);
+            self.tree.remove(&kind.item_path(index));
+        }
+    }
+
+    /// Reports the keys of the file that are in the way of an apply.
+    fn check_file_keys(&mut self, document: &Document) {
+        let kind = EntityKind::VirtualKey;
+        for (index, key) in document.file.virtual_keys.iter().enumerate() {
+            if self.api.replaces_file(kind, &key.name) {
+                continue;
+            }
+            let profile = key.access_profile.as_deref();
+            let message = if self.api.is_applied(kind, &key.name) {
+                format!(
+                    "is also applied as {}",
+                    api_place(kind.path(), &key.name).display()
+                )
+            } else if profile
+                .is_some_and(|name| self.api.replaces_file(EntityKind::AccessProfile, name))
+            {
+                "must move to the store together with its access profile".to_owned()
+            } else {
+                continue;
+            };
+            self.problems
+                .push(document.problem(&kind.item_path(index), message));
+        }
+    }
+
     fn add_hub_governance(&mut self, file: &mut ConfigFile) {
         let Some((name, stored)) = self.api.all_stored(RecordKind::HubGovernance).next() else {
             return;

@@ -61,6 +61,10 @@ pub(crate) fn keys_losing_a_reference<'a>(
     let keys = (!lost.is_nothing()).then(|| previous.policy.keys());
     keys.into_iter().flatten().filter_map(move |key| {
         lost.named_by(&key)?;
+        // The snapshot has an earlier form of such a key, which the new base replaces.
+        if previous.unresolved.contains_key(&key.name) {
+            return None;
+        }
         // What the key has from its access profile is checked there.
         let body = &entries.stored(EntityKind::VirtualKey, &key.name)?.body;
         let written: crate::file::VirtualKey = serde_json::from_str(body).ok()?;

@@ -9,7 +9,7 @@ use policy::{BaseConfig, Snapshot, VirtualKey};
 
 use super::build::{self, BuiltBase};
 use super::key::{KeyPlan, plan as plan_one};
-use super::merge::merge;
+use super::merge::{merge, replacement_warnings};
 use super::names::EntityNames;
 use super::served::ListInUse;
 use super::{
@@ -104,6 +104,7 @@ pub fn resolve(document: &Document, into: &ResolveContext<'_>) -> Result<Resolve
     if !problems.is_empty() {
         return Err(in_order(problems));
     }
+    warnings.extend(replacement_warnings(document, &entries));
     let redacted = crate::redacted(document);
     let document = merged.as_ref().unwrap_or(document);
     let (built, rest) = build_base(document, base, into, &entries)?;
@@ -233,7 +234,9 @@ fn with_file_keys(
         policy = policy.without_key(into.revision, &name);
     }
     for key in keys {
-        policy.put_key(into.revision, build::key(key, into, entries));
+        if !entries.replaces_file(EntityKind::VirtualKey, key.name()) {
+            policy.put_key(into.revision, build::key(key, into, entries));
+        }
     }
     policy
 }
@@ -453,6 +456,9 @@ fn clashes(
     let all = FieldPath::root().key("virtual_keys");
     let mut problems = Vec::new();
     for (index, key) in keys.iter().enumerate() {
+        if entries.replaces_file(EntityKind::VirtualKey, key.name()) {
+            continue;
+        }
         let at = all.index(index);
         let place = |name: &str| api_place(EntityKind::VirtualKey.path(), name);
         if entries.stored(EntityKind::VirtualKey, key.name()).is_some() {
@@ -485,8 +491,21 @@ fn removed_keys(previous: Option<&LiveConfig>, entries: &EntityIndex) -> Vec<Arc
     before
         .map(|(name, _)| name)
         .filter(|name| entries.file_entity(EntityKind::VirtualKey, name).is_none())
+        .filter(|name| entries.stored(EntityKind::VirtualKey, name).is_none())
         .cloned()
         .collect()
+}
+
+/// Takes a key out of the snapshot, unless the file has it.
+pub(crate) fn withdraw_stored_key(live: &mut LiveConfig, name: &str, revision: u64) {
+    if live.policy.seen_key(name).is_some()
+        && live
+            .entries
+            .file_entity(EntityKind::VirtualKey, name)
+            .is_none()
+    {
+        live.policy = live.policy.without_key(revision, name);
+    }
 }
 
 /// Records the dangling references of a new base, and resolves the keys again that lacked something
@@ -503,6 +522,7 @@ fn settle_references(live: &mut LiveConfig, in_base: Vec<Dangling>, into: &Resol
     }
     for name in waiting {
         let Some(stored) = live.entries.stored(EntityKind::VirtualKey, &name) else {
+            withdraw_stored_key(live, &name, into.revision);
             live.unresolved.remove_mut(&name);
             continue;
         };

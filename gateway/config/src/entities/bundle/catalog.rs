@@ -84,6 +84,12 @@ impl Catalog {
             }
         }
         for key in &file.virtual_keys {
+            if live
+                .entries
+                .replaces_file(EntityKind::VirtualKey, &key.name)
+            {
+                continue;
+            }
             let resolved = live.policy.seen_key(&key.name);
             let body = json!(file::VirtualKey {
                 value: None,
@@ -228,6 +234,7 @@ fn read_base(
             .bodies(&document.file)
             .into_iter()
             .zip(document.items(kind.section().unwrap_or_default()))
+            .filter(|(body, _)| !live.entries.replaces_file(kind, &kind.name_of(body)))
             .map(|(body, node)| with_secrets(kind, body, node, environment));
         let of_api = live.entries.all_stored(kind).map(|(name, stored)| {
             let mut body = stored.value();

@@ -45,7 +45,7 @@ impl LiveConfig {
     }
 
     /// Returns the accounts of the person whose key of `tyr login` this is; none for other keys.
-    pub(super) fn persons_of_key(&self, name: &str) -> Vec<String> {
+    pub(in crate::entities) fn persons_of_key(&self, name: &str) -> Vec<String> {
         let Some(person) = personal_key::person_of(name) else {
             return Vec::new();
         };
@@ -143,6 +143,6 @@ fn has(holders: &[String], account: &str) -> bool {
     holders.iter().any(|it| it.eq_ignore_ascii_case(account))
 }
 
-fn record_name(kind: EntityKind, name: &str) -> String {
+pub(super) fn record_name(kind: EntityKind, name: &str) -> String {
     format!("{}/{name}", kind.store_word())
 }

@@ -117,6 +117,10 @@ impl ActiveConfig {
         next: &LiveConfig,
         name: &str,
     ) -> Option<KeyEvent> {
+        // A key that moves from the file to the store stays the same key.
+        if next.entries.replaces_file(EntityKind::VirtualKey, name) {
+            return None;
+        }
         let value = |config: &LiveConfig| {
             config.entries.stored(EntityKind::VirtualKey, name)?;
             let key = config.policy.seen_key(name);

@@ -41,6 +41,7 @@ use crate::live::LiveConfig;
 const ATTEMPTS: usize = 8;
 
 /// The new state of one record or entity.
+#[derive(Clone)]
 pub(super) struct RecordWrite {
     pub(super) class: RecordKind,
     pub(super) name: String,
@@ -49,7 +50,7 @@ pub(super) struct RecordWrite {
 }
 
 impl RecordWrite {
-    fn put(class: RecordKind, name: &str, body: &impl Serialize) -> Self {
+    pub(super) fn put(class: RecordKind, name: &str, body: &impl Serialize) -> Self {
         RecordWrite {
             class,
             name: name.to_owned(),
@@ -57,7 +58,7 @@ impl RecordWrite {
         }
     }
 
-    fn delete(class: RecordKind, name: &str) -> Self {
+    pub(super) fn delete(class: RecordKind, name: &str) -> Self {
         RecordWrite {
             class,
             name: name.to_owned(),
@@ -86,7 +87,22 @@ impl RecordWrite {
 }
 
 impl EntityIndex {
-    fn record<T: DeserializeOwned>(&self, class: RecordKind, name: &str) -> Option<T> {
+    /// Returns the kind, name and body of the records that are deleted with an entity.
+    pub(super) fn records_about(&self, kind: EntityKind, name: &str) -> Vec<[String; 3]> {
+        let mut records = vec![(RecordKind::Holders, holders::record_name(kind, name))];
+        if kind == EntityKind::VirtualKey {
+            records.extend(
+                [RecordKind::LeadChoices, RecordKind::Login].map(|class| (class, name.to_owned())),
+            );
+        }
+        let stored = records.into_iter().filter_map(|(class, name)| {
+            let body = self.stored(class, &name)?.body.to_string();
+            Some([class.store_word().to_owned(), name, body])
+        });
+        stored.collect()
+    }
+
+    pub(super) fn record<T: DeserializeOwned>(&self, class: RecordKind, name: &str) -> Option<T> {
         serde_json::from_str(&self.stored(class, name)?.body).ok()
     }
 }
@@ -187,7 +203,7 @@ impl EntityService {
 
     /// Stores the records that `plan` returns. If another node has changed one of them first, reads
     /// that change and calls `plan` again. Returns the revision; 0 if there was nothing to write.
-    fn update_records<E: From<EntityWriteError>>(
+    pub(super) fn update_records<E: From<EntityWriteError>>(
         &self,
         change: &Change,
         mut plan: impl FnMut(&ActiveConfigState, &LiveConfig) -> Result<Vec<RecordWrite>, E>,

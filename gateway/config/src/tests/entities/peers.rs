@@ -120,6 +120,9 @@ fn cases() -> Vec<Case> {
         of(RecordKind::HubSettings, "n", ["{}", r#"{"a":1}"#], |live| live.entries.stored(RecordKind::HubSettings, "n").is_some()),
         of(RecordKind::BundleRevision, "n", ["{}", r#"{"a":1}"#], |live| live.entries.stored(RecordKind::BundleRevision, "n").is_some()),
         of(RecordKind::LeadChoices, "n", ["{}", r#"{"a":1}"#], |live| live.entries.stored(RecordKind::LeadChoices, "n").is_some()),
+        of(RecordKind::Ownership, "n", ["{}", r#"{"a":1}"#], |live| live.entries.stored(RecordKind::Ownership, "n").is_some()),
+        of(RecordKind::Apply, "n", ["{}", r#"{"a":1}"#], |live| live.entries.stored(RecordKind::Apply, "n").is_some()),
+        of(RecordKind::ApplyUndo, "n", ["{}", r#"{"a":1}"#], |live| live.entries.stored(RecordKind::ApplyUndo, "n").is_some()),
     ]
 }
 
