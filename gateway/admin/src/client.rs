@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use gateway_config::Environment;
+use gateway_config::entities::PointerProblem;
 use http::{HeaderMap, Method, Request, Response, Uri, header};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
@@ -19,7 +20,7 @@ use serde_json::Value;
 /// Maximum wait for a response, or for the next part of a streamed one.
 const PATIENCE: Duration = Duration::from_secs(30);
 /// Maximum size of a response, and of a line of a streamed one.
-const MAX_RESPONSE_BYTES: usize = 16 << 20;
+const MAX_RESPONSE_BYTES: usize = 64 << 20;
 
 /// Why a call of the admin API failed.
 #[derive(Debug, thiserror::Error)]
@@ -94,6 +95,32 @@ impl<'a> AdminClient<'a> {
             let response = self.in_time(call(request)).await?;
             self.whole(response).await
         })
+    }
+
+    /// Posts a body. Returns the response as `T`, or the problems that the node finds in the body.
+    pub fn post_checked<T: serde::de::DeserializeOwned>(
+        &self,
+        path: &str,
+        body: &Value,
+    ) -> Result<Result<T, Vec<PointerProblem>>, AdminClientError> {
+        #[derive(serde::Deserialize)]
+        struct Refusal {
+            problems: Vec<PointerProblem>,
+        }
+
+        let request = self.request(Method::POST, path, Some(body))?;
+        let (status, body) = self.wait(async {
+            let response = self.in_time(call(request)).await?;
+            Ok((response.status(), self.body_of(response).await?))
+        })?;
+        if status.is_client_error()
+            && let Ok(Refusal { problems }) = serde_json::from_slice(&body)
+        {
+            return Ok(Err(problems));
+        }
+        serde_json::from_value(parse_response(status, &body)?)
+            .map(Ok)
+            .map_err(AdminClientError::Unreadable)
     }
 
     /// Reads a path, and returns the response as `T`.
@@ -222,23 +249,15 @@ impl<'a> AdminClient<'a> {
 
     /// Reads a whole response. One without success is an error.
     async fn whole(&self, response: Response<Incoming>) -> Result<Value, AdminClientError> {
-        let status = response.status();
+        parse_response(response.status(), &self.body_of(response).await?)
+    }
+
+    async fn body_of(&self, response: Response<Incoming>) -> Result<Bytes, AdminClientError> {
         let body = async {
             let body = Limited::new(response.into_body(), MAX_RESPONSE_BYTES).collect();
             body.await.map_err(|error| error.to_string())
         };
-        let body = self.in_time(body).await?.to_bytes();
-        let response = serde_json::from_slice::<Value>(&body);
-        if !status.is_success() {
-            let status = status.as_u16();
-            let said = response.as_ref().ok().and_then(error_message);
-            let message = said.unwrap_or_else(|| "no error message; check --admin".to_owned());
-            return Err(AdminClientError::Refused { status, message });
-        }
-        if status == http::StatusCode::NO_CONTENT {
-            return Ok(Value::Null);
-        }
-        response.map_err(AdminClientError::Unreadable)
+        Ok(self.in_time(body).await?.to_bytes())
     }
 
     fn unreachable(&self, mut reason: String) -> AdminClientError {
@@ -251,6 +270,20 @@ impl<'a> AdminClient<'a> {
             reason,
         }
     }
+}
+
+fn parse_response(status: http::StatusCode, body: &[u8]) -> Result<Value, AdminClientError> {
+    let response = serde_json::from_slice::<Value>(body);
+    if !status.is_success() {
+        let status = status.as_u16();
+        let said = response.as_ref().ok().and_then(error_message);
+        let message = said.unwrap_or_else(|| "no error message; check --admin".to_owned());
+        return Err(AdminClientError::Refused { status, message });
+    }
+    if status == http::StatusCode::NO_CONTENT {
+        return Ok(Value::Null);
+    }
+    response.map_err(AdminClientError::Unreadable)
 }
 
 /// The message of an error, with all problems if the body has several.

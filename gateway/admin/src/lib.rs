@@ -11,6 +11,7 @@
 //! are JSON, `{"error": {"type", "message"}}`, with `problems` if the body is
 //! invalid.
 
+pub mod apply;
 mod audit;
 mod auth;
 mod choices;

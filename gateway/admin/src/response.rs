@@ -79,10 +79,15 @@ impl ApiError {
             [only] => format!("{}: {}", only.pointer, only.message),
             many => format!("the body has {} problems; see `problems`", many.len()),
         };
-        ApiError {
-            problems,
-            ..Self::invalid(message)
-        }
+        Self::invalid(message).with_problems(problems)
+    }
+
+    pub(crate) fn with_problems(self, problems: Vec<PointerProblem>) -> Self {
+        ApiError { problems, ..self }
+    }
+
+    pub(crate) fn into_message(self) -> String {
+        self.message
     }
 
     /// Returns true if the caller sent too many wrong tokens.

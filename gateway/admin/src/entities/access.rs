@@ -22,7 +22,7 @@ const CEILING: &str = "ceiling";
 
 /// Checks a write of `body` over `found`, and stores the ceiling in a token.
 /// `found` is `None` for a new entity, `body` for a deletion.
-pub(super) fn check_privilege_escalation(
+pub(crate) fn check_privilege_escalation(
     shared: &AdminContext,
     kind: EntityKind,
     caller: &AdminCaller,

@@ -15,6 +15,10 @@ use serde_json::Value;
 
 /// The entities of the configuration file and of the store.
 pub trait EntityBackend: Send + Sync {
+    /// Returns the service that changes many entities at once, if the backend has one.
+    fn applies(&self) -> Option<&EntityService> {
+        None
+    }
     /// Returns at most `limit` entities by name, those after `after`.
     fn list(&self, kind: EntityKind, after: Option<&str>, limit: usize) -> Vec<EntityView>;
     /// Returns one of them.
@@ -122,6 +126,10 @@ pub trait EntityBackend: Send + Sync {
 }
 
 impl EntityBackend for EntityService {
+    fn applies(&self) -> Option<&EntityService> {
+        Some(self)
+    }
+
     fn warnings(
         &self,
         kind: EntityKind,

@@ -19,6 +19,7 @@ mod warnings;
 
 use std::sync::Arc;
 
+pub(crate) use access::check_privilege_escalation;
 use axum::body::Bytes;
 use axum::extract::rejection::{PathRejection, QueryRejection};
 use axum::extract::{Path, Query, State};
@@ -409,6 +410,9 @@ fn entity_body(shared: &AdminContext, shown: EntityView, standing: &[LimitStandi
         EntitySource::Api => "api",
     };
     entity.insert("source".to_owned(), json!(source));
+    if let Some(applied_from) = live.source_of(shown.kind, &shown.name) {
+        entity.insert("applied_from".to_owned(), applied_from.into());
+    }
     entity.insert("revision".to_owned(), json!(shown.revision));
     entity.insert("standing".to_owned(), json!(standing));
     entity.extend(state.map(|it| ("state".to_owned(), it.into())));

@@ -113,6 +113,9 @@ fn read<T: JsonSchema>(generator: &mut SchemaGenerator, suffix: &str) -> Schema 
         schema["properties"]["unpriced"] =
             json!({"type": "boolean", "description": says, "readOnly": true});
     }
+    let says = "The source of `tyr apply` that it belongs to, if any.";
+    schema["properties"]["applied_from"] =
+        json!({"type": "string", "description": says, "readOnly": true});
     let says = "For keys, tokens and providers: such as `active`, `revoked` or `failed`.";
     schema["properties"]["state"] =
         json!({"type": "string", "description": says, "readOnly": true});

@@ -7,7 +7,7 @@
 mod fields;
 mod gaps;
 mod replay;
-mod spent_budgets;
+pub(crate) mod spent_budgets;
 
 use std::convert::Infallible;
 use std::path::PathBuf;
@@ -19,6 +19,7 @@ use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use gateway_config::Problem;
 use gateway_config::difference::ConfigChange;
+use gateway_config::entities::apply::{ApplyRequest, Proposal};
 use gateway_config::permissions::{AdminOperation, AdminResource};
 use gateway_config::preview::Preview;
 use http::{StatusCode, header};
@@ -29,6 +30,7 @@ use serde_json::json;
 
 pub use self::fields::{FIELD_CLASSES, FieldClass};
 pub use self::replay::Replay;
+use crate::apply::{self, CallerAuthority};
 use crate::auth::AdminCaller;
 use crate::entities::parse;
 use crate::response::ApiError;
@@ -45,7 +47,10 @@ pub type PreviewFiles =
 #[serde(deny_unknown_fields)]
 pub(crate) struct PlanRequest {
     /// The YAML text of each file, by its name.
+    #[serde(default)]
     files: std::collections::BTreeMap<PathBuf, String>,
+    /// In place of `files`: the entities of an apply.
+    desired: Option<ApplyRequest>,
     /// Replays the usage records since this day, time or duration such as `7d`. Needs `usage:read`.
     replay: Option<String>,
 }
@@ -100,7 +105,7 @@ pub(crate) async fn run(
     let shows_spend = caller
         .needs(AdminResource::Usage, AdminOperation::Read)
         .is_ok();
-    if request.files.is_empty() {
+    if request.files.is_empty() && request.desired.is_none() {
         return Err(ApiError::invalid("there is no *.yaml file"));
     }
     let turn = Arc::clone(&shared.plan_permit).try_acquire_owned();
@@ -116,8 +121,8 @@ pub(crate) async fn run(
     let (sender, receiver) = tokio::sync::watch::channel(Bytes::new());
     tokio::task::spawn_blocking(move || {
         let send = |line: PlanLine| sender.send(format!("{}\n", json!(line)).into()).is_ok();
-        let last = match (shared.state.preview)(&Vec::from_iter(request.files)) {
-            Err(problems) => PlanLine::Invalid(problems.iter().map(Problem::to_string).collect()),
+        let last = match preview(&shared, &caller, request) {
+            Err(problems) => PlanLine::Invalid(problems),
             Ok(Preview {
                 changes,
                 needs_restart,
@@ -161,6 +166,29 @@ pub(crate) async fn run(
         Body::from_stream(lines),
     )
         .into_response())
+}
+
+fn preview(
+    shared: &AdminContext,
+    caller: &AdminCaller,
+    request: PlanRequest,
+) -> Result<Preview, Vec<String>> {
+    let preview = match &request.desired {
+        None => (shared.state.preview)(&Vec::from_iter(request.files)),
+        Some(_) if !request.files.is_empty() => {
+            return Err(vec!["give either `files` or `desired`".to_owned()]);
+        }
+        Some(desired) => {
+            let service = apply::service(&*shared.state.entities)
+                .map_err(|error| vec![error.into_message()])?;
+            let planned = service.plan(
+                Proposal::Apply(desired),
+                &CallerAuthority::for_plan(shared, caller),
+            );
+            service.preview(planned.map_err(|error| vec![error.to_string()])?)
+        }
+    };
+    preview.map_err(|problems| problems.iter().map(Problem::to_string).collect())
 }
 
 fn plan(

@@ -12,7 +12,7 @@ use crate::display::money;
 const WARNINGS_MAX: usize = 20;
 
 /// Returns the warnings, the largest spend first. They state the spend only with `shows_spend`.
-pub(super) fn warnings(
+pub(crate) fn warnings(
     live: &LiveConfig,
     proposed: &Snapshot,
     shows_spend: bool,

@@ -9,6 +9,7 @@ use axum::extract::DefaultBodyLimit;
 use axum::handler::Handler;
 use axum::routing::{MethodFilter, MethodRouter, on};
 use axum::{Extension, Router, middleware};
+use gateway_config::entities::apply::{ApplyOutcome, ApplyPlan, ApplyRequest};
 use gateway_config::permissions::AdminOperation::{Create, Delete, Read, Run, Update};
 use gateway_config::permissions::{AdminOperation, AdminResource};
 use http::Method;
@@ -20,9 +21,9 @@ use crate::auth::{MAX_BODY_BYTES, Requirement, authorise};
 use crate::entities::{self, EntityKind};
 use crate::response::ApiErrorResponse;
 use crate::{
-    AdminContext, audit, choices, cluster, configuration, content, explain, form_choices, health,
-    identity, limits, lockouts, mcp_health, openapi, opening_balance, plan, playground, prices,
-    provider_health, reconciliation, reports, requests, shares, status, usage, watchlist,
+    AdminContext, apply, audit, choices, cluster, configuration, content, explain, form_choices,
+    health, identity, limits, lockouts, mcp_health, openapi, opening_balance, plan, playground,
+    prices, provider_health, reconciliation, reports, requests, shares, status, usage, watchlist,
 };
 
 /// Makes the schema of a body.
@@ -79,6 +80,7 @@ pub(crate) fn table() -> Vec<ApiRoute> {
     for kind in EntityKind::ALL {
         table.extend(entity_routes(kind));
     }
+    table.extend(apply_routes());
     table.extend(key_routes());
     table.extend(lockout_routes());
     table.extend(limit_routes());
@@ -145,6 +147,45 @@ fn entity_routes(kind: EntityKind) -> impl IntoIterator<Item = ApiRoute> {
             .with_errors(&[400, 404, 409, 412, 503]),
     ]
     .map(|route| route.about(kind))
+}
+
+/// Their handlers check the permission for each entity.
+fn apply_routes() -> impl IntoIterator<Item = ApiRoute> {
+    [
+        ApiRoute::new(Method::POST, "/applies/plan", apply::plan)
+            .with_summary("Shows what an apply would change.")
+            .with_max_body(plan::MAX_BODY_BYTES)
+            .with_body(schema_of::<ApplyRequest>)
+            .with_response(200, schema_of::<ApplyPlan>)
+            .with_errors(&[400, 503]),
+        ApiRoute::new(Method::POST, "/applies", apply::apply)
+            .with_summary("Replaces the entities of a source. Needs the permission of each write.")
+            .with_max_body(plan::MAX_BODY_BYTES)
+            .with_body(schema_of::<apply::ApplyBody>)
+            .with_response(200, schema_of::<ApplyOutcome>)
+            .with_errors(&[400, 409, 503]),
+        ApiRoute::new(Method::GET, "/applies", apply::history)
+            .with_summary("The caller's applies and rollbacks; with `audit:read`, all of them.")
+            .with_response(200, schema_of::<apply::ApplyHistory>),
+        ApiRoute::new(Method::GET, "/applies/{id}", apply::details)
+            .with_summary("An entry of that history, with its changes.")
+            .with_response(200, schema_of::<apply::ApplyDetails>)
+            .with_errors(&[400, 404]),
+        ApiRoute::new(Method::GET, "/applies/{id}/rollback", apply::plan_rollback)
+            .with_summary("Shows what a rollback would change, and what it would leave.")
+            .with_response(200, schema_of::<ApplyPlan>)
+            .with_errors(&[400, 404, 409, 503]),
+        ApiRoute::new(Method::POST, "/applies/{id}/rollback", apply::rollback)
+            .with_summary("Undoes an apply. Needs the permission of each write.")
+            .with_body(schema_of::<apply::RollbackBody>)
+            .with_response(200, schema_of::<ApplyOutcome>)
+            .with_errors(&[400, 404, 409, 503]),
+        ApiRoute::new(Method::GET, "/export", apply::export)
+            .with_summary("The stored entities that the caller may read, without secrets.")
+            .with_parameters(&[&SOURCE])
+            .with_response(200, schema_of::<apply::Export>)
+            .with_errors(&[400]),
+    ]
 }
 
 fn site_routes() -> impl IntoIterator<Item = ApiRoute> {

@@ -26,6 +26,7 @@ pub(super) const AT: Parameter = text(
 pub(super) const LIMIT_ID: Parameter = text("limit_id", "Only the limit with this `id`.");
 pub(super) const LIMITS_OF_KEY: Parameter = text("key", "Only the limits of this virtual key.");
 pub(super) const LIMITS_OF_TEAM: Parameter = text("team", "Only the limits of this team.");
+pub(super) const SOURCE: Parameter = text("source", "Only the entities of this source.");
 pub(super) const DAY: Parameter = text("day", "The UTC day, such as `2026-11-30`; default: today.");
 pub(super) const GROUP_BY: Parameter = text(
     "group_by",

@@ -13,7 +13,11 @@ use crate::routes::{ApiRoute, table};
 const NONE: &[(&str, &str)] = &[];
 
 /// The integration tests make the calls of these routes that succeed.
-const NEED_A_DATA_PLANE: [&str; 6] = [
+const NEED_A_DATA_PLANE: [&str; 10] = [
+    "/applies",
+    "/applies/plan",
+    "/applies/{id}",
+    "/applies/{id}/rollback",
     "/cluster/sites/{name}",
     "/limits/opening-balance",
     "/content/erase",
@@ -39,7 +43,7 @@ fn filled(path: &str) -> String {
 
 fn with_name(path: &str, name: &str) -> String {
     let path = path.replace("{name}", name).replace("{*name}", name);
-    let path = path.replace("{*owner}", "board");
+    let path = path.replace("{*owner}", "board").replace("{id}", "1");
     format!("/api{}", path.replace("{request_id}", "r1"))
 }
 
@@ -229,7 +233,7 @@ async fn every_body_refuses_unknown_fields() {
         check(&document, &route.method, &route.path, &answer);
         bodies += 1;
     }
-    assert_eq!(bodies, 2 * EntityKind::ALL.len() + 10);
+    assert_eq!(bodies, 2 * EntityKind::ALL.len() + 13);
 }
 
 #[tokio::test]

@@ -1,0 +1,308 @@
+//! `/api/applies` and `/api/export`: changes of many entities at once, their history and rollback.
+//!
+//! These routes need no permission of their own. Each entity needs that of its single write or read
+//! (`authority`), so the pipeline of a team can apply its keys and nothing else.
+
+mod authority;
+
+use axum::body::Bytes;
+use axum::extract::rejection::{PathRejection, QueryRejection};
+use axum::extract::{Path, Query, State};
+use axum::{Extension, Json};
+use gateway_config::EntityService;
+use gateway_config::entities::apply::{
+    ApplyError, ApplyOutcome, ApplyPlan, ApplyRecord, ApplyRequest, DesiredEntity, EntityChange,
+    Proposal,
+};
+use gateway_config::live::LiveConfig;
+use gateway_config::permissions::AdminOperation::Read;
+use gateway_config::permissions::AdminResource;
+use gateway_config::sso::personal_key;
+use http::StatusCode;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+pub(crate) use self::authority::CallerAuthority;
+use crate::auth::AdminCaller;
+use crate::cluster::PropagatedChange;
+use crate::earlier_spend::ChangedPart;
+use crate::entities::{EntityBackend, EntityKind, EntitySource, EntityView, named, parse};
+use crate::plan::spent_budgets;
+use crate::response::ApiError;
+use crate::{AdminContext, opening_balance};
+
+/// An apply.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct ApplyBody {
+    desired: ApplyRequest,
+    /// The `state` of the plan. The call fails with 409 if the entities have changed since.
+    state: Option<String>,
+}
+
+/// A rollback.
+#[derive(Debug, Default, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct RollbackBody {
+    /// The `state` of the plan. The call fails with 409 if the entities have changed since.
+    state: Option<String>,
+}
+
+/// The applies and rollbacks that can still be undone or shown, newest first.
+#[derive(Debug, Deserialize, Serialize, JsonSchema)]
+pub struct ApplyHistory {
+    pub data: Vec<ApplyRecord>,
+}
+
+/// An entry of the history with its changes.
+#[derive(Debug, Deserialize, Serialize, JsonSchema)]
+pub struct ApplyDetails {
+    #[serde(flatten)]
+    pub record: ApplyRecord,
+    pub changes: Vec<EntityChange>,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct ExportQuery {
+    source: Option<String>,
+}
+
+/// Stored entities without their secrets.
+#[derive(Debug, Deserialize, Serialize, JsonSchema)]
+pub struct Export {
+    pub entities: Vec<DesiredEntity>,
+}
+
+/// A [`Proposal`] that can move to another thread.
+enum OwnedProposal {
+    Apply(ApplyRequest),
+    Rollback(u64),
+}
+
+impl OwnedProposal {
+    fn borrowed(&self) -> Proposal<'_> {
+        match self {
+            Self::Apply(request) => Proposal::Apply(request),
+            Self::Rollback(id) => Proposal::Rollback(*id),
+        }
+    }
+}
+
+pub(crate) async fn plan(
+    State(shared): State<AdminContext>,
+    Extension(caller): Extension<AdminCaller>,
+    body: Bytes,
+) -> Result<Json<ApplyPlan>, ApiError> {
+    plan_of(&shared, &caller, OwnedProposal::Apply(parse(&body)?)).await
+}
+
+pub(crate) async fn apply(
+    State(shared): State<AdminContext>,
+    Extension(caller): Extension<AdminCaller>,
+    body: Bytes,
+) -> Result<Json<ApplyOutcome>, ApiError> {
+    let body: ApplyBody = parse(&body)?;
+    commit(
+        &shared,
+        &caller,
+        OwnedProposal::Apply(body.desired),
+        body.state,
+    )
+    .await
+}
+
+pub(crate) async fn plan_rollback(
+    State(shared): State<AdminContext>,
+    Extension(caller): Extension<AdminCaller>,
+    id: Result<Path<String>, PathRejection>,
+) -> Result<Json<ApplyPlan>, ApiError> {
+    plan_of(&shared, &caller, OwnedProposal::Rollback(id_of(id)?)).await
+}
+
+pub(crate) async fn rollback(
+    State(shared): State<AdminContext>,
+    Extension(caller): Extension<AdminCaller>,
+    id: Result<Path<String>, PathRejection>,
+    body: Bytes,
+) -> Result<Json<ApplyOutcome>, ApiError> {
+    let body = if body.is_empty() {
+        RollbackBody::default()
+    } else {
+        parse(&body)?
+    };
+    commit(
+        &shared,
+        &caller,
+        OwnedProposal::Rollback(id_of(id)?),
+        body.state,
+    )
+    .await
+}
+
+async fn plan_of(
+    shared: &AdminContext,
+    caller: &AdminCaller,
+    proposal: OwnedProposal,
+) -> Result<Json<ApplyPlan>, ApiError> {
+    let authority = CallerAuthority::for_plan(shared, caller);
+    let shows_spend = caller.rights.contains(AdminResource::Usage, Read);
+    let now = shared.state.clock.now();
+    shared
+        .change(move |entities| {
+            let mut planned = service(entities)?.plan(proposal.borrowed(), &authority)?;
+            planned.plan.warnings.extend(spent_budgets::warnings(
+                &planned.before,
+                &planned.after.policy,
+                shows_spend,
+                now,
+            ));
+            Ok(Json(planned.plan))
+        })
+        .await?
+}
+
+async fn commit(
+    shared: &AdminContext,
+    caller: &AdminCaller,
+    proposal: OwnedProposal,
+    state: Option<String>,
+) -> Result<Json<ApplyOutcome>, ApiError> {
+    let authority = CallerAuthority::for_write(shared, caller);
+    let before = shared.state.live.load_full();
+    let mut outcome = shared
+        .change(move |entities| {
+            service(entities)?
+                .apply(proposal.borrowed(), &authority, state.as_deref(), |_| None)
+                .map_err(ApiError::from)
+        })
+        .await??;
+    // New entities have spent nothing.
+    if outcome
+        .record
+        .as_ref()
+        .is_some_and(|record| record.updated > 0)
+    {
+        outcome
+            .warnings
+            .extend(opening_balance::warnings(shared, caller, before, ChangedPart::All).await);
+    }
+    shared
+        .wait_applied(PropagatedChange::Revision(outcome.revision))
+        .await;
+    Ok(Json(outcome))
+}
+
+pub(crate) async fn history(
+    State(shared): State<AdminContext>,
+    Extension(caller): Extension<AdminCaller>,
+) -> Json<ApplyHistory> {
+    Json(ApplyHistory {
+        data: visible_applies(&shared.state.live.load(), &caller),
+    })
+}
+
+pub(crate) async fn details(
+    State(shared): State<AdminContext>,
+    Extension(caller): Extension<AdminCaller>,
+    id: Result<Path<String>, PathRejection>,
+) -> Result<Json<ApplyDetails>, ApiError> {
+    let id = id_of(id)?;
+    let live = shared.state.live.load_full();
+    let record = visible_applies(&live, &caller)
+        .into_iter()
+        .find(|record| record.id == id)
+        .ok_or(ApplyError::Unknown(id))?;
+    let changes = shared.read(move || live.changes_of_apply(id)).await??;
+    Ok(Json(ApplyDetails { record, changes }))
+}
+
+/// Without the permission to read the audit log, callers see their own applies and their rollbacks.
+fn visible_applies(live: &LiveConfig, caller: &AdminCaller) -> Vec<ApplyRecord> {
+    let mut records = live.applies();
+    if !caller.rights.contains(AdminResource::Audit, Read) {
+        let own = records.iter().filter(|record| *record.by == *caller.name);
+        let ids: Vec<u64> = own
+            .flat_map(|record| [Some(record.id), record.undone_by])
+            .flatten()
+            .collect();
+        records.retain(|record| ids.contains(&record.id));
+    }
+    records
+}
+
+pub(crate) async fn export(
+    State(shared): State<AdminContext>,
+    Extension(caller): Extension<AdminCaller>,
+    query: Result<Query<ExportQuery>, QueryRejection>,
+) -> Result<Json<Export>, ApiError> {
+    let Query(query) = query?;
+    let live = shared.state.live.load_full();
+    shared
+        .read(move || Json(exported(&live, &caller, query.source.as_deref())))
+        .await
+}
+
+fn exported(live: &LiveConfig, caller: &AdminCaller, source: Option<&str>) -> Export {
+    let mut entities = Vec::new();
+    for kind in EntityKind::ALL
+        .into_iter()
+        .filter(|kind| kind.section().is_some())
+    {
+        let Ok(scope) = caller.scope(&live.policy, kind.resource(), Read) else {
+            continue;
+        };
+        for (name, body) in live.exported(kind) {
+            let is_wanted = match (source, live.source_of(kind, name)) {
+                // `tyr login` maintains personal keys.
+                (None, None) => {
+                    kind != EntityKind::VirtualKey || personal_key::person_of(name).is_none()
+                }
+                (None, Some(_)) => true,
+                (Some(_), own) => own.as_deref() == source,
+            };
+            let view = EntityView {
+                kind,
+                name: name.to_owned(),
+                source: EntitySource::Api,
+                revision: 0,
+                body,
+            };
+            if is_wanted && scope.sees(live, &view) {
+                entities.push(DesiredEntity {
+                    kind: kind.path().to_owned(),
+                    body: view.body,
+                });
+            }
+        }
+    }
+    Export { entities }
+}
+
+pub(crate) fn service(entities: &dyn EntityBackend) -> Result<&EntityService, ApiError> {
+    entities
+        .applies()
+        .ok_or_else(|| ApiError::unavailable("this node has no store for applies"))
+}
+
+fn id_of(id: Result<Path<String>, PathRejection>) -> Result<u64, ApiError> {
+    named(id)?
+        .parse()
+        .map_err(|_| ApiError::not_found("the id of an apply is a number; see `tyr history`"))
+}
+
+impl From<ApplyError> for ApiError {
+    fn from(error: ApplyError) -> Self {
+        let message = error.to_string();
+        match error {
+            ApplyError::Invalid(problems) => ApiError::invalid(message).with_problems(problems),
+            ApplyError::Forbidden(problems) => ApiError::forbidden(message).with_problems(problems),
+            ApplyError::Stale => ApiError::new(StatusCode::CONFLICT, "stale", message),
+            ApplyError::Unknown(_) => ApiError::not_found(message),
+            ApplyError::AlreadyUndone { .. } => {
+                ApiError::new(StatusCode::CONFLICT, "already_undone", message)
+            }
+            ApplyError::Write(error) => error.into(),
+        }
+    }
+}
