@@ -4,6 +4,7 @@
 //! everything was done. A command reads only the parts of the configuration that
 //! it needs, so a job needs no secrets of providers.
 
+mod apply;
 mod audit;
 mod backup;
 mod broker;
@@ -52,6 +53,35 @@ use crate::startup::store_config;
 /// The commands for daily work with a running gateway.
 #[derive(Debug, clap::Subcommand)]
 pub enum AdminCommand {
+    /// Store the entities of YAML files for all nodes, in one transaction.
+    Apply {
+        #[command(flatten)]
+        arguments: apply::ApplyArgs,
+        #[command(flatten)]
+        node: NodeArgs,
+    },
+    /// List applies and rollbacks, or show the changes of one.
+    History {
+        #[command(flatten)]
+        arguments: apply::HistoryArgs,
+        #[command(flatten)]
+        node: NodeArgs,
+    },
+    /// Undo an apply.
+    Rollback {
+        #[command(flatten)]
+        arguments: apply::RollbackArgs,
+        #[command(flatten)]
+        node: NodeArgs,
+    },
+    /// Print stored entities as a file for `tyr apply`, without secrets.
+    Export {
+        /// Only the entities of this source.
+        #[arg(long)]
+        source: Option<String>,
+        #[command(flatten)]
+        node: NodeArgs,
+    },
     /// List what needs attention: failing providers and nodes, refusing budgets, expiring keys.
     Status {
         #[command(flatten)]
@@ -105,6 +135,10 @@ impl AdminCommand {
     /// `token` is an admin token, or the session of `tyr login`.
     pub fn run(&self, token: Option<String>) -> ExitCode {
         let (Self::Status { node }
+        | Self::Apply { node, .. }
+        | Self::History { node, .. }
+        | Self::Rollback { node, .. }
+        | Self::Export { node, .. }
         | Self::Keys { node, .. }
         | Self::Limits { node, .. }
         | Self::Usage { node, .. }
@@ -113,6 +147,10 @@ impl AdminCommand {
         | Self::Providers { node, .. }) = self;
         let client = AdminClient::new(&node.admin, token).map_err(CommandError::from);
         print_outcome(client.and_then(|client| match self {
+            Self::Apply { arguments, .. } => apply::apply(arguments, node, &client),
+            Self::History { arguments, .. } => apply::history(arguments, node, &client),
+            Self::Rollback { arguments, .. } => apply::rollback(arguments, node, &client),
+            Self::Export { source, .. } => apply::export(source, node, &client),
             Self::Status { .. } => status::run(node, &client),
             Self::Keys { command, .. } => keys::run(command, node, &client),
             Self::Limits { command, .. } => limits::run(command, node, &client),
@@ -133,10 +171,13 @@ pub fn completions(shell: clap_complete::Shell, mut cli: clap::Command) -> ExitC
 
 /// Why a command failed. What it reported as done stays done.
 #[derive(Debug, thiserror::Error)]
-enum CommandError {
+pub(crate) enum CommandError {
     /// The operator corrects the configuration.
     #[error("the configuration is invalid:\n{}", lines(.0))]
     Configuration(Vec<Problem>),
+    /// The files of a source are invalid, or the caller may not apply them.
+    #[error("nothing was changed:\n{}", .0.join("\n"))]
+    RefusedFiles(Vec<String>),
     /// The settings of the store or of the command are wrong.
     #[error("store: {0}")]
     Settings(String),

@@ -1,4 +1,4 @@
-//! `tyr plan`: what a configuration file would change on a running node.
+//! `tyr plan`: what a node's new file, or an apply of a source, would change.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -8,9 +8,11 @@ use std::time::Duration;
 use gateway_admin::client::{AdminClient, AdminClientError};
 use gateway_admin::display::{self, counted, money};
 use gateway_admin::plan::{Plan, PlanLine, Replay, ReplayProgress};
+use gateway_config::difference::ConfigChange;
 use gateway_net::clock;
 use serde_json::{Value, json};
 
+use super::apply::{Source, SourceOptions, plan_sections};
 use super::node::{NodeArgs, printable};
 use super::{CommandError, print, print_error, print_outcome};
 
@@ -30,6 +32,14 @@ pub struct PlanArgs {
     /// The new YAML file, or a directory whose `*.yaml` files are merged.
     #[arg(long, default_value_os_t = super::usual_configuration())]
     conf: PathBuf,
+    /// Plan `tyr apply` for this source, instead of a change of the node's own file.
+    #[arg(long, required_if_eq_any = [("adopt", "true"), ("allow_empty", "true")])]
+    source: Option<String>,
+    #[command(flatten)]
+    options: SourceOptions,
+    /// Read no `env.` or `file.` reference, and assume the stored values. For unreviewed files.
+    #[arg(long, requires = "source")]
+    skip_references: bool,
     /// Replay the requests of this time, such as 7d, or those since a day.
     #[arg(long)]
     replay: Option<String>,
@@ -41,45 +51,45 @@ pub struct PlanArgs {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, clap::ValueEnum)]
-enum Format {
+pub(super) enum Format {
     Text,
     Markdown,
 }
 
 /// A title with its lines.
-type Section = (String, Vec<String>);
+pub(super) type Section = (String, Vec<String>);
+
+/// A result in both output formats, with its exit code.
+struct Report {
+    json: Value,
+    sections: Vec<Section>,
+    code: u8,
+}
 
 /// Exits with 0 if nothing changes, 2 if something does, and 1 for an invalid file or any other error.
 pub fn plan(arguments: &PlanArgs, token: Option<String>) -> ExitCode {
-    let result = match ask(arguments, token) {
-        Ok(result) => result,
+    let client = AdminClient::new(&arguments.node.admin, token).map_err(CommandError::from);
+    let report = client.and_then(|client| match &arguments.source {
+        Some(name) => plan_source(arguments, name, &client),
+        None => plan_file(arguments, &client),
+    });
+    let Report {
+        json,
+        sections,
+        code,
+    } = match report {
+        Ok(report) => report,
+        Err(CommandError::RefusedFiles(problems)) => Report {
+            json: json!({"invalid": problems}),
+            sections: vec![("The configuration is invalid".to_owned(), problems)],
+            code: 1,
+        },
         Err(error) => return print_outcome(Err(error)),
     };
-    let (sections, code) = match &result {
-        PlanLine::Plan(plan) => (
-            sections(plan),
-            if plan.changes.is_empty() {
-                0
-            } else {
-                HAS_CHANGES
-            },
-        ),
-        PlanLine::Invalid(problems) => (
-            vec![("The configuration is invalid".to_owned(), problems.clone())],
-            1,
-        ),
-        PlanLine::Failed(reason) => {
-            return print_outcome(Err(CommandError::CheckFailed(reason.clone())));
-        }
-        PlanLine::Progress(_) => {
-            return print_outcome(Err(CommandError::CheckFailed(
-                "the node has ended the replay early".to_owned(),
-            )));
-        }
-    };
-    let text = match arguments.node.json {
-        true => format!("{:#}\n", json!(result)),
-        false => Vec::from_iter(sections.iter().map(|it| render(it, arguments.format))).join("\n"),
+    let text = if arguments.node.json {
+        format!("{json:#}\n")
+    } else {
+        render_all(&sections, arguments.format)
     };
     if print(&text) == ExitCode::SUCCESS {
         code.into()
@@ -88,8 +98,44 @@ pub fn plan(arguments: &PlanArgs, token: Option<String>) -> ExitCode {
     }
 }
 
-/// Returns the last line of the response.
-fn ask(arguments: &PlanArgs, token: Option<String>) -> Result<PlanLine, CommandError> {
+fn plan_source(
+    arguments: &PlanArgs,
+    name: &str,
+    client: &AdminClient<'_>,
+) -> Result<Report, CommandError> {
+    let source = Source::read(
+        &arguments.conf,
+        name,
+        arguments.options,
+        arguments.skip_references,
+    )?;
+    let mut plan = source.plan(client)?;
+    let mut replay = None;
+    if let Some(since) = &arguments.replay {
+        let mut replayed =
+            request_plan(client, &json!({"desired": source.request, "replay": since}))?;
+        replayed
+            .warnings
+            .retain(|warning| !plan.warnings.contains(warning));
+        plan.warnings.extend(replayed.warnings);
+        replay = replayed.replay;
+    }
+    let mut sections = plan_sections(&plan);
+    sections.extend(replay.iter().flat_map(replay_sections));
+    let mut json = json!({"plan": plan});
+    json["plan"]["replay"] = json!(replay);
+    Ok(Report {
+        json,
+        sections,
+        code: exit_code(&plan.changes),
+    })
+}
+
+fn exit_code<T>(changes: &[T]) -> u8 {
+    if changes.is_empty() { 0 } else { HAS_CHANGES }
+}
+
+fn plan_file(arguments: &PlanArgs, client: &AdminClient<'_>) -> Result<Report, CommandError> {
     let files =
         gateway_config::read_sources(&arguments.conf).map_err(CommandError::Configuration)?;
     let files = BTreeMap::from_iter(
@@ -97,34 +143,46 @@ fn ask(arguments: &PlanArgs, token: Option<String>) -> Result<PlanLine, CommandE
             .into_iter()
             .map(|(name, text)| (name.display().to_string(), text)),
     );
-    let body = json!({"files": files, "replay": arguments.replay});
+    let plan = request_plan(client, &json!({"files": files, "replay": arguments.replay}))?;
+    Ok(Report {
+        json: json!({"plan": plan}),
+        sections: sections(&plan),
+        code: exit_code(&plan.changes),
+    })
+}
+
+/// Reports the progress of the node, and returns its result.
+fn request_plan(client: &AdminClient<'_>, body: &Value) -> Result<Plan, CommandError> {
     let (mut last, mut reported_at) = (
         Ok(PlanLine::Failed("the node has sent no result".to_owned())),
         clock::monotonic(),
     );
-    AdminClient::new(&arguments.node.admin, token)?.send_and_stream(
-        "/api/plan",
-        Some(&body),
-        |line| {
-            last = serde_json::from_value(line);
-            if let Ok(PlanLine::Progress(ReplayProgress { requests, at })) = &last
-                && reported_at.elapsed() >= PROGRESS_EVERY
-            {
-                print_error(&format!(
-                    "replayed {}, up to {}",
-                    counted(*requests, "request"),
-                    display::time(at)
-                ));
-                reported_at = clock::monotonic();
-            }
-            last.is_ok()
-        },
-    )?;
-    Ok(last.map_err(AdminClientError::Unreadable)?)
+    client.send_and_stream("/api/plan", Some(body), |line| {
+        last = serde_json::from_value(line);
+        if let Ok(PlanLine::Progress(ReplayProgress { requests, at })) = &last
+            && reported_at.elapsed() >= PROGRESS_EVERY
+        {
+            print_error(&format!(
+                "replayed {}, up to {}",
+                counted(*requests, "request"),
+                display::time(at)
+            ));
+            reported_at = clock::monotonic();
+        }
+        last.is_ok()
+    })?;
+    match last.map_err(AdminClientError::Unreadable)? {
+        PlanLine::Plan(plan) => Ok(*plan),
+        PlanLine::Invalid(problems) => Err(CommandError::RefusedFiles(problems)),
+        PlanLine::Failed(reason) => Err(CommandError::CheckFailed(reason)),
+        PlanLine::Progress(_) => Err(CommandError::CheckFailed(
+            "the node has ended the replay early".to_owned(),
+        )),
+    }
 }
 
-fn sections(plan: &Plan) -> Vec<Section> {
-    let changes = plan.changes.iter().flat_map(|change| {
+pub(super) fn change_lines(changes: &[ConfigChange]) -> Vec<String> {
+    let lines = changes.iter().flat_map(|change| {
         let sides = [('-', &change.before), ('+', &change.after)]
             .into_iter()
             .filter(|(_, value)| !value.is_null());
@@ -135,13 +193,17 @@ fn sections(plan: &Plan) -> Vec<Section> {
             other => format!("{sign} {}: {other}", change.path),
         })
     });
+    lines.collect()
+}
+
+fn sections(plan: &Plan) -> Vec<Section> {
     let count = match plan.changes.len() {
         0 => "No changes".to_owned(),
         count => counted(count as u64, "change"),
     };
     let mut sections = vec![(
         format!("{count} to the file of node {}", plan.node),
-        changes.collect(),
+        change_lines(&plan.changes),
     )];
     for (title, lines) in [
         ("Needs a restart", &plan.needs_restart),
@@ -149,29 +211,33 @@ fn sections(plan: &Plan) -> Vec<Section> {
     ] {
         sections.extend((!lines.is_empty()).then(|| (title.to_owned(), lines.clone())));
     }
-    if let Some(replay) = &plan.replay {
-        if !replay.not_predicted.is_empty() {
-            let gaps = replay
-                .not_predicted
-                .iter()
-                .map(|(subject, reason)| format!("! {subject}: {reason}"));
-            sections.push((
-                "Not predicted: the real effect may differ by any amount".to_owned(),
-                gaps.collect(),
-            ));
-        }
-        let title = format!(
-            "Replay of {} from {} to {} UTC",
-            counted(replay.requests, "request"),
-            display::time(&replay.from),
-            display::time(&replay.to)
-        );
-        sections.push((title, effects(replay)));
+    sections.extend(plan.replay.iter().flat_map(replay_sections));
+    sections
+}
+
+fn replay_sections(replay: &Replay) -> Vec<Section> {
+    let mut sections = Vec::new();
+    if !replay.not_predicted.is_empty() {
+        let gaps = replay
+            .not_predicted
+            .iter()
+            .map(|(subject, reason)| format!("! {subject}: {reason}"));
         sections.push((
-            "What the records cannot tell".to_owned(),
-            UNKNOWN.map(str::to_owned).into(),
+            "Not predicted: the real effect may differ by any amount".to_owned(),
+            gaps.collect(),
         ));
     }
+    let title = format!(
+        "Replay of {} from {} to {} UTC",
+        counted(replay.requests, "request"),
+        display::time(&replay.from),
+        display::time(&replay.to)
+    );
+    sections.push((title, effects(replay)));
+    sections.push((
+        "What the records cannot tell".to_owned(),
+        UNKNOWN.map(str::to_owned).into(),
+    ));
     sections
 }
 
@@ -228,7 +294,11 @@ fn effects(replay: &Replay) -> Vec<String> {
     lines
 }
 
-fn render((title, lines): &Section, format: Format) -> String {
+pub(super) fn render_all(sections: &[Section], format: Format) -> String {
+    Vec::from_iter(sections.iter().map(|section| render(section, format))).join("\n")
+}
+
+pub(super) fn render((title, lines): &Section, format: Format) -> String {
     let body = |indent: &str| {
         lines
             .iter()

@@ -86,7 +86,7 @@ fn field(text: &mut String, name: &str, value: &impl Serialize) {
 }
 
 /// A value in the syntax of JSON, which YAML contains. YAML requires more escapes.
-fn json(value: &impl Serialize) -> String {
+pub(crate) fn json(value: &impl Serialize) -> String {
     let json = serde_json::to_string(value).unwrap_or_default();
     let mut text = String::with_capacity(json.len());
     for letter in json.chars() {
@@ -104,7 +104,7 @@ fn plain(word: &impl Serialize) -> String {
 }
 
 /// A text as a literal block, whose lines are indented by `indent` spaces, if YAML keeps it as it is.
-fn block(text: &str, indent: usize) -> String {
+pub(crate) fn block(text: &str, indent: usize) -> String {
     let is_kept = |letter: char| letter == '\n' || !letter.is_control() && !is_odd(letter);
     let body = text.strip_suffix('\n').unwrap_or(text);
     let can_be_block = body.contains('\n')

@@ -1,0 +1,251 @@
+//! `tyr apply`, `tyr history`, `tyr rollback` and `tyr export`.
+//!
+//! An apply and a rollback each take two calls. The first returns the plan, which the operator confirms.
+//! The second carries the state of that plan, so the node refuses it if the entities have changed since.
+
+mod export;
+mod source;
+mod text;
+
+use std::fs::{File, OpenOptions};
+use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+
+use gateway_admin::apply::{ApplyDetails, ApplyHistory};
+use gateway_admin::client::{AdminClient, AdminClientError};
+use gateway_config::entities::apply::{ApplyOutcome, ApplyPlan, ApplyRecord};
+use http::Method;
+use serde_json::json;
+
+pub(super) use self::export::export;
+pub(super) use self::source::{Source, SourceOptions};
+pub(super) use self::text::plan_sections;
+use super::node::NodeArgs;
+use super::plan::{Format, render, render_all};
+use super::{CommandError, print, print_error, print_warnings};
+
+#[derive(Debug, clap::Args)]
+pub struct ApplyArgs {
+    /// A YAML file with entities, or a directory whose `*.yaml` files are merged.
+    #[arg(long)]
+    conf: PathBuf,
+    /// The owner of these entities. Its entities that the files lack are removed.
+    #[arg(long, default_value = "default")]
+    source: String,
+    #[command(flatten)]
+    options: SourceOptions,
+    /// Do not ask.
+    #[arg(long, short)]
+    yes: bool,
+    /// Append generated keys and tokens to this file instead of printing them.
+    #[arg(long, value_name = "PATH")]
+    values_to: Option<PathBuf>,
+}
+
+#[derive(Debug, clap::Args)]
+pub struct HistoryArgs {
+    /// Show the changes of this apply.
+    id: Option<u64>,
+    /// Only the applies of this source.
+    #[arg(long, conflicts_with = "id")]
+    source: Option<String>,
+}
+
+#[derive(Debug, clap::Args)]
+pub struct RollbackArgs {
+    /// The apply to undo; by default the latest one that is not undone.
+    id: Option<u64>,
+    /// Undo the latest apply of this source.
+    #[arg(long, conflicts_with = "id")]
+    source: Option<String>,
+    /// Do not ask.
+    #[arg(long, short)]
+    yes: bool,
+}
+
+pub(super) fn apply(
+    arguments: &ApplyArgs,
+    node: &NodeArgs,
+    client: &AdminClient<'_>,
+) -> Result<String, CommandError> {
+    let source = Source::read(&arguments.conf, &arguments.source, arguments.options, false)?;
+    let plan = source.plan(client)?;
+    show(&plan, node);
+    if !arguments.yes && !plan.changes.is_empty() {
+        confirm("Apply these changes?")?;
+    }
+    // The node returns the values only once, so the file must be writable before the call.
+    let values_file = arguments
+        .values_to
+        .as_deref()
+        .map(open_private)
+        .transpose()?;
+    let body = json!({"desired": source.request, "state": plan.state});
+    let mut outcome: ApplyOutcome = source
+        .send(client, "/api/applies", &body)
+        .inspect_err(warn_if_unconfirmed)?;
+    if let Some(mut file) = values_file {
+        match file.write_all(value_lines(&outcome).as_bytes()) {
+            Ok(()) => outcome.values.clear(),
+            Err(error) => print_error(&format!(
+                "warning: cannot write to --values-to, so the values are printed: {error}"
+            )),
+        }
+    }
+    finish(&outcome, node, client)
+}
+
+pub(super) fn rollback(
+    arguments: &RollbackArgs,
+    node: &NodeArgs,
+    client: &AdminClient<'_>,
+) -> Result<String, CommandError> {
+    let id = match arguments.id {
+        Some(id) => id,
+        None => {
+            records(client, arguments.source.as_deref())?
+                .iter()
+                .find(|record| record.undoes.is_none() && record.undone_by.is_none())
+                .ok_or_else(|| {
+                    CommandError::CheckFailed("the history has no apply to undo".to_owned())
+                })?
+                .id
+        }
+    };
+    let path = format!("/api/applies/{id}/rollback");
+    let plan: ApplyPlan = client.get(&path)?;
+    show(&plan, node);
+    if !arguments.yes {
+        confirm(&format!("Undo apply {id}?"))?;
+    }
+    let response = client
+        .send(Method::POST, &path, Some(&json!({"state": plan.state})))
+        .map_err(CommandError::from)
+        .inspect_err(warn_if_unconfirmed)?;
+    let outcome = serde_json::from_value(response).map_err(AdminClientError::Unreadable)?;
+    finish(&outcome, node, client)
+}
+
+pub(super) fn history(
+    arguments: &HistoryArgs,
+    node: &NodeArgs,
+    client: &AdminClient<'_>,
+) -> Result<String, CommandError> {
+    let Some(id) = arguments.id else {
+        let records = records(client, arguments.source.as_deref())?;
+        return node.format(json!(records), |records: Vec<ApplyRecord>| {
+            text::history_table(&records)
+        });
+    };
+    node.format(
+        client.get(&format!("/api/applies/{id}"))?,
+        |ApplyDetails { record, changes }| {
+            let mut parts = vec![text::history_table(std::slice::from_ref(&record))];
+            for (title, lines) in [
+                ("Changes", text::entity_lines(&changes)),
+                ("Not undone", record.left),
+            ] {
+                parts.extend(
+                    (!lines.is_empty()).then(|| render(&(title.to_owned(), lines), Format::Text)),
+                );
+            }
+            parts.join("\n")
+        },
+    )
+}
+
+fn records(
+    client: &AdminClient<'_>,
+    source: Option<&str>,
+) -> Result<Vec<ApplyRecord>, CommandError> {
+    let ApplyHistory { mut data } = client.get("/api/applies")?;
+    data.retain(|record| source.is_none_or(|source| record.source == source));
+    Ok(data)
+}
+
+/// With `--json`, stdout has only the result.
+fn show(plan: &ApplyPlan, node: &NodeArgs) {
+    let text = render_all(&plan_sections(plan), Format::Text);
+    if node.json {
+        print_error(text.trim_end());
+    } else {
+        print(&text);
+    }
+}
+
+fn confirm(question: &str) -> Result<(), CommandError> {
+    let _ = write!(io::stderr(), "{question} [y/N] ");
+    let mut reply = String::new();
+    let reason = match io::stdin().read_line(&mut reply) {
+        Ok(_) if ["y", "yes"].contains(&reply.trim().to_lowercase().as_str()) => return Ok(()),
+        Ok(1..) => "cancelled; nothing was changed",
+        _ => {
+            print_error("");
+            "nothing was changed, because stdin has no reply; pass --yes in a script"
+        }
+    };
+    Err(CommandError::CheckFailed(reason.to_owned()))
+}
+
+fn warn_if_unconfirmed(error: &CommandError) {
+    if let CommandError::AdminApi(
+        AdminClientError::Unreachable { .. } | AdminClientError::Refused { status: 500.., .. },
+    ) = error
+    {
+        print_error("warning: the change may have been stored; see `tyr history`");
+    }
+}
+
+fn open_private(path: &Path) -> Result<File, CommandError> {
+    OpenOptions::new()
+        .create(true)
+        .append(true)
+        .mode(0o600)
+        .open(path)
+        .map_err(|error| CommandError::File {
+            file: path.to_owned(),
+            reason: error.to_string(),
+        })
+}
+
+fn value_lines(outcome: &ApplyOutcome) -> String {
+    outcome
+        .values
+        .iter()
+        .flat_map(|(entity, value)| [entity.as_str(), "\t", value, "\n"])
+        .collect()
+}
+
+/// Reports a stored change.
+fn finish(
+    outcome: &ApplyOutcome,
+    node: &NodeArgs,
+    _client: &AdminClient<'_>,
+) -> Result<String, CommandError> {
+    print_warnings(&json!(outcome.warnings));
+    if node.json {
+        return Ok(format!("{:#}\n", json!(outcome)));
+    }
+    let mut text = match &outcome.record {
+        Some(ApplyRecord {
+            id,
+            revision,
+            undoes: Some(undone),
+            left,
+            ..
+        }) => {
+            let extent = if left.is_empty() { "" } else { " in part" };
+            format!("Apply {undone} is undone{extent} by rollback {id}, revision {revision}.\n")
+        }
+        Some(ApplyRecord { id, revision, .. }) => {
+            format!("Apply {id} is stored as revision {revision}. To undo it: tyr rollback {id}\n")
+        }
+        None => String::new(),
+    };
+    if !outcome.values.is_empty() {
+        text.push_str("These generated values are not shown again:\n");
+        text.push_str(&value_lines(outcome));
+    }
+    Ok(text)
+}

@@ -1,0 +1,83 @@
+//! The files of a source, and the calls that send them to a node.
+
+use std::path::Path;
+
+use gateway_admin::client::AdminClient;
+use gateway_config::entities::apply::{ApplyPlan, ApplyRequest, SourceFiles};
+use gateway_config::{Environment, Problem, References};
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+
+use crate::commands::CommandError;
+
+/// What an apply may do beyond changing its own entities.
+#[derive(Clone, Copy, Debug, clap::Args)]
+pub(crate) struct SourceOptions {
+    /// Take over entities from the nodes' files or from another source.
+    #[arg(long)]
+    pub(crate) adopt: bool,
+    /// Let files without entities remove all entities of the source.
+    #[arg(long)]
+    pub(crate) allow_empty: bool,
+}
+
+pub(crate) struct Source {
+    files: SourceFiles,
+    pub(crate) request: ApplyRequest,
+}
+
+impl Source {
+    pub(crate) fn read(
+        path: &Path,
+        name: &str,
+        options: SourceOptions,
+        skip_references: bool,
+    ) -> Result<Self, CommandError> {
+        let invalid = |problems: Vec<Problem>| {
+            CommandError::RefusedFiles(problems.iter().map(Problem::to_string).collect())
+        };
+        let environment = Environment::of_process();
+        let references = if skip_references {
+            References::Skip
+        } else {
+            References::Resolve(&environment)
+        };
+        let files = SourceFiles::load(path).map_err(invalid)?;
+        let request = ApplyRequest {
+            source: name.to_owned(),
+            entities: files.entities(references).map_err(invalid)?,
+            adopt: options.adopt,
+            allow_empty: options.allow_empty,
+            skip_references,
+        };
+        Ok(Source { files, request })
+    }
+
+    pub(crate) fn plan(&self, client: &AdminClient<'_>) -> Result<ApplyPlan, CommandError> {
+        let mut plan: ApplyPlan = self.send(client, "/api/applies/plan", &json!(self.request))?;
+        plan.warnings.extend(self.files.warnings());
+        if self.request.skip_references {
+            plan.warnings.push(
+                "references were not read, so the plan shows no change of their values".to_owned(),
+            );
+        }
+        Ok(plan)
+    }
+
+    /// Sends a body that contains the request. Problems get their file and line.
+    pub(super) fn send<T: DeserializeOwned>(
+        &self,
+        client: &AdminClient<'_>,
+        path: &str,
+        body: &Value,
+    ) -> Result<T, CommandError> {
+        client.post_checked(path, body)?.map_err(|problems| {
+            CommandError::RefusedFiles(
+                problems
+                    .iter()
+                    .map(|problem| self.files.locate(problem))
+                    .collect(),
+            )
+        })
+    }
+}
