@@ -20,6 +20,7 @@ mod accounting;
 mod adjust;
 mod admin;
 mod alerts;
+mod apply;
 mod at_once;
 mod auth;
 mod backup;

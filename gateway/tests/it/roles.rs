@@ -46,7 +46,9 @@ const ENTITIES: [(&str, May, May, May); 17] = [
 ];
 
 /// The other routes, and who may call them.
-const ROUTES: [(&str, &str, May); 40] = [
+const ROUTES: [(&str, &str, May); 42] = [
+    ("GET", "/api/applies", [true; 5]),
+    ("GET", "/api/export", [true; 5]),
     ("GET", "/api/me", [true; 5]),
     ("GET", "/api/status", [true; 5]),
     ("GET", "/api/key-choices", KEYS),

@@ -106,8 +106,12 @@ impl Company {
             ),
             _ => (team.to_owned(), json!({"name": team})),
         };
+        let desired = json!({"source": "new", "entities": [{"kind": "virtual-keys", "body": key("new", team)}]});
         match route.rsplit('/').next().unwrap() {
             "chat" => body = json!({"model": "gpt-4o-mini", "message": "hi", "max_tokens": 5}),
+            "applies" => body = json!({"desired": desired}),
+            "plan" => body = desired,
+            "rollback" => body = json!({}),
             "rotate" => body = json!({"grace": "0s"}),
             _ => {}
         }
