@@ -161,6 +161,12 @@ fn move_roles(tree: &mut ConfigNode) {
     let Value::Map(sections) = &mut tree.value else {
         return;
     };
+    if sections.iter().all(|section| section.key != "admin") {
+        let mut admin = roles.clone();
+        admin.key = "admin".to_owned();
+        admin.node.value = Value::Map(Vec::new());
+        sections.push(admin);
+    }
     let admin = sections.iter_mut().find(|it| it.key == "admin");
     if let Some(Value::Map(fields)) = admin.map(|it| &mut it.node.value)
         && fields.iter().all(|it| it.key != "roles")
@@ -355,6 +361,11 @@ fn join(merged: &mut ConfigNode, entry: ConfigField) -> Result<(), Problem> {
         (Value::Number(one), Value::Number(other)) if entry.key == "version" && *one == other => {
             Ok(())
         }
+        _ if entry.key == "version" && earlier.node.file.as_os_str().is_empty() => Err(Problem {
+            line: entry.line,
+            path: entry.key,
+            ..Problem::of_file(&entry.node.file, "must be 1".to_owned())
+        }),
         _ => Err(Problem {
             file: entry.node.file.to_path_buf(),
             line: entry.line,

@@ -480,3 +480,22 @@ fn an_explanation_shows_a_lead_only_the_own_team() {
         assert!(!foreign.iter().any(|part| text.contains(part)), "{text}");
     }
 }
+
+#[test]
+fn a_lead_applies_a_new_prompt_with_its_deployment() {
+    let company = Company::start(Store::Sqlite, "teams");
+    for (team, deployed, expected) in [
+        (FOREIGN, "new", 403),
+        ("web", FOREIGN, 403),
+        ("web", "none", 400),
+        ("web", "new", 200),
+    ] {
+        let entities = json!([
+            {"kind": "prompts", "body": prompt("new", 1, team)},
+            {"kind": "prompt-deployments", "body": deployment(deployed, "staging")},
+        ]);
+        let body = json!({"desired": {"source": "web", "entities": entities}});
+        let response = company.call("POST", "/api/applies", &body);
+        assert_eq!(response.status(), expected, "{}", response.text());
+    }
+}

@@ -59,7 +59,17 @@ impl CallerAuthority {
                 self.caller.needs(kind.resource(), Read)?;
             }
         }
-        if let Some(checked) = body.as_deref().or(found.map(|found| &found.body)) {
+        // A deployment is valid only if the apply also creates its prompt, which has a check of its own.
+        let deploys_new_prompt = |body: &Value| {
+            kind == EntityKind::PromptDeployment
+                && found.is_none()
+                && body["prompt"]
+                    .as_str()
+                    .is_some_and(|prompt| live.prompts.teams_of(prompt).is_empty())
+        };
+        if let Some(checked) = body.as_deref().or(found.map(|found| &found.body))
+            && !deploys_new_prompt(checked)
+        {
             scope.check_write(live, kind, checked)?;
         }
         check_privilege_escalation(&self.shared, kind, &self.caller, found, body)?;

@@ -146,6 +146,11 @@ fn an_invalid_file_names_its_line_and_changes_nothing() {
         ),
         ("provider: own", "provider: none", "fleet.yaml:8:"),
         (SECRET, "env.NOT_SET_ANYWHERE", "fleet.yaml:6:"),
+        (
+            "teams:",
+            "version: 2\nteams:",
+            "fleet.yaml:9: version: must be 1",
+        ),
         (SHOP, "short", "fleet.yaml:13:"),
         ("name: shop", "name: demo", "--adopt"),
         (&text, "version: 1\n", "--allow-empty"),
@@ -165,7 +170,7 @@ fn a_source_removes_only_its_own_entities_and_sees_edits() {
     node.made("teams", &json!({"name": "manual"}));
     let text = entities(&mock);
     apply(&node, "", &text);
-    apply(&node, "--source b", "teams: [{name: of-b}]");
+    apply(&node, "--source b", "roles: [{name: of-b}]");
     assert_contains(
         &run(&node, "apply --yes --source b", &text).stderr,
         &["source 'default'"],

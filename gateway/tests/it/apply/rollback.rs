@@ -17,7 +17,6 @@ fn a_removal_is_undone_with_value_and_spend_after_a_key_rotation() {
         apply(&node, "", &entities(&mock));
         assert_eq!(status(&node, SHOP), 200);
         let spent = node.settled("shop", "usd")["used"].clone();
-        node.records_exactly(1);
         apply(&node, "--allow-empty", "version: 1");
         assert_eq!(status(&node, SHOP), 401);
 

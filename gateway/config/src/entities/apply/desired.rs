@@ -42,6 +42,7 @@ impl Planner<'_> {
         };
         let mut positions = BTreeMap::new();
         let mut problems = Vec::new();
+        let mut in_file = 0;
         let mut forbidden = Vec::new();
         for (position, entity) in request.entities.iter().enumerate() {
             let kind = EntityKind::from_path(&entity.kind)
@@ -61,8 +62,8 @@ impl Planner<'_> {
                 continue;
             }
             set.depend_on(self.live, kind, &name);
-            if let Some(file_entity) = self.live.entries.file_entity(kind, &name) {
-                set.warnings.push(format!("{} replaces the entity at {}: remove it from the file of each node after the apply", label(kind, &name), file_entity.place));
+            if self.live.entries.file_entity(kind, &name).is_some() {
+                in_file += 1;
             } else if entity.body.get("retiring").is_some() {
                 set.warnings.push(format!(
                     "{}: `retiring` is not applied; only a rotation sets it",
@@ -83,6 +84,9 @@ impl Planner<'_> {
         }
         if !problems.is_empty() {
             return Err(ApplyError::Invalid(in_request(problems, &positions)));
+        }
+        if in_file > 0 {
+            set.warnings.insert(0, format!("the node's file also has {in_file} of these entities: remove them from each node's file after the apply"));
         }
         for (kind, name) in self.live.entries.entities_of(&request.source) {
             if !positions.contains_key(&label(kind, name)) {
