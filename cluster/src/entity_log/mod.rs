@@ -207,7 +207,7 @@ impl EntityLog {
     }
 
     /// Returns the changes of other nodes since the last call, or since the start, including
-    /// tombstones: each once, and about 4,096 per call. Call it until it returns nothing. Changes
+    /// tombstones: each once, and never a part of one. Call it until it returns nothing. Changes
     /// from peers come first and need no store; the store decides if there are more.
     pub fn poll(&self) -> Result<Vec<Entity>, StoreError> {
         let mut seen = lock(&self.shared.seen);
@@ -223,9 +223,18 @@ impl EntityLog {
                         lock(&self.shared.revocations).strip_own(&mut news);
                         return Ok(news);
                     }
-                    self.shared.store.entities_since(seen.revision, PAGE)?
+                    self.read_to_end(seen.revision)?
                 }
             };
+            // Without the store, the pages of a peer are all that there is.
+            if is_offered
+                && is_full_peer_page(&page)
+                && let Some(last) = page.last()
+                && let Ok(rest) = self.read_to_end(last.revision)
+            {
+                page.extend(rest);
+                keep_newest(&mut page);
+            }
             let Some(last) = page.last() else {
                 return Ok(page);
             };
@@ -245,6 +254,22 @@ impl EntityLog {
             lock(&self.shared.revocations).strip_own(&mut page);
             if !page.is_empty() {
                 return Ok(page);
+            }
+        }
+    }
+
+    /// Reads all changes after a revision. The store has only the newest version of each entity, so
+    /// one page may lack the part of a change that was overwritten later.
+    fn read_to_end(&self, after: u64) -> Result<Vec<Entity>, StoreError> {
+        let mut changes: Vec<Entity> = Vec::new();
+        loop {
+            let after = changes.last().map_or(after, |last| last.revision);
+            let page = self.shared.store.entities_since(after, PAGE)?;
+            let is_last = page.len() < PAGE as usize;
+            changes.extend(page);
+            if is_last {
+                keep_newest(&mut changes);
+                return Ok(changes);
             }
         }
     }
@@ -352,7 +377,8 @@ impl EntityLog {
     fn note(&self, seen: &mut EntityReadProgress, entities: &[Entity], up_to: Option<u64>) {
         let entities = entities.iter().cloned().map(LastGoodLine::Entity);
         let up_to = up_to.filter(|_| !seen.gap).map(LastGoodLine::Seen);
-        let lines: Vec<LastGoodLine> = entities.chain(up_to).collect();
+        let mut lines = vec![LastGoodLine::Begin];
+        lines.extend(entities.chain([LastGoodLine::Commit]).chain(up_to));
         if let Err(error) = self.shared.last_good.append(&lines) {
             tracing::warn!(%error, "cannot update the local copy of the entities");
             seen.gap = true;
@@ -371,6 +397,16 @@ impl EntityReadProgress {
             self.revision += 1;
         }
     }
+}
+
+/// Returns true if [`EntityLog::since`] may have left later changes out of this page.
+fn is_full_peer_page(page: &[Entity]) -> bool {
+    page.len() >= PEER_PAGE as usize
+        || page
+            .iter()
+            .map(peer_entity_changes::bytes_of)
+            .sum::<usize>()
+            > PEER_BYTES
 }
 
 /// Logs the audit row, as evidence outside of the database.

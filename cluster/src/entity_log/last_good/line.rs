@@ -17,6 +17,9 @@ pub(crate) enum LastGoodLine {
     Pending(String, Change),
     /// The store has the revocation of this hash.
     Brought(String),
+    /// The entities from here on count only if `Commit` follows them.
+    Begin,
+    Commit,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -48,6 +51,8 @@ enum LineJson<'a> {
     Brought {
         hash: String,
     },
+    Begin {},
+    Commit {},
 }
 
 /// Appends the line to `buffer`.
@@ -77,6 +82,8 @@ pub(super) fn encode(line: &LastGoodLine, buffer: &mut Vec<u8>) {
                 after: change.after,
             }
         }
+        LastGoodLine::Begin => LineJson::Begin {},
+        LastGoodLine::Commit => LineJson::Commit {},
         LastGoodLine::Brought(hash) => LineJson::Brought { hash: hash.clone() },
     };
     frame::append(buffer, |json| {
@@ -138,6 +145,8 @@ pub(super) fn decode(line: &[u8]) -> Option<LastGoodLine> {
             };
             LastGoodLine::Pending(hash, change)
         }
+        LineJson::Begin {} => LastGoodLine::Begin,
+        LineJson::Commit {} => LastGoodLine::Commit,
         LineJson::Brought { hash } => LastGoodLine::Brought(hash),
     })
 }

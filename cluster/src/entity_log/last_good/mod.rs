@@ -4,7 +4,8 @@
 //! revocations there. The file is a log of lines, appended and synced. If most lines are outdated,
 //! it is rewritten beside itself and renamed, so a crash leaves either the old or the new file. The
 //! next append truncates a torn line. Damaged lines are skipped and counted, and a failed append
-//! leaves the file unchanged.
+//! leaves the file unchanged. The entities of a change stand between two markers, so a crash in the
+//! middle of an append leaves none of them in effect.
 //!
 //! `entities.lock` is held during each call, because two processes share the folder during a
 //! takeover.
@@ -28,7 +29,7 @@ const ASIDE: &str = "entities.log.new";
 const LOCK: &str = "entities.lock";
 
 /// Maximum length of a line, in bytes. Anything longer is damaged.
-const LINE_BYTES: u64 = 16 * 1024 * 1024;
+const LINE_BYTES: u64 = 64 * 1024 * 1024;
 
 /// Number of lines below which the file is not compacted.
 const SMALL: u64 = 1_024;
@@ -59,6 +60,8 @@ pub(crate) struct LastGoodContents {
     pub(crate) pending: BTreeMap<String, Change>,
     /// Number of damaged lines, including a torn one at the end.
     pub(crate) damaged: u64,
+    /// The entities after a `Begin` whose `Commit` has not been read.
+    uncommitted: Option<Vec<Entity>>,
 }
 
 impl LastGoodFile {
@@ -313,7 +316,15 @@ fn whole_lines(file: &mut File) -> io::Result<u64> {
 impl LastGoodContents {
     fn take(&mut self, line: LastGoodLine) {
         match line {
+            LastGoodLine::Begin => self.uncommitted = Some(Vec::new()),
+            LastGoodLine::Commit => self.commit(),
             LastGoodLine::Entity(entity) => {
+                if let Some(uncommitted) = &mut self.uncommitted
+                    && entity.kind != REVOCATION_KIND
+                {
+                    uncommitted.push(entity);
+                    return;
+                }
                 let place = (entity.kind.clone(), entity.name.clone());
                 let known = self.entities.get(&place);
                 // Two processes may append the same changes, in any order.
@@ -321,13 +332,23 @@ impl LastGoodContents {
                     self.entities.insert(place, entity);
                 }
             }
-            LastGoodLine::Seen(revision) => self.seen = self.seen.max(revision),
+            LastGoodLine::Seen(revision) => {
+                // The marker may be damaged, and earlier versions write none.
+                self.commit();
+                self.seen = self.seen.max(revision);
+            }
             LastGoodLine::Pending(hash, change) => {
                 self.pending.entry(hash).or_insert(change);
             }
             LastGoodLine::Brought(hash) => {
                 self.pending.remove(&hash);
             }
+        }
+    }
+
+    fn commit(&mut self) {
+        for entity in self.uncommitted.take().unwrap_or_default() {
+            self.take(LastGoodLine::Entity(entity));
         }
     }
 

@@ -196,3 +196,24 @@ fn a_line_too_long_to_be_read_is_not_written() {
     assert_eq!(refused.unwrap_err().kind(), io::ErrorKind::FileTooLarge);
     assert_eq!(file.read().unwrap(), LastGoodContents::default());
 }
+
+#[test]
+fn a_change_that_was_cut_short_has_no_effect() {
+    let change = |name, revision| {
+        [
+            LastGoodLine::Begin,
+            LastGoodLine::Entity(entity(name, revision, Some("{}"))),
+            LastGoodLine::Entity(entity("shared", revision, Some("{}"))),
+            LastGoodLine::Commit,
+        ]
+    };
+    for cut in 0..4 {
+        let dir = tempfile::tempdir().unwrap();
+        let file = LastGoodFile::new(dir.path());
+        file.append(&change("torn", 1)[..cut]).unwrap();
+        assert!(file.read().unwrap().entities.is_empty());
+        file.append(&change("whole", 2)).unwrap();
+        let entities = file.read().unwrap().entities.into_values();
+        assert!(entities.map(|entity| entity.name).eq(["shared", "whole"]));
+    }
+}

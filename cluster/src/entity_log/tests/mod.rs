@@ -104,7 +104,7 @@ fn what_others_wrote_is_told_once_and_nothing_of_ones_own() {
 }
 
 #[test]
-fn a_poll_is_bounded_and_goes_on_where_it_ended() {
+fn a_poll_reads_all_pages() {
     let bench = Bench::new();
     let [one, two] = [bench.open(0), bench.open(1)];
     let page = u64::from(PAGE);
@@ -117,8 +117,7 @@ fn a_poll_is_bounded_and_goes_on_where_it_ended() {
     for (from, to) in [(0, page - 1), (page - 1, page + 1), (page + 1, page + 2)] {
         two.write(&writes(from, to), &change("many")).unwrap();
     }
-    assert_eq!(one.poll().unwrap().len() as u64, page + 1);
-    assert_eq!(one.poll().unwrap().len(), 1);
+    assert_eq!(one.poll().unwrap().len() as u64, page + 2);
     assert_eq!(one.poll().unwrap().len(), 0);
 
     // A page with only own writes is skipped.

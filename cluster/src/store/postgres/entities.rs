@@ -3,6 +3,8 @@
 //! A write first updates the single revision row and so holds its lock. The preconditions and the
 //! head of the log therefore stay valid until its commit, also if other nodes write.
 
+use std::collections::HashMap;
+
 use cluster_core::entity::{Change, Entity, EntityWrite};
 use policy::Timestamp;
 use tokio_postgres::Row;
@@ -31,11 +33,20 @@ const RAISE_LOST: &str = "
     SELECT coalesce((SELECT revision FROM raised), (SELECT revision FROM entity_revision)),
         EXISTS (SELECT 1 FROM raised)";
 
-const SELECT_REVISION_OF: &str =
-    "SELECT revision FROM entity WHERE kind = $1 AND name = $2 AND body IS NOT NULL";
+// One lookup in the primary key for each name, whatever the statistics of the table say.
+const SELECT_REVISIONS: &str = "
+    SELECT (SELECT revision FROM entity
+        WHERE kind = wanted.kind AND name = wanted.name AND body IS NOT NULL)
+    FROM unnest($1::text[], $2::text[]) WITH ORDINALITY AS wanted (kind, name, number)
+    ORDER BY number";
 
-const WRITE_ENTITY: &str = "
-    INSERT INTO entity (kind, name, revision, body, changed_at_ms) VALUES ($1, $2, $3, $4, $5)
+// If a change writes an entity twice, the later write counts.
+const WRITE_ENTITIES: &str = "
+    INSERT INTO entity (kind, name, revision, body, changed_at_ms)
+    SELECT DISTINCT ON (kind, name) kind, name, $3::bigint, body, changed_at_ms
+    FROM unnest($1::text[], $2::text[], $4::text[], $5::bigint[])
+        WITH ORDINALITY AS written (kind, name, body, changed_at_ms, number)
+    ORDER BY kind, name, number DESC
     ON CONFLICT (kind, name) DO UPDATE SET
         revision = excluded.revision,
         body = excluded.body,
@@ -79,16 +90,13 @@ pub(super) async fn write(
     let raised = transaction.prepare_cached(RAISE_REVISION).await?;
     let raised = transaction.query_one(&raised, &[&raise]).await?;
     let revision = unsigned(raised.try_get(0)?);
-    let mut entities = Vec::with_capacity(writes.len());
-    for write in writes {
-        match write_one(&transaction, write, revision, change.at).await? {
-            Ok(entity) => entities.push(entity),
-            Err(refused) => {
-                transaction.rollback().await?;
-                return Ok(Err(refused));
-            }
+    let entities = match write_all(&transaction, writes, revision, change.at).await? {
+        Ok(entities) => entities,
+        Err(refused) => {
+            transaction.rollback().await?;
+            return Ok(Err(refused));
         }
-    }
+    };
     let head = transaction.prepare_cached(SELECT_HEAD).await?;
     let head = transaction.query_opt(&head, &[]).await?;
     let head = head.as_ref().map(read_head).transpose()?;
@@ -111,37 +119,45 @@ pub(super) async fn write(
     Ok(Ok(WrittenEntities { entities, row }))
 }
 
-async fn write_one(
+/// Takes two round trips for any number of entities, because all other writers wait meanwhile.
+async fn write_all(
     transaction: &Transaction<'_>,
-    write: &EntityWrite,
+    writes: &[EntityWrite],
     revision: u64,
     at: Timestamp,
-) -> QueryResult<Result<Entity, WriteError>> {
-    let found = transaction.prepare_cached(SELECT_REVISION_OF).await?;
-    let found = transaction
-        .query_opt(&found, &[&write.kind, &write.name])
-        .await?;
-    let found = found.map(|row| row.try_get(0)).transpose()?.map(unsigned);
-    if let Err(refused) = check_expectation(write, found) {
-        return Ok(Err(refused));
+) -> QueryResult<Result<Vec<Entity>, WriteError>> {
+    if writes.is_empty() {
+        return Ok(Ok(Vec::new()));
     }
-    let at = write.changed_at.unwrap_or(at);
-    let keep = transaction.prepare_cached(WRITE_ENTITY).await?;
-    let parameters: [&(dyn ToSql + Sync); 5] = [
-        &write.kind,
-        &write.name,
-        &signed(revision),
-        &write.body,
-        &signed(at.0),
-    ];
-    transaction.execute(&keep, &parameters).await?;
-    Ok(Ok(Entity {
-        kind: write.kind.clone(),
-        name: write.name.clone(),
-        revision,
-        body: write.body.as_deref().map(Into::into),
-        changed_at: at,
-    }))
+    let kinds = Vec::from_iter(writes.iter().map(|write| write.kind.as_str()));
+    let names = Vec::from_iter(writes.iter().map(|write| write.name.as_str()));
+    let select = transaction.prepare_cached(SELECT_REVISIONS).await?;
+    let rows = transaction.query(&select, &[&kinds, &names]).await?;
+    let mut written = HashMap::with_capacity(writes.len());
+    let mut entities = Vec::with_capacity(writes.len());
+    for (write, row) in writes.iter().zip(rows) {
+        let stored = row.try_get::<_, Option<i64>>(0)?.map(unsigned);
+        let earlier = written.insert(
+            (&write.kind, &write.name),
+            write.body.is_some().then_some(revision),
+        );
+        if let Err(refused) = check_expectation(write, earlier.unwrap_or(stored)) {
+            return Ok(Err(refused));
+        }
+        entities.push(Entity {
+            kind: write.kind.clone(),
+            name: write.name.clone(),
+            revision,
+            body: write.body.as_deref().map(Into::into),
+            changed_at: write.changed_at.unwrap_or(at),
+        });
+    }
+    let bodies = Vec::from_iter(writes.iter().map(|write| write.body.as_deref()));
+    let times = Vec::from_iter(entities.iter().map(|entity| signed(entity.changed_at.0)));
+    let insert = transaction.prepare_cached(WRITE_ENTITIES).await?;
+    let parameters: [&(dyn ToSql + Sync); 5] = [&kinds, &names, &signed(revision), &bodies, &times];
+    transaction.execute(&insert, &parameters).await?;
+    Ok(Ok(entities))
 }
 
 /// Reads up to two rows, from the row of the head on.
