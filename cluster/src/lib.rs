@@ -111,6 +111,7 @@ pub use store::expiry::RetainedData;
 pub use store::key_usage::{KeyMeasure, KeyUsageQuery};
 pub use store::refusal_summary::{RefusalCount, RefusalRow, RefusalSummary, RefusedCaller};
 pub use store::search::{LatencySample, RequestFilter};
+pub use store::traffic::{Traffic, TrafficResult, TrafficRow};
 pub use store::{
     CounterFilter, CounterPeriod, CounterUsage, ObjectQuery, PasswordSource, PostgresConfig,
     PostgresUrlError, ReconciliationQuery, RestoreSummary, StoreCopySummary, StoredUsage,

@@ -102,11 +102,17 @@ impl RefusalLog {
         cause: &'static str,
         is_admitted: bool,
     ) {
-        let began_ms = started_at.0 - started_at.0 % INTERVAL_MS;
         let mut counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
-        for (caller, capacity) in [(Some(caller), SERIES_MAX), (None, 2 * SERIES_MAX)] {
+        // While the store is unavailable, the counts of seconds must leave room for those of reports.
+        for (caller, is_second, capacity) in [
+            (Some(caller.clone()), false, SERIES_MAX),
+            (None, false, 2 * SERIES_MAX),
+            (Some(caller), true, SERIES_MAX / 5),
+        ] {
+            let length_ms = if is_second { 1_000 } else { INTERVAL_MS };
             let series = RefusalSeries {
-                began_ms,
+                began_ms: started_at.0 - started_at.0 % length_ms,
+                is_second,
                 cause,
                 caller,
             };

@@ -14,6 +14,7 @@ use crate::retention::Retention;
 use crate::store::coverage::{self, UsageCoverage};
 use crate::store::key_usage::{self, KeyUsageQuery};
 use crate::store::refusal_summary::{self, RefusalSummary};
+use crate::store::traffic::{self, Traffic};
 use crate::store::{
     ReconciliationQuery, SqlStore, Store, StoredUsage, SummaryQuery, UsagePage, UsageQuery,
     UsageSummary, first_request_id, refusals,
@@ -125,6 +126,11 @@ impl UsageLog {
     /// Reads the times of a sample of the successful requests of a period.
     pub fn latencies(&self, period: &Range<Timestamp>) -> Result<Vec<LatencySample>, StoreError> {
         search::latencies(self.sql()?, period)
+    }
+
+    /// Counts the requests that ended in a period of the last hour, by key and result.
+    pub fn traffic(&self, period: &Range<Timestamp>) -> Result<Traffic, StoreError> {
+        traffic::read(self.sql()?, period)
     }
 
     /// A result of [`Self::budget_refusals`] with this length may be incomplete.

@@ -5,6 +5,7 @@
 
 use cluster_core::is_ahead;
 use policy::{Charge, CounterId, Enforcement, NanoUsd, ScopeKind, Snapshot, Timestamp, Unit};
+use proto::site::RefusalTotal;
 
 use super::SiteScope;
 use crate::UsageRecord;
@@ -13,6 +14,9 @@ use crate::site::mark_record_id;
 /// Bounds that no real request reaches, so that the sums of reports cannot overflow.
 const COST_MAX: NanoUsd = NanoUsd(100_000_000_000_000);
 const COUNT_MAX: u64 = 100_000_000_000;
+const CAUSE_BYTES: usize = 32;
+/// How far the clocks of a site and its hub may differ.
+const CLOCK_TOLERANCE_MS: u64 = 5_000;
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum InvalidRecord {
@@ -90,4 +94,30 @@ pub(super) fn confine(
     };
     record.charges = record.charges.iter().filter_map(allowed).collect();
     Ok(record)
+}
+
+/// Returns the distinct counts that are about keys of the site, or about no key.
+pub(super) fn confine_refusals(
+    mut totals: Vec<RefusalTotal>,
+    site: &SiteScope,
+    policy: &Snapshot,
+    now: Timestamp,
+) -> Vec<RefusalTotal> {
+    let mut seen = std::collections::HashSet::new();
+    totals.retain(|total| {
+        let is_own_key = policy
+            .seen_key(&total.key)
+            .is_some_and(|key| site.has_team(key.team.as_deref()));
+        let is_word = total.cause.len() <= CAUSE_BYTES
+            && total
+                .cause
+                .bytes()
+                .all(|byte| byte.is_ascii_lowercase() || byte == b'_');
+        (is_own_key || total.key.is_empty())
+            && is_word
+            && total.requests <= COUNT_MAX
+            && total.began_ms <= now.0 + CLOCK_TOLERANCE_MS
+            && seen.insert((total.began_ms, total.key.clone(), total.cause.clone()))
+    });
+    totals
 }

@@ -13,6 +13,7 @@ use tonic::{Request, Response, Status};
 use super::listener::Peer;
 use super::{Hub, Report, SiteScope, records, session};
 use crate::site::{RECORDS_MAX, UNKNOWN_TOKEN};
+use crate::store::traffic;
 use crate::{Origin, StoreError, UsageRecord};
 
 /// Concurrent calls of one token. A site makes three, and those of a broken connection linger.
@@ -149,6 +150,16 @@ impl Hub {
         Ok(())
     }
 
+    fn store_refusals(
+        &self,
+        report: &Report,
+        totals: Vec<wire::RefusalTotal>,
+    ) -> Result<(), StoreError> {
+        let totals =
+            records::confine_refusals(totals, &report.site, &self.source.policy(), self.now());
+        traffic::store_refusal_totals(self.postgres()?, report.origin.node, &totals)
+    }
+
     fn store_records(
         &self,
         report: &mut Report,
@@ -220,7 +231,9 @@ impl wire::hub_server::Hub for HubService {
         request: Request<wire::ReportRequest>,
     ) -> Result<Response<wire::ReportResponse>, Status> {
         let (caller, request) = split(request)?;
-        if request.records.len() > RECORDS_MAX || request.version.len() > VERSION_BYTES {
+        if request.records.len().max(request.refusals.len()) > RECORDS_MAX
+            || request.version.len() > VERSION_BYTES
+        {
             return Err(Status::invalid_argument(format!(
                 "more than {RECORDS_MAX} records, or a version of more than {VERSION_BYTES} bytes"
             )));
@@ -230,6 +243,8 @@ impl wire::hub_server::Hub for HubService {
             let mut report = Report::new(&request, site, &token);
             hub.register(&report.site, report.origin)?;
             let usage = hub.store_records(&mut report, &request.records)?;
+            hub.store_refusals(&report, request.refusals)
+                .map_err(unavailable)?;
             hub.queue_report(report);
             Ok(usage)
         });

@@ -3,9 +3,14 @@
 //! Records wait in an outbox on the disk. Each report takes the oldest ones, and its response removes
 //! them. A broken link or a restart therefore repeats at most one report, and the hub counts a repeated
 //! record once. Without records, a report is due when the site's state changes, and as a heartbeat.
+//!
+//! A report that empties the outbox also has the latest counts of refusals. If they went ahead of the
+//! records, the hub would see only the refused part of the traffic.
 
+use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
+use policy::Timestamp;
 use serde_json::json;
 use tokio::time::timeout;
 use tonic::Status;
@@ -22,12 +27,17 @@ use crate::store::site::SiteStore;
 const REPORT_EVERY: Duration = Duration::from_secs(1);
 /// Less than the JSON of any record.
 const RECORD_BYTES_MIN: usize = 256;
+/// The typical size of one count of refusals.
+const REFUSAL_BYTES: usize = 64;
+/// Older refusals are not sent, because a watch compares with the five minutes before its apply.
+const REFUSALS_SENT_FOR_MS: u64 = 300_000;
 
 /// The records of one report.
 #[derive(Default)]
 struct Batch {
     records: Vec<String>,
     ids: Vec<String>,
+    refusals: Vec<wire::RefusalTotal>,
     bytes: usize,
     empties_outbox: bool,
 }
@@ -59,6 +69,8 @@ pub(super) struct Reporter<'a> {
     size: ReportSize,
     /// The ids of records that the hub has stored, and that are still in the outbox.
     acknowledged: Vec<String>,
+    /// The recent counts that the hub has.
+    sent_refusals: HashSet<wire::RefusalTotal>,
     /// The last acknowledged report, without its records.
     last_report: wire::ReportRequest,
     heartbeat_at: Instant,
@@ -71,6 +83,7 @@ impl<'a> Reporter<'a> {
             link,
             size: ReportSize::SMALLEST,
             acknowledged: Vec::new(),
+            sent_refusals: HashSet::new(),
             last_report: wire::ReportRequest::default(),
             heartbeat_at: Instant::now(),
             disk_errors: LogThrottle::default(),
@@ -112,9 +125,29 @@ impl<'a> Reporter<'a> {
         self.apply_erasures().await?;
         self.remove_acknowledged().await?;
         let bytes = self.size.bytes();
-        self.link
+        let mut batch = self
+            .link
             .blocking(move |context| Batch::read(&context.store, bytes))
-            .await
+            .await?;
+        if batch.empties_outbox {
+            batch.refusals = self.unsent_refusals().await?;
+            batch
+                .refusals
+                .truncate((bytes / REFUSAL_BYTES).min(RECORDS_MAX));
+        }
+        Ok(batch)
+    }
+
+    async fn unsent_refusals(&mut self) -> Result<Vec<wire::RefusalTotal>, Status> {
+        let now = self.link.context.site.clock().now();
+        let since = Timestamp(now.0.saturating_sub(REFUSALS_SENT_FOR_MS));
+        self.sent_refusals.retain(|total| total.began_ms >= since.0);
+        let mut totals = self
+            .link
+            .blocking(move |context| context.store.refusal_totals(since))
+            .await?;
+        totals.retain(|total| !self.sent_refusals.contains(total));
+        Ok(totals)
     }
 
     async fn apply_erasures(&self) -> Result<(), Status> {
@@ -140,13 +173,15 @@ impl<'a> Reporter<'a> {
     async fn send_if_due(&mut self, batch: Batch) {
         let report = self.report_after(&batch);
         let sent_at = Instant::now();
-        if batch.records.is_empty() && report == self.last_report && sent_at < self.heartbeat_at {
+        let is_empty = batch.records.is_empty() && batch.refusals.is_empty();
+        if is_empty && report == self.last_report && sent_at < self.heartbeat_at {
             return;
         }
         let hub = &self.link.context.site.hub;
         let was_down = hub.state().is_down(CallKind::Report, sent_at);
         let request = wire::ReportRequest {
             records: batch.records,
+            refusals: batch.refusals.clone(),
             ..report.clone()
         };
         let Some(response) = hub.report(request).await else {
@@ -154,6 +189,7 @@ impl<'a> Reporter<'a> {
         };
         self.size.on_acknowledgement(batch.bytes, sent_at.elapsed());
         self.acknowledged.extend(batch.ids);
+        self.sent_refusals.extend(batch.refusals);
         self.last_report = report;
         self.heartbeat_at = sent_at + HEARTBEAT;
         self.link.notify(LinkEvent::Usage(response.usage)).await;
@@ -175,6 +211,7 @@ impl<'a> Reporter<'a> {
         wire::ReportRequest {
             installation: context.installation,
             records: Vec::new(),
+            refusals: Vec::new(),
             allowance_left_nano_usd: status.allowance_left,
             version: status.version,
             health: Some(health),

@@ -29,6 +29,7 @@ pub(crate) mod site;
 mod sqlite;
 mod statement;
 mod summary;
+pub(crate) mod traffic;
 
 #[cfg(test)]
 mod tests;

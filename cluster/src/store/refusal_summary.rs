@@ -6,6 +6,9 @@
 //!
 //! A client chooses the model, user and tags of a request, so counts by these would be unbounded.
 //! The sum of all keys has rows of its own, which keeps the overview fast with many keys.
+//!
+//! The column `by_key` is 0 for these sums and 1 for the rows of keys. Rows with 2 count the same
+//! refusals by the second, for `traffic`, and expire much sooner.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -20,6 +23,8 @@ use super::{coverage, expiry};
 use crate::error::StoreError;
 
 pub(crate) const INTERVAL_MS: u64 = 5 * 60_000;
+/// How long the counts of single seconds are kept: the longest watch and the time before it.
+const SECONDS_KEPT_MS: u64 = 80 * 60_000;
 /// Keeps a statement within the number of parameters that both databases accept.
 const ROWS_PER_INSERT: usize = 1_000;
 const GROUPS_MAX: usize = 100;
@@ -36,6 +41,8 @@ pub struct RefusedCaller {
 #[derive(Debug, PartialEq, Eq, Hash)]
 pub(crate) struct RefusalSeries {
     pub(crate) began_ms: u64,
+    /// The row covers one second instead of five minutes.
+    pub(crate) is_second: bool,
     pub(crate) cause: &'static str,
     /// `None` for the sum of all callers.
     pub(crate) caller: Option<RefusedCaller>,
@@ -85,7 +92,11 @@ pub(crate) fn add(store: &dyn SqlStore, batch: &RefusalBatch) -> Result<(), Stor
         let mut insert = Statement::new("INSERT INTO refusal_summary VALUES ");
         for (index, (series, count)) in rows.iter().enumerate() {
             insert.push(if index == 0 { "(" } else { ", (" });
-            insert.push_number(series.caller.is_some().into());
+            insert.push_number(if series.is_second {
+                2
+            } else {
+                series.caller.is_some().into()
+            });
             insert.push(", ").push_number(series.began_ms);
             let caller = series.caller.clone().unwrap_or_default();
             for name in [caller.key, caller.team, caller.customer] {
@@ -110,12 +121,15 @@ pub(crate) fn add(store: &dyn SqlStore, batch: &RefusalBatch) -> Result<(), Stor
     Ok(())
 }
 
-/// Removes the counts that are as old as the other expired sums of five minutes.
+/// Removes expired counts. Those of five minutes last as long as the other sums of that length.
 pub(crate) fn prune(store: &dyn SqlStore) -> Result<(), StoreError> {
     let mut delete =
         Statement::new("DELETE FROM refusal_summary WHERE by_key IN (0, 1) AND began_ms < ");
     delete.push(store.dialect().now_ms).push(" - ");
-    store.execute(delete.push_number(INTERVALS_KEPT_MS.unsigned_abs()))
+    delete.push_number(INTERVALS_KEPT_MS.unsigned_abs());
+    delete.push(" OR by_key = 2 AND began_ms < ");
+    delete.push(store.dialect().now_ms).push(" - ");
+    store.execute(delete.push_number(SECONDS_KEPT_MS))
 }
 
 /// Returns `None` if the query has a filter by which refusals are not counted.

@@ -103,6 +103,13 @@ impl SiteStore {
         })
     }
 
+    pub(crate) fn refusal_totals(
+        &self,
+        since: policy::Timestamp,
+    ) -> Result<Vec<proto::site::RefusalTotal>, StoreError> {
+        super::traffic::refusal_totals(self.sql()?, since)
+    }
+
     pub(crate) fn load(&self) -> Result<Vec<SiteRow>, StoreError> {
         let rows = self
             .sql()?

@@ -137,7 +137,7 @@ pub struct Grant {
     #[prost(uint64, tag = "7")]
     pub earned: u64,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReportRequest {
     #[prost(fixed64, tag = "1")]
     pub installation: u64,
@@ -152,6 +152,22 @@ pub struct ReportRequest {
     /// Absent from a site of 0.3.0.
     #[prost(message, optional, tag = "5")]
     pub health: ::core::option::Option<Health>,
+    /// Those that have changed since the last report. None from a site of 0.3.0.
+    #[prost(message, repeated, tag = "6")]
+    pub refusals: ::prost::alloc::vec::Vec<RefusalTotal>,
+}
+/// The requests of one key that the site has refused for one cause in one second.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RefusalTotal {
+    #[prost(uint64, tag = "1")]
+    pub began_ms: u64,
+    /// Empty for requests without a valid key.
+    #[prost(string, tag = "2")]
+    pub key: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub cause: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "4")]
+    pub requests: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Health {

@@ -387,6 +387,7 @@ fn searches_follow_one_another(store: &dyn SqlStore) {
 fn a_repeated_batch_of_refusals_counts_once(store: &dyn SqlStore) {
     for (writer, number) in [(1, 1), (1, 1), (1, 2), (1, 1), (2, 1)] {
         let series = RefusalSeries {
+            is_second: false,
             began_ms: 0,
             cause: "budget",
             caller: None,
