@@ -78,6 +78,8 @@ pub struct Hub {
     store_calls: Arc<Semaphore>,
     sites: watch::Sender<Arc<Sites>>,
     exports: watch::Sender<SiteExports>,
+    /// The revision of the policy that `exports` includes.
+    exported_revision: AtomicU64,
     recalls: broadcast::Sender<Arc<[(Origin, String)]>>,
     /// A hash of the store's identity and of all sites.
     lease_generation: AtomicU64,
@@ -111,6 +113,7 @@ impl Hub {
             store: Arc::clone(&node.store),
             store_calls: Arc::new(Semaphore::new(STORE_CALLS)),
             exports: watch::Sender::default(),
+            exported_revision: AtomicU64::new(0),
             recalls: broadcast::Sender::new(16),
             lease_generation: AtomicU64::new(0),
             callers: Mutex::default(),
@@ -137,6 +140,11 @@ impl Hub {
     /// Returns true if sites can connect to this node.
     pub fn has_port(&self) -> bool {
         self.has_port
+    }
+
+    /// Returns true if the bundles of sites include every change that this node has applied.
+    pub fn has_current_bundles(&self) -> bool {
+        self.exported_revision.load(Ordering::Acquire) >= self.source.policy().revision()
     }
 
     fn postgres(&self) -> Result<&PostgresStore, StoreError> {
@@ -178,10 +186,14 @@ impl Hub {
     async fn follow_entities(self: Arc<Self>) {
         loop {
             let hub = Arc::clone(&self);
+            let revision = self.source.policy().revision();
             if self.cluster.is_caught_up()
-                && let Ok(Some(exports)) = spawn_blocking(move || hub.source.export()).await
+                && let Ok(changed) = spawn_blocking(move || hub.source.export()).await
             {
-                self.exports.send_replace(exports);
+                if let Some(exports) = changed {
+                    self.exports.send_replace(exports);
+                }
+                self.exported_revision.store(revision, Ordering::Release);
             }
             sleep(CONFIG_EVERY).await;
         }

@@ -54,6 +54,7 @@ mod status;
 mod throttle;
 mod usage;
 mod usage_report;
+pub mod watch;
 mod watchlist;
 
 #[cfg(test)]
@@ -73,8 +74,8 @@ use axum::routing::{get, post};
 pub use choices::KeyChoices;
 pub use cluster::{
     ClusterBackend, ClusterResponse, DegradedResponse, DiagnosisLine, Finding, ForgetResponse,
-    InstallationResponse, LimitRightsResponse, MemberResponse, SiteDetailsResponse, SiteResponse,
-    report_degraded_to_hub,
+    InstallationResponse, LimitRightsResponse, MemberResponse, Rollout, RolloutMember,
+    RolloutState, SiteDetailsResponse, SiteResponse, report_degraded_to_hub,
 };
 pub use configuration::{ReloadProblem, ReloadResponse};
 pub use entities::EntityBackend;

@@ -69,6 +69,9 @@ pub trait UsageReader: Send + Sync {
     /// The times of a sample of the successful requests of a period.
     fn latencies(&self, period: &Range<Timestamp>) -> Result<Vec<LatencySample>, UsageUnavailable>;
 
+    /// The requests that ended in a recent period, by key and result.
+    fn traffic(&self, period: &Range<Timestamp>) -> Result<cluster::Traffic, UsageUnavailable>;
+
     /// The latest refusal of each budget.
     fn budget_refusals(&self, since: Timestamp) -> Result<Vec<UsageRecord>, UsageUnavailable>;
     /// The usage records and totals of limits. Takes seconds if there are many.

@@ -81,6 +81,7 @@ impl Scanner {
         }
         let mut conditions = self.budgets(&live, &mut cache, now);
         conditions.extend(expiry::certificates(&self.certificates, now));
+        conditions.extend(gateway_admin::watch::conditions(&live, now));
         if let Some(hub) = &self.state.hub {
             conditions.extend(hub.overview().iter().flat_map(sites::at_hub));
         }

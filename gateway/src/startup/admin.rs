@@ -166,6 +166,10 @@ impl UsageReader for UsageLogReader {
         Ok(self.0.oldest(period, after)?)
     }
 
+    fn traffic(&self, period: &Range<Timestamp>) -> Result<cluster::Traffic, UsageUnavailable> {
+        Ok(self.0.traffic(period)?)
+    }
+
     fn latencies(&self, period: &Range<Timestamp>) -> Result<Vec<LatencySample>, UsageUnavailable> {
         Ok(self.0.latencies(period)?)
     }

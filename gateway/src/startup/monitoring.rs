@@ -1,4 +1,4 @@
-//! Wires the tasks that find conditions to those that send them to webhooks.
+//! Wires the tasks that find conditions to those that send them to webhooks, and starts the watch of applies.
 
 use gateway_config::cluster_events::{NoticeSubscriber, TaskCommands};
 use tokio::sync::watch;
@@ -37,6 +37,7 @@ pub(super) fn tasks(
     let all = async {
         tokio::join!(
             scanner.run(),
+            gateway_admin::watch::run(state.clone()),
             conditions::track_incidents(state, observations, publisher),
             alert_task.run(commands),
             reporter.run(),

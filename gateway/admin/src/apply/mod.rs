@@ -12,7 +12,7 @@ use axum::{Extension, Json};
 use gateway_config::EntityService;
 use gateway_config::entities::apply::{
     ApplyError, ApplyOutcome, ApplyPlan, ApplyRecord, ApplyRequest, DesiredEntity, EntityChange,
-    Proposal,
+    PlannedApply, Proposal,
 };
 use gateway_config::live::LiveConfig;
 use gateway_config::permissions::AdminOperation::Read;
@@ -21,6 +21,7 @@ use gateway_config::sso::personal_key;
 use http::StatusCode;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 
 pub(crate) use self::authority::CallerAuthority;
 use crate::auth::AdminCaller;
@@ -29,6 +30,7 @@ use crate::earlier_spend::ChangedPart;
 use crate::entities::{EntityBackend, EntityKind, EntitySource, EntityView, named, parse};
 use crate::plan::spent_budgets;
 use crate::response::ApiError;
+use crate::watch::{self, PredictedRefusals, Watch};
 use crate::{AdminContext, opening_balance};
 
 /// An apply.
@@ -38,6 +40,11 @@ pub(crate) struct ApplyBody {
     desired: ApplyRequest,
     /// The `state` of the plan. The call fails with 409 if the entities have changed since.
     state: Option<String>,
+    /// For this time, such as `5m`, the fleet undoes the apply if it harms traffic.
+    watch: Option<String>,
+    /// The `refusals` of a replay of this apply. The watch leaves them out.
+    #[serde(default)]
+    announced: PredictedRefusals,
 }
 
 /// A rollback.
@@ -103,11 +110,24 @@ pub(crate) async fn apply(
     body: Bytes,
 ) -> Result<Json<ApplyOutcome>, ApiError> {
     let body: ApplyBody = parse(&body)?;
+    let length = body.watch.as_deref().map(watch::parse_length).transpose();
+    let length = length.map_err(|error| ApiError::invalid(error.to_string()))?;
+    let clock = shared.state.clock.clone();
+    let announced = body.announced;
+    let watch = move |planned: &PlannedApply| {
+        Some(json!(Watch::open(
+            planned,
+            &announced,
+            clock.now(),
+            length?
+        )))
+    };
     commit(
         &shared,
         &caller,
         OwnedProposal::Apply(body.desired),
         body.state,
+        watch,
     )
     .await
 }
@@ -136,6 +156,7 @@ pub(crate) async fn rollback(
         &caller,
         OwnedProposal::Rollback(id_of(id)?),
         body.state,
+        |_| None,
     )
     .await
 }
@@ -167,16 +188,18 @@ async fn commit(
     caller: &AdminCaller,
     proposal: OwnedProposal,
     state: Option<String>,
+    watch: impl Fn(&PlannedApply) -> Option<Value> + Send + 'static,
 ) -> Result<Json<ApplyOutcome>, ApiError> {
     let authority = CallerAuthority::for_write(shared, caller);
     let before = shared.state.live.load_full();
     let mut outcome = shared
         .change(move |entities| {
             service(entities)?
-                .apply(proposal.borrowed(), &authority, state.as_deref(), |_| None)
+                .apply(proposal.borrowed(), &authority, state.as_deref(), watch)
                 .map_err(ApiError::from)
         })
         .await??;
+    outcome.record.iter_mut().for_each(watch::hide_reach);
     // New entities have spent nothing.
     if outcome
         .record
@@ -228,6 +251,7 @@ fn visible_applies(live: &LiveConfig, caller: &AdminCaller) -> Vec<ApplyRecord> 
             .collect();
         records.retain(|record| ids.contains(&record.id));
     }
+    records.iter_mut().for_each(watch::hide_reach);
     records
 }
 

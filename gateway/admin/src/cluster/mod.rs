@@ -6,6 +6,7 @@
 mod forget;
 mod propagation;
 mod response;
+mod rollout;
 mod sites;
 
 use std::fmt;
@@ -31,6 +32,8 @@ pub use response::{
 use serde_json::json;
 use tokio::sync::mpsc;
 
+pub(crate) use self::rollout::rollout;
+pub use self::rollout::{Rollout, RolloutMember, RolloutState};
 pub use self::sites::{
     InstallationResponse, SiteDetailsResponse, SiteResponse, report_degraded_to_hub,
 };

@@ -4,20 +4,23 @@
 //! file is applied. The check reads the node's own counters, and needs no replay.
 
 use gateway_config::live::LiveConfig;
-use policy::{Limit, LimitCounter, Snapshot, Timestamp, Unit};
+use policy::{CounterId, Limit, LimitCounter, Snapshot, Timestamp, Unit};
 
 use crate::display::money;
 
 /// One edit of an access profile can lower the budgets of a million keys.
 const WARNINGS_MAX: usize = 20;
 
-/// Returns the warnings, the largest spend first. They state the spend only with `shows_spend`.
-pub(crate) fn warnings(
-    live: &LiveConfig,
-    proposed: &Snapshot,
-    shows_spend: bool,
-    now: Timestamp,
-) -> Vec<String> {
+/// A budget that would refuse requests.
+pub(crate) struct SpentBudget {
+    pub(crate) id: CounterId,
+    label: String,
+    used: u64,
+    amount: u64,
+    is_overridden: bool,
+}
+
+pub(crate) fn find(live: &LiveConfig, proposed: &Snapshot, now: Timestamp) -> Vec<SpentBudget> {
     let mut spent = Vec::new();
     for id in live.counters.ids(|id| id.unit == Unit::Usd) {
         let Some(budget) = proposed.limit(&id, now).filter(|budget| !budget.shadow) else {
@@ -34,17 +37,36 @@ pub(crate) fn warnings(
         }
         .standing(now);
         if is_lowered && standing.used >= amount {
-            spent.push((
-                standing.used,
-                standing.id_text(),
+            spent.push(SpentBudget {
+                id: id.clone(),
+                label: standing.id_text(),
+                used: standing.used,
                 amount,
-                standing.overridden,
-            ));
+                is_overridden: standing.overridden,
+            });
         }
     }
-    spent.sort_unstable();
+    spent
+}
+
+/// Returns the warnings, the largest spend first. They state the spend only with `shows_spend`.
+pub(crate) fn warnings(
+    live: &LiveConfig,
+    proposed: &Snapshot,
+    shows_spend: bool,
+    now: Timestamp,
+) -> Vec<String> {
+    let mut spent = find(live, proposed, now);
+    spent.sort_by_cached_key(|budget| (budget.used, budget.label.clone()));
     let mut warnings = Vec::new();
-    for (used, id, amount, is_overridden) in spent.iter().rev().take(WARNINGS_MAX) {
+    for SpentBudget {
+        label,
+        used,
+        amount,
+        is_overridden,
+        ..
+    } in spent.iter().rev().take(WARNINGS_MAX)
+    {
         let spend = if shows_spend {
             money(*used)
         } else {
@@ -55,7 +77,7 @@ pub(crate) fn warnings(
         } else {
             "at once"
         };
-        warnings.push(format!("the budget {id} would be {}, but {spend} is already spent: it would refuse requests {start}", money(*amount)));
+        warnings.push(format!("the budget {label} would be {}, but {spend} is already spent: it would refuse requests {start}", money(*amount)));
     }
     if spent.len() > WARNINGS_MAX {
         warnings.push(format!(

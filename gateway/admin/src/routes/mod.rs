@@ -180,6 +180,10 @@ fn apply_routes() -> impl IntoIterator<Item = ApiRoute> {
             .with_body(schema_of::<apply::RollbackBody>)
             .with_response(200, schema_of::<ApplyOutcome>)
             .with_errors(&[400, 404, 409, 503]),
+        ApiRoute::new(Method::GET, "/rollouts/{revision}", cluster::rollout)
+            .with_summary("The nodes and sites that run or reject a revision.")
+            .with_response(200, schema_of::<cluster::Rollout>)
+            .with_errors(&[400]),
         ApiRoute::new(Method::GET, "/export", apply::export)
             .with_summary("The stored entities that the caller may read, without secrets.")
             .with_parameters(&[&SOURCE])

@@ -43,7 +43,10 @@ fn filled(path: &str) -> String {
 
 fn with_name(path: &str, name: &str) -> String {
     let path = path.replace("{name}", name).replace("{*name}", name);
-    let path = path.replace("{*owner}", "board").replace("{id}", "1");
+    let path = path
+        .replace("{*owner}", "board")
+        .replace("{id}", "1")
+        .replace("{revision}", "1");
     format!("/api{}", path.replace("{request_id}", "r1"))
 }
 

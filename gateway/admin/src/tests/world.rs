@@ -101,6 +101,13 @@ impl UsageReader for Records {
         Ok(Vec::new())
     }
 
+    fn traffic(
+        &self,
+        _: &std::ops::Range<Timestamp>,
+    ) -> Result<cluster::Traffic, UsageUnavailable> {
+        Ok(cluster::Traffic::default())
+    }
+
     fn latencies(
         &self,
         _: &std::ops::Range<Timestamp>,

@@ -1,0 +1,186 @@
+//! `tyr apply --watch`: undoes an apply that harms traffic.
+//!
+//! A watch is part of the stored record of its apply, and is written in the same transaction. So it
+//! outlives the command and any node. `reach` notes what the apply can have caused, `task` reads the
+//! fleet's traffic from the store, and `decision` compares it with the time before. The way back is
+//! the rollback that an operator would use, with the same limits.
+
+mod decision;
+mod reach;
+mod task;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use gateway_config::entities::apply::{ApplyRecord, PlannedApply};
+use gateway_config::file::{AlertKind, DurationText};
+use gateway_config::live::LiveConfig;
+use policy::{ScopeKind, Timestamp};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use self::reach::{ChangeReach, EVERYBODY};
+pub use self::task::run;
+use crate::conditions::Condition;
+use crate::display;
+use crate::plan::spent_budgets;
+
+/// The store keeps the refusals of single seconds only a little longer than the longest watch.
+const LENGTHS: RangeInclusive<Duration> = Duration::from_secs(5)..=Duration::from_secs(3_600);
+/// How long after the planned end of its watch a harmful apply is reported.
+const REPORTED_FOR: Duration = Duration::from_secs(3_600);
+const BUDGET_CAUSES: &[&str] = &["budget", "larger_than_limit"];
+
+/// The refusals that a replay has predicted, by owner and cause.
+pub(crate) type PredictedRefusals = BTreeMap<String, BTreeMap<String, u64>>;
+
+/// The watch of one apply. Field names are part of the stored format.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Watch {
+    pub state: WatchState,
+    /// The reason for the state. Empty while the watch is open.
+    pub finding: String,
+    from_ms: u64,
+    until_ms: u64,
+    /// Only an open watch has it.
+    #[serde(default)]
+    reach: ChangeReach,
+}
+
+/// How a watch has ended, if it has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum WatchState {
+    Watching,
+    Passed,
+    Inconclusive,
+    Undone,
+    /// The apply did harm, and not all of it could be undone.
+    Harmful,
+    /// Somebody else has rolled the apply back.
+    Cancelled,
+}
+
+/// The length of a watch is not valid.
+#[derive(Debug, thiserror::Error)]
+#[error("a watch lasts from 5s to 1h, written like 90s or 5m")]
+pub struct InvalidLength;
+
+/// Parses the length of a watch.
+pub fn parse_length(text: &str) -> Result<Duration, InvalidLength> {
+    let length = DurationText::parse(text).map(|length| length.get());
+    length
+        .filter(|length| LENGTHS.contains(length))
+        .ok_or(InvalidLength)
+}
+
+impl Watch {
+    pub(crate) fn open(
+        planned: &PlannedApply,
+        predicted: &PredictedRefusals,
+        now: Timestamp,
+        length: Duration,
+    ) -> Self {
+        let mut reach = ChangeReach::default();
+        for change in &planned.plan.changes {
+            reach.add(change, &planned.before.policy, &planned.after.policy);
+        }
+        for budget in spent_budgets::find(&planned.before, &planned.after.policy, now) {
+            let owner = match (budget.id.virtual_key(), budget.id.scope) {
+                (Some(key), _) => format!("key {key}"),
+                (None, ScopeKind::Team) => format!("team {}", budget.id.entity),
+                (None, ScopeKind::Customer) => format!("customer {}", budget.id.entity),
+                (None, _) => EVERYBODY.to_owned(),
+            };
+            reach.announce(&owner, BUDGET_CAUSES);
+        }
+        for (owner, causes) in predicted {
+            for cause in causes.keys() {
+                match Vec::from_iter(cause.splitn(3, ' '))[..] {
+                    ["limit", ..] if cause.contains("/usd/") => {
+                        reach.announce(owner, BUDGET_CAUSES)
+                    }
+                    ["limit", ..] => reach.announce(owner, &["rate_limit", "larger_than_limit"]),
+                    ["model", ..] => reach.announce(owner, &["forbidden", "model_not_found"]),
+                    ["key", name, _] => {
+                        reach.ended_keys.insert(name.to_owned());
+                    }
+                    _ => {}
+                }
+            }
+        }
+        Self {
+            state: WatchState::Watching,
+            finding: String::new(),
+            from_ms: now.0,
+            until_ms: now.plus(length).0,
+            reach,
+        }
+    }
+
+    /// Returns the watch of an apply, if it has one.
+    pub fn of(record: &ApplyRecord) -> Option<Self> {
+        Self::deserialize(record.watch.as_ref()?).ok()
+    }
+
+    pub fn is_open(&self) -> bool {
+        self.state == WatchState::Watching
+    }
+
+    /// Returns its state in one line, for people.
+    pub fn summary(&self) -> String {
+        let finding = &self.finding;
+        match self.state {
+            WatchState::Watching => format!(
+                "watched until {} UTC",
+                display::time(&Timestamp(self.until_ms).to_rfc3339())
+            ),
+            WatchState::Passed | WatchState::Inconclusive => format!("kept: {finding}"),
+            WatchState::Undone => format!("undone: {finding}"),
+            WatchState::Harmful => format!("harmful and not fully undone: {finding}"),
+            WatchState::Cancelled => format!("not judged: {finding}"),
+        }
+    }
+
+    /// Returns what is stored of it after its end.
+    fn closed(&self, state: WatchState, finding: &str) -> Value {
+        json!({"state": state, "finding": finding, "from_ms": self.from_ms, "until_ms": self.until_ms})
+    }
+}
+
+/// Removes what only nodes need from a record. It may list thousands of keys.
+pub(crate) fn hide_reach(record: &mut ApplyRecord) {
+    if let Some(Value::Object(watch)) = &mut record.watch {
+        watch.remove("reach");
+    }
+}
+
+/// Returns a condition for each source whose latest apply was harmful: its files still have the fault.
+pub fn conditions(live: &LiveConfig, now: Timestamp) -> Vec<Condition> {
+    let mut sources = BTreeSet::new();
+    let mut latest = live.applies();
+    latest.retain(|record| record.undoes.is_none() && sources.insert(record.source.clone()));
+    let conditions = latest.iter().filter_map(|record| {
+        let watch = Watch::of(record)?;
+        let is_harmful = matches!(watch.state, WatchState::Undone | WatchState::Harmful);
+        (is_harmful && now < Timestamp(watch.until_ms).plus(REPORTED_FOR)).then(|| {
+            let text = format!(
+                "Apply {} of source {} is {}.",
+                record.id,
+                record.source,
+                watch.summary()
+            );
+            Condition::new(
+                AlertKind::Node,
+                "apply_harmful",
+                &record.source,
+                format!("apply {}", record.id),
+                text,
+            )
+        })
+    });
+    conditions.collect()
+}

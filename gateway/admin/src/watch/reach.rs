@@ -1,0 +1,157 @@
+//! What an apply can do to traffic, and what its plan has announced.
+//!
+//! Providers fail and budgets run out during harmless changes too. So a failure counts against an apply
+//! only if one of its changes could have caused it. This is derived from the plan and stored with the
+//! watch, because the node that judges may never have run the previous configuration.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use gateway_config::entities::EntityKind;
+use gateway_config::entities::apply::{ChangeAction, EntityChange};
+use policy::Snapshot;
+use serde::{Deserialize, Serialize};
+
+/// The owner of every key. The others are written as in a replay, such as `team search`.
+pub(super) const EVERYBODY: &str = "all";
+
+/// A way in which a change can make requests fail.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Effect {
+    /// A limit refuses them.
+    Limits,
+    /// Tyr or the provider no longer accepts them.
+    Acceptance,
+    /// They go to another provider.
+    Routing,
+    /// Their key is no longer valid.
+    Validity,
+}
+
+/// Field names are part of the stored format.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct ChangeReach {
+    /// By the owner of the keys that they apply to.
+    pub(super) effects: BTreeMap<String, BTreeSet<Effect>>,
+    /// The providers, MCP servers and `provider/model`s that are called differently.
+    pub(super) upstreams: BTreeSet<String>,
+    /// The routing rules that the plan creates.
+    pub(super) new_rules: BTreeSet<String>,
+    /// The keys that the plan removes, deactivates or gives another value.
+    pub(super) ended_keys: BTreeSet<String>,
+    /// By owner: the causes of the refusals that the plan has announced.
+    pub(super) announced: BTreeMap<String, BTreeSet<String>>,
+}
+
+impl ChangeReach {
+    pub(super) fn add(&mut self, change: &EntityChange, before: &Snapshot, after: &Snapshot) {
+        let Some(kind) = EntityKind::from_path(&change.kind) else {
+            return;
+        };
+        let name = &change.name;
+        let owner = match kind {
+            EntityKind::AdminToken | EntityKind::Role => return,
+            EntityKind::VirtualKey => format!("key {name}"),
+            EntityKind::Team => format!("team {name}"),
+            EntityKind::Customer => format!("customer {name}"),
+            EntityKind::AccessProfile => format!("profile {name}"),
+            _ => EVERYBODY.to_owned(),
+        };
+        if kind == EntityKind::VirtualKey && ends_key(name, before, after) {
+            self.ended_keys.insert(name.clone());
+            return;
+        }
+        let is_whole = matches!(change.action, ChangeAction::Create | ChangeAction::Remove);
+        // An existing key joins or leaves an owner only by a change of its own.
+        if is_whole && owner != EVERYBODY {
+            return;
+        }
+        let mut effects = BTreeSet::<Effect>::new();
+        if is_whole {
+            effects.extend(effects_of(kind, ""));
+        }
+        let depth = kind.section().unwrap_or_default().len();
+        for field in &change.fields {
+            effects.extend(effects_of(
+                kind,
+                field.fields.get(depth).map_or("", String::as_str),
+            ));
+        }
+        let is_upstream = matches!(
+            kind,
+            EntityKind::Provider | EntityKind::McpServer | EntityKind::Model
+        );
+        if is_upstream && effects.contains(&Effect::Acceptance) {
+            self.upstreams.insert(name.clone());
+        }
+        // A new entity moves only the requests that use it. Other new routes are then failovers. Records
+        // name only one rule of a chain.
+        let is_chained = change
+            .fields
+            .iter()
+            .any(|field| field.after["chain"] == true);
+        if change.action == ChangeAction::Create && !is_chained {
+            effects.remove(&Effect::Routing);
+            if kind == EntityKind::RoutingRule {
+                self.new_rules.insert(name.clone());
+            }
+        }
+        if !effects.is_empty() {
+            self.effects.entry(owner).or_default().extend(effects);
+        }
+    }
+
+    pub(super) fn announce(&mut self, owner: &str, causes: &[&str]) {
+        let announced = self.announced.entry(owner.to_owned()).or_default();
+        announced.extend(causes.iter().copied().map(str::to_owned));
+    }
+}
+
+fn ends_key(name: &str, before: &Snapshot, after: &Snapshot) -> bool {
+    before.seen_key(name).is_some_and(|old| {
+        after
+            .seen_key(name)
+            .is_none_or(|new| !new.active || new.hash != old.hash)
+    })
+}
+
+/// A field that is not listed may have any effect on the requests of a valid key.
+fn effects_of(kind: EntityKind, field: &str) -> &'static [Effect] {
+    match (kind, field) {
+        (EntityKind::Site, _) => &[
+            Effect::Limits,
+            Effect::Acceptance,
+            Effect::Routing,
+            Effect::Validity,
+        ],
+        (EntityKind::LimitOverride, _) | (_, "rate_limits" | "budgets" | "price" | "weight") => {
+            &[Effect::Limits]
+        }
+        (_, "expires_at" | "not_before" | "retiring") => &[Effect::Validity, Effect::Acceptance],
+        (EntityKind::Guardrail | EntityKind::McpToolGroup | EntityKind::McpApproval, _)
+        | (_, "tags" | "guardrails" | "mcp" | "log_content" | "locked" | "headers" | "timeouts") => {
+            &[Effect::Acceptance]
+        }
+        _ => &[Effect::Limits, Effect::Acceptance, Effect::Routing],
+    }
+}
+
+/// Returns everything whose change reaches a key.
+pub(super) fn owners_of(policy: &Snapshot, name: &str) -> Vec<String> {
+    let mut owners = vec![EVERYBODY.to_owned(), format!("key {name}")];
+    if let Some(key) = policy.seen_key(name) {
+        let profile = key
+            .options
+            .as_ref()
+            .and_then(|options| options.access_profile.as_ref());
+        owners.extend(key.team.as_ref().map(|team| format!("team {team}")));
+        owners.extend(
+            policy
+                .customer_of(&key)
+                .map(|customer| format!("customer {customer}")),
+        );
+        owners.extend(profile.map(|profile| format!("profile {profile}")));
+    }
+    owners
+}

@@ -1,0 +1,303 @@
+//! Judges the open watches, and undoes the applies that do harm.
+//!
+//! The task keeps nothing that the store does not have, and its writes are conditional, so any number
+//! of nodes may run it. The leader looks often and the others seldom. They thus take over from a leader
+//! that has died, runs an earlier version or cannot reach the store, without an election.
+
+use std::collections::HashMap;
+use std::ops::Range;
+use std::time::Duration;
+
+use cluster::Traffic;
+use gateway_config::EntityService;
+use gateway_config::entities::apply::{ApplyError, NodeAuthority, Proposal};
+use gateway_config::entities::{Actor, EntityWriteError};
+use policy::Timestamp;
+
+use super::decision::{Verdict, judge};
+use super::reach::owners_of;
+use super::{Watch, WatchState};
+use crate::conditions::shares_conditions;
+use crate::display::counted;
+use crate::{AdminState, UsageReader, UsageUnavailable};
+
+const LEADER_PAUSE: Duration = Duration::from_secs(2);
+const FOLLOWER_PAUSE: Duration = Duration::from_secs(15);
+/// The pause as a multiple of the duration of a round, which bounds the load on the store.
+const PAUSE_FACTOR: u32 = 4;
+
+/// The time before an apply with which its traffic is compared.
+const BASELINE_MS: u64 = 300_000;
+/// The latest traffic is also judged alone, so that a good start cannot dilute later harm.
+const RECENT_MS: u64 = 20_000;
+/// How long counts take to reach the store, and a rollback to reach the nodes and sites.
+const DELAY_MS: u64 = 3_000;
+/// A watch that no node could judge this long after its end is given up. A rollback would now surprise.
+const OVERDUE_MS: u64 = 600_000;
+
+/// Runs the watches of all applies until the future is dropped.
+pub async fn run(state: AdminState) {
+    let mut baselines = HashMap::new();
+    loop {
+        let began = gateway_net::clock::monotonic();
+        let node = state.clone();
+        let round = tokio::task::spawn_blocking(move || {
+            if let (Some(service), Some(usage)) = (node.entities.applies(), node.usage.as_deref()) {
+                Round {
+                    state: &node,
+                    service,
+                    usage,
+                }
+                .run(&mut baselines);
+            }
+            baselines
+        });
+        baselines = round.await.unwrap_or_default();
+        let is_leader = state
+            .cluster
+            .as_ref()
+            .is_none_or(|cluster| cluster.view().leaders.cluster.as_deref() == Some(&*state.node));
+        let pause = if is_leader {
+            LEADER_PAUSE
+        } else {
+            FOLLOWER_PAUSE
+        };
+        tokio::time::sleep((began.elapsed() * PAUSE_FACTOR).clamp(pause, 2 * FOLLOWER_PAUSE)).await;
+    }
+}
+
+/// One look at all open watches. Blocks on the store.
+struct Round<'a> {
+    state: &'a AdminState,
+    service: &'a EntityService,
+    usage: &'a dyn UsageReader,
+}
+
+impl Round<'_> {
+    fn run(&self, baselines: &mut HashMap<u64, Traffic>) {
+        let mut earlier_baselines = std::mem::take(baselines);
+        let mut last_rollback_ms = 0;
+        // Newest first: of two applies that could have done the harm, the later one is undone.
+        for record in self.state.live.load_full().applies() {
+            if record.undoes.is_some() {
+                last_rollback_ms =
+                    last_rollback_ms.max(Timestamp::from_rfc3339(&record.at).unwrap_or_default().0);
+            }
+            let Some(watch) = Watch::of(&record).filter(Watch::is_open) else {
+                continue;
+            };
+            let id = record.id;
+            let now_ms = self.state.clock.now().0.saturating_sub(DELAY_MS);
+            if record.undone_by.is_some() {
+                self.close(
+                    id,
+                    WatchState::Cancelled,
+                    "it was rolled back during the watch",
+                );
+                continue;
+            }
+            if now_ms > watch.until_ms + OVERDUE_MS {
+                self.close(
+                    id,
+                    WatchState::Inconclusive,
+                    "no node could judge the traffic in time",
+                );
+                continue;
+            }
+            // The failures before a rollback belong to the apply that it has undone.
+            let start_ms = watch.from_ms.max(last_rollback_ms + DELAY_MS);
+            let baseline = earlier_baselines
+                .remove(&id)
+                .map_or_else(|| self.baseline(&watch), Ok);
+            let verdict = baseline.and_then(|baseline| {
+                let verdict = self.judge(&watch, &baseline, start_ms..now_ms.min(watch.until_ms));
+                // Until then, late records still add to it.
+                if now_ms > watch.from_ms + RECENT_MS {
+                    baselines.insert(id, baseline);
+                }
+                verdict
+            });
+            match verdict {
+                Err(error) => tracing::warn!(apply = id, %error, "cannot watch an apply"),
+                Ok(Verdict::Harm(evidence)) => return self.undo(id, &watch, &evidence),
+                Ok(_) if now_ms < watch.until_ms => {}
+                Ok(Verdict::TooLittleTraffic) => {
+                    self.close(id, WatchState::Inconclusive, "too little traffic to tell")
+                }
+                Ok(Verdict::NoHarm {
+                    requests,
+                    quiet_keys,
+                    left_out,
+                }) => {
+                    self.close(
+                        id,
+                        WatchState::Passed,
+                        &self.all_clear(requests, quiet_keys, left_out),
+                    );
+                }
+            }
+        }
+    }
+
+    /// Reads the traffic before an apply. The failures of an apply that was undone are no normal state,
+    /// and would hide the same fault on a second attempt.
+    fn baseline(&self, watch: &Watch) -> Result<Traffic, UsageUnavailable> {
+        let period = watch.from_ms.saturating_sub(BASELINE_MS)..watch.from_ms;
+        let records = self.state.live.load().applies();
+        let faults = records.iter().filter_map(|record| {
+            let rollback = records
+                .iter()
+                .find(|rollback| rollback.undoes == Some(record.id))?;
+            let start_ms = Watch::of(record)
+                .filter(|earlier| {
+                    !matches!(earlier.state, WatchState::Passed | WatchState::Inconclusive)
+                })?
+                .from_ms;
+            Some(start_ms..Timestamp::from_rfc3339(&rollback.at)?.0 + DELAY_MS)
+        });
+        // Only the length of its period matters.
+        let mut baseline = Traffic::default();
+        for part in periods_between(period, faults.collect()) {
+            let traffic = self
+                .usage
+                .traffic(&(Timestamp(part.start)..Timestamp(part.end)))?;
+            baseline.period.end.0 += traffic.period.end.0.saturating_sub(traffic.period.start.0);
+            baseline.rows.extend(traffic.rows);
+        }
+        Ok(baseline)
+    }
+
+    fn judge(
+        &self,
+        watch: &Watch,
+        baseline: &Traffic,
+        period: Range<u64>,
+    ) -> Result<Verdict, UsageUnavailable> {
+        let live = self.state.live.load_full();
+        let judge_from = |start_ms| {
+            let traffic = self
+                .usage
+                .traffic(&(Timestamp(start_ms)..Timestamp(period.end)));
+            traffic.map(|traffic| {
+                judge(&watch.reach, baseline, &traffic, |key| {
+                    owners_of(&live.policy, key)
+                })
+            })
+        };
+        if period.start + RECENT_MS < period.end
+            && let harm @ Verdict::Harm(_) = judge_from(period.end - RECENT_MS)?
+        {
+            return Ok(harm);
+        }
+        judge_from(period.start)
+    }
+
+    /// Describes a watch that found no harm, with everything that it could not see.
+    fn all_clear(&self, requests: u64, quiet_keys: u64, left_out: u64) -> String {
+        let mut parts = vec![format!("no harm in {}", counted(requests, "request"))];
+        if left_out > 0 {
+            parts.push(format!(
+                "left out {}",
+                counted(left_out, "announced or unrelated failure")
+            ));
+        }
+        if quiet_keys > 0 {
+            parts.push(format!(
+                "too little traffic to tell for {}",
+                counted(quiet_keys, "key")
+            ));
+        }
+        if self
+            .state
+            .cluster
+            .as_ref()
+            .is_some_and(|cluster| !cluster.view().members.iter().all(shares_conditions))
+        {
+            parts.push("nodes of an earlier version report no refusals".to_owned());
+        }
+        let sites = self.state.hub.iter().flat_map(|hub| hub.overview());
+        let unseen = sites
+            .filter(|site| {
+                site.installations
+                    .first()
+                    .is_some_and(|latest| !latest.status.is_connected || latest.health.is_none())
+            })
+            .count();
+        if unseen > 0 {
+            parts.push(format!(
+                "cannot tell for {}",
+                counted(unseen as u64, "offline or outdated site")
+            ));
+        }
+        parts.join("; ")
+    }
+
+    fn undo(&self, id: u64, watch: &Watch, evidence: &str) {
+        let authority = NodeAuthority(Actor::of_node("watch"));
+        let result = self
+            .service
+            .apply(Proposal::Rollback(id), &authority, None, |planned| {
+                Some(match &planned.plan.left[..] {
+                    [] => watch.closed(WatchState::Undone, evidence),
+                    [first, rest @ ..] => {
+                        let more = if rest.is_empty() {
+                            String::new()
+                        } else {
+                            format!(" (and {} more)", rest.len())
+                        };
+                        watch.closed(
+                            WatchState::Harmful,
+                            &format!("{evidence}; the rollback left {first}{more}"),
+                        )
+                    }
+                })
+            });
+        match result {
+            Ok(_) => tracing::warn!(apply = id, evidence, "rolled back a harmful apply"),
+            // Another writer was faster. The next round sees its change.
+            Err(
+                ApplyError::AlreadyUndone { .. }
+                | ApplyError::Stale
+                | ApplyError::Write(EntityWriteError::Stale { .. }),
+            ) => {}
+            Err(error @ ApplyError::Write(EntityWriteError::Store(_))) => {
+                tracing::warn!(apply = id, %error, "cannot watch an apply")
+            }
+            Err(error) => self.close(
+                id,
+                WatchState::Harmful,
+                &format!("{evidence}; the rollback failed: {error}"),
+            ),
+        }
+    }
+
+    fn close(&self, id: u64, state: WatchState, finding: &str) {
+        let result = self
+            .service
+            .update_watch(id, &Actor::of_node("watch"), |record| {
+                Some(
+                    Watch::of(record)
+                        .filter(Watch::is_open)?
+                        .closed(state, finding),
+                )
+            });
+        match result {
+            Ok(_) => tracing::info!(apply = id, finding, "the watch of an apply has ended"),
+            Err(error) => tracing::warn!(apply = id, ?error, "cannot watch an apply"),
+        }
+    }
+}
+
+/// Returns the parts of a period that no gap covers.
+pub(super) fn periods_between(period: Range<u64>, mut gaps: Vec<Range<u64>>) -> Vec<Range<u64>> {
+    gaps.sort_by_key(|gap| gap.start);
+    let mut parts = Vec::new();
+    let mut start = period.start;
+    for gap in gaps {
+        parts.push(start..gap.start.min(period.end));
+        start = start.max(gap.end);
+    }
+    parts.push(start..period.end);
+    parts.retain(|part| !part.is_empty());
+    parts
+}
