@@ -110,16 +110,12 @@ fn plan_source(
         arguments.skip_references,
     )?;
     let mut plan = source.plan(client)?;
-    let mut replay = None;
-    if let Some(since) = &arguments.replay {
-        let mut replayed =
-            request_plan(client, &json!({"desired": source.request, "replay": since}))?;
-        replayed
-            .warnings
-            .retain(|warning| !plan.warnings.contains(warning));
-        plan.warnings.extend(replayed.warnings);
-        replay = replayed.replay;
-    }
+    let replay = replay_source(
+        client,
+        &source,
+        arguments.replay.as_deref(),
+        &mut plan.warnings,
+    )?;
     let mut sections = plan_sections(&plan);
     sections.extend(replay.iter().flat_map(replay_sections));
     let mut json = json!({"plan": plan});
@@ -129,6 +125,24 @@ fn plan_source(
         sections,
         code: exit_code(&plan.changes),
     })
+}
+
+/// Replays the requests since a time, if one is given, and adds the warnings of that replay.
+pub(super) fn replay_source(
+    client: &AdminClient<'_>,
+    source: &Source,
+    since: Option<&str>,
+    warnings: &mut Vec<String>,
+) -> Result<Option<Replay>, CommandError> {
+    let Some(since) = since else {
+        return Ok(None);
+    };
+    let mut replayed = request_plan(client, &json!({"desired": source.request, "replay": since}))?;
+    replayed
+        .warnings
+        .retain(|warning| !warnings.contains(warning));
+    warnings.extend(replayed.warnings);
+    Ok(replayed.replay)
 }
 
 fn exit_code<T>(changes: &[T]) -> u8 {
@@ -215,7 +229,7 @@ fn sections(plan: &Plan) -> Vec<Section> {
     sections
 }
 
-fn replay_sections(replay: &Replay) -> Vec<Section> {
+pub(super) fn replay_sections(replay: &Replay) -> Vec<Section> {
     let mut sections = Vec::new();
     if !replay.not_predicted.is_empty() {
         let gaps = replay

@@ -4,6 +4,7 @@
 //! The second carries the state of that plan, so the node refuses it if the entities have changed since.
 
 mod export;
+mod progress;
 mod source;
 mod text;
 
@@ -11,9 +12,12 @@ use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use gateway_admin::apply::{ApplyDetails, ApplyHistory};
 use gateway_admin::client::{AdminClient, AdminClientError};
+use gateway_admin::plan::Replay;
+use gateway_admin::watch;
 use gateway_config::entities::apply::{ApplyOutcome, ApplyPlan, ApplyRecord};
 use http::Method;
 use serde_json::json;
@@ -22,7 +26,7 @@ pub(super) use self::export::export;
 pub(super) use self::source::{Source, SourceOptions};
 pub(super) use self::text::plan_sections;
 use super::node::NodeArgs;
-use super::plan::{Format, render, render_all};
+use super::plan::{Format, render, render_all, replay_sections, replay_source};
 use super::{CommandError, print, print_error, print_warnings};
 
 #[derive(Debug, clap::Args)]
@@ -38,6 +42,12 @@ pub struct ApplyArgs {
     /// Do not ask.
     #[arg(long, short)]
     yes: bool,
+    /// For this time, such as 5m, undo the change if it harms traffic.
+    #[arg(long, value_name = "DURATION", value_parser = watch::parse_length)]
+    watch: Option<Duration>,
+    /// Add a replay of this time, such as 1h, to the plan. A watch accepts the refusals that it predicts.
+    #[arg(long)]
+    replay: Option<String>,
     /// Append generated keys and tokens to this file instead of printing them.
     #[arg(long, value_name = "PATH")]
     values_to: Option<PathBuf>,
@@ -70,8 +80,14 @@ pub(super) fn apply(
     client: &AdminClient<'_>,
 ) -> Result<String, CommandError> {
     let source = Source::read(&arguments.conf, &arguments.source, arguments.options, false)?;
-    let plan = source.plan(client)?;
-    show(&plan, node);
+    let mut plan = source.plan(client)?;
+    let replay = replay_source(
+        client,
+        &source,
+        arguments.replay.as_deref(),
+        &mut plan.warnings,
+    )?;
+    show(&plan, replay.as_ref(), node);
     if !arguments.yes && !plan.changes.is_empty() {
         confirm("Apply these changes?")?;
     }
@@ -81,7 +97,12 @@ pub(super) fn apply(
         .as_deref()
         .map(open_private)
         .transpose()?;
-    let body = json!({"desired": source.request, "state": plan.state});
+    let body = json!({
+        "desired": source.request,
+        "state": plan.state,
+        "watch": arguments.watch.map(|length| format!("{}s", length.as_secs())),
+        "announced": replay.map(|replay| replay.refusals).unwrap_or_default(),
+    });
     let mut outcome: ApplyOutcome = source
         .send(client, "/api/applies", &body)
         .inspect_err(warn_if_unconfirmed)?;
@@ -93,7 +114,7 @@ pub(super) fn apply(
             )),
         }
     }
-    finish(&outcome, node, client)
+    finish(&outcome, arguments.watch, node, client)
 }
 
 pub(super) fn rollback(
@@ -115,7 +136,7 @@ pub(super) fn rollback(
     };
     let path = format!("/api/applies/{id}/rollback");
     let plan: ApplyPlan = client.get(&path)?;
-    show(&plan, node);
+    show(&plan, None, node);
     if !arguments.yes {
         confirm(&format!("Undo apply {id}?"))?;
     }
@@ -124,7 +145,7 @@ pub(super) fn rollback(
         .map_err(CommandError::from)
         .inspect_err(warn_if_unconfirmed)?;
     let outcome = serde_json::from_value(response).map_err(AdminClientError::Unreadable)?;
-    finish(&outcome, node, client)
+    finish(&outcome, None, node, client)
 }
 
 pub(super) fn history(
@@ -165,8 +186,10 @@ fn records(
 }
 
 /// With `--json`, stdout has only the result.
-fn show(plan: &ApplyPlan, node: &NodeArgs) {
-    let text = render_all(&plan_sections(plan), Format::Text);
+fn show(plan: &ApplyPlan, replay: Option<&Replay>, node: &NodeArgs) {
+    let mut sections = plan_sections(plan);
+    sections.extend(replay.into_iter().flat_map(replay_sections));
+    let text = render_all(&sections, Format::Text);
     if node.json {
         print_error(text.trim_end());
     } else {
@@ -217,16 +240,33 @@ fn value_lines(outcome: &ApplyOutcome) -> String {
         .collect()
 }
 
-/// Reports a stored change.
+/// Reports a stored change, and waits for its effect.
 fn finish(
     outcome: &ApplyOutcome,
+    watch_length: Option<Duration>,
     node: &NodeArgs,
-    _client: &AdminClient<'_>,
+    client: &AdminClient<'_>,
 ) -> Result<String, CommandError> {
     print_warnings(&json!(outcome.warnings));
-    if node.json {
-        return Ok(format!("{:#}\n", json!(outcome)));
+    if !node.json {
+        print(&outcome_text(outcome));
     }
+    let mut result = json!(outcome);
+    let followed = progress::follow(client, outcome, watch_length, &mut result, |line| {
+        if node.json {
+            print_error(line);
+        } else {
+            print(&format!("{line}\n"));
+        }
+    });
+    // Even after a failure, because nothing else has the generated values.
+    if node.json {
+        print(&format!("{result:#}\n"));
+    }
+    followed.map(|()| String::new())
+}
+
+fn outcome_text(outcome: &ApplyOutcome) -> String {
     let mut text = match &outcome.record {
         Some(ApplyRecord {
             id,
@@ -247,5 +287,5 @@ fn finish(
         text.push_str("These generated values are not shown again:\n");
         text.push_str(&value_lines(outcome));
     }
-    Ok(text)
+    text
 }

@@ -1,6 +1,7 @@
 //! Plans and the history as text for people.
 
 use gateway_admin::display::{self, counted};
+use gateway_admin::watch::Watch;
 use gateway_config::entities::apply::{ApplyPlan, ApplyRecord, ChangeAction, EntityChange};
 
 use crate::commands::node::table;
@@ -52,15 +53,11 @@ pub(super) fn entity_lines(changes: &[EntityChange]) -> Vec<String> {
 
 pub(super) fn history_table(records: &[ApplyRecord]) -> String {
     let rows = records.iter().map(|record| {
-        let watch = record
-            .watch
-            .as_ref()
-            .and_then(|watch| watch["state"].as_str());
         let notes = [
             record.undoes.map(|id| format!("rollback of {id}")),
             record.undone_by.map(|id| format!("undone by {id}")),
             (!record.left.is_empty()).then(|| "partial".to_owned()),
-            watch.map(|state| format!("watch: {}", state.replace('_', " "))),
+            Watch::of(record).map(|watch| watch.summary()),
         ];
         [
             record.id.to_string(),
