@@ -15,6 +15,7 @@ mod chart;
 mod cluster;
 mod entities;
 mod explain;
+mod history;
 mod limits;
 mod my_keys;
 mod overview;
@@ -69,6 +70,12 @@ pub(crate) fn router<S: Clone + Send + Sync + 'static>(
         .route("/playground", get(playground::show))
         .route("/runbook", get(runbook::show))
         .route("/explain", get(explain::show).post(explain::run))
+        .route("/history", get(history::list))
+        .route("/history/{id}", get(history::show))
+        .route(
+            "/history/{id}/rollback",
+            get(history::plan_rollback).post(history::roll_back),
+        )
         .route("/audit", get(audit::show))
         .route("/sign-in", get(sign_in::show))
         .route("/login", get(sign_in::login))

@@ -64,6 +64,7 @@ const MENU: [(&str, &[&str]); 6] = [
             "/config/sites",
             "/config/admin-tokens",
             "/config/roles",
+            "/history",
             "/audit",
         ],
     ),
@@ -79,6 +80,10 @@ fn menu_entry(path: &str, me: &Identity) -> Option<String> {
         "requests" => (title(name), me.may("usage:read")),
         "playground" => (title(name), me.may("virtual-keys:update")),
         "explain" => (title(name), me.may("explain:run")),
+        "history" => (
+            title(name),
+            me.may("audit:read") || me.may("virtual-keys:update"),
+        ),
         "audit" => ("Audit log".to_owned(), me.may("audit:read")),
         _ => (title(name), me.may(&format!("{name}:read"))),
     };

@@ -119,7 +119,7 @@ pub(super) async fn list(api: Api, Path(path): Path<String>) -> Result<Page, Api
     let names = Vec::from_iter(["Name"].into_iter().chain(names).chain(["Source"]));
     let rows = page.data.iter().map(|entity| {
         let cells = columns_of(entity).map(|(_, cell)| cell);
-        let source = html! { span.quiet title=[entity["defined_at"].as_str()] { @if entity["source"] == "file" { "file" } @else { "API" } } };
+        let source = html! { span.quiet title=[entity["defined_at"].as_str()] { @if entity["source"] == "file" { "file" } @else if let Some(source) = entity["applied_from"].as_str() { "source " (source) } @else { "API" } } };
         [link(&api, &path, &kind.name_of(entity))].into_iter().chain(cells).chain([source]).collect()
     });
     let content = html! {
@@ -225,7 +225,11 @@ pub(super) async fn show(api: Api, Path(path): Path<String>) -> Result<Page, Api
     let group = group.filter(|_| api.me.may("usage:read"));
     let defined = (
         "Defined in",
-        html! { (entity["defined_at"].as_str().unwrap_or("the admin API")) },
+        html! {
+            @if let Some(source) = entity["applied_from"].as_str() {
+                "source " (source) br; small { "Its next apply replaces edits made here." }
+            } @else { (entity["defined_at"].as_str().unwrap_or("the admin API")) }
+        },
     );
     let state = html! {
         (warnings(kind, &entity))
