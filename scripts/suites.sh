@@ -10,7 +10,7 @@ trap 'rm -r "$results"' EXIT
 # Tests that take minutes, or need large outside programs: Chromium, nginx, HAProxy, Consul, Claude Code, Codex and the previous release.
 export SYSTEM_RUST=(a_person_signs_in_with_a_browser fleet::console:: fleet::haproxy:: fleet::discovery::consul_ fleet::sites::balancers:: fleet::sites::link:: fleet::sites::offline:: fleet::sites::previous_release:: overview::browser_)
 SYSTEM_RUST+=(fleet::alerts::failures_on_a_follower_ fleet::sites::operations::webhooks_ fleet::sites::rotation::content_of_the_previous_release)
-SYSTEM_RUST+=(guided_forms::in_a_browser)
+SYSTEM_RUST+=(guided_forms::in_a_browser apply_watch::rollback_in_a_browser fleet::sites::applies::)
 export SYSTEM_PYTHON=(gateway/tests/sdk/agents gateway/tests/sdk/translation/test_coding_agents.py)
 
 # Builds the programs and tests. TYR_BIN and MOCK_BIN, when set, replace the programs.

@@ -56,6 +56,15 @@ class Node:
         staged.write_text(json.dumps(self.config, indent=1))
         staged.replace(self.path)
 
+    def apply(self, config):
+        path = self.path.with_name("applied.yaml")
+        path.write_text(json.dumps(config))
+        subprocess.run(
+            [harness.binary("tyr", "dev"), "apply", "--conf", path, "--yes"],
+            env={"TYR_ADMIN_URL": self.admin_url, "TYR_ADMIN_TOKEN": fleet.ADMIN},
+            check=True,
+        )
+
     async def api(self, http, path, method="GET"):
         """Returns `None` for what does not exist."""
         headers = {"authorization": f"Bearer {fleet.ADMIN}"}
@@ -72,6 +81,7 @@ class Deployment:
     def __init__(self, processes, kind, rows, provider_url):
         self.reloading = asyncio.Lock()
         config = configuration(rows, provider_url)
+        applied_keys = config.pop("applied_keys", None)
         match kind:
             case "one node":
                 self.nodes = self.gateways = [Node(processes, "single", config)]
@@ -82,6 +92,8 @@ class Deployment:
                 self.gateways = self.nodes[1:]
         for node in self.nodes:
             processes.await_answer(node.process, node.admin_port, "/readyz", 120)
+        if applied_keys:
+            self.nodes[0].apply({"version": 1, "virtual_keys": applied_keys})
 
     async def reload(self, http):
         async with self.reloading:
@@ -186,7 +198,7 @@ def configuration(rows, url):
         if row.settings.in_profile:
             config["access_profiles"].append({"name": row.name, **access})
             access = {"access_profile": row.name}
-        config["virtual_keys"].append(
+        config["applied_keys" if row.settings.in_store else "virtual_keys"].append(
             {
                 "name": row.name,
                 "value": key_value(row.name),

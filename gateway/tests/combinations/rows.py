@@ -20,6 +20,8 @@ class Feature:
     model: dict = field(default_factory=dict)
     # If true, the key gets its fields through an access profile.
     in_profile: bool = False
+    # If true, the key comes from `tyr apply` instead of the file.
+    in_store: bool = False
     # Who has BUDGET: "key", or each "user".
     budget_of: str | None = None
     # The request types that it leaves out, according to the manual. They must work as without it.
@@ -60,6 +62,12 @@ FEATURES = {
         refuses_the_last_call,
         key={"budgets": [BUDGET]},
         in_profile=True,
+        budget_of="key",
+    ),
+    "applied key": Feature(
+        refuses_the_last_call,
+        key={"budgets": [BUDGET]},
+        in_store=True,
         budget_of="key",
     ),
     "parameters": Feature(

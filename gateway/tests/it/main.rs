@@ -21,6 +21,7 @@ mod adjust;
 mod admin;
 mod alerts;
 mod apply;
+mod apply_watch;
 mod at_once;
 mod auth;
 mod backup;

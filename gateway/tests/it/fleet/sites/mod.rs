@@ -1,5 +1,6 @@
 //! Edge sites: real processes that reach a cluster over TLS and a slow link.
 
+mod applies;
 mod balancers;
 mod bundle;
 mod differential;

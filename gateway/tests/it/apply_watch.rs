@@ -1,0 +1,163 @@
+//! `tyr apply --watch` on one node, and the history in the console.
+
+use std::net::SocketAddr;
+use std::process::Command;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use crate::harness::api::chat;
+use crate::harness::client::Connection;
+use crate::harness::command::{Finished, assert_contains};
+use crate::harness::conf::ADMIN;
+use crate::harness::{Ask, Conf, Mock, Node, eventually};
+
+pub const APPLY: &str = "apply --conf shop.yaml --source shop --yes";
+
+/// Sends its requests in turn until it is dropped, whatever the responses are.
+pub struct Clients {
+    is_stopped: Arc<AtomicBool>,
+    thread: Option<JoinHandle<()>>,
+}
+
+impl Clients {
+    /// Returns once each request was sent often enough for a comparison.
+    pub fn start(requests: Vec<(SocketAddr, Ask)>) -> Self {
+        let is_stopped = Arc::new(AtomicBool::new(false));
+        let rounds = Arc::new(AtomicUsize::new(0));
+        let stop = Arc::clone(&is_stopped);
+        let counter = Arc::clone(&rounds);
+        let thread = thread::spawn(move || {
+            while !stop.load(Ordering::Relaxed) {
+                for (address, request) in &requests {
+                    if let Ok(mut connection) = Connection::try_open(*address) {
+                        connection.try_exchange(request);
+                    }
+                }
+                counter.fetch_add(1, Ordering::Relaxed);
+                thread::park_timeout(Duration::from_millis(50));
+            }
+        });
+        let clients = Self {
+            is_stopped,
+            thread: Some(thread),
+        };
+        eventually("there is traffic", || {
+            (rounds.load(Ordering::Relaxed) >= 30).then_some(())
+        });
+        clients
+    }
+}
+
+impl Drop for Clients {
+    fn drop(&mut self) {
+        self.is_stopped.store(true, Ordering::Relaxed);
+        let _ = self.thread.take().map(JoinHandle::join);
+    }
+}
+
+pub fn value_of(key: &str) -> String {
+    format!("sk-tyr-applied-0000000000-{key}")
+}
+
+pub fn request(key: &str, model: &str) -> Ask {
+    Ask::post("/v1/chat/completions", &chat(model, 5)).bearer(&value_of(key))
+}
+
+pub fn write_file(node: &Node, file: &Value) {
+    std::fs::write(node.folder().join("shop.yaml"), format!("{file:#}")).unwrap();
+}
+
+#[track_caller]
+pub fn apply(node: &Node, file: &Value, options: &str, code: i32) -> String {
+    write_file(node, file);
+    let Finished {
+        code: actual,
+        stdout,
+        stderr,
+    } = node.command(format!("{APPLY} {options}").trim_end());
+    assert_eq!(actual, code, "{stdout}{stderr}");
+    stdout + &stderr
+}
+
+fn keys(names: &[&str]) -> Value {
+    let keys = names.iter().map(
+        |name| json!({"name": name, "value": value_of(name), "providers": [{"name": "openai"}]}),
+    );
+    json!({"version": 1, "virtual_keys": Vec::from_iter(keys)})
+}
+
+#[test]
+fn a_harmful_apply_is_undone_and_reported() {
+    let mock = Mock::start();
+    let node = Node::start(&Conf::for_upstream(mock.address));
+    let mut file = keys(&["cart"]);
+    assert_contains(&apply(&node, &file, "--watch 2h", 2), &["from 5s to 1h"]);
+    assert_contains(&apply(&node, &file, "", 0), &["runs it"]);
+    let _clients = Clients::start(vec![(node.data, request("cart", "gpt-4o-mini"))]);
+    file["virtual_keys"][0]["rate_limits"] = json!([{"requests": 1, "every": "1h"}]);
+    assert_contains(
+        &apply(&node, &file, "--watch 2m", 1),
+        &["Apply 2 is undone", "key cart failed (rate_limit)"],
+    );
+    assert_eq!(node.ask(&request("cart", "gpt-4o-mini")).status(), 200);
+    eventually("the status reports it", || {
+        node.shown("/api/status")
+            .to_string()
+            .contains("apply_harmful")
+            .then_some(())
+    });
+}
+
+#[test]
+fn announced_refusals_undo_nothing() {
+    let mock = Mock::start();
+    let node = Node::start(&Conf::for_upstream(mock.address));
+    let names = ["spent", "limited", "removed"];
+    let mut file = keys(&names);
+    file["virtual_keys"][0]["budgets"] = json!([{"limit_usd": 10, "every": "never"}]);
+    apply(&node, &file, "", 0);
+    let _clients = Clients::start(
+        names
+            .map(|name| (node.data, request(name, "gpt-4o-mini")))
+            .into(),
+    );
+    eventually("there are records to replay", || {
+        (node.records().len() >= 30).then_some(())
+    });
+    let mut file = keys(&names[..2]);
+    file["virtual_keys"][0]["budgets"] = json!([{"limit_usd": "0.00001", "every": "never"}]);
+    file["virtual_keys"][1]["rate_limits"] = json!([{"requests": 1, "every": "1h"}]);
+    assert_contains(
+        &apply(&node, &file, "--replay 1h --watch 5s", 0),
+        &["already spent", "Apply 2 is kept"],
+    );
+    assert_eq!(node.ask(&request("removed", "gpt-4o-mini")).status(), 401);
+}
+
+#[test]
+fn rollback_in_a_browser() {
+    let mock = Mock::start();
+    let node = Node::start(&Conf::for_upstream(mock.address));
+    apply(&node, &keys(&["cart", "search"]), "", 0);
+    let mut file = keys(&["cart"]);
+    file["virtual_keys"][0]["tags"] = json!({"note": "<b>new"});
+    assert_contains(
+        &apply(&node, &file, "--watch 5s", 0),
+        &["too little traffic to tell"],
+    );
+    let browser = Command::new("node")
+        .arg(concat!(
+            env!("CARGO_MANIFEST_DIR"),
+            "/tests/console/history.mjs"
+        ))
+        .env("ADMIN_URL", format!("http://{}", node.admin))
+        .env("DATA_URL", format!("http://{}", node.data))
+        .env("ADMIN_TOKEN", ADMIN)
+        .env("REMOVED_KEY", value_of("search"))
+        .status();
+    assert!(browser.expect("node starts").success());
+}
