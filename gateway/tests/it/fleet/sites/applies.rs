@@ -211,3 +211,19 @@ fn ten_kinds_of_harm_are_undone_and_an_outage_is_not() {
     let _clients = load("calm", "status=503");
     assert_contains(&apply(hub.node(), &file, "--watch 10s", 0), &["is kept"]);
 }
+
+#[test]
+fn a_node_that_rejects_an_apply_is_listed_and_serves_none_of_it() {
+    let hub = Hub::start(2);
+    let odd = &hub.fleet.nodes[0];
+    let mut conf = hub.fleet.conf_of(0);
+    conf.teams += "  - {name: twice}\n";
+    odd.write_conf(&conf);
+    assert_eq!(odd.admin("POST", "/api/reload").status(), 200);
+    let mut file = factory_keys(1);
+    file["teams"] = json!([{"name": "twice"}]);
+    assert_contains(&apply(hub.node(), &file, "", 1), &["rejects it"]);
+    assert_eq!(odd.ask(&request("k0", "gift")).status(), 401);
+    assert_eq!(hub.node().ask(&request("k0", "gift")).status(), 200);
+    hub.node().printed("rollback 1 --yes");
+}
