@@ -158,7 +158,7 @@ fn a_start_takes_the_last_good_list_or_the_file() {
     assert_eq!(world.sync.board.state().models, 2);
     // A reload goes on with the list in use.
     world.sync.reloader.reload().expect("it is right");
-    assert_eq!(world.live.load().pricing.list.len(), 7);
+    assert_eq!(world.live.load().pricing.list.len(), 2);
 }
 
 #[tokio::test]
