@@ -24,7 +24,7 @@ fn await_status(node: &Node, key: &str, model: &str, status: u16) {
     });
 }
 
-fn factory_keys(count: usize) -> Value {
+pub(super) fn factory_keys(count: usize) -> Value {
     let keys = (0..count).map(|number| {
         let name = format!("k{number}");
         json!({"name": name, "value": value_of(&name), "team": "factory", "providers": [{"name": "openai"}]})
@@ -226,4 +226,19 @@ fn a_node_that_rejects_an_apply_is_listed_and_serves_none_of_it() {
     assert_eq!(odd.ask(&request("k0", "gift")).status(), 401);
     assert_eq!(hub.node().ask(&request("k0", "gift")).status(), 200);
     hub.node().printed("rollback 1 --yes");
+}
+
+#[test]
+fn a_watch_reports_a_wrong_secret_that_it_must_leave() {
+    let hub = Hub::start(1);
+    let url = &hub.node().shown("/api/providers/openai")["base_url"];
+    let mut file = shop("shop", url);
+    file["providers"][0]["headers"] = json!({"x-mock": "tokens=3"});
+    apply(hub.node(), &file, "", 0);
+    let _clients = Clients::start(vec![(hub.node().data, request("shop", "house"))]);
+    file["providers"][0]["headers"] = json!({"x-mock": "status=401"});
+    assert_contains(
+        &apply(hub.node(), &file, "--watch 1m", 1),
+        &["harmful and not fully undone", "keeps its new secret"],
+    );
 }

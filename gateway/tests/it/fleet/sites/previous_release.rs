@@ -4,7 +4,9 @@ use std::path::PathBuf;
 
 use serde_json::json;
 
+use super::applies::factory_keys;
 use super::{BUDGET, Hub, ask, await_state, new_key, request, spend_all};
+use crate::apply_watch::{apply, value_of};
 use crate::backup;
 use crate::harness::api::ENCRYPTION;
 use crate::harness::cable::State;
@@ -142,6 +144,24 @@ fn a_mixed_fleet_shares_keys_limits_and_usage_and_rolls_back() {
         assert_eq!(ask(node, &of_old, "gift").status(), 401);
         await_status(node, OTHER_KEY, 200);
     }
+}
+
+#[test]
+fn an_apply_and_its_rollback_reach_a_mixed_fleet() {
+    let mut hub = Hub::start_program(2, Some(previous()));
+    upgrade(&mut hub.fleet.nodes[1]);
+    hub.fleet.await_whole();
+    let site = start_previous(&hub.site_conf(&hub.create("--offline-allowance 10")));
+    await_state(&site, "connected");
+    let await_everywhere = |status: u16| {
+        for node in hub.fleet.nodes.iter().chain([&site]) {
+            await_status(node, &value_of("k1"), status);
+        }
+    };
+    apply(hub.node(), &factory_keys(2), "", 0);
+    await_everywhere(200);
+    hub.node().printed("rollback --yes");
+    await_everywhere(401);
 }
 
 #[derive(Clone, Copy)]
