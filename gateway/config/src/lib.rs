@@ -37,11 +37,11 @@ pub mod sso;
 #[cfg(test)]
 mod tests;
 mod tree;
-pub mod users;
 mod validate;
 mod watch;
 
 pub use entities::{EntityIndex, EntityService};
+pub use gateway_identity as users;
 pub use gateway_prices as prices;
 pub use load::{Document, load, load_parts, parse_all, read_sources};
 pub use problem::Problem;

@@ -147,7 +147,7 @@ fn env_filter(given: Option<&str>) -> Result<EnvFilter, InitError> {
 
 /// Log targets of releases, and where their code is now. `gateway` and `cluster` need no entry, because a
 /// directive matches all targets that start with it.
-const MOVED_TARGETS: [(&str, &str); 9] = [
+const MOVED_TARGETS: [(&str, &str); 10] = [
     ("gateway::", "gateway_"),
     ("gateway::", "gateway_admin::"),
     ("gateway::", "gateway_config::"),
@@ -155,6 +155,7 @@ const MOVED_TARGETS: [(&str, &str); 9] = [
     ("gateway::", "gateway_telemetry::"),
     ("gateway::objects", "gateway_proxy::object_directory"),
     ("gateway::proxy::pipeline", "gateway_proxy::service"),
+    ("gateway_config::users", "gateway_identity"),
     ("gateway_config::prices", "gateway_prices"),
     ("cluster::", "cluster_core::"),
 ];

@@ -80,7 +80,7 @@ impl JwksCache {
     ///
     /// # Errors
     /// The text is not a usable JWK set.
-    pub(crate) fn from_text(text: &str) -> Result<Self, KeySetError> {
+    pub fn from_text(text: &str) -> Result<Self, KeySetError> {
         super::crypto::install();
         let set = KeySet::parse(text.as_bytes())?;
         Ok(JwksCache {
@@ -116,7 +116,7 @@ impl JwksCache {
 
     /// Returns true if the keys come from this URL under the same rule, so that a
     /// reload can keep them.
-    pub(crate) fn is_from_url(&self, address: &Uri, private: bool) -> bool {
+    pub fn is_from_url(&self, address: &Uri, private: bool) -> bool {
         match &self.source {
             JwksSource::Text => false,
             JwksSource::Web {
@@ -126,7 +126,7 @@ impl JwksCache {
     }
 
     /// Returns the last valid set, or `None` before the first successful fetch.
-    pub(super) fn current(&self) -> Option<Arc<KeySet>> {
+    pub(crate) fn current(&self) -> Option<Arc<KeySet>> {
         self.set.load_full()
     }
 
@@ -145,7 +145,7 @@ impl JwksCache {
         }
         let path = last_good_path(data_dir, uri);
         let parse = |text: Vec<u8>| KeySet::parse(&text).map_err(io::Error::other);
-        match crate::load::bytes(&path).and_then(parse) {
+        match fs::read(&path).and_then(parse) {
             Ok(set) => self.set.store(Some(Arc::new(set))),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => {
@@ -155,7 +155,7 @@ impl JwksCache {
     }
 
     /// Requests a fetch, because a token named an unknown key.
-    pub(super) fn request_refresh(&self) {
+    pub(crate) fn request_refresh(&self) {
         self.wanted.store(true, Ordering::Relaxed);
     }
 

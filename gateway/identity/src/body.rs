@@ -33,7 +33,7 @@ pub fn user_in_json(body: &[u8]) -> Option<String> {
 
 /// Validates a name. Providers accept longer ones than Tyr, and Claude Code sends them, so a hash
 /// replaces the end of such a name.
-pub(super) fn name(text: &str) -> Result<Arc<str>, UserNameError> {
+pub(crate) fn name(text: &str) -> Result<Arc<str>, UserNameError> {
     match parse_user_name(text) {
         Err(UserNameError::TooLong) => {
             let start: String = text.trim().chars().take(KEPT).collect();

@@ -25,7 +25,7 @@ use policy::{CounterTable, Snapshot, Timestamp};
 pub use token::{TokenError, TokenVerifier};
 
 /// The default header that names the user.
-pub(crate) const DEFAULT_HEADER: &str = "x-tyr-user";
+pub const DEFAULT_HEADER: &str = "x-tyr-user";
 
 /// Maximum length of a user name in characters.
 pub const NAME_MAX: usize = 128;
@@ -112,14 +112,14 @@ impl UserResolver {
 
     /// Adds further places in which trusted senders name the user.
     #[must_use]
-    pub(crate) fn with_fallbacks(mut self, headers: &[HeaderName], from_body: bool) -> Self {
+    pub fn with_fallbacks(mut self, headers: &[HeaderName], from_body: bool) -> Self {
         self.headers.extend_from_slice(headers);
         self.from_body = from_body;
         self
     }
 
     /// Returns true if any client can name a user.
-    pub(crate) fn can_identify(&self) -> bool {
+    pub fn can_identify(&self) -> bool {
         self.token.is_some() || !self.trusted_from.is_empty()
     }
 

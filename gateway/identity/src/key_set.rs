@@ -67,7 +67,7 @@ impl KeySet {
 
     /// Returns the key that verifies a token. A token without a key id is accepted
     /// only if exactly one key supports its algorithm.
-    pub(super) fn find(&self, id: Option<&str>, algorithm: Algorithm) -> Option<&DecodingKey> {
+    pub(crate) fn find(&self, id: Option<&str>, algorithm: Algorithm) -> Option<&DecodingKey> {
         let fits = |key: &&PublicKey| {
             key.algorithms.contains(&algorithm) && (id.is_none() || key.id.as_deref() == id)
         };
@@ -77,7 +77,7 @@ impl KeySet {
     }
 
     /// Returns true if the set has a key with this id, for any algorithm.
-    pub(super) fn knows(&self, id: &str) -> bool {
+    pub(crate) fn knows(&self, id: &str) -> bool {
         self.0.iter().any(|key| key.id.as_deref() == Some(id))
     }
 }

@@ -73,7 +73,7 @@ impl TokenVerifier {
     ///
     /// # Errors
     /// The token is refused.
-    pub(super) fn user(&self, token: &[u8], now: Timestamp) -> Result<Arc<str>, TokenError> {
+    pub(crate) fn user(&self, token: &[u8], now: Timestamp) -> Result<Arc<str>, TokenError> {
         let claims = self.claims(token, now)?;
         let value = claims.get(&self.claim).and_then(Value::as_str);
         let value = value.ok_or(TokenError::NoName(UserNameError::NoText))?;
@@ -84,7 +84,7 @@ impl TokenVerifier {
     ///
     /// # Errors
     /// The token is refused.
-    pub(crate) fn claims(
+    pub fn claims(
         &self,
         token: &[u8],
         now: Timestamp,
