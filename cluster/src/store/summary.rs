@@ -20,6 +20,8 @@ pub enum UsageGroup {
     /// The model that responded.
     Model,
     Provider,
+    /// The name of the provider's credential. Only records have it, and sums do not.
+    Credential,
     /// The value of a tag.
     Tag(String),
 }
@@ -221,14 +223,28 @@ impl SummaryQuery {
             .map(|segment| segment.millis)
     }
 
-    /// Returns the sums that have the groups of this query from `start` on, the longest first.
-    fn resolutions(&self, start: Timestamp) -> &'static [SummaryResolution] {
+    /// Returns true if no sums have the groups of this query.
+    #[must_use]
+    pub fn reads_only_records(&self) -> bool {
+        self.used_groups()
+            .any(|group| *group == UsageGroup::Credential)
+    }
+
+    fn used_groups(&self) -> impl Iterator<Item = &UsageGroup> {
         let filters = self
             .only
             .iter()
             .chain(self.any_of.iter().flatten())
             .map(|(group, _)| group);
-        let mut groups = self.group_by.iter().chain(filters);
+        self.group_by.iter().chain(filters)
+    }
+
+    /// Returns the sums that have the groups of this query from `start` on, the longest first.
+    fn resolutions(&self, start: Timestamp) -> &'static [SummaryResolution] {
+        if self.reads_only_records() {
+            return &[];
+        }
+        let mut groups = self.used_groups();
         let has_groups = groups.all(|it| matches!(it, UsageGroup::Model | UsageGroup::Provider));
         // Sums expire by the store's clock, which may be ahead.
         let kept_ms = INTERVALS_KEPT_MS.unsigned_abs() - SummaryResolution::Day.length_ms();
@@ -270,7 +286,7 @@ fn select_records(dialect: SqlDialect) -> String {
     format!(
         "SELECT virtual_key, coalesce(team, '') AS team, coalesce(customer, '') AS customer,
             coalesce(user_name, '') AS user_name, coalesce(model_served, model_requested) AS model,
-            coalesce(provider, '') AS provider, tags,
+            coalesce(provider, '') AS provider, tags, coalesce(credential, '') AS credential,
             CAST(request_id NOT LIKE '%.%' AS INTEGER) AS requests,
             CAST(request_id NOT LIKE '%.%' AND end_reason IN ('upstream_error', 'timeout', 'panic')
                 AND (status NOT BETWEEN 400 AND 499 OR status = 429) AS INTEGER) AS failed,
@@ -329,6 +345,7 @@ impl Statement {
             UsageGroup::User => "user_name",
             UsageGroup::Model => "model",
             UsageGroup::Provider => "provider",
+            UsageGroup::Credential => "credential",
             UsageGroup::Tag(tag) => {
                 let cast = dialect.json_cast;
                 let _ = write!(self.text, "coalesce(nullif(tags, ''){cast} ->> CAST(");
@@ -360,7 +377,8 @@ impl Statement {
             });
             let _ = write!(
                 self.text,
-                "{before}SELECT virtual_key, team, customer, user_name, model, provider, tags, {}
+                "{before}SELECT virtual_key, team, customer, user_name, model, provider, tags,
+                    CAST('' AS TEXT) AS credential, {}
                 FROM {table} WHERE length_ms = {} AND ",
                 sums.join(", "),
                 resolution.length_ms()

@@ -52,7 +52,7 @@ impl Filters {
 
 #[derive(Debug, clap::Args)]
 pub struct UsageArgs {
-    /// Some of key, team, customer, user, model, provider and tag:NAME, with commas.
+    /// Some of key, team, customer, user, model, provider, credential and tag:NAME, with commas.
     #[arg(long, default_value = "team")]
     by: Option<String>,
     /// One row for each period, such as 1d, 1w or 1M.

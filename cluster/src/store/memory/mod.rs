@@ -89,6 +89,7 @@ fn group_of(record: &UsageRecord, group: &UsageGroup) -> Option<String> {
         UsageGroup::User => record.user.clone(),
         UsageGroup::Model => Some(served.unwrap_or(&record.model_requested).clone()),
         UsageGroup::Provider => record.provider.clone(),
+        UsageGroup::Credential => record.credential.clone(),
         UsageGroup::Tag(tag) => record.tags.get(tag).cloned(),
     }
 }

@@ -145,7 +145,7 @@ fn form(api: &Api, range: &TimeRange, groups: &[String]) -> Markup {
             div.filters {
                 fieldset {
                     legend { "Group by" }
-                    @for group in GROUPS {
+                    @for group in GROUPS.into_iter().chain(["credential"]) {
                         label.check { input type="checkbox" name="group_by" value=(group) checked[groups.iter().any(|it| it == group)]; (title(group)) }
                     }
                 }

@@ -41,8 +41,14 @@ async fn stored_coverage(
     is_backfilling: bool,
     zone: TimeZone,
 ) -> Result<ReportCoverage, ApiError> {
+    let reads_only_records = query.reads_only_records();
     let stored = usage::read(shared, move |reader| reader.coverage(&query)).await?;
-    Ok(ReportCoverage::new(stored, is_backfilling, zone))
+    Ok(ReportCoverage::new(
+        stored,
+        reads_only_records,
+        is_backfilling,
+        zone,
+    ))
 }
 
 /// Adds gaps for usage that cannot reach the store at present.

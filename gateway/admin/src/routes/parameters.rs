@@ -30,7 +30,7 @@ pub(super) const SOURCE: Parameter = text("source", "Only the entities of this s
 pub(super) const DAY: Parameter = text("day", "The UTC day, such as `2026-11-30`; default: today.");
 pub(super) const GROUP_BY: Parameter = text(
     "group_by",
-    "Some of key, team, customer, user, model, provider and tag:NAME, with commas.",
+    "Some of key, team, customer, user, model, provider, credential and tag:NAME, with commas.",
 );
 pub(super) const EVERY: Parameter = text(
     "every",

@@ -26,7 +26,12 @@ pub struct ReportGap {
 }
 
 impl ReportCoverage {
-    pub(crate) fn new(stored: UsageCoverage, is_backfilling: bool, zone: TimeZone) -> Self {
+    pub(crate) fn new(
+        stored: UsageCoverage,
+        reads_only_records: bool,
+        is_backfilling: bool,
+        zone: TimeZone,
+    ) -> Self {
         let text = |time: Timestamp| zone.to_rfc3339(time);
         let mut coverage = Self {
             records_from: stored.records_from.map(text),
@@ -44,9 +49,13 @@ impl ReportCoverage {
             .filter(|_| stored.lacks_records)
             .map(text)
         {
-            let message = format!(
-                "only whole UTC days count before {from}, because retention has removed the records"
-            );
+            let counted = if reads_only_records {
+                "no usage by credential counts"
+            } else {
+                "only whole UTC days count"
+            };
+            let message =
+                format!("{counted} before {from}, because retention has removed the records");
             coverage.add_gap("records_removed", &message);
         }
         if is_backfilling {

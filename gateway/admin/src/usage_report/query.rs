@@ -55,7 +55,7 @@ pub(crate) struct ReportQuery {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ReportError {
     #[error(
-        "group_by has '{0}'; use key, team, customer, user, model, provider or tag:NAME, separated by commas"
+        "group_by has '{0}'; use key, team, customer, user, model, provider, credential or tag:NAME, separated by commas"
     )]
     Group(String),
     #[error(
@@ -191,6 +191,7 @@ fn group(name: &str) -> Result<UsageGroup, ReportError> {
         "user" => UsageGroup::User,
         "model" => UsageGroup::Model,
         "provider" => UsageGroup::Provider,
+        "credential" => UsageGroup::Credential,
         _ => match name.strip_prefix("tag:") {
             Some(tag) if gateway_telemetry::tags::checked(tag, "x").is_ok() => {
                 UsageGroup::Tag(tag.to_lowercase())
@@ -209,6 +210,7 @@ pub(super) fn group_name(group: &UsageGroup) -> String {
         UsageGroup::User => "user".to_owned(),
         UsageGroup::Model => "model".to_owned(),
         UsageGroup::Provider => "provider".to_owned(),
+        UsageGroup::Credential => "credential".to_owned(),
         UsageGroup::Tag(tag) => format!("tag:{tag}"),
     }
 }
