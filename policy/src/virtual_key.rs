@@ -8,6 +8,7 @@ use std::sync::Arc;
 use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
 
+use crate::identity::Identity;
 use crate::scope::Scope;
 use crate::time::Timestamp;
 use crate::tools::ToolList;
@@ -93,6 +94,8 @@ pub struct KeyOptions {
     /// Its grants, tools and limits include those of this profile.
     pub access_profile: Option<Arc<str>>,
     pub content: ContentSettings,
+    /// The tokens that authenticate as this key.
+    pub identities: Vec<Identity>,
 }
 
 /// What a key, or a group of keys, requires of the content of requests.
@@ -109,6 +112,13 @@ impl KeyHash {
     #[must_use]
     pub fn new(value: &[u8]) -> Self {
         Self(Sha256::digest(value).into())
+    }
+
+    /// The hash of a key that has no value. Revocations refer to hashes, so it is the same on every
+    /// node. Its bits are inverted, so that finding a value for it takes a preimage attack.
+    #[must_use]
+    pub fn without_value(name: &str) -> Self {
+        Self(Self::new(name.as_bytes()).0.map(|byte| !byte))
     }
 }
 
@@ -137,6 +147,14 @@ impl VirtualKey {
     /// The name of its access profile.
     pub fn access_profile(&self) -> Option<&str> {
         self.options.as_ref()?.access_profile.as_deref()
+    }
+
+    /// The tokens that authenticate as this key.
+    #[must_use]
+    pub fn identities(&self) -> &[Identity] {
+        self.options
+            .as_ref()
+            .map_or(&[], |options| options.identities.as_slice())
     }
 
     /// Its limits, then those for each provider.

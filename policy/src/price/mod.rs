@@ -240,15 +240,32 @@ impl Price {
     /// The price with the multiplier of this region in every rate, if it lists one.
     #[must_use]
     pub fn in_region(&self, region: &str) -> Self {
+        match find(&self.regions, region) {
+            Some(factor) => self.map_rates(|rates| rates.times(*factor)),
+            None => self.clone(),
+        }
+    }
+
+    /// The price with a factor in the rate of every unit. An unknown price stays unknown.
+    #[must_use]
+    pub fn times(&self, factor: PriceMultiplier) -> Self {
+        if !self.is_known() {
+            return self.clone();
+        }
+        let mut price = self.map_rates(|rates| rates.map(|rate| rate.times(factor)));
+        for (_, rate) in &mut price.pictures {
+            *rate = rate.times(factor);
+        }
+        price
+    }
+
+    fn map_rates(&self, change: impl Fn(&Rates) -> Rates) -> Self {
         let mut price = self.clone();
-        let Some(factor) = find(&self.regions, region) else {
-            return price;
-        };
         let tiers = price.tiers.iter_mut().map(|(_, table)| table);
         for table in tiers.chain([&mut price.standard]) {
             let above = table.above.iter_mut().map(|(_, rates)| rates);
             for rates in above.chain([&mut table.rates]) {
-                *rates = rates.times(*factor);
+                *rates = change(rates);
             }
         }
         price

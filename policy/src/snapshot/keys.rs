@@ -11,6 +11,7 @@ use std::sync::{Arc, OnceLock};
 
 use rpds::{HashTrieMapSync, HashTrieSetSync, RedBlackTreeMapSync};
 
+use crate::identity::{Identity, IdentityIndex};
 use crate::time::Timestamp;
 use crate::virtual_key::{KeyHash, VirtualKey};
 
@@ -23,6 +24,7 @@ pub(super) struct KeyIndex {
     /// Keys whose hash now belongs to another key. Almost always empty.
     displaced: RedBlackTreeMapSync<Arc<str>, KeyEntry>,
     revoked: HashTrieSetSync<KeyHash>,
+    pub(super) identities: Arc<IdentityIndex>,
 }
 
 /// A key as the index has it.
@@ -82,6 +84,7 @@ impl Default for KeyIndex {
             values: RedBlackTreeMapSync::default(),
             displaced: RedBlackTreeMapSync::default(),
             revoked: HashTrieSetSync::default(),
+            identities: Arc::default(),
         }
     }
 }
@@ -108,6 +111,7 @@ impl KeyIndex {
         let old = self.present(&entry).cloned();
         if let Some(old) = &old {
             self.displaced.remove_mut(entry.name());
+            self.forget_identities(old);
             for hash in old
                 .hashes()
                 .filter(|hash| entry.hashes().all(|kept| kept != *hash))
@@ -118,6 +122,9 @@ impl KeyIndex {
         for hash in entry.hashes() {
             self.displace(hash, entry.name());
             self.by_hash.insert_mut(*hash, entry.clone());
+        }
+        for identity in entry.identities() {
+            Arc::make_mut(&mut self.identities).insert(entry.name(), *entry.hash(), identity);
         }
         if old.is_none_or(|old| old.hash() != entry.hash()) {
             self.values
@@ -140,8 +147,15 @@ impl KeyIndex {
         };
         self.values.remove_mut(name);
         self.displaced.remove_mut(name);
+        self.forget_identities(&old);
         for hash in old.hashes() {
             self.forget(hash, &old);
+        }
+    }
+
+    fn forget_identities(&mut self, old: &KeyEntry) {
+        for identity in old.identities() {
+            Arc::make_mut(&mut self.identities).remove(old.name(), identity);
         }
     }
 
@@ -262,6 +276,13 @@ impl KeyEntry {
         match self {
             KeyEntry::Whole(key) => &key.hash,
             KeyEntry::Similar(key) => &key.hash,
+        }
+    }
+
+    fn identities(&self) -> &[Identity] {
+        match self {
+            KeyEntry::Whole(key) => key.identities(),
+            KeyEntry::Similar(key) => key.like.identities(),
         }
     }
 

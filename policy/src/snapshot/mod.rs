@@ -21,6 +21,7 @@ use std::sync::Arc;
 pub use base::BaseConfig;
 pub use keys::KeyRefusal;
 
+use crate::identity::IdentityIndex;
 use crate::model::{Model, ModelId, Provider, ProviderId};
 use crate::route::Nearness;
 use crate::rule::RuleSet;
@@ -384,6 +385,12 @@ impl Snapshot {
     /// `name` is `None`.
     pub fn keys_after(&self, name: Option<&str>) -> impl Iterator<Item = Arc<VirtualKey>> {
         self.keys.after(name)
+    }
+
+    /// The identities of all keys. Snapshots share the `Arc` until a key with identities changes.
+    #[must_use]
+    pub fn identities(&self) -> &Arc<IdentityIndex> {
+        &self.keys.identities
     }
 
     /// How many keys there are.
