@@ -130,6 +130,11 @@ impl JwksCache {
         self.set.load_full()
     }
 
+    /// Returns true if `current` would still return this.
+    pub(crate) fn is_current(&self, set: Option<&Arc<KeySet>>) -> bool {
+        self.set.load().as_ref().map(Arc::as_ptr) == set.map(Arc::as_ptr)
+    }
+
     /// Returns true if there are no keys, so that every token is refused.
     pub fn is_empty(&self) -> bool {
         self.set.load().is_none()
@@ -231,8 +236,12 @@ pub async fn refresh_if_due(keys: &JwksCache, data_dir: &Path, now: Timestamp) {
         Ok(()) => tracing::debug!("fetched the keys that verify user tokens"),
         Err(error) => {
             let cause = std::error::Error::source(&error).map(ToString::to_string);
+            let host = match &keys.source {
+                JwksSource::Web { uri, .. } => uri.host(),
+                JwksSource::Text => None,
+            };
             let kept = keys.current().is_some();
-            tracing::warn!(%error, cause, kept, "cannot fetch the keys that verify user tokens");
+            tracing::warn!(%error, cause, kept, host, "cannot fetch the keys that verify user tokens");
         }
     }
 }

@@ -1,21 +1,27 @@
-//! Identifies the user of a request, in addition to its virtual key.
+//! Identifies end users and workloads.
+//!
+//! `token` verifies a JWT with the keys that `jwks` keeps current. `workload` maps a token to a
+//! virtual key. This module identifies the user of a request, in addition to its virtual key.
 //!
 //! A user name is accepted only from a trusted address or in a verified token.
 //! Headers and bodies from any other address name no user. A request with an
 //! invalid token is refused, never served without a user.
 
 mod body;
+mod claims;
 mod crypto;
 mod jwks;
 mod key_set;
 #[cfg(test)]
 mod tests;
 mod token;
+mod workload;
 
 use std::net::IpAddr;
 use std::sync::Arc;
 
 pub use body::user_in_json;
+pub use claims::claim_pointer;
 use gateway_protocol::header_text;
 use http::{HeaderMap, HeaderName, HeaderValue, header};
 use ipnet::IpNet;
@@ -23,6 +29,7 @@ pub use jwks::{JwksCache, JwksFetchError, refresh_if_due as refresh_keys};
 pub use key_set::{KeySet, KeySetError};
 use policy::{CounterTable, Snapshot, Timestamp};
 pub use token::{TokenError, TokenVerifier};
+pub use workload::{WorkloadError, WorkloadIssuer, WorkloadResolver, WorkloadToken};
 
 /// The default header that names the user.
 pub const DEFAULT_HEADER: &str = "x-tyr-user";

@@ -1,4 +1,4 @@
-//! Verifies signed tokens (JWT, RFC 7519) that name a user.
+//! Verifies signed tokens (JWT, RFC 7519) of users and workloads.
 //!
 //! A token is accepted only if a known key signed it, if it is issued for this
 //! gateway, and if it is valid at the given time. The client receives the
@@ -18,7 +18,7 @@ use super::{UserNameError, name};
 const LEEWAY_S: f64 = 60.0;
 
 /// Maximum length of a token in bytes.
-const TOKEN_MAX: usize = 16 * 1024;
+pub(crate) const TOKEN_MAX: usize = 16 * 1024;
 
 /// Settings for the verification of tokens.
 #[derive(Clone, Debug)]
@@ -38,34 +38,43 @@ pub struct TokenVerifier {
 
 /// Why a token is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{}", self.describe("user token"))]
 pub enum TokenError {
     /// No keys have been loaded yet; the same token may be accepted later.
-    #[error("the keys that verify user tokens are not loaded yet")]
     KeysNotLoaded,
     /// Not a JWT, or one with unsupported critical headers.
-    #[error("the user token is malformed")]
     Malformed,
     /// No key has this id, type and algorithm.
-    #[error("the user token is signed with an unknown key or algorithm")]
     UnknownKey,
     /// Signed with another key, or modified.
-    #[error("the signature of the user token is invalid")]
     BadSignature,
     /// `exp` is in the past or missing.
-    #[error("the user token has expired or has no `exp` claim")]
     Expired,
     /// `nbf` is in the future.
-    #[error("the user token is not valid yet")]
     NotYetValid,
     /// `iss` is not the configured issuer.
-    #[error("the issuer of the user token is not accepted")]
     WrongIssuer,
     /// `aud` does not contain the configured audience.
-    #[error("the user token is for another audience (`aud`)")]
     WrongAudience,
     /// The claim is missing or no valid name.
-    #[error("the user token names no user: {0}")]
     NoName(UserNameError),
+}
+
+impl TokenError {
+    /// Returns the message, in which `noun` names the kind of token.
+    pub(crate) fn describe(self, noun: &str) -> String {
+        match self {
+            Self::KeysNotLoaded => format!("the keys that verify {noun}s are not loaded yet"),
+            Self::Malformed => format!("the {noun} is malformed"),
+            Self::UnknownKey => format!("the {noun} is signed with an unknown key or algorithm"),
+            Self::BadSignature => format!("the signature of the {noun} is invalid"),
+            Self::Expired => format!("the {noun} has expired or has no `exp` claim"),
+            Self::NotYetValid => format!("the {noun} is not valid yet"),
+            Self::WrongIssuer => format!("the issuer of the {noun} is not accepted"),
+            Self::WrongAudience => format!("the {noun} is for another audience (`aud`)"),
+            Self::NoName(cause) => format!("the {noun} names no user: {cause}"),
+        }
+    }
 }
 
 impl TokenVerifier {
@@ -84,13 +93,9 @@ impl TokenVerifier {
     ///
     /// # Errors
     /// The token is refused.
-    pub fn claims(
-        &self,
-        token: &[u8],
-        now: Timestamp,
-    ) -> Result<Map<String, Value>, TokenError> {
+    pub fn claims(&self, token: &[u8], now: Timestamp) -> Result<Map<String, Value>, TokenError> {
         let claims = self.verified(token)?;
-        judge_time(&claims, now.0 as f64 / 1_000.0)?;
+        Lifetime::of(&claims).check(now)?;
         if let Some(issuer) = &self.issuer
             && claims.get("iss").and_then(Value::as_str) != Some(issuer)
         {
@@ -130,7 +135,7 @@ impl TokenVerifier {
             .map_err(|_| TokenError::BadSignature)
     }
 
-    fn is_for_us(&self, audience: Option<&Value>) -> bool {
+    pub(crate) fn is_for_us(&self, audience: Option<&Value>) -> bool {
         let ours = |value: &Value| {
             let value = value.as_str();
             value.is_some_and(|value| self.audience.iter().any(|ours| ours == value))
@@ -144,14 +149,36 @@ impl TokenVerifier {
     }
 }
 
-fn judge_time(claims: &Map<String, Value>, now_s: f64) -> Result<(), TokenError> {
-    let expires = claims.get("exp").and_then(Value::as_f64);
-    if expires.is_none_or(|at| now_s >= at + LEEWAY_S) {
-        return Err(TokenError::Expired);
+/// The time in which a token is valid, in Unix seconds.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Lifetime {
+    not_before: f64,
+    expires: f64,
+}
+
+impl Lifetime {
+    /// A token without `exp`, or with a time that is not a number, is never valid.
+    pub(crate) fn of(claims: &Map<String, Value>) -> Self {
+        Self {
+            not_before: match claims.get("nbf") {
+                None | Some(Value::Null) => f64::NEG_INFINITY,
+                Some(from) => from.as_f64().unwrap_or(f64::INFINITY),
+            },
+            expires: claims
+                .get("exp")
+                .and_then(Value::as_f64)
+                .unwrap_or(f64::NEG_INFINITY),
+        }
     }
-    match claims.get("nbf") {
-        None | Some(Value::Null) => Ok(()),
-        Some(from) if from.as_f64().is_some_and(|from| now_s + LEEWAY_S >= from) => Ok(()),
-        Some(_) => Err(TokenError::NotYetValid),
+
+    pub(crate) fn check(self, now: Timestamp) -> Result<(), TokenError> {
+        let now_s = now.0 as f64 / 1_000.0;
+        if now_s >= self.expires + LEEWAY_S {
+            Err(TokenError::Expired)
+        } else if now_s + LEEWAY_S < self.not_before {
+            Err(TokenError::NotYetValid)
+        } else {
+            Ok(())
+        }
     }
 }
